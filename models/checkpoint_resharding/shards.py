@@ -66,7 +66,11 @@ def layout_ranges(state: State, layout: Layout, parameters: int) -> Strided:
 
 @dataclass(frozen=True, slots=True)
 class TensorSplit:
-    """A tensor, reshaped to [rows, axis_length, entry_size] so that TP divides the middle axis."""
+    """A tensor, reshaped to [rows, axis_length, entry_size] so that TP divides the middle axis.
+
+    A 4 x 6 matrix is [1, 4, 6] if TP divides its first axis, and [4, 6, 1] if it divides the last.
+    From here on, a *row* is one index of the first of these three axes.
+    """
 
     rows: int
     axis_length: int
@@ -96,7 +100,7 @@ def split_tensor(tensor: Tensor, layout: ParallelLayout) -> TensorSplit:
     # A vocabulary is padded even for a single rank.
     if tensor.split == "vocabulary":
         multiple = layout.vocabulary_multiple * ways
-        padded = -(-outputs // multiple) * multiple
+        padded = (outputs + multiple - 1) // multiple * multiple  # Rounded up to a multiple.
         return TensorSplit(
             rows=1, axis_length=outputs, entry_size=inputs, padded_length=padded, ways=ways
         )
@@ -123,10 +127,10 @@ def count_pieces(state: State, layout: ParallelLayout) -> int:
     """Return an upper bound on the layout's number of strided ranges, without building them."""
     tensors = sum(state.layers if tensor.place == "layer" else 1 for tensor in state.tensors)
     if layout.zero:
-        # The end of a chunk may split one range into four, and so adds up to three: the rows above
-        # it, the two parts of its own row, and the rows below it.
-        # Each TP rank has pipeline * data chunks.
-        return (tensors + 3 * layout.pipeline * layout.data) * layout.tensor
+        # The end of a chunk may split a range into four: the rows above it, the two parts of its
+        # own row, and the rows below it. So each chunk adds at most three ranges.
+        chunks_per_tensor_rank = layout.pipeline * layout.data
+        return (tensors + 3 * chunks_per_tensor_rank) * layout.tensor
     return tensors * layout.tensor * layout.data
 
 
@@ -195,36 +199,46 @@ def _tensor_slices(state: State, layout: ParallelLayout) -> _Slices:
     for tensor, stored, buffered in zip(state.tensors, in_storage, in_buffers, strict=True):
         split = split_tensor(tensor, layout)
         for tensor_rank in range(layout.tensor):
-            groups.append(_slices_of_rank(split, tensor_rank, stored.offset, buffered))
+            slices = _slices_of_rank(split, tensor_rank, stored.offset, buffered)
+            if slices is not None:
+                groups.append(slices)
+
+    # Concatenate the groups field by field.
     return _Slices(*(np.concatenate(column) for column in zip(*groups, strict=True)))
 
 
 def _slices_of_rank(
     split: TensorSplit, tensor_rank: int, storage_start: IntArray, buffered: _Copies
-) -> _Slices:
-    """Return a TP rank's slices of all copies of one tensor, which begin at `storage_start`."""
+) -> _Slices | None:
+    """Return a TP rank's slices of all copies of one tensor; `None` if it gets only padding.
+
+    `storage_start` has the start of each copy. An *entry* is an index of the divided axis.
+    """
     entries_per_rank = split.padded_length // split.ways
     first_entry = tensor_rank * entries_per_rank if split.ways > 1 else 0
     unpadded_entries = max(0, min(split.axis_length - first_entry, entries_per_rank))
     width = unpadded_entries * split.entry_size
+    if not width:
+        return None
 
-    # A rank that gets only padding has no slices.
-    count = len(buffered.stage) if width else 0
+    count = len(buffered.stage)
     return _Slices(
-        stage=buffered.stage[:count],
+        stage=buffered.stage,
         tensor_rank=np.full(count, tensor_rank, dtype=np.int64),
-        start=storage_start[:count] + first_entry * split.entry_size,
+        start=storage_start + first_entry * split.entry_size,
         width=np.full(count, width, dtype=np.int64),
         rows=np.full(count, split.rows, dtype=np.int64),
         stride=np.full(count, split.axis_length * split.entry_size, dtype=np.int64),
-        buffer_offset=buffered.offset[:count],
+        buffer_offset=buffered.offset,
     )
 
 
 def _in_storage(slices: _Slices, held: Ranges) -> Strided:
     """Convert ranges to storage order; range k of `held` counts from the start of slice k.
 
-    Each range becomes up to three: the end of a row, some whole rows, and the start of a row.
+    Each range becomes up to three: the end of a row, some whole rows, and the start of a row. In a
+    slice of width 10, the range [7, 34) has the head [7, 10), the rows [10, 30) and the tail
+    [30, 34).
     """
     width = slices.width
 
@@ -237,9 +251,12 @@ def _in_storage(slices: _Slices, held: Ranges) -> Strided:
         first = storage_position(start)
         return Strided.plain(Ranges(held.owner, first, first + stop - start))
 
-    # Round the start up and the stop down to a multiple of the width.
-    whole_start = np.minimum(-(-held.start // width) * width, held.stop)
-    whole_stop = np.maximum(held.stop // width * width, whole_start)
+    # The whole rows lie between the range's first and last row boundary. A range that contains no
+    # boundary, such as [3, 8), is all head: its whole rows and its tail are empty.
+    start_rounded_up = (held.start + width - 1) // width * width
+    stop_rounded_down = held.stop // width * width
+    whole_start = np.minimum(start_rounded_up, held.stop)
+    whole_stop = np.maximum(stop_rounded_down, whole_start)
     whole_rows = Strided(
         owner=held.owner,
         start=storage_position(whole_start),
@@ -263,16 +280,18 @@ def _locate_copies(state: State, sizes: list[int], *, stages: int) -> Iterator[_
     first_size = _size_at(state, sizes, "first")
     layer_size = _size_at(state, sizes, "layer")
 
+    # The stage of each layer, and where the layer starts in that stage's buffer.
     layer = np.arange(state.layers, dtype=np.int64)
     layer_stage = np.searchsorted(stage_edges, layer, side="right") - 1
     layer_offset = (layer - stage_edges[layer_stage]) * layer_size
     layer_offset[layer_stage == 0] += first_size
 
-    last_offset = int(stage_edges[-1] - stage_edges[-2]) * layer_size
-    if stages == 1:
+    layers_of_last_stage = int(stage_edges[-1] - stage_edges[-2])
+    last_offset = layers_of_last_stage * layer_size
+    if stages == 1:  # The last stage is also the first.
         last_offset += first_size
 
-    # Tensors of the same place follow each other.
+    # Where the next tensor of each place starts. Each tensor advances this by its own size.
     next_copies = {
         "first": _Copies(stage=np.array([0]), offset=np.array([0])),
         "layer": _Copies(stage=layer_stage, offset=layer_offset),
@@ -292,7 +311,7 @@ def _chunk_sizes(state: State, layout: ParallelLayout) -> IntArray:
     buffer_size[0] += _size_at(state, sizes, "first")
     buffer_size[-1] += _size_at(state, sizes, "last")
 
-    chunk_size: IntArray = np.maximum(1, -(-buffer_size // layout.data))
+    chunk_size: IntArray = np.maximum(1, (buffer_size + layout.data - 1) // layout.data)
     return chunk_size
 
 

@@ -34,6 +34,9 @@ REASONS = {
 }
 MAX_PARTIAL_PLANS = 10_000_000
 """Partial plans that the enumeration may form, which takes less than a second."""
+_PRICE_FACTORS = np.exp(np.sinh(np.linspace(7, -7, 41)) / 100)
+"""Multiples of a certificate's price at which `RemainderBounds` tabulates its sums. They are tuning
+values, which fall from about 240 to 1/240 and are densest near 1."""
 
 
 class PricesCertificate(Certificate):
@@ -74,7 +77,7 @@ class Lagrangian:
         The multiple-choice knapsack with the costs (w_l - w_(l-1)) r_l + w_l c_lo. Its method
         `priced(p)` returns the table of these costs plus p e_lo.
     error
-        The table of errors, rounded down so that sums within the budget are exact.
+        The table `view.error`, rounded down so that sums within the budget are exact.
     bound
         The lower bound on the objective.
     """
@@ -106,7 +109,12 @@ class Lagrangian:
         self.error = view.error - finite_error % math.ulp(self.error_limit)
 
     def viable_choices(self, target: float) -> list[IntArray]:
-        """Return the choices of each layer whose reduced cost allows a plan below the target."""
+        """Return the choices of each layer that a plan below the target may take.
+
+        A choice's reduced cost is how much its priced cost exceeds the cheapest of its layer. A
+        plan that takes it is no better than `bound` plus that much, so the reduced cost must fit
+        in the gap between the bound and the target.
+        """
         priced = self.knapsack.priced(self.price)
         cheapest = priced.min(axis=1, keepdims=True)
         reduced_cost = priced - cheapest
@@ -117,47 +125,46 @@ class Lagrangian:
 
     def enumeration_order(self, default_order: IntArray, choices: list[IntArray]) -> IntArray:
         """Return the order in which to enumerate the layers, given their viable `choices`."""
-        # With release times or unequal weights, the order of the layers affects the sums.
+        # Unless all release times are 0 and all weights 1, the order affects the sums.
         if self.view.release.any() or self.weights[0] < 1:
             return default_order
 
         # The relaxation may mix two choices, so it is weakest for a layer whose costs lie far
         # apart. Such layers come first, and those with a single choice before all others.
-        sort_keys = []
+        widest_gaps = []
         for layer, layer_choices in enumerate(choices):
-            cost_steps = np.diff(np.sort(self.view.cost[layer, layer_choices]))
-            sort_keys.append(-cost_steps.max() if len(cost_steps) else -np.inf)
-        return np.argsort(sort_keys, kind="stable")
+            cost_gaps = np.diff(np.sort(self.view.cost[layer, layer_choices]))
+            widest_gaps.append(cost_gaps.max() if len(cost_gaps) else np.inf)
+        return np.argsort(np.negative(widest_gaps), kind="stable")
 
 
 class RemainderBounds:
-    """Lagrangian bounds on the weighted cost of the layers after each step of an enumeration.
+    """Lagrangian bounds on the knapsack cost of the layers that an enumeration has yet to reach.
 
-    The best price depends on how much error a partial plan leaves, so the sums over these layers
-    are tabulated for a range of prices.
+    If a partial plan leaves the error E to these layers, every price p gives the bound
+
+        (sum of their cheapest priced costs at p) - p E.
+
+    The best price depends on E, so the sums are tabulated for a falling sequence of prices.
     """
 
     def __init__(self, relaxation: Lagrangian, order: IntArray) -> None:
-        # 41 prices in descending order, from 240 times the certificate's price to 1/240 of it, and
-        # densest near that price. These are tuning values.
-        self._prices = relaxation.price * np.exp(np.sinh(np.linspace(7, -7, 41)) / 100)
+        self._prices = relaxation.price * _PRICE_FACTORS
 
         # The priced cost and the error of each layer's cheapest choice, at each price.
         errors = relaxation.view.error
         cost_by_price = []
         error_by_price = []
         for price in self._prices:
-            priced = relaxation.knapsack.priced(price[None])
+            priced = relaxation.knapsack.priced(np.array([price]))
             cheapest = priced.argmin(axis=1)
             # `of(table, columns)` takes the given column of each row.
             cost_by_price.append(of(priced, cheapest))
             error_by_price.append(of(errors, cheapest))
 
         def sums_after_each_step(by_layer: FloatArray) -> FloatArray:
-            """Return, for each step k, the sum over the layers `order[k + 1:]`, rounded down."""
-            later_layers_reversed = by_layer[order[:0:-1]]
-            sums = np.cumsum(later_layers_reversed, axis=0)[::-1] * (1 - relaxation.rounding)
-            return np.concatenate([sums, np.zeros_like(by_layer[:1])])
+            rounded_down = 1 - relaxation.rounding
+            return _sums_of_later_rows(by_layer[order]) * rounded_down
 
         self._priced_cost = sums_after_each_step(np.array(cost_by_price).T)  # [steps, prices]
         self._error = sums_after_each_step(np.array(error_by_price).T)  # [steps, prices]
@@ -165,16 +172,23 @@ class RemainderBounds:
 
     def after(self, step: int, error_left: FloatArray) -> FloatArray:
         """Return the bound for each amount of error left; infinite if no choices fit in it."""
-        # Every price p gives the bound: priced cost - p * error_left. As the price falls, the error
-        # of the cheapest choices rises; the best two prices are where it passes `error_left`.
-        # Leaving out the first and last price keeps `higher` and `higher + 1` in range.
-        higher = np.searchsorted(self._error[step, 1:-1], error_left)
-        at_higher_price, at_lower_price = (
-            self._priced_cost[step][index] - self._prices[index] * error_left
-            for index in (higher, higher + 1)
-        )
+        # As the price falls, the error of the cheapest choices rises. The bound is largest where
+        # that error passes `error_left`, so try the price on either side of this point.
+        # The search leaves out the first and last price, which keeps both indices in range.
+        before_passing = np.searchsorted(self._error[step, 1:-1], error_left)
+        after_passing = before_passing + 1
+
+        priced_cost = self._priced_cost[step]
+        at_higher_price = priced_cost[before_passing] - self._prices[before_passing] * error_left
+        at_lower_price = priced_cost[after_passing] - self._prices[after_passing] * error_left
         bound = np.maximum(at_higher_price, at_lower_price)
         return np.where(error_left >= self._min_error[step], bound, np.inf)
+
+
+def _sums_of_later_rows(rows: FloatArray) -> FloatArray:
+    """Return for each row the sum of those after it: [1, 2, 4] gives [6, 4, 0]."""
+    sums_from_the_end = np.cumsum(rows[1:][::-1], axis=0)
+    return np.concatenate([sums_from_the_end[::-1], np.zeros_like(rows[:1])])
 
 
 def can_beat(relaxation: Lagrangian, value: float) -> bool | None:
@@ -182,13 +196,23 @@ def can_beat(relaxation: Lagrangian, value: float) -> bool | None:
 
     This is dynamic programming over the Pareto set of (error, cost) of partial plans. It runs from
     the last layer back to the first, whereas the search that it verifies runs forwards.
+
+    A partial plan for the layers from l on is pruned by these steps:
+
+    1. To meet the target, it must start sending by `latest_start`, the target minus its cost.
+    2. By then, layer l must be ready, and the earlier layers must have been sent.
+    3. If the earlier layers end at time T, their knapsack cost is at most w_(l-1) T. Indeed, this
+       cost is a sum of terms of at most T, with factors w_k - w_(k-1) that add up to w_(l-1).
+    4. `earlier_bound` is at most that cost, so it may not exceed w_(l-1) times `latest_start`.
+
+    With a target of 10, a cost of 6 and w_(l-1) = 0.5, a bound above 2 thus prunes the plan.
     """
     view = relaxation.view
     target = value * (1 - COMBINATORIAL)  # The constant is the tolerance of 1e-9.
     choices = relaxation.viable_choices(target)
     order = relaxation.enumeration_order(np.arange(len(choices))[::-1], choices)
     remainder_bounds = RemainderBounds(relaxation, order)
-    # By step, the largest weight w of the layers that remain, or 0 if none does.
+    # By step: w_(l-1), the weight of the next layer to be enumerated, or 0 if none remains.
     next_weight = np.append(relaxation.weights[order[1:]], 0)
 
     # These are the sums of each partial plan, over the layers that are enumerated so far.
@@ -204,21 +228,26 @@ def can_beat(relaxation: Lagrangian, value: float) -> bool | None:
         error = np.add.outer(relaxation.error[layer, choices[layer]], error).ravel()
         cost = np.add.outer(view.cost[layer, choices[layer]], cost).ravel()
 
-        # To meet the target, this layer must be ready, and all earlier layers sent, by
-        # `latest_start`. If the earlier layers end at time T, earlier_bound <= next_weight * T.
         latest_start = target * (1 + relaxation.rounding) - cost
         earlier_bound = remainder_bounds.after(step, relaxation.error_limit - error)
         can_send_earlier_layers = earlier_bound <= next_weight[step] * latest_start
-        viable = np.flatnonzero(can_send_earlier_layers & (view.release[layer] < latest_start))
+        is_ready_in_time = view.release[layer] < latest_start
+        viable = np.flatnonzero(can_send_earlier_layers & is_ready_in_time)
 
-        # Keep a plan only if it has less error than all cheaper plans.
-        by_cost = viable[np.argsort(cost[viable], kind="stable")]
-        lowest_error_so_far = np.minimum.accumulate(error[by_cost])
-        pareto_set = by_cost[np.diff(lowest_error_so_far, prepend=np.inf) < 0]
-        error = error[pareto_set]
-        cost = cost[pareto_set]
+        kept = _pareto_set(viable, cost, error)
+        error = error[kept]
+        cost = cost[kept]
 
     return len(error) > 0
+
+
+def _pareto_set(plans: IntArray, cost: FloatArray, error: FloatArray) -> IntArray:
+    """Sort plans by cost, and return those that have less error than all before them."""
+    by_cost = plans[np.argsort(cost[plans], kind="stable")]
+    lowest_error_so_far = np.minimum.accumulate(error[by_cost])
+    lowers_error = np.diff(lowest_error_so_far, prepend=np.inf) < 0
+    kept: IntArray = by_cost[lowers_error]
+    return kept
 
 
 def check_certificate(
@@ -232,8 +261,9 @@ def check_certificate(
     if len(weights) != len(instance.view.layers):
         return refused("certificate-shape", "there must be one weight per layer")
 
-    # `keeps_digits` excludes numbers whose products could underflow or overflow.
+    # The weights must satisfy 0 <= w_1 <= w_2 <= ... <= 1.
     is_rising = (np.diff(weights, prepend=0, append=1) >= 0).all()
+    # `keeps_digits` excludes numbers whose products could underflow or overflow.
     if proof.price < 0 or not is_rising or not keeps_digits(np.append(weights, proof.price)):
         return refused(
             "certificate-price", "the multiplier is invalid, or the weights do not rise from 0 to 1"

@@ -87,7 +87,7 @@ def too_few(instance: JobScheduling, max_executors: int) -> int:
     def may_meet_limit(executors: int) -> bool:
         return max(totals(view, executors * instance.cores)) <= view.allowed
 
-    # The index of the first number that may suffice is one less than that number.
+    # Bisect the numbers 1, 2, ... If 4 is the first that may suffice, its index, 3, is the answer.
     return bisect_left(range(1, max_executors + 1), True, key=may_meet_limit)
 
 
@@ -112,15 +112,27 @@ def check_certificate(instance: JobScheduling, certificate: WorkCertificate) -> 
         if mismatches:
             return CheckedBound(bounds={}, violations=mismatches)
 
+    return _bound_on_objective(instance, executors, min_total)
+
+
+def _bound_on_objective(instance: JobScheduling, executors: int, min_total: int) -> CheckedBound:
+    """Return what follows if no schedule on up to `executors` has a sum below `min_total` ticks."""
+    view = instance.view
     min_mean = lower(view.mean(min_total))
     misses_limit = min_total > view.allowed
     covers_all_executors = executors >= instance.executors
+
+    # Even all the executors that the instance has are too few.
     if misses_limit and covers_all_executors:
         reason = _infeasibility_reason(instance, min_mean)
         return CheckedBound(bounds={}, infeasible=True, reasons=(reason,))
+
+    # The objective is the fewest executors that meet the limit. Only a miss says anything about it.
     if instance.objective == "executors":
-        # The fewest executors that meet the limit are sought. Only a miss says anything about that.
-        return CheckedBound(bounds={"executors": executors + 1 if misses_limit else 1})
+        min_executors = executors + 1 if misses_limit else 1
+        return CheckedBound(bounds={"executors": min_executors})
+
+    # The objective is the mean completion time, and a plan may use all executors.
     if not covers_all_executors:
         where = f"it is valid for {executors} of {instance.executors} executors"
         return refused("certificate-shape", where)
@@ -172,12 +184,8 @@ def totals(view: View, cores: int) -> Totals:
 def completion_alone(view: View, cores: int) -> list[int]:
     """Return a lower bound on the completion time of each job if it has all cores to itself.
 
-    A stage's *head* is the longest path before it, its *tail* the longest path after it, and its
-    *work* the sum of its task times. For any set of a job's stages (Carlier 1987),
-
-        completion time >= min(head) + sum(work) / cores + min(tail).
-
-    The sets tried are the stages with the k largest heads, or tails, for every k.
+    A stage's *head* is the longest path before it, and its *tail* the longest path after it. The
+    bound is the job's longest path, or a `_work_bound` if that is larger.
     """
     # The view numbers parents before their children. `wait` is a delay before the stage.
     stages = view.stages
@@ -193,22 +201,43 @@ def completion_alone(view: View, cores: int) -> list[int]:
 
     bounds = []
     for job_stages in view.stages_of:
-        bound = max(head[index] + length[index] for index in job_stages)
-
-        # The formula is symmetric in heads and tails. Sort by one, and track the other's minimum.
-        for sorted_side, other_side in ((head, tail), (tail, head)):
-            work = 0
-            min_other = bound  # No head or tail exceeds the longest path.
-            for index in sorted(job_stages, key=sorted_side.__getitem__, reverse=True):
-                work += stages[index].work
-                min_other = min(min_other, other_side[index])
-                bound = max(bound, sorted_side[index] + work // cores + min_other)
-        bounds.append(bound)
+        longest_path = max(head[index] + length[index] for index in job_stages)
+        by_heads = _work_bound(stages, job_stages, cores, head=head, tail=tail)
+        # Reversing time swaps heads and tails, and gives the sets with the largest tails.
+        by_tails = _work_bound(stages, job_stages, cores, head=tail, tail=head)
+        bounds.append(max(longest_path, by_heads, by_tails))
     return bounds
 
 
+def _work_bound(
+    stages: list[Node], job_stages: range, cores: int, *, head: list[int], tail: list[int]
+) -> int:
+    """Return a bound on a job's completion time from the work, or total task time, of its stages.
+
+    For any set of its stages (Carlier 1987),
+
+        completion time >= min(head) + sum(work) / cores + min(tail).
+
+    The sets tried are the stages with the k largest heads, for every k.
+    """
+    largest_head_first = sorted(job_stages, key=head.__getitem__, reverse=True)
+    bound = 0
+    work = 0
+    min_tail = tail[largest_head_first[0]]
+    for index in largest_head_first:
+        min_head = head[index]
+        work += stages[index].work
+        min_tail = min(min_tail, tail[index])
+        bound = max(bound, min_head + work // cores + min_tail)
+    return bound
+
+
 def _min_stage_length(stage: Node, cores: int) -> int:
-    """Return a bound on a stage's time: some core runs ceil(k / cores) of its k longest tasks."""
+    """Return a lower bound on a stage's time, from its work per core and from its longest tasks.
+
+    Some core runs ceil(k / cores) of the k longest tasks. With 5 tasks of 10 ticks on 2 cores, one
+    core runs 3 of them, which takes 30 ticks.
+    """
     bound = stage.work // cores
     task_count = 0
     # `runs` lists the tasks as (ticks per task, number of tasks).

@@ -85,9 +85,13 @@ class Replay:
         self.end = [0] * self._job_count
         self.moves = 0
         self._init_queues(instance, plan, in_spark)
-        self._init_cores(instance, plan)
+        self._init_pools(instance, plan)
+        self._init_hold(instance, plan)
+        self._init_reserve(instance, plan)
 
-        # An event is (time, stage, cores): a batch ends or, without cores, the stage becomes ready.
+        # The events are a heap with two kinds of entry:
+        # - (time, stage, []): the stage becomes ready;
+        # - (time, stage, cores): a batch of the stage ends, and releases these cores.
         self._events: list[tuple[int, int, list[int]]] = sorted(
             (view.arrival[stage.job] + stage.wait, number, [])
             for number, stage in enumerate(view.stages)
@@ -111,13 +115,14 @@ class Replay:
         """Set up the order of the jobs, of the stages within a job, and of the tasks."""
         view = instance.view
 
-        # A low priority value goes first. It is 0 under `fifo`, and under `fair` it counts the
-        # running tasks.
+        # The job with the lowest priority value goes first, and ties go to the earlier job.
         if plan.rule == "shortest_work" or plan.rule in _REMAINING_WORK_RULES:
             priorities = view.work
         else:
-            rank = {name: position for position, name in enumerate(plan.order)}
-            priorities = [rank.get(name, 0) for name in view.names]
+            # Under `order` this is the job's place in the plan. `fifo` and `fair` list no jobs, so
+            # all start at 0; `fair` then adds 1 for each running task.
+            place_in_plan = {name: position for position, name in enumerate(plan.order)}
+            priorities = [place_in_plan.get(name, 0) for name in view.names]
 
         # A key encodes (priority, job) as one integer, which compares faster than a pair.
         # With 10 jobs, job 3 at priority 7 has the key 73, and `key % job_count` is the job.
@@ -125,8 +130,8 @@ class Replay:
         self._queue: list[int] = []
         """The sorted keys of the jobs that have a ready task."""
 
-        # Spark prefers the stage that is listed first. With equal ranks the stage's number decides,
-        # which the view assigns by critical path.
+        # Spark ranks a job's stages as they are listed. Otherwise all have rank 0 and their numbers
+        # decide, which puts the stage with the longest path to the job's end first.
         as_listed = in_spark or instance.scheduler == "spark"
         self._stage_rank = [stage.position if as_listed else 0 for stage in view.stages]
         self._ready: list[list[tuple[int, int]]] = [[] for _ in view.names]
@@ -136,26 +141,34 @@ class Replay:
         self._unstarted = [stage.runs[::-1] for stage in view.stages]
         """Per stage: a stack of (task time, number of tasks), with the next tasks on top."""
 
-    def _init_cores(self, instance: JobScheduling, plan: DispatchPlan) -> None:
-        """Set up the pools of cores, and the limits that `hold` and `reserve` put on them."""
+    def _init_pools(self, instance: JobScheduling, plan: DispatchPlan) -> None:
+        """Set up the pools of idle cores: the free pool, and one pool per job.
+
+        All cores start in the free pool. If there is a move delay, a core that ends a task joins
+        the pool of that task's job, and counts as the job's *own*. Otherwise it is free again.
+        """
         cores = plan.executors * instance.cores
         self._free = list(reversed(range(min(cores, instance.tasks))))
-        """A stack of the idle cores that any job can take without a delay."""
-        self._idle: OrderedDict[int, list[int]] = OrderedDict()
-        """The other idle cores, by the job that they ran last; the longest unused pool is first."""
+        """The free pool, as a stack."""
+        self._job_pools: OrderedDict[int, list[int]] = OrderedDict()
+        """The non-empty pools by job; a pool moves to the end whenever it gains cores."""
 
-        self._allowance = [0] * self._job_count
-        """Under `hold`: the further cores that each job may take."""
+    def _init_hold(self, instance: JobScheduling, plan: DispatchPlan) -> None:
+        """Set each job's allowance under `hold`: how many more cores it may add to its own."""
+        self._hold_allowance = [0] * self._job_count
         if plan.rule == "hold" and self._delay > 0:
             # On k cores, a job runs for work / k and causes k * delay of moves. The sum is least
             # at k = sqrt(work / delay), which the plan's `width` scales.
-            self._allowance = [
+            self._hold_allowance = [
                 math.ceil(plan.width * math.sqrt(work / self._delay)) for work in instance.view.work
             ]
 
+    def _init_reserve(self, instance: JobScheduling, plan: DispatchPlan) -> None:
+        """Set up `reserve`, under which a task is long if it exceeds the plan's `short_task`."""
+        cores = plan.executors * instance.cores
         self._short_task = ticks(plan.short_task)
         self._long_allowance = max(1, cores - plan.reserved)
-        """Under `reserve`: the further cores that long tasks may take."""
+        """How many more cores long tasks may take."""
         self._long_batches: list[tuple[int, int]] = []
         """A heap of (end, number of tasks) of the running batches of long tasks."""
         self._maybe_short: list[int] = []
@@ -163,7 +176,8 @@ class Replay:
 
     def _follow_sequence(self, sequencer: Sequencer, steps: list[tuple[int | None, int]]) -> None:
         """Simulate the rule `sequence`, whose steps (stage, core) dispatch one task each."""
-        # The state counts each stage's `started` tasks, and has each core's last job and its end.
+        # `state.started` counts the tasks that each stage has started. `state.cores` has, for each
+        # core, the `job` of its last task and the time `free_at` at which that task ends.
         state = sequencer.empty
         for stage, core in steps:
             assert stage is not None
@@ -187,16 +201,18 @@ class Replay:
         while awaited_stages:
             now, stage, cores = heappop(events)
             job = stages[stage].job
-            if not cores:
+            becomes_ready = not cores
+            if becomes_ready:
                 self._make_ready(job, stage)
             elif self._delay:
-                self._idle.setdefault(job, []).extend(cores)
-                self._idle.move_to_end(job)
+                self._job_pools.setdefault(job, []).extend(cores)
+                self._job_pools.move_to_end(job)
             else:
                 self._free += cores
             if is_fair:
                 self._add_to_priority(job, -len(cores))
 
+            # Each released core has ended one task. After the last, the children's waits begin.
             tasks_left[stage] -= len(cores)
             if tasks_left[stage] == 0:
                 self.end[job] = now
@@ -219,40 +235,43 @@ class Replay:
 
     def _dispatch(self, now: int) -> None:
         """Give all idle cores to the first jobs in the queue."""
-        queue, idle = self._queue, self._idle
-        while queue and (self._free or idle):
+        queue, job_pools = self._queue, self._job_pools
+        while queue and (self._free or job_pools):
             job = queue[0] % self._job_count
             max_tasks = MAX_TASKS  # No instance has more, so this is no limit.
             if self._rule == "fair" and len(queue) > 1:
-                # Each task adds `job_count` to the key. Stop once it passes that of the next job.
+                # Start just enough tasks to put this job behind the next one in the queue. Each
+                # task raises its priority value by 1, and so its key by `job_count`.
                 max_tasks = (queue[1] - queue[0]) // self._job_count + 1
 
             # Prefer the job's own cores, then free ones, and only then move another job's.
-            if job in idle:
+            if job in job_pools:
                 pool = job
             elif self._free:
                 pool = _FREE
             else:
-                pool = next(iter(idle))
+                pool = next(iter(job_pools))
             self._start_batch(now, job, pool, max_tasks)
 
     def _dispatch_reserved(self, now: int) -> None:
         """Dispatch as `_dispatch` does, but keep long tasks within their allowance of cores."""
-        queue, idle = self._queue, self._idle
+        queue, job_pools = self._queue, self._job_pools
         while self._long_batches and self._long_batches[0][0] <= now:
             _, ended_tasks = heappop(self._long_batches)
             self._long_allowance += ended_tasks
 
-        while queue and (self._free or idle):
+        while queue and (self._free or job_pools):
+            # Once long tasks have used up their allowance, only short tasks can start.
             job = queue[0] % self._job_count if self._long_allowance else self._first_short_job()
             if job is None:
                 break
-            if job in idle:
+
+            if job in job_pools:
                 pool = job
             elif self._free:
                 pool = _FREE
             else:
-                pool = next(iter(idle))
+                pool = next(iter(job_pools))
 
             if self._has_short_task(job):
                 self._start_batch(now, job, pool, MAX_TASKS)
@@ -273,40 +292,49 @@ class Replay:
         while self._maybe_short:
             key = heappop(self._maybe_short)
             job = key % self._job_count
-            is_current = key == self._key[job]
+            is_current = key == self._key[job]  # The heap may still hold a job's earlier keys.
             if is_current and self._ready[job] and self._has_short_task(job):
                 return job
         return None
 
     def _dispatch_held(self, now: int) -> None:
         """Let each job use its own idle cores, and take others only within its allowance."""
-        idle, ready = self._idle, self._ready
+        self._serve_queue_within_allowances(now)
+
+        # The jobs that were not reached may still use their own cores.
+        job_pools, ready = self._job_pools, self._ready
+        for job in list(job_pools):
+            while ready[job] and job in job_pools:
+                self._start_batch(now, job, pool=job, max_tasks=MAX_TASKS)
+
+    def _serve_queue_within_allowances(self, now: int) -> None:
+        """Serve the jobs in queue order, until one that may take more cores finds none.
+
+        A job takes its own cores, then free ones, and then those of a *donor*: the job with idle
+        cores that comes last in `_donor_order`, provided that it comes after the taker.
+        """
+        job_pools, ready, allowance = self._job_pools, self._ready, self._hold_allowance
         for key in self._queue.copy():
             job = key % self._job_count
-            while ready[job] and (job in idle or self._allowance[job]):
-                if job in idle:
-                    self._start_batch(now, job, job, MAX_TASKS)
+            while ready[job]:
+                if job in job_pools:
+                    self._start_batch(now, job, pool=job, max_tasks=MAX_TASKS)
+                elif not allowance[job]:
+                    break  # Leave the other cores to the next job.
                 elif self._free:
-                    self._start_batch(now, job, _FREE, self._allowance[job])
+                    self._start_batch(now, job, pool=_FREE, max_tasks=allowance[job])
+                elif not job_pools:
+                    return  # Every core is busy.
                 else:
-                    # Take cores from the job that ranks last, if that ranks after this one.
-                    donor = max(idle, key=self._holding_rank, default=job)
-                    if self._holding_rank(donor) <= self._holding_rank(job):
-                        break
-                    self._start_batch(now, job, donor, self._allowance[job])
+                    donor = max(job_pools, key=self._donor_order)
+                    if self._donor_order(donor) <= self._donor_order(job):
+                        return  # The jobs further back in the queue have no donor either.
+                    self._start_batch(now, job, pool=donor, max_tasks=allowance[job])
 
-            # If this job found no core to take, no job of a later rank will.
-            if ready[job] and self._allowance[job]:
-                break
-
-        # The jobs that the loop did not reach may still use their own cores.
-        for job in list(idle):
-            while ready[job] and job in idle:
-                self._start_batch(now, job, job, MAX_TASKS)
-
-    def _holding_rank(self, job: int) -> float:
-        """Return the rank by which a job keeps its cores: last, once all its tasks have started."""
-        has_unstarted_work = self._key[job] >= self._job_count  # Its priority value is positive.
+    def _donor_order(self, job: int) -> float:
+        """Return the job's key, or infinity if it has started all its tasks and needs no cores."""
+        # The priority value is the unstarted work; if that is zero, the key is just the job.
+        has_unstarted_work = self._key[job] >= self._job_count
         return self._key[job] if has_unstarted_work else math.inf
 
     def _start_batch(self, now: int, job: int, pool: int, max_tasks: int) -> tuple[int, int]:
@@ -319,21 +347,22 @@ class Replay:
         runs = self._unstarted[stage]
         task_time, equal_tasks = runs.pop()
 
-        pool_cores = self._free if pool == _FREE else self._idle[pool]
+        pool_cores = self._free if pool == _FREE else self._job_pools[pool]
         count = min(equal_tasks, len(pool_cores), max_tasks)
         cores = pool_cores[-count:]
         del pool_cores[-count:]
-        if not pool_cores:
-            self._idle.pop(pool, None)
+        if not pool_cores and pool != _FREE:
+            del self._job_pools[pool]
 
-        # New cores count against the job's allowance, and those of another job must move first.
         start = now
-        if pool != job:
-            self._allowance[job] -= count
-            if pool != _FREE:
-                self._allowance[pool] += count
-                self.moves += count
-                start += self._delay
+        if pool == _FREE:
+            self._hold_allowance[job] -= count
+        elif pool != job:
+            # The cores move from another job, which may replace them later.
+            self._hold_allowance[job] -= count
+            self._hold_allowance[pool] += count
+            self.moves += count
+            start += self._delay
         end = start + task_time
         heappush(self._events, (end, stage, cores))
         if self._records_batches:

@@ -28,14 +28,16 @@ from planner.models.model_placement.view import (
 
 
 def fewest_copies(view: View) -> tuple[IntArray, FloatArray]:
-    """Return the model and the share of each copy, in the division that is cheapest at any prices.
+    """Return the model and the share of each copy, with copies sorted by model.
 
-    A copy has a fixed cost plus a cost per share. That is concave, so the minimum is at a vertex:
-    copies that each fill a node's time, one copy with the rest, and idle ones up to `replicas`.
-    For example, work for 2.5 nodes gives the shares 0.4, 0.4 and 0.2. Copies are sorted by model.
+    Each model gets copies that fill a node's time, one copy with the rest, and idle copies up to
+    its `replicas`. For example, work for 2.5 nodes gives the shares 0.4, 0.4 and 0.2.
+
+    No other division is cheaper, whatever the prices of the resources. A copy has a fixed cost plus
+    a cost per share, so the total is concave in the shares and has its minimum at such a vertex.
     """
     node_time = view.capacity[0, TIME] * SLACK  # It is the same on all nodes.
-    max_share = node_time / view.work.clip(node_time)
+    max_share = node_time / np.maximum(view.work, node_time)  # 1 if one node can do all the work.
     if view.work.sum() > node_time * len(view.nodes):
         max_share[:] = 1  # There is no plan, and the number of copies could be huge.
 
@@ -62,50 +64,79 @@ def relaxation(view: View) -> Knapsack:
     model, share = fewest_copies(view)
     _, first_node, nodes_of_kind = np.unique(view.kind, return_index=True, return_counts=True)
     kinds = len(first_node)
-
-    # The capacity [K, 4] of one node. It holds no more models than the smallest ones that fit.
-    capacity = view.capacity[first_node] * SLACK
-    max_models = np.searchsorted(np.sort(view.size).cumsum(), capacity[:, MEMORY], side="right")
-    capacity[:, SLOTS] = np.minimum(view.capacity[first_node, SLOTS], max_models)
-    option_capacity = np.tile(capacity, (2, 1))  # [2 K, 4]
+    capacity = _node_capacity(view, first_node)  # [K, 4]
 
     # The uses [copies, 2 K, 4] of each option, and the waiting [copies, 2 K] for a share of one.
     resident_uses = view.uses(model, share, resident=1)
     on_demand_uses = view.uses(model, share, resident=0)
     uses = np.stack([resident_uses, on_demand_uses], axis=1).repeat(kinds, axis=1)
-    waiting = np.c_[np.zeros((len(model), kinds)), view.on_demand_waiting[model]]
+    resident_waiting = np.zeros((len(model), kinds))
+    waiting = np.hstack([resident_waiting, view.on_demand_waiting[model]])
 
-    # A copy must fit a single node; its share already fits the node's time. A model has no option
-    # at all if fewer nodes can hold it than it needs replicas.
+    # A copy must fit a single node; its share already fits the node's time.
+    option_capacity = np.vstack([capacity, capacity])  # [2 K, 4]
     fits_node = (uses <= option_capacity)[:, :, [MEMORY, SLOTS, HOST]].all(axis=2)
     allowed = fits_node & np.isfinite(waiting)
-    possible_replicas = allowed[:, :kinds] @ nodes_of_kind
+
+    # A model has no option at all if fewer nodes can hold it than it needs replicas.
+    may_be_resident = allowed[:, :kinds]
+    possible_replicas = may_be_resident @ nodes_of_kind
     allowed[possible_replicas < view.replicas[model]] = False
 
-    # The budget to which each use is charged. An unlimited resource gets no uses and no budget.
-    budget_index = np.arange(RESOURCES * kinds).reshape(kinds, RESOURCES)
-    charged_to = np.tile(budget_index, (2, 1))
-    is_limited = np.isfinite(option_capacity)
-
-    if view.pins.any():
-        # A model's first copies are its pinned ones, and always take memory and a slot on the kind
-        # of their node. Their time may go to any kind, as another copy might serve the requests.
-        pinned_model, pinned_node = np.nonzero(view.pins)
-        pinned_copy = np.searchsorted(model, pinned_model) + _position_in_run(pinned_model)
-        pinned_budgets = budget_index[view.kind[pinned_node], ON_GPU]
-        charged_to = np.tile(charged_to, (len(model), 1, 1))  # [copies, 2 K, 4]
-        charged_to[pinned_copy, :, ON_GPU] = pinned_budgets[:, None, :]
-        is_limited = np.isfinite(capacity).ravel()[charged_to]
-
+    # Nor has a copy that is pinned to a node whose pins do not fit.
+    pinned_copy, pinned_node = _pinned_copies(view, model)
+    if len(pinned_copy):
         is_node_overfilled = overfilled_by_pins(view)[pinned_node].any(axis=1)
         allowed[pinned_copy[is_node_overfilled]] = False
 
+    # An unlimited resource gets no uses and a budget of zero, so its price has no effect.
+    charged_to = _budget_of_each_use(kinds, len(model), pinned_copy, view.kind[pinned_node])
+    is_budget_limited = np.isfinite(capacity).ravel()
     return Knapsack(
         cost=np.where(allowed, np.nan_to_num(waiting) * share[:, None], np.inf),
-        uses=np.where(is_limited, uses, 0.0),
+        uses=np.where(is_budget_limited[charged_to], uses, 0.0),
         budgets=np.nan_to_num(capacity * nodes_of_kind[:, None], posinf=0).ravel(),
         charged_to=charged_to,
     )
+
+
+def _node_capacity(view: View, nodes: IntArray) -> FloatArray:
+    """Return the capacities [nodes, 4], with no more slots than the memory could fill."""
+    capacity: FloatArray = view.capacity[nodes] * SLACK
+
+    # A node holds the most models if it takes the smallest ones.
+    smallest_totals = np.sort(view.size).cumsum()
+    max_models = np.searchsorted(smallest_totals, capacity[:, MEMORY], side="right")
+    capacity[:, SLOTS] = np.minimum(view.capacity[nodes, SLOTS], max_models)
+    return capacity
+
+
+def _pinned_copies(view: View, model_of_copy: IntArray) -> tuple[IntArray, IntArray]:
+    """Return the copy and the node of each pin. A model's pins take its first copies in turn."""
+    pinned_model, pinned_node = np.nonzero(view.pins)
+    first_copy = np.searchsorted(model_of_copy, pinned_model)
+    return first_copy + _position_in_run(pinned_model), pinned_node
+
+
+def _budget_of_each_use(
+    kinds: int, copies: int, pinned_copy: IntArray, pinned_kind: IntArray
+) -> IntArray:
+    """Return the index of the budget to which each use is charged.
+
+    The shape is [2 K, 4] if all copies are charged alike, and [copies, 2 K, 4] if some are pinned.
+    """
+    # Both options on a kind, resident and on demand, use the budgets of that kind.
+    by_kind = np.arange(RESOURCES * kinds).reshape(kinds, RESOURCES)
+    by_option = np.vstack([by_kind, by_kind])
+    if not len(pinned_copy):
+        return by_option
+
+    # Under every option, a pinned copy takes memory and a slot on the kind of its node. Its time
+    # still follows the option, as a copy on another kind might serve the requests.
+    by_copy = np.tile(by_option, (copies, 1, 1))
+    pinned_budgets = by_kind[pinned_kind, ON_GPU]
+    by_copy[pinned_copy, :, ON_GPU] = pinned_budgets[:, None, :]
+    return by_copy
 
 
 def pinned_use(view: View) -> FloatArray:
@@ -131,6 +162,9 @@ def fewest_nodes(view: View) -> int:
 
     # Row i has, for each resource, the total of the i + 1 nodes that have most of it.
     largest_totals = np.sort(view.capacity * SLACK, axis=0)[::-1].cumsum(axis=0)
-    is_too_few = (largest_totals < uses.sum(axis=0)).any(axis=1)
+    falls_short = (largest_totals < uses.sum(axis=0)).any(axis=1)
+    # The totals rise, so if k rows fall short, k nodes are too few.
+    nodes_for_resources = falls_short.sum() + 1
+
     nodes_with_pins = view.pins.any(axis=0).sum()
-    return int(max(is_too_few.sum() + 1, view.replicas.max(), nodes_with_pins))
+    return int(max(nodes_for_resources, view.replicas.max(), nodes_with_pins))

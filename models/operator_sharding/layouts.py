@@ -37,6 +37,8 @@ OUTPUT = -1
 """The slot of an operator's output. Its operands have the slots 0, 1, ..."""
 
 _SYNONYMS = {"R": "B", "Replicate": "B", "repeat": "B", "broadcast": "B", "Partial": "P"}
+_PUNCTUATION = re.compile(r"\(dim=|\(sum\)|[()\[\]]")
+"""What a written layout may add to its entries: `(dim=`, `(sum)`, and brackets."""
 _ORDER_SUFFIXES = ("1", "2", "3", "4")
 _NO_SUFFIX = 5
 """In a written layout, the suffix `.1` of `S0.1` says that this entry splits its axis first. An
@@ -131,12 +133,12 @@ def every_layout(lengths: dict[str, int], mesh_sizes: Shape) -> Iterator[Layout]
         if is_uneven:
             continue
 
-        # The mesh dimensions that split the same axis can do so in any order.
-        for permutations in itertools.product(
-            *map(itertools.permutations, dimensions_by_symbol.values())
-        ):
+        # The mesh dimensions that split the same axis can do so in any sequence, and each axis
+        # picks its sequence independently.
+        sequences_by_axis = map(itertools.permutations, dimensions_by_symbol.values())
+        for sequence_of_each_axis in itertools.product(*sequences_by_axis):
             orders = [0] * len(chosen)
-            for dimensions in permutations:
+            for dimensions in sequence_of_each_axis:
                 for order, dimension in enumerate(dimensions):
                     orders[dimension] = order
             yield tuple(zip(chosen, orders, strict=True))
@@ -147,12 +149,12 @@ def placement(form: Form, signature: Layout, slot: int) -> Layout:
     letters = form.letters[slot]
     entries = []
     for symbol, order in signature:
-        if symbol in letters:
+        if symbol in letters:  # The operator splits an axis that this tensor has.
             entries.append((f"S{letters.index(symbol)}", order))
         elif slot == OUTPUT:
             # Splitting a contracted axis, or taking a partial operand, leaves a partial sum.
             entries.append(B if symbol == "B" else P)
-        elif symbol in ("P", f"P{slot}"):
+        elif symbol in ("P", f"P{slot}"):  # The operator takes this operand as a partial sum.
             entries.append(P)
         else:
             entries.append(B)
@@ -197,42 +199,69 @@ def parse(written: str, lengths: dict[str, int], letters: str, mesh_sizes: Shape
     its number or by its letter in `letters`. A single entry applies to every mesh dimension.
     Raises `ValueError` with a message for the user.
     """
-    # Remove the punctuation: `(Shard(dim=0), Partial(sum))` gives `Shard0` and `Partial`.
-    entries = re.sub(r"\(dim=|\(sum\)|[()\[\]]", "", written).replace(",", " ").split()
-    if len(entries) == 1:
-        entries *= len(mesh_sizes)
-    if len(entries) != len(mesh_sizes):
-        raise ValueError(
-            f"`{written}` has {len(entries)} entries, but the mesh has {len(mesh_sizes)} dimensions"
-        )
+    entries = _entries(written, len(mesh_sizes))
 
     # A placement names an axis by number and a signature by letter, so translate both ways.
     synonyms = dict(_SYNONYMS)
     for axis, letter in enumerate(letters):
         synonyms |= {letter: f"S{axis}", f"S{axis}": letter}
 
-    # For each mesh dimension, read its symbol and the number of its suffix.
     with_suffixes = []
     for entry, size in zip(entries, mesh_sizes, strict=True):
-        # `Shard0` becomes `S0`, and `Sh` becomes the letter `h`.
-        name, _, suffix = re.sub("^S(?=[a-z]$)", "", entry.replace("Shard", "S")).partition(".")
+        name, suffix = _name_and_suffix(entry)
         symbol = name if name in lengths else synonyms.get(name, name)
         if symbol not in lengths or suffix not in ("", *_ORDER_SUFFIXES):
             raise ValueError(f"`{entry}` is not one of {', '.join(lengths)}")
-        with_suffixes.append((symbol if size > 1 else "B", int(suffix or _NO_SUFFIX)))
+        if size == 1:
+            symbol = "B"  # A single device splits nothing.
+        with_suffixes.append((symbol, int(suffix or _NO_SUFFIX)))
 
-    # Turn the suffixes into the orders 0, 1, ... of each axis, and check that shards are even.
+    layout = _with_consecutive_orders(tuple(with_suffixes))
+    _require_even_shards(layout, lengths, mesh_sizes)
+    return layout
+
+
+def _entries(written: str, dimensions: int) -> list[str]:
+    """Split a written layout into one entry per mesh dimension, without punctuation.
+
+    For example, `(Shard(dim=0), Partial(sum))` gives `Shard0` and `Partial`.
+    """
+    entries = _PUNCTUATION.sub("", written).replace(",", " ").split()
+    if len(entries) == 1:
+        entries *= dimensions
+    if len(entries) != dimensions:
+        raise ValueError(
+            f"`{written}` has {len(entries)} entries, but the mesh has {dimensions} dimensions"
+        )
+    return entries
+
+
+def _name_and_suffix(entry: str) -> tuple[str, str]:
+    """Return the two parts of an entry: `Shard0.2` gives ("S0", "2"), and `Sh` gives ("h", "")."""
+    short = entry.replace("Shard", "S")
+    if re.fullmatch("S[a-z]", short):
+        short = short.removeprefix("S")
+    name, _, suffix = short.partition(".")
+    return name, suffix
+
+
+def _with_consecutive_orders(with_suffixes: Layout) -> Layout:
+    """Turn suffixes into orders from 0: (("S0", 5), ("S0", 2)) gives (("S0", 1), ("S0", 0))."""
     layout = []
     for dimension, (symbol, _) in enumerate(with_suffixes):
-        splitters = dimensions_with(tuple(with_suffixes), symbol)
-        shards = math.prod(mesh_sizes[splitter] for splitter in splitters)
+        order = dimensions_with(with_suffixes, symbol).index(dimension) if is_split(symbol) else 0
+        layout.append((symbol, order))
+    return tuple(layout)
+
+
+def _require_even_shards(layout: Layout, lengths: dict[str, int], mesh_sizes: Shape) -> None:
+    for symbol in symbols(layout):
+        shards = math.prod(mesh_sizes[dimension] for dimension in dimensions_with(layout, symbol))
         if lengths[symbol] % shards:
             raise ValueError(
                 f"`{symbol}` has length {lengths[symbol]} and cannot be split into {shards} equal "
                 "shards"
             )
-        layout.append((symbol, splitters.index(dimension) if is_split(symbol) else 0))
-    return tuple(layout)
 
 
 def matches(layout: Layout, pin: Layout) -> bool:

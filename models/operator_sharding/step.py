@@ -29,8 +29,9 @@ from planner.models.operator_sharding.layouts import OUTPUT, Layout
 from planner.models.operator_sharding.resharding import Path, Router, block_shape
 from planner.models.operator_sharding.view import View
 
-_Transfers = dict[tuple[str, Layout, Layout], int]
-"""How often per step a tensor is needed, by (phase, source placement, target placement)."""
+_MoveCounts = dict[tuple[str, Layout, Layout], int]
+"""How often per step a tensor moves, by (phase, source placement, target placement). An entry whose
+source equals its target stands for no move."""
 
 
 class Move(NamedTuple):
@@ -139,12 +140,13 @@ class Sharding:
         )
 
         inside, sent = self._inner_collectives(node, operand_bytes[0])
-        # `form.passes` counts the forward passes: 2 with recomputation, otherwise 1. `BACKWARD` has
-        # the time of a backward pass as a multiple of a forward pass, by kind of operator.
+        forward_passes = form.passes  # 2 with recomputation, otherwise 1.
         if view.training is None:
-            return Work(forward_seconds * form.passes, inside, sent, tensor_bytes)
-        compute = forward_seconds * (form.passes + BACKWARD.get(form.kind, 1.0))
-        return Work(compute, inside, sent, 2 * tensor_bytes)
+            return Work(forward_seconds * forward_passes, inside, sent, working=tensor_bytes)
+
+        backward_per_forward = BACKWARD.get(form.kind, 1.0)  # The ratio of their times.
+        compute = forward_seconds * (forward_passes + backward_per_forward)
+        return Work(compute, inside, sent, working=2 * tensor_bytes)
 
     def _inner_collectives(self, node: Node, operand_bytes: float) -> tuple[float, list[float]]:
         """Return the seconds of an operator's own collectives, and the bytes per mesh dimension.
@@ -161,26 +163,36 @@ class Sharding:
         seconds = 0.0
         sent = [0.0] * len(view.sizes)
         for dimension in layouts.dimensions_with(self.chosen[node], form.axis):
-            link = view.mesh[dimension]  # Its `size` is the number of devices along it.
+            link = view.mesh[dimension]
+            devices = link.size
             rounds = 0
             if form.kind == "aggregate":
                 # A graph neural network aggregates over neighbours. In each pass, a vertex is sent
                 # to the other partitions that need it, of which there are `halo` on average.
-                rounds = all_passes * (link.size - 1)
+                rounds = all_passes * (devices - 1)
                 sent[dimension] = all_passes * form.halo * operand_bytes
             elif form.kind in ("norm", "cross_entropy"):
-                # Ring all-reduces add up one statistic per row. The rows are the first operand's
-                # local block without `form.axis`; `form.letters[0]` names that operand's axes.
-                row_shape = block_shape(form.shapes[0], self.placement(node, 0), view.sizes)
-                del row_shape[form.letters[0].index(form.axis)]
+                # Each all-reduce adds up one statistic per row, of `ROW_BYTES` bytes. On a ring of
+                # n devices it takes 2 (n - 1) rounds, each of which sends 1 / n of the data.
                 if form.kind == "norm":
                     all_reduces = all_passes
                 else:
-                    all_reduces = CROSS_ENTROPY_REDUCTIONS * form.passes
-                rounds = all_reduces * 2 * (link.size - 1)
-                sent[dimension] = rounds * math.prod(row_shape) * ROW_BYTES / link.size
+                    all_reduces = CROSS_ENTROPY_REDUCTIONS * form.passes  # Forward only.
+                rounds = all_reduces * 2 * (devices - 1)
+                sent[dimension] = rounds * self._local_rows(node) * ROW_BYTES / devices
             seconds += rounds * link.latency + sent[dimension] / link.bandwidth
         return seconds, sent
+
+    def _local_rows(self, node: Node) -> int:
+        """Return the rows of the first operand on a device, where a row runs along `form.axis`.
+
+        For example, a block [batch 4, sequence 128, features 512] has 4 x 128 rows for a norm.
+        """
+        form = node.form
+        local_shape = block_shape(form.shapes[0], self.placement(node, 0), self.view.sizes)
+        axis_names = form.letters[0]
+        del local_shape[axis_names.index(form.axis)]
+        return math.prod(local_shape)
 
     def moves(self, tensors: Iterable[Tensor]) -> Iterator[Move]:
         """Yield the reshardings of these tensors and their gradients.
@@ -191,14 +203,14 @@ class Sharding:
         for tensor in tensors:
             exposed_share = 1.0
             if tensor.role == "parameter":
-                transfers = self._parameter_transfers(tensor)
+                counts = self._parameter_move_counts(tensor)
                 if training:
                     # `hidden` is the share of this communication that overlaps with compute.
                     exposed_share = 1 - training.hidden
             else:
-                transfers = self._activation_transfers(tensor)
+                counts = self._activation_move_counts(tensor)
 
-            for (phase, source, target), times in transfers.items():
+            for (phase, source, target), times in counts.items():
                 if source == target:
                     continue
                 # A gradient may be sent at a higher precision than its parameter.
@@ -209,69 +221,78 @@ class Sharding:
                 exposed = exposed_share * seconds
                 yield Move(tensor, phase, source, target, times, path, seconds, exposed)
 
-    def _parameter_transfers(self, parameter: Tensor) -> _Transfers:
+    def _parameter_move_counts(self, parameter: Tensor) -> _MoveCounts:
+        """Count the gathers of a parameter, and in training the moves to and from its state."""
         training = self.view.training
         readers = self.readers(parameter)
         home = self.home(parameter)
-        transfers = {("gather", home, self.placement(node, slot)): 1 for node, slot in readers}
+        counts = {("gather", home, self.placement(node, slot)): 1 for node, slot in readers}
         if training is None:
-            return transfers
+            return counts
 
         # A gathered copy that was freed must be gathered again for the backward pass.
         if not training.keep_gathered:
             for node, slot in readers:
                 if node.saves[slot]:  # The backward pass needs this operand.
-                    transfers["gather", home, self.placement(node, slot)] = 2
+                    counts["gather", home, self.placement(node, slot)] = 2
 
         # Gradients go to the optimizer state, and the updated values return from there.
         state = self.states[parameter]
         for node, slot in readers:
-            transfers["gradient", self.gradient(node, slot), state] = 1
-        transfers["update", state, home] = 1
-        return transfers
+            counts["gradient", self.gradient(node, slot), state] = 1
+        counts["update", state, home] = 1
+        return counts
 
-    def _activation_transfers(self, tensor: Tensor) -> _Transfers:
+    def _activation_move_counts(self, tensor: Tensor) -> _MoveCounts:
+        """Count the moves of an input or activation to its readers, and of its gradient back."""
         readers = self.readers(tensor)
         home = self.home(tensor)
         forward_passes = max((node.form.passes for node, _ in readers), default=1)
 
-        # A pinned tensor goes to its readers by way of the pinned placement.
-        pinned = self.view.pins.get(tensor, home)
-        transfers = {("forward", home, pinned): forward_passes}
+        # The readers get the tensor from its home, or by way of its pinned placement if it has one.
+        read_from = self.view.pins.get(tensor, home)
+        counts = {("forward", home, read_from): forward_passes}
         for node, slot in readers:
-            transfers["forward", pinned, self.placement(node, slot)] = forward_passes
+            counts["forward", read_from, self.placement(node, slot)] = forward_passes
 
         # Inputs have no producer, and need no gradient.
         if self.view.training and tensor.producer is not None:
             target = self.gradient(self.view.nodes[tensor.producer], OUTPUT)
             for node, slot in readers:
-                transfers["backward", self.gradient(node, slot), target] = 1
-        return transfers
+                counts["backward", self.gradient(node, slot), target] = 1
+        return counts
 
     def resident(self, tensor: Tensor, *, in_megatron: bool = False) -> Resident:
         """Return the bytes that a tensor keeps on a device; see `memory` for `in_megatron`."""
         saved_placements = {
             self.placement(node, slot) for node, slot in self.readers(tensor) if node.saves[slot]
         }
-        # A regathered activation is saved only as it was produced, and is gathered again later.
+        if tensor.role == "parameter":
+            return self._resident_parameter(tensor, saved_placements)
+
+        # Under Megatron-LM's sequence parallelism, a norm's output is *regathered*: it is saved
+        # only as it was produced, and gathered again for the backward pass.
         if saved_placements and self.view.is_regathered(tensor, in_megatron=in_megatron):
             saved_placements = {self.home(tensor)}
-        if tensor.role != "parameter":
-            saved = math.fsum(self.local_bytes(tensor, copy) for copy in saved_placements)
-            return Resident(saved=saved)
+        saved = math.fsum(self.local_bytes(tensor, copy) for copy in saved_placements)
+        return Resident(saved=saved)
 
+    def _resident_parameter(self, parameter: Tensor, needed_in_backward: set[Layout]) -> Resident:
+        """Return the bytes of a parameter's stored and gathered copies, and of its state."""
         training = self.view.training
-        copies = {self.chosen[tensor]}
-        state_bytes = 0.0
-        if training is not None:
-            if training.keep_gathered:
-                copies |= saved_placements
-            # Of the state's bytes per element, some are sharded by the state's own placement, and
-            # the others like the parameter, as Megatron-LM's gradient buffer is.
-            widths = self.view.state_widths(tensor)
-            state_bytes = self.local_elements(tensor, self.states[tensor]) * widths.with_state
-            state_bytes += self.local_elements(tensor, self.chosen[tensor]) * widths.with_parameter
-        parameter_bytes = math.fsum(self.local_bytes(tensor, copy) for copy in copies)
+        stored = self.chosen[parameter]
+        copies = {stored}
+        if training is not None and training.keep_gathered:
+            copies |= needed_in_backward
+        parameter_bytes = math.fsum(self.local_bytes(parameter, copy) for copy in copies)
+        if training is None:
+            return Resident(parameters=parameter_bytes)
+
+        # Of the state's bytes per element, some are sharded by the state's own placement, and the
+        # others like the parameter, as Megatron-LM's gradient buffer is.
+        widths = self.view.state_widths(parameter)
+        state_bytes = self.local_elements(parameter, self.states[parameter]) * widths.with_state
+        state_bytes += self.local_elements(parameter, stored) * widths.with_parameter
         return Resident(parameters=parameter_bytes, states=state_bytes)
 
     def memory(self, *, in_megatron: bool = False) -> dict[str, float]:

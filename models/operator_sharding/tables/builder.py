@@ -1,13 +1,12 @@
 """Builds the variables and the cost tables of the sharding problem from the computation graph.
 
 A tensor's *placement* says how it lies on the device mesh. An operator's *signature* determines the
-placements of its operands and output (`layouts.placement`), and of their gradients
-(`layouts.gradient`). There is a *variable* for each signature, for each parameter's placement, and
-in training for that of its gradient and optimizer state (its *state*).
+placements of its operands and output, and of their gradients. There is a *variable* for each
+signature and for each parameter's placement; its *domain* lists the layouts that it can take.
 
 A *term* is a table of the seconds to reshard a tensor, or of the bytes to save it for the backward
-pass. Its rows are the placements at the tensor's *source*, and its columns those that its *readers*
-need. A *pin* is a placement that the user has fixed.
+pass. Its rows are the placements at the tensor's *source*, and its columns those at its *readers*.
+These roles stay the same for a gradient, although it flows from the readers to the source.
 
 Equal arrays are built once and shared, since the solvers recognise repeated work by `id`.
 """
@@ -47,6 +46,7 @@ class _Draft(NamedTuple):
     """A term before its table is computed."""
 
     name: str
+    """The phase of a resharding, such as `forward` or `gather`, or `saved` for a table of bytes."""
     factor: float
     """Multiplies the time of a resharding: its repetitions, times the share that is not hidden."""
     source: _Side
@@ -61,7 +61,9 @@ class _Builder:
         self.memo = Memo()
         self.variables: list[Variable] = []
         self.index_of: dict[Node | Tensor, int] = {}
-        """The variable of each operator and parameter. A parameter's state has the next index."""
+        """The variable of each operator and parameter."""
+        self.state_index_of: dict[Tensor, int] = {}
+        """In training, the variable for each parameter's *state*: gradient and optimizer state."""
 
         for node in view.nodes:
             for parameter in node.parameters:
@@ -77,11 +79,14 @@ class _Builder:
         self.index_of[owner] = len(self.variables)
         self.variables.append(self._variable(owner, is_state=False))
         if isinstance(owner, Tensor) and self.view.training:
+            self.state_index_of[owner] = len(self.variables)
             self.variables.append(self._variable(owner, is_state=True))
 
     def _variable(self, owner: Node | Tensor, *, is_state: bool) -> Variable:
-        # Owners that share a domain object differ at most in their element size.
         domain = self.view.domain(owner, is_state=is_state)
+
+        # Equivalent owners share one domain object, and differ at most in their bytes per element.
+        # `memo.once(key, function, *arguments)` calls the function only for a new key.
         width = owner.width if isinstance(owner, Tensor) else None
         arrays = self.memo.once((id(domain), width), self._unary_costs, owner, is_state, domain)
         return Variable(owner, is_state, domain, *arrays)
@@ -89,7 +94,7 @@ class _Builder:
     def _unary_costs(
         self, owner: Node | Tensor, is_state: bool, domain: tuple[Layout, ...]
     ) -> tuple[FloatArray, FloatArray, FloatArray]:
-        """Return the arrays `seconds`, `resident` and `working` of a variable."""
+        """Return the seconds, resident bytes and working-set bytes of each value of a variable."""
         view = self.view
         zeros = np.zeros(len(domain))
         if isinstance(owner, Node):
@@ -97,9 +102,10 @@ class _Builder:
             seconds, working = np.array(by_signature).T
             return seconds, zeros, working
 
-        # Some bytes of the gradient and optimizer state may be sharded like the parameter itself.
-        state = view.state_widths(owner)
-        width = state.with_state if is_state else owner.width + state.with_parameter
+        # Count the bytes per element that this variable shards. Those of the state follow the
+        # state's placement, except for a part that may be sharded like the parameter itself.
+        state_widths = view.state_widths(owner)
+        width = state_widths.with_state if is_state else owner.width + state_widths.with_parameter
         resident = [
             math.prod(owner.shape) // layouts.shard_count(placement, view.sizes) * width
             for placement in domain
@@ -109,7 +115,10 @@ class _Builder:
     def _operator_side(
         self, rule: Callable[[Form, Layout, int], Layout], node_index: int, slot: int
     ) -> _Side:
-        """Return the side of an operator; `rule` derives a placement from each signature."""
+        """Return the side of an operator's operand number `slot`, or of its `OUTPUT`.
+
+        `rule` is `layouts.placement` for the tensor itself, or `layouts.gradient` for its gradient.
+        """
         node = self.view.nodes[node_index]
         variable = self.index_of[node]
         domain = self.variables[variable].domain
@@ -129,31 +138,40 @@ class _Builder:
         pairs = zip(readers, tensor.readers, strict=True)
         return [side for side, (index, slot) in pairs if self.view.nodes[index].saves[slot]]
 
-    def _constant(self, host: _Side, placement: Layout) -> _Side:
-        """Return a side with a fixed placement.
+    def _fixed_side(self, placement: Layout, *, beside: _Side) -> _Side:
+        """Return a side whose placement depends on no variable.
 
-        Every side needs a variable, so it takes that of `host`, with one placement for all values.
+        Every side must name a variable. This one borrows that of `beside`, another side of the same
+        term, and has the same placement for all its values.
         """
-        count = len(host.placements)
+        count = len(beside.placements)
         placements = self.memo.once((placement, count), lambda: (placement,) * count)
-        return _Side(host.variable, placements)
+        return _Side(beside.variable, placements)
 
     def terms(self, tensor: Tensor) -> Iterator[Term]:
+        """Yield the terms of a tensor, except those without readers."""
         if tensor.role == "parameter":
             drafts = self._parameter_drafts(tensor)
+        elif tensor.producer is None:
+            drafts = self._input_drafts(tensor)
         else:
-            drafts = self._activation_drafts(tensor)
+            drafts = self._activation_drafts(tensor, tensor.producer)
 
         for draft in drafts:
-            if not draft.readers:
-                continue
-            sides = [draft.source, *draft.readers]
-            side_ids = [id(side.placements) for side in sides]
-            key = (draft.name, draft.factor, tensor.shape, tensor.width, *side_ids)
-            table, positions = self.memo.once(key, self._table, tensor, draft)
-            variables = [side.variable for side in sides]
-            source, *readers = map(End, variables, positions)
-            yield Term(draft.name, tensor, source, tuple(readers), table)
+            if draft.readers:
+                yield self._term(tensor, draft)
+
+    def _term(self, tensor: Tensor, draft: _Draft) -> Term:
+        # The key leaves out the variables, so that identical layers share one table.
+        sides = [draft.source, *draft.readers]
+        side_ids = [id(side.placements) for side in sides]
+        key = (draft.name, draft.factor, tensor.shape, tensor.width, *side_ids)
+        table, positions = self.memo.once(key, self._table, tensor, draft)
+
+        # An `End` is a side whose placements are replaced by their rows or columns in the table.
+        variables = [side.variable for side in sides]
+        source, *readers = map(End, variables, positions)
+        return Term(draft.name, tensor, source, tuple(readers), table)
 
     def _parameter_drafts(self, parameter: Tensor) -> Iterator[_Draft]:
         training = self.view.training
@@ -164,54 +182,84 @@ class _Builder:
             yield _Draft("gather", 1, stored, readers)
             return
 
-        # The backward pass needs the gathered parameter too, so it is kept or gathered twice.
+        # The backward pass may need the gathered parameter too, so it is kept or gathered again.
         exposed = 1 - training.hidden  # The share that does not overlap with compute.
         backward_readers = self._saving_readers(parameter, readers)
         if training.keep_gathered:
             yield _Draft("gather", exposed, stored, readers)
             yield _Draft("saved", exposed, stored, backward_readers)
         elif len(backward_readers) == len(readers):
+            # Both passes have the same readers, so one term counts both gathers.
             yield _Draft("gather", 2 * exposed, stored, readers)
         else:
             yield _Draft("gather", exposed, stored, readers)
             yield _Draft("gather", exposed, stored, backward_readers)
 
         # Gradients go to the optimizer state, and the updated values return from there.
-        state = _Side(index + 1, self.variables[index + 1].domain)
+        state_index = self.state_index_of[parameter]
+        state = _Side(state_index, self.variables[state_index].domain)
         yield _Draft("gradient", exposed, state, self._reader_sides(layouts.gradient, parameter))
         yield _Draft("update", exposed, state, [stored])
 
-    def _activation_drafts(self, tensor: Tensor) -> Iterator[_Draft]:
-        view = self.view
-        pin = view.pins.get(tensor)
+    def _input_drafts(self, tensor: Tensor) -> Iterator[_Draft]:
+        """Yield the drafts of an input, which has no producer and no gradient."""
         readers = self._reader_sides(layouts.placement, tensor)
-        passes = max((view.nodes[index].form.passes for index, _ in tensor.readers), default=1)
-
-        # A pinned tensor goes from its producer to the pinned placement, and then to its readers.
-        if tensor.producer is not None:
-            producer = self._operator_side(layouts.placement, tensor.producer, OUTPUT)
-            targets = [self._constant(producer, pin)] if pin else readers
-            yield _Draft("forward", passes, producer, targets)
-            if view.training:
-                gradient = self._operator_side(layouts.gradient, tensor.producer, OUTPUT)
-                yield _Draft("backward", 1, gradient, self._reader_sides(layouts.gradient, tensor))
-        if pin and readers:
-            yield _Draft("forward", passes, self._constant(readers[0], pin), readers)
-        elif tensor.producer is None:
-            # An unpinned input is replicated. Slicing it is free, so readers have nothing to share.
+        passes = self._forward_passes(tensor)
+        pin = self.view.pins.get(tensor)  # The placement that the user has fixed, if any.
+        if pin:
+            yield from self._drafts_from_pin(pin, passes, readers)
+        else:
+            # The input is replicated. Slicing it is free, so readers have no cost to share, and
+            # each can have a term of its own.
             for reader in readers:
-                yield _Draft("forward", passes, self._constant(reader, view.everywhere), [reader])
+                replicated = self._fixed_side(self.view.everywhere, beside=reader)
+                yield _Draft("forward", passes, replicated, [reader])
+
+        yield from self._saved_drafts(self._saving_readers(tensor, readers))
+
+    def _activation_drafts(self, tensor: Tensor, producer_index: int) -> Iterator[_Draft]:
+        """Yield the drafts of an operator's output.
+
+        If it is pinned, it goes from the producer to the pinned placement, and then to its readers.
+        """
+        view = self.view
+        readers = self._reader_sides(layouts.placement, tensor)
+        producer = self._operator_side(layouts.placement, producer_index, OUTPUT)
+        passes = self._forward_passes(tensor)
+        pin = view.pins.get(tensor)
+
+        targets = [self._fixed_side(pin, beside=producer)] if pin else readers
+        yield _Draft("forward", passes, producer, targets)
+        if view.training:
+            gradient = self._operator_side(layouts.gradient, producer_index, OUTPUT)
+            yield _Draft("backward", 1, gradient, self._reader_sides(layouts.gradient, tensor))
+        if pin:
+            yield from self._drafts_from_pin(pin, passes, readers)
 
         saved_as = self._saving_readers(tensor, readers)
         if saved_as and view.is_regathered(tensor):
             # Megatron-LM saves a norm's output as it is produced, and gathers it again later.
             saved_as = [producer]
+        yield from self._saved_drafts(saved_as)
+
+    def _forward_passes(self, tensor: Tensor) -> int:
+        """Return the forward passes that read a tensor: 2 if a reader is recomputed, else 1."""
+        return max((self.view.nodes[index].form.passes for index, _ in tensor.readers), default=1)
+
+    def _drafts_from_pin(self, pin: Layout, passes: int, readers: list[_Side]) -> Iterator[_Draft]:
+        """Yield the resharding from a pinned placement to the readers, if there are any."""
+        if readers:
+            yield _Draft("forward", passes, self._fixed_side(pin, beside=readers[0]), readers)
+
+    def _saved_drafts(self, saved_as: list[_Side]) -> Iterator[_Draft]:
+        """Yield the memory to save an input or activation in these placements, if there are any."""
         if saved_as:
-            # The size of a saved activation does not depend on a source, so any placement serves.
-            yield _Draft("saved", 1, self._constant(saved_as[0], view.everywhere), saved_as)
+            # The bytes do not depend on a source, so any placement serves as one.
+            source = self._fixed_side(self.view.everywhere, beside=saved_as[0])
+            yield _Draft("saved", 1, source, saved_as)
 
     def _table(self, tensor: Tensor, draft: _Draft) -> tuple[FloatArray, list[IntArray]]:
-        """Return a term's table, and the `End.positions` of its source and of each reader."""
+        """Return a term's table, and for each side the row or column of each of its placements."""
         view = self.view
         payload = (tensor.shape, view.sent_width(tensor, draft.name))
 
@@ -237,4 +285,7 @@ class _Builder:
             # Gradients flow from the readers to the source.
             directed = seconds.T if draft.name in ("backward", "gradient") else seconds
             table = scaled(directed[np.ix_(rows, columns)], draft.factor)
-        return table, [rows.searchsorted(source), *map(columns.searchsorted, readers)]
+
+        source_rows = rows.searchsorted(source)
+        reader_columns = [columns.searchsorted(reader) for reader in readers]
+        return table, [source_rows, *reader_columns]
