@@ -121,6 +121,12 @@ def test_an_entry_is_no_header(text: str, line: int) -> None:
     assert "`from`" in caught.value.fix
 
 
+def test_a_comment_of_empty_cells_is_no_header() -> None:
+    """A spreadsheet pads the line `#` with separators."""
+    with pytest.raises(TableError, match="no header line"):
+        read_table("#,,\n")
+
+
 def test_a_header_may_share_names_with_nodes() -> None:
     """Figures below the other columns, or another spelling, show which row is the header."""
     certain = ("source,target,cost\nsource,x,1\nx,target,2\n", "from,to,95th\nx,y,1\ny,z,2\n")

@@ -40,8 +40,9 @@ def read_rows(
             cells = list(map(str.strip, raw_cells))
             declares_separator = line == 1 and any(cells) and cells[0].lower().startswith("sep=")
             if _is_comment(cells):
-                if keeps_comments and len(cells) > 1:
-                    rows.append(Row(line, [cells[0].lstrip("# "), *cells[1:]]))
+                uncommented = [cells[0].lstrip("# "), *cells[1:]]
+                if keeps_comments and len(cells) > 1 and any(uncommented):
+                    rows.append(Row(line, uncommented))
             elif any(cells) and not declares_separator:
                 keeps_comments = False
                 if may_have_escapes:

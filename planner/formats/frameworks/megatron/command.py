@@ -202,6 +202,7 @@ def _program_index(words: list[str]) -> int | None:
     options = (at for at, word in enumerate(words) if _TRAINING.search(word))
     first_option = next(options, len(words))  # The options may all have been in a comment.
     for at in reversed(range(first_option)):
-        if ".py" in words[at] or words[at - 1] == "-m":
+        is_module = at > 0 and words[at - 1] == "-m"
+        if ".py" in words[at] or is_module:
             return at
     return None
