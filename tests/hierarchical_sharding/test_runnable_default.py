@@ -10,6 +10,8 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.api.answer import answer_of
 from planner.formats.applicable import main_export
+from planner.models.base.quantities import MEMORY
+from planner.models.base.readable import readable
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.hierarchy.divisors import divisors
 from planner.models.hierarchical_sharding.plan import Sharding, UniformPlan
@@ -128,6 +130,40 @@ def test_every_named_export_accepts_the_default(seed, tmp_path, caplog):
         pl.export(result, export, tmp_path / export)
     assert "own copies and buffers" not in caplog.text
     assert "all-reduces" not in caplog.text
+
+
+def stated_peak(result):
+    return dict(headline_parts(result).details)["memory"].partition(" at the peak")[0]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_stated_peak_is_that_of_the_named_framework(seed):
+    """The oracle is the same plan under a policy that allows no other framework."""
+    random = np.random.default_rng(seed)
+    nodes = int(random.choice([2, 4, 8]))
+    question = LLAMA | {
+        "cluster": {"base": "dgx_h100", "nodes": nodes},
+        "model": str(random.choice(["llama-3-8b", "llama-3-70b"])) if nodes > 2 else "llama-3-8b",
+        "job": {"sequence": int(random.choice([2048, 4096])), "global_batch": 16 * nodes},
+    }
+    result = solve(question, "zero3")
+    if result.status == "infeasible":
+        return
+
+    named = headline_parts(result).exports[0].replace("-", "_")
+    alone = pl.evaluate(question | {"policy": {"frameworks": [named]}}, result.plan)
+    assert stated_peak(result) == readable(alone.metrics["memory"], MEMORY)
+
+
+def test_the_peak_of_a_leaner_framework_is_named_as_such():
+    racks = HEAD | {
+        "schema_version": 2,
+        "cluster": {"base": "gb200_nvl72", "nodes": 54},
+        "model": "llama-3.1-405b",
+        "job": {"sequence": 8192, "global_batch": 432},
+    }
+    memory = dict(headline_parts(solve(racks)).details)["memory"]
+    assert memory == "169 GiB at the peak in FSDP2, or 160 GiB in DeepSpeed"
 
 
 def test_memory_of_the_framework_counts(build):

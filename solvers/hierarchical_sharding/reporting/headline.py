@@ -18,7 +18,11 @@ from planner.models.base.readable import readable
 from planner.models.base.record import Count
 from planner.models.descriptions.expansion import given_at
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
-from planner.models.hierarchical_sharding.frameworks.overhead import has_no_framework, overheads
+from planner.models.hierarchical_sharding.frameworks.overhead import (
+    beyond_reserve,
+    has_no_framework,
+    overheads,
+)
 from planner.models.hierarchical_sharding.frameworks.peak_memory import fits
 from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
@@ -50,7 +54,8 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
     shares = shares_of(view, plan)
     shardings = {share.sharding for share in shares}
     # A framework is recommended only if the plan was chosen with the frameworks' buffers counted.
-    frameworks = _frameworks(instance, plan) if view.counts_framework_memory else []
+    peaks = _peak_by_framework(instance, plan) if view.counts_framework_memory else {}
+    frameworks = list(peaks)
 
     baselines = _other_standards(instance, shardings)
     decision = decision_words(view, shardings)
@@ -59,7 +64,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
     details = {
         "secondary": _secondary_copy(shardings),
         "settings": _settings(instance, plan),
-        "memory": _memory(view, outcome),
+        "memory": _memory(view, outcome, peaks),
     }
     if frameworks:
         decision += f", in {EXPORTED[frameworks[0]]}"
@@ -95,15 +100,19 @@ def _bound_note(view: View) -> str:
     return f"for sharding in {EXPORTED.get(framework, framework)}"
 
 
-def _frameworks(instance: HierarchicalSharding, plan: ShardingPlan) -> list[str]:
-    """Return the frameworks with an export that run the plan within the memory, preferred first."""
+def _peak_by_framework(instance: HierarchicalSharding, plan: ShardingPlan) -> dict[str, float]:
+    """Return the peak bytes in each exported framework that holds the plan, preferred first."""
     view = instance.view
     terms = memory_terms(evaluate(instance, plan))  # Bytes per device, by kind.
     planned = sum(terms.values())
 
     # The further bytes that each framework needs; those that cannot run the plan are left out.
     overhead = overheads(view, shares_of(view, plan), terms)
-    return [name for name in EXPORTED if name in overhead and fits(view, planned, overhead[name])]
+    return {
+        name: planned + beyond_reserve(view, overhead[name])
+        for name in EXPORTED
+        if name in overhead and fits(view, planned, overhead[name])
+    }
 
 
 def _other_standards(instance: HierarchicalSharding, shardings: set[Sharding]) -> list[Baseline]:
@@ -177,11 +186,23 @@ def _settings(instance: HierarchicalSharding, plan: ShardingPlan) -> str:
     return f"micro-batch size {size}, {recomputation} recomputation"
 
 
-def _memory(view: View, outcome: Outcome) -> str:
-    """Return the peak memory; empty for the communication objective, whose table shows it."""
+def _memory(view: View, outcome: Outcome, peaks: dict[str, float]) -> str:
+    """Return the peak memory in the recommended framework, which is the first of `peaks`."""
+    # The metric is the peak in whichever allowed framework needs least.
+    least = readable(outcome.metrics["memory"], MEMORY)
+    if peaks:
+        recommended = next(iter(peaks))
+        peak = readable(peaks[recommended], MEMORY)
+        if peak != least:
+            leanest = min(peaks, key=peaks.__getitem__)
+            text = f"{peak} at the peak in {EXPORTED[recommended]}"
+            if leanest != recommended:
+                text += f", or {readable(peaks[leanest], MEMORY)} in {EXPORTED[leanest]}"
+            return text
+
     if not view.minimises_step_time:
-        return ""
-    return f"{readable(outcome.metrics['memory'], MEMORY)} at the peak"
+        return ""  # The table of the communication objective shows the memory.
+    return f"{least} at the peak"
 
 
 def figures(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome) -> Figures:
