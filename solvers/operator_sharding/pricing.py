@@ -60,6 +60,12 @@ WORK_WITH_GOOD_GAP = 1.0
 WORK_WITHOUT_TIME_LIMIT = 25.0
 MASTER_LP_WORK = 5e-3
 """The work of one linear program that finds the fastest mix within quotas."""
+_WORK_PER_ENTRY = 2e-9
+_WORK_PER_VARIABLE = 5e-5
+_SLOW_PASS_SECONDS = 0.2
+"""After a longer elimination, the last digits of the price are not worth another one."""
+_INTERRUPTIBLE_PASS_SECONDS = 0.5
+"""A longer elimination may be interrupted, so a plan is needed before it."""
 
 EXACT_GAP = 1e-12
 """A relative gap that is only rounding error."""
@@ -69,7 +75,8 @@ CLOSED_GAP = 1e-6
 
 def pass_seconds(elimination: Elimination) -> float:
     """Estimate the seconds of one elimination, from its table entries and its variables."""
-    return 2e-9 * elimination.work + 5e-5 * len(elimination.costs.variables)
+    variables = len(elimination.costs.variables)
+    return _WORK_PER_ENTRY * elimination.work + _WORK_PER_VARIABLE * variables
 
 
 class Relaxation(NamedTuple):
@@ -125,22 +132,24 @@ class _Search:
 
     def find_initial_plans(self) -> NoPlanCertificate | None:
         """Find the fastest plan and a plan that fits, or return a proof that none fits."""
-        # If the first elimination may be interrupted, have a plan beforehand.
-        if pass_seconds(self.elimination) > 0.5 or self.run.budget.time_limit is not None:
+        is_slow = pass_seconds(self.elimination) > _INTERRUPTIBLE_PASS_SECONDS
+        if is_slow or self.run.budget.time_limit is not None:
             self._offer(baselines.layout("fully_sharded", self.instance))
 
         fastest = self._eliminate(self.root, price=0.0)
-        if fastest is None:
+        if fastest is None:  # No plan exists, even without the memory limit.
             return NoFit(caps=[], smallest=None).certificate(
                 self.elimination.order, self.max_readers
             )
         self.root.bound = fastest.seconds
 
+        # If no plan fits so far, minimise the memory. `_least_resident` records the plans found.
         if self.best is None:
             no_fit = minimise_memory(self._least_resident, self.costs.working_sizes, self.capacity)
             if no_fit is not None:
                 return no_fit.certificate(self.elimination.order, self.max_readers)
 
+        # Try the standard layouts, unless the best plan is already optimal.
         for name in baselines.NAMES:
             if self._is_within(fastest.seconds, EXACT_GAP):
                 break
@@ -165,8 +174,10 @@ class _Search:
             objective = None if self.best is None else self.best.seconds
             self.run.report("pricing", objective=objective, bound=bound)
 
-            # The first visit raises a node's bound. It is only split if it comes up again.
-            if node.split is None:
+            # The first visit raises a node's bound and chooses its split. The split is made only
+            # if the node comes up again with that higher bound.
+            is_first_visit = node.split is None
+            if is_first_visit:
                 node.split = self._bound_node(node)
                 if node.split is not None:
                     heapq.heappush(queue, (node.bound, next(tie_breaker), node))
@@ -181,17 +192,23 @@ class _Search:
         """Return whether the best plan is within a relative `gap` of `bound`."""
         return self.best is not None and self.best.seconds <= bound * (1 + gap)
 
+    def _is_share_of_gap(self, node: TreeNode, gain: float, *, one_in: int) -> bool:
+        """Return whether `gain` is at least 1 / `one_in` of the node's gap to the best plan."""
+        return self._is_within(node.bound + one_in * gain, 0.0)
+
     def _is_done(self, bound: float) -> bool:
+        """Return whether the requested gap is reached, or the work is spent."""
         # Aim slightly below the requested gap, because verification rounds the bound down.
-        budget = self.run.budget
-        if self._is_within(bound, max(0.99 * budget.gap, EXACT_GAP)):
+        if self._is_within(bound, max(0.99 * self.run.budget.gap, EXACT_GAP)):
             self.stopped_by = None if self._is_within(bound, CLOSED_GAP) else "gap"
             return True
 
         # The root is always bounded, whatever that costs.
         is_root_bounded = self.root.split is not None
-        if not is_root_bounded:
-            return False
+        return is_root_bounded and self._is_work_spent(bound)
+
+    def _is_work_spent(self, bound: float) -> bool:
+        budget = self.run.budget
         has_default_gap = budget.gap == Budget().gap
         if has_default_gap and self._is_within(bound, GOOD_GAP):
             return self.work > WORK_WITH_GOOD_GAP
@@ -203,13 +220,10 @@ class _Search:
         min_working = node.region.min_working(self.costs)
         resident_limit = self.capacity - min_working
 
-        # A mix needs at least one plan within the limit. If there is none, the node is infeasible.
-        if not any(point.resident <= resident_limit for point in node.points):
-            smallest = self._eliminate(node, price=None) if math.isfinite(min_working) else None
-            if smallest is None or smallest.resident > resident_limit:
-                node.bound = math.inf
-                node.leaf = Leaf(price=None)
-                return None
+        if not self._find_plan_within(node, resident_limit, min_working):
+            node.bound = math.inf
+            node.leaf = Leaf(price=None)  # This marks the node as infeasible in the proof.
+            return None
 
         mix = self._generate_columns(node, resident_limit)
         if mix is None or not mix.plans:
@@ -217,48 +231,57 @@ class _Search:
         self._round_mix(node, mix)
         return self._choose_split(node, mix, min_working)
 
+    def _find_plan_within(self, node: TreeNode, resident_limit: float, min_working: float) -> bool:
+        """Give the node a plan within the limit, which a mix needs; return whether one exists."""
+        if any(point.resident <= resident_limit for point in node.points):
+            return True
+        if not math.isfinite(min_working):  # The region is empty.
+            return False
+        smallest = self._eliminate(node, price=None)
+        if smallest is None:
+            return False
+        return smallest.resident <= resident_limit
+
     def _choose_split(self, node: TreeNode, mix: Mix, min_working: float) -> Split | None:
         """Return a split on the working set if that is promising, or else one on variables."""
-        # Quotas need a known plan, whose time is the cutoff when their mix is computed.
+        # The mix within a quota takes its cutoff from the best plan, so that plan must exist.
         variable_split = branching.split(self.costs, mix, allow_quotas=self.best is not None)
 
-        # The bound assumed `min_working`. That is too optimistic if the mix has a larger working
-        # set, and if memory is binding.
-        working = max(plan.point.working for plan in mix.plans)
+        # The bound assumed a working set of `min_working`. A split on the working set can help
+        # only if the mix needs more than that, and memory is binding.
+        mix_working = max(plan.point.working for plan in mix.plans)
         is_binding = mix.price or any(plan.point.memory > self.capacity for plan in mix.plans)
-        if working <= min_working or not is_binding:
+        if mix_working <= min_working or not is_binding:
             return variable_split
 
         # A split that can close less than a fifth of the gap would only double the tree.
-        expected_gain = mix.price * (working - min_working)
+        expected_gain = mix.price * (mix_working - min_working)
         if variable_split and expected_gain:
-            if not self._is_within(node.bound + 5 * expected_gain, 0.0):
+            if not self._is_share_of_gap(node, expected_gain, one_in=5):
                 return variable_split
+
+        # Split at the next possible size below the mix's working set.
         sizes = self.costs.working_sizes
-        return WorkingSplit(cap=float(sizes[sizes < working][-1]))
+        return WorkingSplit(cap=float(sizes[sizes < mix_working][-1]))
 
     def _generate_columns(self, node: TreeNode, resident_limit: float) -> Mix | None:
         """Add plans until none improves the mix; `None` if the node needs no further work."""
         quotas = node.region.quotas
-        # The last digits of the price are not worth a long elimination.
-        precision = 1e-4 if pass_seconds(self.elimination) > 0.2 else 1e-10
+        precision = 1e-4 if pass_seconds(self.elimination) > _SLOW_PASS_SECONDS else 1e-10
 
         while True:
-            if quotas and self.best:
-                self.work += MASTER_LP_WORK
-                cutoff = 1.01 * self.best.seconds
-                mix = mix_within_quotas(node.points, resident_limit, quotas, cutoff)
-            else:
-                mix = mix_within_memory(node.points, resident_limit)
-
             # No multipliers can give a bound above the time of the mix.
+            mix = self._fastest_mix(node, resident_limit)
             if mix is None or mix.seconds <= node.bound * (1 + precision):
                 return mix
-            # If even that would close less than a quarter of the gap, a split is needed anyway.
-            is_promising = self._is_within(node.bound + 4 * (mix.seconds - node.bound), 0.0)
+
+            # If the bound can rise by less than a quarter of the gap, a split is needed anyway.
+            max_gain = mix.seconds - node.bound
+            is_promising = self._is_share_of_gap(node, max_gain, one_in=4)
             if quotas and len(mix.plans) > 1 and not is_promising:
                 return mix
 
+            # The cheapest plan at the mix's multipliers gives the Lagrangian bound.
             point = self._eliminate(node, mix.price, mix.tolls)
             assert point is not None
             bound = point.seconds
@@ -275,6 +298,15 @@ class _Search:
             # The new plan is the last of the list. If it was known before, the mix is optimal.
             if point in node.points[:-1]:
                 return mix
+
+    def _fastest_mix(self, node: TreeNode, resident_limit: float) -> Mix | None:
+        """Solve the master problem of column generation, over the node's known plans."""
+        quotas = node.region.quotas
+        if quotas and self.best:
+            self.work += MASTER_LP_WORK
+            cutoff = 1.01 * self.best.seconds
+            return mix_within_quotas(node.points, resident_limit, quotas, cutoff)
+        return mix_within_memory(node.points, resident_limit)
 
     def _round_mix(self, node: TreeNode, mix: Mix) -> None:
         """Look for a good plan that fits, by combining the plans of a mix."""
@@ -296,8 +328,10 @@ class _Search:
                 self._offer(fill(costs, start, largest, self.capacity))
 
         # If that has improved the best plan, do the same with every faster plan that is known.
+        if self.best is previous_best:
+            return
         for other in sorted(node.points, key=lambda point: point.resident):
-            if self.best and self.best is not previous_best and other.seconds < self.best.seconds:
+            if self.best and other.seconds < self.best.seconds:
                 self._check_deadline()
                 self._offer(fill(costs, self.best, other, self.capacity))
 

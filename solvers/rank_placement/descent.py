@@ -39,6 +39,12 @@ _NODES_PER_MOVE = 48
 """A step makes one more exchange for so many nodes, since distant ones rarely interact."""
 _STEP_EFFORT = 8_000
 """The fixed cost of a step, in the unit of `Loads.effort`: array entries processed."""
+_LINKS_PER_EFFORT = 16
+"""A descent step costs one more unit of effort for so many links, counted over all phases."""
+_LOWERED_SHARE = 0.3
+"""Probability that a modest target lowers a phase's time."""
+_MIN_GAIN_IN_FLOWS = 0.1
+"""The search is at a local minimum if no move gains this share of the smallest flow's time."""
 _TIE = 1e-9
 """Relative difference up to which two times count as equal."""
 _TRADE_WEIGHT_STEP = 0.3
@@ -75,11 +81,12 @@ class Descent:
 
         self._exchanges = ExchangeSampler(cables, self.loads, expert_group, rng)
 
-        # `cables.weights` [phase, rail] is the multiple of a flow's size that each port sends.
+        # The busiest port of a node sends a multiple [phases] of each flow's size.
+        port_multiple = cables.weights.max(axis=1)
         smallest_flow = np.array([phase.size.min() for phase in self._job.phases])
         rate = cables.routes.rate
         fastest_rate = rate[np.isfinite(rate)].max(initial=1)
-        self._one_flow = smallest_flow * cables.weights.max(axis=1) / fastest_rate
+        self._flow_seconds = smallest_flow * port_multiple / fastest_rate
         """Seconds [phases] that the smallest flow takes on the fastest link."""
 
         self.loads.reset(start)
@@ -92,38 +99,41 @@ class Descent:
         Of every `period` of effort, descent rounds get the first `descent_effort`, and trade-off
         rounds the rest.
         """
-        retries: list[_TradeOff] = []
+        last_success: _TradeOff | None = None
         for round_number in itertools.count():
-            excess = self.best - self._min_times
-            if excess.sum() <= _TIE * self.best.sum():
+            above_bound = self.best - self._min_times
+            if above_bound.sum() <= _TIE * self.best.sum():
                 return
 
-            # Ambitious and modest targets alternate.
-            target = self._modest_target(excess) if round_number % 2 else self._min_times
+            # Even rounds aim at the NIC bound itself, and odd ones just below the best times.
+            target = self._modest_target(above_bound) if round_number % 2 else self._min_times
 
             if self.loads.effort % period <= descent_effort:
                 yield from self._descend(target)
             else:
-                slack_phase = round_number // 2 % len(target)  # Each gets both kinds of target.
+                # The slack phase changes every second round, so each gets both kinds of target.
+                slack_phase = round_number // 2 % len(target)
                 trade_off = _TradeOff(self.order, target, slack_phase, self.best.sum())
                 yield from self._trade(trade_off)
-
-                # Repeating the last successful round gets further than starting from its result.
                 has_improved = self.order is not trade_off.start
                 if has_improved:
-                    retries = [trade_off, trade_off]
-                for retry in retries:
-                    yield from self._trade(retry)
+                    last_success = trade_off
+
+                # Run the last successful round twice more, with new random moves. That gets further
+                # than starting from its result.
+                if last_success is not None:
+                    yield from self._trade(last_success)
+                    yield from self._trade(last_success)
 
             self.loads.effort += _STEP_EFFORT
             yield False
 
-    def _modest_target(self, excess: FloatArray) -> FloatArray:
+    def _modest_target(self, above_bound: FloatArray) -> FloatArray:
         """Return the best times, with one flow less on the busiest links of some random phases."""
-        is_lowered = self._rng.random(len(excess)) < 0.3
+        is_lowered = self._rng.random(len(above_bound)) < _LOWERED_SHARE
         # At least one of them must be a phase that is above its bound.
-        is_lowered[self._rng.choice(len(excess), p=excess / excess.sum())] = True
-        lowered = np.where(is_lowered, self.best - self._one_flow, self.best)
+        is_lowered[self._rng.choice(len(above_bound), p=above_bound / above_bound.sum())] = True
+        lowered = np.where(is_lowered, self.best - self._flow_seconds, self.best)
         return np.maximum(self._min_times, lowered)
 
     def _descend(self, phase_target: FloatArray) -> Iterator[bool]:
@@ -148,37 +158,52 @@ class Descent:
                 if not cumulative_blame[-1]:  # The target is reached.
                     return
 
+            # Draw moves, preferring flows with much blame. Move m exchanges the nodes at the
+            # positions `these[m]` with those at `those[m]`.
             these, those = self._exchanges.sample(cumulative_blame)
-            change = loads.changes(these, those)  # One entry per move and affected cell.
-            excess = loads.seconds[change.cell] - target[change.cell]
-            added_overload = np.maximum(excess + change.seconds, 0) - np.maximum(excess, 0)
-            added_cost = weight[change.cell] * added_overload + _LOCALITY * change.seconds
-            move_costs = sum_by(change.move, added_cost, len(these))
+            move_costs = self._move_costs(these, those, target, weight)
             self._make_best(these, those, move_costs)
 
-            # A local minimum is assumed if no exchange of single nodes gains a tenth of a flow.
+            # Only a batch that exchanges single nodes counts as evidence of a local minimum.
             exchanges_single_nodes = these.shape[1] == 1
-            is_stuck = (
-                exchanges_single_nodes and move_costs.min(initial=0) > -0.1 * self._one_flow.min()
-            )
+            is_stuck = exchanges_single_nodes and self._gains_too_little(move_costs)
             if is_stuck:
                 weight = 1 + (weight - 1) * _DECAY
                 weight[loads.seconds > target] += 1
 
-            loads.effort += _STEP_EFFORT + len(target) // 16
+            loads.effort += _STEP_EFFORT + len(target) // _LINKS_PER_EFFORT
             is_better = self._keep_if_best(loads.order, self._current_times())
             idle_steps = 0 if is_better else idle_steps + 1
             yield is_better
 
+    def _move_costs(
+        self, these: IntArray, those: IntArray, target: FloatArray, weight: FloatArray
+    ) -> FloatArray:
+        """Return the weighted overload that each move adds, plus a little for any added load."""
+        change = self.loads.changes(these, those)  # One entry per move and affected cell.
+        above_target = self.loads.seconds[change.cell] - target[change.cell]
+        overload_before = np.maximum(above_target, 0)
+        overload_after = np.maximum(above_target + change.seconds, 0)
+
+        added_cost = weight[change.cell] * (overload_after - overload_before)
+        return sum_by(change.move, added_cost + _LOCALITY * change.seconds, len(these))
+
+    def _gains_too_little(self, move_costs: FloatArray) -> bool:
+        best_gain = -move_costs.min(initial=0)
+        return bool(best_gain < _MIN_GAIN_IN_FLOWS * self._flow_seconds.min())
+
     def _trade(self, trade_off: _TradeOff) -> Iterator[bool]:
         """Run a trade-off round, and yield whether each step improved the best order."""
         slack_phase, total = trade_off.slack_phase, trade_off.total
+
+        # Set the slack phase's target so that all targets add up to just below `total`. An order
+        # that meets them all is then an improvement.
         target = trade_off.target * (1 + _MARGIN)
         target[slack_phase] += total * (1 - _MARGIN) - target.sum()
 
         self.loads.reset(trade_off.start)
         order = self.loads.order
-        weight = np.ones((1, 1))  # Broadcasts to [link, phase].
+        weight = np.ones((1, 1))  # All weights start at 1; this broadcasts to [link, phase].
         steps_left = _PATIENCE
         while steps_left:
             # The trials are random neighbours of the current order, and last that order itself.
@@ -191,9 +216,12 @@ class Descent:
             penalty = is_overloaded * (1 + (seconds - target[:, None]) / total)
             costs = np.einsum("lp,lpt->t", weight, penalty)
             best_trial = costs.argmin()
-            if costs[best_trial] == costs[-1]:  # No neighbour is better.
-                gain = np.where(is_overloaded[..., best_trial], _TRADE_WEIGHT_STEP, 0.0)
-                weight = 1 + (weight - 1) * _DECAY + gain
+
+            # If no neighbour beats the current order, the overloaded links gain weight.
+            current_cost = costs[-1]
+            if costs[best_trial] == current_cost:
+                added_weight = np.where(is_overloaded[..., best_trial], _TRADE_WEIGHT_STEP, 0.0)
+                weight = 1 + (weight - 1) * _DECAY + added_weight
             order = trials[best_trial]
             steps_left -= 1
 

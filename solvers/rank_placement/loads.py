@@ -4,17 +4,14 @@ Flows run between the job's positions, and the order says which node is at each.
 at further positions, which have no flows. Loads are kept per *cell*, one link in one phase of the
 training step, whose number is phase * links + link.
 
-A flow's links depend only on its target node and on its sender's *site*, the set of nodes on the
-same leaves. So a *route* is the integer site * nodes + target node. It expands to a row of links,
-with one *slot* per hop and port, and -1 in unused slots.
-
-If the nodes' NICs differ in rate, the load of a NIC also depends on the order. Each NIC is then an
-extra link, loaded by a dummy flow from its node's position to itself. An extra site marks the
-routes of these flows.
+A flow's links depend only on the receiving node and on the sending node's *site*, the set of nodes
+on the same leaves. So a *route* is the integer site * nodes + receiving node. It expands to a row
+of links, with one *slot* per hop and port, and -1 in unused slots.
 """
 
 from dataclasses import dataclass
 from functools import cached_property
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,8 +21,8 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
 from planner.models.rank_placement.cables import Cables
 
-_TERM_BITS = 24
-"""Low bits of a sort key that hold the index of its term, so that no `argsort` is needed."""
+_INDEX_BITS = 24
+"""The bits that `_sort_by_key` reserves for an index."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -37,6 +34,36 @@ class Changes:
     seconds: FloatArray
 
 
+class _Flows(NamedTuple):
+    """Some flows of one phase, as arrays with one entry per flow."""
+
+    phase: int
+    source: IntArray
+    target: IntArray
+    size: FloatArray
+    """The bytes that the flow adds to each link of its route."""
+
+
+def _job_flows(cables: Cables) -> list[_Flows]:
+    """Return the flows between the job's positions, phase by phase."""
+    # All ports that a phase uses carry the same multiple of a flow's size. If it uses 2 of 4 ports,
+    # for example, their weights are 2, 2, 0 and 0.
+    port_multiple = cables.weights.max(axis=1)  # [phase]
+    return [
+        _Flows(index, phase.source, phase.target, phase.size * port_multiple[index])
+        for index, phase in enumerate(cables.allocation.phases)
+    ]
+
+
+def _nic_flows(cables: Cables) -> list[_Flows]:
+    """Return dummy flows from each position to itself, with the bytes of its busiest port."""
+    positions = np.arange(cables.allocation.nodes)
+    return [
+        _Flows(index, positions, positions, port_bytes)
+        for index, port_bytes in enumerate(cables.port_bytes)
+    ]
+
+
 class Loads:
     """The node at each position (`order`), and the time that each cell needs (`seconds`)."""
 
@@ -44,34 +71,24 @@ class Loads:
         job, routes = cables.allocation, cables.routes
         self._node_count = len(job.names)  # With spare nodes; `job.nodes` is the count without.
         self._site = routes.site  # [node]
-        self._fabric_links = routes.links  # Maps (sites, target nodes) to link[route, slot].
-        self._has_nic_links = bool((cables.node_rate != cables.node_rate[0]).any())
-        # The extra site and the NIC links are numbered after the real ones.
-        self._nic_site = len(cables.sites.switches)
-        self._first_nic_link = len(routes.rate)
+        self._fabric_links = routes.links  # Maps (sites, receiving nodes) to link[route, slot].
 
-        # `cables.weights` [phase, port] is the multiple of a flow's size that a node's port
-        # carries. It is 0 for an unused port, and equal for all ports that a phase uses.
-        multiples = cables.weights.max(axis=1)
-        sources = [phase.source for phase in job.phases]
-        targets = [phase.target for phase in job.phases]
-        sizes = [phase.size * multiples[index] for index, phase in enumerate(job.phases)]
-        phase_indices = list(range(len(job.phases)))
+        flow_sets = _job_flows(cables)
         uses_slot = np.array([routes.weights(phase) > 0 for phase in job.phases])  # [phase, slot]
         rate = routes.rate  # Bytes per second [link].
         site_count = len(cables.sites.switches)
 
+        # If the NICs differ in rate, their times depend on the order too. Each NIC then becomes an
+        # extra link, loaded by a dummy flow. The route of that flow starts at an extra site, and
+        # has the NIC in an extra slot. All extras are numbered after the real ones.
+        self._has_nic_links = bool((cables.node_rate != cables.node_rate[0]).any())
+        self._first_nic_link = len(rate)
+        self._nic_site = site_count
         if self._has_nic_links:
-            # `cables.port_bytes` [phase, position] is the traffic of a node's busiest port.
-            for index, port_bytes in enumerate(cables.port_bytes):
-                sources.append(np.arange(job.nodes))
-                targets.append(np.arange(job.nodes))
-                sizes.append(port_bytes)
-                phase_indices.append(index)
-            # Every phase uses the NIC, which takes a further slot.
-            uses_slot = np.pad(uses_slot, ((0, 0), (0, 1)), constant_values=True)
+            flow_sets += _nic_flows(cables)
             rate = np.append(rate, cables.node_rate)
             site_count += 1
+            uses_slot = np.pad(uses_slot, ((0, 0), (0, 1)), constant_values=True)
 
         self.shape = (len(job.phases), len(rate))
         """The cells, as (phases, links)."""
@@ -79,10 +96,11 @@ class Loads:
         self._route_count = site_count * self._node_count
 
         # These arrays have one entry per flow, over all phases.
-        self.source = np.concatenate(sources)
-        self.target = np.concatenate(targets)
-        self._size = np.concatenate(sizes)
-        self._phase = np.repeat(phase_indices, [len(flows) for flows in sources])
+        self.source = np.concatenate([flows.source for flows in flow_sets])
+        self.target = np.concatenate([flows.target for flows in flow_sets])
+        self._size = np.concatenate([flows.size for flows in flow_sets])
+        flow_counts = [len(flows.source) for flows in flow_sets]
+        self._phase = np.repeat([flows.phase for flows in flow_sets], flow_counts)
         self._first_cell = self._phase * len(rate)
 
         # A phase may use only some ports, and so only some slots of a route. `_slot_masks`
@@ -111,7 +129,7 @@ class Loads:
 
     def reset(self, order: IntArray) -> None:
         """Start from an order of the job's positions."""
-        # Sorted by pool, each spare position has a node of the same pool after every reset.
+        # The spare nodes are listed by pool, so that a spare position always gets the same pool.
         spare_nodes = np.setdiff1d(self._nodes_by_pool, order, assume_unique=True)
         self.order = np.append(order, spare_nodes)
         self._route = self._routes(self.order[self.source], self.order[self.target])
@@ -140,14 +158,12 @@ class Loads:
         term_move = np.tile(move, 2)[used]
         term_flow = np.tile(flow, 2)[used]
         term_bytes = np.append(self._size[flow], -self._size[flow])[used]
-        term, cell = self._cells(term_flow, route[used])
 
-        # Sort the terms' links by (move, cell), and add up each run of equal keys.
+        # Expand each term to the cells of its route, and add up the bytes by (move, cell).
+        term, cell = self._cells(term_flow, route[used])
         cell_count = len(self._seconds_per_byte)
-        packed = np.sort(((term_move[term] * cell_count + cell) << _TERM_BITS) | term)
-        keys = packed >> _TERM_BITS
-        sorted_term = packed & ((1 << _TERM_BITS) - 1)
-        run_starts = np.flatnonzero(np.diff(keys, prepend=-1))
+        keys, sorted_term = _sort_by_key(term_move[term] * cell_count + cell, term)
+        run_starts = np.flatnonzero(np.diff(keys, prepend=-1))  # Each run has one key.
         run_move = term_move[sorted_term[run_starts]]
         run_cell = keys[run_starts] - run_move * cell_count
         run_bytes = np.add.reduceat(term_bytes[sorted_term], run_starts)
@@ -159,10 +175,13 @@ class Loads:
         self, these: IntArray, those: IntArray
     ) -> tuple[IntArray, IntArray, IntArray]:
         """Return the move, the flow and its new route, for each route that an exchange changes."""
+        # Build the order after each move.
         positions = np.hstack([these, those])
+        partners = np.hstack([those, these])
         new_order = np.tile(self.order, (len(these), 1))  # [move, position]
-        new_order[np.arange(len(these))[:, None], positions] = self.order[np.hstack([those, these])]
+        new_order[np.arange(len(these))[:, None], positions] = self.order[partners]
 
+        # List the flows at the exchanged positions, with their routes in that order.
         incident = self._flows_at[positions]  # [move, exchanged position, k]
         move, exchanged, k = np.nonzero(incident >= 0)
         flow = incident[move, exchanged, k]
@@ -189,27 +208,31 @@ class Loads:
         phases, _ = self.shape
         _, trials = orders.shape
 
-        # Add up the bytes by [column of the matrix, phase, trial].
+        # Find the matrix column of each flow in each trial.
         route = self._routes(orders[self.source], orders[self.target])  # [flow, trial]
         column = self._mask_of_flow[:, None] * self._route_count + route
-        key = column * (phases * trials)
-        key += self._phase[:, None] * trials + np.arange(trials)
-        sizes = np.bincount(key.ravel(), np.repeat(self._size, trials), columns * phases * trials)
 
-        self.effort += key.size // 4 + (sizes.size + matrix.nnz * phases * trials) // 32
-        return np.reshape(matrix @ sizes.reshape(columns, -1), (-1, phases, trials))
+        # Add up the flows' bytes in a flattened table [column, phase, trial].
+        flat_index = column * (phases * trials)
+        flat_index += self._phase[:, None] * trials + np.arange(trials)
+        flow_bytes = np.repeat(self._size, trials)
+        route_bytes = np.bincount(flat_index.ravel(), flow_bytes, columns * phases * trials)
+
+        product_work = route_bytes.size + matrix.nnz * phases * trials
+        self.effort += flat_index.size // 4 + product_work // 32
+        return np.reshape(matrix @ route_bytes.reshape(columns, -1), (-1, phases, trials))
 
     @cached_property
     def _route_matrix(self) -> sparse.csr_array:
-        """The seconds that one byte on a route adds to each link; equal rows are kept only once.
+        """The seconds [link, column] that one byte adds; equal rows are kept only once.
 
-        The rows are links. The column of a route under a slot mask is mask * route count + route.
+        A column is a route with only the slots of one mask, numbered mask * route count + route.
         """
         route_links = self._links(np.arange(self._route_count))
-        links = np.vstack([np.where(mask, route_links, -1) for mask in self._slot_masks])
+        column_links = np.vstack([np.where(mask, route_links, -1) for mask in self._slot_masks])
         rows = [
-            (links == link).sum(axis=1) * self._seconds_per_byte[link]
-            for link in np.unique(links[links >= 0])
+            (column_links == link).sum(axis=1) * self._seconds_per_byte[link]
+            for link in np.unique(column_links[column_links >= 0])
         ]
         return sparse.csr_array(np.unique(rows, axis=0))
 
@@ -229,25 +252,26 @@ class Loads:
         self._route[flows] = new_route
 
     def _routes(self, sender: IntArray, receiver: IntArray) -> IntArray:
-        """Return the routes between some nodes."""
+        """Return the routes between some nodes. Only a NIC's dummy flow has equal ends."""
         site = np.where(sender == receiver, self._nic_site, self._site[sender])
         return np.asarray(site * self._node_count + receiver)
 
     def _has_links(self, routes: IntArray) -> BoolArray:
         """Return which routes use a link; those within a site do not."""
-        site, target = np.divmod(routes, self._node_count)
-        return np.asarray(site != self._site[target])
+        site, receiver = np.divmod(routes, self._node_count)
+        return np.asarray(site != self._site[receiver])
 
     def _links(self, routes: IntArray) -> NDArray[np.integer]:
         """Return link[route, slot]."""
-        site, target = np.divmod(routes, self._node_count)
+        site, receiver = np.divmod(routes, self._node_count)
         if not self._has_nic_links:
-            return self._fabric_links(site, target)
+            return self._fabric_links(site, receiver)
 
-        # The last slot is the NIC. Its flow starts at the target's own site, so uses no other link.
+        # A NIC's dummy flow must use no fabric link, so route it from the receiver's own site.
         is_nic = site == self._nic_site
-        links = self._fabric_links(np.where(is_nic, self._site[target], site), target)
-        return np.column_stack([links, np.where(is_nic, self._first_nic_link + target, -1)])
+        fabric_links = self._fabric_links(np.where(is_nic, self._site[receiver], site), receiver)
+        nic_link = np.where(is_nic, self._first_nic_link + receiver, -1)
+        return np.column_stack([fabric_links, nic_link])
 
     def _cells(self, flows: IntArray, routes: IntArray) -> tuple[IntArray, IntArray]:
         """Return, for each link of some flows' routes, the index in `flows` and the cell."""
@@ -259,3 +283,12 @@ class Loads:
         index = used // max(links.shape[1], 1)  # The row of each used slot.
         self.effort += len(used) // 4
         return index, self._first_cell[flows][index] + links.ravel()[used]
+
+
+def _sort_by_key(keys: IntArray, indices: IntArray) -> tuple[IntArray, IntArray]:
+    """Sort two arrays together: keys [7, 3] with indices [0, 1] give [3, 7] and [1, 0].
+
+    Each index is packed into the low bits of its key, so that no `argsort` is needed.
+    """
+    packed = np.sort((keys << _INDEX_BITS) | indices)
+    return packed >> _INDEX_BITS, packed & ((1 << _INDEX_BITS) - 1)

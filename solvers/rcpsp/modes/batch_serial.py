@@ -3,21 +3,20 @@
 There are n activities and p schedules. The scheme takes the activities in order of priority, and
 starts each as early as its arcs (precedences and lags), the breaks and the free capacity allow. One
 iteration places the next activity of all p schedules.
-
-To test several resources at once, their units are packed into bit fields of integer *words*. Each
-field has a *guard* bit above it, which a subtraction clears if the demand exceeds the free units.
 """
 
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp.project import Project
 from planner.solvers.rcpsp.batch_generation import (
     BatchGenerator,
+    Word,
     pack_resources,
     predecessors,
     true_runs,
@@ -32,12 +31,42 @@ class Schedules(NamedTuple):
     end: IntArray
 
 
+class _FreeUnits(NamedTuple):
+    """The free units of several resources, packed into the bit fields of one integer *word*.
+
+    Each field has a set *guard* bit above it, which a subtraction clears if the demand is too
+    large. With 2 units free, the bits are 1|10. Taking 1 unit leaves 1|01, but taking 3 gives 0|11.
+    """
+
+    table: NDArray[Any]
+    """(p, periods): the word of each schedule and period."""
+    guard: Any
+    """The word with only its guard bits set."""
+    demand: NDArray[Any]
+    """(modes, 1): the demands of each mode, packed likewise."""
+    windows: NDArray[Any]
+    """Row s * periods + t is a writeable view of `table[s, t : t + max_length]`."""
+
+
+def _all_free(word: Word, size: int, periods: int, max_length: int) -> _FreeUnits:
+    """Return the free units of `size` empty schedules."""
+    table = np.full((size, periods), word.capacity)
+    windows = sliding_window_view(table.ravel(), max_length, writeable=True)
+    return _FreeUnits(table, word.guard, word.demand[:, None], windows)
+
+
 class SerialGenerator:
     """The tables of the scheme for one project and one direction of time.
 
-    `arcs` (k, 4) are acyclic, as rows (source, target, lag, whether the lag counts from the end).
-    An activity that cannot end before `horizon` starts and ends there. With `mirror_at`, time runs
-    backwards from that period. Lags between starts are then inexact, so that gives only an order.
+    Parameters
+    ----------
+    arcs
+        Rows (source, target, lag, whether the lag counts from the source's end), without a cycle.
+    horizon
+        An activity that cannot end before this period is given it as both its start and its end.
+    mirror_at
+        If given, time runs backwards from this period. Lags between starts are then inexact, so
+        the resulting schedules serve only to order the activities.
     """
 
     def __init__(
@@ -46,7 +75,8 @@ class SerialGenerator:
         activities = len(project.first)
         self._horizon = horizon
 
-        # Entry mode * (horizon + 1) + t has the mode's first start from t on, and its end.
+        # The *lookup* mode * (horizon + 1) + t indexes both arrays. They give the mode's first
+        # start from period t on that the breaks allow, and the end that follows from it.
         self._next_start, self._next_end = np.hstack(
             [_next_starts(project, mode, horizon, mirror_at) for mode in range(len(project.owner))]
         )
@@ -59,11 +89,15 @@ class SerialGenerator:
         self._activity_lists = BatchGenerator(graph).lists
         """Turns priorities (p, n) into orders (p, n) in which sources precede their targets."""
 
-        # The table `times` of `serial` has a row for each start, a row of zeros, and a row for each
-        # end. `predecessors` pads with the zero row, whose lag can therefore be the release time.
-        source_row = np.where(from_end, activities + 1 + source, source)
+        # `serial` keeps all times in one table: rows 0 to n - 1 are the starts, row n is time 0,
+        # and the other n rows are the ends. Each arc counts its lag from one of these rows.
+        self._first_end_row = activities + 1
+        source_row = np.where(from_end, self._first_end_row + source, source)
         by_row = replace(project.relaxed, arcs=np.column_stack([source_row, target, lag]))
         self._source_rows, self._lags = predecessors(by_row)
+        """(n, arcs per activity): the arcs into each activity, padded with arcs from time 0."""
+
+        # An activity's last arc is always from time 0, so it can enforce the earliest start.
         if mirror_at is None:
             self._lags[:, -1] = project.dates.earliest_start
 
@@ -80,54 +114,73 @@ class SerialGenerator:
         horizon = self._horizon
         schedules = np.arange(size)
         times = np.zeros((2 * activities + 1, size), np.int64)
-        source_offsets = self._source_rows.T * size  # Positions in the flattened `times`.
+        source_offsets = self._source_rows.T * size  # Where each row begins in the flat `times`.
         lags = self._lags.T.copy()
 
-        # Each word has a table (p, periods) of free units. `windows[s * periods + t]` is a view of
-        # that table, for schedule s and the periods from t on.
         periods = horizon + self._max_length + 2
         window_periods = np.arange(self._max_length)
-        tables = []
-        for word in self._words:
-            free_units = np.full((size, periods), word.capacity)
-            windows = sliding_window_view(free_units.ravel(), self._max_length, writeable=True)
-            tables.append((free_units, word.guard, word.demand[:, None], windows))
+        free_units = [_all_free(word, size, periods, self._max_length) for word in self._words]
 
         last_end = 0
         for activity in self._activity_lists(priority).T.copy():
             # `activity` (p,) is the next activity of each schedule. Find when its lags allow it.
             mode = modes[schedules, activity]
-            mode_offset = mode * (horizon + 1)
             source_time = times.take(source_offsets.take(activity, 1) + schedules)
             ready = (source_time + lags.take(activity, 1)).max(axis=0)
             ready = np.minimum(np.maximum(ready, release[schedules, activity]), horizon)
 
-            # All resources are free from `last_end` on, so every activity fits before `end`.
-            # A demand fits in a period if subtracting it leaves the word's guard bits set.
-            begin = int(ready.min())
-            end = int(self._next_end[mode_offset + np.maximum(ready, last_end)].max()) + 2
-            has_capacity = np.ones((size, end - begin), np.bool_)
-            for free_units, guard, demand, _ in tables:
-                has_capacity &= (free_units[:, begin:end] - demand.take(mode, 0)) & guard == guard
+            lookup = self._first_fit(free_units, schedules, mode, ready, last_end)
+            starts, ends = self._next_start[lookup], self._next_end[lookup]
 
-            # Try the first start in each run of periods with capacity, and take each schedule's
-            # first run that is long enough.
-            run_begin, run_end = true_runs(has_capacity)  # Positions in the flattened table.
-            schedule = run_begin // (end - begin)  # By run.
-            flat_to_period = begin - schedule * (end - begin)  # Position + this = period.
-            entry = mode_offset[schedule] + np.maximum(run_begin + flat_to_period, ready[schedule])
-            is_long_enough = self._next_end[entry] <= run_end + flat_to_period
-            first_run = schedule[is_long_enough].searchsorted(schedules)
-            chosen = entry[is_long_enough][first_run]
-            starts, ends = self._next_start[chosen], self._next_end[chosen]
-
+            # Take the units from the start to the end, and record both times.
             is_running = window_periods < (ends - starts)[:, None]
-            for _, _, demand, windows in tables:
-                windows[schedules * periods + starts] -= demand.take(mode, 0) * is_running
+            for word in free_units:
+                word.windows[schedules * periods + starts] -= word.demand.take(mode, 0) * is_running
             times[activity, schedules] = starts
-            times[activities + 1 + activity, schedules] = ends
+            times[self._first_end_row + activity, schedules] = ends
             last_end = max(last_end, int(ends.max()))
-        return Schedules(modes, times[:activities].T.copy(), times[activities + 1 :].T.copy())
+        return Schedules(modes, times[:activities].T.copy(), times[self._first_end_row :].T.copy())
+
+    def _first_fit(
+        self,
+        free_units: list[_FreeUnits],
+        schedules: IntArray,
+        mode: IntArray,
+        ready: IntArray,
+        last_end: int,
+    ) -> IntArray:
+        """Return the lookup (p,) of the first start from `ready` on at which each `mode` fits.
+
+        A *run* is a maximal interval of periods with enough free units. Take a mode of length 3
+        that is ready at 1, with the runs [0, 3) and [5, 9). The starts tried are 1 and 5. The first
+        would end at 4, after its run, so the mode starts at 5.
+        """
+        mode_offset = mode * (self._horizon + 1)
+
+        # 1. Choose the periods to scan. All units are free from `last_end` on, so a start there
+        # always fits. Two spare periods keep its end clear of the scan's last, which is in no run.
+        scan_begin = int(ready.min())
+        scan_end = int(self._next_end[mode_offset + np.maximum(ready, last_end)].max()) + 2
+        scan_length = scan_end - scan_begin
+
+        # 2. Mark the periods in which subtracting the demand leaves all guard bits set.
+        has_capacity = np.ones((len(schedules), scan_length), np.bool_)
+        for table, guard, demand, _ in free_units:
+            has_capacity &= (table[:, scan_begin:scan_end] - demand.take(mode, 0)) & guard == guard
+
+        # 3. List the runs of all schedules, and convert their flat positions to periods.
+        flat_begin, flat_end = true_runs(has_capacity)
+        run_schedule = flat_begin // scan_length
+        flat_to_period = scan_begin - run_schedule * scan_length
+        run_begin = flat_begin + flat_to_period
+        run_end = flat_end + flat_to_period
+
+        # 4. Try the first start in each run, and keep each schedule's first run that holds it.
+        run_lookup = mode_offset[run_schedule] + np.maximum(run_begin, ready[run_schedule])
+        is_long_enough = self._next_end[run_lookup] <= run_end
+        first_run = run_schedule[is_long_enough].searchsorted(schedules)
+        lookup: IntArray = run_lookup[is_long_enough][first_run]
+        return lookup
 
 
 def _next_starts(project: Project, mode: int, horizon: int, mirror_at: int | None) -> IntArray:
@@ -143,9 +196,11 @@ def _next_starts(project: Project, mode: int, horizon: int, mirror_at: int | Non
         negative_starts = np.arange(mirror_at - horizon, 0)
         start = np.r_[negative_starts, start]
         end = np.r_[negative_starts + project.duration[mode], end]
+
+        # Mirroring turns ends into starts, and reverses their order.
         start, end = mirror_at - end[::-1], mirror_at - start[::-1]
 
-    # The last option is for an activity that does not fit.
+    # Keep the options within the horizon, and add a last one for an activity that does not fit.
     is_inside = (start >= 0) & (end < horizon)
     start = np.append(start[is_inside], horizon)
     end = np.append(end[is_inside], horizon)

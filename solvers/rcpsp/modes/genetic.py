@@ -31,6 +31,8 @@ from planner.solvers.rcpsp.modes.serial import closes_cycle
 _POPULATION = 64
 _MAX_CELLS = 1_000_000
 """The limit on periods times modes, and on periods times schedules: tables have these sizes."""
+_WINDOW_WIDTHS = (0.2, 0.7)
+"""The range of a crossover window's width, as a share of the father's makespan."""
 _MUTATED_MODES = 2
 """The expected number of modes that a mutation redraws."""
 _MUTATION_SPREAD = 5.0
@@ -45,6 +47,9 @@ _MIN_KEPT_TARDINESS = 0.5
 """The least share of its parents' tardiness that a child aims at."""
 _FEASIBLE_SHARE = 0.2
 """The penalty rises while a smaller share of the population is feasible, and falls otherwise."""
+
+_INSIDE = 1
+"""The *section* of an activity that ends inside the window; 0 is before it, and 2 after it."""
 
 
 def fits(project: Project, plan: RcpspPlan) -> bool:
@@ -99,10 +104,14 @@ class Population:
         known_modes = project.chosen(known)
         modes = self._random_modes(np.tile(np.arange(len(project.first)), (_POPULATION, 1)))
         priority = guide.start + rng.normal(0, project.duration.mean(), modes.shape)
+
+        # Every second schedule ignores the guide.
         modes[::2] = known_modes
         priority[::2] = urgent_first(project, known_modes, _POPULATION // 2, rng)
 
         schedules = self._forward.serial(modes, priority, release=np.zeros_like(modes))
+
+        # The first schedule is replaced by the known plan itself.
         schedules.start[0] = known.start
         schedules.end[0] = project.ends(known)
         return schedules
@@ -165,77 +174,112 @@ class Population:
         return violation
 
     def _lag_repairs(self) -> tuple[IntArray, IntArray]:
-        """Return advances (p, n) in the order and release times (p, n), to repair maximum lags.
+        """Return two random repairs of the violated maximum lags, as periods (p, n).
 
-        The arc of a maximum lag leads from the activity that may be late back to the *anchor*, from
-        which the lag counts. At random, the late activity is advanced and the anchor is delayed.
+        Suppose that a *late* activity starts at 17, but must start within 5 periods of its
+        *anchor*, which starts at 10. The violation is 2, and the repairs are:
+
+        - an *advance* of 2, by which the late activity counts as earlier in the child's order;
+        - a *release* time of 12, before which the anchor may not start in the child.
         """
         start = self._schedules.start
         violation = self._lag_violation(self._schedules)
-        late, anchor, _, _ = self._soft_arcs.T
+        late, anchor, _, _ = self._soft_arcs.T  # A maximum lag is an arc back to its anchor.
         is_advanced, is_delayed = self._rng.random((2, *violation.shape)) < _REPAIR_PROBABILITY
 
-        # Each activity takes the largest value that any of its arcs asks for.
-        advance = np.zeros(start.shape, np.int64)
-        np.maximum.at(advance.T, late, np.where(is_advanced, violation, 0).T)
-        release = np.zeros(start.shape, np.int64)
-        np.maximum.at(release.T, anchor, np.where(is_delayed, start[:, anchor] + violation, 0).T)
+        advance_by_arc = np.where(is_advanced, violation, 0)
+        release_by_arc = np.where(is_delayed, start[:, anchor] + violation, 0)
+        advance = self._largest_by_activity(advance_by_arc, late)
+        release = self._largest_by_activity(release_by_arc, anchor)
         return advance, release
+
+    def _largest_by_activity(self, by_arc: IntArray, activity_of_arc: IntArray) -> IntArray:
+        """Reduce values (p, arcs) to the largest (p, n) of each activity, which is at least 0."""
+        largest = np.zeros(self._schedules.start.shape, np.int64)
+        np.maximum.at(largest.T, activity_of_arc, by_arc.T)
+        return largest
 
     def _children(self) -> Schedules:
         """Return one child of each schedule."""
-        rng = self._rng
         parents = self._schedules
-        shape = parents.modes.shape
-        activities = shape[1]
         makespan = parents.end.max(axis=1)
+        mother = self._draw_mothers()
+        window_begin, window_end = self._draw_windows(makespan)
 
-        # Each mother is the better of two random schedules.
-        value, excess = self._evaluate(parents)
-        score = value + self._penalty * excess
-        one, other = rng.integers(_POPULATION, size=(2, _POPULATION))
-        mother = np.where(score[one] <= score[other], one, other)
-
-        # Draw windows of 20% to 70% of the makespan. Clipping puts some at the very start or end.
-        width = rng.uniform(0.2, 0.7, (_POPULATION, 1)) * makespan[:, None]
-        begin = rng.uniform(-0.2, 1.2, (_POPULATION, 1)).clip(0, 1) * (makespan[:, None] - width)
-
-        # In the father, an activity ends before the window (section 0), inside (1) or after it (2).
+        # Divide each father's activities into sections by their ends, after the lag repairs.
         advance, release = self._lag_repairs()
         advanced_end = parents.end - advance
-        section = (advanced_end > begin).astype(np.int64) + (advanced_end > begin + width)
-        is_inside = section == 1
+        section = (advanced_end > window_begin).astype(np.int64) + (advanced_end > window_end)
+        is_from_father = section == _INSIDE
 
         def inherit(values: IntArray) -> IntArray:
-            return np.where(is_inside, values, values[mother])
+            return np.where(is_from_father, values, values[mother])
 
-        # Order the activities by section, then by inherited end, with random ties.
-        key = inherit(advanced_end) + section * (self._horizon + 1)
-        position = (key + rng.random(shape)).argsort().argsort().astype(float)  # The key's rank.
+        position = self._positions(section, inherit(advanced_end))
         modes = inherit(parents.modes)
+        self._mutate(position, modes)
 
-        # Mutate the order and the modes.
+        target_end = self._target_ends(inherit(parents.end), np.minimum(makespan, makespan[mother]))
+        return self._generate(modes, position, target_end, inherit(release))
+
+    def _draw_mothers(self) -> IntArray:
+        """Return a mother (p,) for each child: the better of two random schedules."""
+        value, excess = self._evaluate(self._schedules)
+        score = value + self._penalty * excess
+        one, other = self._rng.integers(_POPULATION, size=(2, _POPULATION))
+        return np.where(score[one] <= score[other], one, other)
+
+    def _draw_windows(self, makespan: IntArray) -> tuple[FloatArray, FloatArray]:
+        """Return the begin and the end (p, 1) of a random window within each makespan (p,)."""
+        width = self._rng.uniform(*_WINDOW_WIDTHS, (_POPULATION, 1)) * makespan[:, None]
+
+        # Drawing beyond [0, 1] and clipping puts some windows at the very start or end.
+        relative_begin = self._rng.uniform(-0.2, 1.2, (_POPULATION, 1)).clip(0, 1)
+        begin = relative_begin * (makespan[:, None] - width)
+        return begin, begin + width
+
+    def _positions(self, section: IntArray, end: IntArray) -> FloatArray:
+        """Return each activity's rank (p, n) by section and then by end, with random ties."""
+        key = end + section * (self._horizon + 1)
+        order = (key + self._rng.random(key.shape)).argsort()
+        position: FloatArray = order.argsort().astype(float)  # The inverse of the order.
+        return position
+
+    def _mutate(self, position: FloatArray, modes: IntArray) -> None:
+        """Move one activity of each child and redraw a few modes, in place."""
+        rng = self._rng
+        activities = modes.shape[1]
         moved = rng.integers(activities, size=_POPULATION)
         position[np.arange(_POPULATION), moved] += rng.normal(0, _MUTATION_SPREAD, _POPULATION)
-        child, activity = np.nonzero(rng.random(shape) < _MUTATED_MODES / activities)
+
+        child, activity = np.nonzero(rng.random(modes.shape) < _MUTATED_MODES / activities)
         modes[child, activity] = self._random_modes(activity)
 
-        # Building backwards from target ends leaves the early periods to activities that need them.
-        # In mirrored time, a target end is a release time, and the last to end is first to start.
-        target_end = self._target_ends(inherit(parents.end), np.minimum(makespan, makespan[mother]))
+    def _generate(
+        self, modes: IntArray, position: FloatArray, target_end: IntArray, release: IntArray
+    ) -> Schedules:
+        """Schedule the children backwards from their target ends, and then forwards.
+
+        The backward pass leaves the early periods to the activities that need them.
+        """
+        # In mirrored time, a target end is a release time, and the last position comes first.
         mirrored_release = np.maximum(self._known_makespan - target_end, 0)
         mirrored = self._backward.serial(modes, -position, mirrored_release)
-        return self._forward.serial(modes, rng.random(shape) - mirrored.end, inherit(release))
 
-    def _target_ends(self, end: IntArray, makespan: IntArray) -> IntArray:
-        """Return ends (p, n) within the deadlines and `makespan` (p,), less tardy than `end`."""
+        # The activity that ends last in mirrored time starts first. Ties are random.
+        priority = self._rng.random(modes.shape) - mirrored.end
+        return self._forward.serial(modes, priority, release)
+
+    def _target_ends(self, inherited_end: IntArray, makespan: IntArray) -> IntArray:
+        """Return the times (p, n) by which the children's activities should end."""
         dates = self._project.dates
         target: IntArray = np.minimum(dates.latest_end, makespan[:, None])
         if not self._project.minimises_tardiness:
             return target
 
+        # An activity whose tardiness has a cost aims at only a share of the inherited tardiness.
         kept_share = self._rng.uniform(_MIN_KEPT_TARDINESS, 1, (_POPULATION, 1))
-        tolerated_end = dates.due + (kept_share * dates.tardiness(end)).astype(np.int64)
+        tolerated_end = dates.due + (kept_share * dates.tardiness(inherited_end)).astype(np.int64)
         return np.where(dates.weight > 0, np.minimum(target, tolerated_end), target)
 
     def _random_modes(self, activities: IntArray) -> IntArray:
