@@ -82,9 +82,11 @@ def lagrangian(
 
     # The verifier refuses multipliers that are too large for exact arithmetic.
     proof = TardinessProof(**dict(multipliers))
-    if not tardiness.is_shaped(project, proof):
+    is_verifiable = tardiness.is_shaped(project, proof)
+    if not is_verifiable:
         return without_resources(project), guide
-    return (tardiness.proved(project, proof, claimed=0), proof), guide
+    bound = tardiness.proved(project, proof, claimed=0)
+    return (bound, proof), guide
 
 
 def overruns(
@@ -96,13 +98,15 @@ def overruns(
     """
     low = lower_bound
     high = min(upper_bound, tardiness.longest_horizon(project) + 1)
-    estimate = 0.6 * project.duration.mean()  # Of the best bound; it scales the steps.
+    # The ascent scales its steps by a guess at the best bound on the total tardiness.
+    estimate = 0.6 * project.duration.mean()
     while low < high and not stop():
         # A success ends the ascent early and a failure does not, so try a horizon near `low`.
         horizon = (3 * low + high) // 4
         multipliers, guide = _ascend(project, horizon, estimate, _SAFELY_POSITIVE, steps, stop)
         proof = OverrunProof(**dict(multipliers))
-        if tardiness.is_shaped(project, proof) and tardiness.overruns(project, proof):
+        is_refuted = tardiness.is_shaped(project, proof) and tardiness.overruns(project, proof)
+        if is_refuted:
             low = horizon + 1
             yield proof, guide
         else:
@@ -124,19 +128,14 @@ def _ascend(
     `estimate` is a guess at the best bound. The ascent ends once the bound exceeds `good_enough`.
     """
     forest = _tightest_forest(project)
-    # The relaxation's resources are the renewable ones, and redundant copies of them.
     rounded_copies = _useful_rounded_copies(project)
     relaxation = Relaxation(project, horizon, forest, rounded_copies)
-    resources = len(relaxation.capacity)
+    resources = len(relaxation.capacity)  # The renewable resources, and then their copies.
 
-    # One vector has the multipliers of the capacities by period, of the budgets, and of the arcs.
-    # Each constraint is divided by a typical violation, so that one step length suits all.
-    typical_violation = np.r_[
-        np.tile(np.maximum(relaxation.capacity, 1), horizon),
-        np.maximum(project.capacity[~project.renewable], 1) / math.sqrt(len(project.first)),
-        np.full(len(project.arcs), 2 * project.duration.mean() + 1),
-    ]
-    sections = [horizon * resources, len(typical_violation) - len(project.arcs)]
+    # One vector has all multipliers: of the capacities by period, of the budgets, and of the arcs.
+    typical_violation = _typical_violations(project, relaxation, horizon)
+    first_budget = horizon * resources
+    first_arc = len(typical_violation) - len(project.arcs)
 
     multipliers = best_multipliers = direction = np.zeros(len(typical_violation))
     best_bound = -math.inf
@@ -147,7 +146,7 @@ def _ascend(
     for step in range(1, steps + 1):
         # Solve the relaxation. `cost` (M, horizon + 1) is by mode and start, and `least` is its
         # minimum sum over one mode and start per activity, subject to the forest's arcs.
-        periods, budgets, arcs = np.split(multipliers, sections)
+        periods, budgets, arcs = np.split(multipliers, [first_budget, first_arc])
         by_period = periods.reshape(horizon, resources)
         cost, constant = relaxation.priced(Multipliers(by_period, budgets, arcs))
         bound = relaxation.least(cost) + constant
@@ -161,13 +160,12 @@ def _ascend(
         if best_bound > good_enough or step_factor < _MIN_STEP_FACTOR or stop():
             break
 
-        # Add the solution to the moving averages. `local_mode` counts within each activity.
+        # In the solution, `local_mode` (n,) numbers each activity's modes from 0.
         local_mode, start = relaxation.cheapest(cost)
-        is_chosen = np.bincount(project.first + local_mode, minlength=len(project.owner))
-        guide.share[:] += (is_chosen - guide.share) / min(step, _AVERAGED_STEPS)
-        guide.start[:] += (start - guide.start) / min(step, _AVERAGED_STEPS)
+        _average_into(guide, project.first + local_mode, start, window=min(step, _AVERAGED_STEPS))
 
-        # The violations are a subgradient. A multiplier at zero cannot fall further.
+        # The violations are a subgradient. Each is divided by its typical size, so that one step
+        # length suits all constraints. A multiplier at zero cannot fall further.
         violation = _violations(project, relaxation, local_mode, start, horizon)
         direction = _MOMENTUM * direction + (1 - _MOMENTUM) * (violation / typical_violation)
         direction[(multipliers == 0) & (direction < 0)] = 0
@@ -179,7 +177,7 @@ def _ascend(
 
     # A proof stores the multipliers as integers, in units of 1 / SCALE.
     stored = np.rint(best_multipliers * SCALE).astype(np.int64)
-    on_periods, on_budgets, on_arcs = np.split(stored, sections)
+    on_periods, on_budgets, on_arcs = np.split(stored, [first_budget, first_arc])
     proof = Lagrangian(
         periods=on_periods,
         horizon=horizon,
@@ -189,6 +187,22 @@ def _ascend(
         rounded=rounded_copies,
     )
     return proof, guide
+
+
+def _typical_violations(project: Project, relaxation: Relaxation, horizon: int) -> FloatArray:
+    """Return a rough size for the violation of each relaxed constraint."""
+    of_capacities = np.tile(np.maximum(relaxation.capacity, 1), horizon)
+    of_budgets = np.maximum(project.capacity[~project.renewable], 1) / math.sqrt(len(project.first))
+    of_arcs = np.full(len(project.arcs), 2 * project.duration.mean() + 1)
+    sizes: FloatArray = np.r_[of_capacities, of_budgets, of_arcs]
+    return sizes
+
+
+def _average_into(guide: Guide, modes: IntArray, start: IntArray, window: int) -> None:
+    """Add a solution's modes and starts (n,) to the guide, with the weight 1 / `window`."""
+    is_chosen = np.bincount(modes, minlength=len(guide.share))
+    guide.share[:] += (is_chosen - guide.share) / window
+    guide.start[:] += (start - guide.start) / window
 
 
 def by_trees(
@@ -229,16 +243,17 @@ def _violations(
     """Return by how much a solution violates each relaxed constraint; negative for slack."""
     modes = project.first + local_mode
 
-    # `usage_change` is [period, resource]. Each activity takes the units `held[mode, resource]` at
-    # its start, and returns them in the period `end[mode, start]`.
-    usage_change = np.zeros((horizon + 1, len(relaxation.capacity)))
-    np.add.at(usage_change, start, relaxation.held[modes])
-    np.subtract.at(usage_change, relaxation.end[modes, start], relaxation.held[modes])
+    # Each activity takes its units at its start, and returns them at its end.
+    units = relaxation.held[modes]  # [activity, resource]
+    end = relaxation.end[modes, start]
+    usage_change = np.zeros((horizon + 1, len(relaxation.capacity)))  # [period, resource]
+    np.add.at(usage_change, start, units)
+    np.subtract.at(usage_change, end, units)
     overload = usage_change.cumsum(axis=0)[:-1] - relaxation.capacity
 
     overspent = (project.demand[modes].sum(axis=0) - project.capacity)[~project.renewable]
 
-    # `reach[mode, start]` of an arc's source is the earliest start that the arc leaves its target.
+    # Each arc has a table `reach`: the target's earliest start, by the source's mode and start.
     too_early = []
     for reach, (source, target, _, _) in zip(relaxation.reach, project.arcs.tolist(), strict=True):
         too_early.append(reach[local_mode[source], start[source]] - start[target])
@@ -246,10 +261,11 @@ def _violations(
 
 
 def _useful_rounded_copies(project: Project) -> IntArray:
-    """Return the numbers of the redundant resources that can strengthen the relaxation.
+    """Return the numbers of the rounded copies of resources that can strengthen the relaxation.
 
-    Copy c is renewable resource c mod r, of r, with its demands rounded in a way that keeps every
-    schedule feasible. It is useful if some mode takes a larger share of it than of the original.
+    A *copy* of a renewable resource has demands that are rounded so that every feasible schedule
+    stays feasible. For example, two activities that each need 60% of a resource cannot overlap, so
+    a copy may round both to 100%. It is useful if it raises the share that some mode needs.
     """
     # For the makespan, copies only slow the ascent down.
     if not project.minimises_tardiness:
@@ -257,9 +273,11 @@ def _useful_rounded_copies(project: Project) -> IntArray:
 
     resources = int(project.renewable.sum())
     copies = np.arange(tardiness.ROUNDINGS * resources)
+    original = copies % max(resources, 1)  # The resource that each copy rounds.
+
     demand, capacity = tardiness.capacities(project, copies)
     share = demand / np.maximum(capacity, 1)  # Columns: the originals, then the copies.
-    is_larger = share[:, resources:] > share[:, copies % max(resources, 1)]
+    is_larger = share[:, resources:] > share[:, original]
     useful: IntArray = copies[is_larger.any(axis=0)]
     return useful
 

@@ -16,7 +16,7 @@ kinds. Any non-negative prices give a bound, which the verifier computes in inte
 """
 
 from collections.abc import Callable, Iterator
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -41,55 +41,82 @@ _RATING_STEP = 0.3
 def best_prices(project: Project, horizon: int, run: Run) -> PricesProof:
     """Return the optimal duals of the linear relaxation, or zeros if time runs out.
 
-    A resource with breaks is taken to supply its average rate up to `horizon`. If no mix of modes
-    keeps the budgets, the prices are the duals of minimising the largest relative excess.
+    A resource with breaks is taken to supply its average rate up to `horizon`.
     """
     from scipy import sparse
 
-    # `owner` (M,) is the activity of each mode, and `first` (n,) the first mode of each activity.
-    mode_count, activities = len(project.owner), len(project.first)
-    source, target, lag, from_end = project.arcs.T
-    is_budget = ~project.renewable
-
-    # `share_sum` and `duration` (n, M) map the shares to each activity's total share and to its
-    # d_i. `start` (n, n) selects its S_i.
+    # `share_sum` (n, M) adds up the shares of each activity. `owner` gives each mode's activity.
+    mode_count = len(project.owner)
     share_sum = sparse.csr_array((np.ones(mode_count), (project.owner, np.arange(mode_count))))
-    duration = (share_sum * project.duration).tocsr()
-    start = sparse.eye_array(activities, format="csr")
 
-    # The rows of the resources are divided by their capacities. With the variables on the left:
-    #     -load @ x + supply_per_period * T >= 0 for a renewable resource,
-    #     -load @ x >= -supply for a budget.
+    # The rows of the resources are divided by their capacities, and so are their duals below.
     scale = np.maximum(project.capacity, 1)
-    negative_load = sparse.csr_array(-(project.load / scale).T)  # (resources, M)
+    load = (project.load / scale).T  # (resources, M)
     supply = np.array(project.supply(horizon), float) / scale
-    supply_per_period = supply * project.renewable / max(horizon, 1)
-    negative_budget = -supply * is_budget
-
-    # The columns are x, S and T. The rows are in the order of the module's docstring.
-    blocks = [
-        [share_sum, None, None],
-        [-duration[source] * from_end[:, None], start[target] - start[source], None],
-        [-duration, -start, np.ones((activities, 1))],
-        [negative_load, None, supply_per_period[:, None]],
-    ]
-    duals = _solve_for_duals(
-        project, blocks, np.r_[lag, np.zeros(activities), negative_budget], run
+    is_budget = ~project.renewable
+    resource_rows = _ResourceRows(
+        negative_load=sparse.csr_array(-load),
+        supply_per_period=supply * project.renewable / max(horizon, 1),
+        negative_budget=-supply * is_budget,
     )
 
-    first_resource = len(project.arcs) + activities
+    first_resource = len(project.arcs) + len(project.first)  # After the rows of arcs and ends.
+    duals = _makespan_duals(project, share_sum, resource_rows, run)
     if duals is None:
-        # The columns are x and the excess, and only the budgets constrain them.
-        blocks = [
-            [share_sum, None],
-            [negative_load * is_budget[:, None], np.ones((len(supply), 1))],
-        ]
-        budget_duals = _solve_for_duals(project, blocks, negative_budget, run)
+        # The budgets may be impossible to keep, which prices of the budgets alone can prove.
+        budget_duals = _overspending_duals(project, share_sum, resource_rows, run)
         duals = np.zeros(first_resource + len(supply))
         if budget_duals is not None:
             duals[first_resource:] = budget_duals * is_budget
     duals[first_resource:] /= scale
     return _as_integers(project, duals)
+
+
+class _ResourceRows(NamedTuple):
+    """The constraints  negative_load @ x + supply_per_period * T >= negative_budget."""
+
+    negative_load: Any
+    """A sparse matrix (resources, M)."""
+    supply_per_period: FloatArray
+    """Zero for a budget."""
+    negative_budget: FloatArray
+    """Zero for a renewable resource."""
+
+
+def _makespan_duals(
+    project: Project, share_sum: Any, resources: _ResourceRows, run: Run
+) -> FloatArray | None:
+    """Solve the LP of the module's docstring, and return the duals of arcs, ends and resources."""
+    from scipy import sparse
+
+    activities = len(project.first)
+    source, target, lag, from_end = project.arcs.T
+    duration = (share_sum * project.duration).tocsr()  # Row i maps x to d_i.
+    start = sparse.eye_array(activities, format="csr")  # Row i maps S to S_i.
+
+    # The columns are x, S and T. The rows are the shares, arcs, ends and resources.
+    blocks = [
+        [share_sum, None, None],
+        [-duration[source] * from_end[:, None], start[target] - start[source], None],
+        [-duration, -start, np.ones((activities, 1))],
+        [resources.negative_load, None, resources.supply_per_period[:, None]],
+    ]
+    right_side = np.r_[lag, np.zeros(activities), resources.negative_budget]
+    return _solve_for_duals(project, blocks, right_side, run)
+
+
+def _overspending_duals(
+    project: Project, share_sum: Any, resources: _ResourceRows, run: Run
+) -> FloatArray | None:
+    """Minimise the largest relative overspending of a budget, and return a dual per resource."""
+    is_budget = ~project.renewable
+
+    # The columns are x and the overspending. The loads of renewable resources are set to zero.
+    blocks = [
+        [share_sum, None],
+        [resources.negative_load * is_budget[:, None], np.ones((len(is_budget), 1))],
+    ]
+    return _solve_for_duals(project, blocks, resources.negative_budget, run)
 
 
 def _solve_for_duals(
@@ -136,22 +163,21 @@ def resource_prices(project: Project) -> PricesProof:
     # up to `project.horizon`, a time by which some optimal plan ends.
     periods = np.where(renewable, project.horizon or 1, 1)
     supply = np.maximum(np.array(project.supply(project.horizon), float) / periods, 1e-9)
+    budgets = supply * ~renewable
+    per_period = supply * renewable
 
-    # Without a price on some renewable resource, there is no bound on the makespan to improve.
+    # Each price starts at 1 / total load, or at 0 for a resource that no mode uses.
     price = load.any(axis=0) / np.maximum(load.sum(axis=0), 1)
-    updates = _PRICE_UPDATES if price[renewable].any() else 0
+    can_bound_makespan = price[renewable].any()
+    updates = _PRICE_UPDATES if can_bound_makespan else 0
+
     best_bound, best_price = 0.0, price
     for step in np.geomspace(_FIRST_STEP, _LAST_STEP, updates):
-        # `least` and `most` reduce over each activity's modes. A tie goes to the last mode.
-        cost = np.where(project.usable, load @ price, np.inf)
-        is_cheapest = cost == project.least(cost)[project.owner]
-        modes = project.most(np.where(is_cheapest, np.arange(len(cost)), 0))
-        used = load[modes].sum(axis=0)
+        used = load[_cheapest_modes(project, load @ price)].sum(axis=0)
 
-        # No plan costs less than the cheapest modes, and none uses more than the supply. So its
-        # makespan T satisfies  price @ used <= price @ budgets + T * price @ per_period.
-        budgets = supply * ~renewable
-        per_period = supply * renewable
+        # 1. The modes of any plan cost at least as much as the cheapest: price @ used.
+        # 2. A plan of makespan T can pay at most price @ budgets + T * price @ per_period.
+        # 3. Solving for T gives the bound.
         bound = price @ (used - budgets) / (price @ per_period)
         if bound > best_bound:
             best_bound, best_price = bound, price
@@ -162,6 +188,15 @@ def resource_prices(project: Project) -> PricesProof:
 
     arc_and_end_prices = np.zeros(len(project.arcs) + len(project.first))
     return _as_integers(project, np.r_[arc_and_end_prices, best_price])
+
+
+def _cheapest_modes(project: Project, cost: FloatArray) -> IntArray:
+    """Return each activity's usable mode (n,) of least `cost` (M,). A tie goes to the last."""
+    # `least` and `most` take the minimum and the maximum over each activity's modes.
+    usable_cost = np.where(project.usable, cost, np.inf)
+    is_cheapest = usable_cost == project.least(usable_cost)[project.owner]
+    modes: IntArray = project.most(np.where(is_cheapest, np.arange(len(cost)), 0))
+    return modes
 
 
 def _as_integers(project: Project, prices: FloatArray) -> PricesProof:
@@ -177,19 +212,19 @@ class _Branch(NamedTuple):
     """A split of a node into two children."""
 
     rule: int
-    """`tree.BY_MODE`: the activity has its `value`-th mode, or another. `tree.BY_START`: it starts
-    by period `value`, or later."""
+    """`tree.BY_MODE` or `tree.BY_START`."""
     activity: int
     value: int
+    """By mode, one child fixes the activity's `value`-th mode, and the other excludes it. By start,
+    the activity starts by period `value` in one child, and later in the other."""
 
 
 class Trees:
     """Refutes horizons by failure-directed search (Vilim, Laborie, Shaw 2015).
 
-    A node is a Boolean table (M, horizon + 1) of the starts that each mode still has. The search
-    branches on the activity and rule whose children have recently been smallest. These ratings
-    carry over from one tree to the next. *Work* is the number of propagation passes times
-    `tree.effort`, the cost of one pass. Propagation also uses `prices` to exclude modes.
+    A node is a Boolean table (M, horizon + 1) of the starts that each mode still has. Propagation
+    removes starts from it, and uses `prices` to exclude modes. The search branches on the activity
+    and rule whose children have recently been smallest, in this tree or an earlier one.
     """
 
     def __init__(self, project: Project, prices: PricesProof, stop: Callable[[], bool]) -> None:
@@ -199,6 +234,7 @@ class Trees:
         self._rating = np.zeros((2, len(project.first)))
         """By rule and activity: a moving average of the size of the children; lower is better."""
         self._work_done = 0
+        """The passes of propagation so far, each times its cost `tree.effort`."""
 
     def improved_bounds(
         self, lower_bound: int, upper_bound: int, work: int, is_likely_optimal: bool
@@ -266,9 +302,10 @@ class Trees:
         is_open_mode = node.any(axis=1)
         is_open_start = project.most(node)  # (n, horizon + 1): in any mode of the activity.
 
-        # `choices` (2, n) counts the open modes in row `BY_MODE`, and the starts in `BY_START`.
+        # A branch needs at least two choices. Like the ratings, `choices` is by rule and activity.
         modes_left = np.add.reduceat(is_open_mode, project.first)
-        choices = np.array([modes_left, is_open_start.sum(axis=1)])
+        starts_left = is_open_start.sum(axis=1)
+        choices = np.array([modes_left, starts_left])
         rating = np.where(choices > 1, self._rating, np.inf)
         rule, activity = divmod(int(rating.argmin()), len(project.first))
         if choices[rule, activity] == 1:
