@@ -33,8 +33,10 @@ _FRESH_SAMPLES = 15
 _MAX_RETRIES = 100
 """Failures before the first schedule that do not count as samples; at most one per activity."""
 _FAILURE_PENALTY = 0.5
-"""A failure adds this times its `slowness` to the cost of each mode of the activities to blame."""
+"""The cost that a failure adds to a blamed mode, per mean duration that the mode could save."""
 _MAX_MODE_CHANGES = 4
+_REGRET_TEMPERATURE = 0.2
+"""A mode is drawn with a weight of exp(-regret / this)."""
 _MOVED_ACTIVITIES = 3
 """The expected number of activities whose priority gets noise in a sample."""
 _MAX_BUDGET_ROUNDS = 1000
@@ -54,28 +56,25 @@ def improving(
     activities = len(project.first)
     mean_duration = project.duration.mean()
     is_allowed = _allowed_modes(project)
+
     # Scale the costs to a mean of 1, and exclude the modes that are not allowed.
     cost = np.where(is_allowed, cost / (cost.mean() or 1), np.inf)
-    regret = cost - project.least(cost)[project.owner]  # Cost above the activity's cheapest mode.
-    shortest_duration = project.relaxed.duration[project.owner]  # (M,), of each mode's activity.
-    slowness = (project.duration - shortest_duration) / (mean_duration or 1)
+    # A mode's regret is its cost above that of its activity's cheapest mode.
+    regret = cost - project.least(cost)[project.owner]
 
     forward = SerialScheme(project)
     justification_passes = []
     if forward.is_reversible:  # Justification can break no lag and miss no date.
         justification_passes = [SerialScheme(project, backwards=True), forward]
 
-    # The threshold is in the objective's unit: periods, or for tardiness periods times a weight.
-    max_threshold = 0.2 * mean_duration
-    if project.minimises_tardiness:
-        max_threshold *= project.dates.weight.max()
-
+    max_threshold = _max_threshold(project)
     current: RcpspPlan | None = None
     current_score = np.inf
     best_value = np.inf
     retries_left = min(_MAX_RETRIES, activities)
     sample = 0
     while sample < samples and not stop():
+        # A fresh sample has no parent; a later one varies the current plan.
         parent = None if sample < _FRESH_SAMPLES else current
         sample += 1
         modes, noisy_cost = _draw_modes(project, cost, regret, is_allowed, parent, rng)
@@ -86,10 +85,10 @@ def improving(
         noise = rng.normal(0, mean_duration, activities)
         noise *= rng.random(activities) < _MOVED_ACTIVITIES / activities
 
-        # With slow modes, the lags can form a cycle of positive length, which no schedule meets.
-        # The attempt then fails, and blames the activities on that cycle.
-        attempt = Attempt(blamed=list(tail.cycle))
-        if not tail.cycle:
+        if tail.cycle:
+            # With these modes, the lags form a cycle of positive length, which no schedule meets.
+            attempt = Attempt(blamed=list(tail.cycle))
+        else:
             priority = (
                 _urgency(project, modes, tail.length, rng) if parent is None else parent.start
             )
@@ -100,17 +99,15 @@ def improving(
             for scheme in justification_passes:
                 attempt = scheme.place_by_falling_end(modes, attempt, stop)
 
-        # After a failure, make the slow modes of the activities that caused it more expensive.
-        if attempt.start is None or attempt.end is None:
-            is_blamed = np.isin(project.owner, attempt.blamed)
-            cost = cost + np.where(is_blamed, _FAILURE_PENALTY * slowness, 0.0)
+        if attempt.start is None or attempt.end is None:  # The attempt failed.
+            cost = cost + _failure_penalties(project, attempt.blamed)
             if current is None and retries_left:
-                sample -= 1
+                sample -= 1  # Until there is a plan, a failure does not use up a sample.
                 retries_left -= 1
             continue
 
-        # Many plans have the same objective, `value`. To tell them apart, `score`
-        # adds the mean of start + tail over the activities.
+        # Many plans have the same objective, `value`. The score prefers those whose activities
+        # are less critical, as start + tail is the makespan that an activity forces.
         value = project.value(attempt.end)
         score = value + (attempt.start + tail.length).mean()
         if score <= current_score + max_threshold * rng.random():
@@ -118,6 +115,23 @@ def improving(
         if value < best_value:
             best_value = value
             yield project.plan(attempt.start, modes)
+
+
+def _max_threshold(project: Project) -> float:
+    """Return by how much an accepted plan may be worse than the current one, at most."""
+    # The threshold is in the objective's unit: periods, or for tardiness periods times a weight.
+    threshold: float = 0.2 * project.duration.mean()
+    if project.minimises_tardiness:
+        threshold *= project.dates.weight.max()
+    return threshold
+
+
+def _failure_penalties(project: Project, blamed: list[int]) -> FloatArray:
+    """Return extra costs (M,) for the slow modes of the activities that caused a failure."""
+    shortest_duration = project.relaxed.duration[project.owner]  # Of each mode's activity.
+    slowness = (project.duration - shortest_duration) / (project.duration.mean() or 1)
+    is_blamed = np.isin(project.owner, blamed)
+    return np.where(is_blamed, _FAILURE_PENALTY * slowness, 0.0)
 
 
 def _allowed_modes(project: Project) -> NDArray[np.bool_]:
@@ -147,15 +161,14 @@ def _draw_modes(
         # Sorting by activity and then by cost puts each activity's cheapest mode at `first`.
         return np.lexsort((noisy_cost, project.owner))[project.first], noisy_cost
 
-    # Switch to a few random modes. Gumbel noise draws each with a weight that falls with regret.
-    modes = project.chosen(parent)
-    # `drawn` has up to `_MAX_MODE_CHANGES` of the M modes, and each replaces its activity's mode.
-    ranked = np.argsort(regret - 0.2 * rng.gumbel(size=len(cost)))
+    # Draw a few of the M modes, preferring a low regret (the Gumbel top-k method).
+    ranked = np.argsort(regret - _REGRET_TEMPERATURE * rng.gumbel(size=len(cost)))
     drawn = ranked[: rng.integers(_MAX_MODE_CHANGES + 1)]
     drawn = drawn[is_allowed[drawn]]
-    modes[project.owner[drawn]] = drawn
 
-    # A discount keeps the budget repair from undoing the change.
+    # Each replaces its activity's mode. A discount keeps the budget repair from undoing that.
+    modes = project.chosen(parent)
+    modes[project.owner[drawn]] = drawn
     noisy_cost[drawn] -= 1
     return modes, noisy_cost
 
@@ -185,17 +198,24 @@ def _repair_budgets(
         saving_per_cost = saving / np.maximum(cost - cost[replaced], 1e-9)
 
         if saving_per_cost.max() > 0:
-            # Switch many at once while the excess is large, so that the rounds do not grow with n.
-            # One more switch is made for about every four times the largest spending of a mode.
-            switch_count = 1 + (excess // (4 * spending.max(axis=1) + 1)).max()
-            switches = np.argsort(-saving_per_cost)[:switch_count]
-            # Reversed, so that the best switch of an activity is assigned last and wins.
-            switches = switches[saving_per_cost[switches] > 0][::-1]
+            switches = _best_switches(saving_per_cost, excess, spending)
             modes[project.owner[switches]] = switches
         else:
             # No switch helps, so allow more excess on the budgets that hold now.
             weight[excess <= 0] /= 1.5
     return False
+
+
+def _best_switches(saving_per_cost: FloatArray, excess: IntArray, spending: IntArray) -> IntArray:
+    """Return the modes to switch to. The best is last, so it wins if two share an activity."""
+    # Switch many at once while the excess is large, so that the rounds do not grow with n. If no
+    # mode spends more than 10 of a budget, for example, every 41 of its excess add one switch.
+    excess_per_switch = 4 * spending.max(axis=1) + 1  # (budgets,)
+    switch_count = 1 + (excess // excess_per_switch).max()
+
+    best_first = np.argsort(-saving_per_cost)[:switch_count]
+    helpful: IntArray = best_first[saving_per_cost[best_first] > 0]
+    return helpful[::-1]
 
 
 def path_of_cheapest(project: Project, cost: FloatArray) -> int:

@@ -103,6 +103,7 @@ class SerialScheme:
             if end[activity] >= NO_START:  # The breaks leave this mode no further start.
                 return Attempt(blamed=[activity])
 
+            # Go on to the next activity if this one meets its maximum lags and its deadline.
             anchor, required_anchor_start = self._violated_lag(activity, start, end)
             if anchor is None and end[activity] <= deadline[activity]:
                 if len(start) == len(order):
@@ -116,19 +117,21 @@ class SerialScheme:
                 first_undone, max_repairs = order.index(anchor), _MAX_LAG_REPAIRS
             undone = order[first_undone : len(start)]
             urgent = self._urgent_among(undone, anchor)
+
             repairs[activity, anchor] += 1
             if repairs[activity, anchor] > max_repairs:
                 return Attempt(blamed=sorted(urgent))
 
-            # Delay the anchor if reordering has already been tried, or would change nothing.
-            is_reordering_futile = repairs[activity, anchor] > 1 or len(urgent) == len(undone)
-            if anchor is not None and is_reordering_futile:
-                release[anchor] = required_anchor_start
-
-            # The stable sort puts the urgent activities first.
-            order[first_undone : len(start)] = sorted(undone, key=lambda other: other not in urgent)
+            # Repair 1: place the urgent activities first.
+            order[first_undone : len(start)] = _urgent_first(undone, urgent)
             for other in undone:
                 profile.cancel(mode[other], start.pop(other), end.pop(other))
+
+            # Repair 2: delay the anchor, if reordering has failed before or has changed nothing.
+            has_failed_before = repairs[activity, anchor] > 1
+            are_all_urgent = len(urgent) == len(undone)
+            if anchor is not None and (has_failed_before or are_all_urgent):
+                release[anchor] = required_anchor_start
         return Attempt()
 
     def place_by_falling_end(
@@ -180,14 +183,20 @@ class SerialScheme:
         return None, 0
 
     def _urgent_among(self, undone: list[int], anchor: int | None) -> set[int]:
-        """Return the last activity of `undone`, the anchor, and their ancestors in that list."""
-        urgent = {undone[-1]}
+        """Return the late activity, the anchor, and all that precede them by arcs, in `undone`."""
+        late_activity = undone[-1]
+        urgent = {late_activity}
         if anchor is not None:
             urgent.add(anchor)
         for activity in reversed(undone):
             if activity in urgent:
                 urgent.update(self._predecessors[activity])
         return urgent.intersection(undone)
+
+
+def _urgent_first(activities: list[int], urgent: set[int]) -> list[int]:
+    """Return the urgent activities and then the others, each in their given order."""
+    return sorted(activities, key=lambda activity: activity not in urgent)
 
 
 def _as_array(time_by_activity: dict[int, int]) -> IntArray:
@@ -227,24 +236,12 @@ class _Profile:
 
     def book(self, mode: int, ready: int) -> tuple[int, int]:
         """Occupy the first interval from `ready` on in which the mode fits; return its two ends."""
+        start, end = self._first_fit(mode, ready)
+
         # Cancelled bookings leave their steps behind, so the table can fill up.
         if len(self._times) + 2 > len(self._free_units):
             self._free_units = np.asfortranarray(np.vstack([self._free_units, self._free_units]))
-        project, times, free_units = self._project, self._times, self._free_units
-
-        # Skip blocked intervals until the mode ends before the next one. Breaks can only delay and
-        # lengthen it, so they are looked up only if the bare duration fits: `next_start` is the
-        # first start that they allow, and `end` includes the pauses.
-        duration = int(project.duration[mode])
-        start = ready
-        for blocked_from, blocked_until in self._blocked_intervals(mode, ready, duration):
-            if blocked_from >= start + duration:
-                start = project.next_start(mode, start)
-                if blocked_from >= project.end(mode, start):
-                    break
-            start = max(start, blocked_until)
-        start = project.next_start(mode, start)
-        end = int(project.end(mode, start))
+        times, free_units = self._times, self._free_units
 
         # Split the steps at both ends of the interval, and take the units in between.
         for time in (start, end):
@@ -253,7 +250,7 @@ class _Profile:
                 free_units[step : len(times) + 1] = free_units[step - 1 : len(times)]
                 times.insert(step, time)
         steps = slice(bisect.bisect_left(times, start), bisect.bisect_left(times, end))
-        free_units[steps] -= project.held[mode]
+        free_units[steps] -= self._project.held[mode]
         return start, end
 
     def cancel(self, mode: int, start: int, end: int) -> None:
@@ -261,23 +258,50 @@ class _Profile:
         steps = slice(bisect.bisect_left(self._times, start), bisect.bisect_left(self._times, end))
         self._free_units[steps] += self._project.held[mode]
 
+    def _first_fit(self, mode: int, ready: int) -> tuple[int, int]:
+        """Return the first start from `ready` on that has enough free units, and its end."""
+        # `next_start` moves a start to the first that the breaks allow; `end` includes the pauses.
+        project = self._project
+        duration = int(project.duration[mode])
+        start = ready
+        for blocked_from, blocked_until in self._blocked_intervals(mode, ready, duration):
+            # Breaks can only delay the end, so look them up only if the mode fits without them.
+            if start + duration <= blocked_from:
+                start = project.next_start(mode, start)
+                if project.end(mode, start) <= blocked_from:
+                    break
+            start = max(start, blocked_until)
+
+        start = project.next_start(mode, start)
+        return start, int(project.end(mode, start))
+
     def _blocked_intervals(self, mode: int, ready: int, duration: int) -> list[list[int]]:
         """Return the intervals [from, until) that end after `ready` and lack units for the mode."""
         times = self._times
         demand = self._project.held[mode]
         first_step = bisect.bisect(times, ready) - 1
 
-        # With a leading false entry, the changes alternate between begins and ends of intervals.
+        # Mark the steps that lack units. The leading false entry makes the first change a begin.
         is_blocked = np.zeros(len(times) - first_step + 1, bool)
         for resource in demand.nonzero()[0].tolist():
             is_blocked[1:] |= self._free_units[first_step : len(times), resource] < demand[resource]
-        boundaries = np.frombuffer(times, np.int64)[first_step:][is_blocked[1:] != is_blocked[:-1]]
 
-        # Merge two intervals, by dropping both ends of their gap, if the mode cannot fit into it.
+        # The times at which the mark changes alternate between begins and ends of intervals.
+        step_times = np.frombuffer(times, np.int64)[first_step:]
+        boundaries = step_times[is_blocked[1:] != is_blocked[:-1]]
         if len(boundaries) > _MANY_BOUNDARIES:
-            gap_begins, gap_ends = boundaries[1:-1:2], boundaries[2::2]
-            is_kept = np.ones(len(boundaries), bool)
-            is_kept[1:-1] = (gap_ends - gap_begins >= duration).repeat(2)
-            boundaries = boundaries[is_kept]
+            boundaries = _without_short_gaps(boundaries, duration)
         intervals: list[list[int]] = boundaries.reshape(-1, 2).tolist()
         return intervals
+
+
+def _without_short_gaps(boundaries: IntArray, duration: int) -> IntArray:
+    """Merge the intervals whose gap is shorter than `duration`.
+
+    For the duration 3, the boundaries [0, 2, 4, 6, 9, 10] become [0, 6, 9, 10].
+    """
+    gap_begins, gap_ends = boundaries[1:-1:2], boundaries[2::2]
+    is_kept = np.ones(len(boundaries), bool)
+    is_kept[1:-1] = (gap_ends - gap_begins >= duration).repeat(2)
+    kept: IntArray = boundaries[is_kept]
+    return kept
