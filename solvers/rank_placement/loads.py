@@ -252,7 +252,7 @@ class Loads:
         self._route[flows] = new_route
 
     def _routes(self, sender: IntArray, receiver: IntArray) -> IntArray:
-        """Return the routes between some nodes. Only a NIC's dummy flow has equal ends."""
+        """Return the routes between some nodes. Equal ends mark a NIC's dummy flow."""
         site = np.where(sender == receiver, self._nic_site, self._site[sender])
         return np.asarray(site * self._node_count + receiver)
 

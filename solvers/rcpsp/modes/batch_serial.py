@@ -63,7 +63,7 @@ class SerialGenerator:
     arcs
         Rows (source, target, lag, whether the lag counts from the source's end), without a cycle.
     horizon
-        An activity that cannot end before this period is given it as both its start and its end.
+        An activity that cannot end before the horizon both starts and ends at the horizon.
     mirror_at
         If given, time runs backwards from this period. Lags between starts are then inexact, so
         the resulting schedules serve only to order the activities.
@@ -158,7 +158,7 @@ class SerialGenerator:
         mode_offset = mode * (self._horizon + 1)
 
         # 1. Choose the periods to scan. All units are free from `last_end` on, so a start there
-        # always fits. Two spare periods keep its end clear of the scan's last, which is in no run.
+        # always fits. The last period scanned is in no run, so add a margin of two periods.
         scan_begin = int(ready.min())
         scan_end = int(self._next_end[mode_offset + np.maximum(ready, last_end)].max()) + 2
         scan_length = scan_end - scan_begin

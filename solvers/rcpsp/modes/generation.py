@@ -33,7 +33,7 @@ _FRESH_SAMPLES = 15
 _MAX_RETRIES = 100
 """Failures before the first schedule that do not count as samples; at most one per activity."""
 _FAILURE_PENALTY = 0.5
-"""The cost that a failure adds to a blamed mode, per mean duration that the mode could save."""
+"""A failure adds this times a mode's slowness to its cost, if its activity is to blame."""
 _MAX_MODE_CHANGES = 4
 _REGRET_TEMPERATURE = 0.2
 """A mode is drawn with a weight of exp(-regret / this)."""
@@ -102,7 +102,7 @@ def improving(
         if attempt.start is None or attempt.end is None:  # The attempt failed.
             cost = cost + _failure_penalties(project, attempt.blamed)
             if current is None and retries_left:
-                sample -= 1  # Until there is a plan, a failure does not use up a sample.
+                sample -= 1  # A retry does not use up a sample.
                 retries_left -= 1
             continue
 
@@ -209,7 +209,7 @@ def _repair_budgets(
 def _best_switches(saving_per_cost: FloatArray, excess: IntArray, spending: IntArray) -> IntArray:
     """Return the modes to switch to. The best is last, so it wins if two share an activity."""
     # Switch many at once while the excess is large, so that the rounds do not grow with n. If no
-    # mode spends more than 10 of a budget, for example, every 41 of its excess add one switch.
+    # mode spends more than 10 of a budget, for example, 41 units of excess add one switch.
     excess_per_switch = 4 * spending.max(axis=1) + 1  # (budgets,)
     switch_count = 1 + (excess // excess_per_switch).max()
 

@@ -174,7 +174,7 @@ class Population:
         return violation
 
     def _lag_repairs(self) -> tuple[IntArray, IntArray]:
-        """Return two random repairs of the violated maximum lags, as periods (p, n).
+        """Return two random repairs of the maximum lags, as periods (p, n).
 
         Suppose that a *late* activity starts at 17, but must start within 5 periods of its
         *anchor*, which starts at 10. The violation is 2, and the repairs are:
