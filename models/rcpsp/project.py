@@ -90,32 +90,40 @@ class Project:
         """(arcs, 4): source, target, lag and `from_end`. The target starts at least `lag` periods
         after the source starts or, if `from_end` is 1, after it ends."""
         self.relaxed = self._relaxed_view(instance, fields)
-        """Least durations and demands, without budgets or breaks. Every plan's starts suit it."""
+        """The relaxation with the least durations and demands, and without budgets or breaks."""
         self.anchored = self.dates.anchored(self.relaxed)
-        """`relaxed` with any time windows, written as lags to and from one more activity."""
+        """`relaxed` plus any release times and deadlines, as lags from and to a dummy activity."""
 
-        budgets_suffice = bool(np.all(self.renewable | (self.demand.sum(axis=0) <= self.capacity)))
+        covers_total_demand = self.demand.sum(axis=0) <= self.capacity
+        budgets_suffice = bool(np.all(self.renewable | covers_total_demand))
         has_extensions = self.has_modes or self.has_breaks or self.minimises_tardiness
         self.is_plain = budgets_suffice and not has_extensions
         """Whether minimising the makespan of `anchored` solves the project exactly."""
 
     def _usable_modes(self) -> NDArray[np.bool_]:
-        within_capacity = np.all(self.held <= self.capacity, axis=1)
-        fits = within_capacity & (np.array(self.last_start) >= 0)
+        """Return which modes (M,) the capacities and breaks allow.
 
-        # The breaks are ignored if no mode of an activity fits. An activity without a usable mode
-        # then always has a demand above a capacity, which is what its certificate will claim.
-        has_fitting_mode = self.most(fits)
-        return np.asarray(np.where(has_fitting_mode[self.owner], fits, within_capacity))
+        For an activity with no such mode, only the capacities are tested. So an activity without a
+        usable mode always exceeds a capacity, and that is reported as the reason for infeasibility.
+        """
+        fits_capacities = np.all(self.held <= self.capacity, axis=1)
+        fits_breaks = np.array(self.last_start) >= 0
+        fits_both = fits_capacities & fits_breaks
+        return np.asarray(np.where(self._any_of_activity(fits_both), fits_both, fits_capacities))
+
+    def _any_of_activity(self, flags: NDArray[np.bool_]) -> NDArray[np.bool_]:
+        """Return for each mode (M,) whether any mode of its activity is flagged in `flags` (M,)."""
+        by_activity: NDArray[np.bool_] = self.most(flags)
+        return by_activity[self.owner]
 
     def _relaxed_view(self, instance: Fields, fields: tuple[str, ...]) -> View:
         """Return the view with the least duration and demands of each activity's usable modes."""
-        # Without a usable mode, all modes count, so that the view shows the excessive demand.
-        has_usable_mode = self.most(self.usable)
-        is_included = self.usable | ~has_usable_mode[self.owner]
+        # An activity without a usable mode keeps all its modes, so that the view shows its demands.
+        is_kept = self.usable | ~self._any_of_activity(self.usable)
 
-        duration = self.least(np.where(is_included, self.duration, self.duration.max()))
-        demand = self.least(np.where(is_included[:, None], self.demand, self.demand.max(initial=0)))
+        # The other modes get the largest value of all, which cannot lower a minimum.
+        duration = self.least(np.where(is_kept, self.duration, self.duration.max()))
+        demand = self.least(np.where(is_kept[:, None], self.demand, self.demand.max(initial=0)))
         return View(
             names=tuple(activity.name for activity in instance.activities),
             resource_names=tuple(resource.name for resource in instance.resources),
@@ -154,16 +162,20 @@ class Project:
         if shift is None:
             return 0 * start  # Zero, in the shape of `start`.
 
-        # `worked(t)` counts the working periods before t. If there are none `per_cycle` of the
-        # recurring breaks, the resources stop for good, and a late start would never end.
-        if self.pauses[mode] and not shift.per_cycle:
-            starts_in_break = shift.worked(start + 1) == shift.worked(start)
-            is_forbidden = starts_in_break | (start > self.last_start[mode])
-            return 1 * is_forbidden  # Converts both a bool and an array to integers.
+        # `shift.worked(t)` is the number of working periods before time t.
+        if not self.pauses[mode]:
+            duration = int(self.duration[mode])
+            return duration - shift.worked(start + duration) + shift.worked(start)
 
-        # The activity must work for this many periods in a row from its start.
-        unbroken = 1 if self.pauses[mode] else int(self.duration[mode])
-        return unbroken - shift.worked(start + unbroken) + shift.worked(start)
+        # Work always resumes if the recurring pattern of breaks has some working period.
+        always_resumes = shift.per_cycle > 0
+        if always_resumes:
+            return 1 - shift.worked(start + 1) + shift.worked(start)
+
+        # The resources eventually stop for good, so a late start would never end.
+        starts_in_break = shift.worked(start + 1) == shift.worked(start)
+        is_forbidden = starts_in_break | (start > self.last_start[mode])
+        return 1 * is_forbidden  # Converts both a bool and an array to integers.
 
     def next_start(self, mode: int, time: int) -> int:
         """Return the first start from `time` on that the breaks allow, or `NO_START`."""
@@ -173,7 +185,8 @@ class Project:
         if shift is None:
             return time
 
-        # If a break delays the periods that must be unbroken, the start moves by that delay.
+        # The first `unbroken` periods of work must be free of breaks. If they are not, they end
+        # late, and the next start to try is the one that would reach that end without a pause.
         unbroken = 1 if self.pauses[mode] else int(self.duration[mode])
         while (later := int(shift.end(time, unbroken)) - unbroken) > time:
             time = later
@@ -192,34 +205,49 @@ class Project:
     def horizon(self) -> int:
         """A time by which some optimal plan ends, if there is any plan.
 
-        From some time on, all activities are released and the breaks repeat in cycles. A whole
-        cycle that no activity and no minimum lag covers can then be cut out of a plan. So each
-        activity adds at most its longest span or outgoing lag, and a gap shorter than a cycle.
+        1. From the time `regular_from` on, all activities are released, and the breaks repeat
+           every `cycle` periods.
+        2. After that time, a whole cycle in which no activity runs and no minimum lag is pending
+           can be cut out of a plan. So some optimal plan has only gaps of at most `cycle` - 1.
+        3. Each activity thus adds at most one such gap, and its `longest_step`: the larger of the
+           time that it takes and its longest outgoing lag.
+
+        Without breaks, releases and lags, `cycle` is 1 and this is the sum of the durations, each
+        in the activity's longest mode.
+        """
+        # All shifts have the same cycle, and begin it at the same time.
+        cycles_begin, cycle = 0, 1
+        for shift in self.shifts:
+            if shift is not None:
+                cycles_begin, cycle = shift.regular, shift.cycle
+        last_release = int(self.dates.earliest_start.max())
+        regular_from = max(cycles_begin, last_release)
+
+        source, _, lag, _ = self.arcs.T
+        longest_step = self.most(self._spans_within_cycles())
+        np.maximum.at(longest_step, source, lag)
+        return regular_from + int((longest_step + cycle - 1).sum())
+
+    def _spans_within_cycles(self) -> IntArray:
+        """Return the most time (M,) that each mode takes, with pauses, once the breaks repeat.
+
+        For example, 7 periods of work take at most 2 cycles that have 5 working periods each.
         """
         span = self.duration.copy()
-        repeats_from, cycle = 0, 1
         for mode, shift in enumerate(self.shifts):
             if shift is None:
                 continue
-            # These two values are the same in all shifts.
-            repeats_from, cycle = shift.regular, shift.cycle
-            # `per_cycle` is the number of working periods in a cycle.
-            if shift.per_cycle:
-                cycles_needed = -(-span[mode] // shift.per_cycle)  # Rounded up.
-                span[mode] = cycles_needed * cycle
+            work_per_cycle = shift.per_cycle
+            if work_per_cycle:
+                cycles_needed = -(-span[mode] // work_per_cycle)  # Rounded up.
+                span[mode] = cycles_needed * shift.cycle
             else:
                 span[mode] = 0  # The mode must end before the cycles begin.
-
-        source, _, lag, _ = self.arcs.T
-        longest_step = self.most(span)
-        np.maximum.at(longest_step, source, lag)
-
-        last_release = int(self.dates.earliest_start.max())
-        return max(repeats_from, last_release) + int((longest_step + cycle - 1).sum())
+        return span
 
     @functools.cached_property
     def worst(self) -> int:
-        """An upper bound on the optimum, if there is any plan: everything ends at `horizon`."""
+        """The objective if all activities end at `horizon`; an upper bound on any optimum."""
         return self.value(np.full(len(self.first), self.horizon))
 
     @functools.cached_property
@@ -233,7 +261,8 @@ class Project:
         for source, *arc in self.arcs.tolist():
             outgoing[source].append(arc)
 
-        # There is only one pass, because breaks could delay the starts on a cycle of lags for ever.
+        # Move each activity past its breaks, and pass the delay on along its arcs. This is done
+        # only once, because breaks could delay the starts on a cycle of lags for ever.
         for activity in np.argsort(early, kind="stable").tolist():
             modes = self.modes(activity)
             starts = [self.next_start(mode, int(early[activity])) for mode in modes]
@@ -297,7 +326,10 @@ class Project:
         """Return the first time from which the next allowed start is `start`."""
         if start == 0 or not self.missed(mode, start - 1):
             return start
-        return bisect.bisect_left(range(start), start, key=functools.partial(self.next_start, mode))
+
+        # `next_start` never decreases with time, so a binary search over the earlier times works.
+        next_start = functools.partial(self.next_start, mode)
+        return bisect.bisect_left(range(start), start, key=next_start)
 
     def _start_to_start_arcs(self, span: IntArray) -> IntArray:
         """Return the arcs (source, target, weight) of a view whose activities last `span` (n,)."""

@@ -34,7 +34,7 @@ MAX_ACTIVITIES = 400
 MAX_EFFORT = 2_000_000
 """Limit on the `effort` of one pass."""
 MAX_PAIR_CELLS = 500_000
-"""Limit on the tables of the rule for pairs of activities, which is skipped above it."""
+"""Limit on the size of the tables of `_apply_disjunctions`, which is skipped above it."""
 WORK = 100_000_000
 """Limit on the number of branches times `effort`."""
 _PASS_OVERHEAD = 10_000
@@ -88,7 +88,7 @@ class Rules:
     """Propagation and branching for plans that end by a horizon.
 
     `fits` must hold, and the time lags between activities must have no positive cycle. `prices` are
-    the multipliers with which `_knapsacks` combines the constraints into one more.
+    non-negative weights of the constraints, whose weighted sum excludes expensive modes.
     """
 
     def __init__(self, project: Project, horizon: int, prices: PricesProof) -> None:
@@ -98,44 +98,34 @@ class Rules:
         self._times = np.arange(horizon + 1)
         self._modes = np.arange(len(project.owner))
 
-        # The root holds the starts that the horizon, the resources' breaks and the time windows
-        # allow. `missed` counts the periods of break that forbid a start, and `usable` (M,) says
-        # whether capacities and breaks allow a mode at all.
-        modes = self._modes.tolist()
-        end = np.array([project.end(mode, self._times) for mode in modes])
-        avoids_breaks = np.array([project.missed(mode, self._times) for mode in modes]) == 0
-        self.root: Case = (end <= horizon) & avoids_breaks & project.usable[:, None]
-        self.root &= self._times >= project.dates.earliest_start[project.owner, None]
-        self.root &= end <= project.dates.latest_end[project.owner, None]
-
+        end = np.array([project.end(mode, self._times) for mode in self._modes.tolist()])
+        self.root: Case = _root_case(project, horizon, end)
         self._end = np.minimum(end, horizon)
         """(M, T + 1): the end for each mode and start."""
         self._end_cell = self._end + (horizon + 1) * self._modes[:, None]
-        """The same ends as indices into a flattened table (M, T + 1)."""
+        """The same ends as flat indices: `table.take(_end_cell)` reads table[mode, end]."""
 
-        # The least time (n, n) from the start, or the end, of activity i to the start of j; it is
-        # hugely negative (`NEVER`) without a path of lags. `relaxed` gives each activity its
-        # shortest duration. A path from an end begins with a precedence, which has no lag.
-        self._from_start = distances(project.relaxed)
-        self._from_end = np.full_like(self._from_start, NEVER)
-        for source, target, _, is_precedence in project.arcs.tolist():
-            if is_precedence:
-                via_successor = self._from_start[target]
-                self._from_end[source] = np.maximum(self._from_end[source], via_successor)
+        self._start_to_start = distances(project.relaxed)
+        """(n, n): the least time from the start of i to that of j, with the shortest durations.
+        It is `NEVER`, a huge negative number, if no path of lags leads from i to j."""
+        self._end_to_start = _end_to_start(project, self._start_to_start)
+        """(n, n): the same from the end of i."""
 
-        # For the R renewable resources: the units in use while a mode runs (M, R), and their limits
-        # (R,).
         self._demand = project.held[:, project.renewable]
+        """(M, R): the units of the R renewable resources that a mode uses while it runs."""
         self._capacity = project.capacity[project.renewable]
         self._cost, self._limit = _knapsacks(project, horizon, prices)
 
-        self._conflicts = None
-        """(M, M): whether modes of two different activities together exceed a capacity. `None` if
-        the tables would be too large."""
-        pair_cells = max(self.root.size * len(project.first), len(modes) ** 2)
-        if pair_cells <= MAX_PAIR_CELLS:
-            self._conflicts = (self._demand[:, None] + self._demand > self._capacity).any(axis=2)
-            self._conflicts &= project.owner[:, None] != project.owner
+        pair_cells = max(self.root.size * len(project.first), len(self._modes) ** 2)
+        self._conflicts = self._conflicting_modes() if pair_cells <= MAX_PAIR_CELLS else None
+
+    def _conflicting_modes(self) -> NDArray[np.bool_]:
+        """Return whether two modes (M, M) of different activities together exceed a capacity."""
+        owner = self.project.owner
+        joint_demand = self._demand[:, None] + self._demand  # [mode, mode, resource]
+        exceed_capacity = np.asarray((joint_demand > self._capacity).any(axis=2))
+        exceed_capacity &= owner[:, None] != owner
+        return exceed_capacity
 
     def refutes(self, branches: IntArray) -> bool:
         """Return whether the branches (k, 3), in depth-first order, refute every case."""
@@ -177,12 +167,14 @@ class Rules:
                 return case
 
     def _affordable_modes(self, is_open: Case) -> Case:
-        """Return which modes (M,) fit every knapsack if all other activities take the cheapest."""
-        # The last axis is the knapsack: `least_cost` is (n, k), `slack` (k,) and `extra_cost` (M,
-        # k).
-        least_cost = self.project.least(np.where(is_open[:, None], self._cost, _HUGE))
-        slack = self._limit - least_cost.sum(axis=0)
-        extra_cost = self._cost - least_cost[self.project.owner]
+        """Return which modes (M,) fit every knapsack if all other activities take the cheapest.
+
+        A *knapsack* gives each mode a cost, and limits the total cost of the chosen modes.
+        """
+        open_cost = np.where(is_open[:, None], self._cost, _HUGE)  # [mode, knapsack]
+        least_cost = self.project.least(open_cost)  # [activity, knapsack]
+        slack = self._limit - least_cost.sum(axis=0)  # [knapsack]
+        extra_cost = self._cost - least_cost[self.project.owner]  # [mode, knapsack]
         affordable: Case = np.all(extra_cost <= slack, axis=1)
         return affordable
 
@@ -198,7 +190,7 @@ class Rules:
 
     def _windows(self, case: Case, is_open: Case) -> _Windows:
         horizon = self._times[-1]
-        first_start = case.argmax(axis=1)
+        first_start = case.argmax(axis=1)  # Over booleans, this finds the first true entry.
         first_end = self._end[self._modes, first_start]
         last_start = horizon - case[:, ::-1].argmax(axis=1)
 
@@ -214,65 +206,106 @@ class Rules:
         earliest_start, earliest_end, latest_start = windows
         owner = self.project.owner
 
-        # These tables are (i, j). Activity j must start late enough for every i.
-        via_start = earliest_start[:, None] + self._from_start
-        via_end = earliest_end[:, None] + self._from_end
-        case &= self._times >= np.maximum(via_start, via_end).max(axis=0)[owner, None]
+        # Activity j must start late enough for every i. The tables are [i, j].
+        after_start = earliest_start[:, None] + self._start_to_start
+        after_end = earliest_end[:, None] + self._end_to_start
+        start_from = np.maximum(after_start, after_end).max(axis=0)
+        case &= self._times >= start_from[owner, None]
 
         # Activity i must start and end early enough for the latest start of every j.
-        case &= self._times <= (latest_start - self._from_start).min(axis=1)[owner, None]
-        case &= self._end <= (latest_start - self._from_end).min(axis=1)[owner, None]
+        start_by = (latest_start - self._start_to_start).min(axis=1)
+        end_by = (latest_start - self._end_to_start).min(axis=1)
+        case &= self._times <= start_by[owner, None]
+        case &= self._end <= end_by[owner, None]
 
     def _apply_timetable(self, case: Case, is_open: Case, windows: _Windows) -> None:
-        """Remove the starts that overlap a period which other activities fill for certain.
+        """Remove the starts that overlap a period which other activities fill for certain."""
+        is_blocked = self._blocked_periods(is_open, windows)
+
+        # Count the blocked periods before each time. A mode runs through none of them if the count
+        # at its end is the same as at its start. Both tables are [mode, start].
+        blocked_before_start = is_blocked.cumsum(axis=1) - is_blocked
+        blocked_before_end = blocked_before_start.take(self._end_cell)
+        case &= blocked_before_end == blocked_before_start
+
+    def _blocked_periods(self, is_open: Case, windows: _Windows) -> NDArray[np.bool_]:
+        """Return for each mode and period whether the other activities leave too little capacity.
 
         From its latest start to its earliest end, an activity uses at least its least demand.
         """
-        times = self._times
-        least_demand = self.project.least(np.where(is_open[:, None], self._demand, _HUGE))
-        must_run = (windows.latest_start[:, None] <= times) & (
-            times < windows.earliest_end[:, None]
-        )
+        has_started = windows.latest_start[:, None] <= self._times
+        has_not_ended = self._times < windows.earliest_end[:, None]
+        must_run = has_started & has_not_ended  # [activity, period]
 
-        # `certain_use` and `available` are (resource, activity, time). An activity does not block
-        # itself, so its own use is added back. `is_blocked` is (mode, time).
-        certain_use = least_demand.T[:, :, None] * must_run
-        available = (self._capacity[:, None] - certain_use.sum(axis=1))[:, None] + certain_use
-        is_blocked = (self._demand.T[:, :, None] > available[:, self.project.owner]).any(axis=0)
+        open_demand = np.where(is_open[:, None], self._demand, _HUGE)
+        least_demand = self.project.least(open_demand).T  # [resource, activity]
+        certain_use = least_demand[:, :, None] * must_run  # [resource, activity, period]
+        spare = self._capacity[:, None] - certain_use.sum(axis=1)  # [resource, period]
 
-        # A start stays if as many blocked periods lie before its end as before the start itself.
-        blocked_before = is_blocked.cumsum(axis=1) - is_blocked
-        case &= blocked_before.take(self._end_cell) == blocked_before
+        # An activity does not block itself, so its own use is added back.
+        available = spare[:, None] + certain_use  # [resource, activity, period]
+        available_to_mode = available[:, self.project.owner]  # [resource, mode, period]
+        return np.asarray((self._demand.T[:, :, None] > available_to_mode).any(axis=0))
 
     def _apply_disjunctions(self, case: Case, is_open: Case, windows: _Windows) -> None:
         """Keep a mode from overlapping an activity whose open modes all conflict with it."""
         if self._conflicts is None:
             return
 
-        # (n, M): whether every mode of an activity is closed or conflicts with a given mode. Over
-        # booleans, `least` means "all".
-        always_conflicts = self.project.least(self._conflicts | ~is_open[:, None])
+        # List the pairs of an open `mode` and an activity `other` that cannot run beside it in any
+        # open mode. Over booleans, `least` means "in all modes of the activity".
+        conflicts_or_closed = self._conflicts | ~is_open[:, None]  # [mode of other, mode]
+        always_conflicts = self.project.least(conflicts_or_closed)  # [other, mode]
         other, mode = np.nonzero(always_conflicts & is_open)
 
-        # These are (pair, start), for each such pair of an activity `other` and an open `mode`.
+        # The mode must then follow or precede the other activity. The tables are [pair, start].
         too_early_to_follow = self._times < windows.earliest_end[other, None]
         too_late_to_precede = self._end[mode] > windows.latest_start[other, None]
         pair, start = np.nonzero(too_early_to_follow & too_late_to_precede)
         case[mode[pair], start] = False
 
 
+def _root_case(project: Project, horizon: int, end: IntArray) -> Case:
+    """Return the starts that the horizon, breaks, capacities, releases and deadlines allow.
+
+    `end` (M, T + 1) is the end for each mode and start.
+    """
+    times = np.arange(horizon + 1)
+    periods_in_break = np.array([project.missed(mode, times) for mode in range(len(project.owner))])
+    is_usable = project.usable[:, None]  # Whether capacities and breaks allow the mode at all.
+
+    root: Case = (end <= horizon) & (periods_in_break == 0) & is_usable
+    root &= times >= project.dates.earliest_start[project.owner, None]
+    root &= end <= project.dates.latest_end[project.owner, None]
+    return root
+
+
+def _end_to_start(project: Project, start_to_start: IntArray) -> IntArray:
+    """Return the least time (n, n) from the end of activity i to the start of j, or `NEVER`.
+
+    A successor of i starts no earlier than i ends, so its distance to j also holds from that end.
+    """
+    end_to_start = np.full_like(start_to_start, NEVER)
+    for source, target, _, is_successor in project.arcs.tolist():
+        if is_successor:
+            end_to_start[source] = np.maximum(end_to_start[source], start_to_start[target])
+    return end_to_start
+
+
 def _knapsacks(project: Project, horizon: int, prices: PricesProof) -> tuple[IntArray, IntArray]:
-    """Return costs (M, k) and limits (k,) that the sum over the chosen modes must respect."""
-    # There is one knapsack per resource, and one for the sum of all budgets (non-renewable
-    # resources). A mode's `load` is its demand, times its duration if the resource is renewable.
-    # `supply` is the most load that each resource can take until the horizon.
+    """Return the costs (M, k) and limits (k,) of k knapsacks that the chosen modes must respect.
+
+    1. One per resource. A mode costs its `load`: its demand, times its duration if the resource is
+       renewable. The limit is the load that the resource can take until the horizon.
+    2. One for the sum of all budgets, which are the resources that are not renewable.
+    3. One for the sum of the lag and resource constraints, weighted by the prices. It is left out
+       if it could overflow.
+    """
     supply = np.array(project.supply(horizon), np.int64)
     is_budget = ~project.renewable
     costs = [project.load, project.load[:, is_budget].sum(axis=1)]
     limits = [*supply, supply[is_budget].sum()]
 
-    # The sum of the lag and resource constraints, weighted by the prices, is one more knapsack. It
-    # is left out if it could overflow.
     priced = Priced(project, prices)
     if max(priced.cost.sum(), abs(priced.limit(horizon))) < _HUGE:
         costs.append(priced.cost.astype(np.int64))

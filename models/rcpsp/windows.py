@@ -15,6 +15,7 @@ proves that there is none (destructive bounds: Klein, Scholl 1999).
 """
 
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -162,74 +163,91 @@ def _apply_timetable(frame: Frame, early: IntArray, late: IntArray) -> tuple[Int
     if (spare < 0).any():
         return late + 1, late  # Empty windows signal the contradiction.
 
-    # List the pairs of an activity and a period in which some resource has too little left for it.
-    # `exceeds_spare` is [resource, activity, period].
-    exceeds_spare = frame.demand.astype(np.int32)[:, :, None] > spare.astype(np.int32)[:, None]
-    activity, period = np.divmod(np.flatnonzero(exceeds_spare.any(axis=0)), frame.horizon + 1)
+    # The two tests below leave out the activity's own compulsory part, since `spare` has already
+    # counted its demand there.
+    activity, period = _blocked_periods(frame, spare)
 
-    # A pair matters if the earliest or the latest start would use that period. The activity's own
-    # compulsory part is left out, because `spare` has already counted its demand there.
-    after_part = np.maximum(late, early_end)
+    # If the earliest start would use a blocked period, the activity must start after that period.
     blocks_early = (period >= early[activity]) & (period < part_begin[activity])
-    blocks_late = (period >= after_part[activity]) & (period < (late + duration)[activity])
-
-    new_early, new_late = early.copy(), late.copy()
+    new_early = early.copy()
     np.maximum.at(new_early, activity[blocks_early], period[blocks_early] + 1)
+
+    # If the latest start would use a blocked period, the activity must end before that period.
+    after_part = np.maximum(late, early_end)
+    late_end = late + duration
+    blocks_late = (period >= after_part[activity]) & (period < late_end[activity])
     must_end_sooner = activity[blocks_late]
+    new_late = late.copy()
     np.minimum.at(new_late, must_end_sooner, period[blocks_late] - duration[must_end_sooner])
     return new_early, new_late
 
 
+def _blocked_periods(frame: Frame, spare: FloatArray) -> tuple[IntArray, IntArray]:
+    """Return, as two arrays, the pairs (activity, period) in which a demand exceeds `spare`."""
+    # `exceeds_spare` is [resource, activity, period].
+    exceeds_spare = frame.demand.astype(np.int32)[:, :, None] > spare.astype(np.int32)[:, None]
+    activity, period = np.divmod(np.flatnonzero(exceeds_spare.any(axis=0)), frame.horizon + 1)
+    return activity, period
+
+
 def _spare_capacity(frame: Frame, begin: IntArray, end: IntArray) -> FloatArray:
     """Return the free units (r, horizon + 1) if each activity runs from `begin` to `end` (n,)."""
-    resources = len(frame.demand)
-    periods = frame.horizon + 1
-
-    # `bincount` adds each demand at its begin and removes it at its end, in the flattened table.
-    row_offset = periods * np.arange(resources)[:, None]
-    demand = frame.demand.ravel()
-    change = np.bincount((row_offset + begin).ravel(), demand, resources * periods)
-    change -= np.bincount((row_offset + end).ravel(), demand, resources * periods)
-
-    usage = change.reshape(resources, periods).cumsum(axis=1, dtype=np.float64)
+    change = _step_changes(frame.demand, begin, end, columns=frame.horizon + 1)
+    usage = change.cumsum(axis=1, dtype=np.float64)
     spare: FloatArray = frame.capacity - usage
     return spare
 
 
-def _has_overloaded_interval(frame: Frame, windows: Windows) -> bool:
-    """Return whether some interval [a, b) must hold more work than a resource supplies.
+def _step_changes(demand: IntArray, begin: IntArray, end: IntArray, columns: int) -> NDArray[Any]:
+    """Return a table (rows, columns) that adds each demand at its begin and removes it at its end.
 
-    For a fixed a, the least time that an activity spends in the interval is a ramp in b (Baptiste,
-    Le Pape, Nuijten 2001). From b = max(a, latest start) on, it rises by one per period until it
-    reaches min(duration, earliest end - a). So two cumulative sums give the work for all b at once.
+    `demand` is (rows, n); `begin` and `end` are (rows, n), or (n,) if all rows share them. For
+    example, a demand of 2 from 1 to 3 gives the row 0, 2, 0, -2, whose running sum is 0, 2, 2, 0.
     """
-    duration = frame.view.duration
-    early_end = windows.early + duration
-    columns = frame.horizon + 2
+    rows = len(demand)
+    row_offset = columns * np.arange(rows)[:, None]  # `bincount` needs a flattened table.
+    weights = demand.ravel()
+    change = np.bincount((row_offset + begin).ravel(), weights, rows * columns)
+    change -= np.bincount((row_offset + end).ravel(), weights, rows * columns)
+    return change.reshape(rows, columns)
 
+
+def _has_overloaded_interval(frame: Frame, windows: Windows) -> bool:
+    """Return whether some interval [a, b) must hold more work than a resource supplies."""
     candidates = _candidate_beginnings(frame, windows)
     for first in range(0, len(candidates), _BATCH_SIZE):
         resource, begin = candidates[first : first + _BATCH_SIZE].T
-        rows = len(resource)
-
-        # The ramps (rows, n), with one row per candidate.
-        ramp_begin = np.maximum(windows.late, begin[:, None])
-        ramp_height = np.maximum(0, np.minimum(duration, early_end - begin[:, None]))
-
-        # The slope of (work - supply) changes where a ramp begins or ends, and at a, where the
-        # supply begins. `bincount` collects these changes in a flattened table (rows, columns).
-        row_offset = columns * np.arange(rows)
-        ramp_cell = ramp_begin + row_offset[:, None]
-        demand = frame.demand[resource].ravel()
-        slope_change = np.bincount(ramp_cell.ravel(), demand, rows * columns)
-        slope_change -= np.bincount((ramp_cell + ramp_height).ravel(), demand, rows * columns)
-        slope_change[row_offset + begin] -= frame.capacity[resource, 0]
-
-        # The first sum gives the slope, and the second (work - supply) for every end b.
-        excess_work = slope_change.reshape(rows, columns).cumsum(axis=1).cumsum(axis=1)
-        if excess_work.max() > 0:
+        if _excess_work(frame, windows, resource, begin).max() > 0:
             return True
     return False
+
+
+def _excess_work(
+    frame: Frame, windows: Windows, resource: IntArray, begin: IntArray
+) -> NDArray[Any]:
+    """Return work minus supply in [a, b), with a row per pair (resource, a) and a column per end b.
+
+    1. The least time that an activity spends in [a, b) is a ramp in b (Baptiste, Le Pape, Nuijten
+       2001). It rises by one per period from b = max(a, latest start) on, up to the height
+       min(duration, earliest end - a). With a = 0, a duration of 3 and a start from 1 to 2, it is
+       0, 0, 0, 1, 2, 3, 3 for b = 0, ..., 6.
+    2. The work is the sum of the ramps, each times its demand. So its slope rises by that demand
+       where a ramp begins, and falls by as much where the ramp ends.
+    3. The supply has the capacity as its slope, from a on.
+    4. A running sum of these changes gives the slope of work minus supply, and a second its value.
+    """
+    duration = frame.view.duration
+    early_end = windows.early + duration
+
+    # The ramps are [row, activity].
+    ramp_begin = np.maximum(windows.late, begin[:, None])
+    ramp_height = np.maximum(0, np.minimum(duration, early_end - begin[:, None]))
+    ramp_end = ramp_begin + ramp_height
+
+    slope_change = _step_changes(frame.demand[resource], ramp_begin, ramp_end, frame.horizon + 2)
+    slope_change[np.arange(len(resource)), begin] -= frame.capacity[resource, 0]
+    slope = slope_change.cumsum(axis=1)
+    return slope.cumsum(axis=1)
 
 
 def _candidate_beginnings(frame: Frame, windows: Windows) -> IntArray:
@@ -243,9 +261,19 @@ def _candidate_beginnings(frame: Frame, windows: Windows) -> IntArray:
     # A proof needs an interval that is overloaded wherever the activities start. It must then be
     # overloaded in these three trial schedules too, which are cheap to test and leave few pairs.
     for start in (windows.early, windows.late, (windows.early + windows.late) // 2):
-        # With time reversed, this sums the spare capacity from each a to the horizon. The interval
-        # [a, b) is overloaded if the sum from a is smaller than the sum from b.
-        spare_from = _spare_capacity(frame, start, start + duration)[:, ::-1].cumsum(axis=1)
-        begins_overload = spare_from < np.maximum.accumulate(spare_from, axis=1)
-        is_candidate &= begins_overload[:, ::-1]
+        is_candidate &= _begins_overload(_spare_capacity(frame, start, start + duration))
     return np.argwhere(is_candidate)
+
+
+def _begins_overload(spare: FloatArray) -> NDArray[np.bool_]:
+    """Return for each resource and period a whether `spare` has a negative sum over some [a, b).
+
+    Let S(t) be the sum from t to the horizon. The sum over [a, b) is S(a) - S(b), so it is negative
+    for some b if S(a) is below the largest later S. For example, the spare units 1, -2, 3 give
+    S = 2, 1, 3, so overloaded intervals begin in periods 0 and 1.
+    """
+    # Both accumulations run from the horizon backwards, so time is reversed and then restored.
+    sum_to_horizon = spare[:, ::-1].cumsum(axis=1)
+    largest_later_sum: FloatArray = np.maximum.accumulate(sum_to_horizon, axis=1)
+    begins_overload: NDArray[np.bool_] = sum_to_horizon < largest_later_sum
+    return begins_overload[:, ::-1]
