@@ -117,21 +117,22 @@ class View:
 
     def read(self, owner: Node | Tensor, written: str, *, is_pin: bool = False) -> Layout:
         """Parse a signature or placement; raises `ValueError` if the owner cannot have it."""
-        lengths = _symbols_of(owner)
+        length_of_symbol = _split_lengths(owner)
 
-        # A pin may leave a mesh dimension free with `*`, which splits no length. That is allowed
-        # only for operators and parameters, since only they have a layout to choose.
+        # Only operators and parameters have a layout to choose. Their pins may leave a mesh
+        # dimension free with the symbol `*`, which splits nothing.
         if is_pin and (isinstance(owner, Node) or owner.role == "parameter"):
-            lengths["*"] = 0
-        letters = owner.output.letters if isinstance(owner, Node) else owner.letters  # Axis names.
-        return layouts.parse(written, lengths, letters, self.sizes)
+            length_of_symbol["*"] = 0
+
+        axis_names = owner.output.letters if isinstance(owner, Node) else owner.letters
+        return layouts.parse(written, length_of_symbol, axis_names, self.sizes)
 
     def forbidding_field(
         self, owner: Node | Tensor, layout: Layout, *, is_state: bool = False
     ) -> str:
         """Return the field of the instance that rules out a layout, or "" if it is allowed."""
         # The pin of a parameter does not apply to its state.
-        if not is_state and not layouts.matches(layout, self.pins.get(owner, layout)):
+        if not is_state and owner in self.pins and not layouts.matches(layout, self.pins[owner]):
             return "pin"
         for name in self.policy.frameworks:
             if not self.expresses(name, owner, layout, is_state=is_state):
@@ -146,49 +147,54 @@ class View:
     ) -> bool:
         """Return whether a framework can give an operator or a parameter this layout."""
         if isinstance(owner, Node):
-            operator_role = role_of(owner.name)  # The name without its layer number.
+            operator_role = role_of(owner.name)  # The *role* is the name without its layer number.
             return frameworks.allows_signature(framework, operator_role, layout, self.sizes)
 
-        # Megatron-LM stores a parameter as its operator reads it. So take Megatron-LM's signature
-        # of the first operator that reads it, and find the weight's placement under that.
         megatron_placement = None
         if framework in frameworks.MEGATRON:
-            node = self.nodes[owner.readers[0].node_index]
-            role = role_of(node.name)
-            signature = frameworks.megatron_signature(role, self.sizes, sequence_parallel=False)
-            megatron_placement = layouts.placement(node.form, signature, _WEIGHT_SLOT)
+            megatron_placement = self._megatron_placement(owner)
         return frameworks.allows_placement(framework, layout, megatron_placement, is_state=is_state)
+
+    def _megatron_placement(self, parameter: Tensor) -> Layout:
+        """Return how Megatron-LM stores a parameter: as the first operator to read it needs it."""
+        reader = self.nodes[parameter.readers[0].node_index]
+        role = role_of(reader.name)
+        signature = frameworks.megatron_signature(role, self.sizes, sequence_parallel=False)
+        return layouts.placement(reader.form, signature, _WEIGHT_SLOT)
 
     def domain(self, owner: Node | Tensor, *, is_state: bool = False) -> tuple[Layout, ...]:
         """Return the allowed layouts of an operator or parameter, in order of preference.
 
-        The solvers break ties by this order. Layouts with more shards come first, then those in
-        which mesh dimensions that share an axis split it from left to right, then those that split
-        earlier axes. Equivalent owners get the same tuple object, so callers can use its `id` to
-        recognise identical layers.
+        The solvers break ties by this order. Equivalent owners get the same tuple object, so
+        callers can use its `id` to recognise identical layers.
         """
-        # The cache key holds all that the allowed layouts depend on.
-        kind = (
-            (owner.form, self._must_reduce_output(owner))
-            if isinstance(owner, Node)
-            else owner.shape
-        )
-        # Megatron-LM's rules depend on the role, which is the name without its layer number.
-        role = role_of(owner.name) if self.policy.frameworks and self.is_named else ""
-        key = (kind, role, self.pins.get(owner), is_state)
-        if key in self._domains:
-            return self._domains[key]
-
-        def preference(layout: Layout) -> tuple[int, bool]:
-            return -layouts.shard_count(layout, self.sizes), not layouts.is_in_order(layout)
-
-        allowed = [
-            layout
-            for layout in layouts.every_layout(_symbols_of(owner), self.sizes)
-            if not self.forbidding_field(owner, layout, is_state=is_state)
-        ]
-        self._domains[key] = tuple(sorted(allowed, key=preference))
+        key = self._domain_key(owner, is_state=is_state)
+        if key not in self._domains:
+            allowed = [
+                layout
+                for layout in layouts.every_layout(_split_lengths(owner), self.sizes)
+                if not self.forbidding_field(owner, layout, is_state=is_state)
+            ]
+            self._domains[key] = tuple(sorted(allowed, key=self._preference))
         return self._domains[key]
+
+    def _domain_key(self, owner: Node | Tensor, *, is_state: bool) -> object:
+        """Return all that the allowed layouts depend on; it is equal for equivalent owners."""
+        pin = self.pins.get(owner)
+
+        # A framework can have a rule for each role of a generated model, whatever the layer.
+        role = role_of(owner.name) if self.policy.frameworks and self.is_named else ""
+        if isinstance(owner, Node):
+            return (owner.form, self._must_reduce_output(owner)), role, pin, is_state
+        return owner.shape, role, pin, is_state
+
+    def _preference(self, layout: Layout) -> tuple[int, bool]:
+        """Return a sort key that puts the layouts with the most shards first.
+
+        Several mesh dimensions can split the same axis in different orders. Among equally many
+        shards, the layouts that do so from left to right come first.
+        """
+        return -layouts.shard_count(layout, self.sizes), not layouts.is_in_order(layout)
 
     def _must_reduce_output(self, node: Node) -> bool:
         """Return whether the operator's output may not be a partial sum.
@@ -232,11 +238,15 @@ class View:
             raise graph_error("pin-layout", loc, message, "Make one pattern more specific.")
 
 
-def _symbols_of(owner: Node | Tensor) -> dict[str, int]:
-    """Return the symbols of the owner's layouts, each with the axis length that it splits, or 0."""
+def _split_lengths(owner: Node | Tensor) -> dict[str, int]:
+    """Map each symbol that the owner's layouts may have to the length of the axis that it splits.
+
+    A symbol that splits nothing gets 0. For example, an activation of shape (8, 512) gives
+    {"S0": 8, "S1": 512, "B": 0, "P": 0}.
+    """
     if isinstance(owner, Node):
         return layouts.signature_symbols(owner.form)
     lengths = layouts.placement_symbols(owner.shape)
     if owner.role == "parameter":
-        del lengths["P"]
+        del lengths["P"]  # A parameter is never stored as a partial sum.
     return lengths

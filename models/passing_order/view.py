@@ -44,6 +44,12 @@ def microseconds(seconds: float) -> int:
     return round(seconds * 1e6)
 
 
+def _shared_places(stays: Sequence[Stay]) -> set[str]:
+    """Return the places that at least two different robots use."""
+    one_visitor = {stay.place: stay.robot for stay in stays}
+    return {stay.place for stay in stays if stay.robot != one_visitor[stay.place]}
+
+
 class View:
     """The events and stays of a fleet. Both are numbered robot by robot, along each path."""
 
@@ -77,8 +83,7 @@ class View:
             all_stays += self._add_path(index, robot)
 
         # Only the places that two different robots use need an order.
-        last_visitor = {stay.place: stay.robot for stay in all_stays}
-        shared = {stay.place for stay in all_stays if stay.robot != last_visitor[stay.place]}
+        shared = _shared_places(all_stays)
         self.stays = [stay for stay in all_stays if stay.place in shared]
         self.stays_of: list[list[int]] = [[] for _ in robots]
         """The stays of each robot, in the order in which they end."""
@@ -95,10 +100,9 @@ class View:
         self.lanes = {name for name, place in fields.places.items() if place.following}
         self.exclusive = {name for name in shared - self.lanes if self.capacity[name] == 1}
 
-        # With `own_clearance`, a robot that re-enters a hall needs a second space there until the
-        # clearance of its first has passed. Loading replaces `None` by false wherever it matters.
         self.re_entry = self._re_entries() if fields.own_clearance is False else {}
-        """For a stay in a hall, the robot's next stay there, if that may take over its space."""
+        """Maps a stay in a hall to the same robot's next stay there, which takes over its space
+        without waiting for the clearance. Empty unless the input's `own_clearance` is false."""
 
         self._stretch_cache: dict[tuple[int, int], list[tuple[int, int]]] = {}
         # The exclusive places that a robot enters, and that it leaves, at each event.
@@ -125,38 +129,28 @@ class View:
         return microseconds(seconds) // self.tick
 
     def _add_path(self, index: int, robot: Robot) -> list[Stay]:
-        """Add the events of the robot `index`, and return its stays, which may span many legs."""
+        """Add the events of the robot `index`, and return its stays."""
         unhindered = self.unhindered
         first_event = len(unhindered)
         clock = self.ticks(robot.start)
         unhindered.append(0 if robot.starts_inside else clock)
 
-        stays = []
-        entered_at: dict[str, int] = {}  # The entry event of each place kept from the previous leg.
-        steps_aside = self.fields.waiting == "between"  # Otherwise it waits inside its places.
+        # A leg begins at the event that ends the previous leg. But a robot that steps aside to wait
+        # blocks nothing between two legs, so it needs separate events for the two.
+        steps_aside = self.fields.waiting == "between"
+        begin_events = []
         for leg, visit in enumerate(robot.path):
-            # A leg begins at the event that ends the previous leg, unless the robot can wait
-            # between the two without blocking anything.
             if steps_aside and leg > 0:
                 unhindered.append(clock)
             begin = len(unhindered) - 1
+            begin_events.append(begin)
             self.visits.append((index, leg, begin))
             clock += self.ticks(visit.time)
             unhindered.append(clock)
 
-            is_last_leg = leg == len(robot.path) - 1
-            for place in dict.fromkeys(visit.places):
-                enter = entered_at.pop(place, begin)
-                if is_last_leg or steps_aside or place not in robot.path[leg + 1].places:
-                    starts_inside = robot.starts_inside and enter == first_event
-                    ends_inside = is_last_leg and robot.ends_inside
-                    stays.append(Stay(index, place, enter, begin + 1, starts_inside, ends_inside))
-                else:
-                    entered_at[place] = enter
-
         self.events.append(range(first_event, len(unhindered)))
         self.robot_of += [index] * (len(unhindered) - first_event)
-        return stays
+        return _stays_along(index, robot, begin_events, steps_aside=steps_aside)
 
     def by_place(self, robots: Iterable[int]) -> dict[str, list[int]]:
         """Return the stays of some robots in each place where they have several."""
@@ -172,10 +166,11 @@ class View:
         if ahead.ends_inside or behind.starts_inside:
             return None
 
-        # The path orders a robot's own stays. They need an arc only in a hall where the robot
-        # must wait for its own clearance.
-        if ahead.robot == behind.robot and (self.capacity[ahead.place] == 1 or u in self.re_entry):
-            return () if u < v else None
+        # The path already orders a robot's own stays, so they need no arc if they share one space.
+        if ahead.robot == behind.robot:
+            shares_space = self.capacity[ahead.place] == 1 or u in self.re_entry
+            if shares_space:
+                return () if u < v else None
 
         if ahead.place in self.lanes:
             at_entrance = (ahead.enter, behind.enter, self.headway)
@@ -210,34 +205,50 @@ class View:
         if stays[u].place not in self.exclusive or stays[u].robot == stays[v].robot:
             return pairs
 
-        # Breadth-first search from each pair (a, b) to the stays (c, d) next to it on both paths.
-        # They join the stretch if the robots deadlock whenever their order differs at the two.
+        # A breadth-first search from each pair `here` to the pairs `there` next to it on both
+        # paths. A pair joins the stretch if the order cannot reverse in either direction.
         seen = {(u, v)}
-        for a, b in pairs:
-            for c, d in product((a - 1, a + 1), (b - 1, b + 1)):
-                if (c, d) in seen or not (0 <= c < len(stays) and 0 <= d < len(stays)):
+        for here in pairs:
+            first, second = here
+            for there in product((first - 1, first + 1), (second - 1, second + 1)):
+                first_there, second_there = there
+                both_exist = 0 <= first_there < len(stays) and 0 <= second_there < len(stays)
+                if there in seen or not both_exist:
                     continue
-                if stays[c].place != stays[d].place or stays[c].place not in self.exclusive:
+                place = stays[first_there].place
+                if place != stays[second_there].place or place not in self.exclusive:
                     continue
-                if self._deadlocks(a, b, c, d) and self._deadlocks(c, d, a, b):
-                    seen.add((c, d))
-                    pairs.append((c, d))
+                if self._reversal_deadlocks(here, there) and self._reversal_deadlocks(there, here):
+                    seen.add(there)
+                    pairs.append(there)
 
         pairs.sort(key=lambda pair: pair[::-1])  # Along the path of v's robot.
         self._stretch_cache |= dict.fromkeys(pairs, pairs)
         return pairs
 
-    def _deadlocks(self, a: int, b: int, c: int, d: int) -> bool:
-        """Return whether "a before b" and "d before c" close a cycle of positive length.
+    def _reversal_deadlocks(self, here: tuple[int, int], there: tuple[int, int]) -> bool:
+        """Return whether two robots deadlock if the first leads `here` and the second `there`.
 
-        The stays a and c are those of one robot, and b and d those of another. There is a cycle if
-        the first robot cannot leave a before it enters c, nor the second leave d before it enters
-        b. If both do so at one event, they swap places, which takes no time and may be allowed.
+        Each argument holds the stays of the first and the second robot in one place.
+
+        1. The second robot waits until the first has left `here`, and the first waits until the
+           second has left `there`.
+        2. These waits form a cycle if neither robot can leave the place where it leads before it
+           enters the other place.
+        3. If each robot leaves and enters at a single event, the cycle has length 0. The robots
+           then swap places, which is a deadlock only if swaps are forbidden.
         """
         stays = self.stays
-        # Differences of event numbers: positive if the stays overlap, and 0 if they just meet.
-        overlaps = stays[a].leave - stays[c].enter, stays[d].leave - stays[b].enter
-        return min(overlaps) >= 0 and (max(overlaps) > 0 or not self.allows_swaps)
+        first_here, second_here = here
+        first_there, second_there = there
+
+        # The number of events by which a robot leaves one place later than it enters the other.
+        first_overlap = stays[first_here].leave - stays[first_there].enter
+        second_overlap = stays[second_there].leave - stays[second_here].enter
+        if first_overlap < 0 or second_overlap < 0:
+            return False
+        is_swap = first_overlap == 0 and second_overlap == 0
+        return not (is_swap and self.allows_swaps)
 
     def remaining(self, event: int) -> int:
         """Return the ticks from an event to the arrival of its robot, if it never waits."""
@@ -261,3 +272,27 @@ class View:
     def seconds(self, ticks: float) -> float:
         """Return ticks in seconds."""
         return ticks * self.tick / 10**6
+
+
+def _stays_along(
+    index: int, robot: Robot, begin_events: list[int], *, steps_aside: bool
+) -> list[Stay]:
+    """Return the stays of the robot `index`, whose legs begin at `begin_events`.
+
+    Consecutive legs in the same place form one stay, unless the robot steps aside between them.
+    """
+    stays = []
+    entered_at: dict[str, int] = {}  # The entry event of each place kept from the previous leg.
+    for leg, (visit, begin) in enumerate(zip(robot.path, begin_events, strict=True)):
+        is_last_leg = leg == len(robot.path) - 1
+        kept_places = () if is_last_leg or steps_aside else robot.path[leg + 1].places
+
+        for place in dict.fromkeys(visit.places):
+            enter = entered_at.pop(place, begin)
+            if place in kept_places:
+                entered_at[place] = enter
+                continue
+            starts_inside = robot.starts_inside and enter == begin_events[0]
+            ends_inside = is_last_leg and robot.ends_inside
+            stays.append(Stay(index, place, enter, begin + 1, starts_inside, ends_inside))
+    return stays

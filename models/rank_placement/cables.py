@@ -8,8 +8,8 @@ With forwarding tables, each flow has one path per rail. With adaptive routing, 
 treats all uplinks of a leaf or pod as a single link. That gives a lower bound, which is exact on a
 tree with uniform links. On other fabrics a `Balancer` spreads the flows over the shortest paths.
 
-`Switch[site, rail]` describes an array of switch numbers with the axes site and rail. A phase has
-three arrays by flow: the positions `source` and `target`, and `size` in bytes per port.
+A phase has three arrays by flow: the positions `source` and `target`, and `size` in bytes per port.
+Brackets such as [site, rail] name the axes of an array.
 """
 
 import functools
@@ -39,9 +39,9 @@ class Sites(NamedTuple):
     """A site is a set of nodes with the same switch on every rail, so their routes start alike."""
 
     switches: IntArray
-    """Switch[site, rail]."""
+    """[site, rail]: the switch of that port."""
     of_candidate: IntArray
-    """Site[candidate]."""
+    """The site of each candidate."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -49,17 +49,17 @@ class Routes:
     """The links from one node to another. A route is a row of *slots*, one per hop and rail."""
 
     site: IntArray
-    """Site[candidate]."""
+    """The site of each candidate."""
     links: Callable[[IntArray, IntArray], Links]
-    """Maps the sources' sites and the target candidates to link[flow, slot]; -1 in unused slots."""
+    """Maps each flow's source site and target candidate to links [flow, slot]; -1 if unused."""
     rate: FloatArray
-    """Rate[link] in byte/s."""
+    """The rate of each link, in byte/s."""
     rail: IntArray
-    """Rail[slot]."""
+    """The rail of each slot."""
     rails: int
 
     def weights(self, phase: Phase) -> FloatArray:
-        """Return weight[slot], the multiple of a flow's size that the slot's link carries.
+        """Return for each slot the multiple of a flow's size that its link carries.
 
         If a phase uses 2 of 4 rails, for example, the weights of the rails are 2, 2, 0, 0.
         """
@@ -80,11 +80,11 @@ class Cut:
     """A partition of the switches, such as into single switches or into pods."""
 
     part: IntArray
-    """Part[switch]; a part has the number of one of its switches."""
+    """The part of each switch. A part has the number of one of its switches."""
     out_rate: FloatArray
-    """Rate[part] of all links that leave it."""
+    """For each part, the total rate of the links that leave it."""
     in_rate: FloatArray
-    """Rate[part] of all links that enter it."""
+    """For each part, the total rate of the links that enter it."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -96,7 +96,7 @@ class Cables:
     cabling: Cabling
     """The directed links between switches, as arrays `tail`, `head` and `rate`, and the ports."""
     ports: IntArray
-    """Port[candidate, rail]. The cabling calls a port a *host*, as in `host_switch[port]`."""
+    """[candidate, rail]: the port, as an index into the cabling's `host_switch` and `host_rate`."""
     forwarding: Forwarding | None
     """The tables that traffic follows; `None` for adaptive routing."""
     tiers: Tiers
@@ -104,7 +104,7 @@ class Cables:
 
     @functools.cached_property
     def switch(self) -> IntArray:
-        """Switch[candidate, rail]."""
+        """[candidate, rail]: the switch of that port."""
         return self.cabling.host_switch[self.ports]
 
     @functools.cached_property
@@ -115,18 +115,18 @@ class Cables:
 
     @functools.cached_property
     def node_rate(self) -> FloatArray:
-        """Rate[candidate] of its slowest port. The busiest port is assumed to have this rate."""
+        """The rate of each candidate's slowest port, which is assumed for its busiest port too."""
         return np.asarray(self.cabling.host_rate[self.ports].min(axis=1))
 
     @functools.cached_property
     def weights(self) -> FloatArray:
-        """Weight[phase, rail], the multiple of a flow's size that each rail carries."""
+        """[phase, rail]: the multiple of a flow's size that each rail carries."""
         rails = self.ports.shape[1]
         return np.array([phase.rail_weights(rails) for phase in self.allocation.phases])
 
     @functools.cached_property
     def port_bytes(self) -> FloatArray:
-        """Bytes[phase, position] that the busiest port sends or receives, whichever is more."""
+        """[phase, position]: the most bytes that any of its ports sends or receives."""
         nodes = self.allocation.nodes
         phases = self.allocation.phases
         sent = [np.bincount(phase.source, phase.size, nodes) for phase in phases]
@@ -142,10 +142,10 @@ class Cables:
     def cuts(self) -> list[Cut]:
         """The partition into single switches and, if a rail spans several pods, that into pods."""
         cuts = [self._cut(np.arange(len(self.cabling.switches)))]
-        pods = self.tiers.pods()  # Pod[switch].
-        candidate_pods = pods[self.switch]  # [candidate, rail]
+        pod_of_switch = self.tiers.pods()
+        candidate_pods = pod_of_switch[self.switch]  # [candidate, rail]
         if (candidate_pods != candidate_pods[0]).any():
-            cuts.append(self._cut(pods))
+            cuts.append(self._cut(pod_of_switch))
         return cuts
 
     def _cut(self, part: IntArray) -> Cut:
@@ -159,28 +159,32 @@ class Cables:
 
     @functools.cached_property
     def cut_routes(self) -> Routes:
-        """Routes with one link out of, and one into, each part of a cut. No routing is faster.
+        """Routes on which all links out of a part count as one, as do all links into it.
 
-        The link out of a part has the number 2 * cut * part_count + part, and the link into it has
-        that number plus part_count. The slots of a route are ordered as [direction, cut, rail].
+        A flow uses these merged links wherever its source and target are in different parts of a
+        cut. Any routing must do so too, so none is faster.
+
+        The merged links are numbered along the axes [cut, direction, part]. With 10 switches, the
+        numbers 0 to 9 lead out of the single switches and 10 to 19 into them; 20 to 29 lead out of
+        the pods and 30 to 39 into them. Most of the numbers for pods stay unused.
         """
         site_switches, site = self.sites
-        part_count = len(self.cabling.switches)  # Parts are numbered by switch, with gaps.
+        switch_count = len(self.cabling.switches)
+        links_per_cut = 2 * switch_count
 
-        # Link[site, cut and rail] out of the part that has the site's switch on that rail.
-        outward = np.hstack(
-            [
-                2 * index * part_count + cut.part[site_switches]
-                for index, cut in enumerate(self.cuts)
-            ]
-        )
-        links = functools.partial(_cut_links, outward.astype(np.int32), site, part_count)
+        # For each cut, the links [site, rail] out of the parts that hold the site's switches.
+        outward_by_cut = [
+            index * links_per_cut + cut.part[site_switches] for index, cut in enumerate(self.cuts)
+        ]
+        outward = np.hstack(outward_by_cut).astype(np.int32)
+        links = functools.partial(_cut_links, outward, site, switch_count)
 
         # A part without links has the rate 0, which would divide by zero. No route uses it, as the
         # candidates are connected.
         rate = np.ravel([(cut.out_rate, cut.in_rate) for cut in self.cuts])
         rate = np.where(rate > 0, rate, np.inf)
 
+        # A route has a slot for each rail, in each direction of each cut.
         rails = self.ports.shape[1]
         slot_rail = np.tile(np.arange(rails), 2 * len(self.cuts))
         return Routes(site, links, rate, slot_rail, rails)
@@ -191,20 +195,18 @@ class Cables:
         if self.forwarding is None:
             return self.cut_routes
 
-        # On each rail, follow the tables once from each distinct switch to each candidate's port.
         site_switches, site = self.sites
-        by_rail = []  # For each rail, link[site, target candidate, hop].
-        for switches, targets in zip(site_switches.T, self.ports.T, strict=True):
-            sources, source_of_site = np.unique(switches, return_inverse=True)
-            # All pairs (source switch, target port), as two arrays. `paths` is link[pair, hop].
-            pairs = np.repeat(sources, len(targets)), np.tile(targets, len(sources))
-            paths = table_paths(self.cabling, self.forwarding, *pairs).astype(np.int32)
-            hops = paths.shape[1]
-            by_rail.append(paths.reshape(len(sources), len(targets), hops)[source_of_site])
+        paths_by_rail = [
+            _paths_on_rail(self.cabling, self.forwarding, switches, ports)
+            for switches, ports in zip(site_switches.T, self.ports.T, strict=True)
+        ]
 
-        links = functools.partial(_table_links, np.concatenate(by_rail, axis=2))
-        slot_rail = np.repeat(np.arange(len(by_rail)), [table.shape[2] for table in by_rail])
-        return Routes(site, links, self.cabling.rate, slot_rail, len(by_rail))
+        # A route consists of the hops of rail 0, then those of rail 1, and so on.
+        links = functools.partial(_table_links, np.concatenate(paths_by_rail, axis=2))
+        rails = len(paths_by_rail)
+        hops_by_rail = [paths.shape[2] for paths in paths_by_rail]
+        slot_rail = np.repeat(np.arange(rails), hops_by_rail)
+        return Routes(site, links, self.cabling.rate, slot_rail, rails)
 
     def nic_times(self, order: IntArray) -> FloatArray:
         """Return the times of the busiest ports."""
@@ -223,15 +225,14 @@ class Cables:
 
         switch = self.switch[order]  # [position, rail]
         times = []
-        for phase, weights, cut_time in zip(
+        for phase, weights, lower_bound in zip(
             self.allocation.phases, self.weights, cut_times, strict=True
         ):
-            # All rails that a phase uses have the same weight, so each carries size * that weight.
-            # `source` and `target` are switch[flow, used rail]; `cut_time` is a lower bound.
             on_used_rails = switch[:, weights > 0]
-            source = on_used_rails[phase.source]
+            source = on_used_rails[phase.source]  # [flow, used rail]
             target = on_used_rails[phase.target]
-            times.append(self.balancer.time(source, target, phase.size * weights.max(), cut_time))
+            bytes_per_rail = phase.size * weights.max()  # All used rails have the same weight.
+            times.append(self.balancer.time(source, target, bytes_per_rail, lower_bound))
         return np.array(times)
 
     def times(self, order: IntArray) -> FloatArray:
@@ -244,10 +245,13 @@ class Cables:
         """Return the bytes per step, over all rails, that leave the leaf of their source."""
         switch = self.switch[order]  # [position, rail]
 
-        # Each phase adds size[flow] @ (changes_leaf[flow, rail] @ weights[rail]).
+        def phase_bytes(phase: Phase, rail_weights: FloatArray) -> float:
+            changes_leaf = switch[phase.source] != switch[phase.target]  # [flow, rail]
+            return float(phase.size @ (changes_leaf @ rail_weights))
+
         return sum(
-            float(phase.size @ ((switch[phase.source] != switch[phase.target]) @ weights))
-            for phase, weights in zip(self.allocation.phases, self.weights, strict=True)
+            phase_bytes(phase, rail_weights)
+            for phase, rail_weights in zip(self.allocation.phases, self.weights, strict=True)
         )
 
     def best_of(self, orders: Sequence[IntArray]) -> IntArray:
@@ -262,10 +266,26 @@ class Cables:
                     times[index] = self.adaptive_times(orders[index]).sum()
                     best_time = min(best_time, times[index])
 
-        # Single precision keeps rounding errors from breaking a tie.
         fastest = np.flatnonzero(times <= times.min() * (1 + _TIE))
         tied: list[IntArray] = [orders[index] for index in fastest.tolist()]
+
+        # Comparing the bytes in single precision keeps rounding errors from breaking a tie.
         return min(tied, key=lambda order: np.float32(self.crossing(order)))
+
+
+def _paths_on_rail(
+    cabling: Cabling, forwarding: Forwarding, site_switches: IntArray, target_ports: IntArray
+) -> Links:
+    """Return the links [site, target, hop] that the tables give from each site to each port."""
+    # Sites can share their switch on this rail, so the tables are followed once per switch.
+    switches, row_of_site = np.unique(site_switches, return_inverse=True)
+    pair_switch = np.repeat(switches, len(target_ports))
+    pair_port = np.tile(target_ports, len(switches))
+    by_pair = table_paths(cabling, forwarding, pair_switch, pair_port).astype(np.int32)
+
+    hops = by_pair.shape[1]
+    by_switch: Links = by_pair.reshape(len(switches), len(target_ports), hops)
+    return by_switch[row_of_site]
 
 
 def _table_links(table: Links, source_sites: IntArray, targets: IntArray) -> Links:
@@ -273,14 +293,15 @@ def _table_links(table: Links, source_sites: IntArray, targets: IntArray) -> Lin
 
 
 def _cut_links(
-    outward: Links, site: IntArray, part_count: int, source_sites: IntArray, targets: IntArray
+    outward: Links, site: IntArray, switch_count: int, source_sites: IntArray, targets: IntArray
 ) -> Links:
-    """Return link[flow, slot]: out of the source's parts and into the target's, where they differ.
+    """Return the links [flow, slot] out of the source's parts and into the target's.
 
-    `outward` [site, cut and rail] has the link out of each part that a site is in.
+    `outward` has a row per site, with the link out of its part for each cut and rail. The link into
+    a part is numbered `switch_count` higher. A flow that stays within a part gets -1 for both.
     """
     out_of_source = outward[source_sites]
     out_of_target = outward[site[targets]]
-    into_target = out_of_target + part_count
+    into_target = out_of_target + switch_count
     crosses = out_of_source != out_of_target
     return np.hstack([np.where(crosses, out_of_source, -1), np.where(crosses, into_target, -1)])

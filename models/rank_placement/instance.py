@@ -43,11 +43,12 @@ INPUT_ERRORS = {
     ),
 }
 MOST_PATHS = 10_000_000
-"""Limit on the stored paths, which take about 40 bytes each. There is one to each port of each
-candidate from each *site*, a set of nodes that have the same switches."""
+"""Limit on the stored paths, which take about 40 bytes each."""
 MOST_ARCS = 200_000_000
 """Adaptive routing may exceed `MOST_PATHS` if (links) x (leaves of candidates) is at most this."""
 
+_Level = dict[str, str]
+"""A division of the nodes into groups, such as pods or leaves: the group of each node."""
 _HOSTS = ("workload", "training", "hosts")
 """The path of the field that lists the candidates, for locating errors."""
 
@@ -99,30 +100,35 @@ class RankPlacement(Instance):
     @functools.cached_property
     def grouping(self) -> Grouping | None:
         """The job on `groups` or `domains`; `None` where the objective is a time."""
-        traffic = self.workload.training
-
-        # A *level* maps each candidate to its group. Orders are compared by the traffic on the
-        # first level, and each further level breaks ties. `group_of` makes a level of the user's
-        # lists, {group: nodes}.
         if isinstance(self.topology, Groups):
-            names = traffic.hosts or tuple(self.topology.group_of)
+            names = self.workload.training.hosts or tuple(self.topology.group_of)
+            # `group_of` inverts the user's lists {group: nodes} to {node: group}.
             levels = [self.topology.group_of, *map(group_of, self.topology.further_groups)]
         elif self.topology.domains:
             names = tuple(self.cables.allocation.names)
-            # The cables give two levels: `tree` has the pod of each candidate, then its leaf.
-            levels = [dict(zip(names, tier, strict=True)) for tier in self.cables.allocation.tree]
+            pods_and_leaves = self.cables.allocation.tree
+            levels = [dict(zip(names, groups, strict=True)) for groups in pods_and_leaves]
         else:
             return None
+
         if self.topology.domains:
             levels = _with_domains(group_of(self.topology.domains), levels, names)
+        return self._grouping_on(levels, names)
 
-        # From here on, a level is a list with the group of each candidate. Each gets a `Grouping`,
-        # in whose allocation the groups take the place of the leaves.
-        first, *further = ([level[name] for name in names] for level in levels)
-        coarsest_first = sorted([first, *further], key=lambda groups: len(set(groups)))
-        job = self._allocate(names, first, coarsest_first)
-        further_levels = (Grouping(replace(job, leaves=groups), traffic) for groups in further)
-        return Grouping(job, traffic, tuple(further_levels))
+    def _grouping_on(self, levels: list[_Level], names: Sequence[str]) -> Grouping:
+        """Return the job on the candidates `names`, with a `Grouping` for each level.
+
+        Orders are compared by the traffic on the first level, and each further level breaks ties.
+        In the allocation of a level, its groups take the place of the leaves.
+        """
+        traffic = self.workload.training
+        groups_by_level = [[level[name] for name in names] for level in levels]
+        coarsest_first = sorted(groups_by_level, key=lambda groups: len(set(groups)))
+
+        first, *further = groups_by_level
+        job = self._allocate(names, leaves=first, tree=coarsest_first)
+        tie_breakers = (Grouping(replace(job, leaves=groups), traffic) for groups in further)
+        return Grouping(job, traffic, tuple(tie_breakers))
 
     @functools.cached_property
     def cables(self) -> Cables:
@@ -201,8 +207,9 @@ class RankPlacement(Instance):
             fix = "Remove `routing`, or import the fabric's `ibnetdiscover` output."
             yield Issue(code="out-of-range", loc=("routing",), message=message, fix=fix)
 
-        # The checks take the ports of each server. In a group, each counts as having one port.
-        servers = dict.fromkeys(topology.group_of, range(1))
+        # The checks need the ports of each server, which groups do not state.
+        single_port = range(1)
+        servers = dict.fromkeys(topology.group_of, single_port)
         yield from (
             list(topology.issues())
             or list(check_training(self.workload.training, servers))
@@ -228,8 +235,6 @@ class RankPlacement(Instance):
     def _check_paths(self) -> Iterator[Issue]:
         """Yield the first reason why the traffic between the candidates cannot be routed."""
         cables = self.cables
-        names = self.allocation.names
-        code = "placement-no-path"
         has_tables = cables.forwarding is not None
         if self.routing == "tables" and not has_tables:
             message = "`routing: tables` needs `topology.forwarding`"
@@ -237,61 +242,97 @@ class RankPlacement(Instance):
             yield Issue(code="missing-key", loc=("routing",), message=message, fix=fix)
             return
 
-        # `cables.switch[candidate, rail]` is the switch of a port; negative if it has none.
-        uncabled_ports = np.argwhere(cables.switch < 0)
-        if len(uncabled_ports):
-            node, rail = uncabled_ports[0]
-            message = f"port {rail} of `{names[node]}` has no working cable"
-            yield Issue(code=code, loc=_HOSTS, message=message, fix="Remove it from `hosts`.")
-            return
+        issue = _uncabled_port(cables, self.allocation.names)
 
         # A tree with all its links is connected, and adaptive routing on it needs no paths.
-        if not has_tables and cables.tiers.is_intact:
-            return
+        if issue is None and (has_tables or not cables.tiers.is_intact):
+            issue = (
+                _too_many_paths(cables)
+                or _disconnected_port(cables, self.allocation.names)
+                or _broken_table(cables)
+            )
+        if issue is not None:
+            yield issue
 
-        leaves = np.unique(cables.switch)
-        link_count = len(cables.cabling.rate)
-        site_count = len(cables.sites.switches)
-        arcs = link_count * len(leaves)
-        paths = site_count * cables.ports.size
-        if paths > MOST_PATHS and (has_tables or arcs > MOST_ARCS):
-            message = f"the candidates have {paths:,} paths; the limit is {MOST_PATHS:,}"
-            fix = "List fewer `hosts`. `groups`, and an intact tree without tables, have no limit."
-            yield Issue(code="out-of-range", loc=_HOSTS, message=message, fix=fix)
-            return
 
-        # All pairs of a rail are connected if every node reaches the first node and back.
-        hops = cables.balancer.hops  # [switch, index in `leaves`]; -1 without a path.
-        leaf_index = np.searchsorted(leaves, cables.switch)  # [candidate, rail]
-        # Both results are [candidate, rail]. The first candidate's row is broadcast to all.
-        hops_to_first = hops[cables.switch, leaf_index[0]]
-        hops_from_first = hops[cables.switch[0], leaf_index]
-        disconnected_ports = np.argwhere((hops_to_first < 0) | (hops_from_first < 0))
-        if len(disconnected_ports):
-            node, rail = disconnected_ports[0]
-            message = f"no path connects `{names[node]}` with `{names[0]}` on port {rail}"
-            yield Issue(code=code, loc=_HOSTS, message=message, fix="Remove one from `hosts`.")
-            return
+def _uncabled_port(cables: Cables, names: Sequence[str]) -> Issue | None:
+    """Return an error for the first port of a candidate that leads to no switch."""
+    # `cables.switch[candidate, rail]` is the switch of a port; negative if it has none.
+    uncabled_ports = np.argwhere(cables.switch < 0)
+    if not len(uncabled_ports):
+        return None
 
-        # Computing the routes follows the tables. The last sentence of its error is the fix.
-        try:
-            _ = cables.routes
-        except CapabilityError as error:
-            message, _, fix = str(error).rpartition(". ")
-            fix += " `routing: adaptive` needs no tables."
-            yield Issue(code=code, loc=("topology", "forwarding"), message=message, fix=fix)
+    node, rail = uncabled_ports[0]
+    message = f"port {rail} of `{names[node]}` has no working cable"
+    fix = "Remove it from `hosts`."
+    return Issue(code="placement-no-path", loc=_HOSTS, message=message, fix=fix)
+
+
+def _too_many_paths(cables: Cables) -> Issue | None:
+    """Return an error if the routes between the candidates would need too much memory."""
+    # Nodes with the same switches form a *site*, and share one path to each port of each candidate.
+    paths = len(cables.sites.switches) * cables.ports.size
+    if paths <= MOST_PATHS:
+        return None
+
+    link_count = len(cables.cabling.rate)
+    leaf_count = len(np.unique(cables.switch))
+    is_adaptive = cables.forwarding is None
+    if is_adaptive and link_count * leaf_count <= MOST_ARCS:
+        return None
+
+    message = f"the candidates have {paths:,} paths; the limit is {MOST_PATHS:,}"
+    fix = "List fewer `hosts`. `groups`, and an intact tree without tables, have no limit."
+    return Issue(code="out-of-range", loc=_HOSTS, message=message, fix=fix)
+
+
+def _disconnected_port(cables: Cables, names: Sequence[str]) -> Issue | None:
+    """Return an error for the first port without a path to or from the first candidate.
+
+    If there is none, every pair of nodes is connected on every rail.
+    """
+    # `hops[switch, column]` is the distance from a switch to a leaf, or -1 without a path. The
+    # columns are the candidates' leaves, in ascending order.
+    hops = cables.balancer.hops
+    switch = cables.switch  # [candidate, rail], as are the arrays below.
+    column = np.searchsorted(np.unique(switch), switch)
+    hops_to_first = hops[switch, column[0]]
+    hops_from_first = hops[switch[0], column]
+
+    disconnected_ports = np.argwhere((hops_to_first < 0) | (hops_from_first < 0))
+    if not len(disconnected_ports):
+        return None
+
+    node, rail = disconnected_ports[0]
+    message = f"no path connects `{names[node]}` with `{names[0]}` on port {rail}"
+    fix = "Remove one from `hosts`."
+    return Issue(code="placement-no-path", loc=_HOSTS, message=message, fix=fix)
+
+
+def _broken_table(cables: Cables) -> Issue | None:
+    """Return an error if the forwarding tables lack a path between two candidates."""
+    try:
+        _ = cables.routes  # Computing the routes follows the tables.
+    except CapabilityError as error:
+        message, _, fix = str(error).rpartition(". ")  # The last sentence is the fix.
+        fix += " `routing: adaptive` needs no tables."
+        loc = ("topology", "forwarding")
+        return Issue(code="placement-no-path", loc=loc, message=message, fix=fix)
+    return None
 
 
 def _with_domains(
-    listed_domains: dict[str, str], levels: list[dict[str, str]], names: Sequence[str]
-) -> list[dict[str, str]]:
-    """Put the NVLink domains before `levels`, each of which maps a node to its group."""
+    listed_domains: _Level, levels: list[_Level], names: Sequence[str]
+) -> list[_Level]:
+    """Return the NVLink domains as the first level, followed by those `levels` that matter."""
     # A node in no listed domain is a domain of its own.
     domain_of = {name: name for name in names} | listed_domains
     if len({domain_of[name] for name in names}) == 1:  # No traffic leaves a single domain.
         return [domain_of]
+    return _without_redundant([domain_of, *levels], names)
 
-    # `dividing` drops the levels that have one group, or the same groups as an earlier level. It
-    # takes them as {group: nodes}, to which `level_of` converts and from which `group_of` returns.
-    as_node_lists = map(level_of, [domain_of, *levels])
-    return list(map(group_of, dividing(as_node_lists, names)))
+
+def _without_redundant(levels: list[_Level], names: Sequence[str]) -> list[_Level]:
+    """Drop each level that puts all `names` in one group, or groups them as an earlier one does."""
+    nodes_by_group = map(level_of, levels)
+    return [group_of(kept) for kept in dividing(nodes_by_group, names)]

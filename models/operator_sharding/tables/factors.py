@@ -1,16 +1,14 @@
 """The factor graph of the sharding problem, on which variable elimination works.
 
-Each variable chooses the sharding of a parameter, or that of an operator (its *signature*). For
-each value, it has `seconds`, `resident` bytes, and the `working` bytes that an operator needs while
-it runs. A plan's memory is the sum of all resident bytes, plus its largest working set.
+Each variable chooses the sharding of a parameter or an operator. For each value, it has `seconds`,
+`resident` bytes, and the `working` bytes that an operator needs while it runs. A plan's memory is
+the sum of all resident bytes, plus its largest working set.
 
-A *term* is the cost of resharding or saving a tensor. Its *ends* are the variables of the tensor's
-source and of its readers. For each value, an end's `positions` select a row (source) or a column
-(reader) of the term's table. This module turns all these costs into *factors*: arrays with one axis
-for each variable in their *scope*.
+A *term* is the cost of resharding or saving a tensor. It depends on several variables, its `ends`:
+that of the tensor's source, and those of the operators that read it.
 
-The memory limit, and the limits on counts that branching adds, are not enforced by the factors.
-They enter as Lagrange multipliers: a `price` per byte, and a *toll* per counted variable.
+This module turns all these costs into *factors*: arrays with one axis for each variable in their
+*scope*. `Factors.priced` returns them for one node of a branch-and-bound tree, a `Region`.
 """
 
 import functools
@@ -23,6 +21,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.operator_sharding.certificate import CountSplit, Split, WorkingSplit
+from planner.models.operator_sharding.graph import Tensor
 from planner.models.operator_sharding.tables.costs import Costs, End, Memo, Term, Variable, scaled
 
 Scope = tuple[int, ...]
@@ -60,16 +59,8 @@ class Region:
             return within_cap, above_cap
 
         if isinstance(split, CountSplit):
-            # More than k of n variables have these values if at most n - k - 1 have other values.
-            value_count = len(costs.variables[split.variables[0]].domain)
-            other_values = set(range(value_count)) - set(split.values)
-            complement = CountSplit(
-                variables=split.variables,
-                values=tuple(sorted(other_values)),
-                most=len(split.variables) - split.most - 1,
-            )
             few = replace(self, quotas=(*self.quotas, split))
-            many = replace(self, quotas=(*self.quotas, complement))
+            many = replace(self, quotas=(*self.quotas, _opposite_quota(split, costs)))
             return few, many
 
         # Any other split asks whether one variable has one of the listed values.
@@ -86,6 +77,20 @@ class Region:
         return float(sizes[(sizes > self.above) & (sizes <= self.cap)].min(initial=np.inf))
 
 
+def _opposite_quota(quota: CountSplit, costs: Costs) -> CountSplit:
+    """Return the quota that holds exactly if the given one does not.
+
+    For example, more than 2 of 10 variables have the counted values if at most 7 have other values.
+    """
+    value_count = len(costs.variables[quota.variables[0]].domain)
+    other_values = set(range(value_count)) - set(quota.values)
+    return CountSplit(
+        variables=quota.variables,
+        values=tuple(sorted(other_values)),
+        most=len(quota.variables) - quota.most - 1,
+    )
+
+
 class _JointCosts(NamedTuple):
     """The sums of all terms that have the same scope."""
 
@@ -98,16 +103,12 @@ class Factors:
 
     The scopes are known at once, but the tables are only computed when needed. A variable with a
     single value is in no scope.
-
-    A tensor with several readers would need a table over all their signatures, although only the
-    placement that each reader needs matters. Such a reader is therefore replaced by a *proxy*, an
-    extra variable with one value per class of signatures that treat the tensor alike.
     """
 
     def __init__(self, costs: Costs) -> None:
         self.costs = costs
         self.sizes = [len(variable.domain) for variable in costs.variables]
-        """The number of values of each variable, followed by those of the proxies."""
+        """The number of values of each variable, and then of each that `_add_proxy` adds."""
         self._memo = Memo()
 
         terms_by_tensor = defaultdict(list)
@@ -133,36 +134,25 @@ class Factors:
     def priced(
         self, price: float | None, region: Region, tolls: tuple[float, ...] = ()
     ) -> list[Factor]:
-        """Return the factors of seconds + `price` x resident bytes, or of bytes alone for `None`.
+        """Return the factors of a Lagrangian relaxation of a region.
 
-        Values that the region bans, or whose working set exceeds its cap, cost infinity. `tolls`
-        go with the region's quotas in order, and each is added to the cost of the values that its
-        quota counts. Equal tables are the same object.
+        - `price`, in seconds per resident byte, replaces the memory limit. With `None`, the factors
+          count bytes alone.
+        - `tolls` replace the region's quotas, in order. Each is charged for every variable that has
+          a value which its quota counts.
+        - Values that the region bans, or whose working set exceeds its cap, cost infinity.
+
+        Equal tables are the same object.
         """
 
-        def objective(seconds: FloatArray, resident: FloatArray) -> FloatArray:
-            if price is None:
-                # An impossible resharding takes infinitely long, and must stay infinite. `scaled`
-                # keeps such entries, and sets the others to 0.
-                return scaled(seconds, 0.0) + resident
-            if price and resident.any():
-                return seconds + price * resident
-            return seconds
-
         def unary_table(variable: Variable, penalties: list[_Penalty]) -> FloatArray:
-            cost = objective(variable.seconds, variable.resident)
+            cost = _priced_cost(variable.seconds, variable.resident, price)
             table = np.where(variable.working > region.cap, np.inf, cost)
             for values, penalty in penalties:
                 table[list(values)] += penalty
             return table.squeeze()  # A variable with a single value has no axis.
 
-        penalties_of = defaultdict[int, list[_Penalty]](list)
-        for index, value in sorted(region.banned):
-            penalties_of[index].append(((value,), math.inf))
-        for quota, toll in zip(region.quotas, tolls, strict=False):
-            if toll:
-                for index in quota.variables:
-                    penalties_of[index].append((quota.values, toll))
+        penalties_of = _penalties(region, tolls)
 
         # Identical layers share their arrays, so `id` recognises them. `memo.once(key, f, ...)`
         # calls f only for a new key.
@@ -172,7 +162,7 @@ class Factors:
             key = (id(variable.seconds), id(variable.resident), *penalties_of[index])
             tables.append(memo.once(key, unary_table, variable, penalties_of[index]))
         for joint in self._joint_costs:
-            tables.append(memo.once(id(joint), objective, joint.seconds, joint.resident))
+            tables.append(memo.once(id(joint), _priced_cost, joint.seconds, joint.resident, price))
         return list(zip(self.scopes, tables, strict=True))
 
     @functools.cached_property
@@ -205,7 +195,8 @@ class Factors:
         seconds: FloatArray = np.zeros([self.sizes[variable] for variable in scope])
         resident: FloatArray = np.zeros(())
         for term in terms:
-            # Lay each end's rows or columns along its variable's axis, so that they broadcast.
+            # For each value of its variable, an end's `positions` give the row or column in the
+            # term's table. Lay them along that variable's axis, so that they broadcast.
             positions = [
                 end.positions.reshape([-1 if variable == end.variable else 1 for variable in scope])
                 for end in term.ends
@@ -217,7 +208,13 @@ class Factors:
         return _JointCosts(seconds, resident)
 
     def _with_proxies(self, terms: list[Term]) -> list[Term]:
-        """Return the terms of one tensor, with proxies for its readers where that is worthwhile."""
+        """Return the terms of one tensor, with proxies for its readers where that is worthwhile.
+
+        A term with several readers needs a table over all their values, although many values need
+        the tensor in the same placement. A reader's *proxy* is an extra variable with one value per
+        class of such values. If two readers have 300 values each, in 10 classes, their joint table
+        shrinks from 300 x 300 to 10 x 10 entries per value of the source.
+        """
         # These are the readers that share a term with another reader.
         joint_readers = {
             end.variable for term in terms if len(term.readers) > 1 for end in term.readers
@@ -232,31 +229,63 @@ class Factors:
             for end in term.ends:
                 position_arrays[end.variable].append(end.positions)
 
-        links = []
-        proxy_ends: dict[tuple[int, int], End] = {}
+        tie_terms = []
+        proxy_ends: dict[tuple[int, int], End] = {}  # By an end's variable and `id(positions)`.
         for variable in sorted(joint_readers):
             arrays = position_arrays[variable]
             classes = self._memo.once(tuple(map(id, arrays)), _value_classes, arrays)
             if len(classes.indices) == self.sizes[variable]:
                 continue  # A proxy would have as many values as the variable.
 
-            proxy = len(self.sizes)
-            self.sizes.append(len(classes.indices))
+            proxy, tie_term = self._add_proxy(variable, classes, terms[0].tensor)
+            tie_terms.append(tie_term)
             for by_value, by_class in zip(arrays, classes.position_arrays, strict=True):
                 proxy_ends[variable, id(by_value)] = End(proxy, by_class)
-
-            # An extra term forces the proxy to equal the class of the variable's value.
-            source = End(proxy, classes.indices)
-            reader = End(variable, classes.class_of_value)
-            links.append(Term("proxy", terms[0].tensor, source, (reader,), classes.equality))
 
         def redirect(end: End) -> End:
             return proxy_ends.get((end.variable, id(end.positions)), end)
 
-        return links + [
+        return tie_terms + [
             term._replace(source=redirect(term.source), readers=tuple(map(redirect, term.readers)))
             for term in terms
         ]
+
+    def _add_proxy(
+        self, variable: int, classes: "_ValueClasses", tensor: Tensor
+    ) -> tuple[int, Term]:
+        """Add a proxy for `variable`; return it, and a term that ties the two together.
+
+        The term costs 0 if the proxy equals the class of the variable's value, and else infinity.
+        """
+        proxy = len(self.sizes)
+        self.sizes.append(len(classes.indices))
+
+        source = End(proxy, classes.indices)
+        reader = End(variable, classes.class_of_value)
+        return proxy, Term("proxy", tensor, source, (reader,), classes.equality)
+
+
+def _priced_cost(seconds: FloatArray, resident: FloatArray, price: float | None) -> FloatArray:
+    """Return seconds + price x resident bytes, or the bytes alone if the price is `None`."""
+    if price is None:
+        # An impossible resharding takes infinitely long, and must stay infinite.
+        infinite_or_zero = scaled(seconds, 0.0)
+        return infinite_or_zero + resident
+    if price and resident.any():
+        return seconds + price * resident
+    return seconds
+
+
+def _penalties(region: Region, tolls: tuple[float, ...]) -> defaultdict[int, list[_Penalty]]:
+    """Return each variable's extra costs: infinity for banned values, tolls for counted ones."""
+    penalties_of = defaultdict[int, list[_Penalty]](list)
+    for variable, value in sorted(region.banned):
+        penalties_of[variable].append(((value,), math.inf))
+    for quota, toll in zip(region.quotas, tolls, strict=False):
+        if toll:
+            for variable in quota.variables:
+                penalties_of[variable].append((quota.values, toll))
+    return penalties_of
 
 
 class _ValueClasses(NamedTuple):
@@ -272,19 +301,24 @@ class _ValueClasses(NamedTuple):
 
 
 def _value_classes(position_arrays: list[IntArray]) -> _ValueClasses:
-    """Group the values of a variable that select the same row or column in every term."""
+    """Group the values of a variable that select the same row or column in every term.
+
+    The classes are numbered by their first value, so that ties still go to the earliest value. For
+    example, the single array of positions 7, 2, 7, 5 gives the classes 0, 1, 0, 2.
+    """
     # The arrays are stacked to the shape (arrays, values), so a class is a set of equal columns.
-    _, first_value, unique_index = np.unique(
+    # `np.unique` labels the classes in the sorted order of these columns.
+    _, first_value_of_label, label_of_value = np.unique(
         position_arrays, axis=1, return_index=True, return_inverse=True
     )
+    label_of_class = np.argsort(first_value_of_label)
+    class_of_label = np.argsort(label_of_class)  # The inverse permutation.
+    first_value_of_class = first_value_of_label[label_of_class]
 
-    # Number the classes by their first value, so that ties still go to the earliest value.
-    # `order` maps this numbering to that of `np.unique`, and `np.argsort(order)` maps it back.
-    order = np.argsort(first_value)
-    indices = np.arange(len(first_value))
+    indices = np.arange(len(first_value_of_class))
     return _ValueClasses(
         indices=indices,
-        class_of_value=np.argsort(order)[unique_index.ravel()],
-        position_arrays=[positions[first_value[order]] for positions in position_arrays],
+        class_of_value=class_of_label[label_of_value.ravel()],
+        position_arrays=[positions[first_value_of_class] for positions in position_arrays],
         equality=np.where(indices[:, None] == indices, 0.0, np.inf),
     )
