@@ -227,7 +227,8 @@ class Population:
         value, excess = self._evaluate(self._schedules)
         score = value + self._penalty * excess
         one, other = self._rng.integers(_POPULATION, size=(2, _POPULATION))
-        return np.where(score[one] <= score[other], one, other)
+        mothers: IntArray = np.where(score[one] <= score[other], one, other)
+        return mothers
 
     def _draw_windows(self, makespan: IntArray) -> tuple[FloatArray, FloatArray]:
         """Return the begin and the end (p, 1) of a random window within each makespan (p,)."""

@@ -254,7 +254,7 @@ def _short_samples_may_fit(diagnosis: Diagnosis, stage: StageCosts, excess_gib: 
         return False
 
     # Activations and logits are predicted for the longest sequence, and shrink with shorter ones.
-    return excess_gib * GIB < sizes.activations + sizes.logits
+    return bool(excess_gib * GIB < sizes.activations + sizes.logits)
 
 
 def _may_have_short_samples(diagnosis: Diagnosis) -> bool:
