@@ -9,7 +9,7 @@ clock of the search: `run.check` raises `StoppedError` once its time is used.
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from planner.api.sharding_alternatives.fix import FasterLayout, Fix
 from planner.api.sharding_alternatives.sizes import larger_sizes, resizing_overrides
@@ -33,12 +33,21 @@ LAYOUT_STEPS = 100_000
 """Effort of the search for that layout, in steps of about a microsecond."""
 TRAINING_FRAMEWORKS = ("megatron", "torchtitan", "transformers")
 """Tried in `heterogeneous_training`, in this order, for a job that names none."""
+_SHARDING_ONLY_FIELDS = frozenset({"policy", "precision", "objective"})
+"""Fields of a sharding that are left out when its job is restated."""
+
+
+class _RestatedJob(NamedTuple):
+    """The job of a sharding as a training instance, and how the user can ask for that instance."""
+
+    training: "HeterogeneousTraining"
+    fix: Fix
 
 
 def faster_training(
     instance: "HierarchicalSharding", step_time: float, run: Run
 ) -> FasterLayout | None:
-    """Search the job's framework, or the first that takes the job, for a much shorter step."""
+    """Return a layout that beats the sharding's `step_time` by `LEAST_SPEEDUP`, if one is found."""
     # Only step times are compared, and training would ignore the user's sharding `policy`.
     written = for_change(instance)
     if instance.objective != "step_time" or "policy" in written:
@@ -46,18 +55,17 @@ def faster_training(
     if given_at(written, "job.step_time"):  # A prediction cannot be compared with a measured step.
         return None
 
-    question = next(_training_questions(instance, run), None)
-    if question is None:
+    restated = next(_restated_jobs(instance, run), None)  # One framework is enough.
+    if restated is None:
         return None
-    fix, training = question
+    training, fix = restated
     if training.view.training.uses_trainer:
         return None  # Hugging Face's Trainer supports only data parallelism.
 
     from planner.api.training.diagnosis_text import layout_words
     from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 
-    # `solve` tries several sets of default settings in turn; this is its first.
-    training = training._attempts()[0]
+    training = _with_default_reserve(training)
     cutoff = step_time / LEAST_SPEEDUP
     search = quick_search(training, run, LAYOUT_STEPS, cutoff)
     if search.solution is None:
@@ -76,6 +84,11 @@ def faster_training(
     )
 
 
+def _with_default_reserve(training: "HeterogeneousTraining") -> "HeterogeneousTraining":
+    """Return the instance with the reserve of memory for experts that `solve` would try first."""
+    return training._attempts()[0]
+
+
 def model_parallelism_on_more_nodes(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
     """Yield training plans on the next larger clusters, for a job that no sharding can hold."""
     for nodes, label in larger_sizes(instance)[:TRAINING_SIZES]:
@@ -92,56 +105,64 @@ def model_parallelism(
     """Yield the first framework in which `heterogeneous_training` fits the job."""
     from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 
-    for fix, training in _training_questions(instance, run, resized, where):
+    for training, fix in _restated_jobs(instance, run, resized, where):
         # With 0 steps for improvement, the search ends at its first feasible plan.
         if quick_search(training, run, 0).solution:
             yield fix
             return
 
 
-def _training_questions(
+def _restated_jobs(
     instance: "HierarchicalSharding",
     run: Run,
     resized: Mapping[str, Any] | None = None,
     where: str = "on the same devices",
-) -> Iterator[tuple[Fix, "HeterogeneousTraining"]]:
-    """Yield the job as `heterogeneous_training` in each framework, with the way to ask for it.
+) -> Iterator[_RestatedJob]:
+    """Yield the job in its own framework or, if it names none, in each framework that accepts it.
 
     `resized` has overrides that enlarge the cluster, and `where` says so in the fix's label.
     """
-    from planner.api.training.command import command
-    from planner.api.training.question import Question
-
     written = for_change(load_instance(instance, overrides=resized) if resized else instance)
     # Training needs a `job`, and would ignore these fields on the machine and on the step.
     if "job" not in written or written.keys() & {"topology", "limits", "training"}:
         return
 
-    sharding_only = written.keys() & {"policy", "precision", "objective"}
-    shared_fields = {name: value for name, value in written.items() if name not in sharding_only}
+    kept = {name: value for name, value in written.items() if name not in _SHARDING_ONLY_FIELDS}
+    drops_fields = len(kept) < len(written)
     job = written["job"]
     frameworks = [job["framework"]] if job.get("framework") else TRAINING_FRAMEWORKS
 
-    # A `planner train` command can state the model and the cluster only by name.
-    model = written.get("model")
-    model_name = model if isinstance(model, str) else None
-    cluster_name = _cluster_name(written.get("cluster"))
-
     for framework in frameworks:
         run.check()
-        changes = {"problem": "heterogeneous_training", "job.framework": framework}
-        data = {"job": job | {"framework": framework}}
-        question = Question(data, (), (), model_argument=model_name, cluster_argument=cluster_name)
-        fix = Fix(
-            label=f"{where}, as a training plan for `{framework}`",
-            # An override cannot remove the fields that only sharding has.
-            overrides={} if sharding_only else {**changes, **(resized or {})},
-            command=command(question),
-        )
+        to_training = {"problem": "heterogeneous_training", "job.framework": framework}
+
+        # The user can ask for the same instance by overrides, which cannot drop a field, or by a
+        # command. `written` already has the enlarged cluster, so the command has it too.
+        overrides = {} if drops_fields else {**to_training, **(resized or {})}
+        command = _train_command(written, framework)
+        label = f"{where}, as a training plan for `{framework}`"
+        fix = Fix(label=label, overrides=overrides, command=command)
+
         with suppress(InputError):
-            training = load_instance(shared_fields, overrides=changes)
-            if fix.usage:  # Without a command or overrides, the user could not apply the fix.
-                yield fix, cast("HeterogeneousTraining", training)
+            training = load_instance(kept, overrides=to_training)
+            if overrides or command:
+                yield _RestatedJob(cast("HeterogeneousTraining", training), fix)
+
+
+def _train_command(written: Mapping[str, Any], framework: str) -> str | None:
+    """Return the job as a `planner train` command; `None` unless model and cluster have names."""
+    from planner.api.training.command import command
+    from planner.api.training.question import Question
+
+    model = written.get("model")
+    question = Question(
+        data={"job": written["job"] | {"framework": framework}},
+        overrides=(),
+        gpus=(),  # `--cluster` takes the place of `--gpus`.
+        model_argument=model if isinstance(model, str) else None,
+        cluster_argument=_cluster_name(written.get("cluster")),
+    )
+    return command(question)
 
 
 def _cluster_name(cluster: Any) -> str | None:

@@ -3,10 +3,6 @@
 A `Diagnosis` judges the parallel layout in a user's training configuration, called *the file*. Both
 forms show, in this order: the verdict, the job, the file's layout beside the recommended one, the
 edits of the file, further changes of the job (*remedies*), and what the prediction omits.
-
-A diagnosis has two results for the file's layout: `current` is the bare prediction, and `corrected`
-also takes measured runs into account. `summary` is the outcome of searching all layouts. Its plan
-becomes `recommended` if it is better than the file's; otherwise that field is `None`.
 """
 
 from __future__ import annotations
@@ -31,7 +27,7 @@ from planner.solvers.heterogeneous_training.reporting.decision import trainer_se
 
 if TYPE_CHECKING:
     from planner.api.training.diagnosis_record import Diagnosis, Proposal
-    from planner.formats.frameworks.configuration import Change
+    from planner.formats.frameworks.configuration import Change, Remark
     from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining
     from planner.results.result import Result
@@ -120,13 +116,26 @@ def layout_words(instance: HeterogeneousTraining, given: object) -> str:
     return line
 
 
+def _bare_prediction(diagnosis: Diagnosis) -> Result:
+    """Return the result of the file's layout, without regard to measured runs."""
+    return diagnosis.current
+
+
+def _corrected_prediction(diagnosis: Diagnosis) -> Result:
+    """Return the result of the file's layout, corrected by any measured runs."""
+    return diagnosis.corrected
+
+
 def _result_to_run(diagnosis: Diagnosis) -> Result:
-    return diagnosis.recommended.result if diagnosis.recommended else diagnosis.corrected
+    """Return the result of the recommended plan or, if there is none, of the file's layout."""
+    if diagnosis.recommended:
+        return diagnosis.recommended.result
+    return _corrected_prediction(diagnosis)
 
 
 def _job_lines(diagnosis: Diagnosis) -> list[str]:
     """Return the model, the GPUs and the batch of the file."""
-    lines = list(words.head_lines(training_instance(diagnosis.current)))
+    lines = list(words.head_lines(training_instance(_bare_prediction(diagnosis))))
     if diagnosis.is_fp16:  # The instance has bf16 instead, which costs the same.
         return [line.replace(", bf16", ", fp16") for line in lines]
     return lines
@@ -138,19 +147,28 @@ def _duration_and_cost(diagnosis: Diagnosis) -> list[KeyMetric]:
     if result.violations:
         return []
 
-    # A remark that ends in `SAMPLE_LIMIT` says that the data may have fewer samples than assumed.
-    # The first metric, which grows with the samples, is then only an upper limit.
     metrics = list(run_metrics(result))
-    limits = [str(remark) for remark in diagnosis.remarks if remark.text.endswith(SAMPLE_LIMIT)]
-    if metrics and limits:
-        first = metrics[0]
-        metrics[0] = KeyMetric(first.label, f"up to {first.value}", [*first.details, *limits])
-    return metrics
+    caveats = [str(remark) for remark in diagnosis.remarks if _warns_of_fewer_samples(remark)]
+    if not metrics or not caveats:
+        return metrics
+
+    # With fewer samples, the run would end sooner.
+    duration, *others = metrics
+    at_most = KeyMetric(duration.label, f"up to {duration.value}", [*duration.details, *caveats])
+    return [at_most, *others]
+
+
+def _warns_of_fewer_samples(remark: Remark) -> bool:
+    """Return whether a remark says that the data may have fewer samples than assumed."""
+    return remark.text.endswith(SAMPLE_LIMIT)
 
 
 def _own_plan_lines(diagnosis: Diagnosis) -> Iterator[str]:
     """Return the lines of the file's layout; if it is feasible, with the measured corrections."""
-    return _plan_lines(diagnosis.current if diagnosis.current.violations else diagnosis.corrected)
+    bare = _bare_prediction(diagnosis)
+    if bare.violations:
+        return _plan_lines(bare)
+    return _plan_lines(_corrected_prediction(diagnosis))
 
 
 def _plan_lines(result: Result) -> Iterator[str]:
@@ -189,14 +207,14 @@ def _speed_line(result: Result, slowdown: str = "") -> str:
 def _log_lines(diagnosis: Diagnosis) -> Iterator[str]:
     """Yield how the logged step time and memory compare with the bare prediction."""
     logged = diagnosis.logged_step_time
-    current = diagnosis.current
-    if logged is None or current.value is None:
+    bare = _bare_prediction(diagnosis)
+    if logged is None or bare.value is None:
         return
 
-    ratio = logged / current.value
-    yield f"{logged:.3g} s per step, {ratio:.2f} times the prediction of {current.value:.3g} s."
+    ratio = logged / bare.value
+    yield f"{logged:.3g} s per step, {ratio:.2f} times the prediction of {bare.value:.3g} s."
     # The expected error is a mean, which single runs often exceed.
-    if abs(ratio - 1) <= 2 * error_of(current):
+    if abs(ratio - 1) <= 2 * error_of(bare):
         yield "They agree within twice the error: the layout can explain the speed."
     elif ratio > 1:
         yield (
@@ -207,7 +225,7 @@ def _log_lines(diagnosis: Diagnosis) -> Iterator[str]:
         yield "The prediction is too slow: check the GPU type, or calibrate."
 
     if peak := diagnosis.logged_memory:
-        memory_ratio = peak / figure(current, "peak_memory")
+        memory_ratio = peak / figure(bare, "peak_memory")
         yield f"{peak / GIB:.1f} GiB per GPU, {memory_ratio:.2f} times the prediction."
 
 
@@ -216,11 +234,12 @@ def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
     best = diagnosis.recommended
     if best:
         yield "change", list(_change_lines(diagnosis, best))
-    elif not diagnosis.corrected.violations:
+    elif not _corrected_prediction(diagnosis).violations:
         # The layout stays, but the prediction assumes some settings that the file lacks.
         yield "change", list(map(str, diagnosis.assumed_settings))
 
-    # A repair only makes the layout fit, so it is worth showing only if it takes fewer edits.
+    # A repair is a small change that makes an infeasible layout fit. Show it if it takes fewer
+    # edits than the recommended plan.
     repair = diagnosis.repair
     if repair and best and len(repair.changes or ()) < len(best.changes or ()):
         changes = list(_change_lines(diagnosis, repair))
@@ -229,20 +248,20 @@ def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
 
 def _remedies(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
     """Yield a label and the lines of each way to change the job."""
-    search_found_plan = bool(diagnosis.summary.result.value)
-    label = "faster with" if search_found_plan else "fits with"
+    some_layout_fits = bool(diagnosis.summary.result.value)
+    label = "faster with" if some_layout_fits else "fits with"
     for remedy in diagnosis.remedies:
         title = remedy.label
         if remedy.changes_training:
             title += " (changes the training result)"
         speed = _speed_line(remedy.result, remedy.slowdown)
-        yield label, [title, speed, *_change_lines(diagnosis, remedy, marks_training=False)]
+        yield label, [title, speed, *_change_lines(diagnosis, remedy, is_remedy=True)]
 
 
 def _change_lines(
-    diagnosis: Diagnosis, proposal: Proposal, *, marks_training: bool = True
+    diagnosis: Diagnosis, proposal: Proposal, *, is_remedy: bool = False
 ) -> Iterator[str]:
-    """Yield a proposal's edits; with `marks_training`, each says if it changes the training."""
+    """Yield the edits of the file that lead to a proposed plan."""
     if proposal.changes is None:  # No edit makes the file's program run this plan.
         yield f"needs another trainer than {diagnosis.program}, such as TRL"
         return
@@ -254,7 +273,10 @@ def _change_lines(
         yield "the changes above, and"
         changes = [change for change in changes if change not in recommended]
 
-    yield from _lines_by_file(changes, marks_training=marks_training)
+    # An edit may print "(changes the training result)", but a remedy says that once, in its title.
+    if is_remedy:
+        changes = [change.model_copy(update={"changes_training": False}) for change in changes]
+    yield from _lines_by_file(changes)
 
     if diagnosis.program == "TRL" and any("liger" in change.name for change in changes):
         yield "(deprecated: TRL 2.0 will remove `use_liger_kernel`)"
@@ -262,7 +284,7 @@ def _change_lines(
         yield "(dots separate nested keys)"
 
 
-def _lines_by_file(changes: list[Change], *, marks_training: bool) -> Iterator[str]:
+def _lines_by_file(changes: list[Change]) -> Iterator[str]:
     """Yield the edits of the user's own file, then under a heading those of each file it names."""
     # The edits of the user's own file have `None` as their `file`.
     for file in dict.fromkeys([None, *(change.file for change in changes)]):
@@ -270,30 +292,25 @@ def _lines_by_file(changes: list[Change], *, marks_training: bool) -> Iterator[s
             yield f"in {Path(file).name}:"
         for change in changes:
             if change.file == file:
-                yield _change_line(change, marks_training=marks_training)
+                without_file_name = change.model_copy(update={"file": None})
+                yield str(without_file_name)
 
 
-def _change_line(change: Change, *, marks_training: bool) -> str:
-    """Return an edit as text, without the name of its file."""
-    if marks_training:
-        return str(change.model_copy(update={"file": None}))
-    return str(change.model_copy(update={"file": None, "changes_training": False}))
+def _is_minor(remark: Remark) -> bool:
+    """Return whether a remark on the file belongs in the list at the end of the text."""
+    is_in_verdict = remark.is_premise or bool(remark.affects)
+    is_beside_duration = SAMPLE_LIMIT in remark.text
+    return not (is_in_verdict or is_beside_duration)
 
 
 def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
-    """Yield the assumptions and warnings that no other part of the text shows."""
-    # The verdict already quotes the remarks that say which job is judged (`is_premise`), and those
-    # that may cause a large error (`affects`). `_duration_and_cost` shows `SAMPLE_LIMIT`.
-    remarks = [
-        remark
-        for remark in diagnosis.remarks
-        if not (remark.is_premise or remark.affects or SAMPLE_LIMIT in remark.text)
-    ]
+    """Yield the minor remarks on the file, and the assumptions and warnings of the prediction."""
+    remarks = [remark for remark in diagnosis.remarks if _is_minor(remark)]
     for kind, label in _REMARK_LABELS.items():
         lines = [str(remark) for remark in remarks if remark.kind == kind]
         if kind == "assumed":
             lines += _software_assumptions(diagnosis)
-            lines += _instance_assumptions(diagnosis)
+            lines += _plan_assumptions(diagnosis)
         yield from under(label, lines)
 
     result = _result_to_run(diagnosis)
@@ -313,14 +330,17 @@ def _software_assumptions(diagnosis: Diagnosis) -> Iterator[str]:
         yield f"Flags and speed are those of {MEGATRON_VERSION}; older versions differ."
 
 
-def _instance_assumptions(diagnosis: Diagnosis) -> Iterator[str]:
-    """Yield the assumptions of the plan to run, marking those that the file's layout lacks."""
-    file_lines = assumptions(training_instance(diagnosis.current))
-    shown_lines = diagnosis.summary.assumptions if diagnosis.recommended else file_lines
-    for line in shown_lines:
-        yield line if line in file_lines else f"Recommended plan: {line}"
+def _plan_assumptions(diagnosis: Diagnosis) -> Iterator[str]:
+    """Yield the assumptions of the plan to run, and those of the search for a better layout."""
+    of_file = assumptions(training_instance(_bare_prediction(diagnosis)))
+    search = diagnosis.summary
+    if diagnosis.recommended:
+        of_plan = search.assumptions
+        yield from (line if line in of_file else f"Recommended plan: {line}" for line in of_plan)
+    else:
+        of_plan = of_file
+        yield from of_plan
 
-    # The search's reserve for uneven expert load is stated even if its plan is not recommended.
-    for line in expert_headroom(training_instance(diagnosis.summary.result)):
-        if line not in shown_lines:
-            yield line
+    # The search may have reserved memory for an uneven load of the experts.
+    of_search = expert_headroom(training_instance(search.result))
+    yield from (line for line in of_search if line not in of_plan)
