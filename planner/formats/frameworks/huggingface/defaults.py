@@ -3,12 +3,12 @@
 They come from the source of a user's own program (called "Trainer"), from other settings, and from
 the program's tables in `trainer_keys.toml`, which `settings.table` returns.
 
-A *role*, such as `sequence`, stands for a setting whose name differs between programs. It has
-*patterns*, which are regular expressions for those names. `settings.name(role)` is the name in this
-program, and `settings.text(role)` is the value, or `None`.
+A *role*, such as `sequence`, stands for a setting whose name differs between programs.
+`settings.name(role)` is the name in this program, and `settings.text(role)` the value, or `None`.
 """
 
 import math
+from collections.abc import Mapping
 from pathlib import Path
 
 from planner.formats.frameworks.huggingface.command import (
@@ -27,50 +27,86 @@ from planner.formats.source import Source
 
 def add_defaults(settings: Settings) -> None:
     """Fill `defaults`. Each step sees those of the steps before it as settings."""
-    is_users_program = settings.program == "Trainer"
-    if is_users_program and settings.active(r"script=.*\.py"):
-        if program := locate_file(settings, "script"):
-            _add_declared_defaults(settings, program)
+    if program := _users_program(settings):
+        _read_users_program(settings, program)
+    _add_implied_switches(settings)
+    _add_sequence_length(settings)
+    _add_table_defaults(settings)
+    _add_accumulation(settings)
 
-    # Some switches follow from other settings: a LoRA rank implies LoRA, for example.
-    for name, rule in settings.table("implied").items():
+
+def _users_program(settings: Settings) -> Path | None:
+    """Return the user's own Python program, if the command runs one and it can be found."""
+    if settings.program != "Trainer":
+        return None
+    runs_python_file = bool(settings.active(r"script=.*\.py"))
+    return locate_file(settings, "script") if runs_python_file else None
+
+
+def _read_users_program(settings: Settings, program: Path) -> None:
+    """Take from a user's program which flags it accepts, and their defaults."""
+    source = Source(program).text
+    declared = declared_defaults(source)
+
+    # `settings.accepts` needs these flags if the program stops at any other.
+    settings.own_flags = set(declared) if has_only_own_flags(source) else None
+    settings.source_of_defaults = f"{program.name} and Trainer"
+    has_own_loop = ".backward(" in source and "Trainer(" not in source
+    if has_own_loop:
+        settings.premise(f"the training loop of {program.name} is priced as Trainer's")
+    _add_declared_defaults(settings, declared)
+
+
+def _add_declared_defaults(settings: Settings, declared: Mapping[str, object]) -> None:
+    """Add the `declared` defaults of those roles for which the user gives no setting."""
+    readable_roles = COMMANDS["declared"]  # The roles whose defaults may come from a program.
+    unset_roles = [role for role in readable_roles if not _names_of_role(settings, role)]
+
+    # Roles are looked up among the settings, so add all candidates, then keep the wanted ones.
+    candidates = {
+        name: as_text(value) for name, value in declared.items() if name not in settings.written
+    }
+    settings.defaults = candidates
+    wanted = [name for role in unset_roles for name in _names_of_role(settings, role)]
+    settings.defaults = {name: settings.value(name) for name in wanted}
+
+
+def _names_of_role(settings: Settings, role: str) -> list[str]:
+    """Return the names of the present settings that have a role, even if they are switched off."""
+    return settings.named_by(settings.roles.get(role, ""))
+
+
+def _add_implied_switches(settings: Settings) -> None:
+    """Turn on the switches that follow from other settings: a LoRA rank implies LoRA, say."""
+    for switch, rule in settings.table("implied").items():
+        # `by` and `unless` are regular expressions for settings.
         if settings.matching(rule["by"]) and not settings.matching(rule["unless"]):
-            settings.defaults[name] = "true"
+            settings.defaults[switch] = "true"
 
+
+def _add_sequence_length(settings: Settings) -> None:
+    """Let a missing sequence length be that of the prompt plus that of the answer."""
     prompt_length = settings.count("prompt_length")
     answer_length = settings.count("answer_length")
     if prompt_length and answer_length and not settings.text("sequence"):
         settings.defaults[settings.name("sequence")] = str(prompt_length + answer_length)
 
+
+def _add_table_defaults(settings: Settings) -> None:
+    """Add the defaults in the program's table, for the roles that still have no value."""
     default_by_role = settings.table("defaults")
-    if is_users_program and settings.is_on("fp16") and not settings.is_on("lora"):
+    if settings.program == "Trainer" and settings.is_on("fp16") and not settings.is_on("lora"):
         default_by_role["dtype"] = "float32"  # Loss scaling cannot train fp16 weights.
+
     for role, value in default_by_role.items():
         if settings.text(role) is None:
             settings.defaults[settings.name(role)] = as_text(value)
 
-    # By default, ms-swift accumulates until a step has `least_batch` samples.
+
+def _add_accumulation(settings: Settings) -> None:
+    """Add ms-swift's default, which is to accumulate until a step has `least_batch` samples."""
     least_batch = KEYS["programs"][settings.program].get("least_batch")
     if least_batch and not settings.text("accumulation"):
         gpus_in_file = (settings.count("gpus_per_node") or 1) * (settings.count("nodes") or 1)
         samples = (settings.count("micro_batch") or 1) * (settings.supplied.gpus or gpus_in_file)
         settings.defaults[settings.name("accumulation")] = str(math.ceil(least_batch / samples))
-
-
-def _add_declared_defaults(settings: Settings, program: Path) -> None:
-    """Add the defaults in a user's program, for the roles that its command leaves open."""
-    role_patterns = [settings.roles.get(role, "") for role in COMMANDS["declared"]]
-    open_patterns = " ".join(each for each in role_patterns if not settings.named_by(each))
-
-    source = Source(program).text
-    declared = declared_defaults(source)
-    settings.own_flags = set(declared) if has_only_own_flags(source) else None
-    settings.source_of_defaults = f"{program.name} and Trainer"
-    if ".backward(" in source and "Trainer(" not in source:
-        settings.premise(f"the training loop of {program.name} is priced as Trainer's")
-
-    # Add all defaults, so that the patterns can see them, and then keep those that match.
-    settings.defaults = {
-        name: as_text(value) for name, value in declared.items() if name not in settings.written
-    }
-    settings.defaults = {name: settings.value(name) for name in settings.named_by(open_patterns)}

@@ -5,9 +5,6 @@ its framework has, which refuses any other plan, and then writes its file from `
 
 "Cluster" and "pool" both mean a set of equal nodes. An instance describes its model either by its
 shape, or by *profiles*, which are measured times and sizes of its layers.
-
-`view.costs.prices_layouts` is true for cost model 2, which prices the layout of a given framework.
-It is false for profiles and for cost model 1, whose stored results must stay exportable.
 """
 
 import logging
@@ -22,7 +19,7 @@ from planner.formats.frameworks.launch.names import check_word, host_name, with_
 from planner.formats.frameworks.launch.stored_model import complete_transformer
 from planner.formats.frameworks.megatron.layout import megatron_settings
 from planner.formats.frameworks.megatron.model import model_notes
-from planner.formats.frameworks.obstacles import USUAL_BYTES, Obstacle, described, other_bytes
+from planner.formats.frameworks.obstacles import Obstacle, described, other_bytes
 from planner.formats.options import Options
 from planner.loading.output import write_files
 from planner.models.base.errors import CapabilityError
@@ -92,7 +89,8 @@ class Launch:
     written_model
         The field `model` as the user wrote it: a name or a mapping.
     may_widen
-        Whether solving again may search more layouts than the instance of this result lists.
+        Whether solving again may search layouts that the stored instance does not list. This
+        holds if it has a model, and either lists a single layout or uses cost model 1.
     costs
         The priced iteration, with the layout and the GPUs of each stage.
     first, stages
@@ -123,11 +121,8 @@ class Launch:
             complete_transformer(instance.model, self.written_model) if instance.model else None
         )
         self.sequence = instance.model.sequence if instance.model else None
-
-        # Solving again brings today's wider defaults for two kinds of stored results: those of cost
-        # model 1, and those of `planner train` whose search is pinned to their one layout.
         self.may_widen = self.model is not None and (
-            instance.search.is_pinned or not self.view.costs.prices_layouts
+            instance.search.is_pinned or not self._is_priced_for_framework
         )
 
         self.costs = Iteration(self.view, self.plan, simulate=False)
@@ -144,6 +139,11 @@ class Launch:
         if options:
             self.pools.update(with_hosts(self.pools, needed_hosts, options))
 
+    @property
+    def _is_priced_for_framework(self) -> bool:
+        """Whether the prediction is for one framework; that of profiles or cost model 1 is not."""
+        return self.view.costs.prices_layouts
+
     def refusal(self, what: str, fix: str) -> CapabilityError:
         """Return the error for what the target cannot express."""
         return CapabilityError(f"{self.target} cannot express {what}; {fix}")
@@ -156,45 +156,52 @@ class Launch:
         Parameters
         ----------
         names
-            The common features (`features_of`) that the target supports.
+            The features that the target supports, of those that `features_of` lists.
         obstacles
-            Further things in this plan that the target cannot express.
+            Anything else in this plan that the target cannot express.
         own
-            Further features that the target lacks, whether or not this plan uses them.
+            The target's own limits: features that it lacks, and that `features_of` does not list.
         """
-        uses_trainer = self.view.training.uses_trainer
-        if uses_trainer and "fine_tuning" not in names:
+        if self.view.training.uses_trainer and "fine_tuning" not in names:
             fix = "export `trl`, or solve with another `training.framework`"
             raise self.refusal("a plan for Hugging Face's Trainer", fix)
 
-        lacking = [feature for feature in features_of(self) if feature.name not in names]
-        lacking += own
-        blocking = [feature.obstacle for feature in lacking if feature.is_used]
-        blocking += obstacles
-        if not blocking:
+        unsupported = [feature for feature in features_of(self) if feature.name not in names]
+        unsupported += own
+        all_obstacles = [feature.obstacle for feature in unsupported if feature.is_used]
+        all_obstacles += obstacles
+        if not all_obstacles:
             return
 
-        # An obstacle that is not fatal changes only time or memory. It refuses a plan of cost model
-        # 2, and is only a warning for any other.
-        is_fatal = any(obstacle.is_fatal for obstacle in blocking)
-        if not is_fatal and not self.view.costs.prices_layouts:
-            log.warning(
-                "Time and memory will differ from the plan. %s cannot express %s.",
-                self.target,
-                described(blocking),
-            )
+        if self._tolerates(all_obstacles):
+            message = "Time and memory will differ from the plan. %s cannot express %s."
+            log.warning(message, self.target, described(all_obstacles))
             return
+        explanation = described(all_obstacles, self._changes_to_exclude(unsupported))
+        raise CapabilityError(f"{self.target} cannot express {explanation}")
 
-        # Also exclude the lacking features that only the next plan might use. The search for
-        # Hugging Face's Trainer has none of these.
-        further_changes: list[str] = []
-        if not uses_trainer:
-            for feature in lacking:
-                if feature.is_searched:
-                    further_changes += feature.obstacle.changes
-        raise CapabilityError(
-            f"{self.target} cannot express {described(blocking, further_changes)}"
-        )
+    def _tolerates(self, obstacles: list[Obstacle]) -> bool:
+        """Return whether to export the plan with a warning, instead of refusing it."""
+        if any(obstacle.is_fatal for obstacle in obstacles):
+            return False
+
+        # The job would start, but with another time or memory than predicted. Only a prediction
+        # for a specific framework is held to that standard.
+        return not self._is_priced_for_framework
+
+    def _changes_to_exclude(self, features: list[Feature]) -> list[str]:
+        """Return the `--set` values that keep the solver from choosing any of these features.
+
+        Without them, a user who solves again could get a plan that is refused for a new reason.
+        """
+        if self.view.training.uses_trainer:  # The search for Trainer never chooses them.
+            return []
+
+        changes: list[str] = []
+        for feature in features:
+            if feature.is_searched:
+                changes += feature.obstacle.changes
+        return changes
 
     def broken_rules(self, framework: "Framework", layout: "Layout") -> Iterator[Obstacle]:
         """Yield the rules of a framework that the model breaks in a layout."""
@@ -218,15 +225,17 @@ class Launch:
         if widths in [(2, gradient, 12) for gradient in gradient_bytes]:
             return
 
-        # `USUAL_BYTES` asks for 4-byte gradients; ask for the target's widest instead.
-        widest = f"bytes={max(gradient_bytes)}"
-        changes = tuple(change.replace("bytes=4", widest) for change in USUAL_BYTES)
+        changes = (
+            "training.parameter_bytes=2",
+            f"training.gradient_bytes={max(gradient_bytes)}",
+            "training.optimizer_bytes=12",
+        )
         yield Obstacle(other_bytes(*widths), changes, is_fatal=False)
 
     def framework_notes(self, framework: "Framework") -> list[str]:
         """Return a note if the plan was priced for another framework."""
         priced = self.layout().framework
-        if not self.view.costs.prices_layouts or priced == framework:
+        if not self._is_priced_for_framework or priced == framework:
             return []
         return [
             f"Time and memory were predicted for `{priced}`; for `{framework}`, solve with "
@@ -313,6 +322,8 @@ class Launch:
         if len(runs) == len(hosts):  # No host appears twice, so each run is a whole node.
             return runs
         if not may_renumber:
+            # The setting `consecutive_ranks` needs a `model`. With profiles, rule out the cause
+            # instead, which is a stage that spans several clusters.
             field = "consecutive_ranks=true" if self.model else "mixed_stages=false"
             raise self.refusal(
                 "a node whose ranks are not consecutive",
@@ -366,7 +377,7 @@ class Launch:
             is_untied=self.model is not None and not self.model.tied,
             with_precision=True,
         )
-        # The predicted times are those of 16-bit products, however wide the weights are kept.
+        # The prediction assumes 16-bit matrix multiplications, even for weights stored in 32 bits.
         return settings | {"bf16": True}
 
 
