@@ -185,8 +185,8 @@ class Launch:
         if any(obstacle.is_fatal for obstacle in obstacles):
             return False
 
-        # The job would start, but with another time or memory than predicted. Only a prediction
-        # for a specific framework is held to that standard.
+        # The job would start, but with another time or memory than predicted. That is accepted if
+        # the prediction is not specific to a framework anyway.
         return not self._is_priced_for_framework
 
     def _changes_to_exclude(self, features: list[Feature]) -> list[str]:
