@@ -14,8 +14,9 @@ import math
 import random
 from bisect import bisect, insort
 from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
-from planner.models.passing_order.view import Times, View
+from planner.models.passing_order.view import Arc, Times, View
 
 StayKey = tuple[int, bool, float, int]
 """Sorts the stays in a place: (tick of entry, comes from outside, tick of leaving, stay)."""
@@ -52,6 +53,14 @@ def conflicts_in(view: View, times: Times, place: str, stays: Iterable[int]) -> 
             inside = inside[1:]  # Go on without the stay that entered first.
 
 
+class Attempt(NamedTuple):
+    """The outcome of booking one robot, or of rebooking several."""
+
+    succeeded: bool
+    blockers: list[int]
+    """The robots that had to be waited for, once for each wait."""
+
+
 class Bookings:
     """A reservation table. If `times` of a feasible plan are given, all robots start as booked."""
 
@@ -62,8 +71,6 @@ class Bookings:
         """The tick of each event."""
         self.booked: dict[str, list[StayKey]] = {place: [] for place in view.stays_in}
         """The booked stays in each place, sorted."""
-        self.blockers: list[int] = []
-        """The robots that others had to wait for, since the latest rebooking began."""
         # The clearance is the least time from one robot's leaving to the next one's entry. The
         # headway is the least time between two robots in a one-way lane.
         self._safe_gap = max(view.clearance, view.headway)
@@ -81,49 +88,66 @@ class Bookings:
         for stay in self.view.stays_of[robot]:
             self.booked[self.view.stays[stay].place].remove(stay_key(self.view, self.times, stay))
 
-    def book(self, robot: int, latest: float = math.inf) -> bool:
-        """Book a robot; return false if it is blocked for good or would arrive after `latest`.
+    def book(self, robot: int, latest: float = math.inf) -> Attempt:
+        """Book a robot; this fails if it is blocked for good or would arrive after `latest`.
 
         Its times start at the heads and only rise. So it must follow any booked stay that it
         cannot precede now, and no search is needed.
         """
         view, times = self.view, self.times
-        unhindered = view.unhindered  # The tick of each event if nobody waits.
         events = view.events[robot]  # A range of event numbers, of which the last is the arrival.
         stays = view.stays_of[robot]
         times[events.start : events.stop] = self.heads[events.start : events.stop]
 
-        checked = 0  # So many of the robot's first stays have no conflict.
-        while checked < len(stays):
-            blocker = self._blocking_stay(stays[checked])
-            if blocker is None:
-                checked += 1
+        blockers: list[int] = []
+        position = 0  # The stays before this position in `stays` have no conflict.
+        while position < len(stays):
+            blocking_stay = self._blocking_stay(stays[position])
+            if blocking_stay is None:
+                position += 1
                 continue
 
-            self.blockers.append(view.stays[blocker].robot)
-            arcs = view.arcs(blocker, stays[checked])
+            blockers.append(view.stays[blocking_stay].robot)
+            arcs = view.arcs(blocking_stay, stays[position])
             if arcs is None:
-                return False
-
-            # Each arc requires times[later] >= times[earlier] + gap. That is a `delay` against the
-            # unhindered times, which carries over to all further events of the robot. From the
-            # first event that is so late already, nothing changes.
-            for earlier, later, gap in arcs:
-                delay = times[earlier] + gap - unhindered[later]
-                for event in range(later, events.stop):
-                    if times[event] >= unhindered[event] + delay:
-                        break
-                    times[event] = unhindered[event] + delay
+                return Attempt(succeeded=False, blockers=blockers)
+            self._postpone(events, arcs)
             if times[events[-1]] > latest:
-                return False
-
-            # The robot waits in the places that it has not left yet, so check those again.
-            _, first_delayed, _ = arcs[0]
-            while checked and view.stays[stays[checked - 1]].leave >= first_delayed:
-                checked -= 1
+                return Attempt(succeeded=False, blockers=blockers)
+            position = self._first_prolonged(stays, position)
 
         self._reserve(robot)
-        return True
+        return Attempt(succeeded=True, blockers=blockers)
+
+    def _postpone(self, events: range, arcs: tuple[Arc, ...]) -> None:
+        """Postpone a robot's `events` just enough to satisfy arcs that lead to them.
+
+        If they are at ticks 0, 2, 5 without waiting, and the second must wait until tick 6, that
+        is a delay of 4. The ticks 0, 2, 5 then become 0, 6, 9, and 0, 2, 12 become 0, 6, 12.
+        """
+        times, unhindered = self.times, self.view.unhindered  # The latter are without waiting.
+        for earlier, later, gap in arcs:
+            required_tick = times[earlier] + gap
+            delay = required_tick - unhindered[later]
+            for event in range(later, events.stop):
+                delayed_tick = unhindered[event] + delay
+                if times[event] >= delayed_tick:  # An existing wait absorbs the delay.
+                    break
+                times[event] = delayed_tick
+
+    def _first_prolonged(self, stays: list[int], position: int) -> int:
+        """Return from which position to check a robot's `stays` again after one was postponed.
+
+        The robot enters `stays[position]` later, so it also remains longer in each place that it
+        has not left before. Its stays are listed in the order in which they end.
+        """
+        all_stays = self.view.stays
+        entry_event = all_stays[stays[position]].enter
+        for previous in reversed(range(position)):
+            exit_event = all_stays[stays[previous]].leave
+            if exit_event < entry_event:  # Events are numbered along the path.
+                return previous + 1
+        return 0
 
     def _blocking_stay(self, index: int) -> int | None:
         """Return a stay that the stay `index` has to follow and does not yet."""
@@ -152,7 +176,8 @@ class Bookings:
     def _blocking_stay_in_hall(self, index: int) -> int | None:
         """Return the stay that `index` must wait for in a *hall*, a place for several robots.
 
-        If the hall would be overfull, that is the first to leave of the other stays in it.
+        If the hall would be overfull, that is the first to leave of the other stays in it. It may
+        be the robot's own earlier stay, in which case the robot waits for its own clearance.
         """
         view, times, gap = self.view, self.times, self._safe_gap
         stay = view.stays[index]
@@ -171,11 +196,14 @@ class Bookings:
             other_stay = view.stays[other]
             return math.inf if other_stay.ends_inside else times[other_stay.leave]
 
-        first_conflict = next(iter(conflicts_in(view, times, stay.place, nearby)), [])
-        return min(set(first_conflict) - {index}, key=leaving_time, default=None)
+        # The other stays have been checked already, so any conflict involves `index`.
+        conflict = next(iter(conflicts_in(view, times, stay.place, nearby)), None)
+        if conflict is None:
+            return None
+        return min(set(conflict) - {index}, key=leaving_time)
 
-    def _rebook(self, robots: list[int]) -> bool:
-        """Rebook robots in this order, unless that is worse; return whether it is better."""
+    def _rebook(self, robots: list[int]) -> Attempt:
+        """Rebook robots in this order, unless that is worse; it succeeds if the cost falls."""
         view, times = self.view, self.times
         spans = [slice(view.events[robot].start, view.events[robot].stop) for robot in robots]
         old_times = [times[span] for span in spans]
@@ -184,14 +212,16 @@ class Bookings:
             self._cancel(robot)
             times[span] = self.heads[span]
 
-        self.blockers = []
+        blockers: list[int] = []
         for booked_count, robot in enumerate(robots):
             # The cost is the sum of the arrivals if `is_mean`, and otherwise the last arrival. It
             # must not exceed the old cost. Robots that are not yet booked count with their heads.
             latest = old_cost
             if view.is_mean:
                 latest -= view.cost(times, set(robots) - {robot})
-            if self.book(robot, latest):
+            attempt = self.book(robot, latest)
+            blockers += attempt.blockers
+            if attempt.succeeded:
                 continue
 
             # Restore the old bookings.
@@ -200,27 +230,44 @@ class Bookings:
             for restored, span, ticks in zip(robots, spans, old_times, strict=True):
                 times[span] = ticks
                 self._reserve(restored)
-            return False
+            return Attempt(succeeded=False, blockers=blockers)
 
-        return view.cost(times, robots) < old_cost
+        return Attempt(succeeded=view.cost(times, robots) < old_cost, blockers=blockers)
+
+    def _is_delayed(self, robot: int) -> bool:
+        arrival = self.view.events[robot][-1]
+        return self.times[arrival] > self.heads[arrival]
 
     def sweep(self, rng: random.Random, is_over: Callable[[], bool]) -> None:
         """Rebook each delayed robot, together with a growing set of the robots that block it."""
         for robot in rng.sample(range(len(self.view.names)), len(self.view.names)):
-            arrival = self.view.events[robot][-1]
+            if not self._is_delayed(robot):
+                continue
+            if is_over():
+                return
+
+            # Rebooking the robot alone shows who blocks it.
             neighbourhood = [robot]
-            while len(neighbourhood) <= MAX_REBOOKED and self.times[arrival] > self.heads[arrival]:
+            attempt = self._rebook(neighbourhood)
+
+            # Add one blocker at a time, until rebooking them together lowers the cost.
+            while _add_blocker(neighbourhood, attempt.blockers, rng):
+                if len(neighbourhood) > MAX_REBOOKED or not self._is_delayed(robot):
+                    break
                 if is_over():
                     return
-
-                # Stop at the first gain. But a robot that gains alone has only used time that was
-                # free already, so it is still tried together with its blockers.
-                if self._rebook(neighbourhood) and len(neighbourhood) > 1:
+                attempt = self._rebook(neighbourhood)
+                if attempt.succeeded:
                     break
 
-                candidates = [blocker for blocker in self.blockers if blocker not in neighbourhood]
-                if not candidates:
-                    break
-                neighbourhood.append(rng.choice(candidates))
-                if rng.random() < SHUFFLE_PROBABILITY:
-                    rng.shuffle(neighbourhood)
+
+def _add_blocker(neighbourhood: list[int], blockers: list[int], rng: random.Random) -> bool:
+    """Add a random new blocker to the robots, and sometimes shuffle them; false if none is new."""
+    candidates = [blocker for blocker in blockers if blocker not in neighbourhood]
+    if not candidates:
+        return False
+
+    neighbourhood.append(rng.choice(candidates))
+    if rng.random() < SHUFFLE_PROBABILITY:
+        rng.shuffle(neighbourhood)
+    return True

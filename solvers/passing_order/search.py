@@ -39,8 +39,12 @@ FEW_STAYS = 60
 """A fleet with at most this many stays is also solved as a single group. A tuning value."""
 FLEET_SPLITS = 1_500
 """The branchings allowed in that group's tree. A tuning value."""
+BOOKING_TRIES = 50
+"""The orders of booking that are tried if there is no other first plan."""
 _SECONDS_PER_EVENT = 4e-5
 """About how long `opening` takes."""
+_FREED, _REUSED = 0, 1
+"""How a stay gives up its space in a hall. At equal times, freed spaces are sorted first."""
 
 
 def orders_at(view: View, times: Times, *, per_tick: int = 1) -> OrdersPlan:
@@ -78,52 +82,49 @@ def _leaving_order(releases: list[tuple[tuple[float, ...], int]], capacity: int)
 
 
 def _release_key(view: View, times: Times, clearance: int, index: int) -> tuple[float, ...]:
-    """Return a sort key for the time at which a stay stops taking up a space in its hall.
-
-    That is after the clearance, or when the robot's next stay there takes the space over. In a tie
-    the spaces that become free come first, because their key is the shorter tuple.
-    """
+    """Return a sort key that begins with when and how a stay gives up its space in a hall."""
     stay = view.stays[index]
-    cleared = (math.inf if stay.ends_inside else times[stay.leave] + clearance,)
-    if index in view.re_entry:  # It maps a stay to the next that may take its space over.
-        return min(cleared, stay_key(view, times, view.re_entry[index]))
-    return cleared
+    freed_at = math.inf if stay.ends_inside else times[stay.leave] + clearance
+
+    # A robot that may re-enter before its clearance has elapsed uses the same space again.
+    if index in view.re_entry:
+        next_stay = view.re_entry[index]
+        re_enters_at = times[view.stays[next_stay].enter]
+        if re_enters_at < freed_at:
+            return re_enters_at, _REUSED, *stay_key(view, times, next_stay)
+    return freed_at, _FREED
 
 
 def planned_orders(view: View) -> OrdersPlan:
     """Return the orders of the `planned` times, which the user's path planner has supplied."""
-    # Planned times need not be multiples of a tick, so this works in microseconds, of which a tick
-    # has `view.tick`. The unhindered time of an event is its time if the robot never waits.
-    unhindered = [tick * view.tick for tick in view.unhindered]
-    times = unhindered.copy()
-    # A visit is one leg of a path. It begins with `event`, and ends with `event + 1`.
-    for robot, leg, event in view.visits:
-        # A visit without a planned time keeps the delay of the visit before it.
-        visit = view.fields.robots[robot].path[leg]
-        if leg == 0:
-            delay = 0
-        if visit.planned is not None:
-            delay = microseconds(visit.planned) - unhindered[event]
-        times[event] = unhindered[event] + delay
-        times[event + 1] = unhindered[event + 1] + delay
-    return orders_at(view, times, per_tick=view.tick)
+    # Planned times need not be whole ticks, so all times here are in microseconds (us).
+    us_per_tick = view.tick
+    unhindered_us = [tick * us_per_tick for tick in view.unhindered]  # If no robot ever waits.
+    times_us = unhindered_us.copy()
+
+    # A robot keeps its delay until it reaches the next leg that has a planned time.
+    delay_us = [0] * len(view.names)
+    for robot, leg, begin_event in view.visits:
+        planned_begin = view.fields.robots[robot].path[leg].planned
+        if planned_begin is not None:
+            delay_us[robot] = microseconds(planned_begin) - unhindered_us[begin_event]
+        end_event = begin_event + 1
+        times_us[begin_event] = unhindered_us[begin_event] + delay_us[robot]
+        times_us[end_event] = unhindered_us[end_event] + delay_us[robot]
+    return orders_at(view, times_us, per_tick=us_per_tick)
 
 
 def bottlenecks(view: View, heads: list[int]) -> tuple[str, ...]:
     """Choose places whose queues cost most, greedily, so that no robot uses two of them.
 
-    `queue_cost` bounds the cost of a place's robots, given that they pass it one at a time. For
-    places without a common robot, these bounds combine to one for the fleet.
+    For places without a common robot, the bounds on their queues combine to one for the fleet.
     """
     fleet_cost = view.cost(heads)
-    added_cost = {}
-    for place in view.stays_in:
-        if view.capacity[place] > 1:  # The bound on a queue does not apply to halls.
-            continue
-        stays = last_stays(view, place)  # By robot.
-        # For the mean arrival only these robots count; a last arrival must exceed the fleet's.
-        cost_without_queue = view.cost(heads, stays.keys()) if view.is_mean else fleet_cost
-        added_cost[place] = queue_cost(view, heads, place, stays.values()) - cost_without_queue
+    added_cost = {
+        place: _cost_added_by_queue(view, heads, place, fleet_cost)
+        for place in view.stays_in
+        if view.capacity[place] == 1  # The bound on a queue does not apply to halls.
+    }
 
     chosen = []
     queued_robots: set[int] = set()
@@ -135,6 +136,17 @@ def bottlenecks(view: View, heads: list[int]) -> tuple[str, ...]:
             chosen.append(place)
             queued_robots.update(robots)
     return tuple(chosen)
+
+
+def _cost_added_by_queue(view: View, heads: list[int], place: str, fleet_cost: int) -> int:
+    """Return by how much the queue at a place raises `fleet_cost`, the cost at the heads."""
+    stay_by_robot = last_stays(view, place)
+    # This is a lower bound on the cost of these robots, given that they pass one at a time.
+    queued_cost = queue_cost(view, heads, place, stay_by_robot.values())
+
+    if view.is_mean:  # The sum of all arrivals rises by as much as that of these robots.
+        return queued_cost - view.cost(heads, stay_by_robot.keys())
+    return queued_cost - fleet_cost  # Both are times of a last arrival.
 
 
 class Search:
@@ -165,6 +177,11 @@ class Search:
             self.bound = bottleneck_bound(view, self.heads, self.bottlenecks)
 
     @property
+    def has_plan(self) -> bool:
+        """Whether a plan without a deadlock has been found."""
+        return bool(self.times)
+
+    @property
     def is_closed(self) -> bool:
         """Whether the gap is as small as asked for, or every order is proved to deadlock."""
         return self.cost <= self.bound * (1 + self.run.budget.gap)
@@ -176,7 +193,7 @@ class Search:
         reason = "gap" if self.is_closed else self.run.stopping()
         return Answer(
             plan=self.plan,
-            objective=self.view.objective(self.cost) if self.times else None,
+            objective=self.view.objective(self.cost) if self.has_plan else None,
             certificate=CasesCertificate(
                 value=bound_seconds, groups=self.groups, bottlenecks=self.bottlenecks
             ),
@@ -223,7 +240,7 @@ class Search:
             bookings = Bookings(view, self.heads)
             blocked = None
             for robot in order:
-                if self.run.stopping() or not bookings.book(robot):
+                if self.run.stopping() or not bookings.book(robot).succeeded:
                     blocked = robot
                     break
 
@@ -235,18 +252,19 @@ class Search:
             order.remove(blocked)
             order.insert(0, blocked)
 
-    def begin(self, tries: int = 50) -> None:
-        """Start from the best of first come, the planned orders and the previous plan.
-
-        If all of them deadlock, the robots are booked in up to `tries` orders.
-        """
-        self.book_all(1)
-        if not self.times or any(robot.path[-1].planned for robot in self.view.fields.robots):
+    def offer_quick_plans(self) -> None:
+        """Offer first come, first served, then the planned orders, then the previous plan."""
+        self.book_all(tries=1)
+        if not self.has_plan or any(robot.path[-1].planned for robot in self.view.fields.robots):
             self.offer(planned_orders(self.view))
         if isinstance(self.run.previous, OrdersPlan):
             self.offer(self.run.previous)
-        if not self.times:
-            self.book_all(tries)
+
+    def begin(self) -> None:
+        """Start from the best quick plan; if all deadlock, book the robots in other orders."""
+        self.offer_quick_plans()
+        if not self.has_plan:
+            self.book_all(tries=BOOKING_TRIES)
 
     def prove(self, share: float) -> None:
         """Raise the bound by branch and bound, within this share of the remaining time."""
@@ -263,27 +281,30 @@ class Search:
 
     def _use_trees(self, trees: list[Tree]) -> None:
         """Update the bound, and possibly the plan, from the search trees of disjoint groups."""
-        # Each tree has the times of its cheapest leaf. If a group always deadlocks, its tree comes
-        # alone and has no times. `combine` gives the sum or the maximum, as the cost requires.
-        times = {event: tick for tree in trees for event, tick in tree.times.items()}
-        bound = self.view.combine(tree.cost for tree in trees) if times else math.inf
+        # A tree has the times of its cheapest leaf, or none if its group always deadlocks.
+        if not any(tree.times for tree in trees):
+            self._raise_bound(math.inf, trees)
+            return
+        self._raise_bound(self.view.combine(tree.cost for tree in trees), trees)
+
+        # These times are optimal if they have no conflict. Without a plan, any are worth a try.
+        leaf_times = {event: tick for tree in trees for event, tick in tree.times.items()}
+        if not self.has_plan or not conflicts(self.view, leaf_times, self.view.stays_in):
+            self.offer(orders_at(self.view, leaf_times))
+        else:
+            self._report()
+
+    def _raise_bound(self, bound: float, trees: list[Tree]) -> None:
+        """Keep a bound if it is the highest so far, with the trees that prove it."""
         if bound > self.bound:
             self.bound = bound
             self.groups = tuple(tree.group for tree in trees if tree.group.splits)
-        if not times:
-            return
-
-        # Times without conflicts are optimal. Others are tried only while there is no plan.
-        if self.times and conflicts(self.view, times, self.view.stays_in):
-            self._report()
-        else:
-            self.offer(orders_at(self.view, times))
 
     def improve(self, share: float, patience: int = 5) -> None:
         """Rebook robots, within this share of the time, until `patience` sweeps gain nothing."""
         is_over = self._stopping_rule(share)
         idle_sweeps = 0
-        while self.times and idle_sweeps < patience and not is_over():
+        while self.has_plan and idle_sweeps < patience and not is_over():
             old_cost = self.cost
             bookings = Bookings(self.view, self.heads, self.times)
             bookings.sweep(self._rng, is_over)
@@ -301,15 +322,15 @@ def opening(instance: PassingOrder, run: Run) -> Answer | None:
         return None
 
     search = Search(instance.view, run)
-    search.begin(tries=0)
+    search.offer_quick_plans()
     return search.answer() if search.is_closed else None
 
 
 def first_come(instance: PassingOrder, run: Run) -> Answer:
     """Return the orders of robots that book their paths as they start."""
     search = Search(instance.view, run)
-    search.book_all(1)
-    if search.times or search.is_closed or run.stopping():
+    search.book_all(tries=1)
+    if search.has_plan or search.is_closed or run.stopping():
         return search.answer()
 
     note = "A robot was blocked by earlier ones, so each place is ordered by unobstructed arrival."
