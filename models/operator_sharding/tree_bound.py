@@ -1,12 +1,11 @@
 """The lower bound that a branch-and-bound tree proves on the step time.
 
-The step time and the memory of a plan are sums of tables over variables, one for the sharding of
-each operator and parameter. Memory consists of *resident* bytes and the largest *working set* of an
-operator. Each node of the tree, a `Case`, stands for a *region* of plans, which an inner node
-halves. A `CountSplit` does so by *quotas*, which limit how many variables take certain values.
+A plan gives a value to each variable, the sharding of an operator or parameter. Each node of the
+tree (a `Case`) stands for a `Region` of plans, which an inner node splits in two. A leaf either
+bounds the step time in its region, or claims that no plan there fits in memory. Both kinds are
+checked by repeating a minimisation over the region, by variable elimination.
 
-A leaf relaxes the memory limit with a Lagrange multiplier, its `price`, and the quotas on its path
-with multipliers called `tolls`. Variable elimination then minimises the relaxed cost.
+A plan's memory is its *resident* bytes plus the largest *working set* of any one operator.
 """
 
 import math
@@ -25,59 +24,87 @@ from planner.models.operator_sharding.tables.bucket_elimination import minimum_s
 from planner.models.operator_sharding.tables.costs import Costs
 from planner.models.operator_sharding.tables.factors import MAX_STORED_ENTRIES, Factors, Region
 
+_BASE_OPERATIONS = 64
+_OPERATIONS_PER_TERM = 2
+"""Allowances for rounding errors, in operations: a fixed one, and one for each cost table."""
+
 
 class ShapeError(ValueError):
     """The certificate does not fit the instance."""
 
 
-class ReplayedLeaf(NamedTuple):
-    """A leaf of the tree, with the recomputed quantities that its bound needs."""
+class MemoryLeaf(NamedTuple):
+    """A replayed leaf which claims that no plan of its region fits in memory."""
 
-    price: float | None
-    """Seconds per byte; `None` if the leaf claims that none of its plans fits in memory."""
     minimum: float
-    """The minimum of seconds + price x resident bytes + tolls, or of the bytes without a price.
-    It is infinite if the region has no plan."""
+    """The fewest resident bytes of any plan; infinite if the region has no plan."""
+    min_working: float
+    """A lower bound on the bytes of the largest working set."""
+    price: None = None
+    """Unlike a `TimeLeaf`, it puts no price on memory."""
+
+
+class TimeLeaf(NamedTuple):
+    """A replayed leaf that bounds the step time by Lagrangian relaxation.
+
+    Besides the memory limit, it relaxes the region's *quotas*: each `CountSplit` above the leaf
+    limits how many variables take certain values. Each such variable pays a *toll* instead.
+    """
+
+    price: float
+    """The multiplier of the memory limit, in seconds per byte."""
+    minimum: float
+    """The fewest seconds of step time + price x resident bytes + tolls; infinite without a plan."""
     min_working: float
     """A lower bound on the bytes of the largest working set."""
     max_tolls: float
     """The most seconds of tolls that a plan within the quotas pays."""
 
+    def max_penalty(self, capacity: float) -> float:
+        """Return the most seconds that price and tolls add for a plan within all limits."""
+        if not self.price:  # The capacity may be infinite, and zero times that is undefined.
+            return self.max_tolls
+        max_resident = capacity - self.min_working
+        return self.max_tolls + self.price * max_resident
+
 
 def bound_of_tree(instance: OperatorSharding, certificate: Eliminated) -> tuple[float, float]:
-    """Return the smallest bound of the leaves, rounded down, and the most that may be claimed.
+    """Return the smallest bound of the leaves twice: rounded down, and raised by a tolerance.
 
-    A plan that fits has resident bytes <= capacity - min_working. So in a leaf,
-
-        seconds >= minimum - price x (capacity - min_working) - max_tolls.
+    The first is the proven bound. The second serves to check the value that the certificate
+    states, which has rounding errors of its own.
     """
     capacity = instance.view.capacity
-
-    # The number of floating-point operations determines how far a minimum is rounded down.
-    operations = 64 + 2 * len(instance.costs.terms)
-    for case in certificate.cases:
-        if isinstance(case, CountSplit):
-            operations += len(case.variables)
+    operations = _rounded_operations(instance.costs, certificate)
 
     bound = max_claim = math.inf
     for leaf in replay_leaves(instance, certificate):
-        # Skip a region that has no plan, or none that fits in memory.
-        if math.isinf(leaf.minimum):
-            continue
-        if leaf.price is None and leaf.minimum + leaf.min_working > capacity:
+        if math.isinf(leaf.minimum):  # The region has no plan.
             continue
 
-        # A leaf that wrongly claims that no plan fits proves only a bound of zero.
-        minimum = 0.0 if leaf.price is None else leaf.minimum
-        credit = leaf.max_tolls
-        if leaf.price:
-            credit += leaf.price * (capacity - leaf.min_working)
-        bound = min(bound, max(0.0, lower(minimum, operations) - credit))
-        max_claim = min(max_claim, max(0.0, minimum * (1 + COMBINATORIAL) - credit))
+        if isinstance(leaf, TimeLeaf):
+            penalty = leaf.max_penalty(capacity)
+            bound = min(bound, max(0.0, lower(leaf.minimum, operations) - penalty))
+            max_claim = min(max_claim, max(0.0, leaf.minimum * (1 + COMBINATORIAL) - penalty))
+            continue
+
+        exceeds_memory = leaf.minimum + leaf.min_working > capacity
+        if not exceeds_memory:  # A plan may fit after all, and nothing bounds its step time.
+            return 0.0, 0.0
     return bound, max_claim
 
 
-def replay_leaves(instance: OperatorSharding, certificate: Eliminated) -> list[ReplayedLeaf]:
+def _rounded_operations(costs: Costs, certificate: Eliminated) -> int:
+    """Return for how many floating-point operations a leaf's minimum is rounded down."""
+    toll_additions = sum(
+        len(case.variables) for case in certificate.cases if isinstance(case, CountSplit)
+    )
+    return _BASE_OPERATIONS + _OPERATIONS_PER_TERM * len(costs.terms) + toll_additions
+
+
+def replay_leaves(
+    instance: OperatorSharding, certificate: Eliminated
+) -> list[MemoryLeaf | TimeLeaf]:
     """Check that the tree covers all plans, and repeat the elimination of each leaf."""
     # The certificate may use a relaxation with smaller tables, in which the cost of a tensor
     # depends on at most `readers` of its consumers at once.
@@ -91,7 +118,7 @@ def replay_leaves(instance: OperatorSharding, certificate: Eliminated) -> list[R
 
     # The tree is listed in preorder, so each of its nodes belongs to the region atop the stack.
     stack = [Region()]
-    leaves = []
+    leaves: list[MemoryLeaf | TimeLeaf] = []
     for case in certificate.cases:
         if not stack or not _is_well_formed(case, stack[-1], costs):
             raise ShapeError(
@@ -106,13 +133,21 @@ def replay_leaves(instance: OperatorSharding, certificate: Eliminated) -> list[R
         minimum = math.inf
         if math.isfinite(min_working):
             minimum = minimum_sum(factors, factors.priced(case.price, region, case.tolls), order)
-        tolled_quotas = zip(case.tolls, region.quotas, strict=False)
-        tolls = math.fsum(toll * quota.most for toll, quota in tolled_quotas)
-        leaves.append(ReplayedLeaf(case.price, minimum, min_working, upper(tolls, operations=4)))
+        if case.price is None:
+            leaves.append(MemoryLeaf(minimum, min_working))
+        else:
+            leaves.append(TimeLeaf(case.price, minimum, min_working, _max_tolls(case, region)))
 
     if stack:
         raise ShapeError("the tree does not cover all plans")
     return leaves
+
+
+def _max_tolls(leaf: Leaf, region: Region) -> float:
+    """Return the seconds of tolls, rounded up, of a plan that uses every quota in full."""
+    # A leaf may omit the tolls of the last quotas, which are then zero.
+    tolled_quotas = zip(leaf.tolls, region.quotas, strict=False)
+    return upper(math.fsum(toll * quota.most for toll, quota in tolled_quotas), operations=4)
 
 
 def _is_well_formed(case: Case, region: Region, costs: Costs) -> bool:

@@ -3,10 +3,6 @@
 Flows run between the job's positions, and the order says which node is at each. Spare nodes follow
 at further positions, which have no flows. Loads are kept per *cell*, one link in one phase of the
 training step, whose number is phase * links + link.
-
-A flow's links depend only on the receiving node and on the sending node's *site*, the set of nodes
-on the same leaves. So a *route* is the integer site * nodes + receiving node. It expands to a row
-of links, with one *slot* per hop and port, and -1 in unused slots.
 """
 
 from dataclasses import dataclass
@@ -22,7 +18,10 @@ from planner.models.base.grouping import rank_by, sum_by
 from planner.models.rank_placement.cables import Cables
 
 _INDEX_BITS = 24
-"""The bits that `_sort_by_key` reserves for an index."""
+"""The bits that `_sum_by_key` reserves for an index."""
+_LOOKUPS_PER_EFFORT = 4
+_PRODUCTS_PER_EFFORT = 32
+"""So many array lookups, or steps of a matrix product, count as one unit of `Loads.effort`."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -46,17 +45,16 @@ class _Flows(NamedTuple):
 
 def _job_flows(cables: Cables) -> list[_Flows]:
     """Return the flows between the job's positions, phase by phase."""
-    # All ports that a phase uses carry the same multiple of a flow's size. If it uses 2 of 4 ports,
-    # for example, their weights are 2, 2, 0 and 0.
-    port_multiple = cables.weights.max(axis=1)  # [phase]
+    # A phase that uses only 2 of a node's 4 ports sends twice a flow's `size` through each.
+    size_factor = cables.weights.max(axis=1)  # [phase]
     return [
-        _Flows(index, phase.source, phase.target, phase.size * port_multiple[index])
+        _Flows(index, phase.source, phase.target, phase.size * size_factor[index])
         for index, phase in enumerate(cables.allocation.phases)
     ]
 
 
 def _nic_flows(cables: Cables) -> list[_Flows]:
-    """Return dummy flows from each position to itself, with the bytes of its busiest port."""
+    """Return the NICs' loads as flows from each position to itself, by its busiest port."""
     positions = np.arange(cables.allocation.nodes)
     return [
         _Flows(index, positions, positions, port_bytes)
@@ -64,36 +62,92 @@ def _nic_flows(cables: Cables) -> list[_Flows]:
     ]
 
 
+class _Router:
+    """Numbers the routes through the fabric, and looks up their links.
+
+    A flow's links depend only on the receiving node and on the sending node's *site*, the set of
+    nodes on the same leaves. So a *route* is the integer site * nodes + receiving node. It expands
+    to a row of links, with one *slot* per hop and port, and -1 in unused slots.
+    """
+
+    def __init__(self, cables: Cables) -> None:
+        job, routes = cables.allocation, cables.routes
+        self._node_count = len(job.names)
+        self._site = routes.site  # [node]
+        self._fabric_links = routes.links  # Maps (sites, receiving nodes) to link[route, slot].
+
+        self.route_count = len(cables.sites.switches) * self._node_count
+        self.rate = routes.rate
+        """The bytes per second of each link."""
+        self.uses_slot = np.array([routes.weights(phase) > 0 for phase in job.phases])
+        """[phase, slot]: whether the phase sends through the port of that slot."""
+
+    def between(self, sender: IntArray, receiver: IntArray) -> IntArray:
+        """Return the routes between some nodes."""
+        return np.asarray(self._site[sender] * self._node_count + receiver)
+
+    def has_links(self, routes: IntArray) -> BoolArray:
+        """Return which routes use a link; those within a site do not."""
+        site, receiver = np.divmod(routes, self._node_count)
+        return np.asarray(site != self._site[receiver])
+
+    def links(self, routes: IntArray) -> NDArray[np.integer]:
+        """Return link[route, slot]."""
+        site, receiver = np.divmod(routes, self._node_count)
+        return self._fabric_links(site, receiver)
+
+
+class _RouterWithNics(_Router):
+    """Also treats each node's NIC as a link, which only a flow from that node to itself uses."""
+
+    def __init__(self, cables: Cables) -> None:
+        super().__init__(cables)
+
+        # The NICs are numbered after the fabric's links.
+        self._first_nic_link = len(self.rate)
+        self.rate = np.append(self.rate, cables.node_rate)
+
+        # The routes through them start at one extra site.
+        self._nic_site = len(cables.sites.switches)
+        self.route_count += self._node_count
+
+        # Each row of links gets a last slot for the NIC, which every phase uses.
+        self.uses_slot = np.pad(self.uses_slot, ((0, 0), (0, 1)), constant_values=True)
+
+    def between(self, sender: IntArray, receiver: IntArray) -> IntArray:
+        """Return the routes between some nodes, or through the NIC where both are the same."""
+        site = np.where(sender == receiver, self._nic_site, self._site[sender])
+        return np.asarray(site * self._node_count + receiver)
+
+    def links(self, routes: IntArray) -> NDArray[np.integer]:
+        """Return link[route, slot], with the NIC in the last slot."""
+        site, receiver = np.divmod(routes, self._node_count)
+        is_nic = site == self._nic_site
+        nic_link = np.where(is_nic, self._first_nic_link + receiver, -1)
+
+        # A route through a NIC has no fabric links, like one from the receiver's own site.
+        fabric_site = np.where(is_nic, self._site[receiver], site)
+        return np.column_stack([self._fabric_links(fabric_site, receiver), nic_link])
+
+
 class Loads:
     """The node at each position (`order`), and the time that each cell needs (`seconds`)."""
 
     def __init__(self, cables: Cables) -> None:
-        job, routes = cables.allocation, cables.routes
+        job = cables.allocation
         self._node_count = len(job.names)  # With spare nodes; `job.nodes` is the count without.
-        self._site = routes.site  # [node]
-        self._fabric_links = routes.links  # Maps (sites, receiving nodes) to link[route, slot].
 
+        # If the NICs differ in rate, their times depend on the order too.
         flow_sets = _job_flows(cables)
-        uses_slot = np.array([routes.weights(phase) > 0 for phase in job.phases])  # [phase, slot]
-        rate = routes.rate  # Bytes per second [link].
-        site_count = len(cables.sites.switches)
-
-        # If the NICs differ in rate, their times depend on the order too. Each NIC then becomes an
-        # extra link, loaded by a dummy flow. The route of that flow starts at an extra site, and
-        # has the NIC in an extra slot. All extras are numbered after the real ones.
-        self._has_nic_links = bool((cables.node_rate != cables.node_rate[0]).any())
-        self._first_nic_link = len(rate)
-        self._nic_site = site_count
-        if self._has_nic_links:
+        has_unequal_nics = (cables.node_rate != cables.node_rate[0]).any()
+        if has_unequal_nics:
             flow_sets += _nic_flows(cables)
-            rate = np.append(rate, cables.node_rate)
-            site_count += 1
-            uses_slot = np.pad(uses_slot, ((0, 0), (0, 1)), constant_values=True)
+        self._router = _RouterWithNics(cables) if has_unequal_nics else _Router(cables)
 
+        rate = self._router.rate
         self.shape = (len(job.phases), len(rate))
         """The cells, as (phases, links)."""
         self._seconds_per_byte = np.tile(1 / rate, len(job.phases))
-        self._route_count = site_count * self._node_count
 
         # These arrays have one entry per flow, over all phases.
         self.source = np.concatenate([flows.source for flows in flow_sets])
@@ -102,11 +156,6 @@ class Loads:
         flow_counts = [len(flows.source) for flows in flow_sets]
         self._phase = np.repeat([flows.phase for flows in flow_sets], flow_counts)
         self._first_cell = self._phase * len(rate)
-
-        # A phase may use only some ports, and so only some slots of a route. `_slot_masks`
-        # [mask, slot] has the distinct rows of `uses_slot`.
-        self._slot_masks, mask_of_phase = np.unique(uses_slot, axis=0, return_inverse=True)
-        self._mask_of_flow = mask_of_phase.ravel()[self._phase]
 
         self._flows_at = self._incident_flows()
         # Each node belongs to a pool, and a position accepts only nodes of one pool.
@@ -132,7 +181,7 @@ class Loads:
         # The spare nodes are listed by pool, so that a spare position always gets the same pool.
         spare_nodes = np.setdiff1d(self._nodes_by_pool, order, assume_unique=True)
         self.order = np.append(order, spare_nodes)
-        self._route = self._routes(self.order[self.source], self.order[self.target])
+        self._route = self._router.between(self.order[self.source], self.order[self.target])
 
         flow, cell = self._cells(np.arange(len(self.source)), self._route)
         cell_bytes = np.bincount(cell, self._size[flow], len(self._seconds_per_byte))
@@ -140,7 +189,7 @@ class Loads:
 
     def flow_costs(self, price: FloatArray) -> FloatArray:
         """Return for each flow the sum of price[cell] along its route."""
-        flows = np.flatnonzero(self._has_links(self._route))
+        flows = np.flatnonzero(self._router.has_links(self._route))
         index, cell = self._cells(flows, self._route[flows])
         return sum_by(flows[index], price[cell], len(self.source))
 
@@ -154,22 +203,20 @@ class Loads:
         # Each such flow gives two terms: its bytes are added on the new route, and taken off the
         # old one. Routes without links are dropped.
         route = np.append(new_route, self._route[flow])
-        used = np.flatnonzero(self._has_links(route))
+        used = np.flatnonzero(self._router.has_links(route))
         term_move = np.tile(move, 2)[used]
         term_flow = np.tile(flow, 2)[used]
         term_bytes = np.append(self._size[flow], -self._size[flow])[used]
 
-        # Expand each term to the cells of its route, and add up the bytes by (move, cell).
+        # Expand each term to the cells of its route, and add up the bytes by move and cell.
         term, cell = self._cells(term_flow, route[used])
+        self.effort += len(cell)
         cell_count = len(self._seconds_per_byte)
-        keys, sorted_term = _sort_by_key(term_move[term] * cell_count + cell, term)
-        run_starts = np.flatnonzero(np.diff(keys, prepend=-1))  # Each run has one key.
-        run_move = term_move[sorted_term[run_starts]]
-        run_cell = keys[run_starts] - run_move * cell_count
-        run_bytes = np.add.reduceat(term_bytes[sorted_term], run_starts)
+        keys, added_bytes = _sum_by_key(term_move[term] * cell_count + cell, term, term_bytes)
 
-        self.effort += len(keys)
-        return Changes(run_move, run_cell, run_bytes * self._seconds_per_byte[run_cell])
+        move_of_key = keys // cell_count
+        cell_of_key = keys - move_of_key * cell_count
+        return Changes(move_of_key, cell_of_key, added_bytes * self._seconds_per_byte[cell_of_key])
 
     def _rerouted_flows(
         self, these: IntArray, those: IntArray
@@ -187,54 +234,64 @@ class Loads:
         flow = incident[move, exchanged, k]
         source = self.source[flow]
         sender = new_order[move, source]
-        route = self._routes(sender, new_order[move, self.target[flow]])
+        route = self._router.between(sender, new_order[move, self.target[flow]])
         self.effort += incident.size
 
-        # A flow whose two ends both move is listed at both. Keep the entry at its source, and that
-        # at its target only if the sender stays.
-        is_at_source = source == positions[move, exchanged]
-        sender_stays = sender == self.order[source]
-        counts_here = is_at_source | sender_stays
-        changed = np.flatnonzero(counts_here & (route != self._route[flow]))
+        # A flow between two exchanged positions is listed at both, so drop it at its target.
+        is_listed_at_target = source != positions[move, exchanged]
+        is_source_exchanged = sender != self.order[source]
+        is_duplicate = is_listed_at_target & is_source_exchanged
+        changed = np.flatnonzero(~is_duplicate & (route != self._route[flow]))
         return move[changed], flow[changed], route[changed]
+
+    @cached_property
+    def _route_matrix(self) -> tuple[sparse.csr_array, IntArray]:
+        """The seconds [link, column] that one byte adds, and the first column of each flow's block.
+
+        The matrix has a *block* of columns for each set of slots that some phase uses, and a block
+        has one column per route. Equal rows are kept only once.
+        """
+        router = self._router
+        slots_by_block, block_of_phase = np.unique(router.uses_slot, axis=0, return_inverse=True)
+        block_of_flow = block_of_phase.ravel()[self._phase]
+
+        route_links = router.links(np.arange(router.route_count))  # [route, slot]
+        column_links = np.vstack([np.where(slots, route_links, -1) for slots in slots_by_block])
+        rows = [
+            (column_links == link).sum(axis=1) * self._seconds_per_byte[link]
+            for link in np.unique(column_links[column_links >= 0])
+        ]
+        return sparse.csr_array(np.unique(rows, axis=0)), block_of_flow * router.route_count
 
     def of_orders(self, orders: IntArray) -> FloatArray:
         """Return seconds[link, phase, trial] for many trial orders, given as node[position, trial].
 
         Links whose loads are equal under every order appear only once.
         """
-        matrix = self._route_matrix
+        matrix, block_start = self._route_matrix
         _, columns = matrix.shape
         phases, _ = self.shape
         _, trials = orders.shape
 
-        # Find the matrix column of each flow in each trial.
-        route = self._routes(orders[self.source], orders[self.target])  # [flow, trial]
-        column = self._mask_of_flow[:, None] * self._route_count + route
+        route = self._router.between(orders[self.source], orders[self.target])  # [flow, trial]
+        column_bytes = self._bytes_by_column(block_start[:, None] + route, columns)
+        seconds = matrix @ column_bytes.reshape(columns, phases * trials)
 
-        # Add up the flows' bytes in a flattened table [column, phase, trial].
+        product_steps = column_bytes.size + matrix.nnz * phases * trials
+        self.effort += route.size // _LOOKUPS_PER_EFFORT + product_steps // _PRODUCTS_PER_EFFORT
+        return np.reshape(seconds, (-1, phases, trials))
+
+    def _bytes_by_column(self, column: IntArray, columns: int) -> FloatArray:
+        """Return the flows' total bytes [column, phase, trial], given column[flow, trial]."""
+        phases, _ = self.shape
+        _, trials = column.shape
+
+        # `bincount` needs indices into the flattened result.
         flat_index = column * (phases * trials)
         flat_index += self._phase[:, None] * trials + np.arange(trials)
         flow_bytes = np.repeat(self._size, trials)
-        route_bytes = np.bincount(flat_index.ravel(), flow_bytes, columns * phases * trials)
-
-        product_work = route_bytes.size + matrix.nnz * phases * trials
-        self.effort += flat_index.size // 4 + product_work // 32
-        return np.reshape(matrix @ route_bytes.reshape(columns, -1), (-1, phases, trials))
-
-    @cached_property
-    def _route_matrix(self) -> sparse.csr_array:
-        """The seconds [link, column] that one byte adds; equal rows are kept only once.
-
-        A column is a route with only the slots of one mask, numbered mask * route count + route.
-        """
-        route_links = self._links(np.arange(self._route_count))
-        column_links = np.vstack([np.where(mask, route_links, -1) for mask in self._slot_masks])
-        rows = [
-            (column_links == link).sum(axis=1) * self._seconds_per_byte[link]
-            for link in np.unique(column_links[column_links >= 0])
-        ]
-        return sparse.csr_array(np.unique(rows, axis=0))
+        totals = np.bincount(flat_index.ravel(), flow_bytes, columns * phases * trials)
+        return np.asarray(totals.reshape(columns, phases, trials), dtype=np.float64)
 
     def exchange(self, these: IntArray, those: IntArray) -> None:
         """Exchange the nodes at two lists of distinct positions."""
@@ -243,7 +300,8 @@ class Loads:
 
         flows = np.unique(self._flows_at[positions])
         flows = flows[flows >= 0]
-        new_route = self._routes(self.order[self.source[flows]], self.order[self.target[flows]])
+        sender, receiver = self.order[self.source[flows]], self.order[self.target[flows]]
+        new_route = self._router.between(sender, receiver)
 
         # Add each flow's bytes on its new route, and take them off its old one.
         term, cell = self._cells(np.tile(flows, 2), np.append(new_route, self._route[flows]))
@@ -251,44 +309,30 @@ class Loads:
         np.add.at(self.seconds, cell, term_bytes[term] * self._seconds_per_byte[cell])
         self._route[flows] = new_route
 
-    def _routes(self, sender: IntArray, receiver: IntArray) -> IntArray:
-        """Return the routes between some nodes. Equal ends mark a NIC's dummy flow."""
-        site = np.where(sender == receiver, self._nic_site, self._site[sender])
-        return np.asarray(site * self._node_count + receiver)
-
-    def _has_links(self, routes: IntArray) -> BoolArray:
-        """Return which routes use a link; those within a site do not."""
-        site, receiver = np.divmod(routes, self._node_count)
-        return np.asarray(site != self._site[receiver])
-
-    def _links(self, routes: IntArray) -> NDArray[np.integer]:
-        """Return link[route, slot]."""
-        site, receiver = np.divmod(routes, self._node_count)
-        if not self._has_nic_links:
-            return self._fabric_links(site, receiver)
-
-        # A NIC's dummy flow must use no fabric link, so route it from the receiver's own site.
-        is_nic = site == self._nic_site
-        fabric_links = self._fabric_links(np.where(is_nic, self._site[receiver], site), receiver)
-        nic_link = np.where(is_nic, self._first_nic_link + receiver, -1)
-        return np.column_stack([fabric_links, nic_link])
-
     def _cells(self, flows: IntArray, routes: IntArray) -> tuple[IntArray, IntArray]:
         """Return, for each link of some flows' routes, the index in `flows` and the cell."""
-        links = self._links(routes)
-        if not self._slot_masks.all():
-            links = np.where(self._slot_masks[self._mask_of_flow[flows]], links, -1)
+        links = self._router.links(routes)
+        uses_slot = self._router.uses_slot
+        if not uses_slot.all():
+            links = np.where(uses_slot[self._phase[flows]], links, -1)
 
         used = np.flatnonzero(links >= 0)
         index = used // max(links.shape[1], 1)  # The row of each used slot.
-        self.effort += len(used) // 4
+        self.effort += len(used) // _LOOKUPS_PER_EFFORT
         return index, self._first_cell[flows][index] + links.ravel()[used]
 
 
-def _sort_by_key(keys: IntArray, indices: IntArray) -> tuple[IntArray, IntArray]:
-    """Sort two arrays together: keys [7, 3] with indices [0, 1] give [3, 7] and [1, 0].
+def _sum_by_key(
+    keys: IntArray, indices: IntArray, values: FloatArray
+) -> tuple[IntArray, FloatArray]:
+    """Return the distinct keys in order, and the sum of `values[indices]` for each.
 
-    Each index is packed into the low bits of its key, so that no `argsort` is needed.
+    The keys [7, 3, 7] with the values [1, 2, 4] at their indices give [3, 7] and [2, 5].
     """
+    # Each index is packed into the low bits of its key, so that no `argsort` is needed.
     packed = np.sort((keys << _INDEX_BITS) | indices)
-    return packed >> _INDEX_BITS, packed & ((1 << _INDEX_BITS) - 1)
+    sorted_keys = packed >> _INDEX_BITS
+    sorted_indices = packed & ((1 << _INDEX_BITS) - 1)
+
+    first_of_key = np.flatnonzero(np.diff(sorted_keys, prepend=-1))
+    return sorted_keys[first_of_key], np.add.reduceat(values[sorted_indices], first_of_key)
