@@ -122,10 +122,10 @@ class Bookings:
     def _postpone(self, events: range, arcs: tuple[Arc, ...]) -> None:
         """Postpone a robot's `events` just enough to satisfy arcs that lead to them.
 
-        If they are at ticks 0, 2, 5 without waiting, and the second must wait until tick 6, that
-        is a delay of 4. The ticks 0, 2, 5 then become 0, 6, 9, and 0, 2, 12 become 0, 6, 12.
+        If their `unhindered` ticks, without waiting, are 0, 2, 5 and the second must wait until 6,
+        the delay is 4. The ticks 0, 2, 5 then become 0, 6, 9, and 0, 2, 12 become 0, 6, 12.
         """
-        times, unhindered = self.times, self.view.unhindered  # The latter are without waiting.
+        times, unhindered = self.times, self.view.unhindered
         for earlier, later, gap in arcs:
             required_tick = times[earlier] + gap
             delay = required_tick - unhindered[later]

@@ -54,7 +54,7 @@ def _job_flows(cables: Cables) -> list[_Flows]:
 
 
 def _nic_flows(cables: Cables) -> list[_Flows]:
-    """Return the NICs' loads as flows from each position to itself, by its busiest port."""
+    """Return a flow from each position to itself, with the bytes of its busiest NIC port."""
     positions = np.arange(cables.allocation.nodes)
     return [
         _Flows(index, positions, positions, port_bytes)
