@@ -126,7 +126,7 @@ def with_count_if_faster(instance: FlowSplitting, tuning: Tuning, count: int) ->
     job_times = None
     if tuning.job_times is not None:
         with suppress(CapabilityError):  # There are too many flows to simulate.
-            job_times = _job_times(instance.under_nccl, count, tuning.is_weighted)
+            job_times = ecmp_job_times(instance.under_nccl, count, tuning.is_weighted)
     return replace(tuning, count=count, job_times=job_times)
 
 
@@ -232,7 +232,7 @@ def _tune_for_jobs(
     """Return the smallest of `counts` if it slows no job, else the largest, with its time[job]."""
     smallest = min(counts)
     largest = max(counts)
-    times = {count: _job_times(instance, count, is_weighted) for count in {smallest, largest}}
+    times = {count: ecmp_job_times(instance, count, is_weighted) for count in {smallest, largest}}
 
     # The simulated times omit NCCL's start-up time[job], so it is added on both sides.
     startups = job_startups(instance)
@@ -242,7 +242,7 @@ def _tune_for_jobs(
     return count, times[count]
 
 
-def _job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> FloatArray:
+def ecmp_job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> FloatArray:
     """Return the mean time[job] under ECMP with `count` queue pairs, by fluid simulation."""
     (step,) = instance.view.steps
     (connections,) = ecmp.nccl_connections(instance)

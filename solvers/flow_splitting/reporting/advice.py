@@ -3,7 +3,8 @@
 Tuned ECMP (`Tuning`) needs only a number of queue pairs (the export `nccl-env`), whereas a plan
 needs routes in the switches (`frr-policy`) or control over paths. The plan is therefore advised
 only if it gains 5 % (`NEGLIGIBLE_RATIO`), for the whole workload or for one job. A gain is the time
-of ECMP over that of the plan. Both include the start-up time, which no routing changes.
+of ECMP over that of the plan. Both include the start-up time, which no routing changes. With
+several jobs, both are the simulated end of the last job, where that is known.
 
 A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins. A plan may
 leave some flows to ECMP (`uses_ecmp`). Each function returns a changed copy of the answer's
@@ -16,9 +17,15 @@ from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.evaluation.warnings import FULL_UTILISATION
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, FlowPlan, uses_ecmp
-from planner.solvers.flow_splitting.baselines.queue_pairs import NEGLIGIBLE_RATIO, Tuning
+from planner.solvers.flow_splitting.baselines.queue_pairs import (
+    NEGLIGIBLE_RATIO,
+    Tuning,
+    format_time,
+)
 from planner.solvers.flow_splitting.reporting.deployment import (
+    SPRAYING,
     ecmp_instruction,
+    on_infiniband,
     with_deployment,
     with_remark,
 )
@@ -31,6 +38,7 @@ MAX_LOSS = 1.01
 
 EXPORT_BOTH = "Export both `frr-policy` and `nccl-env`."
 SMALL_GAIN = "Routes gain under 5 %, so ECMP alone (the export `nccl-env`) may be enough."
+NO_JOB_GAINS = "the plan makes no job faster"
 
 
 def with_advice(
@@ -39,9 +47,16 @@ def with_advice(
     """Advise the plan if it or one of its jobs gains 5 %, and otherwise say that ECMP will do."""
     startup = stated_startup(instance, outcome.metrics)
     plan_time = outcome.value + startup  # `outcome.value` is the plan's transfer time.
-    workload_gain = (tuning.time + startup) / (plan_time or 1.0)  # The time is 0 without traffic.
+    ecmp_time = tuning.time + startup
+    simulated_ecmp_time = summary.baselines[0].figure
+    if summary.compared is not None and simulated_ecmp_time is not None:
+        plan_time, ecmp_time = summary.compared, simulated_ecmp_time
+    workload_gain = ecmp_time / (plan_time or 1.0)  # The time is 0 without traffic.
+
     jobs = job_times(instance, outcome, tuning)
-    summary = _with_slower_jobs(summary, jobs)
+    summary = _with_slower_jobs(instance, summary, jobs)
+    if _no_job_gains(instance, summary, jobs):
+        return _advising_ecmp(instance, plan, replace(summary, reason=NO_JOB_GAINS), tuning)
 
     # If the workload as a whole neither gains nor loses, the gain of one job justifies the plan.
     deciding_gain = workload_gain
@@ -55,11 +70,12 @@ def with_advice(
     # The user's own pins always justify the plan, since ECMP cannot keep them.
     is_worthwhile = deciding_gain >= NEGLIGIBLE_RATIO or bool(instance.pin)
     rounding_margin = FULL_UTILISATION  # A factor just above 1.
-    is_faster = tuning.time > outcome.value * rounding_margin
+    is_faster = workload_gain > rounding_margin
 
     # ECMP that is weighted by link bandwidth needs more than `nccl-env`, so the remark `SMALL_GAIN`
-    # would be wrong for it. Advise it directly instead.
-    if tuning.is_weighted and not is_worthwhile:
+    # would be wrong for it. Advise it directly instead, as also if the last job ends no sooner.
+    last_job_gains_nothing = summary.compared is not None and not is_faster
+    if (tuning.is_weighted or last_job_gains_nothing) and not is_worthwhile:
         return _advising_ecmp(instance, plan, summary, tuning)
 
     # The plan pins some flows, and leaves the others to ECMP.
@@ -85,6 +101,33 @@ def with_advice(
     if instance.view.may_hash and is_faster:
         return replace(with_remark(summary, SMALL_GAIN), exports=["frr-policy", "nccl-env"])
     return _advising_ecmp(instance, plan, summary, tuning)
+
+
+def with_static_routes_advice(
+    instance: FlowSplitting, summary: Headline, outcome: Outcome, tuning: Tuning
+) -> Headline:
+    """Advise InfiniBand's static routes if no job gains, or say that paths cannot be loaded."""
+    jobs = job_times(instance, outcome, tuning)
+    if outcome.options.get("method") in SPRAYING or not _no_job_gains(instance, summary, jobs):
+        return on_infiniband(summary, outcome)
+
+    static = replace(summary.baselines[0], method="ecmp", is_advised=True)
+    decision = "Keep the static routes"
+    return replace(summary, decision=decision, reason=NO_JOB_GAINS, baselines=[static], exports=[])
+
+
+def _no_job_gains(instance: FlowSplitting, summary: Headline, jobs: list[JobTimes]) -> bool:
+    """Return whether the plan speeds up none of several jobs, and has no pins to justify it."""
+    if summary.compared is None or instance.pin:
+        return False
+    return not any(job.gain > 1 and _differs(instance, job) for job in jobs)
+
+
+def _differs(instance: FlowSplitting, job: JobTimes) -> bool:
+    """Return whether the job's row shows different times for the plan and for ECMP."""
+    if job.hashed is None:
+        return False
+    return format_time(instance, job.planned) != format_time(instance, job.hashed)
 
 
 def _with_failed_pins(instance: FlowSplitting, plan: ExplicitPlan, summary: Headline) -> Headline:
@@ -113,13 +156,16 @@ def _advising_ecmp(
     return replace(summary, decision=decision, baselines=baselines, exports=exports)
 
 
-def _with_slower_jobs(summary: Headline, jobs: list[JobTimes]) -> Headline:
-    """Name the job that loses most, if it loses 5 %."""
-    losers = [job for job in jobs if job.gain * NEGLIGIBLE_RATIO <= 1]
+def _with_slower_jobs(instance: FlowSplitting, summary: Headline, jobs: list[JobTimes]) -> Headline:
+    """Name the job that loses most, if it loses 5 %, and count all that are slower."""
+    losers = [job for job in jobs if job.gain < 1 and _differs(instance, job)]
     if len(jobs) < 2 or not losers:
         return summary
 
     worst = min(losers, key=lambda job: job.gain)
+    if worst.gain * NEGLIGIBLE_RATIO > 1:
+        return summary
+
     longer = f"{100 * (1 / worst.gain - 1):.0f} % longer than with {summary.baselines[0].name}"
     remark = f"With this plan, the job `{worst.name}` takes {longer}"
     if len(losers) > 1:

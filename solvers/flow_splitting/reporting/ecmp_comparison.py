@@ -8,6 +8,9 @@ Tuned ECMP is ECMP with a well-chosen number of queue pairs per connection. A `T
 A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins. A plan may
 leave some flows to ECMP, with its own number of queue pairs (`uses_ecmp`). `summary` is the
 answer's `Headline`, of which a changed copy is returned.
+
+Several jobs are compared by the simulated end of the last one (`is_replayed`). The plan's end is
+then `summary.compared`, and that of a baseline is its `figure`.
 """
 
 from dataclasses import replace
@@ -19,17 +22,19 @@ from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
 from planner.solvers.flow_splitting.baselines.queue_pairs import (
     NEGLIGIBLE_RATIO,
     Tuning,
+    ecmp_job_times,
     format_time,
     tune_queue_pairs,
     with_count_if_faster,
 )
-from planner.solvers.flow_splitting.reporting.advice import with_advice
-from planner.solvers.flow_splitting.reporting.deployment import SPRAYING, on_infiniband
+from planner.solvers.flow_splitting.reporting.advice import with_advice, with_static_routes_advice
+from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
 from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows
-from planner.solvers.flow_splitting.reporting.job_times import job_rows
+from planner.solvers.flow_splitting.reporting.job_times import is_replayed, job_rows, last_end
 from planner.solvers.headline import Baseline, Headline, Outcome
 
 ONE_PORT = "each flow has only one port; to use all, add `--set workload.chooses_ports=false`"
+LAST_JOB_GAIN = "the last job finishes {difference} than with {baseline}"
 
 
 def against_ecmp(
@@ -60,6 +65,13 @@ def against_ecmp(
         rows.append(("tuning", Aside(f"{tried}: {tuning.limit}.")))
     summary = replace(summary, details=rows)
 
+    tuned_end = None
+    if is_replayed(instance, outcome, tuning):
+        assert tuning.job_times is not None
+        tuned_end = last_end(instance, tuning.job_times)
+        planned_end = last_end(instance, outcome.metrics["job_times"])
+        summary = replace(summary, compared=planned_end, gain=LAST_JOB_GAIN)
+
     # InfiniBand has no ECMP, so the random paths that were sampled stand for static routes.
     if instance.is_infiniband:
         static = Baseline(
@@ -67,28 +79,40 @@ def against_ecmp(
             short="static routes",
             note="mean of many draws",
             value=tuning.time,
+            figure=tuned_end,
         )
-        return on_infiniband(replace(summary, baselines=[static]), outcome)
+        summary = replace(summary, baselines=[static])
+        return with_static_routes_advice(instance, summary, outcome, tuning)
 
     # A plan hashes uniformly. Without pins it is thus tuned ECMP itself, unless that has weights.
     if uses_ecmp(plan) and not tuning.is_weighted and not pinned_flows(instance, plan):
         return _as_tuned_ecmp(instance, summary, outcome, tuning)
 
-    summary = replace(summary, baselines=_ecmp_baselines(instance, tuning))
+    summary = replace(summary, baselines=_ecmp_baselines(instance, tuning, tuned_end))
     # If the user asked for a scheme that sprays packets over all paths, there is nothing to load.
     if outcome.options.get("method") in SPRAYING:
         return replace(summary, exports=[])
     return with_advice(instance, plan, summary, outcome, tuning)
 
 
-def _ecmp_baselines(instance: FlowSplitting, tuning: Tuning) -> list[Baseline]:
-    """Return tuned ECMP, and then the simpler settings that are no faster."""
+def _ecmp_baselines(
+    instance: FlowSplitting, tuning: Tuning, tuned_end: float | None
+) -> list[Baseline]:
+    """Return tuned ECMP, and then the simpler settings that are no faster.
+
+    `tuned_end` is the end of the last job under tuned ECMP, if the comparison is by simulation.
+    """
     name = "bandwidth-weighted ECMP" if tuning.is_weighted else "tuned ECMP"
     if instance.pin:
         name += " without `pin`"
     note = f"{tuning.count} queue pairs" if tuning.count > 1 else "1 queue pair, NCCL's default"
     tuned = Baseline(
-        name=name, short="tuned ECMP", note=note, method="ecmp_tuned", value=tuning.time
+        name=name,
+        short="tuned ECMP",
+        note=note,
+        method="ecmp_tuned",
+        value=tuning.time,
+        figure=tuned_end,
     )
 
     plain = tuning.plain
@@ -101,8 +125,17 @@ def _ecmp_baselines(instance: FlowSplitting, tuning: Tuning) -> list[Baseline]:
     baselines = [tuned]
     for setting, count in simpler_settings.items():
         time = plain.times[count].mean
-        if time >= tuning.time:
-            baselines.append(Baseline(name=setting, note=counted(count, "queue pair"), value=time))
+        simpler = Baseline(name=setting, note=counted(count, "queue pair"), value=time)
+        if tuned_end is None:
+            if time >= tuning.time:
+                baselines.append(simpler)
+        elif plain.job_times is not None:  # Otherwise it has too many queue pairs to simulate.
+            times = plain.job_times
+            if count != plain.count:
+                times = ecmp_job_times(instance.under_nccl, count, is_weighted=False)
+            end = last_end(instance, times)
+            if end >= tuned_end:
+                baselines.append(replace(simpler, figure=end))
     return baselines
 
 

@@ -10,6 +10,7 @@ holds its times, and is `None` if they were not computed.
 
 from typing import NamedTuple
 
+from planner.models.base.arrays import FloatArray
 from planner.models.base.readable import Aside
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning, format_time
@@ -52,6 +53,23 @@ def job_times(instance: FlowSplitting, outcome: Outcome, tuning: Tuning | None) 
     return list(map(JobTimes, names, planned, hashed))
 
 
+def is_replayed(instance: FlowSplitting, outcome: Outcome, tuning: Tuning | None) -> bool:
+    """Return whether several jobs were simulated under both the plan and tuned ECMP.
+
+    The two are then compared by the end of their last job, and not by their busiest links.
+    """
+    has_ecmp_times = tuning is not None and tuning.job_times is not None
+    has_plan_times = bool(outcome.metrics.get("job_times"))
+    return len(instance.workload.jobs) > 1 and has_ecmp_times and has_plan_times
+
+
+def last_end(instance: FlowSplitting, transfer_times: FloatArray) -> float:
+    """Return when the last job ends, given the simulated time[job] without the start-up."""
+    (step,) = instance.view.steps
+    # The simulation leaves out the traffic within servers, which takes `scale_up_time`.
+    return max(float((transfer_times + job_startups(instance)).max()), step.scale_up_time)
+
+
 def job_rows(
     instance: FlowSplitting, outcome: Outcome, tuning: Tuning | None = None
 ) -> list[tuple[str, str]]:
@@ -73,6 +91,8 @@ def job_rows(
         rows.append((f"job {job.name}", text if job in listed else Aside(text)))
 
     note = "unlike the table, these times include start-up and fair sharing"
+    if is_replayed(instance, outcome, tuning):
+        note = "these times and the comparison in the table include start-up and fair sharing"
     if len(jobs) > len(listed):
         note += f"; `planner explain` lists the other {len(jobs) - len(listed):,}"
     return [*rows, ("jobs", note), *_slowdown_rows(jobs, outcome)]

@@ -43,7 +43,9 @@ def plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
     if steps:
         notes.append(f"for step {joined(list(map(str, steps)))} of the collective alone")
     if len(instance.workload.jobs) > 1:
-        notes.append("until all jobs are done")
+        # The objective is the busiest link's load over its rate. Under fair sharing, a flow that
+        # is held back early may not catch up, so the last job can end much later.
+        notes.append("for all jobs, if flows were paced ideally")
     return "; ".join(notes)
 
 
