@@ -1,7 +1,9 @@
 """A periodic schedule: the pairs of workers that exchange in each slot.
 
 Rates become one matching per slot; prefer that to random clocks if workers are busy more than half
-of the time. A fixed matrix is one slot, and its CSV form has the column `weight`.
+of the time. A fixed matrix is one slot, and its CSV form has the column `weight`. For
+`fastest_mixing` on up to 400 workers, the export replays the planned slots, and warns if they miss
+the plan's time to agree.
 
 For SGD with one exchange per step, use `pairs=greedy`. Each of its 2 x `length` slots pairs the
 workers whose models differ most, on the plan's edges but not at its rates.
@@ -49,7 +51,8 @@ FORMAT = Format(
     write="planner.formats.gossip_rates.gossip_schedule:write",
     check="planner.formats.gossip_rates.gossip.planned:planned",
     options={
-        "length": "for rates: exchanges of the busiest worker per period (default: 32)",
+        "length": "for rates: exchanges of the busiest worker per period (default: 32, or four "
+        "per matching of the plan if that is more)",
         "pairs": "for rates: `planned` (default), or `greedy`, for one-peer SGD",
     },
     target=Target(
@@ -70,6 +73,7 @@ _WAITING = (
     "workers wait for the end of each slot. Solve with `budget.matching: true` for rounds that run "
     "as planned"
 )
+_RANDOM = "The plan's time is guaranteed only for exchanges that are drawn at random."
 
 
 def write(result: "Result", instance: "GossipRates", path: Path, options: Options) -> list[Path]:
@@ -95,7 +99,7 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         slots = [solution.used.tolist()]
         weights = [solution.rate.tolist()]
     else:
-        slots = periodic(solution, length)
+        slots = periodic(solution, length if "length" in options else None)
         if is_greedy:
             # A plan in rounds gives every exchange the duration of a whole round. Greedy slots
             # differ in length, so they need each edge's own duration.
@@ -127,7 +131,7 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         largest_error, connectivity = _lockstep_quality(solution, exchanges, period)
         values |= {"largest_error": largest_error, "lockstep_lambda_2": connectivity}
         if not is_greedy:
-            _warn_of_slow_mixing(result, view, connectivity)
+            _warn_of_slow_mixing(result, instance, slots, connectivity)
 
     if path.suffix != ".json":
         rows = ((slot, a, b) for slot, slot_pairs in enumerate(pairs) for a, b in slot_pairs)
@@ -180,8 +184,20 @@ def _lockstep_quality(
     return float(share_error.max()), connectivity
 
 
-def _warn_of_slow_mixing(result: "Result", view: "NetworkView", connectivity: float) -> None:
-    """Warn if the schedule has a much lower algebraic connectivity than the plan."""
+def _warn_of_slow_mixing(
+    result: "Result", instance: "GossipRates", slots: list[list[int]], connectivity: float
+) -> None:
+    """Warn if the schedule misses the plan's time to agree, or much of its connectivity."""
+    from planner.solvers.gossip_rates.search.rounds.cycle import can_replay, replayed_time
+
+    view = instance.view
+    if can_replay(instance):
+        _warn_of_missed_time(result, view, replayed_time(instance, slots))
+        if view.is_matching:  # The replay covers the rounding, and no worker has to wait.
+            return
+    elif view.is_matching and instance.objective == "fastest_mixing":
+        note(f"This schedule is too large to replay, and may miss the time to agree. {_RANDOM}")
+
     promised = result.metrics.get("lambda_2")
     if isinstance(promised, float) and connectivity < LOCKSTEP_SHARE * promised:
         # With `is_matching`, the plan itself runs in rounds, so only rounding can slow it down.
@@ -189,4 +205,20 @@ def _warn_of_slow_mixing(result: "Result", view: "NetworkView", connectivity: fl
         note(
             f"In lockstep the algebraic connectivity is {connectivity:.3g} instead of the plan's "
             f"{promised:.3g}, as {cause}."
+        )
+
+
+def _warn_of_missed_time(result: "Result", view: "NetworkView", replayed: float) -> None:
+    """Warn if the workers agree later in the replay than the plan predicts."""
+    from planner.models.base.quantities import DURATION
+    from planner.models.base.readable import readable
+
+    def worded(time: float) -> str:
+        return readable(time, DURATION) if view.unit == "1/s" else f"{time:,.0f} time units"
+
+    promised = result.metrics.get("consensus_time")
+    if isinstance(promised, float) and replayed > promised:
+        note(
+            f"This schedule misses the plan's time to agree: from the worst start and within the "
+            f"budget, it takes {worded(replayed)} instead of {worded(promised)}. {_RANDOM}"
         )

@@ -4,31 +4,28 @@ A schedule is a list of slots. Each slot lists the edges whose two workers excha
 indices in the network. No worker takes part in two exchanges of one slot.
 """
 
-from fractions import Fraction
-
 import numpy as np
 
 from planner.formats.gossip_rates.gossip.planned import PlannedRates
 from planner.models.gossip_rates.laplacian.matrices import laplacian
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.solvers.gossip_rates.common.matchings.edge_colouring import colour_copies
-
-GOLDEN = 0.6180339887498949
-"""The inverse of the golden ratio. Its multiples, modulo 1, spread evenly over [0, 1)."""
+from planner.solvers.gossip_rates.search.rounds.cycle import GOLDEN, MIN_LENGTH, slots_by_share
 
 
-def periodic(solution: PlannedRates, length: int) -> list[list[int]]:
+def periodic(solution: PlannedRates, length: int | None) -> list[list[int]]:
     """Return the edges of each slot of one period.
 
     Rates are rounded so that the busiest worker has about `length` exchanges in a period, and each
     edge in use at least one. A plan of matchings gives them about `length` slots, by their shares.
+    `None` stands for the default length.
     """
     if isinstance(solution.plan, MatchingPlan):
-        return _slots_by_share(solution.plan, length)
+        return slots_by_share(solution.plan, length)
 
     nodes, ends, rate = solution.view.nodes, solution.ends, solution.rate
     rate_of_worker = np.bincount(ends.ravel(), np.repeat(rate, 2), nodes)
-    rounded = np.rint(rate * length / float(rate_of_worker.max()))
+    rounded = np.rint(rate * (length or MIN_LENGTH) / float(rate_of_worker.max()))
     copies = np.maximum(1, rounded).astype(np.int64)  # Exchanges per period on each edge in use.
     matchings = colour_copies(nodes, ends, copies)
 
@@ -62,17 +59,3 @@ def errors_after(
         squared_row_norms[active] = np.square(rows).sum(axis=1)
         errors.append(float(squared_row_norms.sum()) / (nodes - 1))
     return errors
-
-
-def _slots_by_share(plan: MatchingPlan, length: int) -> list[list[int]]:
-    """Give each matching its number of slots, evenly spread over the period."""
-    min_slots = np.where(plan.share > 0, 1, 0)
-    slot_counts = np.maximum(np.rint(plan.share * length), min_slots).astype(int).tolist()
-
-    # A matching with three slots is due at 1/6, 3/6 and 5/6 of the period.
-    due_times = []
-    for matching, count in enumerate(slot_counts):
-        due_times += [(Fraction(2 * turn + 1, 2 * count), matching) for turn in range(count)]
-
-    edges_by_matching = np.split(plan.edge, plan.start[1:-1])
-    return [edges_by_matching[matching].tolist() for _, matching in sorted(due_times)]
