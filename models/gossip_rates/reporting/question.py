@@ -85,7 +85,10 @@ def _budgets(fields: Fields, view: NetworkView) -> Iterator[str]:
 
 def _assumptions(fields: Fields, view: NetworkView) -> Iterator[str]:
     """Yield the defaults and simplifications that apply to this instance."""
-    yield "workers agree once the squared error has fallen to a millionth"
+    if fields.objective in SYNCHRONOUS:
+        yield "workers agree once the squared error has fallen to a millionth"
+    else:
+        yield "times guarantee 1e-6 of the squared error from the worst start"
     if fields.message_size is not None:
         yield f"{fields.duplex} duplex"
 
