@@ -173,6 +173,8 @@ def _error(instance: GossipRates, result: Result) -> Picture | None:
         unit = "s" if view.unit == "1/s" else "time units"
         kind = "accelerated" if view.objective in ACCELERATED else "plain"
         assumption = f"At the guaranteed convergence rate of {kind} gossip"
+        if view.is_matching:
+            assumption += " with random matchings, which a fixed cycle often beats"
 
     # On a logarithmic axis the decay is a straight line. Its ticks read 1, 1e-1, 1e-2 and so on.
     figure, (axes,) = canvas(2.3)

@@ -27,6 +27,7 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
 from planner.solvers.formulation import ADDED, EXTENDED
 from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_plan
+from planner.solvers.gossip_rates.common.matchings.edge_colouring import equal_rounds
 from planner.solvers.gossip_rates.reporting.links import (
     dropped_rows,
     links_in_use,
@@ -34,12 +35,14 @@ from planner.solvers.gossip_rates.reporting.links import (
     rate_range,
     unused_rows,
 )
-from planner.solvers.gossip_rates.search.rounds import greedy_pairs
+from planner.solvers.gossip_rates.search.rounds import cycle, greedy_pairs
 from planner.solvers.headline import FASTER, LOWER, Baseline, Figures, Headline, Outcome
 
 MAX_NODES = 1_000
 MAX_EDGES = 20_000
 """Sizes up to which the eigenvalues of the baseline are computed."""
+REPLAY_TIE = 1.1
+"""Ratio below which two replays tie, since the order of the matchings alone matters as much."""
 
 # The metrics of the time, and of the synchronous rounds, until the workers agree.
 _TIME = "consensus_time"
@@ -47,6 +50,10 @@ _ROUNDS = "rounds_to_1e-6"
 
 _ROUND_LENGTH = "With fewer links, the workers might agree sooner; that was not tried."
 _AGREEMENT = "the workers agree {difference} than with {baseline}"
+_RANDOM_AGREEMENT = f"if matchings are drawn at random, {_AGREEMENT}"
+_NOT_REPLAYED = "A fixed cycle of matchings was not replayed; in one, uniform rates may be as fast."
+_REPLAYED = "A replay cycles through the matchings of `gossip-schedule`."
+_GREEDY = "With `pairs=greedy`, that export ignores the rates, so the comparison does not apply."
 _COSTS = {"fewest_messages": "communication cost", "total_resistance": "total resistance"}
 """The objectives that are compared instead of the time to agree."""
 _HEADINGS = {
@@ -79,12 +86,14 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
 
     if any(overload_warnings(instance, rate)):
         reason = "they exceed the stated bandwidths"
-        return replace(parts, decision="Do not use these rates", reason=reason)
-
-    # An all-reduce might violate constraints that the user has added to the model.
-    if faster_all_reduce(outcome.metrics) and not outcome.options.get(EXTENDED):
+        parts = replace(parts, decision="Do not use these rates", reason=reason)
+    elif faster_all_reduce(outcome.metrics) and not outcome.options.get(EXTENDED):
+        # An all-reduce might violate constraints that the user has added to the model.
         decision = "Use an all-reduce if the workers can wait for each other"
-        return replace(parts, decision=decision, reason="it averages faster than this gossip plan")
+        parts = replace(parts, decision=decision, reason="it averages faster than this gossip plan")
+
+    if isinstance(plan, MatchingPlan) and outcome.objective not in _COSTS:
+        return _rounds_headline(instance, plan, outcome, parts)
     return parts
 
 
@@ -173,6 +182,52 @@ def _rates_headline(
         exports=["gossip-schedule"] if advises_greedy else None,
         export_options={"pairs": "greedy"} if advises_greedy else {},
     )
+
+
+def _rounds_headline(
+    instance: GossipRates, plan: MatchingPlan, outcome: Outcome, parts: Headline
+) -> Headline:
+    """Return `parts` for rounds, which run in a cycle although their guarantee is for random ones.
+
+    Cycling speeds up uniform rates more than most plans, so the guarantees overstate the gain.
+    """
+    parts = replace(parts, plan_note="guarantee", bound_note="for random matchings")
+    if outcome.method == "uniform" or not parts.baselines:
+        return parts
+    if cycle.can_replay(instance):
+        return replace(parts, refined=lambda: _replayed_headline(instance, plan, parts))
+    remark = f"{_NOT_REPLAYED} {parts.remark}".strip()
+    return replace(parts, gain=_RANDOM_AGREEMENT, remark=remark)
+
+
+def _replayed_headline(instance: GossipRates, plan: MatchingPlan, parts: Headline) -> Headline:
+    """Return `parts` with the plan and uniform rates compared in replays of their exports."""
+    uniform = equal_rounds(instance.view)
+    if evaluate(instance, uniform).violations:
+        return parts
+    plan_time = cycle.replayed_time(instance, cycle.slots_by_share(plan))
+    uniform_time = cycle.replayed_time(instance, cycle.slots_by_share(uniform))
+    if math.isinf(plan_time + uniform_time):
+        return parts
+
+    is_slower = plan_time > REPLAY_TIE * uniform_time
+    baseline = Baseline(
+        name="uniform rates",
+        note="replayed",
+        method="uniform",
+        plan=lambda: uniform,
+        figure=uniform_time,
+        is_tie=not is_slower and uniform_time < REPLAY_TIE * plan_time,
+        is_advised=is_slower and not parts.reason,
+    )
+    remarks = [_REPLAYED, _GREEDY if parts.export_options else "", parts.remark]
+    remark = " ".join(filter(None, remarks))
+    parts = replace(parts, baselines=[baseline], compared=plan_time, remark=remark)
+
+    if baseline.is_advised:
+        reason = "in a cycle of matchings, they average faster than this plan"
+        return replace(parts, decision="Use uniform rates", reason=reason, can_run=False)
+    return parts
 
 
 def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headline:

@@ -1,0 +1,90 @@
+"""Laws for rounds of matchings: the answer and the export's warning hold when the file is run."""
+
+import json
+import random
+
+import networkx as nx
+import numpy as np
+import pytest
+from repeats import repeated
+
+import planner as pl
+from planner.solvers.gossip_rates.search.rounds import cycle
+
+ROUNDS = {"problem": "gossip_rates", "objective": "fastest_mixing", "budget": {"matching": True}}
+MISSED = "misses the plan's time to agree"
+
+
+def racks(seed):
+    """Return racks on a ring of slower links, with the `seconds` that 1 GB takes on each link."""
+    rng = random.Random(seed)
+    graph = nx.connected_caveman_graph(rng.randint(2, 4), rng.randint(4, 5))
+    seconds = {edge: rng.choice([0.25, 0.25, 0.25, 1.0]) for edge in graph.edges}
+    nx.set_edge_attributes(graph, seconds, "seconds")
+    return graph
+
+
+def question(graph):
+    edges = [
+        {"a": f"w{a}", "b": f"w{b}", "bandwidth": f"{1 / seconds} GB/s"}
+        for a, b, seconds in graph.edges(data="seconds", default=1.0)
+    ]
+    return ROUNDS | {"message_size": "1 GB", "topology": {"kind": "graph", "edges": edges}}
+
+
+def run_export(result, graph, folder):
+    """Run the default export slot by slot, and return the seconds until every start agrees."""
+    (file,) = pl.export(result, "gossip-schedule", folder / "slots.json")
+    slots = json.loads(file.read_bytes())["slots"]
+    models, seconds = np.eye(len(graph)), 0.0
+    while True:
+        for slot in slots:
+            pairs = [(int(a[1:]), int(b[1:])) for a, b in slot]
+            for a, b in pairs:
+                models[a] = models[b] = (models[a] + models[b]) / 2
+            seconds += max(graph.edges[pair].get("seconds", 1.0) for pair in pairs)
+            if np.linalg.norm(models - models.mean(axis=0), 2) <= 1e-3:
+                return seconds
+
+
+@repeated("seed", range(40), quick=[2], in_ci=8)
+def test_the_gain_is_that_of_the_exports_as_they_run(seed, tmp_path, caplog):
+    graph = racks(seed)
+    result = pl.solve(question(graph))
+    planned = run_export(result, graph, tmp_path)
+    assert (MISSED in caplog.text) == (planned > result.metrics["consensus_time"])
+
+    uniform = run_export(pl.solve(question(graph), "uniform"), graph, tmp_path)
+    assert result.performance.gain == pytest.approx(uniform / planned)
+    assert ("faster than with uniform" in result.headline) == (uniform >= 1.1 * planned)
+    assert result.headline.startswith("Use uniform rates") == (planned > 1.1 * uniform)
+
+
+@repeated(
+    ("graph", "is_met"),
+    [(nx.star_graph(12), False), (nx.barbell_graph(8, 0), True)],
+    quick=1,
+    in_ci=2,
+)
+def test_the_export_meets_the_time_or_says_that_it_does_not(graph, is_met, tmp_path, caplog):
+    """A barbell has many rare matchings, and a star is slower in a cycle than in random order."""
+    result = pl.solve(question(graph))
+    assert (run_export(result, graph, tmp_path) <= result.metrics["consensus_time"]) == is_met
+    assert (MISSED in caplog.text) != is_met
+
+
+def test_a_replay_keeps_the_budget():
+    """Two workers agree after one exchange, for which the budget needs ten time units."""
+    instance = pl.load(
+        ROUNDS | {"topology": nx.path_graph(2), "budget": {"matching": True, "total": 0.1}}
+    )
+    slots = cycle.slots_by_share(pl.solve(instance, "uniform").plan)
+    assert cycle.replayed_time(instance, slots) == pytest.approx(10)
+
+
+def test_without_a_replay_the_gain_is_for_random_matchings(monkeypatch, tmp_path, caplog):
+    monkeypatch.setattr(cycle, "MAX_NODES", 4)
+    result = pl.solve(question(nx.lollipop_graph(4, 2)))
+    assert "if matchings are drawn at random, the workers agree" in result.headline
+    pl.export(result, "gossip-schedule", tmp_path / "slots.csv")
+    assert "too large to replay" in caplog.text
