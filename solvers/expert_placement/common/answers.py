@@ -15,7 +15,7 @@ from dataclasses import replace
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.artefacts import Certificate
 from planner.models.base.errors import refuse
-from planner.models.expert_placement.costs.objectives import total_cost
+from planner.models.expert_placement.costs.objectives import moves, total_cost
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement, Trial
 from planner.models.expert_placement.proofs.certificate import ShortageCertificate
@@ -60,18 +60,30 @@ def _with_trial(solve: Callable[[View, Run], Answer], view: View, run: Run) -> A
     if view.trial is None or not isinstance(answer.plan, Placement) or run.stopping():
         return answer
 
-    # The report keeps the plan in case the run is stopped during the trial.
-    run.report("search", answer=answer, bound=getattr(answer.certificate, "bound", None))
-    trial_run = run.part()  # A run of its own, within the remaining time.
-    trial_run.options = run.options
-    trial_plan = solve(view.trial, trial_run).plan
-    if not isinstance(trial_plan, Placement):
-        return answer
+    # A plan that keeps the current placement takes nothing from the steps, so it is its own trial.
+    trial_plan = answer.plan
+    if not _keeps_current(view, answer.plan):
+        # The report keeps the plan in case the run is stopped during the trial.
+        run.report("search", answer=answer, bound=getattr(answer.certificate, "bound", None))
+        trial_run = run.part()  # A run of its own, within the remaining time.
+        trial_run.options = run.options
+        found = solve(view.trial, trial_run).plan
+        if not isinstance(found, Placement):
+            return answer
+        trial_plan = found
 
     # The checksum identifies the steps that the trial was planned on. With others, it is ignored.
     checksum = view.trial.profile.checksum
     trial = Trial(experts=trial_plan.experts, shares=trial_plan.shares, checksum=checksum)
     return replace(answer, plan=answer.plan.model_copy(update={"trial": trial}))
+
+
+def _keeps_current(view: View, plan: Placement) -> bool:
+    """Return whether the plan makes no move, and plans no shares of tokens."""
+    if view.current is None or plan.shares is not None:
+        return False
+    # The method `in_force` returns the current placement even if it has another number of slots.
+    return not moves(view, plan.experts.reshape(view.layers, view.gpus, -1)).any()
 
 
 def infeasible_answer(layer: int | None = None) -> Answer:
