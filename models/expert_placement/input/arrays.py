@@ -14,7 +14,7 @@ from pydantic import ValidationInfo, WrapValidator
 
 from planner.models.base.field_errors import field_error
 from planner.models.base.record import Text
-from planner.models.base.sidecar import Sidecar
+from planner.models.base.sidecar import Sidecar, is_document
 from planner.models.expert_placement.input.array_checks import InvalidFieldError
 from planner.models.expert_placement.input.tables.layouts import from_table
 
@@ -36,6 +36,9 @@ def _read(value: object, handler: object, info: ValidationInfo) -> ArrayFile | l
     """Validate an array field: a file name, a mapping that names a file, or nested lists."""
     if isinstance(value, str | Mapping):
         reference = {"file": value} if isinstance(value, str) else value
+        if info.field_name == "placement" and is_document(str(reference.get("file"))):
+            fix = "Read an engine's map with `planner import ... --option placement=FILE`."
+            raise field_error("sidecar-format", "this is not an `.npz`, `.npy` or `.csv` file", fix)
         return ArrayFile.model_validate(reference, context=info.context)
 
     fix = "Give lists of numbers, all of one length, or `{file: NAME.npz}`."
