@@ -24,6 +24,7 @@ from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 from planner.solvers.expert_placement.common.greedy import eplb_placement
 from planner.solvers.expert_placement.reporting.figures import figure_names, peaks_sum_to_objective
+from planner.solvers.expert_placement.reporting.leakage import is_current_fitted
 from planner.solvers.expert_placement.reporting.rivals import (
     CONTIGUOUS,
     CURRENT,
@@ -45,6 +46,11 @@ NOTICEABLE_GAP = 1e-4
 
 _UNTESTED = "This holds for these loads only; record more steps to test it."
 _NO_TRIAL = "This holds for these loads only; the plan was not tested on held-out steps."
+_FITTED = (
+    "The current placement fits this recording better than the noise between steps allows, so it "
+    "was probably made from it, and no step is held out. To compare with EPLB, import a new "
+    "recording."
+)
 
 
 def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
@@ -52,19 +58,33 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
     # `test_view` is the view for the comparison, and is usually `view` itself. But the objective
     # `step_load` plans on all steps. If a second, *trial* plan was made without the last steps, it
     # is scored in the plan's place, and `test_view` is `view.trial`, which holds these steps out.
-    test_view = scored_placement(view, plan).view
+    test_view, placed, shares = scored_placement(view, plan)
     baselines = list(_scored_baselines(view, plan, outcome))
 
+    # Placements are ranked by their first *figure*: a layer's time if known, or else the balance.
+    deciding_figure = figure_names(outcome)[0]
+
+    # A plan inherits the fit of the current placement. A gain over a baseline without that fit
+    # then shows nothing, whereas a loss still does.
+    is_fitted = is_current_fitted(test_view)
+    if is_fitted:
+        plan_figure = score(deciding_figure, test_view, placed, shares)
+        baselines = [
+            baseline
+            for baseline in baselines
+            if baseline.method == CURRENT.method or (baseline.figure or 0) < plan_figure
+        ]
+
     # Say on which steps the comparison was made.
-    if test_view.evaluation is not None:
+    if is_fitted:
+        plan_note = "expect worse on new traffic"
+        remark = _FITTED
+    elif test_view.evaluation is not None:
         plan_note = f"on {counted(test_view.evaluation.step_count, 'held-out step')}"
         remark = _single_step_remark(view, test_view, outcome)
     else:
         plan_note = ""
         remark = _NO_TRIAL if view.trial else _UNTESTED
-
-    # Placements are ranked by their first *figure*: a layer's time if known, or else the balance.
-    deciding_figure = figure_names(outcome)[0]
 
     # If the plan moves experts, its gain is quoted against the current placement.
     headline = Headline(
@@ -76,18 +96,21 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
         plan_note=plan_note,
         bound_note=_bound_note(view, outcome),
         improvement=f"lower the {_objective_in_words(view, test_view, outcome)}",
-        details=list(_trial_row(view, test_view)),
+        details=list(_trial_row(view, test_view, outcome)),
     )
 
     # EPLB is not advised if the user has extended the model, as it ignores the added constraints.
-    best = min(baselines, key=lambda baseline: baseline.figure or 0)
-    if best.is_advised and not outcome.options.get(EXTENDED):
+    best = min(baselines, key=lambda baseline: baseline.figure or 0, default=None)
+    if best and best.is_advised and not outcome.options.get(EXTENDED):
         decision = f"Use {best.name} instead of this plan"
         return replace(headline, decision=decision, reason="it balances the held-out steps better")
 
+    if is_fitted and outcome.metrics["moves"]:
+        return replace(headline, reason="its gain cannot be measured on this recording")
+
     # The first sentence quotes the baseline named in `against`, or else the best one.
     quoted = next((baseline for baseline in baselines if baseline.name == headline.against), best)
-    if quoted.exempt:  # It lists the limits that the baseline violates.
+    if quoted and quoted.exempt:  # It lists the limits that the baseline violates.
         return replace(headline, gain=f"{headline.gain}, which violates your limits")
     return headline
 
@@ -198,9 +221,10 @@ def _single_step_remark(view: View, test_view: View, outcome: Outcome) -> str:
     return f"One step is a noisy test. Over all steps, the peak load is {change} EPLB's."
 
 
-def _trial_row(view: View, test_view: View) -> Iterator[tuple[str, str]]:
+def _trial_row(view: View, test_view: View, outcome: Outcome) -> Iterator[tuple[str, str]]:
     """Yield a (label, text) row if the table scores the trial plan instead of the saved one."""
-    if view.trial is not None and test_view.evaluation is not None:
+    keeps_current = view.current is not None and not outcome.metrics["moves"]
+    if view.trial is not None and test_view.evaluation is not None and not keeps_current:
         text = "The table scores a trial plan made without these steps. The saved plan uses all."
         yield "held-out steps", Aside(text)
 
