@@ -88,7 +88,7 @@ def _assumptions(fields: Fields, view: NetworkView) -> Iterator[str]:
     if fields.objective in SYNCHRONOUS:
         yield "workers agree once the squared error has fallen to a millionth"
     else:
-        yield "times guarantee 1e-6 of the squared error from the worst start"
+        yield "workers agree once the worst start's squared error is a millionth"
     if fields.message_size is not None:
         yield f"{fields.duplex} duplex"
 

@@ -149,7 +149,7 @@ def _duration_and_cost(diagnosis: Diagnosis) -> list[KeyMetric]:
 
     metrics = list(run_metrics(result))
     caveats = [str(remark) for remark in diagnosis.remarks if _warns_of_fewer_samples(remark)]
-    if not metrics or not caveats:
+    if "duration" not in result.metrics or not caveats:
         return metrics
 
     # With fewer samples, the run would end sooner.
