@@ -166,6 +166,31 @@ def test_the_peak_of_a_leaner_framework_is_named_as_such():
     assert memory == "169 GiB at the peak in FSDP2, or 160 GiB in DeepSpeed"
 
 
+def llama_70b(nodes, sequence, batch, *frameworks, method="auto"):
+    question = HEAD | {
+        "schema_version": 2,
+        "cluster": {"base": "dgx_h100", "nodes": nodes},
+        "model": "llama-3-70b",
+        "job": {"sequence": sequence, "global_batch": batch},
+    }
+    return solve(question, method, policy={"frameworks": list(frameworks)})
+
+
+def test_the_same_sharding_in_fsdp2_is_a_baseline_for_another_framework():
+    megatron = llama_70b(8, 1024, 512, "megatron_fsdp")
+    fsdp2 = llama_70b(8, 1024, 512, "fsdp2", method="zero3")
+    assert megatron.plan == fsdp2.plan
+    assert megatron.performance.baseline.objective == pytest.approx(fsdp2.value)
+    assert "slower than the best plain FSDP or HSDP in FSDP2" in megatron.headline
+    assert fsdp2.headline.endswith("this is itself the best plain FSDP or HSDP.")
+
+
+def test_the_suggested_frameworks_need_the_stated_memory():
+    refused = llama_70b(3, 4096, 96, "deepspeed")
+    relaxed = llama_70b(3, 4096, 96, "fsdp2", "deepspeed", "megatron_fsdp")
+    assert f"there are plans from {relaxed.metrics['memory'] / 2**30:.6g} GiB" in refused.headline
+
+
 def test_memory_of_the_framework_counts(build):
     """ZeRO-2 on four devices holds 2 + (2 + 12)/4 GB. DeepSpeed adds 1 + 1 + 0.5 GB in backward."""
 

@@ -198,8 +198,14 @@ def _single_relaxations(view: View, allowed_minimum: float | None) -> Iterator[R
             continue
 
         relaxed_minimum = min_allowed_memory(relaxed)
-        if not excludes_all(relaxed, relaxed_minimum):
-            yield _policy_reason(view, [field], allowed_minimum, relaxed_minimum)
+        if excludes_all(relaxed, relaxed_minimum):
+            continue
+
+        # A solve with the suggested frameworks also uses their own costs, which may be lower.
+        if view.suggests_only_exports and view.priced_frameworks and "frameworks" in change:
+            repriced = dataclasses.replace(relaxed, priced_frameworks=relaxed.frameworks)
+            relaxed_minimum = min_allowed_memory(repriced)
+        yield _policy_reason(view, [field], allowed_minimum, relaxed_minimum)
 
 
 def _can_enumerate_plans(view: View) -> bool:

@@ -47,9 +47,8 @@ NOTICEABLE_GAP = 1e-4
 _UNTESTED = "This holds for these loads only; record more steps to test it."
 _NO_TRIAL = "This holds for these loads only; the plan was not tested on held-out steps."
 _FITTED = (
-    "The current placement fits this recording better than the noise between steps allows, so it "
-    "was probably made from it, and no step is held out. To compare with EPLB, import a new "
-    "recording."
+    "The current placement was probably made from this recording, since it fits even its noise. "
+    "No step is therefore held out. To compare with EPLB, import a new recording."
 )
 
 

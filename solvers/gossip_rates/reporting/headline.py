@@ -53,7 +53,7 @@ _AGREEMENT = "the workers agree {difference} than with {baseline}"
 _RANDOM_AGREEMENT = f"if matchings are drawn at random, {_AGREEMENT}"
 _NOT_REPLAYED = "A fixed cycle of matchings was not replayed; in one, uniform rates may be as fast."
 _REPLAYED = "A replay cycles through the matchings of `gossip-schedule`."
-_GREEDY = "With `pairs=greedy`, that export ignores the rates, so the comparison does not apply."
+_GREEDY = "With `pairs=greedy`, that export ignores the rates, and may beat both schedules."
 _COSTS = {"fewest_messages": "communication cost", "total_resistance": "total resistance"}
 """The objectives that are compared instead of the time to agree."""
 _HEADINGS = {

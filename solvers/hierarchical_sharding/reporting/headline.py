@@ -137,31 +137,27 @@ def _single_baseline(
     if is_unfair_to_fsdp:
         return zero3, ""
 
-    baselines = _tuned_fsdp(instance, plan) or zero3
-    reason = "" if baselines else "no plain FSDP or HSDP is faster"
-    return baselines, reason
-
-
-def _tuned_fsdp(instance: HierarchicalSharding, plan: ShardingPlan) -> list[Baseline]:
-    """Return plain FSDP or HSDP at its best group and micro-batch size, as the only baseline.
-
-    That is what users run without a planner. The list is empty if no such plan fits, or if it is
-    the given plan.
-    """
-    view = instance.view
     # Plain FSDP shards all layers alike, has no secondary copy, and reshards after each forward.
     plain_view = replace(view, mixed=False, secondary=False, keeps=(False,))
     best = framework_optimum(plain_view, "fsdp2")  # If there is no plan, this is a text on why.
-    if isinstance(best, str) or best.plan == plan:
-        return []
+    if isinstance(best, str):
+        return zero3, "" if zero3 else "plain FSDP or HSDP in FSDP2 is not feasible"
 
+    # Another framework may need another time for the same sharding, so it is still compared.
+    if best.plan == plan and "fsdp2" in view.frameworks:
+        return zero3, "" if zero3 else "this is itself the best plain FSDP or HSDP"
+    return [_tuned_fsdp(instance, best.plan)], ""
+
+
+def _tuned_fsdp(instance: HierarchicalSharding, best: ShardingPlan) -> Baseline:
+    """Return plain FSDP or HSDP at its best group and micro-batch size, as users would run it."""
     name = "the best plain FSDP or HSDP"
-    if "fsdp2" not in view.frameworks:
+    if "fsdp2" not in instance.view.frameworks:
         # The baseline is evaluated with FSDP2's costs, not those of the instance's frameworks.
         name += " in FSDP2"
         policy = instance.policy.model_copy(update={"frameworks": ("fsdp2",)})
         instance = instance.model_copy(update={"policy": policy})
-    return [Baseline(name=name, short="plain FSDP", plan=lambda: best.plan, instance=instance)]
+    return Baseline(name=name, short="plain FSDP", plan=lambda: best, instance=instance)
 
 
 def _secondary_copy(shardings: set[Sharding]) -> str:
