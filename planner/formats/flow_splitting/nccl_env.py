@@ -80,12 +80,7 @@ def _tuned_variables(result: "Result", instance: "FlowSplitting") -> list[str]:
         lines.append(f"# No higher count: {tuning.limit}.")
 
     if result.value is not None and result.method != "ecmp":
-        plan_time = format_time(instance, result.value)
-        if instance.view.per_target:  # One next hop per target can be loaded as BGP routes.
-            condition = " with these variables and the export `frr-policy`"
-        else:
-            condition = ", but stock NCCL cannot choose its paths"
-        lines.append(f"# The plan's transfer takes {plan_time}{condition}.")
+        lines += _plan_comments(result, instance, result.value)
 
     split_messages = 1 if chosen > 1 else 0
     return [
@@ -94,4 +89,37 @@ def _tuned_variables(result: "Result", instance: "FlowSplitting") -> list[str]:
         "# 1 splits each message equally, as predicted, but adds latency to small messages.",
         "# 0 sends whole messages in turn, and needs many in flight to use all queue pairs.",
         f"export NCCL_IB_SPLIT_DATA_ON_QPS={split_messages}",
+    ]
+
+
+def _plan_comments(result: "Result", instance: "FlowSplitting", transfer_time: float) -> list[str]:
+    """Return the comments that give the plan's time, by the measure that the answer compares."""
+    from planner.models.flow_splitting.plan import uses_ecmp
+    from planner.solvers.flow_splitting.baselines.queue_pairs import (
+        format_time,
+        tune_queue_pairs,
+        with_count_if_faster,
+    )
+    from planner.solvers.flow_splitting.reporting.job_times import last_end
+
+    if instance.view.per_target:  # One next hop per target can be loaded as BGP routes.
+        condition = " with these variables and the export `frr-policy`"
+    else:
+        condition = ", but stock NCCL cannot choose its paths"
+
+    tuning = tune_queue_pairs(instance)
+    if tuning is not None and uses_ecmp(result.plan):
+        tuning = with_count_if_faster(instance, tuning, result.plan.queue_pairs)
+
+    job_times = result.metrics.get("job_times")
+    if len(instance.workload.jobs) < 2 or not job_times or not tuning or tuning.job_times is None:
+        return [f"# The plan's transfer takes {format_time(instance, transfer_time)}{condition}."]
+
+    plan_end = format_time(instance, last_end(instance, job_times))
+    ecmp_end = format_time(instance, last_end(instance, tuning.job_times))
+    setting = f"{tuning.scheme} with {counted(tuning.count, 'queue pair')}"
+    return [
+        "# Those are the busiest link's times. Simulated with start-up and fair sharing:",
+        f"# The plan's last job ends after {plan_end}{condition}.",
+        f"# Under {setting}, the last job ends after {ecmp_end}.",
     ]
