@@ -167,7 +167,7 @@ def _with_slower_jobs(instance: FlowSplitting, summary: Headline, jobs: list[Job
         return summary
 
     longer = f"{100 * (1 / worst.gain - 1):.0f} % longer than with {summary.baselines[0].name}"
-    remark = f"With this plan, the job `{worst.name}` takes {longer}"
+    remark = f"With this plan, the job `{worst.name}` takes {longer}."
     if len(losers) > 1:
-        remark += f"; it is the worst of {len(losers):,} jobs that are slower"
-    return with_remark(summary, f"{remark}.")
+        remark = f"This plan slows {len(losers):,} jobs. At worst, `{worst.name}` takes {longer}."
+    return with_remark(summary, remark)

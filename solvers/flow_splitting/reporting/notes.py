@@ -45,7 +45,7 @@ def plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
     if len(instance.workload.jobs) > 1:
         # The objective is the busiest link's load over its rate. Under fair sharing, a flow that
         # is held back early may not catch up, so the last job can end much later.
-        notes.append("for all jobs, if flows were paced ideally")
+        notes.append("on the busiest link; jobs can end later")
     return "; ".join(notes)
 
 

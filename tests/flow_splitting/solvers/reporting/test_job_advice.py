@@ -84,7 +84,7 @@ def test_the_advice_agrees_with_the_times_of_the_jobs(seed, protocol, routes):
     if (planned >= hashed).all():
         assert baseline.is_advised
         assert result.headline.endswith("the plan makes no job faster.")
-    if count := re.search(r"worst of (\d+) jobs", said(result)):
+    if count := re.search(r"plan slows (\d+) jobs", said(result)):
         assert int(count[1]) == (planned > hashed).sum()
 
     if (result.plan.spine >= 0).all():
