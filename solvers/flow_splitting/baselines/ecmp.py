@@ -31,7 +31,7 @@ from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.baselines.ecmp_sampling import Sampler, sample_plan
 from planner.solvers.flow_splitting.baselines.equal_split import best_igp, ecmp_plan
-from planner.solvers.flow_splitting.baselines.leaf_spine_hash import spine_speeds
+from planner.solvers.flow_splitting.baselines.leaf_spine_hash import has_unequal_paths
 from planner.solvers.flow_splitting.common.answer import (
     answer_for,
     cannot_list,
@@ -58,12 +58,11 @@ OSPF_NOTE = "Link costs are inverse to the rates, as in OSPF; hop counts give a 
 
 
 def can_weight(instance: FlowSplitting) -> bool:
-    """Return whether weighted ECMP applies: two tiers of Ethernet, with spines of unequal speed."""
+    """Return whether weighted ECMP applies: two tiers of Ethernet, with paths of unequal speed."""
     fabric = instance.view.fabric
     if fabric is None or fabric.is_tiered or instance.is_infiniband:
         return False
-    speeds = spine_speeds(fabric)
-    return len(np.unique(speeds[speeds > 0])) > 1
+    return has_unequal_paths(fabric)
 
 
 def nccl_connections(instance: FlowSplitting) -> list[PerFlow]:
@@ -97,7 +96,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the routing under ECMP, in one of the three forms that the module describes.
 
     The options are `draws` (samples), `queue_pairs` (RDMA queue pairs per NCCL connection),
-    `subflows` (a further equal split), and `weighted` (faster spines get more of the hash).
+    `subflows` (a further equal split), and `weighted` (faster paths get more of the hash).
     """
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
@@ -243,8 +242,6 @@ def _weighted_option(instance: FlowSplitting, run: Run) -> bool:
         message = f"{value!r} is not a truth value"
         raise refuse("option-value", message, "Give `true` or `false`.", "options.weighted")
     if value and not can_weight(instance):
-        message = (
-            "weights need two tiers of Ethernet without planes, and spines of different speeds"
-        )
+        message = "weights need two tiers of Ethernet without planes, and paths of different speeds"
         raise refuse("option-value", message, "Remove the option.", "options.weighted")
     return value

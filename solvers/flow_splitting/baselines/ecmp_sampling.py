@@ -39,7 +39,7 @@ class Sampler:
     """Monte Carlo samples of one step (a set of concurrent flows) under ECMP.
 
     `subflows` is one number for all flows, or one for each. With `is_weighted`, a leaf of a
-    two-tier fabric hashes in proportion to the link rates of the spines.
+    two-tier fabric hashes in proportion to the bandwidths of its paths to the target leaf.
     """
 
     def __init__(self, view: View, step: Step, *, is_weighted: bool = False) -> None:
@@ -53,7 +53,7 @@ class Sampler:
         elif view.fabric.is_tiered:  # A fat-tree, or planes.
             self.hashed = Routes(view.fabric, step.flows)
         else:
-            self.hashed = replace(hash_of(view.fabric, step), is_weighted=is_weighted)
+            self.hashed = hash_of(view.fabric, step, is_weighted=is_weighted)
 
     def work(self, subflows: PerFlow) -> int:
         """Return the effort of one sample, as the random numbers drawn plus the links visited."""

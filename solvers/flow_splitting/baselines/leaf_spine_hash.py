@@ -48,7 +48,8 @@ class LeafSpineHash:
     subflows: PerFlow
     """The number of equal subflows: one number for all flows, or one for each."""
     is_weighted: bool = False
-    """Whether a leaf hashes in proportion to the link rates of the spines."""
+    """Whether a leaf hashes in proportion to the bandwidths of its paths to the target leaf. The
+    pairs of one kind then also have the same link rates."""
 
     @functools.cached_property
     def probability(self) -> FloatArray:
@@ -61,8 +62,23 @@ class LeafSpineHash:
         np.put_along_axis(weight, table.astype(np.int64), is_usable, axis=1)
 
         if self.is_weighted:
-            weight *= spine_speeds(self.fabric).repeat(self.fabric.lanes)
+            weight *= self._bandwidths()
         return np.asarray(weight / weight.sum(axis=1, keepdims=True))
+
+    def _bandwidths(self) -> FloatArray:
+        """Return the bandwidth[kind of pair, uplink] to the target leaf.
+
+        A spine offers the lesser of its total rates from the source and to the target. The lanes
+        from the source share that in proportion to their rates.
+        """
+        _, pair = np.unique(self.uplinks.kind, return_index=True)  # One pair of each kind.
+        up = self.fabric.up[self.pairs.source[pair]]  # By [kind, spine, lane].
+        total_up = up.sum(axis=2, keepdims=True)
+        total_down = self.fabric.down[self.pairs.target[pair]].sum(axis=2, keepdims=True)
+
+        lane_share = np.divide(up, total_up, out=np.zeros(up.shape), where=up > 0)
+        bandwidth = lane_share * np.minimum(total_up, total_down)
+        return np.asarray(bandwidth.reshape(self.uplinks.link.shape))
 
     @functools.cached_property
     def flow(self) -> IntArray:
@@ -144,17 +160,21 @@ class LeafSpineHash:
         return spine, up_lane, down_lane
 
 
-def spine_speeds(fabric: Fabric) -> FloatArray:
-    """Return the rate of each spine's fastest link; 0 for a spine that is down."""
-    return np.asarray(fabric.up.max(axis=(0, 2), initial=0.0))
+def has_unequal_paths(fabric: Fabric) -> bool:
+    """Return whether working links differ in rate, or a spine's leaves in their number of lanes."""
+    rate = np.concatenate([fabric.up, fabric.down])  # By [leaf and direction, spine, lane].
+    if len(np.unique(rate[rate > 0])) > 1:
+        return True
+
+    lanes = np.count_nonzero(rate, axis=2)
+    return bool(((lanes > 0) & (lanes < lanes.max(axis=0))).any())
 
 
-def hash_of(fabric: Fabric, step: Step) -> LeafSpineHash:
+def hash_of(fabric: Fabric, step: Step, *, is_weighted: bool = False) -> LeafSpineHash:
     """Return the equal-cost paths of a step, with one subflow per flow."""
     pairs = count_pairs(step.traffic, fabric.leaves)
-    return LeafSpineHash(
-        fabric, step, pairs, find_uplinks(fabric, pairs.source, pairs.target), subflows=1
-    )
+    uplinks = find_uplinks(fabric, pairs.source, pairs.target, by_rate=is_weighted)
+    return LeafSpineHash(fabric, step, pairs, uplinks, subflows=1, is_weighted=is_weighted)
 
 
 def draw_times(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) -> FloatArray:

@@ -5,7 +5,7 @@ Each queue pair of a connection is hashed independently, so more of them balance
 count that comes within 5 % of the best mean. With concurrent jobs, it chooses the largest such
 count if the smallest slows any job.
 
-Where spines differ in speed, ECMP is also tried with weights by link bandwidth. A *step* is a set
+Where paths differ in speed, ECMP is also tried with weights by link bandwidth. A *step* is a set
 of concurrent flows, a *draw* is one random outcome of the hash, and a `Spread` has the mean and the
 standard error of a time over the draws.
 """

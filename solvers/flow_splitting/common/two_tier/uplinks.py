@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.topologies.fabrics.arrays import Fabric
 
 
@@ -33,12 +33,18 @@ class Uplinks:
 
 
 def find_uplinks(
-    fabric: Fabric, source: IntArray, target: IntArray, *, same_lane: bool = False
+    fabric: Fabric,
+    source: IntArray,
+    target: IntArray,
+    *,
+    same_lane: bool = False,
+    by_rate: bool = False,
 ) -> Uplinks:
     """Return the uplinks of each source leaf from which its target leaf is reachable.
 
     With `same_lane`, the downlink must be the same one of the parallel links. That disconnects no
-    pair: working lanes are numbered first, so lane 0 works wherever any lane does.
+    pair: working lanes are numbered first, so lane 0 works wherever any lane does. With
+    `by_rate`, leaves are of one kind only if their links also have the same rates.
     """
     # Both masks are by [leaf, spine, lane].
     leads_up = np.greater(fabric.up, 0)
@@ -46,8 +52,8 @@ def find_uplinks(
     if not same_lane:
         leads_down = np.repeat(leads_down.any(axis=2, keepdims=True), fabric.lanes, axis=2)
 
-    up_patterns, up_kind = _distinct_rows(leads_up)
-    down_patterns, down_kind = _distinct_rows(leads_down)
+    up_patterns, up_kind = _distinct_rows(leads_up, fabric.up if by_rate else None)
+    down_patterns, down_kind = _distinct_rows(leads_down, fabric.down if by_rate else None)
 
     # The table gets a row for each combination of kinds that occurs among the pairs.
     combinations = len(up_patterns) * len(down_patterns)
@@ -67,10 +73,14 @@ def find_uplinks(
     )
 
 
-def _distinct_rows(table: NDArray[np.bool_]) -> tuple[NDArray[np.bool_], IntArray]:
-    """Return the distinct patterns in table[leaf, ...], flattened, and the pattern of each leaf."""
+def _distinct_rows(
+    table: NDArray[np.bool_], rate: FloatArray | None
+) -> tuple[NDArray[np.bool_], IntArray]:
+    """Return the distinct patterns in table[leaf, ...], flattened, and the pattern of each leaf.
+
+    If rate[leaf, ...] is given, it distinguishes the leaves instead, so a pattern may recur.
+    """
     rows = table.reshape(len(table), -1)
-    _, first, kind = np.unique(
-        np.packbits(rows, axis=1), axis=0, return_index=True, return_inverse=True
-    )
+    key = np.packbits(rows, axis=1) if rate is None else rate.reshape(rows.shape)
+    _, first, kind = np.unique(key, axis=0, return_index=True, return_inverse=True)
     return rows[first], kind

@@ -1,4 +1,6 @@
-"""Spines of different speeds: the baseline is the better of plain and weighted ECMP."""
+"""Links of different speeds: the baseline is the better of plain and weighted ECMP."""
+
+import re
 
 import numpy as np
 import pytest
@@ -115,3 +117,58 @@ def test_the_export_and_the_plot_show_the_weighted_baseline(tmp_path):
 def test_the_option_is_refused_where_it_means_nothing(rates, value):
     with pytest.raises(InputError, match="option-value"):
         pl.solve(load(rates, [1]), "ecmp", options={"weighted": value})
+
+
+def time_with_path_weights(up, down, sizes, count):
+    """Return the mean time of the busiest link, from the rates up and down[leaf, spine]."""
+    rng = np.random.default_rng(0)
+    link_times = []
+    for source in range(LEAVES):
+        # The links of these paths carry only the flows from this leaf to the next.
+        rates = np.minimum(up[source], down[(source + 1) % LEAVES])
+        balls = rng.multinomial(count, rates / rates.sum(), (4_000, len(sizes)))
+        link_times.append(np.divide(sizes, count) @ balls / rates)
+    return np.max(link_times, axis=(0, 2)).mean()
+
+
+@repeated("seed", range(40), quick=4, in_ci=12)
+def test_tuned_ecmp_weights_each_path_by_its_slower_link(seed):
+    rng = np.random.default_rng(seed)
+    rates = [8, 8, 8, 8] if seed % 4 < 2 else [8, 8, 4, 4]
+    sizes = rng.integers(1, 4, 6) if seed % 2 else np.full(6, 2)
+    up, down = np.tile(rates, (2, LEAVES, 1))
+    overrides = []
+    for leaf in rng.permutation(LEAVES)[:2]:
+        spine = rng.integers(len(rates))
+        up[leaf, spine], down[leaf, spine] = rng.permutation([2, rng.choice([2, 8])])
+        link = {"leaf": f"leaf{leaf}", "spine": f"spine{spine}"}
+        link |= {"up_rate": f"{up[leaf, spine]} GB/s", "down_rate": f"{down[leaf, spine]} GB/s"}
+        overrides.append(link)
+
+    tuning = tune_queue_pairs(load(rates, sizes, link_overrides=overrides))
+    expected = time_with_path_weights(up, down, sizes, tuning.count)
+    assert tuning.time == pytest.approx(expected, rel=0.03)
+
+
+def test_a_failed_parallel_link_lowers_the_weight_of_its_spine_at_other_leaves():
+    failed = [{"leaf": "leaf1", "spine": "spine0", "links": 3}]
+    tuning = tune_queue_pairs(load([1, 1], [2] * 12, lanes=4, failed_links=failed))
+    # A uniform hash sends half of the 24 GB for leaf1 over the remaining link, instead of a fifth.
+    assert tuning.plain.time == pytest.approx(12, rel=0.05)
+    assert 24 / 5 < tuning.time < 7
+
+
+def test_the_export_quotes_the_simulated_ends_of_several_jobs(tmp_path):
+    data = load([1, 3], [1, 2, 5, 9], nic_rate="2 GB/s").data()
+    flows = data["workload"].pop("flows")
+    data["workload"]["jobs"] = [
+        {"name": "a", "flows": flows[::2]},
+        {"name": "b", "flows": flows[1::2]},
+    ]
+    result = pl.solve(data)
+    pl.export(result, "nccl-env", tmp_path / "nccl.sh")
+    text = (tmp_path / "nccl.sh").read_text()
+
+    planned, hashed = map(float, re.findall(r"last job ends after ([\d.]+) s", text))
+    assert planned == pytest.approx(result.performance.baseline.planned, rel=0.01)
+    assert hashed / planned == pytest.approx(result.performance.baseline.gain, rel=0.01)
