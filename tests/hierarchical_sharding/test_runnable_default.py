@@ -165,6 +165,10 @@ def test_the_peak_of_a_leaner_framework_is_named_as_such():
     memory = dict(headline_parts(solve(racks)).details)["memory"]
     assert memory == "169 GiB at the peak in FSDP2, or 160 GiB in DeepSpeed"
 
+    # A framework's buffers use the reserve first, so a small one does not raise FSDP2's peak.
+    reserved = solve(racks, limits={"reserve": "4 GiB"})
+    assert stated_peak(reserved) == "169 GiB"
+
 
 def llama_70b(nodes, sequence, batch, *frameworks, method="auto"):
     question = HEAD | {

@@ -241,3 +241,11 @@ def test_one_gpu_leads_to_trainer(tmp_path, monkeypatch):
     assert line in run(main, "export trl one.json -o sft.yaml").stderr
     assert [run(main, shlex.split(each)[1:]).exit_code for each in line.split("&&")] == [0, 0]
     assert "Qwen/Qwen3-0.6B" in (tmp_path / "sft.yaml").read_text()
+
+
+def test_a_limit_on_the_samples_does_not_qualify_the_price_per_token(saved):
+    """With packing and an unknown sample length there is no duration, which `up to` is for."""
+    packed = FACTORY | {"finetuning_type": "lora", "max_samples": 1000, "packing": True}
+    text = str(pl.diagnose(saved(packed), "H100:1", price=2))
+    assert "per 1B tokens" in text
+    assert "cost        up to" not in text

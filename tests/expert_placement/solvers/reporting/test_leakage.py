@@ -63,6 +63,15 @@ def test_a_placement_fitted_on_the_recording_gives_no_gain_that_fresh_steps_refu
     assert "held-out" not in str(table.rows)
 
 
+def test_a_loss_against_eplb_is_shown_although_the_placement_is_fitted(make):
+    """With hardly more moves than the failure forces, the plan is worse even on fitted steps."""
+    _, steps, _ = recordings(0)
+    migration = {"placement": solved(make, steps).plan.experts.tolist()}
+    result = solved(make, steps, FAILED, moves=80, migration=migration)
+    assert result.headline.endswith("its gain cannot be measured on this recording.")
+    assert stated_ratio_to_eplb(result) > 1
+
+
 @pytest.mark.parametrize("method", ["eplb", pytest.param("quick", marks=pytest.mark.exhaustive)])
 @repeated("seed", range(20), quick=1, in_ci=4)
 def test_a_placement_from_an_earlier_recording_keeps_a_true_comparison(make, seed, method):
