@@ -298,7 +298,8 @@ def test_from_a_job_that_does_not_fit_to_a_trl_file_and_other_gpus(page, tmp_pat
     page.get_by_label("Price").fill("1.5")
     click(page, "Plan again and compare")
     see(page, ".comparison")
-    assert re.search("2 A100-80G.*QLoRA.*Cost.*1.5", see(page, ".answer"))
+    assert re.search("Train on 2 GPUs.*Cost.*1.5 per A100-80G", see(page, ".answer"))
+    assert re.search("on 2 A100-80G.*QLoRA", see(page, ".look:not(.answer)"))
 
 
 @pytest.mark.slow

@@ -168,7 +168,7 @@ def test_a_killed_worker_and_processes_without_topoplan(write, calls, tmp_path, 
         assert {calls().count(number) for number in stored if number < 150} == {1}
         assert table(run) == table(study.run(2, store=tmp_path / "local.db"))
         with monkeypatch.context() as patch:
-            patch.setitem(cluster.versions(), "highspy", "0.1")
+            patch.setitem(cluster_workers.versions(), "highspy", "0.1")
             with pytest.raises(pl.InputError, match=r"here it is 0\.1|cannot run the planner"):
                 study.run(cluster=address)
         with pytest.raises(pl.BackendError, match="was lost"):
