@@ -6,7 +6,8 @@ Plain reservations take SeQUeNCe's routes in the file's order, each with the few
 deliver its rate in a pilot run; all of these count as served. A run has about 100 pairs per demand,
 so a rate is known to about 10 %. Plain reservations can therefore pass with slightly too few
 memories, whereas a plan promises only 95 % of its predicted rate. Seeds 2000 to 2011 are held out:
-errors in the importer were found with seeds 1000 to 1011, which `FIRST_SEED=1000` selects.
+errors in the importer were found with seeds 1000 to 1011, which `FIRST_SEED=1000` selects. On
+those, release 0.4.0 gained less: it won on 2 networks and tied on 10.
 
 **Adapted simulator**, as in the export `sequence`. Each seed draws a meshed network of 5 to 8
 routers with 6 demands, gate noise and failing swaps, and 2 to 10 memories per router. Plans use the
