@@ -137,18 +137,29 @@ def deployed(instance: Any, result: pl.Result) -> tuple[Pins, int]:
         for table, rows in tables.items():
             (folder / table).write_text("\n".join(rows))
         pl.export(result, "frr-policy", folder / "r.txt", options={x: folder / x for x in tables})
-        pl.export(result, "nccl-env", folder / "nccl.sh")
         for file in folder.glob("r.*.load.conf"):
             entries = re.findall(r"VIA-V4-p(\d+)l(\d+) seq \d+ permit (.+)/32", file.read_text())
             for peer, lane, address in entries:
                 host = int(ipaddress.ip_address(address)) - int(FIRST_ADDRESS)
                 pins[unquote(file.name.split(".")[1]), host] = int(peer), int(lane)
-        (count,) = re.findall(r"export \w+_CONNECTION=(\d+)", (folder / "nccl.sh").read_text())
-    return pins, int(count)
+    return pins, exported_queue_pairs(result)
 
 
-def mean_time(instance: Any, pins: Pins, queue_pairs: int, samples: int = 2_000) -> float:
-    """Return the mean transfer time; a flow is divided equally among its working planes."""
+def exported_queue_pairs(result: pl.Result) -> int:
+    """Return the queue pairs per connection that the export `nccl-env` sets."""
+    with tempfile.TemporaryDirectory() as folder:
+        (file,) = pl.export(result, "nccl-env", Path(folder, "nccl.sh"))
+        (count,) = re.findall(r"export \w+_CONNECTION=(\d+)", file.read_text())
+    return int(count)
+
+
+def mean_time(
+    instance: Any, pins: Pins, queue_pairs: int, samples: int = 2_000, *, is_weighted: bool = False
+) -> float:
+    """Return the mean transfer time; a flow is divided equally among its working planes.
+
+    With `is_weighted`, a leaf hashes in proportion to each spine's bandwidth to the target leaf.
+    """
     rng = np.random.default_rng(1)
     planes = instance.topology.planes
     views = [_single_plane(instance, plane) for plane in range(planes.count if planes else 1)]
@@ -165,7 +176,7 @@ def mean_time(instance: Any, pins: Pins, queue_pairs: int, samples: int = 2_000)
         for plane, view in enumerate(views):
             stripes = replace(flows, size=flows.size * is_used[plane] / is_used.sum(axis=0))
             own = {(x.removeprefix(f"plane{plane}/"), nic): hop for (x, nic), hop in pins.items()}
-            links = _link_times(view.fabric, stripes, counts, own, samples, rng)
+            links = _link_times(view.fabric, stripes, counts, own, samples, rng, is_weighted)
             port = max(np.bincount(x + 1, stripes.size)[1:].max(initial=0) for x in flows.nics)
             times = np.maximum(times, links.clip(port * len(views) / view.fabric.nic))
         total += step.repeat * times.mean()
@@ -181,7 +192,13 @@ def _single_plane(instance: Any, plane: int) -> Any:
 
 
 def _link_times(
-    fabric: Any, flows: Any, counts: np.ndarray, pins: Pins, samples: int, rng: np.random.Generator
+    fabric: Any,
+    flows: Any,
+    counts: np.ndarray,
+    pins: Pins,
+    samples: int,
+    rng: np.random.Generator,
+    is_weighted: bool,
 ) -> np.ndarray:
     """Return the busiest link's time[sample], from multinomial draws at leaf and spine."""
     up, down = np.zeros((2, fabric.leaves, samples, *fabric.up.shape[1:]))
@@ -191,7 +208,12 @@ def _link_times(
         host = flows.target_host[flow]
         share = flows.size[flow] / counts[flow]
         uplinks = (fabric.up[source] > 0) & fabric.down[target].any(axis=1)[:, None]
-        chances = _chances(uplinks, pins.get((f"leaf{source}", host)))
+        weights = uplinks
+        if is_weighted:
+            # The working links to a spine have one rate here, so they share its bandwidth equally.
+            bandwidth = np.minimum(fabric.up[source].sum(axis=1), fabric.down[target].sum(axis=1))
+            weights = uplinks * (bandwidth / uplinks.sum(axis=1).clip(1))[:, None]
+        chances = _chances(weights, pins.get((f"leaf{source}", host)))
         sent = rng.multinomial(counts[flow], chances, samples).reshape(up[source].shape)
         up[source] += share * sent
         for spine in np.flatnonzero(sent.any(axis=(0, 2))):
@@ -202,9 +224,9 @@ def _link_times(
     return links.max(axis=(0, 2, 3))
 
 
-def _chances(works: np.ndarray, pinned: Any) -> np.ndarray:
-    """Return the probability of each next hop: the pinned one if it works, or else all alike."""
-    if pinned is not None and works[pinned]:
-        works = np.zeros_like(works)
-        works[pinned] = True
-    return works.ravel() / works.sum()
+def _chances(weights: np.ndarray, pinned: Any) -> np.ndarray:
+    """Return the probability of each next hop: the pinned one if it works, or else by weight."""
+    if pinned is not None and weights[pinned]:
+        weights = np.zeros_like(weights)
+        weights[pinned] = 1
+    return weights.ravel() / weights.sum()

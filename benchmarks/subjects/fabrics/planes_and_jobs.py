@@ -10,7 +10,7 @@ import numpy as np
 
 import planner as pl
 from benchmarks.subjects.fabrics.partial_pinning import distribution
-from benchmarks.support.hashing import deployed, mean_time, seeded_planes
+from benchmarks.support.hashing import deployed, exported_queue_pairs, mean_time, seeded_planes
 
 SEEDS = range(100, 160)
 SAMPLES = 500
@@ -23,11 +23,12 @@ def ratios(seed: int) -> dict[str, float]:
     tuned = pl.solve(instance, "ecmp_tuned")
     pins, queue_pairs = deployed(instance, result)
     planned = mean_time(instance, pins, queue_pairs, SAMPLES)
-    hashed = mean_time(instance, *deployed(instance, tuned), SAMPLES)
+    is_weighted = "bandwidth-weighted" in tuned.headline
+    hashed = mean_time(instance, {}, exported_queue_pairs(tuned), SAMPLES, is_weighted=is_weighted)
     baseline = result.performance.baseline
     advised = planned
     if baseline is not None and baseline.is_advised:
-        advised = mean_time(instance, {}, queue_pairs, SAMPLES)
+        advised = mean_time(instance, {}, queue_pairs, SAMPLES, is_weighted=is_weighted)
     quoted = tuned.value if baseline is None else baseline.objective
     jobs = np.divide(*(each.metrics.get("job_times", each.value) for each in (result, tuned)))
     return {
