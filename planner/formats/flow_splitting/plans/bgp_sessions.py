@@ -29,6 +29,7 @@ from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import uses_ecmp
+from planner.models.flow_splitting.plans.hashing import all_hashed
 from planner.models.flow_splitting.plans.listing import FabricPlan
 from planner.models.flow_splitting.plans.next_hops import NextHops, next_hops
 from planner.results.result import Result
@@ -40,6 +41,10 @@ SHARED_ADDRESS = (
     "The ports of a NIC share one address, so the spines of joined planes hash over them, which is "
     "slower than predicted. Give each port, such as `{port}`, its own address, or solve with "
     "`planes.striped: false`."
+)
+NO_WEIGHTS = (
+    "These files only clear the routes of an earlier plan. The predicted time also needs ECMP "
+    "weights by link bandwidth, which you must configure yourself."
 )
 
 
@@ -58,6 +63,8 @@ def checked_hops(result: Result, instance: FlowSplitting) -> NextHops:
     The hops are two parallel arrays: traffic for `target[i]` leaves a switch on `link[i]`.
     """
     plan = result.plan
+    if _is_weighted_ecmp(result):
+        plan = all_hashed(instance.view, queue_pairs=1)  # Its own paths are only a random sample.
     hosts = Labels(instance).hosts
     if instance.is_infiniband:
         raise CapabilityError("InfiniBand has no BGP; order the ranks with `rank_placement`")
@@ -76,6 +83,11 @@ def checked_hops(result: Result, instance: FlowSplitting) -> NextHops:
         message = f"a switch has two next hops for `{hosts[hops.target[hops.conflicts[0]]]}`"
         raise CapabilityError(f"{message}; solve with `--set workload.routes=per_target_or_ecmp`")
     return hops
+
+
+def _is_weighted_ecmp(result: Result) -> bool:
+    """Return whether the result is bandwidth-weighted ECMP, which pins no flow."""
+    return result.method == "ecmp" and bool(result.provenance.options.get("weighted"))
 
 
 def pins_by_switch(
@@ -125,6 +137,9 @@ def pins_by_switch(
 
 def _predicted_times(result: Result, instance: FlowSplitting) -> list[str]:
     """Return the lines on the time of a feasible plan, also after the failure of a link."""
+    if _is_weighted_ecmp(result):
+        return [NO_WEIGHTS]
+
     # `is_extended` means that the user has added constraints to the model. ECMP would ignore them,
     # so it is then not compared.
     plan = cast("FabricPlan", result.plan)
