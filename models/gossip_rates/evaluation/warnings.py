@@ -126,11 +126,15 @@ def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
 
     slowest_edge = np.where(is_slow, seconds, 0.0).argmax()
     (name,) = edge_names(instance, np.array([slowest_edge]))
-    faster_round = readable(float(seconds[view.usable & ~is_slow].max()), DURATION)
     round_seconds = float(view.duration[0])  # In rounds, every exchange has the same duration.
+    # Links that are nearly as slow must go too, or the rounds would hardly be shorter.
+    is_kept = view.usable & ~is_slow & (min(SLOWDOWNS) * seconds <= round_seconds)
+    faster_round = readable(float(seconds[is_kept].max()), DURATION)
     message = (
         f"Every round lasts {readable(round_seconds, DURATION)} because of {name}. "
-        f"Links of up to {faster_round} connect the network: try `max_rate: 0` on the slower ones."
+        f"Links of up to {faster_round} connect the network. "
+        "`max_rate: 0` on slower ones shortens the rounds, but more rounds may then be needed, so "
+        "compare the times to agree."
     )
     yield PlanWarning(code="gossip-slow-round", field="budget.matching", message=message)
 

@@ -69,8 +69,10 @@ def _budgets(fields: Fields, view: NetworkView) -> Iterator[str]:
     # then listed among the assumptions instead.
     if view.total and fields._is_written("budget.total"):
         yield _total(view)
-    if budget.node:
-        yield f"{_exchanges(budget.node)} at a time per worker"
+    if budget.node and view.concurrency is not None:
+        least, most = view.concurrency.min(), view.concurrency.max()
+        exchanges = _exchanges(most) if least == most else f"{least:,g} to {most:,g} exchanges"
+        yield f"{exchanges} at a time per worker"
     if budget.link:
         yield "1 exchange at a time per link"
     if budget.bandwidth:

@@ -73,6 +73,10 @@ _WAITING = (
     "workers wait for the end of each slot. Solve with `budget.matching: true` for rounds that run "
     "as planned"
 )
+_UNEQUAL = (
+    "workers wait for the slowest link of each slot. To let them exchange asynchronously, export "
+    "`peer-probabilities`"
+)
 _RANDOM = "The plan's time is guaranteed only for exchanges that are drawn at random."
 
 
@@ -200,8 +204,12 @@ def _warn_of_slow_mixing(
 
     promised = result.metrics.get("lambda_2")
     if isinstance(promised, float) and connectivity < LOCKSTEP_SHARE * promised:
-        # With `is_matching`, the plan itself runs in rounds, so only rounding can slow it down.
-        cause = _ROUNDED if view.is_matching else _WAITING
+        if view.is_matching:  # The plan itself runs in rounds, so only rounding can slow it down.
+            cause = _ROUNDED
+        elif len(set(view.duration[view.usable].tolist())) > 1:
+            cause = _UNEQUAL  # Planned rounds would all last as long as the slowest link needs.
+        else:
+            cause = _WAITING
         note(
             f"In lockstep the algebraic connectivity is {connectivity:.3g} instead of the plan's "
             f"{promised:.3g}, as {cause}."

@@ -25,7 +25,7 @@ from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import GossipPlan, RatesPlan
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate
 from planner.models.gossip_rates.proofs.check import with_bound
-from planner.models.gossip_rates.view import NetworkView
+from planner.models.gossip_rates.view import NetworkView, exchange_times
 from planner.solvers.contract import Answer, Run
 from planner.solvers.gossip_rates.baselines.mixing_bound import mixing_certificate
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
@@ -35,7 +35,10 @@ from planner.solvers.gossip_rates.common.limits import (
     scale_to_limits,
     uniform_calls_plan,
 )
-from planner.solvers.gossip_rates.common.matchings.edge_colouring import equal_rounds
+from planner.solvers.gossip_rates.common.matchings.edge_colouring import (
+    equal_rounds,
+    shortest_equal_rounds,
+)
 from planner.solvers.gossip_rates.common.refusals import (
     refuses_clocks,
     refuses_objective,
@@ -51,6 +54,7 @@ from planner.solvers.gossip_rates.common.synchronous import (
 from planner.solvers.gossip_rates.common.with_view import with_view
 from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.large import unfolding
+from planner.solvers.gossip_rates.search.rounds.cycle import can_replay
 from planner.solvers.gossip_rates.search.symmetric import closed_forms
 
 NEWTON_EDGES = 1_500
@@ -90,6 +94,9 @@ def uniform(instance: GossipRates, run: Run) -> Answer:
         return infeasible
     view = instance.view
     plan = equal_plan(view)
+    if view.is_matching and can_replay(instance):
+        # The answer compares such rounds in a replay, where each round has its own length.
+        plan = shortest_equal_rounds(view, exchange_times(instance))
 
     # This method is the fallback of `auto`, so it needs a bound at any size. The first certificate
     # is only computed for small graphs; the second needs just shortest paths.

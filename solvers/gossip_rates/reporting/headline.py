@@ -25,9 +25,10 @@ from planner.models.gossip_rates.evaluation.warnings import faster_all_reduce, o
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
+from planner.models.gossip_rates.view import exchange_times
 from planner.solvers.formulation import ADDED, EXTENDED
 from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_plan
-from planner.solvers.gossip_rates.common.matchings.edge_colouring import equal_rounds
+from planner.solvers.gossip_rates.common.matchings.edge_colouring import shortest_equal_rounds
 from planner.solvers.gossip_rates.reporting.links import (
     dropped_rows,
     links_in_use,
@@ -179,7 +180,7 @@ def _rates_headline(
         gain=gain,
         scope_note=_scope_note(outcome.bound_scope),
         details=[*dropped, *unused_rows(view, plan)],
-        exports=["gossip-schedule"] if advises_greedy else None,
+        exports=["gossip-schedule"] if advises_greedy or view.is_matching else None,
         export_options={"pairs": "greedy"} if advises_greedy else {},
     )
 
@@ -202,7 +203,7 @@ def _rounds_headline(
 
 def _replayed_headline(instance: GossipRates, plan: MatchingPlan, parts: Headline) -> Headline:
     """Return `parts` with the plan and uniform rates compared in replays of their exports."""
-    uniform = equal_rounds(instance.view)
+    uniform = shortest_equal_rounds(instance.view, exchange_times(instance))
     if evaluate(instance, uniform).violations:
         return parts
     plan_time = cycle.replayed_time(instance, cycle.slots_by_share(plan))

@@ -9,6 +9,7 @@ import pytest
 from repeats import repeated
 
 import planner as pl
+from planner.results.performance import headline_parts
 from planner.solvers.gossip_rates.search.rounds import cycle
 
 ROUNDS = {"problem": "gossip_rates", "objective": "fastest_mixing", "budget": {"matching": True}}
@@ -88,3 +89,51 @@ def test_without_a_replay_the_gain_is_for_random_matchings(monkeypatch, tmp_path
     assert "if matchings are drawn at random, the workers agree" in result.headline
     pl.export(result, "gossip-schedule", tmp_path / "slots.csv")
     assert "too large to replay" in caplog.text
+
+
+def regions(seed):
+    """Return cliques of five on a ring of slow links, each of which has two workers to itself."""
+    rng = random.Random(seed)
+    count = rng.randint(3, 5)
+    edges = [(a, b, 0.01) for a, b in nx.caveman_graph(count, 5).edges]
+    for region in range(count):
+        following = (region + 1) % count
+        edges += [(5 * region + port, 5 * following + 2 + port, 1.0) for port in (0, 1)]
+    rng.shuffle(edges)
+    graph = nx.Graph()
+    graph.add_weighted_edges_from(edges, "seconds")
+    return graph
+
+
+@repeated("seed", range(20), quick=1, in_ci=5)
+def test_uniform_rates_cross_all_slow_links_in_one_round(seed, tmp_path):
+    """A clique of five needs five rounds, and the slow links form one matching."""
+    result = pl.solve(question(regions(seed)), "uniform")
+    (file,) = pl.export(result, "gossip-schedule", tmp_path / "slots.json", options={"length": 6})
+    schedule = json.loads(file.read_bytes())
+    crossing = [{int(a[1:]) // 5 != int(b[1:]) // 5 for a, b in slot} for slot in schedule["slots"]]
+    assert crossing == [{False}] * 5 + [{True}]
+    assert set(schedule["times"]) == {1}
+
+
+@repeated("seed", range(20), quick=0, in_ci=3)
+def test_rounds_between_regions_have_no_noise_and_a_fair_baseline(seed, tmp_path):
+    graph = regions(seed)
+    result = pl.solve(question(graph))
+    assert result.plan.share.min() > 1e-8
+
+    uniform = run_export(pl.solve(question(graph), "uniform"), graph, tmp_path)
+    assert result.performance.gain == pytest.approx(uniform / run_export(result, graph, tmp_path))
+
+
+def test_rounds_under_a_budget_are_exported_as_a_schedule():
+    budget = {"matching": True, "total": 0.5}
+    result = pl.solve(ROUNDS | {"topology": nx.cycle_graph(4), "budget": budget})
+    assert headline_parts(result).exports == ["gossip-schedule"]
+
+
+def test_rounds_are_not_advised_for_links_of_unequal_speed(tmp_path, caplog):
+    result = pl.solve(question(racks(2)) | {"budget": {"node": 1}})
+    pl.export(result, "gossip-schedule", tmp_path / "slots.json")
+    assert "slowest link of each slot" in caplog.text
+    assert "budget.matching" not in caplog.text

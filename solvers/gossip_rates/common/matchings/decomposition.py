@@ -37,6 +37,8 @@ PEEL_EVERY = 20
 gain little on large networks, but only pricing proves that the total share is minimal."""
 NEGLIGIBLE_SHARE = 1e-10
 """A smaller share of the rounds is a rounding error of the LP, and is set to zero."""
+NEGLIGIBLE_FRACTION = 1e-6
+"""So is a share that supplies less than this fraction of the demand of each of its edges."""
 
 POLISH_TOLERANCE = 1e-6
 """Excess of the total share over 1 up to which it counts as rounding."""
@@ -99,7 +101,8 @@ def decompose_rates(
     # suits only a schedule that nearly fits.
     if share.sum() <= 1 + POLISH_TOLERANCE:
         share = _polished(matchings, share, support, demand[support], min_demand)
-    share[share < NEGLIGIBLE_SHARE] = 0.0
+    least_demand = np.array([demand[matching].min(initial=1.0) for matching in matchings])
+    share[share < np.maximum(NEGLIGIBLE_SHARE, NEGLIGIBLE_FRACTION * least_demand)] = 0.0
 
     # The single edges cover any rounding shortfall of a minimum rate.
     shortfall = min_demand - _membership(matchings, support) @ share

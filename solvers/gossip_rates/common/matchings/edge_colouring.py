@@ -10,6 +10,7 @@ import itertools
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.evaluation.slow_links import subgraph
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.common.limits import max_scale
@@ -177,6 +178,30 @@ def matching_plan(view: NetworkView, colour: IntArray, share: FloatArray) -> Mat
 
 def equal_rounds(view: NetworkView) -> MatchingPlan:
     """Return an edge colouring as rounds that all get the same share."""
-    colour = colours_of(view)
+    return _equal_shares(view, colours_of(view))
+
+
+def shortest_equal_rounds(view: NetworkView, seconds: FloatArray) -> MatchingPlan:
+    """Return equal rounds with a short cycle, if an exchange on edge e takes `seconds[e]`.
+
+    A round lasts as long as its slowest exchange, so it can pay to give the slow edges colours of
+    their own, as in hierarchical averaging. The time from which an edge is slow is halved in turn.
+    """
+    colourings = [colours_of(view)]
+    is_fast = view.usable & (seconds < seconds[view.usable].max() / 2)
+    while is_fast.any():
+        fast_colour = colours_of(subgraph(view, dropped=~is_fast))
+        slow_colour = colours_of(subgraph(view, dropped=is_fast))
+        first_slow = fast_colour.max() + 1
+        colourings.append(np.where(slow_colour >= 0, first_slow + slow_colour, fast_colour))
+        is_fast &= seconds < seconds[is_fast].max() / 2
+
+    def cycle_time(colour: IntArray) -> float:
+        return sum(float(seconds[colour == k].max()) for k in range(colour.max() + 1))
+
+    return _equal_shares(view, min(colourings, key=cycle_time))
+
+
+def _equal_shares(view: NetworkView, colour: IntArray) -> MatchingPlan:
     count = int(colour.max()) + 1
     return matching_plan(view, colour, np.full(count, 1 / count))
