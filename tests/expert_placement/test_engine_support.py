@@ -23,9 +23,9 @@ from planner.solvers.headline import Outcome
 def planned(make):
     """Return a function that places a model of the catalog in index order."""
 
-    def plan(name, gpus=8, extra_slots=1, bytes_per_weight=2, **fields):
+    def plan(name, gpus=8, extra_slots=1, bytes_per_weight=2, tokens=None, **fields):
         sizes = named_sizes(name)
-        workload = {"loads": [[1] * sizes["experts"]] * sizes["layers"]}
+        workload = {"loads": [[1] * sizes["experts"]] * sizes["layers"], "tokens_per_pass": tokens}
         fields |= {"model": {"name": name, "bytes_per_weight": bytes_per_weight}}
         topology = {"gpus": gpus, "nodes": max(1, gpus // 8)}
         instance = make(topology, workload, limits={"extra_slots": extra_slots}, **fields)
@@ -160,6 +160,15 @@ def test_vllm_gets_no_archive_for_a_model_that_it_would_not_start(planned, tmp_p
         pl.export(result, "vllm", tmp_path / "map.npz")
     assert "vllm" not in [kind.name for kind in pl.applicable_exports(result)]
     assert pl.export(result, "vllm", tmp_path / "list.json")
+
+
+@pytest.mark.parametrize(
+    ("gpus", "tokens", "chunks"),
+    [(8, 8192, []), (8, 16000, ["16128"]), (32, 512, ["8192"]), (32, 131072, ["131072"])],
+)
+def test_the_prefill_chunk_holds_the_planned_pass(printed, gpus, tokens, chunks):
+    flags, _ = printed("deepseek-r1", gpus, tokens=tokens)
+    assert re.findall(r"--chunked-prefill-size (\d+)", flags) == chunks
 
 
 def test_128_heads_on_72_gpus_need_data_parallel_attention(printed):

@@ -67,8 +67,12 @@ def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
     # An all-to-all backend overwrites the EP size with the TP size; the nodes decide what is near.
     flags += [f"--tp-size {view.gpus}", f"--nnodes {view.nodes}"]
     # Only for the `TP_SIZES` are the heads and dense layers of every model known to divide.
+    attention_ranks = 1
     if view.gpus not in TP_SIZES:
-        flags += _data_parallel_flags(view.gpus, family)
+        # Each GPU gets whole attention, dense and output layers.
+        attention_ranks = view.gpus
+        flags += [f"--attn-dp-size {view.gpus}", family.dense_flags, "--enable-dp-lm-head"]
+    flags += _chunk_flags(view.fields.workload.tokens_per_pass or 0, attention_ranks)
 
     backends = {"deepep": family.has_deepep, "none": not needs_deepep}
     return Launch(
@@ -78,14 +82,12 @@ def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
     )
 
 
-def _data_parallel_flags(gpus: int, family: Family) -> list[str]:
-    """Return the flags that give each GPU whole attention, dense and output layers."""
-    # The ranks share the prefill chunk, and each part must consist of whole pages.
-    step = gpus * LARGEST_PAGE
-    chunk = math.ceil(PREFILL_CHUNK / step) * step
-    return [
-        f"--attn-dp-size {gpus}",
-        family.dense_flags,
-        "--enable-dp-lm-head",
-        f"--chunked-prefill-size {chunk}",
-    ]
+def _chunk_flags(pass_tokens: int, attention_ranks: int) -> list[str]:
+    """Return the flag for a prefill chunk that holds the planned pass, unless the default does."""
+    if attention_ranks == 1 and pass_tokens <= PREFILL_CHUNK:
+        return []
+
+    # The data-parallel ranks share the chunk, and each part must consist of whole pages.
+    step = attention_ranks * LARGEST_PAGE
+    chunk = math.ceil(max(PREFILL_CHUNK, pass_tokens) / step) * step
+    return [f"--chunked-prefill-size {chunk}"]

@@ -29,7 +29,7 @@ from planner.solvers.expert_placement.reporting.rivals import (
     CONTIGUOUS,
     CURRENT,
     Rival,
-    engine_eplb,
+    eplb_variants,
     is_within_noise,
     rivals,
     score,
@@ -209,15 +209,17 @@ def _eplb_notes(view: View, rival: Rival) -> list[str]:
 
 
 def _single_step_remark(view: View, test_view: View, outcome: Outcome) -> str:
-    """Return the gain over EPLB on all steps if the trial has only one held-out step."""
+    """Return the gain over the best EPLB on all steps if the trial has only one held-out step."""
     if view.trial is None or test_view.evaluation is None or test_view.evaluation.step_count > 1:
         return ""
 
     # That step may hold a kind of traffic that the saved plan has seen, but the trial plan has not.
-    eplb = engine_eplb(view)
-    eplb_balance = step_balance(view, eplb.placed, eplb.shares)
+    eplb_balance, name = min(
+        (step_balance(view, rival.placed, rival.shares), rival.baseline.name)
+        for rival in eplb_variants(view)
+    )
     change = versus(outcome.metrics["step_balance"], eplb_balance)
-    return f"One step is a noisy test. Over all steps, the peak load is {change} EPLB's."
+    return f"One step is a noisy test. Over all steps, the peak load is {change} {name}'s."
 
 
 def _trial_row(view: View, test_view: View, outcome: Outcome) -> Iterator[tuple[str, str]]:

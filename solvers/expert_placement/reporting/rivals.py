@@ -68,13 +68,18 @@ def rivals(view: View, test_view: View, method: str) -> Iterator[Rival]:
         yield Rival(CONTIGUOUS, placed, shares_of(view, placed))
         return
 
-    yield engine_eplb(test_view)
+    yield from eplb_variants(test_view)
+
+
+def eplb_variants(view: View) -> Iterator[Rival]:
+    """Yield the engine's EPLB, and global EPLB where that differs and the plan is as free."""
+    yield engine_eplb(view)
 
     # `view.groups` is the number of groups that the plan must keep on one node each, or 0.
     plan_must_keep_groups = view.groups > 0
     # If the engine's EPLB keeps groups on nodes but the plan need not, give EPLB that freedom too.
     if _engine_is_hierarchical(view) and not plan_must_keep_groups:
-        placed = eplb_placement(test_view, test_view.profile.loads)
+        placed = eplb_placement(view, view.profile.loads)
         yield Rival(Baseline(name="global EPLB"), placed, None)
 
 

@@ -170,6 +170,16 @@ def test_the_current_placement_is_listed_even_behind_two_other_baselines(make):
     assert dict(pl.explain(result).details)["baselines"].startswith("global EPLB")
 
 
+def test_the_gain_over_all_steps_is_against_the_best_eplb(make):
+    """Groups on nodes peak at 150 tokens; the plan and global EPLB both peak at 91."""
+    loads = {"loads": [[[90, 80, 70, 60, 1, 2, 3, 4]]] * 2}
+    instance = make({"gpus": 4, "nodes": 2}, loads, model={"groups": 2}, objective="step_load")
+    rows = [[0, 4, 1, 5, 2, 6, 3, 7]]
+    remark = below_table(judged(instance, rows, trial=rows))
+    assert remark.endswith("global EPLB's.")
+    assert "lower" not in remark
+
+
 def test_the_sentence_says_that_a_better_eplb_violates_a_limit(make):
     pins = {"expert_0": "gpu_0", "expert_1": "gpu_0"}
     result = judged(make(2, {"loads": [[100, 80, 20, 10]]}, pin=pins), [[0, 1, 2, 3]])
