@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from planner.models.base.artefacts import Plan
+from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.instance import Instance
 from planner.models.base.performance import Condition, Figure
 
@@ -52,6 +52,8 @@ class Outcome:
     """The bound on the optimum, if there is one."""
     bound_scope: str | None = None
     """The class of plans for which the bound holds, if not all plans."""
+    certificate: Certificate | None = None
+    """The proof of the verified bound, if there is one."""
     options: Mapping[str, Any] = field(default_factory=dict)
     """The options of the run; their entry `method` is the method or scheme that the user named."""
 

@@ -1,6 +1,9 @@
 """WANs: the least excess traffic and latency at the least utilisation, and the baseline."""
 
+import csv
+import itertools
 import re
+from collections import Counter
 
 import networkx as nx
 import numpy as np
@@ -167,10 +170,39 @@ def test_only_the_link_that_no_routing_relieves_is_to_be_upgraded(splitting):
     assert result.value == pytest.approx(2)
     assert result.metrics["excess_traffic"] == pytest.approx(10e9 / 8)
     verdict = "The demands do not fit" + (
-        " if each must take a single path" if splitting == "whole" else ""
+        ", even on several paths each" if splitting == "whole" else ""
     )
     assert result.headline == f"{verdict}: the plan needs more capacity on `c`-`spur`."
     assert "20 Gbit/s" in result.warnings[0].message
+
+
+def test_single_paths_are_blamed_only_if_splitting_may_help():
+    """Two paths carry 180 Gbit/s together, whereas the bridge carries 10 however it is reached."""
+    result = pl.solve(wan(DETOUR, [("a", "c", 150)], "whole"))
+    assert result.headline.startswith("The demands do not fit if each must take a single path:")
+
+    bridge = [("a", "b", 100, 0), ("b", "c", 10, 0), ("c", "d", 100, 0)]
+    result = pl.solve(wan(bridge, [("a", "d", 7), ("b", "d", 8)], "whole"))
+    assert result.headline.startswith("The demands do not fit, even on several paths each:")
+
+
+@pytest.mark.parametrize("kind", ["plan-csv", "qp-table"])
+@repeated("seed", range(20), quick=1, in_ci=4)
+def test_the_exported_paths_and_lanes_give_the_planned_utilisation(seed, kind, tmp_path):
+    rng = np.random.default_rng(seed)
+    rates = {pair: rng.choice([10, 40, 100], 2).tolist() for pair in ("ab", "bc", "cd", "ad")}
+    links = [(*pair, rate, 0) for pair, bundle in rates.items() for rate in bundle]
+    demands = [(*rng.permutation(list("abcd"))[:2].tolist(), rng.integers(5, 30)) for _ in range(6)]
+    result = pl.solve(wan(links, demands, "whole" if seed % 2 else "free"))
+
+    (file,) = pl.export(result, kind, tmp_path / "paths.csv")
+    utilisation = Counter()
+    for row in csv.DictReader(file.read_text().splitlines()):
+        hops = itertools.pairwise(row["path"].split(">"))
+        for hop, lane in zip(hops, row["lanes"].split(">"), strict=True):
+            rate = rates["".join(sorted(hop))][int(lane)] * 1e9 / 8
+            utilisation[hop, lane] += float(row["bytes_per_second"]) / rate
+    assert max(utilisation.values()) == pytest.approx(result.value)
 
 
 def test_an_overloaded_routing_does_not_blame_demands_that_fit():

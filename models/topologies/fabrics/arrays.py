@@ -7,6 +7,7 @@ Planes are *joined* if they share their spines and core switches, and otherwise 
 """
 
 import functools
+from collections import Counter
 from dataclasses import dataclass
 
 import numpy as np
@@ -127,6 +128,15 @@ class ArcNetwork:
     """Rate[arc]."""
     latency: FloatArray
     """Seconds[arc]."""
+
+    def lanes(self) -> list[int]:
+        """Return each arc's index among the parallel arcs with the same tail and head."""
+        seen: Counter[tuple[int, int]] = Counter()
+        lanes = []
+        for ends in zip(self.tail.tolist(), self.head.tolist(), strict=True):
+            lanes.append(seen[ends])
+            seen[ends] += 1
+        return lanes
 
 
 def compile_fabric(topology: LeafSpine) -> Fabric:

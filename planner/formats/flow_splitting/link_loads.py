@@ -11,7 +11,6 @@ repeat load and rate in the units of their headers. A normalised instance has no
 #     step,from,to,lane,load,rate,load_over_rate
 #     0,leaf0,spine0,0,3.0,2.0,1.5
 
-from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -110,10 +109,9 @@ def _arc_rows(
         raise CapabilityError("this is a plan for a graph, and the instance a leaf-spine fabric")
 
     node_names = Labels(instance).ends
+    lanes = network.lanes()
     for step in range(len(instance.view.steps)):
-        parallel_arcs: Counter[tuple[int, int]] = Counter()
         for arc, load in enumerate(arc_loads(instance.view, plan, step).tolist()):
             tail, head = int(network.tail[arc]), int(network.head[arc])
-            lane = parallel_arcs[tail, head]
-            parallel_arcs[tail, head] += 1
+            lane = lanes[arc]
             yield step, node_names[tail], node_names[head], lane, load, float(network.rate[arc])

@@ -3,6 +3,9 @@
 Aggregated plans are expanded flow by flow, with the same splits as in the evaluation. A rule
 that covers billions of flows is too large to expand; export it as `plan-json`. A hashed flow has
 one line per queue pair, with `ECMP` in place of the spine.
+
+Where a graph or a two-tier fabric has parallel links, the further column `lanes` says which one
+each hop takes, as in `0>1`. The working links between two nodes count from 0, as in `link-loads`.
 """
 
 # For a flow that is split over two spines:
@@ -36,21 +39,23 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
 
     Traffic that stays below its leaf takes no path and has no line.
     """
-    from planner.formats.flow_splitting.plans.rows import size_column, traffic_rows
+    from planner.formats.flow_splitting.plans.rows import (
+        PartRow,
+        has_parallel_links,
+        size_column,
+        traffic_rows,
+    )
 
     rows = traffic_rows(instance, result.plan)
-    head = ("step", "flow", "name", "part", size_column(instance), "from", "to", "path")
-    cells = (
-        (
-            row.step,
-            row.flow,
-            row.name,
-            row.part,
-            row.size,
-            row.source,
-            row.target,
-            ">".join(row.path),
-        )
-        for row in rows
-    )
-    return write_csv(path, head, cells)
+    head = ["step", "flow", "name", "part", size_column(instance), "from", "to", "path"]
+    has_lanes = has_parallel_links(instance)
+    if has_lanes:
+        head.append("lanes")
+
+    def cells(row: PartRow) -> list[object]:
+        route = [">".join(row.path)]
+        if has_lanes:
+            route.append(">".join(map(str, row.lanes)))
+        return [row.step, row.flow, row.name, row.part, row.size, row.source, row.target, *route]
+
+    return write_csv(path, head, map(cells, rows))

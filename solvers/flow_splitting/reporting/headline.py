@@ -185,7 +185,7 @@ def _on_graph(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Head
     if demands_are_rates and outcome.value > FULL_UTILISATION:
         # Name the overloaded links, with the rate that each would need.
         assert isinstance(plan, GraphPlan)
-        summary = with_upgrades(instance, plan, summary, outcome.bound)
+        summary = with_upgrades(instance, plan, summary, outcome)
     return replace(
         summary, refined=lambda: replace(summary, baselines=wan_baselines(instance.view))
     )

@@ -13,19 +13,20 @@ from planner.models.flow_splitting.evaluation.warnings import (
 )
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import GraphPlan
+from planner.models.flow_splitting.proofs.certificate import ArcMetricProof, BoundsCertificate
+from planner.models.flow_splitting.proofs.degree import degree_bound
 from planner.solvers.flow_splitting.search.graph.paths_plan import arc_loads
-from planner.solvers.headline import Headline, joined
+from planner.solvers.headline import Headline, Outcome, joined
 
 MAX_NAMED_LINKS = 2
 """Overloaded links that the sentence names."""
 
 
 def with_upgrades(
-    instance: FlowSplitting, plan: GraphPlan, summary: Headline, bound: float | None
+    instance: FlowSplitting, plan: GraphPlan, summary: Headline, outcome: Outcome
 ) -> Headline:
     """Return the headline of a plan that overloads links, with the rate that each one needs.
 
-    `bound` is the lower bound on the utilisation. If it exceeds 100 %, no routing fits the demands.
     The new rates are `Aside` rows, which only `planner explain` shows.
     """
     network = instance.view.network
@@ -45,10 +46,7 @@ def with_upgrades(
     if len(links) > len(listed):
         named.append(counted(len(links) - len(listed), "other link"))
 
-    decision = "This routing overloads the network"
-    if (bound or 0.0) > FULL_UTILISATION:
-        unsplit = " if each must take a single path" if instance.view.splitting == "whole" else ""
-        decision = f"The demands do not fit{unsplit}"
+    decision = _verdict(instance, outcome)
     reason = f"the plan needs more capacity on {joined(named)}"
 
     rows: list[tuple[str, str]] = []
@@ -62,3 +60,23 @@ def with_upgrades(
         reuse = "Keep this routing by solving with `--previous` and this result."
         rows.append(("after upgrading", Aside(reuse)))
     return replace(summary, decision=decision, reason=reason, details=[*summary.details, *rows])
+
+
+def _verdict(instance: FlowSplitting, outcome: Outcome) -> str:
+    """Return whether this routing or the demands cause the overload, as far as that is proved."""
+    if (outcome.bound or 0.0) <= FULL_UTILISATION:
+        return "This routing overloads the network"
+    if instance.view.splitting != "whole":
+        return "The demands do not fit"
+    if _splittable_bound(instance, outcome) > FULL_UTILISATION:
+        return "The demands do not fit, even on several paths each"
+    return "The demands do not fit if each must take a single path"
+
+
+def _splittable_bound(instance: FlowSplitting, outcome: Outcome) -> float:
+    """Return a lower bound on the utilisation that also holds if the demands are split."""
+    bounds = [degree_bound(instance.view, step) for step in instance.view.steps]
+    if isinstance(outcome.certificate, BoundsCertificate):
+        proofs = outcome.certificate.steps
+        bounds += [proof.value for proof in proofs if isinstance(proof, ArcMetricProof)]
+    return max(bounds)

@@ -19,7 +19,12 @@ from planner.formats.csv_file import write_csv
 from planner.formats.flow_splitting.plans.addresses import Address, addressed_names, read_addresses
 from planner.formats.flow_splitting.plans.crc_ports import crc_ports
 from planner.formats.flow_splitting.plans.probes import Probes
-from planner.formats.flow_splitting.plans.rows import PartRow, queue_pairs, size_column
+from planner.formats.flow_splitting.plans.rows import (
+    PartRow,
+    has_parallel_links,
+    queue_pairs,
+    size_column,
+)
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
@@ -44,6 +49,8 @@ def write_qp_table(
     columns = ["leaf", "spine", "target_leaf"] if is_plain_leaf_spine else ["path"]
     if fabric is not None:
         columns += ["up_lane", "down_lane"]
+    elif has_parallel_links(instance):
+        columns.append("lanes")
     if base_port is not None:
         columns.append("udp_source_port")
 
@@ -51,6 +58,8 @@ def write_qp_table(
         values: list[object] = [*row.path] if is_plain_leaf_spine else [">".join(row.path)]
         if fabric is not None:
             values += row.lanes
+        elif "lanes" in columns:
+            values.append(">".join(map(str, row.lanes)))
         if base_port is not None:
             # `path_number` is the index of the leaf's uplink.
             values.append(base_port + row.path_number)

@@ -55,8 +55,8 @@ class PartRow(NamedTuple):
     """Names of the leaf, spine and leaf, or of every node."""
     path_number: int
     """The uplink of the leaf, as spine * lanes + lane; on a graph, the same as `part`."""
-    lanes: tuple[int, int]
-    """Which of the parallel links are taken up and down."""
+    lanes: tuple[int, ...]
+    """Which of the parallel links are taken: up and down, or at each hop on a graph."""
     core: int = 0
     """The index of the core switch among those above the spine; 0 on two tiers."""
     route: int = 0
@@ -119,6 +119,14 @@ def size_column(instance: FlowSplitting) -> str:
     if instance.is_normalised:
         return "amount"
     return "bytes_per_second" if instance.workload.is_steady else "bytes"
+
+
+def has_parallel_links(instance: FlowSplitting) -> bool:
+    """Return whether several links join two nodes of a graph or of a two-tier fabric."""
+    fabric, network = instance.view.fabric, instance.view.network
+    if fabric is not None:
+        return fabric.lanes > 1 and not fabric.is_tiered
+    return network is not None and any(network.lanes())
 
 
 def _all_steps(
@@ -189,13 +197,13 @@ def _ecmp_rows(instance: FlowSplitting, step: int, routing: Forwarding) -> Itera
     # `routing.hashed` lists these flows, and `routing.subflows` the queue pairs of each.
     queue_pair_counts = dict(zip(routing.hashed.tolist(), routing.subflows.tolist(), strict=True))
     for row in _fabric_rows(instance, step, unsplit):
-        count = 1
-        path = row.path
-        if row.flow in queue_pair_counts:
-            count = queue_pair_counts[row.flow]
-            path = (row.path[0], HASHED_NAME, row.path[-1])
+        if row.flow not in queue_pair_counts:
+            yield row
+            continue
+        count = queue_pair_counts[row.flow]
+        path = (row.path[0], HASHED_NAME, row.path[-1])
         for part in range(count):
-            yield row._replace(part=part, size=row.size / count, path=path)
+            yield row._replace(part=part, size=row.size / count, path=path, lanes=())
 
 
 def _graph_rows(instance: FlowSplitting, step: int, subflows: list[PathPart]) -> Iterator[PartRow]:
@@ -204,6 +212,7 @@ def _graph_rows(instance: FlowSplitting, step: int, subflows: list[PathPart]) ->
     assert network is not None
     flows = instance.view.steps[step].flows
     labels = Labels(instance)
+    lanes = network.lanes()
 
     for flow, subflows_of_flow in itertools.groupby(subflows, key=lambda subflow: subflow.flow):
         for part, subflow in enumerate(subflows_of_flow):
@@ -221,7 +230,7 @@ def _graph_rows(instance: FlowSplitting, step: int, subflows: list[PathPart]) ->
                 target=_end_name(flows.target_host[flow], labels.hosts, path[-1]),
                 path=path,
                 path_number=part,
-                lanes=(0, 0),
+                lanes=tuple(lanes[arc] for arc in arcs),
             )
 
 
