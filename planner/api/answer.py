@@ -42,8 +42,7 @@ class Answer:
     warnings: Sequence[str]
     """The warnings that could change the decision."""
     plan: Section
-    """A short plan is a table, with column headings in `head`. A long plan has no `head`, and is
-    summarised in rows of a label and a text."""
+    """The table of a short plan, or the summary of a long one."""
     metrics: Sequence[Row]
     """Further values that describe the plan."""
     question: Sequence[Row]
@@ -77,8 +76,7 @@ def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -
         plan=plan,
         metrics=metrics if is_current else [],
         question=question,
-        # `_memo.seconds` is the time that the comparison with the baselines took.
-        proof=proof_rows(result, comparing=result._memo.seconds if is_new else 0.0),
+        proof=proof_rows(result, baseline_seconds=result._memo.seconds if is_new else 0.0),
         notes=_notes(result),
         fixes=() if is_new else fixes_of(result),
         faster=faster_layout(result) if is_current and not is_new else None,
@@ -92,7 +90,7 @@ def answer_text(result: Result) -> str:
 
     answer = answer_of(result, is_short=True)
     sections = []
-    if answer.plan.head:
+    if answer.plan.is_table:
         # The renderer aligns all columns only if a section has `details`, so it gets empty ones.
         sections.append(replace(answer.plan, details=[""] * len(answer.plan.rows)))
 
@@ -120,7 +118,7 @@ def answer_text(result: Result) -> str:
 def closing_rows(answer: Answer) -> list[Row]:
     """Return the labelled rows that follow the tables: the plan, the question, and what ran."""
     overview = []
-    if not answer.plan.head:  # The plan is a summary, and not a table.
+    if not answer.plan.is_table:
         overview = [(label, text) for label, text in answer.plan.rows]
     notes = under("notes", answer.notes)
     return [*overview, *answer.metrics, *answer.question, *answer.proof, *notes]
@@ -142,7 +140,7 @@ def answer_html(result: Result) -> str:
         parts.append(html.facts([("faster", f"{answer.faster.label}: `{answer.faster.usage}`")]))
     parts.append(html.failure_tables(result))
     parts.append(html.facts([(f"fits {fix.label}", fix.usage) for fix in answer.fixes]))
-    if answer.plan.head:
+    if answer.plan.is_table:
         parts.append(html.section_table(answer.plan))
     parts.append(html.facts(closing_rows(answer)))
     parts.append(f"<pre>{escape(calls)}</pre>")
@@ -171,7 +169,7 @@ def metric_rows(result: Result, *, every: bool = False) -> list[Row]:
 def _shortened(answer: Answer) -> Answer:
     """Return the answer without its asides."""
     plan = answer.plan
-    if not plan.head:
+    if not plan.is_table:
         plan = replace(plan, rows=without_asides(plan.rows))
     return replace(
         answer,
@@ -194,16 +192,20 @@ def _notes(result: Result) -> list[str]:
 
 def _question_and_metrics(result: Result) -> tuple[list[Row], list[Row]]:
     """Return the rows that describe the question, and the rows that describe the plan."""
-    # A problem may describe a feasible plan itself, in its field's terms; otherwise this is `None`.
-    description = headline_parts(result)
-    question, metrics = _training_rows(result) or (_question_rows(result), [])
+    training_rows = _training_rows(result)
+    if training_rows is not None:
+        question, metrics = training_rows
+    else:
+        question = _question_rows(result)
+        metrics = []
 
     # The generic metrics are a fallback for problems that report no figures of their own.
-    has_own_figures = description is not None and declares_figures(result.problem)
+    wording = headline_parts(result)
+    has_own_figures = wording is not None and declares_figures(result.problem)
     if not has_own_figures and not metrics:
         metrics = metric_rows(result)
 
-    details = description.details if description else ()
+    details = wording.details if wording else ()
     return [*question, *caveat_rows(result)], [*metrics, *details, *_further_baselines(result)]
 
 

@@ -111,15 +111,16 @@ def assess(
     primary = evaluation.objective
     is_feasible = not evaluation.violations
     value = primary.value if is_feasible else None
-    proof = _if_valid(checked)  # Its `bounds` are keyed by the name of the objective.
-    proven_bound = None if proof is None else proof.bounds.get(primary.name)
+    proof = _if_valid(checked)
 
     # A feasible plan that beats the solver bound shows that the solver was wrong.
     solver_bound_refuted = solver_bound is not None and is_better(primary, value, solver_bound)
     if solver_bound_refuted:
         solver_bound = None
 
-    reported = _choose_bound(primary, value, proof, proven_bound, solver_bound, tolerance)
+    reported = _choose_bound(
+        primary, proof, value=value, solver_bound=solver_bound, tolerance=tolerance
+    )
 
     status: Status
     if not is_feasible:
@@ -132,7 +133,7 @@ def assess(
     has_invalid_certificate = checked is not None and proof is None
     return Assessment(
         status=status,
-        objectives=_bounded_objectives(evaluation, proof, reported.bound, reported.source, status),
+        objectives=_bounded_objectives(evaluation, proof, reported, is_optimal=status == "optimal"),
         bound=reported.bound,
         bound_source=reported.source,
         gap=relative_gap(value, reported.bound),
@@ -164,9 +165,9 @@ class _ReportedBound:
 
 def _choose_bound(
     objective: Objective,
-    value: float | None,
     proof: CheckedBound | None,
-    proven_bound: float | None,
+    *,
+    value: float | None,
     solver_bound: float | None,
     tolerance: float,
 ) -> _ReportedBound:
@@ -179,7 +180,11 @@ def _choose_bound(
         9               8           9, since it is tighter
         7               8           nothing
     """
-    if _prefers_solver_bound(value, proven_bound, solver_bound, tolerance):
+    proven_bound = None if proof is None else proof.bounds.get(objective.name)
+    only_solver_has_bound = solver_bound is not None and proven_bound is None
+    solver_closes_gap = _is_closed(value, solver_bound, tolerance)
+    proof_closes_gap = _is_closed(value, proven_bound, tolerance)
+    if only_solver_has_bound or (solver_closes_gap and not proof_closes_gap):
         return _ReportedBound(solver_bound, "solver", weaker_proven_bound=proven_bound)
 
     source = _proven_source(proof, proven_bound)
@@ -191,19 +196,6 @@ def _choose_bound(
 def _is_tighter(objective: Objective, bound: float, *, than: float | None) -> bool:
     """Return whether a bound is tighter than another: higher, if the objective is minimised."""
     return is_better(objective, than, bound)
-
-
-def _prefers_solver_bound(
-    value: float | None, proven_bound: float | None, solver_bound: float | None, tolerance: float
-) -> bool:
-    """Return whether the solver bound is the only bound, or the only one that closes the gap."""
-    if solver_bound is None:
-        return False
-    if proven_bound is None:
-        return True
-    if _is_closed(value, proven_bound, tolerance):
-        return False
-    return _is_closed(value, solver_bound, tolerance)
 
 
 def _conflicts(evaluation: Evaluation, proof: CheckedBound | None) -> Iterator[Violation]:
@@ -294,18 +286,18 @@ def _proven_source(proof: CheckedBound | None, proven_bound: float | None) -> Bo
 def _bounded_objectives(
     evaluation: Evaluation,
     proof: CheckedBound | None,
-    bound: float | None,
-    source: BoundSource | None,
-    status: Status,
+    reported: _ReportedBound,
+    *,
+    is_optimal: bool,
 ) -> tuple[BoundedObjective, ...]:
-    """Return the lexicographic objectives with their bounds; `bound` is that of the first."""
+    """Return the lexicographic objectives with their bounds; `reported` is that of the first."""
     primary, *later_objectives = evaluation.objectives
-    objectives = [_with_bound(primary, bound, source)]
+    objectives = [_with_bound(primary, reported.bound, reported.source)]
 
     # A certificate bounds the later objectives only among the plans whose first objective reaches
     # `proof.holds_at`. These bounds are reported only if this plan is optimal and is one of them.
     later_bounds: Mapping[str, float] = {}
-    if status == "optimal" and proof is not None and _reaches(primary, proof.holds_at):
+    if is_optimal and proof is not None and _reaches(primary, proof.holds_at):
         later_bounds = proof.bounds
 
     for objective in later_objectives:

@@ -1,9 +1,9 @@
 """The wording of a bound: how much better a plan could be, and how far the bound can be trusted.
 
-A result's `bound` is either verified, or only reported by a solver. Its `bound_scope` is the class
-of plans for which it holds, or `None` for all plans. Its `solver_bound` is a tighter, unverified
-bound, if there is one. `headline_parts` returns the problem's own phrases, or `None`; where a
-phrase is empty, a general one is used.
+    No plan can lower the step time by more than 13 % (verified, for stages on consecutive GPUs).
+    HiGHS reports that the plan is optimal, which is not verified.
+
+A problem may supply its own `wording` for some of these phrases.
 """
 
 import math
@@ -21,17 +21,17 @@ def validity(result: ResultRecord, *, is_beaten: bool = False) -> str:
 
     `is_beaten` says that a baseline in the table is better than the bound.
     """
-    parts = headline_parts(result)
+    wording = headline_parts(result)
     source = "verified" if result.bound_verified else reported_by(result.provenance.solver)
 
     restrictions = []
     if result.bound_scope is not None:
-        if parts and parts.scope_note:
-            restrictions.append(parts.scope_note)
+        if wording and wording.scope_note:
+            restrictions.append(wording.scope_note)
         else:
             restrictions.append(f"for {scope_words(result.bound_scope)}")
-    if parts and parts.bound_note:
-        restrictions.append(parts.bound_note)
+    if wording and wording.bound_note:
+        restrictions.append(wording.bound_note)
 
     # A baseline need not keep the instance's restrictions, and so can beat its bound. The note must
     # then name some restriction, or the table would seem to contradict itself.
@@ -48,11 +48,11 @@ def bound_sentence(result: ResultRecord) -> str:
     if result.bound is None:
         return NO_BOUND
 
-    parts = headline_parts(result)
+    wording = headline_parts(result)
     verb = "lower" if objective.sense == "min" else "raise"
     improvement = f"{verb} the {shown.label_in(result.problem, objective.name)}"
-    if parts and parts.improvement:
-        improvement = parts.improvement
+    if wording and wording.improvement:
+        improvement = wording.improvement
     if result.is_optimal:
         return f"No plan can {improvement} ({validity(result)})."
 
@@ -60,7 +60,7 @@ def bound_sentence(result: ResultRecord) -> str:
         return "The bound is too weak to tell how much better a plan could be."
 
     # The problem's phrase may name a function of the objective, rather than the objective itself.
-    to_named_quantity = parts.improvement_scale if parts else float
+    to_named_quantity = wording.improvement_scale if wording else float
     ratio = to_named_quantity(result.bound) / to_named_quantity(objective.value)
     percent = _rounded_up(100 * abs(ratio - 1))
     return f"No plan can {improvement} by more than {percent} % ({validity(result)})."

@@ -7,10 +7,7 @@
 
 Each of the one or two columns of numbers is a *figure*: a metric that practitioners compare, which
 may differ from the objective. The row `best possible` is the bound, converted to these figures. If
-it cannot be converted, a sentence below the table gives it. A `Practice` is a baseline with its
-values, and `headline_parts` gives the problem's own wording for notes and sentences.
-
-`comparison_of` supplies the numbers. Its `best` is the bound in each figure, or `None`.
+it cannot be converted, a sentence below the table gives it.
 """
 
 from collections.abc import Iterator
@@ -56,46 +53,45 @@ def comparison_table(result: ResultRecord) -> Section:
     if comparison is None:
         return Section("")
 
-    planned = tuple(figure.value for figure in comparison.figures)
-    lines = [_Line(PLAN, planned, _plan_note(result, comparison))]
-    if comparison.best is not None:
-        best = comparison.best
-        if result.is_optimal:
-            # The bound is within the tolerance of the plan, but might be rounded to other digits.
-            # Show the plan's value wherever there is a bound.
-            pairs = zip(best, planned, strict=True)
-            best = tuple(None if bound is None else value for bound, value in pairs)
-        lines.append(_Line(BEST, best, _bound_note(result, comparison)))
-    lines += _baseline_lines(comparison)
-
+    lines = [*_plan_and_bound_lines(result, comparison), *_baseline_lines(comparison)]
     columns = [
         _column(result.problem, comparison, index, lines)
         for index in range(len(comparison.figures))
     ]
     headings = [column.heading for column in columns]
     rows = []
-    for row, line in enumerate(lines):
-        cells = [column.cells[row] for column in columns]
+    for position, line in enumerate(lines):
+        cells = [column.cells[position] for column in columns]
         rows.append((line.label, *cells, line.note))
 
     note = " ".join(_sentences(result, comparison))
     return Section("", head=("", *headings, ""), rows=rows, note=note)
 
 
-def _baseline_lines(comparison: Comparison) -> Iterator[_Line]:
-    """Yield a row for each baseline, and before them one for the plan's replay if there is one."""
-    figure, *other_figures = comparison.figures
-    for position, (practice, values) in enumerate(comparison.baselines):
-        # Some baselines have a value only in a simulation, or replay. The plan is then replayed
-        # too, and `practice.planned` is its value there.
-        if position == 0 and practice.planned != figure.value:
-            blanks = [None] * len(other_figures)
-            yield _Line(f"{PLAN}, replayed", (practice.planned, *blanks), note="")
+def _plan_and_bound_lines(result: ResultRecord, comparison: Comparison) -> Iterator[_Line]:
+    """Yield the rows `this plan`, `best possible` and `this plan, replayed`, where they exist."""
+    plan_values = tuple(figure.value for figure in comparison.figures)
+    yield _Line(PLAN, plan_values, _plan_note(result, comparison))
 
-        notes = [practice.note]
-        if practice.is_advised:
-            notes.append(f"advised (method {practice.method})" if practice.method else "advised")
-        label = practice.description.removeprefix("the ")
+    bounds = comparison.bounds
+    if bounds is not None:
+        if result.is_optimal:
+            # Repeat the plan's values: 2.34501 and its bound 2.34499 would show as 2.35 and 2.34.
+            pairs = zip(bounds, plan_values, strict=True)
+            bounds = tuple(None if bound is None else value for bound, value in pairs)
+        yield _Line(BEST, bounds, _bound_note(result, comparison))
+
+    if comparison.simulated_plan is not None:
+        blanks = [None] * (len(plan_values) - 1)
+        yield _Line(f"{PLAN}, replayed", (comparison.simulated_plan, *blanks), note="")
+
+
+def _baseline_lines(comparison: Comparison) -> Iterator[_Line]:
+    for baseline, values in comparison.baselines:
+        notes = [baseline.note]
+        if baseline.is_advised:
+            notes.append(f"advised (method {baseline.method})" if baseline.method else "advised")
+        label = baseline.description.removeprefix("the ")
         yield _Line(label, values, "; ".join(filter(None, notes)))
 
 
@@ -119,41 +115,42 @@ def _column(problem: str, comparison: Comparison, index: int, lines: list[_Line]
 
 def _plan_note(result: ResultRecord, comparison: Comparison) -> str:
     """Return the note in the plan's row: its status, and the likely range of a prediction."""
-    parts = headline_parts(result)
+    wording = headline_parts(result)
     notes = []
 
     # If the bound is not in the table's figures, a sentence says in what the plan is optimal.
-    if result.is_optimal and comparison.best is not None:
+    if result.is_optimal and comparison.bounds is not None:
         notes.append("optimal")
     if result.bound is None:
         notes.append("feasible")
     if not result.verified:
         notes.append("not verified")
 
-    if parts:
-        notes.append(parts.plan_note)
+    if wording:
+        notes.append(wording.plan_note)
     notes.append(shown.likely_words(result.problem, comparison.figures[0], result.metrics))
     return "; ".join(filter(None, notes))
 
 
 def _bound_note(result: ResultRecord, comparison: Comparison) -> str:
     """Return how much better the bound is, whether it is verified, and for which plans it holds."""
-    assert comparison.best is not None
-    figure, best = comparison.figures[0], comparison.best[0]
+    assert comparison.bounds is not None
+    figure = comparison.figures[0]
+    bound = comparison.bounds[0]
     assert figure.value is not None
-    assert best is not None
+    assert bound is not None
 
-    if comparison.is_figure_bound:  # The problem bounds this figure apart from the objective.
+    if comparison.has_separate_bounds:
         note = "perhaps no plan reaches it"
     else:
         is_beaten = any(
-            _beats(practice.value, best, figure.sense) for practice, _ in comparison.baselines
+            _beats(baseline.value, bound, figure.sense) for baseline, _ in comparison.baselines
         )
         note = validity(result, is_beaten=is_beaten)
 
     if result.is_optimal:
         return note
-    distance = distance_words(best, figure.value)
+    distance = distance_words(bound, figure.value)
     return f"at most {distance} better; {note}" if distance else note
 
 
@@ -165,40 +162,38 @@ def _beats(value: float, bound: float, sense: Sense) -> bool:
 
 def _sentences(result: ResultRecord, comparison: Comparison) -> Iterator[str]:
     """Yield the sentences below the table: first on the bound, then on the baselines."""
-    if comparison.best is None:
+    if comparison.bounds is None:
         yield bound_sentence(result)
     if result.solver_bound is not None and not result.is_optimal:
         yield solver_sentence(result)
 
-    parts = headline_parts(result)
+    wording = headline_parts(result)
     performance = performance_of(result)
-    if parts is None or performance is None:
+    if wording is None or performance is None:
         return
-    # With an `outcome`, the headline has a long form that already covers the baselines.
-    if not parts.outcome:
-        yield from _baseline_sentences(result, performance, parts)
+    headline_covers_baselines = bool(wording.outcome)
+    if not headline_covers_baselines:
+        yield from _baseline_sentences(result, performance, wording)
 
 
 def _baseline_sentences(
-    result: ResultRecord, performance: Performance, parts: Headline
+    result: ResultRecord, performance: Performance, wording: Headline
 ) -> Iterator[str]:
     """Yield the remarks on the baselines that a short headline leaves out."""
-    best = performance.baseline
-    if best is not None:
-        # A headline quotes the gain over the best baseline, unless it gives a `reason` instead,
-        # compares `against` another baseline, or advises the baseline itself.
-        is_gain_quoted = not (parts.reason or parts.against or best.is_advised)
-        if best.is_tie and is_gain_quoted:
-            yield f"If you use {best.description} today, there is no need to change."
+    baseline = performance.baseline
+    if baseline is not None:
+        headline_has_other_subject = wording.reason or wording.against or baseline.is_advised
+        if baseline.is_tie and not headline_has_other_subject:
+            yield f"If you use {baseline.description} today, there is no need to change."
 
         # The headline is about a feasible baseline, so an infeasible one is mentioned here.
         if performance.infeasible_baseline:
             yield _as_sentence(text_as_written(result, performance.infeasible_baseline))
 
-    if performance.skipped:  # This is the reason why baselines were not run.
-        yield _as_sentence(SKIPPED[performance.skipped])
-    if parts.remark:
-        yield parts.remark
+    if why_skipped := performance.skipped:
+        yield _as_sentence(SKIPPED[why_skipped])
+    if wording.remark:
+        yield wording.remark
 
 
 def _as_sentence(clause: str) -> str:

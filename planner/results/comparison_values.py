@@ -28,14 +28,16 @@ class Comparison:
 
     figures: tuple[Figure, ...]
     """One or two, with the values of the plan."""
-    best: Values | None
+    bounds: Values | None
     """The bound in these figures; `None` if there is none, or it does not bound the first."""
     baselines: tuple[tuple[Practice, Values], ...]
     """Each baseline with its values in these figures, the best first."""
     headings: Mapping[str, str]
     """Column headings by figure name, where the problem gives other words than the label."""
-    is_figure_bound: bool
-    """Whether `best` is the problem's separate bound on the figures, and not the result's bound."""
+    has_separate_bounds: bool
+    """Whether the problem bounds the figures directly, and not by way of the objective."""
+    simulated_plan: float | None
+    """The plan's first figure in the simulation that rates the baselines, if it differs there."""
 
 
 def comparison_of(result: ResultRecord) -> Comparison | None:
@@ -54,20 +56,35 @@ def comparison_of(result: ResultRecord) -> Comparison | None:
         baselines.append((practice, (practice.value, *second_values)))
 
     converted = _converted_bound(result, declared, figures)
-    best = converted or _figure_bounds(result, declared, figures)
-    is_figure_bound = converted is None and best is not None
-    return Comparison(figures, best, tuple(baselines), declared.headings, is_figure_bound)
+    bounds = converted or _figure_bounds(result, declared, figures)
+    return Comparison(
+        figures=figures,
+        bounds=bounds,
+        baselines=tuple(baselines),
+        headings=declared.headings,
+        has_separate_bounds=converted is None and bounds is not None,
+        simulated_plan=_simulated_plan(performance),
+    )
 
 
-def practices_of(performance: Performance, parts: Headline | None = None) -> list[Practice]:
+def _simulated_plan(performance: Performance) -> float | None:
+    """Return the value with which the baselines were compared, unless it is the plan's figure."""
+    baseline = performance.baseline
+    # Without a simulation, `planned` is a copy of the figure, so the two are exactly equal.
+    if baseline is None or baseline.planned == performance.figure.value:
+        return None
+    return baseline.planned
+
+
+def practices_of(performance: Performance, wording: Headline | None = None) -> list[Practice]:
     """Return the feasible baselines: the best, the one that the headline names, and the rest."""
     if performance.baseline is None:
         return []
 
-    # The sort is stable and puts `False` first, so only the named baseline moves to the front.
-    named = parts.against if parts else None
-    others = sorted(performance.other_baselines, key=lambda other: other.description != named)
-    return [performance.baseline, *others]
+    name = wording.against if wording else None
+    named = [other for other in performance.other_baselines if other.description == name]
+    rest = [other for other in performance.other_baselines if other.description != name]
+    return [performance.baseline, *named, *rest]
 
 
 def _converted_bound(

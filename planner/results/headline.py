@@ -1,8 +1,7 @@
 """The first sentence of an answer: the decision and its gain, or why there is no plan.
 
-For a feasible plan, the problem supplies the wording as a `Headline`, here called `parts`, and a
-`Performance` holds the comparison with baselines. Each baseline is a `Practice`, and they are
-compared in the `figure`, the field's main metric. The sentence has one of two forms:
+For a feasible plan, the problem supplies the `wording`, and a `Performance` holds the comparison
+with baselines in the `figure`, the field's main metric. The sentence has one of two forms:
 
     short:  <decision>: <gain over a baseline>.
     long:   <decision>: <outcome>, <gain> (<baseline's value>). <remark>
@@ -41,18 +40,18 @@ def headline(result: ResultRecord, seconds: float | None = None) -> str:
         return failure
 
     performance = performance_of(result, seconds)
-    parts = headline_parts(result)
-    if performance is None or parts is None:  # There is no comparison, or no wording for it.
-        return _undescribed(result)
-    if parts.outcome:
-        return _with_values(result, performance, parts)
+    wording = headline_parts(result)
+    if performance is None or wording is None:  # There is no comparison, or no wording for it.
+        return _generic_headline(result)
+    if wording.outcome:
+        return _long_form(result, performance, wording)
 
     # If the plan should not be used, the problem gives a reason that replaces the gain.
-    clause = parts.reason or _gain(performance, parts)
+    clause = wording.reason or _gain(performance, wording)
     if not clause:
-        return f"{parts.decision}."
+        return f"{wording.decision}."
     # `text_as_written` replaces the names of fields by those in the user's file.
-    return f"{parts.decision}: {text_as_written(result, clause)}."
+    return f"{wording.decision}: {text_as_written(result, clause)}."
 
 
 def _without_decision(result: ResultRecord) -> str | None:
@@ -76,63 +75,63 @@ def _without_decision(result: ResultRecord) -> str | None:
     return _violating(result) if result.violations else None
 
 
-def _gain(performance: Performance, parts: Headline) -> str | None:
+def _gain(performance: Performance, wording: Headline) -> str | None:
     """Return the clause that compares the plan with a baseline; `None` if there is no baseline."""
     best = performance.baseline
     sense = performance.figure.sense
     if best is None:
         return performance.infeasible_baseline  # A clause such as "DDP does not fit in memory".
     if best.is_advised:  # The answer recommends this baseline instead of the plan.
-        return _against_advised(best, parts, sense)
+        return _against_advised(best, wording, sense)
 
     # The problem may name another baseline to compare with, such as the status quo.
     for other in performance.other_baselines:
-        if other.description == parts.against:
-            return gain_words(other, parts, sense)
-    return gain_words(best, parts, sense)
+        if other.description == wording.against:
+            return gain_words(other, wording, sense)
+    return gain_words(best, wording, sense)
 
 
-def _against_advised(baseline: Practice, parts: Headline, sense: Sense) -> str:
+def _against_advised(baseline: Practice, wording: Headline, sense: Sense) -> str:
     """Return why the decision advises a baseline, which it has named already, over the plan."""
     if baseline.is_tie:
         return "the plan is no better"
 
-    difference = difference_words(baseline, parts, sense)
+    difference = difference_words(baseline, wording, sense)
     if is_plan_better(baseline, sense):
         # A tiny difference is worded `under 0.1 %`, which does not read well after `only`.
         return f"the plan is only {difference.removeprefix('under ')}"
     return f"the plan is {difference}"
 
 
-def _with_values(result: ResultRecord, performance: Performance, parts: Headline) -> str:
+def _long_form(result: ResultRecord, performance: Performance, wording: Headline) -> str:
     """Return the long form of the headline."""
     objective = result.objective
     assert objective is not None
 
-    # `parts.outcome` is a template, whose first `{}` stands for the value of the objective, and
+    # `wording.outcome` is a template, whose first `{}` stands for the value of the objective, and
     # `{figure}` for that of the figure. With `is_share`, the objective is shown in percent.
     figure = performance.figure
     value = shown.brief(
-        objective.value, result.problem, objective, metrics={}, is_share=parts.is_share
+        objective.value, result.problem, objective, metrics={}, is_share=wording.is_share
     )
     figure_value = shown.figure_text(result.problem, figure, figure.value)
-    outcome = parts.outcome.replace("{figure}", figure_value).replace("{}", value, 1)
+    outcome = wording.outcome.replace("{figure}", figure_value).replace("{}", value, 1)
 
     baseline = performance.baseline
     if baseline and baseline.is_tie:
         outcome += f", the same as {baseline.description}"
     elif baseline:
         baseline_value = shown.figure_text(result.problem, figure, baseline.value)
-        outcome += f", {gain_words(baseline, parts, figure.sense)} ({baseline_value})"
+        outcome += f", {gain_words(baseline, wording, figure.sense)} ({baseline_value})"
 
     if performance.infeasible_baseline:
         outcome += f"; {text_as_written(result, performance.infeasible_baseline)}"
     if performance.skipped:  # The code of the reason why baselines were not run.
         outcome += f"; {SKIPPED[performance.skipped]}"
-    return f"{parts.decision}: {outcome}. {parts.remark}".strip()
+    return f"{wording.decision}: {outcome}. {wording.remark}".strip()
 
 
-def _undescribed(result: ResultRecord) -> str:
+def _generic_headline(result: ResultRecord) -> str:
     """Return a generic headline, for a plan for which the problem supplies no wording."""
     assert result.objective is not None
     label = shown.label_in(result.problem, result.objective.name)
@@ -157,8 +156,7 @@ def _conflict(result: ResultRecord) -> str | None:
 
 def _infeasible(result: ResultRecord) -> str:
     """Return the headline of an infeasible result, with the first sentence of its first cause."""
-    # `is_extended` means that the user has changed the model. `bound_scope` names the class of
-    # plans that the claim is restricted to, if any, and `no_plan` words "no plan" of that class.
+    # In an extended model, the user has added constraints to those of the instance.
     claim = "exists" if result.is_extended else "satisfies the constraints"
     verdict = f"Infeasible: {no_plan(result.bound_scope)} {claim}"
     if conflict := _conflict(result):
@@ -171,11 +169,10 @@ def _infeasible(result: ResultRecord) -> str:
     cause = reasons[0]
     sentence, _ = _split_message(cause)
     place = f"`{cause.constraint}`, {cause.where}"
-    if not declares_figures(result.problem):
+    starts_with_cause = declares_figures(result.problem)
+    if not starts_with_cause:
         return f"{verdict}. First cause ({place}): {sentence}."
 
-    # A problem that defines main metrics of its own (`declares_figures`) prints a shorter answer,
-    # which starts with the cause.
     if result.bound_scope is None:
         return f"Infeasible: {sentence} ({place})."
     return f"Infeasible: {no_plan(result.bound_scope)} exists; {sentence} ({place})."

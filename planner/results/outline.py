@@ -73,6 +73,11 @@ class Section:
     commands: Sequence[str | None] = ()
     """With `details`: for each row, its shell command if it has one."""
 
+    @property
+    def is_table(self) -> bool:
+        """Whether it has column headings; otherwise each row is a label and a text."""
+        return bool(self.head)
+
     def fitting(self) -> Sequence[Sequence[str]]:
         """Return the first rows, as many as fit in `TEXT_BYTES`."""
         size = 0
@@ -112,7 +117,7 @@ class KeyMetric:
 
 @dataclass(frozen=True, slots=True)
 class Outline:
-    """A summary in reading order. A section without `head` has rows of a label and a text."""
+    """A summary in reading order."""
 
     headline: str
     warnings: Sequence[str]

@@ -56,8 +56,8 @@ def bounds(result: Result) -> Iterator[Bound]:
         yield Bound(value, bound_source("certificate"))
 
 
-def proof_rows(result: Result, comparing: float = 0.0) -> list[Row]:
-    """Return what is proved and what ran; `comparing` is the seconds that the baselines took."""
+def proof_rows(result: Result, baseline_seconds: float = 0.0) -> list[Row]:
+    """Return what is proved and what ran."""
     if is_outdated(warnings_of(result)):  # A plan of an earlier version no longer verifies.
         proof = STALE
     elif result.performance is None:  # The answer has no table of the plan's metrics.
@@ -66,17 +66,21 @@ def proof_rows(result: Result, comparing: float = 0.0) -> list[Row]:
         # The table of the answer has the verdict and the bound already, so the proof is an `Aside`,
         # which short answers leave out.
         proof = Aside(proof_sentences(result))
+    return [("proof", proof), method_row(result, baseline_seconds)]
 
+
+def method_row(result: Result, baseline_seconds: float = 0.0) -> Row:
+    """Return what ran, how long it took, and what stopped it."""
     timing = result.provenance.timing
     method = [algorithm_line(result)]
     if timing.solve is not None:
-        seconds = timing.solve + (timing.evaluate or 0.0) + comparing
+        seconds = timing.solve + (timing.evaluate or 0.0) + baseline_seconds
         method.append(f"{seconds:.2f} s")
     if result.stopped_by is not None:
         method.append(f"stopped by {STOPS[result.stopped_by]}")
         if result.is_optimal:
             method.append("but the bound shows that the plan is optimal")
-    return [("proof", proof), ("method", ", ".join(method))]
+    return "method", ", ".join(method)
 
 
 def verdict(result: Result) -> str:

@@ -47,7 +47,7 @@ class Memo:
 
     performance: Performance | None = None
     """The comparison of the plan with baselines."""
-    parts: Headline | None = None
+    headline: Headline | None = None
     """The problem's wording for the first sentence of the answer."""
     seconds: float = 0.0
     """Wall-clock time of the comparison."""
@@ -57,7 +57,7 @@ class Memo:
     """The `FieldNames` of the instance."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # Only the comparison is pickled. `parts` holds closures, which cannot be.
+        # Only the comparison is pickled. `headline` holds closures, which cannot be.
         return Memo, (self.performance,)
 
 

@@ -221,7 +221,7 @@ def test_a_headline_is_computed_once_and_gives_up_on_slow_baselines(monkeypatch)
     result = pl.solve(INSTANCES / "gradient_compression/three_layers.yaml")
     copy = result.model_copy(deep=True)
     full = result.headline
-    monkeypatch.setattr(gain, "reached", endless)
+    monkeypatch.setattr(gain, "run_baseline", endless)
     assert result.headline == full
     assert "no time to compare" in headline(copy, 0.01)
     assert "no time to compare" not in full

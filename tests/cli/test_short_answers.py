@@ -50,7 +50,7 @@ def test_answer_of_a_template(problem, figure, left_out, monkeypatch):
     shown("new", problem, "-o", f"{problem}.yaml")
     answer, file = shown("solve", f"{problem}.yaml"), f"{problem}.result.json"
     assert rows(answer) <= 32, answer
-    monkeypatch.setattr(gain, "reached", None)  # A stored result runs no baseline.
+    monkeypatch.setattr(gain, "run_baseline", None)  # A stored result runs no baseline.
     result = pl.Result.load(file)
     assert len(result.headline.split()) <= 30
     assert re.search(f"\nthis plan +{figure} ", answer)

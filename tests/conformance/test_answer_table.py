@@ -85,11 +85,11 @@ def check_table(result):
     for cell, figure in zip(rows.pop(PLAN), comparison.figures, strict=True):
         assert_cell(cell, stored[figure.name])
 
-    if comparison.best is None:
+    if comparison.bounds is None:
         assert re.search("No plan can|No bound is known|too weak", table.note)
     else:
         cells = rows.pop(BEST)
-        for cell, figure, bound in zip(cells, comparison.figures, comparison.best, strict=True):
+        for cell, figure, bound in zip(cells, comparison.figures, comparison.bounds, strict=True):
             if bound is not None:
                 assert excess(figure, figure.value, bound) <= 1e-6
                 assert_cell(cell, figure.value if result.is_optimal else bound)
@@ -130,7 +130,7 @@ def test_table_agrees_with_the_performance_and_bounds_every_plan(name, seed):
         assert ". " not in result.headline
 
         # The figures of the other plans come from their own evaluation, not from a conversion.
-        best, figure = comparison_of(result).best, result.performance.figure
+        best, figure = comparison_of(result).bounds, result.performance.figure
         if best is not None and result.bound_scope is None:
             for other in (x.performance.figure for x in results):
                 assert other.name != figure.name or excess(figure, other.value, best[0]) <= 1e-6

@@ -34,7 +34,7 @@ def changed(result, parts=None, baselines=(), **fields):
     copy = pl.Result.model_construct(**{**dict(result), **fields})
     copy._instance = result._instance
     copy._memo.performance = result.performance.model_copy(update=update)
-    copy._memo.parts = parts or Headline(decision="Train")
+    copy._memo.headline = parts or Headline(decision="Train")
     return copy
 
 

@@ -110,7 +110,7 @@ def gain_words(parts, own, sense):
     ],
 )
 def test_gains_ties_and_losses(monkeypatch, own, sense, words, expected):
-    monkeypatch.setattr(gain, "reached", lambda *_: gain.Reached(10.0, None))
+    monkeypatch.setattr(gain, "run_baseline", lambda *_: gain.BaselineOutcome(10.0, None))
     parts = Headline(decision="", baselines=[Baseline(name="X")], comparative=words)
     assert gain_words(parts, own, sense) == expected
 
@@ -131,7 +131,9 @@ def test_baseline_that_does_not_fit_says_so():
 @pytest.mark.parametrize(("sense", "best"), [("min", "B"), ("max", "C")])
 def test_gain_is_over_the_best_feasible_baseline(monkeypatch, sense, best):
     found = {"A": 10.0, "B": 8.0, "C": 12.0}
-    monkeypatch.setattr(gain, "reached", lambda _, each: gain.Reached(found[each.name], None))
+    monkeypatch.setattr(
+        gain, "run_baseline", lambda _, each: gain.BaselineOutcome(found[each.name], None)
+    )
     parts = Headline(decision="", baselines=[Baseline(name=name) for name in found])
     assert gain_words(parts, 9.0, sense).endswith(f" slower than {best}")
 
@@ -160,7 +162,7 @@ def test_eplb_is_the_baseline_even_with_two_replicas_on_one_gpu():
     assert [each.code for each in eplb.violations] == ["expert-repeated"]
     instance = instance_of(result)
     first = headline_parts(result).baselines[0]
-    outcome = gain.reached(instance, first)
+    outcome = gain.run_baseline(instance, first)
     assert (outcome.value, outcome.violation) == (eplb.objective.value, None)
 
 

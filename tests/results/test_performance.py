@@ -175,12 +175,12 @@ def test_smaller_problems_use_their_objective():
 
 def test_only_the_comparison_runs_baselines_and_only_once(path_file, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(gain, "reached", no_baseline)
+        patch.setattr(gain, "run_baseline", no_baseline)
         result = pl.solve(path_file)
         assert figures_of(result).skipped == "not_requested"
         assert "performance" not in result.data()
     found = result.performance
-    monkeypatch.setattr(gain, "reached", no_baseline)
+    monkeypatch.setattr(gain, "run_baseline", no_baseline)
     for other in (result.sealed(), pickle.loads(pickle.dumps(result)), copy.deepcopy(result)):
         assert (other.performance, other.headline) == (found, result.headline)
     assert with_performance(result) == result
@@ -189,7 +189,7 @@ def test_only_the_comparison_runs_baselines_and_only_once(path_file, monkeypatch
 
 def test_the_command_stores_the_comparison(path_file, monkeypatch):
     lead = run("solve", path_file).stdout.split("\n\n")[0]
-    monkeypatch.setattr(gain, "reached", no_baseline)
+    monkeypatch.setattr(gain, "run_baseline", no_baseline)
     stored = pl.Result.load("path.result.json")
     assert stored.headline.split() == lead.split()[: len(stored.headline.split())]
     assert stored.performance.gain > 1
@@ -202,7 +202,7 @@ def test_comparison_that_ran_out_of_time_is_named_and_made_later(path_file, monk
         raise TimeoutError
 
     with monkeypatch.context() as patch:
-        patch.setattr(gain, "reached", expire)
+        patch.setattr(gain, "run_baseline", expire)
         shown = " ".join(run("solve", path_file).stdout.split())
     assert "The time limit left no time to compare" in shown
     stored = pl.Result.load("path.result.json")
