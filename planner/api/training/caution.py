@@ -8,9 +8,10 @@ several *scenarios*:
 - If the predicted memory is in doubt, the peak memory is compared too.
 
 A plan's *regret* is the largest ratio of its value to the file's over these scenarios, and at least
-1. A regret of 1 thus means that the plan is never worse.
+1. If steps take 2 s and 8 s with the file, and 3 s and 6 s with the plan, its regret is 1.5.
 """
 
+import math
 from collections.abc import Sequence
 from itertools import product
 from typing import NamedTuple, cast
@@ -41,6 +42,13 @@ class _Scenarios(NamedTuple):
     with_short_samples: list[View]
 
 
+class _Score(NamedTuple):
+    """The rank of a plan: less regret wins, and then the shorter step."""
+
+    regret: float
+    seconds: float
+
+
 class Caution:
     """Compares plans with the file's own, in the scenarios that the remarks on the file leave open.
 
@@ -49,14 +57,12 @@ class Caution:
 
     Attributes
     ----------
-    plan
-        The file's own plan.
     doubts
         Which of `"time"` and `"memory"` may be off by more than the usual error of a prediction.
     """
 
     def __init__(self, current: Result, remarks: Sequence[Remark]) -> None:
-        self.plan = cast("PipelinePlan", current.plan)
+        self.file_plan = cast("PipelinePlan", current.plan)
         self.doubts = {quantity for remark in remarks for quantity in remark.affects}
         # `FULL_LENGTH` is the text of the remark that the mean sample length is unknown.
         self._lacks_mean = any(remark.text == FULL_LENGTH for remark in remarks)
@@ -64,7 +70,7 @@ class Caution:
         # The file's value in each scenario; there are none if its layout has no step time.
         self._file_values: dict[str, float] = {}
         if current.value:
-            self._file_values = self._values(self._scenarios(current), self.plan)
+            self._file_values = self._values(self._scenarios(current), self.file_plan)
 
     def regret(self, result: Result) -> float:
         """Return the regret of a result's plan; 1 if there is nothing to compare."""
@@ -97,13 +103,14 @@ class Caution:
         scenarios = self._scenarios(result)
         view = instance.view
 
-        plans_by_score = {}
+        safest_plan = None
+        least_score = _Score(regret=math.inf, seconds=math.inf)
         choices = product(view.micro_batches, view.recomputes, view.ranges.shardings)
         for micro_batch, recompute, sharding in choices:
             stages = tuple(
-                stage.model_copy(update={"recompute": recompute}) for stage in self.plan.stages
+                stage.model_copy(update={"recompute": recompute}) for stage in self.file_plan.stages
             )
-            plan = self.plan.model_copy(update={"micro_batch": micro_batch, "stages": stages})
+            plan = self.file_plan.model_copy(update={"micro_batch": micro_batch, "stages": stages})
             penalty = 1.0
             if sharding != plan.sharding:  # It takes many edits, so it must be clearly faster.
                 plan = plan.model_copy(update={"sharding": sharding, "shard_group": None})
@@ -112,9 +119,11 @@ class Caution:
             evaluation = evaluate(instance, plan)
             seconds = evaluation.objective.value
             if seconds and not evaluation.violations:
-                score = self._regret(scenarios, plan), penalty * seconds
-                plans_by_score[score] = plan
-        return plans_by_score[min(plans_by_score)] if plans_by_score else None
+                score = _Score(regret=self._regret(scenarios, plan), seconds=penalty * seconds)
+                if score <= least_score:
+                    safest_plan = plan
+                    least_score = score
+        return safest_plan
 
     def _scenarios(self, result: Result) -> _Scenarios:
         """Return the job of a result, and its variants with shorter samples."""

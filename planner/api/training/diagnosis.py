@@ -123,27 +123,27 @@ def diagnose(
         transformer, gpus, cluster, provisional_job, overrides, arguments.get("price")
     )
     measured = arguments.get("measurements")
-    own = evaluate_file(
+    file_layout = evaluate_file(
         as_read, transformer, user_question, path=file, supplied=supplied, measurements=measured
     )
 
     # 2. Solve the file's job, with whatever the user's arguments change in it.
     job_changes = _pop_job_arguments(arguments)
-    _check_job_changes(own.configuration, job_changes)
+    _check_job_changes(file_layout.configuration, job_changes)
     required_arguments = {
-        "batch": own.job["global_batch"],
-        "sequence": own.job["sequence"],
+        "batch": file_layout.job["global_batch"],
+        "sequence": file_layout.job["sequence"],
         "precision": job_changes.get("precision", provisional_job["precision"]),
     }
-    wanted_job = own.job | job_fields(**(required_arguments | job_changes))
+    wanted_job = file_layout.job | job_fields(**(required_arguments | job_changes))
 
     # These overrides set the job, and restrict the search to what the file's program can express.
-    file_overrides = job_overrides(own, wanted_job)
+    file_overrides = job_overrides(file_layout, wanted_job)
     on_plan = arguments.pop("on_plan", None)
-    caution = Caution(own.current, own.remarks)
+    caution = Caution(file_layout.predicted, file_layout.remarks)
     chosen = recommend(
         partial(solve_draft, transformer, gpus, cluster=cluster, **required_arguments, **arguments),
-        own.configuration,
+        file_layout.configuration,
         file_overrides=file_overrides,
         user_overrides=user_question.changes,
         caution=caution,
@@ -152,9 +152,13 @@ def diagnose(
 
     # 3 and 4. Add a repair, and the edits.
     # The two plans solve the same job unless an argument or override applies only to the new one.
-    is_same_job = not job_changes and own.has_all_overrides
-    diagnosis = _compare(file.name, own, chosen.summary, caution, run, is_same_job=is_same_job)
-    return _with_advice(diagnosis, chosen, own, caution, on_plan=on_plan, on_verdict=on_verdict)
+    is_same_job = not job_changes and file_layout.has_all_overrides
+    diagnosis = _compare(
+        file.name, file_layout, chosen.summary, caution, run, is_same_job=is_same_job
+    )
+    return _with_advice(
+        diagnosis, chosen, file_layout, caution, on_plan=on_plan, on_verdict=on_verdict
+    )
 
 
 def _run_with_limit(time_limit: float | str | None) -> Run:
@@ -173,64 +177,67 @@ def _run_with_limit(time_limit: float | str | None) -> Run:
 
 def _compare(
     file_name: str,
-    own: FileLayout,
+    file_layout: FileLayout,
     summary: TrainingSummary,
     caution: Caution,
     run: Run,
     *,
     is_same_job: bool,
 ) -> Diagnosis:
-    """Compare a file's `own` layout with the best plan, which is the result in `summary`."""
-    configuration = own.configuration
+    """Compare a file's layout with the best plan, which is the result in `summary`."""
+    configuration = file_layout.configuration
+    pools = file_layout.default_instance.clusters
     best = summary.result
     has_regret = caution.regret(best) > 1
-    repair = _repair(own, best, caution, run, has_regret=has_regret)
+    repair = _repair(file_layout, best, caution, run, has_regret=has_regret)
 
     # A gain is doubtful if the plan may be worse, or if the times may be off by more than usual.
     is_gain_doubtful = has_regret or "time" in caution.doubts
     is_recommended = _is_recommended(
-        best, own.corrected, is_same_job=is_same_job, is_gain_doubtful=is_gain_doubtful
+        best, file_layout.corrected, is_same_job=is_same_job, is_gain_doubtful=is_gain_doubtful
     )
 
     # If the file is a log of these GPUs, it has a step time, or infinity if memory ran out.
-    ran_out_of_memory = own.logged_seconds == math.inf
-    logged = None if ran_out_of_memory else own.logged_seconds
+    ran_out_of_memory = file_layout.logged_seconds == math.inf
+    logged = None if ran_out_of_memory else file_layout.logged_seconds
 
     # A *setup* is a job and its layout. Even the file's own setup may need edits, namely the
     # settings that the prediction assumes but the file lacks.
-    setup = setup_of(own.current)
-    as_edits = partial(proposal, configuration, own.current, caution)
+    setup = setup_of(file_layout.predicted)
+    as_edits = partial(proposal, configuration, file_layout.predicted, caution)
     return Diagnosis(
         file=file_name,
         program=configuration.program,
         is_fp16=configuration.is_fp16,
-        current=own.current,
-        corrected=own.corrected,
+        current=file_layout.predicted,
+        corrected=file_layout.corrected,
         ran_out_of_memory=ran_out_of_memory,
         summary=summary,
         recommended=as_edits("recommended", best) if is_recommended else None,
         repair=as_edits("smallest change", repair) if repair else None,
         remedies=(),
         assumed_settings=configuration.changes(setup, setup),
-        remarks=own.remarks,
+        remarks=file_layout.remarks,
         logged_step_time=logged,
         logged_memory=configuration.peak_memory if logged else None,
-        run_table=run_table(setup, own.default_instance.clusters, logged) if logged else None,
+        run_table=run_table(setup, pools, logged) if logged else None,
     )
 
 
 def _repair(
-    own: FileLayout, best: Result, caution: Caution, run: Run, *, has_regret: bool
+    file_layout: FileLayout, best: Result, caution: Caution, run: Run, *, has_regret: bool
 ) -> Result | None:
     """Return the smallest change that makes the file's layout feasible, if one is sought and found.
 
     The repair may have a regret above 1 only if the `best` plan `has_regret` too.
     """
-    if not own.corrected.violations:  # The layout is feasible, judging by measured runs too.
+    if not file_layout.corrected.violations:
         return None
     if not best.value or best.stopped_by:  # The full search found no plan, or was stopped early.
         return None
-    return find_repair(own.configuration, own.editable_instance, caution, run, may_slow=has_regret)
+    return find_repair(
+        file_layout.configuration, file_layout.editable_instance, caution, run, may_slow=has_regret
+    )
 
 
 def _is_recommended(
@@ -250,7 +257,7 @@ def _is_recommended(
 def _with_advice(
     diagnosis: Diagnosis,
     chosen: Draft,
-    own: FileLayout,
+    file_layout: FileLayout,
     caution: Caution,
     *,
     on_plan: Callable[[TrainingSummary], None] | None,
@@ -271,14 +278,14 @@ def _with_advice(
     summary = chosen.with_advice(deliver)
 
     # `remedy.job` has the fields that a remedy changes. Only Axolotl can quantise routed experts.
-    as_edits = partial(proposal, own.configuration, own.current, caution)
+    as_edits = partial(proposal, file_layout.configuration, file_layout.predicted, caution)
     remedies = [
         as_edits(remedy.label, remedy.result, changes_training=remedy.changes_training)
         for remedy in summary.remedies
         if diagnosis.program == "Axolotl" or "quantised_experts" not in remedy.job
     ]
-    if summary.result.value:
-        # A plan fits, so the remedies are speed-ups. Keep those whose gain is certain.
+    are_speedups = bool(summary.result.value)
+    if are_speedups:
         remedies = list(filter(caution.allows_speedup, remedies))
 
     advised = diagnosis.model_copy(update={"summary": summary, "remedies": tuple(remedies)})

@@ -11,7 +11,6 @@ import math
 import os
 import re
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from statistics import median
@@ -37,7 +36,7 @@ _TIME = re.compile(r"(\d{0,9}\.?\d{1,20}) *(ms|s|min|)")
 _SECONDS_PER_UNIT = {"ms": 1e-3, "s": 1, "": 1, "min": 60}
 _NO_STEPS = "neither enough steps nor a GPU that ran out of memory"
 
-_Runs = list[dict[str, Any]]
+_Measurements = list[dict[str, Any]]
 """Entries of the field `measurements`: each has a `plan`, and a `step_time` or `out_of_memory`."""
 
 log = logging.getLogger(__name__)
@@ -66,17 +65,14 @@ def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) 
         runs_by_plan |= _runs_by_plan(latest)
 
     # Replace the runs of each plan for which the user gives values, or which has new logs.
-    # A log is new if the result's provenance has no note on it.
     notes = []
     for number, trial in trials.items():
         # For trial 1, this matches `trial-1.log` and `trial-1-node0.log`, but not `trial-12.log`.
         logs = sorted(folder.glob(f"trial-{number}[!0-9]*log")) if folder else []
         log_notes = list(map(_seen_note, logs))
         notes += log_notes
-        is_up_to_date = trial.plan in runs_by_plan and set(log_notes) <= set(
-            latest.provenance.notes
-        )
-        if is_up_to_date and number not in given_values:
+        has_new_logs = any(note not in latest.provenance.notes for note in log_notes)
+        if trial.plan in runs_by_plan and not has_new_logs and number not in given_values:
             continue
 
         values = given_values.get(number, list(map(str, logs)))
@@ -120,15 +116,17 @@ def _values_by_trial(
     return values
 
 
-def _runs_by_plan(result: Result) -> dict[object, _Runs]:
+def _runs_by_plan(result: Result) -> dict[object, _Measurements]:
     """Return the measurements of a result's instance, grouped by their plan."""
-    grouped: dict[object, _Runs] = {}
+    grouped: dict[object, _Measurements] = {}
     for run in training_instance(result).measurements:
         grouped.setdefault(run.plan, []).append(run.model_dump(mode="json"))
     return grouped
 
 
-def _with_measurements(instance: HeterogeneousTraining, runs: _Runs) -> HeterogeneousTraining:
+def _with_measurements(
+    instance: HeterogeneousTraining, runs: _Measurements
+) -> HeterogeneousTraining:
     """Return the instance with these runs, and with the speeds of its pools fitted to them."""
     try:
         with_runs = load_instance(instance, overrides={"measurements": runs})
@@ -144,12 +142,15 @@ def _seen_note(path: Path) -> str:
 
     It has a hash of the content, because copying the file would change its time stamp.
     """
-    with suppress(OSError), path.open("rb") as file:
-        return f"Log seen: {path.name} ({hashlib.file_digest(file, 'sha256').hexdigest()[:12]})."
-    return f"Log not readable: {path.name}."
+    try:
+        with path.open("rb") as file:
+            digest = hashlib.file_digest(file, "sha256").hexdigest()
+    except OSError:
+        return f"Log not readable: {path.name}."
+    return f"Log seen: {path.name} ({digest[:12]})."
 
 
-def _outcomes(trial: Result, values: list[str]) -> _Runs:
+def _outcomes(trial: Result, values: list[str]) -> _Measurements:
     """Return the measurements, without their plan, for the logs and times of one trial.
 
     Each typed time is a run. The logs are those of the nodes of one run, and give their median.
@@ -178,8 +179,8 @@ def _seconds(trial: Result, value: str) -> float | None:
     if value.lower() == "oom":
         return math.inf
     if typed := _TIME.fullmatch(value):
-        number, unit = typed.groups()
-        return float(number) * _SECONDS_PER_UNIT[unit]
+        amount, unit = typed.groups()
+        return float(amount) * _SECONDS_PER_UNIT[unit]
 
     if not os.path.isfile(value):  # noqa: PTH113  `Path.is_file` raises for a long name.
         fix = "Give a log, a step time such as `13.5` or `850ms`, or `oom`."

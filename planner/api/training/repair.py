@@ -6,6 +6,7 @@ micro-batch or the tensor-parallel degree. It does so through the instance's `se
 the allowed values of each choice.
 """
 
+import math
 from contextlib import suppress
 from itertools import combinations
 from typing import cast
@@ -40,7 +41,7 @@ The first field is the choice itself, and the others may have to change with it.
 """
 
 
-def admitted(instance: HeterogeneousTraining, plan: PipelinePlan) -> Result:
+def evaluate_widened(instance: HeterogeneousTraining, plan: PipelinePlan) -> Result:
     """Return the result of a plan, on the instance with its `search` widened to allow that plan."""
     view = instance.view
     result = evaluate(instance, plan)
@@ -78,24 +79,20 @@ def find_repair(
     In the order of preference, it is another layout with the same sharding, the file's layout with
     fused kernels, or a layout with another sharding.
 
-    `caution` holds the file's plan, and scenarios for what the file leaves open, such as the length
-    of samples. A plan's *regret* is its worst ratio to the file's plan over these scenarios, in
-    step time or, if that is in doubt, memory. Unless `may_slow`, it must not exceed 1.
+    Unless `may_slow`, it must be no worse than the file's plan in any scenario of `caution`.
     """
-    file_plan = caution.plan
+    file_plan = caution.file_plan
     repair = _nearest_feasible(instance, file_plan, run)
     if repair and not may_slow and caution.regret(repair) > 1:
         repair = None
     if repair and cast("PipelinePlan", repair.plan).sharding == file_plan.sharding:
         return repair
 
-    # `improvements` are the switches that the file could turn on without changing the training
-    # result.
     can_fuse_loss = configuration.improvements.get("loss") == "fused"
     if can_fuse_loss:
         with without_notes():
             fused = load_instance(instance, overrides={"job.loss": "fused", "job.kernels": "fused"})
-        fused_result = admitted(fused, file_plan)
+        fused_result = evaluate_widened(fused, file_plan)
         if not fused_result.violations:
             return fused_result
     return repair
@@ -115,15 +112,17 @@ def _nearest_feasible(
     plan_values = pinned_fields(plan)
     with held(run.stop), suppress(StoppedError):  # Ctrl-C ends only this search.
         for neighbourhood in neighbourhoods:
-            plans_by_seconds = {}
+            fastest_plan = None
+            least_seconds = math.inf
             for freed_choices in neighbourhood:
                 fixed_names = set(plan_values).difference(*freed_choices)
                 fixed = {name: tuple(plan_values[name]) for name in fixed_names}
                 # With `steps=0`, the search stops at its first plan.
                 search = quick_search(narrowed(instance, fixed), run, steps=0)
-                if search.solution:
-                    plans_by_seconds[search.objective] = search.solution
+                if search.solution and search.objective <= least_seconds:
+                    fastest_plan = search.solution
+                    least_seconds = search.objective
 
-            if plans_by_seconds:
-                return admitted(instance, plans_by_seconds[min(plans_by_seconds)])
+            if fastest_plan is not None:
+                return evaluate_widened(instance, fastest_plan)
     return None

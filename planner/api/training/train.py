@@ -18,8 +18,8 @@ from planner.api.interrupts import held
 from planner.api.request import AUTO, request
 from planner.api.solve import solve_loaded
 from planner.api.sources import InstanceSource, PlanSource
-from planner.api.training.advice.fewest_gpus import enlarged, enough
-from planner.api.training.advice.remedies import remedies, solved
+from planner.api.training.advice.fewest_gpus import enlarged, fewest_gpus
+from planner.api.training.advice.remedies import remedies, solve_remedy
 from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.advice.speedups import speedups
 from planner.api.training.advice.variants import Change
@@ -270,7 +270,9 @@ def solve_draft(
             assumptions=assumptions(instance),
             tokens=instance.view.run_tokens,
         )
-        return Draft(summary, asked, instance, result, advice_run)
+        return Draft(
+            summary=summary, question=asked, instance=instance, result=result, run=advice_run
+        )
 
 
 def advice_fields(
@@ -296,20 +298,20 @@ def advice_fields(
 
 def _what_fits(asked: Question, instance: HeterogeneousTraining, run: Run) -> dict[str, Any]:
     """Return the fields `enough` and `remedies` for a job that lacks memory."""
-    # Half the remaining time goes to finding the fewest GPUs that fit; `None` if none are found.
-    fewest = enough(asked, instance, run.part(0.5))
+    # Half the remaining time goes to this search.
+    fewest = fewest_gpus(asked, instance, run.part(0.5))
 
     fitting: list[Remedy] = []
     with suppress(StoppedError):
         fitting.extend(remedies(asked, instance, run))
         if fewest is not None:
             more_gpus = Change(counted(fewest.gpus, "GPU"), job={})
-            if remedy := solved(enlarged(asked, instance, fewest), more_gpus, run):
+            if remedy := solve_remedy(enlarged(asked, instance, fewest), more_gpus, run):
                 fitting.append(remedy)
 
-    # The remedies that keep the trained model come first.
-    fitting.sort(key=lambda found: found.changes_training)
-    return {"enough": fewest, "remedies": fitting}
+    same_training = [found for found in fitting if not found.changes_training]
+    other_training = [found for found in fitting if found.changes_training]
+    return {"enough": fewest, "remedies": same_training + other_training}
 
 
 def with_notes(summary: TrainingSummary, *, is_interrupted: bool) -> TrainingSummary:

@@ -8,7 +8,6 @@ GPUs idle, so a job that fits on some GPUs also fits on more.
 
 import math
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 
 from planner.api.training.question import Question
@@ -29,17 +28,13 @@ DOUBLINGS = 6
 """How often the starting size is doubled before the search gives up; a tuning value."""
 
 
-def enough(question: Question, instance: HeterogeneousTraining, run: Run) -> Enough | None:
+def fewest_gpus(question: Question, instance: HeterogeneousTraining, run: Run) -> Enough | None:
     """Return the fewest GPUs with which a plan was found, or `None`.
 
     `instance` is that of `question`, and has no plan that fits.
     """
     view = instance.view
-    # `view.clusters` lists the pools, and `view.memory` the bytes per GPU in each.
-    pool_index = max(
-        range(len(view.clusters)),
-        key=lambda index: (view.memory[index], view.clusters[index].gpus),
-    )
+    pool_index = _pool_to_enlarge(view)
     pool = view.clusters[pool_index]
 
     # There are two ways to enlarge the pool. If the option `--gpus` alone describes the nodes, the
@@ -89,6 +84,13 @@ def enough(question: Question, instance: HeterogeneousTraining, run: Run) -> Eno
     )
 
 
+def _pool_to_enlarge(view: View) -> int:
+    """Return the index of the largest of the pools with the most memory per GPU."""
+    most_memory = max(view.memory)
+    indices = [index for index, memory in enumerate(view.memory) if memory == most_memory]
+    return max(indices, key=lambda index: view.clusters[index].gpus)
+
+
 def _missing_bytes(view: View) -> float:
     """Return by how much weights, gradients and optimizer state exceed the memory of all GPUs."""
     training = view.training
@@ -122,18 +124,20 @@ def _first_that_fits(fits: Callable[[int], bool], low: int, high: int) -> int | 
     smallest_fit = None
     too_small = low - 1
     size = low
-    # A pool beyond the limits of an instance raises `InputError`.
-    with suppress(StoppedError, InputError):
-        while too_small < high:
-            if fits(size):
-                smallest_fit = size
-            else:
-                too_small = size
+    while too_small < high:
+        try:
+            does_fit = fits(size)
+        except (StoppedError, InputError):  # The time is used, or no instance may be this large.
+            break
+        if does_fit:
+            smallest_fit = size
+        else:
+            too_small = size
 
-            if smallest_fit is None:
-                size = min(2 * size, high)
-            elif smallest_fit - too_small > 1:
-                size = (too_small + smallest_fit) // 2
-            else:
-                break
+        if smallest_fit is None:
+            size = min(2 * size, high)
+        elif smallest_fit - too_small > 1:
+            size = (too_small + smallest_fit) // 2
+        else:
+            break
     return smallest_fit

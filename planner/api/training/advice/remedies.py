@@ -6,9 +6,8 @@
 2. Smaller weights or optimizer state: offloading, fewer bits, or LoRA adapters.
 3. Shorter sequences, as a last resort.
 
-A `Change` has a label and new values for fields of `job`, and `plus` combines two changes. Related
-changes form a *ladder*: a list from the mildest to the most drastic. Only the first change of each
-ladder that fits is reported, as a `Remedy` with its plan. `run` holds the time limit.
+A *ladder* lists related changes from the mildest to the most drastic, such as sequences of 2,048,
+1,024 and 512 tokens. Only the first change of each ladder that fits is reported, as a `Remedy`.
 """
 
 from collections.abc import Iterable, Iterator
@@ -66,7 +65,7 @@ def remedies(question: Question, instance: HeterogeneousTraining, run: Run) -> I
     def first_that_fits(ladder: Iterable[Change]) -> Remedy | None:
         for change in ladder:
             job = {**to_trainer, **change.job}
-            if remedy := solved(question.with_job(job), change._replace(job=job), run):
+            if remedy := solve_remedy(question.with_job(job), change._replace(job=job), run):
                 return remedy
         return None
 
@@ -166,7 +165,7 @@ def _sequence_ladders(instance: HeterogeneousTraining) -> Iterator[list[Change]]
         yield [qlora.plus(change) for change in ladder]
 
 
-def solved(question: Question, change: Change, run: Run) -> Remedy | None:
+def solve_remedy(question: Question, change: Change, run: Run) -> Remedy | None:
     """Return the plan of `train` for a question that includes `change`; `None` without a plan."""
     instance = _fitting_instance(question, run)
     if instance is None:

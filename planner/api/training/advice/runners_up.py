@@ -47,11 +47,12 @@ def ranking_fields(instance: HeterogeneousTraining, result: Result, run: Run) ->
     best = TimedPlan(result.value, result.plan)
     is_optimal = result.is_optimal
     if instance.search.simplest_within and not is_optimal:
-        fastest = _solve_for_speed(instance, run)
-        if isinstance(fastest.plan, PipelinePlan) and fastest.value and fastest.plan != best.plan:
-            fields["fastest"] = fastest
-            best = TimedPlan(fastest.value, fastest.plan)
-            is_optimal = fastest.is_optimal
+        for_speed = _solve_for_speed(instance, run)
+        is_other_plan = for_speed.plan != result.plan
+        if isinstance(for_speed.plan, PipelinePlan) and for_speed.value and is_other_plan:
+            fields["fastest"] = for_speed
+            best = TimedPlan(for_speed.value, for_speed.plan)
+            is_optimal = for_speed.is_optimal
 
     # A narrowed result was solved for its own degrees only, so its proof says nothing of others.
     search = Alternatives(instance, best, run, is_optimal=is_optimal and not is_narrowed(result))
@@ -69,7 +70,9 @@ def ranking_fields(instance: HeterogeneousTraining, result: Result, run: Run) ->
     runners_up = search.runners_up(result.plan, best.plan)  # These two kinds are excluded.
     if search.fastest.time < best.time * (1 - _TIE) and search.fastest not in runners_up:
         runners_up.insert(0, search.fastest)
-    fields["runners_up"] = tuple(RunnerUp(plan=plan, step_time=time) for time, plan in runners_up)
+    fields["runners_up"] = tuple(
+        RunnerUp(plan=other.plan, step_time=other.time) for other in runners_up
+    )
 
     table_of(instance.view).release_costs()  # Free the cache: further advice uses other instances.
     return fields

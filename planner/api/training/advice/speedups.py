@@ -88,14 +88,18 @@ def speedups(
     combination_cutoff = cutoff
     for feature in _features(instance):
         run.check()
-        if feature in _ALWAYS_SEARCHED:
-            remedy = _single(question, instance, feature, run, cutoff, search_fields={})
-        elif _gains_too_little(instance, plan, feature, seconds, min_gain=error / 2):
-            continue
-        else:
+        search_fields: Mapping[str, Any] = {}
+        if feature not in _ALWAYS_SEARCHED:
+            seconds_with_feature = Iteration(_with_features(instance, [feature]).view, plan).time
+            if seconds / seconds_with_feature < 1 + error / 2:
+                continue
             search_fields = competitive_fields(instance, seconds, run)
-            remedy = _single(question, instance, feature, run, cutoff, search_fields)
 
+        changed = question.with_job(feature.job)
+        variant = _comparable_instance(changed, instance)
+        if variant is None:
+            continue
+        remedy = as_remedy(changed, feature, briefly_solved(variant, run, cutoff, **search_fields))
         if remedy:
             # A combination must also beat this feature.
             remedy_seconds = cast("float", remedy.result.value)
@@ -105,41 +109,12 @@ def speedups(
     # 2. The first combination for which a launch file can be written.
     competitive = narrowed(instance, competitive_fields(instance, seconds, run))
     for features in _combinations(instance):
-        remedy = _combined(question, competitive, features, run, combination_cutoff)
+        remedy = _combined(question, competitive, features, run=run, cutoff=combination_cutoff)
         if remedy is None:
             return  # The next combination is a subset of this one.
         if not remedy.launch_refusal:
             yield remedy
             return
-
-
-def _gains_too_little(
-    instance: HeterogeneousTraining,
-    plan: PipelinePlan,
-    feature: Change,
-    seconds: float,
-    *,
-    min_gain: float,
-) -> bool:
-    """Return whether a feature speeds up a plan, which takes `seconds`, by less than `min_gain`."""
-    seconds_with_feature = Iteration(_with_features(instance, [feature]).view, plan).time
-    return seconds / seconds_with_feature < 1 + min_gain
-
-
-def _single(
-    question: Question,
-    instance: HeterogeneousTraining,
-    feature: Change,
-    run: Run,
-    cutoff: float,
-    search_fields: Mapping[str, Any],
-) -> Remedy | None:
-    """Return a plan below `cutoff` seconds with one feature; `search_fields` restrict layouts."""
-    changed = question.with_job(feature.job)
-    variant = _comparable_instance(changed, instance)
-    if variant is None:
-        return None
-    return as_remedy(changed, feature, briefly_solved(variant, run, cutoff, **search_fields))
 
 
 def _features(instance: HeterogeneousTraining) -> Iterator[Change]:

@@ -14,7 +14,6 @@ overrides as (path, value). A *pool* is a group of identical nodes, listed in `c
 import math
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import replace
 from itertools import islice, permutations
 from pathlib import Path
@@ -31,7 +30,7 @@ from planner.api.training.diagnosis_text import training_instance
 from planner.api.training.question import (
     Question,
 )
-from planner.api.training.repair import admitted
+from planner.api.training.repair import evaluate_widened
 from planner.formats.accounting import note
 from planner.formats.frameworks import reading
 from planner.formats.frameworks.configuration import Configuration, Remark, Supplied
@@ -62,7 +61,7 @@ class FileLayout(NamedTuple):
     plan: PipelinePlan
     remarks: tuple[Remark, ...]
     """What had to be assumed, stayed unknown or is not priced."""
-    current: Result
+    predicted: Result
     """The first evaluation: the bare prediction."""
     corrected: Result
     """The second evaluation; the same as the first if the layout cannot even start."""
@@ -103,28 +102,29 @@ def evaluate_file(
     configuration = reading.for_gpus(configuration, path, supplied, sum(pool_gpus.values()))
 
     # 1. The bare prediction.
-    placed, current = _best_placement(configuration, model, pool_gpus, without_file_job)
-    job, plan, remarks = placed
-    with_file_job = without_file_job.with_job(job)
+    placed, predicted = _best_placement(configuration, model, pool_gpus, without_file_job)
+    with_file_job = without_file_job.with_job(placed.job)
 
     # If the layout breaks no limit except that on memory, it can start, so its log is a valid run.
-    logged_seconds = _logged_seconds(configuration, current)
-    can_start = all(violation.code == "memory-over-limit" for violation in current.violations)
-    logged_runs = _as_measurements(current, logged_seconds) if logged_seconds and can_start else []
+    logged_seconds = _logged_seconds(configuration, predicted)
+    can_start = all(violation.code == "memory-over-limit" for violation in predicted.violations)
+    logged_runs = []
+    if logged_seconds and can_start:
+        logged_runs = _as_measurements(predicted, logged_seconds)
     runs = [run for run in earlier_runs if run not in logged_runs] + logged_runs
     runs_override: OverrideList = [("measurements", runs)] if runs else []
 
-    # 2. The corrected prediction. `admitted` evaluates a plan after widening `search` to allow it.
+    # 2. The corrected prediction.
     with_runs = replace(with_file_job, overrides=with_file_job.changes + runs_override)
-    editable_instance = _editable_instance(with_runs, configuration, plan)
-    corrected = admitted(editable_instance, plan) if can_start else current
+    editable_instance = _editable_instance(with_runs, configuration, placed.plan)
+    corrected = evaluate_widened(editable_instance, placed.plan) if can_start else predicted
 
     return FileLayout(
         configuration=configuration,
-        job=job,
-        plan=plan,
-        remarks=remarks,
-        current=current,
+        job=placed.job,
+        plan=placed.plan,
+        remarks=placed.remarks,
+        predicted=predicted,
         corrected=corrected,
         editable_instance=editable_instance,
         default_instance=default_instance,
@@ -191,12 +191,12 @@ def _predicted(question: Question, plan: PipelinePlan) -> Result:
     return evaluate(instance, plan)
 
 
-def _logged_seconds(configuration: Configuration, current: Result) -> float | None:
-    """Return the logged step time, if it can be compared with the prediction `current`."""
-    if not current.value:
+def _logged_seconds(configuration: Configuration, predicted: Result) -> float | None:
+    """Return the logged step time, if it can be compared with the prediction."""
+    if not predicted.value:
         return None
     # The logged run must have had as many GPUs as the prediction, unless the file does not say.
-    if configuration.gpus in (None, current.metrics.get("gpus")):
+    if configuration.gpus in (None, predicted.metrics.get("gpus")):
         return configuration.step_time
 
     if configuration.step_time:
@@ -204,31 +204,29 @@ def _logged_seconds(configuration: Configuration, current: Result) -> float | No
     return None
 
 
-def _as_measurements(current: Result, seconds: float) -> list[Any]:
+def _as_measurements(predicted: Result, seconds: float) -> list[Any]:
     """Return the field `measurements` for a logged run; it is empty if the time is impossible.
 
     The run is loaded into the file's instance, which records with it the prediction for that job.
     It can thus still correct predictions after the search has changed the job.
     """
     outcome = {"out_of_memory": True} if math.isinf(seconds) else {"step_time": f"{seconds} s"}
-    run = {"plan": current.data()["plan"], **outcome}
-    with without_notes(), suppress(InputError):
-        instance = load_instance(training_instance(current), overrides={"measurements": [run]})
-        return list(instance.data()["measurements"])
-
-    note(f"A step of {seconds:g} s is impossible for this job, so it corrects no prediction.")
-    return []
+    run = {"plan": predicted.data()["plan"], **outcome}
+    try:
+        with without_notes():
+            loaded = load_instance(training_instance(predicted), overrides={"measurements": [run]})
+    except InputError:
+        note(f"A step of {seconds:g} s is impossible for this job, so it corrects no prediction.")
+        return []
+    return list(loaded.data()["measurements"])
 
 
 def _editable_instance(
     question: Question, configuration: Configuration, plan: PipelinePlan
 ) -> HeterogeneousTraining:
     """Return the file's job, with all layouts that edits of the file can express."""
-    sharding_fields, must_keep_sharding = preferred_sharding(configuration, plan)
-    if must_keep_sharding:  # Another sharding would have side effects on the job.
-        search = overrides_of("search", sharding_fields)
-    else:  # Allow every layout that the file's program can express.
-        search = overrides_of("search", configuration.search)
-
+    sharding = preferred_sharding(configuration, plan)
+    search_fields = sharding.search_fields if sharding.is_required else configuration.search
+    search = overrides_of("search", search_fields)
     with without_notes():
         return replace(question, overrides=question.changes + search).instance()

@@ -5,7 +5,7 @@ fields of `search` list the values from which a plan may choose.
 """
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from planner.formats.frameworks.configuration import Configuration
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -25,16 +25,20 @@ def sharding_fields(plan: PipelinePlan) -> dict[str, Any]:
     return {name: values for name, values in fields.items() if name.startswith("shard")}
 
 
-def preferred_sharding(
-    configuration: Configuration, plan: PipelinePlan
-) -> tuple[dict[str, Any], bool]:
-    """Return the sharding that takes the fewest edits, and whether the file must keep it.
+class PreferredSharding(NamedTuple):
+    """The sharding that takes the fewest edits of a file."""
 
-    `plan` is the file's own. The sharding is given as fields of `search`.
-    """
+    search_fields: dict[str, Any]
+    is_required: bool
+    """Whether any other sharding would have side effects on the job."""
+
+
+def preferred_sharding(configuration: Configuration, file_plan: PipelinePlan) -> PreferredSharding:
+    """Return the sharding that takes the fewest edits."""
     if configuration.layout.recipe.uses_trainer or configuration.layout.uses_fsdp:
-        # The file's reader restricts `search` if another sharding would have side effects.
-        return sharding_fields(plan), "sharding" in configuration.search
+        is_required = "sharding" in configuration.search
+        return PreferredSharding(sharding_fields(file_plan), is_required)
 
     # In Megatron-LM without FSDP, one flag shards the optimizer state.
-    return {"sharding": configuration.search.get("sharding", ["optimizer"])}, False
+    shardings = configuration.search.get("sharding", ["optimizer"])
+    return PreferredSharding({"sharding": shardings}, is_required=False)

@@ -13,7 +13,6 @@ Each solve returns a `Draft`, which is a summary of `train` without its advice.
 
 import math
 from collections.abc import Mapping
-from contextlib import suppress
 from functools import partial
 from typing import Any, cast
 
@@ -26,7 +25,7 @@ from planner.api.training.diagnosing.overrides import (
     sharding_fields,
 )
 from planner.api.training.diagnosis_text import error_of, training_instance
-from planner.api.training.repair import admitted
+from planner.api.training.repair import evaluate_widened
 from planner.api.training.train import Draft
 from planner.formats.frameworks.configuration import Configuration
 from planner.loading.validation.notes import without_notes
@@ -37,18 +36,18 @@ from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
 
-def job_overrides(own: FileLayout, job: Mapping[str, Any]) -> OverrideList:
-    """Return the overrides under which a better plan than the file's `own` is sought.
+def job_overrides(file_layout: FileLayout, job: Mapping[str, Any]) -> OverrideList:
+    """Return the overrides under which a better plan than the file's is sought.
 
     An override is a pair of a field's path and its value. These come from four sources:
 
     - `job`, the fields of the job that the caller sets;
     - `configuration.improvements`, switches that leave the trained model alone;
     - `configuration.search`, which restricts plans to what the file's program can express;
-    - `own.measurements`, the measured runs.
+    - `file_layout.measurements`, the measured runs.
     """
-    configuration = own.configuration
-    defaults = own.default_instance.view
+    configuration = file_layout.configuration
+    defaults = file_layout.default_instance.view
 
     fields = {**job, **configuration.improvements}
     if "adapter" in job:  # `--lora` changes only the rank of the file's adapter.
@@ -58,9 +57,10 @@ def job_overrides(own: FileLayout, job: Mapping[str, Any]) -> OverrideList:
     overrides = overrides_of("job", fields) + overrides_of("search", configuration.search)
 
     # The search must be able to keep the file's micro-batch.
-    if own.plan.micro_batch not in defaults.micro_batches:
-        overrides.append(("search.micro_batch", [*defaults.micro_batches, own.plan.micro_batch]))
-    return overrides + own.measurements
+    micro_batch = file_layout.plan.micro_batch
+    if micro_batch not in defaults.micro_batches:
+        overrides.append(("search.micro_batch", [*defaults.micro_batches, micro_batch]))
+    return overrides + file_layout.measurements
 
 
 def recommend(
@@ -77,9 +77,8 @@ def recommend(
     `solve` is `solve_draft` with all arguments but `overrides`. `file_overrides` come from
     `job_overrides`. The `user_overrides` are applied after them, and so take precedence.
     """
-    # `sharding` has the fields of `search` that select the sharding with the fewest edits. It must
-    # be kept if another would have side effects on the job. `caution.plan` is the file's own.
-    sharding, must_keep_sharding = preferred_sharding(configuration, caution.plan)
+    sharding = preferred_sharding(configuration, caution.file_plan)
+    must_keep_sharding = sharding.is_required
 
     # 1. The fastest plan. If nothing fits the file's sharding, allow any other, and accept its side
     # effects: the changed fields of the job in `sharded_job`.
@@ -97,14 +96,15 @@ def recommend(
         return draft
 
     # 2. The sharding that takes the fewest edits.
-    if sharding_fields(cast("PipelinePlan", draft.result.plan)) != sharding:
-        overrides = file_overrides + overrides_of("search", sharding) + user_overrides
+    if sharding_fields(cast("PipelinePlan", draft.result.plan)) != sharding.search_fields:
+        overrides = file_overrides + overrides_of("search", sharding.search_fields) + user_overrides
         if must_keep_sharding:
             draft = _solve_restricted(solve, overrides, run) or draft
         else:
             # A user who asks for `--fastest` accepts no loss of time for fewer edits.
             slack = 1 if solve.keywords.get("fastest") else 1 + error_of(draft.result)
-            if fewer_edits := _solve_restricted(solve, overrides, run, fastest_seconds * slack):
+            max_seconds = fastest_seconds * slack
+            if fewer_edits := _solve_restricted(solve, overrides, run, max_seconds):
                 draft = _on_wider_instance(fewer_edits, draft)
 
     # 3. The plan of least regret. A regret above 1 means that it can be worse than the file's own.
@@ -122,12 +122,13 @@ def _solve_restricted(
     solve: partial[Draft], overrides: OverrideList, run: Run, max_seconds: float = math.inf
 ) -> Draft | None:
     """Return the draft under these overrides, if it has a step of at most `max_seconds`."""
-    # The user's own overrides may contradict the restriction, which raises `InputError`.
-    with suppress(InputError), without_notes():
-        draft = solve(overrides=overrides, time_limit=run.remaining(), save_instance=None)
-        if draft.result.value and draft.result.value <= max_seconds:
-            return draft
-    return None
+    try:
+        with without_notes():
+            draft = solve(overrides=overrides, time_limit=run.remaining(), save_instance=None)
+    except InputError:  # The user's own overrides contradict the restriction.
+        return None
+    seconds = draft.result.value
+    return draft if seconds and seconds <= max_seconds else None
 
 
 def _on_wider_instance(restricted: Draft, wider: Draft) -> Draft:
@@ -139,6 +140,5 @@ def _on_wider_instance(restricted: Draft, wider: Draft) -> Draft:
     if plan == wider.result.plan:
         return wider
 
-    # `admitted` evaluates the plan, and adds its choices to the instance's `search` if need be.
-    result = admitted(training_instance(wider.summary.result), plan)
+    result = evaluate_widened(training_instance(wider.summary.result), plan)
     return restricted._replace(summary=restricted.summary.model_copy(update={"result": result}))

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 _MEMORY_ERROR = 0.1
 """Share of a predicted peak within which a run may fit after all."""
+_AT_FULL_LENGTH = " if samples reach the full length"
 _OFFLOADED_ACTIVATIONS = "activations are priced on the GPU"
 """A part of the remark on a file that offloads activations, which the cost model does not."""
 
@@ -119,19 +120,21 @@ def _doubtful_fit(diagnosis: Diagnosis) -> str | None:
 def _judgement(diagnosis: Diagnosis) -> str:
     """Return whether the file's layout runs, and how it compares with the recommended one."""
     subject = _subject(diagnosis)
-    best = diagnosis.recommended
+    recommended = diagnosis.recommended
     if diagnosis.corrected.violations:
         return _infeasible_words(subject, diagnosis)
 
     if diagnosis.current.violations:  # Only a measured run shows that the layout fits.
-        advice = "Measure the changes below first." if best else "No faster layout was found."
+        advice = (
+            "Measure the changes below first." if recommended else "No faster layout was found."
+        )
         return (
             f"By the prediction, {subject} {_failure(diagnosis)}. It ran "
             f"nevertheless: check the GPU type, and that the log lists all arguments. {advice}"
         )
 
-    if best is not None:
-        return _gain_words(subject, diagnosis, best)
+    if recommended is not None:
+        return _gain_words(subject, diagnosis, recommended)
     if any("time" in remark.affects for remark in diagnosis.remarks):
         return f"{subject} fits. No change for speed is proposed."
     return f"{subject} fits, and no clearly faster layout was found."
@@ -160,13 +163,13 @@ def _infeasible_words(subject: str, diagnosis: Diagnosis) -> str:
     """Return why the file's layout is infeasible, and whether a change helps."""
     problem = _problem_words(subject, diagnosis)
     hint = ""
-    if "full length" in problem:  # It fails only "if samples reach the full length".
+    if _AT_FULL_LENGTH in problem:
         hint = " If no sample is that long, give `--sequence`."
 
-    if best := diagnosis.recommended:
+    if recommended := diagnosis.recommended:
         outcome = "should fit" if diagnosis.ran_out_of_memory else "fits"
-        if best.slowdown:  # A clause on the short samples for which it is slower than the file.
-            outcome += f", but {best.slowdown}"
+        if recommended.slowdown:  # "a step takes 9 % longer if samples average 128 tokens"
+            outcome += f", but {recommended.slowdown}"
         return f"{problem}{hint} With the changes below, it {outcome}."
     if any(remark.is_premise and remark.text == NO_LAUNCHER for remark in diagnosis.remarks):
         return f"With DDP, {problem} No change is proposed until the launcher is known."
@@ -188,16 +191,15 @@ def _problem_words(subject: str, diagnosis: Diagnosis) -> str:
     return predicted
 
 
-def _gain_words(subject: str, diagnosis: Diagnosis, best: Proposal) -> str:
+def _gain_words(subject: str, diagnosis: Diagnosis, recommended: Proposal) -> str:
     """Return how much faster the recommended plan is than a file's feasible layout."""
     own = diagnosis.corrected
-    ratio = figure(best.result, "tokens_per_second") / figure(own, "tokens_per_second")
-    error = max(error_of(own), error_of(best.result))
+    ratio = figure(recommended.result, "tokens_per_second") / figure(own, "tokens_per_second")
+    error = max(error_of(own), error_of(recommended.result))
 
-    # Both are seconds per step. `USUAL_ERROR` is the default relative error of a prediction.
-    logged = diagnosis.logged_step_time
-    predicted = diagnosis.current.value
-    if logged and predicted and logged * (1 + 2 * USUAL_ERROR) < predicted:
+    logged_seconds = diagnosis.logged_step_time
+    predicted_seconds = diagnosis.current.value or 0
+    if logged_seconds and logged_seconds * (1 + 2 * USUAL_ERROR) < predicted_seconds:
         return (
             f"{subject} fits, and ran much faster than predicted, so no gain can be stated. "
             "Measure the changes below before you make them."
@@ -236,7 +238,7 @@ def _memory_failure(diagnosis: Diagnosis, excess_gib: float) -> str:
         return f"{fails} while transformers 5.27 loads the model, which takes {peak_gib:.1f} GiB"
 
     if _short_samples_may_fit(diagnosis, stages[0], excess_gib):
-        fails += " if samples reach the full length"
+        fails += _AT_FULL_LENGTH
 
     # The job may state its expert load: the routed tokens of the busiest GPU divided by the mean.
     # Each stage then needs `headroom` for such uneven routing.

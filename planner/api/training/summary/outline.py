@@ -56,9 +56,8 @@ def outline(summary: TrainingSummary) -> Outline:
     instance = cast("HeterogeneousTraining", instance_of(result))
     iteration = shown_iteration(result, instance.view)
 
-    if start.answer:  # It has one section if there is a plan, and otherwise none.
-        (plan_section,) = start.answer
-        rows = [*plan_section.rows, *_advice(summary)]
+    if result.value is not None:
+        rows = [*_plan_rows(summary, iteration), *_advice(summary)]
         answer = [Section("Plan", rows=rows), ranking_table(summary, instance)]
     else:
         answer = [Section("Why there is no plan", rows=list(_no_plan(summary, iteration)))]
@@ -89,22 +88,22 @@ def plan_outline(summary: TrainingSummary) -> Outline:
     # The costs of a training step under the plan or, if nothing fits, under the closest layout.
     iteration = shown_iteration(result, instance.view)
     has_plan = result.value is not None
-
-    rows: list[Row] = []
-    if has_plan and iteration is not None:
-        rows += layout_rows(iteration)
-    if headline := headline_parts(result):
-        rows += headline.details
-
     return Outline(
         headline=_does_not_fit(summary, instance) if lacks_memory(result) else result.headline,
         warnings=_warnings(summary),
         question=(),
         metrics=key_metrics(result, iteration),
-        answer=[Section("Plan", rows=rows)] if has_plan else [],
+        answer=[Section("Plan", rows=list(_plan_rows(summary, iteration)))] if has_plan else [],
         basis=[],
         comparison=comparison_table(result),
     )
+
+
+def _plan_rows(summary: TrainingSummary, iteration: Iteration | None) -> Iterator[Row]:
+    if iteration is not None:
+        yield from layout_rows(iteration)
+    if wording := headline_parts(summary.result):
+        yield from wording.details
 
 
 def _warnings(summary: TrainingSummary) -> list[str]:

@@ -1,5 +1,9 @@
 """The table that ranks a training plan among its alternatives, by speed.
 
+    ranking      tokens/s   speed  GiB/GPU  layout
+    fastest        20,300  +1.5 %     18.2  PP 2, DP 2, ZeRO-1
+    recommended    20,000             21.0  DP 4, ZeRO-1
+
 It lists the plan, its runners-up, the fastest and the simplest plan, and every plan that the user
 has measured. Plans that ran out of memory in a trial come last.
 """
@@ -41,47 +45,46 @@ def ranking_table(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
     ranked = sorted(times, key=times.__getitem__)
     fastest_plan = ranked[0]
 
-    # The plan is recommended if it is the fastest, or the search has a reason to prefer it:
-    # - It is simpler, and slower by at most the share `margin`.
-    # - Its stages are placed contiguously, and it is slower by at most `OUT_OF_SCOPE_MARGIN`.
-    # - It has been measured, and no untried plan is clearly faster. The result then has the
-    #   sentence `KEPT_MEASURED` among its notes.
-    if is_narrowed(result):
-        # `train` has restricted this instance to the layout that it chose. The instance lacks
-        # `simplest_within`, but the choice was made with the usual margin.
-        margin = SIMPLICITY_MARGIN
-    else:
-        margin = view.search.simplest_within or 0
+    # The search may choose a slower plan for three reasons: it is simpler (`margin`), its stages
+    # are on consecutive GPUs (`OUT_OF_SCOPE_MARGIN`), or the user has measured it.
+    margin = _simplicity_margin(result, view)
     max_seconds = times[fastest_plan] * (1 + margin) * (1 + OUT_OF_SCOPE_MARGIN)
+    is_within_both_margins = cast("float", result.value) <= max_seconds
     is_kept_as_measured = KEPT_MEASURED in result.provenance.notes
-    is_recommended = cast("float", result.value) <= max_seconds or is_kept_as_measured
 
-    # If one plan has several of these roles, its last label counts. `summary.simplest` is set only
-    # if a nearly fastest plan is simpler than the chosen one.
-    labels = {}
-    if summary.simplest:
-        labels[summary.simplest.plan] = "simplest"
-    labels[fastest_plan] = "fastest"
-    labels[plan] = "recommended" if is_recommended else "this plan"
+    def role_of(listed: PipelinePlan) -> str:
+        if listed == plan:
+            return "recommended" if is_within_both_margins or is_kept_as_measured else "this plan"
+        if listed == fastest_plan:
+            return "fastest"
+        if summary.simplest and listed == summary.simplest.plan:
+            return "simplest"
+        return "runner-up"
 
-    # These are the user's trial runs that ran out of memory.
     failed_plans = [trial.plan for trial in view.corrections.failed.values()]
     rows = []
     if len(ranked) > 1 or failed_plans:
         for listed in ranked:
             cells = _cells(result, view, listed, times[listed])
-            rows.append((labels.get(listed, "runner-up"), *cells))
+            rows.append((role_of(listed), *cells))
     for failed in failed_plans:
         rows.append(("failed", "", "", "", f"{layout_words(view, failed)} (out of memory)"))
 
     note = ""
     if is_kept_as_measured:
         note = KEPT_MEASURED
-    elif margin and is_recommended and fastest_plan != plan:
+    elif margin and is_within_both_margins and fastest_plan != plan:
         note = f"Recommended: the simplest within {100 * margin:g} % of the fastest."
     elif summary.simplest:
         note = "`--simplest` selects the simplest (`search.simplest_within: 2 %` in a file)."
-    return Section("Layouts by speed", _HEAD, rows, note, chosen=ranked.index(plan))
+    return Section("Layouts by speed", head=_HEAD, rows=rows, note=note, chosen=ranked.index(plan))
+
+
+def _simplicity_margin(result: Result, view: View) -> float:
+    """Return the share by which the search allowed a simpler plan to be slower."""
+    if is_narrowed(result):  # Earlier releases used the usual margin, and did not store it.
+        return SIMPLICITY_MARGIN
+    return view.search.simplest_within or 0
 
 
 def _step_times(

@@ -1,8 +1,7 @@
 """The outline of a training summary as text of 80 columns.
 
 An `Outline` has a headline, a comparison table, warnings, the restated question, key metrics, and
-sections on the plan (`answer`) and on its assumptions and proof (`basis`). A section with a `head`,
-its column headings, is a table. Any other has rows of a label and a text. A text of the class
+sections on the plan (`answer`) and on its assumptions and proof (`basis`). A text of the class
 `Aside`, a subclass of `str`, is a detail that short answers leave out.
 """
 
@@ -35,19 +34,24 @@ def text(outline: Outline, *last_rows: Row, is_short: bool = False) -> str:
     def labelled(rows: Iterable[Sequence[str]]) -> str:
         return aligned(without_asides(rows) if is_short else rows)
 
-    headline = wrapped(outline.headline, "", 0)
-    warnings = [wrapped(warning, "warning: ", 2) for warning in outline.warnings]
+    headline = wrapped(outline.headline, "", indent=0)
+    warnings = [wrapped(warning, "warning: ", indent=2) for warning in outline.warnings]
     if outline.comparison.rows:
         # The note of this table is a paragraph of its own.
         table = "\n".join(_table(replace(outline.comparison, note="")))
-        blocks = [headline, table, wrapped(outline.comparison.note, "", 0), "\n".join(warnings)]
+        blocks = [
+            headline,
+            table,
+            wrapped(outline.comparison.note, "", indent=0),
+            "\n".join(warnings),
+        ]
     else:
         blocks = ["\n".join([headline, *warnings])]
 
-    blocks.append("\n".join(wrapped(line, "", 2) for line in outline.question))
+    blocks.append("\n".join(wrapped(line, "", indent=2) for line in outline.question))
     blocks.append(labelled(metric_rows(outline.metrics)))
     for section in (*outline.answer, *outline.basis):
-        blocks.append("\n".join(_table(section)) if section.head else labelled(section.rows))
+        blocks.append("\n".join(_table(section)) if section.is_table else labelled(section.rows))
     return "\n\n".join(filter(None, blocks)) + "\n" + labelled(last_rows)
 
 
@@ -63,8 +67,12 @@ def metric_rows(metrics: Iterable[KeyMetric]) -> Iterator[Row]:
 def _table(section: Section) -> Iterator[str]:
     """Yield the lines of a table whose rows have a label and then numbers.
 
-    Each row also has a description. If the section has `details`, one per row, these are printed
-    below the rows, with any shell command from `commands`. Otherwise it is the row's last cell.
+    A row's description is either its last cell, or stands below it with a command (`details`):
+
+        ranking  tokens/s  layout           fits with  tokens/s
+        fastest    20,300  PP 2, DP 2       LoRA          9,100
+                                                micro-batch 2
+                                                planner train ... --lora 16
     """
     ends_in_description = not section.details
     aligned_columns = len(section.head) - 1 if ends_in_description else len(section.head)
