@@ -1,15 +1,16 @@
 """Changes with which an infeasible sharding has a plan: other settings, or more nodes.
 
+    label                         overrides
+    with a higher memory limit    {"limits.memory": "4 GB"}
+    on 128 devices                {"cluster.nodes": 16}
+
 Each candidate is loaded and solved as the user would ask for it, so that every fix succeeds. The
-changes therefore apply to the fields as the user wrote them, which `for_change` returns, and not to
-their expanded form. `run` is the clock of the search: `run.check` raises `StoppedError` once its
-time is used.
+searches raise `StoppedError` once the time of their `run` is used.
 """
 
 import bisect
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from planner.api.request import AUTO, Request
 from planner.api.sharding_alternatives.fix import Fix
@@ -27,23 +28,28 @@ if TYPE_CHECKING:
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 
 
-def _has_plan(instance: "HierarchicalSharding", overrides: Mapping[str, Any], run: Run) -> bool:
-    """Return whether a change makes the instance feasible; raises `InputError`, `StoppedError`."""
+def _try_change(
+    instance: "HierarchicalSharding", overrides: Mapping[str, Any], run: Run
+) -> Literal["fits", "no plan", "invalid"]:
+    """Solve the changed instance. It is invalid if, say, it asks for more nodes than exist."""
     run.check()
     request = Request(budget=Budget(time_limit=run.remaining()))
-    result = solve_loaded(load_instance(instance, overrides=overrides), AUTO, request)
+    try:
+        result = solve_loaded(load_instance(instance, overrides=overrides), AUTO, request)
+    except InputError:
+        return "invalid"
+
     if result.stopped_by == "interrupt":  # This says nothing about whether the change fits.
         raise KeyboardInterrupt
     run.check()
-    return result.has_plan and not result.violations
+    return "fits" if result.has_plan and not result.violations else "no plan"
 
 
 def other_settings(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
     """Yield each change to one of the user's settings that makes the instance feasible."""
     for fix in _candidate_settings(instance):
-        with suppress(InputError):
-            if _has_plan(instance, fix.overrides, run):
-                yield fix
+        if _try_change(instance, fix.overrides, run) == "fits":
+            yield fix
 
 
 def _candidate_settings(instance: "HierarchicalSharding") -> list[Fix]:
@@ -58,14 +64,14 @@ def _candidate_settings(instance: "HierarchicalSharding") -> list[Fix]:
     written = for_change(instance)
     candidates = []
 
-    # A change either sets byte widths, under `model.`, or turns quantisation off. If the user wrote
-    # a `job`, the byte widths are there instead.
+    # If the user wrote a `job`, the byte widths are there instead of under `model`.
     widths_prefix = "job." if "job" in written else "model."
     for change in precision_changes(view):
         sets_widths = all(path.startswith("model.") for path in change)
-        label = "without quantisation"
         if sets_widths:
             label = "with the 16-bit values that ZeRO++ needs"
+        else:
+            label = "without quantisation"
         overrides = {path.replace("model.", widths_prefix): value for path, value in change.items()}
         candidates.append(Fix(label=label, overrides=overrides))
 
@@ -87,18 +93,16 @@ def _candidate_settings(instance: "HierarchicalSharding") -> list[Fix]:
 def more_nodes(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
     """Yield the smallest cluster that fits, by bisection over the sizes that divide the batch."""
 
-    def is_large_enough(size: ClusterSize) -> bool:
-        try:
-            return _has_plan(instance, resizing_overrides(instance, size.nodes), run)
-        except InputError:  # The cluster has too few nodes, so the bisection must go lower.
-            return True
+    def is_too_small(size: ClusterSize) -> bool:
+        return _try_change(instance, resizing_overrides(instance, size.nodes), run) == "no plan"
 
-    # The index is past the end if no size is large enough.
-    with suppress(InputError, IndexError):
-        sizes = larger_sizes(instance)
-        smallest = sizes[bisect.bisect_left(sizes, True, key=is_large_enough)]
+    # As the size grows, the outcome goes from "no plan" to "fits" to "invalid"; any may be missing.
+    sizes = larger_sizes(instance)
+    too_small_count = bisect.bisect_left(sizes, True, key=lambda size: not is_too_small(size))
+    if too_small_count == len(sizes):
+        return
 
-        # The bisection may have ended at a size that the cluster does not have.
-        overrides = resizing_overrides(instance, smallest.nodes)
-        if _has_plan(instance, overrides, run):
-            yield Fix(label=smallest.label, overrides=overrides)
+    next_size = sizes[too_small_count]
+    overrides = resizing_overrides(instance, next_size.nodes)
+    if _try_change(instance, overrides, run) == "fits":
+        yield Fix(label=next_size.label, overrides=overrides)

@@ -91,9 +91,10 @@ def _with_default_reserve(training: "HeterogeneousTraining") -> "HeterogeneousTr
 
 def model_parallelism_on_more_nodes(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
     """Yield training plans on the next larger clusters, for a job that no sharding can hold."""
-    for nodes, label in larger_sizes(instance)[:TRAINING_SIZES]:
+    for size in larger_sizes(instance)[:TRAINING_SIZES]:
         with suppress(InputError):
-            yield from model_parallelism(instance, run, resizing_overrides(instance, nodes), label)
+            resized = resizing_overrides(instance, size.nodes)
+            yield from model_parallelism(instance, run, resized, where=size.label)
 
 
 def model_parallelism(
@@ -143,10 +144,12 @@ def _restated_jobs(
         label = f"{where}, as a training plan for `{framework}`"
         fix = Fix(label=label, overrides=overrides, command=command)
 
-        with suppress(InputError):
+        try:
             training = load_instance(kept, overrides=to_training)
-            if overrides or command:
-                yield _RestatedJob(cast("HeterogeneousTraining", training), fix)
+        except InputError:  # This framework does not accept the job.
+            continue
+        if overrides or command:
+            yield _RestatedJob(cast("HeterogeneousTraining", training), fix)
 
 
 def _train_command(written: Mapping[str, Any], framework: str) -> str | None:
