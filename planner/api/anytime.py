@@ -21,7 +21,7 @@ from planner.api.interrupts import held
 from planner.api.previous import Previous
 from planner.api.request import Request
 from planner.api.running import VERIFICATION_SHARE, Finished
-from planner.api.stages import Stage, best_of, sign_of, weakness
+from planner.api.stages import Stage, best_of, sign_of, strength
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import BackendError, CapabilityError
 from planner.models.base.instance import Instance
@@ -72,10 +72,12 @@ def followers(methods: Sequence[Method], first: Method, instance: Instance) -> l
 
 def _better_plan(before: Stage, after: Stage) -> str:
     """Return a phrase for the gain of a plan, such as `a plan 3.1 % better`."""
-    if before.feasible is None or after.feasible is None:
+    old = before.feasible_evaluation
+    new = after.feasible_evaluation
+    if old is None or new is None:
         return "a plan"
 
-    gain = relative_gap(after.feasible.objective.value, before.feasible.objective.value)
+    gain = relative_gap(new.objective.value, old.objective.value)
     if gain is None or gain <= CLOSED:  # The gain is undefined, or too small to quote.
         return "a better plan"
     if gain < 1:
@@ -190,12 +192,11 @@ class Stages:
         self, method: Method, *, shares_time: bool, new_seed: int | None = None
     ) -> None:
         """Run a method from the best plan so far, and note what it gained."""
-        # `feasible` is the verified evaluation of a stage's plan; `None` without a feasible plan.
         before = self._best()
         warm_start = None
-        if before.feasible is not None:
+        if before.feasible_evaluation is not None:
             warm_start = before.answer.plan
-            incumbent = replace(before.answer, objective=before.feasible.objective.value)
+            incumbent = replace(before.answer, objective=before.feasible_evaluation.objective.value)
             bound = before.assessment(self._request.tolerance).bound
             self._overall.report(method.name, answer=incumbent, bound=bound)
 
@@ -221,10 +222,9 @@ class Stages:
         if after.beats(before):
             return _better_plan(before, after)
 
-        # The weakness of a bound is a sort key, which is smaller for a better bound.
-        old_weakness = weakness(before.assessment(self._request.tolerance), self._sign)
-        new_weakness = weakness(after.assessment(self._request.tolerance), self._sign)
-        return "a better bound" if new_weakness < old_weakness else "nothing better"
+        old_strength = strength(before.assessment(self._request.tolerance), self._sign)
+        new_strength = strength(after.assessment(self._request.tolerance), self._sign)
+        return "a better bound" if new_strength > old_strength else "nothing better"
 
     def _run_stage(
         self,
@@ -351,16 +351,18 @@ class Stages:
         trace = self._overall.trace
         known = trace[-1] if trace else TracePoint(elapsed=0.0)
 
-        # After multiplication by the sign, a larger objective and a smaller bound are worse.
         objective = progress.objective
         if known.objective is not None:
-            if objective is None or self._sign * (objective - known.objective) > 0:
+            is_worse = objective is None or self._sign * (objective - known.objective) > 0
+            if is_worse:
                 objective = None
                 answer = None
 
         bound = progress.bound
-        if known.bound is not None and bound is not None and self._sign * (bound - known.bound) < 0:
-            bound = None
+        if known.bound is not None and bound is not None:
+            is_looser = self._sign * (bound - known.bound) < 0
+            if is_looser:
+                bound = None
 
         self._overall.report(progress.phase, answer=answer, objective=objective, bound=bound)
 
@@ -386,7 +388,7 @@ class Stages:
         assessment = best.assessment(self._request.tolerance)
 
         # A method may declare that `auto` should end with it, even if a gap remains.
-        if last.answer.is_final and best.feasible is not None:
+        if last.answer.is_final and best.feasible_evaluation is not None:
             return True
 
         is_gap_closed = assessment.gap is not None and assessment.gap <= self._request.tolerance

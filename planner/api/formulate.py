@@ -111,7 +111,13 @@ def formulate(
         base = None  # Its plan may be of another kind than the model, and so is no warm start.
 
     # Record the model as it was built, so that `Formulation.solve` can tell what the user changes.
-    origin = Origin(loaded, builder, base, snapshot(built.library, built.model), rows_of(built))
+    origin = Origin(
+        instance=loaded,
+        builder=builder,
+        base=base,
+        snapshot=snapshot(built.library, built.model),
+        rows=rows_of(built),
+    )
     attributes = {field.name: getattr(built, field.name) for field in fields(built)}
     return Formulation(**attributes, _origin=origin)
 

@@ -1,10 +1,6 @@
 """The HTML report of a result: headline, plan, proof, plots, and how to reproduce it.
 
-The *leading* sections answer the question, and come before most of the plots. The *further*
-sections come after the plots. A section without rows or a listing is left out.
-
-The text comes from an `Answer`, which holds a result's rows of labels and texts in reading order.
-For a training plan, the summary of `planner train` (an `Outline`) takes the place of most of it.
+`result_report` lists the sections in their order. One without rows or a listing is left out.
 """
 
 import json
@@ -25,7 +21,7 @@ from planner.pictures.page import Report, page
 from planner.results import shown
 from planner.results.outline import Outline, Section
 from planner.results.plan_table import cells, plan_table
-from planner.results.proof import proof_rows
+from planner.results.proof import method_row
 from planner.results.result import Result
 
 PLAN_ROWS = 500
@@ -37,29 +33,43 @@ SOLVE_FLAGS = ("method", "time_limit", "gap", "workers")
 def result_report(result: Result) -> Report:
     """Return the report of a result; raises `InputError` if its data files are missing."""
     answer = answer_of(result)
-    training = _training_outline(result)
-    reasons = _reasons(result, answer, is_folded=training is not None)
+    training_summary = _training_outline(result)
+    is_training = training_summary is not None
+    has_feasible_plan = result.performance is not None
+    reasons = _reasons(result, answer, is_folded=is_training)
 
-    leading: list[Section]
-    if training is not None:
-        leading = []
-        further = [reasons, _plan(result, "Stages")]
+    if is_training:  # Its summary has the plan, the question and the proof.
+        above_plots = [_export(result)]
+        below_plots = [reasons, _plan(result, "Stages")]
+    elif has_feasible_plan:
+        above_plots = [*_answer_sections(answer), _export(result)]
+        below_plots = [reasons, *_whole_plan(result, answer)]
     else:
-        leading = _answer_sections(answer)
-        further = []
-        # The comparison sets the plan beside the best possible and current practice.
-        if answer.comparison.rows:
-            further.append(reasons)
-        else:  # There is no feasible plan to compare, so the reasons are the answer.
-            leading.insert(0, reasons)
+        above_plots = [reasons, *_answer_sections(answer), _export(result)]
+        below_plots = _whole_plan(result, answer)
+    below_plots += _appendix(result, folds_provenance=is_training)
 
-        # The answer only summarises a long plan, in rows without column headings (`head`).
-        if answer.plan.rows and not answer.plan.head:
-            further.append(_plan(result, "Whole plan"))
+    summary = training_summary or answer
+    return page(
+        title=result.instance.name,
+        kind="Training plan" if is_training else get(result.problem).title,
+        headline=summary.headline,
+        comparison=answer.comparison,
+        warnings=summary.warnings,
+        opening=1,  # The first plot stands here, apart from the others.
+        description=result.instance.data.get("description"),
+        outline=training_summary,
+        leading=above_plots,
+        draw=lambda: pictures_of(result),
+        sections=below_plots,
+    )
 
+
+def _appendix(result: Result, *, folds_provenance: bool) -> list[Section]:
+    """Return the sections with which every report ends."""
     # The listing is the input as the user wrote it, with bulky fields restored from `data`.
     written = unabridged(result.instance.written, result.instance.data)
-    further += [
+    return [
         _baselines(result),
         Section("All metrics", rows=metric_rows(result, every=True), is_folded=True),
         Section("Instance", listing=instance_text(written), is_folded=True),
@@ -67,24 +77,9 @@ def result_report(result: Result) -> Report:
             "Provenance",
             rows=list(_provenance(result)),
             listing=_reproduction_commands(result),
-            is_folded=training is not None,
+            is_folded=folds_provenance,
         ),
     ]
-
-    summary = training or answer
-    return page(
-        title=result.instance.name,
-        kind="Training plan" if training else get(result.problem).title,
-        headline=summary.headline,
-        description=result.instance.data.get("description"),
-        leading=[*leading, _export(result)],
-        comparison=answer.comparison,
-        warnings=summary.warnings,
-        outline=training,
-        draw=lambda: pictures_of(result),
-        opening=1,  # One plot comes before the leading sections.
-        sections=further,
-    )
 
 
 def _reasons(result: Result, answer: Answer, *, is_folded: bool) -> Section:
@@ -122,20 +117,27 @@ def _training_outline(result: Result) -> Outline | None:
 
 def _answer_sections(answer: Answer) -> list[Section]:
     """Return the plan, as a table or as a summary, then the question and the proof."""
-    if answer.plan.head:
+    if answer.plan.is_table:
         plan = [answer.plan, Section("", rows=answer.metrics)]
     else:
         plan = [Section("Plan", rows=[*answer.plan.rows, *answer.metrics])]
-    proof, _method = answer.proof  # The method is shown under "Provenance".
-    return [*plan, Section("Question", rows=answer.question), Section("Proof", rows=[proof])]
+    proof = [(label, text) for label, text in answer.proof if label == "proof"]
+    return [*plan, Section("Question", rows=answer.question), Section("Proof", rows=proof)]
+
+
+def _whole_plan(result: Result, answer: Answer) -> list[Section]:
+    """Return the table of a plan that is so long that the answer only summarises it."""
+    is_summarised = answer.plan.rows and not answer.plan.is_table
+    return [_plan(result, "Whole plan")] if is_summarised else []
 
 
 def _export(result: Result) -> Section:
     """Return the commands that export the plan; an unsaved result is named as `solve` would."""
     stem = Path(result.instance.source or result.instance.name).stem
     file = Path(result._file_name or f"{stem}.result.json")
-    *commands, _report_command = next_commands(main_export(result), file)
-    return Section("Export", listing="\n".join(commands))
+    commands = next_commands(main_export(result), file)
+    exports = [command for command in commands if not command.startswith("planner report")]
+    return Section("Export", listing="\n".join(exports))
 
 
 def _baselines(result: Result) -> Section:
@@ -147,7 +149,7 @@ def _baselines(result: Result) -> Section:
         if draws:
             value += f", mean of {draws} samples"
         rows.append((method, value, shown.metric(baseline.keeps_limits)))
-    return Section("Baselines", ("method", "objective", "feasible"), rows)
+    return Section("Baselines", head=("method", "objective", "feasible"), rows=rows)
 
 
 def _plan(result: Result, title: str) -> Section:
@@ -164,14 +166,13 @@ def _plan(result: Result, title: str) -> Section:
         note += f"{table.unlisted}. "
     if len(table) > PLAN_ROWS:
         note += f"The first of {len(table):,} {table.entity}; `planner export table` writes more."
-    return Section(title, headings, rows, note, is_folded=True)
+    return Section(title, head=headings, rows=rows, note=note, is_folded=True)
 
 
 def _provenance(result: Result) -> Iterator[tuple[str, str]]:
     """Yield a label and a text for each fact on how the result was made."""
     provenance = result.provenance
-    _, method_row = proof_rows(result)
-    yield method_row
+    yield method_row(result)
     for note in provenance.notes:
         yield "note", note
 

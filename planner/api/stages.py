@@ -12,6 +12,7 @@ import itertools
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from planner.api.previous import improves
 from planner.models.base.evaluation import Evaluation
@@ -39,7 +40,7 @@ class Stage:
     notes: tuple[str, ...] = ()
 
     @property
-    def feasible(self) -> Evaluation | None:
+    def feasible_evaluation(self) -> Evaluation | None:
         """The evaluation of its plan, if that satisfies all constraints."""
         evaluation = self.findings.evaluation
         return None if evaluation is None or evaluation.violations else evaluation
@@ -54,7 +55,7 @@ class Stage:
         """Whether its certificate is wrong, or its plan is infeasible without being a baseline."""
         checked = self.findings.checked
         is_refuted = checked is not None and bool(checked.violations)
-        is_infeasible = self.findings.evaluation is not None and self.feasible is None
+        is_infeasible = self.findings.evaluation is not None and self.feasible_evaluation is None
 
         # A baseline is a method that only serves for comparison, so its plan may be infeasible.
         return is_refuted or (is_infeasible and self.method.proves != "baseline")
@@ -75,14 +76,14 @@ class Stage:
 
     def beats(self, other: "Stage") -> bool:
         """Return whether its plan, or its claim that there is none, is the better answer."""
-        if other.feasible is not None:
-            return self.feasible is not None and improves(
-                self.feasible, other.feasible, TIE_TOLERANCE
-            )
+        own = self.feasible_evaluation
+        rival = other.feasible_evaluation
+        if rival is not None:
+            return own is not None and improves(own, rival, TIE_TOLERANCE)
 
         # The other stage has no feasible plan, so any progress counts.
         is_first_plan = self.answer.plan is not None and other.answer.plan is None
-        return self.feasible is not None or self.answer.infeasible or is_first_plan
+        return own is not None or self.answer.infeasible or is_first_plan
 
 
 def sign_of(problem: str, stages: Sequence[Stage]) -> int:
@@ -120,10 +121,11 @@ def best_of(stages: Sequence[Stage], sign: int, tolerance: float) -> Stage:
     if winner.answer.infeasible:  # It claims that no plan exists.
         return winner
 
-    # This order breaks ties between bounds: completely verified stages first, then the winner.
-    ranked = sorted(
-        stages, key=lambda stage: (bool(stage.findings.stopped_by), stage is not winner)
-    )
+    # Of equal bounds the first is kept: a completely verified one, preferably the winner's.
+    winner_first = [winner, *(stage for stage in stages if stage is not winner)]
+    finished = [stage for stage in winner_first if not stage.findings.stopped_by]
+    unfinished = [stage for stage in winner_first if stage.findings.stopped_by]
+    ranked = finished + unfinished
     certified = [stage for stage in ranked if stage is winner or stage.findings.checked is not None]
 
     # Try every pair of a certificate and a solver-reported bound together with the best plan,
@@ -132,7 +134,7 @@ def best_of(stages: Sequence[Stage], sign: int, tolerance: float) -> Stage:
         _combined(winner, certificate_stage, solver_stage)
         for certificate_stage, solver_stage in itertools.product(certified, ranked)
     )
-    return min(candidates, key=lambda stage: weakness(stage.assessment(tolerance), sign))
+    return max(candidates, key=lambda stage: strength(stage.assessment(tolerance), sign))
 
 
 def _combined(plan_stage: Stage, certificate_stage: Stage, solver_stage: Stage) -> Stage:
@@ -155,28 +157,32 @@ def _combined(plan_stage: Stage, certificate_stage: Stage, solver_stage: Stage) 
     return replace(plan_stage, answer=answer, findings=findings)
 
 
-def weakness(assessment: Assessment, sign: int) -> tuple[float, ...]:
-    """Return a sort key for the proofs about one plan; the strongest proof has the smallest key.
+class Strength(NamedTuple):
+    """How much is proved about a plan. More is stronger, and the first field to differ decides."""
 
-    A proof that contradicts the plan sorts before all others, so that the error is reported.
-    """
+    contradicts_plan: bool
+    """Such a proof wins, so that the error is reported."""
+    settles_question: bool
+    verified_tightness: float
+    claimed_tightness: float
+    covers_all_plans: bool
 
-    def looseness(bound: float | None) -> float:
-        return math.inf if bound is None else -sign * bound
+
+def strength(assessment: Assessment, sign: int) -> Strength:
+    """Return the key by which the proofs about one plan are compared."""
+
+    def tightness(bound: float | None) -> float:
+        return -math.inf if bound is None else sign * bound
 
     # `bound` is the one that a result would show. If it is solver-reported, `checked_bound` has the
     # certificate's. `solver_bound` is set only if a solver reports a tighter one than `bound`.
     verified_bound = assessment.bound if assessment.bound_verified else assessment.checked_bound
     claimed_bound = assessment.bound if assessment.solver_bound is None else assessment.solver_bound
 
-    # False sorts before True.
-    is_consistent = not assessment.conflicts
-    is_open = assessment.status not in ("optimal", "infeasible")
-    covers_only_some_plans = assessment.bound_scope is not None
-    return (
-        is_consistent,
-        is_open,
-        looseness(verified_bound),
-        looseness(claimed_bound),
-        covers_only_some_plans,
+    return Strength(
+        contradicts_plan=bool(assessment.conflicts),
+        settles_question=assessment.status in ("optimal", "infeasible"),
+        verified_tightness=tightness(verified_bound),
+        claimed_tightness=tightness(claimed_bound),
+        covers_all_plans=assessment.bound_scope is None,
     )
