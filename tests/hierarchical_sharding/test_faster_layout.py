@@ -46,7 +46,7 @@ def test_the_views_share_one_search_and_solve_makes_none(searches):
     assert result.data()
     assert not searches
     explanation = pl.explain(result)
-    for text in (str(result), str(explanation), result._repr_html_()):
+    for text in (str(result), str(explanation), result._repr_html_(), explanation._repr_html_()):
         assert "--set problem=heterogeneous_training --set job.framework=megatron" in text
     assert len(searches) == 1
     assert explanation.faster.speedup == result.value / explanation.faster.step_time > 2

@@ -88,6 +88,10 @@ def test_every_printed_fix_succeeds(name, tmp_path, monkeypatch):
         assert CliRunner().invoke(main, arguments, catch_exceptions=False).exit_code == 0
 
 
+def test_a_notebook_shows_the_fixes_of_an_explanation():
+    assert "limits.memory=4 GB" in pl.explain(OWN)._repr_html_()
+
+
 @pytest.mark.parametrize(("batch", "nodes"), [(8, []), (48, [2, 3, 6])])
 def test_a_larger_cluster_needs_a_sample_for_each_gpu(batch, nodes):
     instance = pl.load(JOB, overrides={"job.global_batch": batch})
