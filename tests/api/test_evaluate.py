@@ -136,3 +136,18 @@ def test_recertify_infeasibility(data: dict[str, Any], tmp_path: Path) -> None:
     gone = pl.recertify({**data, "choose": 4}, tmp_path / "r.json")
     assert (gone.status, gone.bound_holds) == ("unknown", False)
     assert str(gone) == "five numbers: the plan did not exist, the proof no longer holds; unknown"
+
+
+def test_recertify_does_not_uphold_infeasibility_once_the_job_fits() -> None:
+    """The old certificate is wrong only in its value, which is forgiven for a bound."""
+    job = {
+        "problem": "heterogeneous_training",
+        "name": "job",
+        "cluster": "H100:1",
+        "model": "llama-3-8b",
+        "job": {"sequence": 512, "global_batch": 4},
+    }
+    old = pl.solve(job)
+    assert old.is_infeasible
+    found = pl.recertify(job | {"model": "gpt2"}, old)
+    assert (found.status, found.bound_holds) == ("unknown", False)
