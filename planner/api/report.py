@@ -165,7 +165,9 @@ def _plan(result: Result, title: str) -> Section:
     if table.unlisted:  # A sentence on what the plan's metrics count but no row shows.
         note += f"{table.unlisted}. "
     if len(table) > PLAN_ROWS:
-        note += f"The first of {len(table):,} {table.entity}; `planner export table` writes more."
+        shown_rows = len(Section(title, rows=rows).fitting())  # Fewer, if the rows are long.
+        note += f"The first {shown_rows:,} of {len(table):,} {table.entity}; "
+        note += "`planner export table` writes more."
     return Section(title, head=headings, rows=rows, note=note, is_folded=True)
 
 

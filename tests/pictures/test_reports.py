@@ -124,6 +124,13 @@ def test_what_is_too_large_is_made_smaller(result, monkeypatch):
     assert "cut off here" in report
 
 
+def test_a_shortened_plan_says_how_many_rows_are_shown(result, monkeypatch):
+    monkeypatch.setattr("planner.api.plan_section.LONG_PLAN", 2)
+    monkeypatch.setattr("planner.api.report.PLAN_ROWS", 4)
+    monkeypatch.setattr("planner.api.report.pictures_of", lambda _: [])
+    assert "The first 4 of 6 " in pl.report(result)
+
+
 def test_infeasible_has_a_report_and_no_picture():
     result = pl.solve(PROJECT, overrides=[f"{CAPACITY}=1"])
     assert "raise the capacity to 2" in pl.report(result)
