@@ -112,8 +112,12 @@ def proof_sentences(result: Result) -> str:
     """Return what is proved, and on what that rests."""
     if result.is_infeasible:
         if result.verified:
-            return "The proof of infeasibility was verified without a solver."
-        return f"Infeasibility is {reported_by(result.provenance.solver)}."
+            text = "The proof of infeasibility was verified without a solver."
+        else:
+            text = f"Infeasibility is {reported_by(result.provenance.solver)}."
+        if result.bound_scope:
+            text += f" It holds only for {plans_with(result.bound_scope)}."
+        return text
     if result.bound is None:
         return NO_BOUND
 

@@ -156,6 +156,7 @@ def test_reasons_name_what_could_be_offered() -> None:
     instance = demands(*rows, mandatory=True)
     found = result_of(instance, exact.windows(instance, run_for()))
     assert (found.status, found.bound_scope) == ("infeasible", "offered protocols")
+    assert "only for plans with candidate protocols" in pl.explain(found).proof
     for field in ("routes", "most", "schemes", "distillation"):
         assert f"`protocols.{field}`" in found.why[0].message
     tasks = one_qubit((3, 8), (3, 8), (3, 8))
