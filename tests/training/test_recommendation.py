@@ -7,6 +7,7 @@ import pytest
 from narrow_search import NARROW_OVERRIDES
 
 import planner as pl
+from planner.api.training.stored import summary_of
 from planner.results import shown
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
@@ -55,6 +56,15 @@ def test_data_parallelism_is_preferred_to_a_slightly_faster_pipeline(summary, ev
     assert kind(summary.result.plan) == (1, 1, False)
     assert fastest.value < summary.result.value <= 1.02 * fastest.value
     assert re.search(r"^fastest +[\d,]+ +\+\d\.\d % +[\d.]+ +PP", str(summary), re.MULTILINE)
+
+
+@pytest.mark.exhaustive
+def test_a_plan_just_beyond_the_margin_is_not_said_to_be_within_it(summary):
+    assert "the simplest within 2 %" in str(summary)
+    loss = summary.result.value / summary.fastest.value - 1
+    narrower = {"search.simplest_within": loss - 0.003}
+    result = pl.evaluate(summary.instance_text, summary.result.plan, overrides=narrower)
+    assert "the simplest within" not in str(summary_of(result))
 
 
 @pytest.mark.exhaustive

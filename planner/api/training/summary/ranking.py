@@ -48,8 +48,9 @@ def ranking_table(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
     # The search may choose a slower plan for three reasons: it is simpler (`margin`), its stages
     # are on consecutive GPUs (`OUT_OF_SCOPE_MARGIN`), or the user has measured it.
     margin = _simplicity_margin(result, view)
-    max_seconds = times[fastest_plan] * (1 + margin) * (1 + OUT_OF_SCOPE_MARGIN)
-    is_within_both_margins = cast("float", result.value) <= max_seconds
+    seconds = cast("float", result.value)
+    simplicity_cutoff = times[fastest_plan] * (1 + margin)
+    is_within_both_margins = seconds <= simplicity_cutoff * (1 + OUT_OF_SCOPE_MARGIN)
     is_kept_as_measured = KEPT_MEASURED in result.provenance.notes
 
     def role_of(listed: PipelinePlan) -> str:
@@ -73,7 +74,7 @@ def ranking_table(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
     note = ""
     if is_kept_as_measured:
         note = KEPT_MEASURED
-    elif margin and is_within_both_margins and fastest_plan != plan:
+    elif margin and seconds <= simplicity_cutoff and fastest_plan != plan:
         note = f"Recommended: the simplest within {100 * margin:g} % of the fastest."
     elif summary.simplest:
         note = "`--simplest` selects the simplest (`search.simplest_within: 2 %` in a file)."
