@@ -39,11 +39,13 @@ class ArcForest:
         self._project = project
         self._reach = reach
         self._times = times
-        self._rows_of = list(map(slice, project.first, project.first + project.count))
+        self._rows_of = list(
+            map(slice, project.first_mode, project.first_mode + project.mode_count)
+        )
         """By activity, the rows of its modes."""
         self._roots, self._edges = _forest(project, kept)
 
-    def least(self, cost: FloatArray) -> float:
+    def min_total_cost(self, cost: FloatArray) -> float:
         """Return the least sum of one cell per activity that respects the kept arcs.
 
         This changes `cost`: from the leaves up, each cell gains the least cost of its subtree.
@@ -61,13 +63,13 @@ class ArcForest:
                 least_from = np.minimum.accumulate(child_cost.min(axis=0)[::-1])[::-1]
                 cost[self._rows_of[edge.parent]] += least_from[reach]
 
-        least_by_activity = self._project.least(cost.min(axis=1))
+        least_by_activity = self._project.min_by_activity(cost.min(axis=1))
         return float(least_by_activity[self._roots].sum())
 
-    def cheapest(self, cost: FloatArray) -> tuple[IntArray, IntArray]:
+    def optimal_cells(self, cost: FloatArray) -> tuple[IntArray, IntArray]:
         """Return the optimal modes (n,), numbered per activity, and their columns (n,).
 
-        `cost` must have been through `least`. The cells are chosen from the roots down.
+        `cost` must have been through `min_total_cost`. The cells are chosen from the roots down.
         """
         columns = len(self._times)
         cell = [(0, 0)] * len(self._rows_of)  # By activity: (mode, column), filled in below.
@@ -90,7 +92,7 @@ class ArcForest:
 
 def _forest(project: Project, kept: IntArray) -> tuple[list[int], list[_Edge]]:
     """Return the roots and the edges, parents first, of a spanning forest of the `kept` arcs."""
-    edges_from: list[list[_Edge]] = [[] for _ in project.first]
+    edges_from: list[list[_Edge]] = [[] for _ in range(project.activities)]
     for arc in kept.tolist():
         source, target, _, _ = project.arcs[arc].tolist()
         edges_from[source].append(_Edge(target, source, arc, child_is_source=False))

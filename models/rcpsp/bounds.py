@@ -54,13 +54,12 @@ def path_value(view: View, path: IntArray) -> int | None:
 
     No start is negative, so the path may begin at any activity.
     """
-    arcs = view.heaviest()  # (source, target) -> (largest start-to-start lag, its input field).
+    arcs = view.strictest_arcs()
     length = 0
     for pair in zip(path[:-1].tolist(), path[1:].tolist(), strict=True):
         if pair not in arcs:
             return None
-        weight, _ = arcs[pair]
-        length += weight
+        length += arcs[pair].weight
     return length + int(view.duration[path[-1]])
 
 
@@ -83,21 +82,21 @@ def window_work(view: View, resource: int, horizon: int, begin: IntArray, end: i
     return _required_work(view, resource, earliest, latest, begin, end)
 
 
-def whole_periods(view: View, value: int) -> int:
-    """Round a lower bound up to a multiple of `view.period`.
+def round_up_to_gcd(view: View, value: int) -> int:
+    """Round a lower bound up to a multiple of `view.time_gcd`, as the optimal makespan is one."""
+    return -(-value // view.time_gcd) * view.time_gcd
 
-    `view.period` is the greatest common divisor of all durations and lags, so the optimal makespan
-    is a multiple of it too.
-    """
-    return -(-value // view.period) * view.period
+
+def quick_bound(view: View) -> tuple[int, Proof]:
+    """Return the best of the cheap lower bounds and its proof."""
+    return best_bound(view, ceiling=0)
 
 
 def best_bound(view: View, ceiling: int | None = None) -> tuple[int, Proof]:
     """Return the best lower bound and its proof. `find_impossible` must have found nothing.
 
     `ceiling` is an upper bound, such as the makespan of a known plan. The costly bounds (greedy
-    cliques and energetic reasoning) are tried only while the lower bound is below it. A `ceiling`
-    of 0 therefore asks for the cheap bounds alone.
+    cliques and energetic reasoning) are tried only while the lower bound is below it.
     """
     bound, proof = _cheap_bound(view)
 
@@ -113,7 +112,7 @@ def best_bound(view: View, ceiling: int | None = None) -> tuple[int, Proof]:
         if view.activities <= MAX_ACTIVITIES_FOR_INTERVALS:
             bound, proof = _raise_by_energetic_reasoning(view, bound, proof, ceiling)
 
-    return whole_periods(view, bound), proof
+    return round_up_to_gcd(view, bound), proof
 
 
 def _cheap_bound(view: View) -> tuple[int, Proof]:

@@ -36,11 +36,11 @@ class Shift:
 
     def __init__(self, works: NDArray[np.bool_], cycle: int) -> None:
         self.cycle = cycle
-        self.regular = len(works) - cycle
+        self.cycles_begin = len(works) - cycle
         """The period in which the first cycle begins."""
-        self.per_cycle = int(works[self.regular :].sum())
+        self.work_per_cycle = int(works[self.cycles_begin :].sum())
         """Working periods in a cycle; 0 if work stops for good after the beginning."""
-        self._work_in_beginning = int(works[: self.regular].sum())
+        self._work_in_beginning = int(works[: self.cycles_begin].sum())
 
         self._worked_before = np.concatenate([[0], np.cumsum(works)])
         """By time, the number of working periods before it."""
@@ -49,11 +49,13 @@ class Shift:
 
     def worked(self, time: Any) -> Any:
         """Return the number of working periods before a time."""
-        since_beginning = time - self.regular
+        since_beginning = time - self.cycles_begin
         cycles = (since_beginning > 0) * since_beginning // self.cycle
-        return _lookup(self._worked_before, time - cycles * self.cycle) + cycles * self.per_cycle
+        return (
+            _lookup(self._worked_before, time - cycles * self.cycle) + cycles * self.work_per_cycle
+        )
 
-    def period(self, number: Any) -> Any:
+    def nth_working_period(self, number: Any) -> Any:
         """Return the working period with this number, counted from 0.
 
         If work stops for good, the periods after the pattern stand in for those that never come.
@@ -61,16 +63,16 @@ class Shift:
         """
         since_beginning = number - self._work_in_beginning
         excess = (since_beginning > 0) * since_beginning
-        if not self.per_cycle:
+        if not self.work_per_cycle:
             return _lookup(self._working_periods, number - excess) + excess
 
-        cycles = excess // self.per_cycle
-        in_pattern = _lookup(self._working_periods, number - cycles * self.per_cycle)
+        cycles = excess // self.work_per_cycle
+        in_pattern = _lookup(self._working_periods, number - cycles * self.work_per_cycle)
         return in_pattern + cycles * self.cycle
 
     def end(self, start: Any, duration: int) -> Any:
         """Return when `duration` periods of work, at least 1, are done if they begin at `start`."""
-        return self.period(self.worked(start) + duration - 1) + 1
+        return self.nth_working_period(self.worked(start) + duration - 1) + 1
 
     def last_start(self, duration: int, *, pauses: bool) -> float:
         """Return the last period in which work of `duration` periods, at least 1, can start.
@@ -87,7 +89,7 @@ class Shift:
         if pauses:
             if duration > self._work_in_beginning:
                 return -1
-            return int(self.period(self._work_in_beginning - duration))
+            return int(self.nth_working_period(self._work_in_beginning - duration))
 
         # Entry t counts the working periods in [t, t + duration).
         work_in_window = self._worked_before[duration:] - self._worked_before[:-duration]
@@ -97,7 +99,7 @@ class Shift:
     def longest_stretch(self) -> float:
         """The most consecutive working periods in the cycles; infinite if they have no break."""
         # These are the periods without work in one cycle, counted from its start.
-        periods_off = np.flatnonzero(np.diff(self._worked_before[self.regular :]) == 0)
+        periods_off = np.flatnonzero(np.diff(self._worked_before[self.cycles_begin :]) == 0)
         if not len(periods_off):
             return math.inf
 

@@ -50,8 +50,8 @@ from planner.models.rcpsp.infeasibility import (
     part_reason,
 )
 from planner.models.rcpsp.instance import Rcpsp
-from planner.models.rcpsp.lags import longest
-from planner.models.rcpsp.prices import Priced, are_shaped
+from planner.models.rcpsp.lags import sufficient_horizon
+from planner.models.rcpsp.prices import Priced, are_well_formed
 from planner.models.rcpsp.project import Project
 from planner.models.rcpsp.search import search
 from planner.models.rcpsp.view import View
@@ -117,7 +117,7 @@ def _check_lagrangian(
     project: Project, proof: TardinessProof | OverrunProof, claimed: float
 ) -> CheckedBound:
     """Verify the multipliers of a time-indexed relaxation, for either objective."""
-    if not tardiness.is_shaped(project, proof):
+    if not tardiness.is_well_formed(project, proof):
         return refused(
             "certificate-shape", "the multipliers are negative, too large or of the wrong number"
         )
@@ -125,7 +125,7 @@ def _check_lagrangian(
     # The relaxation bounds the tardiness or, in an `OverrunProof`, the periods by which activities
     # end after `proof.horizon`. A positive bound on those refutes that horizon.
     if isinstance(proof, TardinessProof):
-        proved = tardiness.proved(project, proof, claimed)
+        proved = tardiness.proved_bound(project, proof, claimed)
         return _check_claim("weighted_tardiness", claimed, proved)
     if not tardiness.overruns(project, proof):
         return refused("certificate-kind", "the proof `overrun` does not hold")
@@ -141,12 +141,12 @@ def _check_multi_mode(
     a horizon by a branch-and-bound tree, and uses such multipliers to exclude modes at each node.
     """
     prices = proof if isinstance(proof, PricesProof) else proof.prices
-    if not are_shaped(project, prices):
+    if not are_well_formed(project, prices):
         return refused("certificate-shape", "the multipliers are negative or of the wrong number")
     if isinstance(proof, PricesProof):
         return _check_claim("makespan", claimed, Priced(project, prices).value())
 
-    if not tree.is_shaped(project, proof.horizon, proof.branches):
+    if not tree.is_well_formed(project, proof.horizon, proof.branches):
         return refused(
             "certificate-shape", "the proof `tree` refers to something that does not exist"
         )
@@ -171,7 +171,7 @@ def _check_exhaustive(view: View, claimed: float) -> CheckedBound:
 
 
 def _check_view_proof(view: View, proof: ViewProof, claimed: float) -> CheckedBound:
-    if not _is_shaped(view, proof):
+    if not _is_well_formed(view, proof):
         return refused(
             "certificate-shape",
             f"the proof `{proof.proof}` refers to something that does not exist",
@@ -181,16 +181,15 @@ def _check_view_proof(view: View, proof: ViewProof, claimed: float) -> CheckedBo
     if proved is None:
         return refused("certificate-kind", f"the proof `{proof.proof}` does not hold")
 
-    # The optimal makespan is a multiple of the GCD of all durations and lags, so round up to one.
-    return _check_claim("makespan", claimed, bounds.whole_periods(view, proved))
+    return _check_claim("makespan", claimed, bounds.round_up_to_gcd(view, proved))
 
 
-def _is_shaped(view: View, proof: ViewProof) -> bool:
+def _is_well_formed(view: View, proof: ViewProof) -> bool:
     """Return whether a proof is well formed, and small enough to be verified."""
     if isinstance(proof, PathProof):
         return _are_activities(view, proof.path)
     if isinstance(proof, RefutationProof):
-        return refutation.is_shaped(view, proof.horizon, proof.steps)
+        return refutation.is_well_formed(view, proof.horizon, proof.steps)
 
     if isinstance(proof, CliqueProof):
         if not _are_activities(view, proof.members):
@@ -232,7 +231,7 @@ def _check_cycle(instance: Rcpsp, cycle: IntArray) -> CheckedBound:
     if not _are_activities(view, cycle):
         return refused("certificate-shape", "the cycle names activities that do not exist")
 
-    arcs = view.heaviest()  # By (source, target): the largest lag, and its input field.
+    arcs = view.strictest_arcs()
     pairs = list(zip(cycle.tolist(), np.roll(cycle, -1).tolist(), strict=True))
     if any(pair not in arcs for pair in pairs):
         return refused(
@@ -240,10 +239,10 @@ def _check_cycle(instance: Rcpsp, cycle: IntArray) -> CheckedBound:
         )
 
     cycle_arcs = [arcs[pair] for pair in pairs]
-    length = sum(weight for weight, _ in cycle_arcs)
+    length = sum(arc.weight for arc in cycle_arcs)
     if length <= 0:
         return refused("certificate-value", f"the cycle has a length of {length}, not above zero")
-    reasons = cycle_reasons(view, pairs, length, instance.calendar)
+    reasons = cycle_reasons(view, cycle_arcs, length, instance.calendar)
     return CheckedBound(bounds={}, infeasible=True, reasons=reasons)
 
 
@@ -254,10 +253,9 @@ def _check_demand(project: Project, certificate: DemandCertificate) -> CheckedBo
     if not (0 <= activity < view.activities and 0 <= resource < view.resources):
         return refused("certificate-shape", "there is no such activity or resource")
 
-    # `held` [mode, resource] has the units that a mode uses while it runs.
-    first_mode = project.first[activity]
-    first_mode_fits = project.held[first_mode, resource] <= view.capacity[resource]
-    usable_modes = project.modes(activity)
+    first_mode = project.first_mode[activity]
+    first_mode_fits = project.units_in_use[first_mode, resource] <= view.capacity[resource]
+    usable_modes = project.usable_modes(activity)
     if first_mode_fits or usable_modes:
         return refused("certificate-kind", "the activity's demand does not exceed the capacity")
     reason = demand_reason(project, activity, resource)
@@ -292,10 +290,9 @@ def _check_refuted(view: View, steps: IntArray) -> CheckedBound:
     Each step narrows an activity's start times or orders two activities. It is valid if assuming
     the opposite leads to a contradiction by constraint propagation.
     """
-    # `longest` is an upper bound on the optimal makespan. The steps count time in multiples of
-    # `view.period`, the GCD of all durations and lags.
-    horizon = longest(view) // view.period
-    if not refutation.is_shaped(view, horizon, steps):
+    # The steps count time in multiples of the GCD of all durations and lags.
+    horizon = sufficient_horizon(view) // view.time_gcd
+    if not refutation.is_well_formed(view, horizon, steps):
         return refused("certificate-shape", "the steps refer to something that does not exist")
     if refutation.refuted_value(view, horizon, steps) is None:
         return refused("certificate-kind", "the steps are invalid, or do not reach a contradiction")
@@ -307,9 +304,9 @@ def _check_by_search(view: View, certificate: RcpspCertificate) -> CheckedBound:
     if isinstance(certificate, ConflictCertificate):
         if not _are_activities(view, certificate.members):
             return refused("certificate-shape", "the conflict names activities that do not exist")
-        view = view.among(np.unique(certificate.members))
+        view = view.restricted_to(np.unique(certificate.members))
 
-    outcome = search(view, None)  # Without a limit on the makespan.
+    outcome = search(view, horizon=None)
     if not outcome.is_complete or outcome.start is not None:
         return refused("certificate-kind", "the search ends without showing that there is no plan")
     reasons = exhausted_reasons(view)

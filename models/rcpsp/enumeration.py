@@ -26,17 +26,17 @@ def optimum(instance: Rcpsp) -> float | None:
     if project.is_plain:
         return search.optimum(instance)
 
-    choices = [project.modes(activity) for activity in range(len(project.first))]
+    choices = [project.usable_modes(activity) for activity in range(project.activities)]
     if len(choices) > MAX_ACTIVITIES or math.prod(map(len, choices)) > MAX_MODE_COMBINATIONS:
         return None
 
-    # If there is any plan, some plan costs at most `project.worst`.
-    best = project.worst + 1
+    # If there is any plan, some plan costs at most `project.max_objective`.
+    best = project.max_objective + 1
     for modes in map(np.array, itertools.product(*choices)):
         within_budget = project.demand[modes].sum(axis=0) <= project.capacity
         if (project.renewable | within_budget).all():
             best = _branch(project, modes, project.arcs.tolist(), best)
-    return float(best) if best <= project.worst else None
+    return float(best) if best <= project.max_objective else None
 
 
 def _branch(project: Project, modes: IntArray, arcs: list[list[int]], best: int) -> int:
@@ -51,7 +51,7 @@ def _branch(project: Project, modes: IntArray, arcs: list[list[int]], best: int)
         start = list(map(project.next_start, modes, ready))
         end = list(map(project.end, modes, start))
         is_too_late = max(end) > project.horizon or (end > project.dates.latest_end).any()
-        if is_too_late or project.value(np.array(end)) >= best:
+        if is_too_late or project.objective(np.array(end)) >= best:
             return best
 
         ready = start.copy()
@@ -64,9 +64,9 @@ def _branch(project: Project, modes: IntArray, arcs: list[list[int]], best: int)
     # Usage rises only at starts. Any plan separates two of the activities in an overload.
     for time in start:
         running = [i for i in range(len(modes)) if start[i] <= time < end[i]]
-        if (project.held[modes[running]].sum(axis=0) > project.capacity).any():
+        if (project.units_in_use[modes[running]].sum(axis=0) > project.capacity).any():
             for first, second in itertools.permutations(running, 2):
                 precedence = [first, second, 0, 1]
                 best = _branch(project, modes, [*arcs, precedence], best)
             return best
-    return project.value(np.array(end))
+    return project.objective(np.array(end))

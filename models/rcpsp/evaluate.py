@@ -102,7 +102,7 @@ def evaluate(instance: Rcpsp, plan: RcpspPlan) -> Evaluation:
             notes += ("`due` affects the schedule only with `objective: weighted_tardiness`.",)
 
     return Evaluation(
-        objectives=(_objective(instance, project.value(end)),),
+        objectives=(_objective(instance, project.objective(end)),),
         metrics=metrics,
         violations=violations,
         notes=notes,
@@ -122,7 +122,7 @@ def _notes_on_unfit_modes(project: Project) -> tuple[str, ...]:
         return ()
 
     mode, *others = unfit
-    activity = project.relaxed.names[project.owner[mode]]
+    activity = project.relaxed.names[project.activity_of[mode]]
     note = (
         f"Mode `{project.mode_names[mode]}` of `{activity}` never fits between the breaks of its "
         "resources, so it cannot be chosen."

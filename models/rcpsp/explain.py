@@ -146,13 +146,12 @@ def _refutation_reason(view: View, proof: RefutationProof) -> Reason:
     else:
         outcome = "some interval would be overloaded"
 
-    # This proof counts time in multiples of `view.period`, the greatest common divisor of all
-    # durations and time lags.
+    # This proof counts time in multiples of the GCD of all durations and lags.
     return Reason(
         code="binding-refutation",
         constraint="activities",
         where=listed(view, _most_mentioned(proof.steps)) or "all",
-        message=f"If the project ended by {proof.horizon * view.period}, {outcome}.",
+        message=f"If the project ended by {proof.horizon * view.time_gcd}, {outcome}.",
     )
 
 
@@ -212,11 +211,10 @@ def _resource_reasons(project: Project, plan: RcpspPlan, chain: list[int]) -> It
     # From `ready` until its start, an activity waits only for a break to end.
     ready = project.ready(plan)
 
-    # The modes of all activities share one axis. Mode k belongs to the activity `owner[k]`, where
-    # it would replace the mode `replaced[k]`. It is `usable` if the capacities and breaks allow it.
-    replaced = chosen[project.owner]
+    # The modes of all activities share one axis. Mode k would replace the mode `replaced[k]`.
+    replaced = chosen[project.activity_of]
     is_faster = project.usable & (project.duration < project.duration[replaced])
-    is_faster &= np.isin(project.owner, chain)
+    is_faster &= np.isin(project.activity_of, chain)
 
     # Entry [k, r] is what the whole plan would consume of resource r after a switch to mode k.
     total_if_chosen = project.demand[chosen].sum(axis=0) + project.demand - project.demand[replaced]
@@ -227,13 +225,15 @@ def _resource_reasons(project: Project, plan: RcpspPlan, chain: list[int]) -> It
             over_budget = np.flatnonzero(is_faster & (spending > project.capacity[resource]))
             if len(over_budget):
                 cheapest = over_budget[np.argmin(spending[over_budget])]
-                yield _budget_reason(project, resource, cheapest, spending[cheapest])
+                yield _budget_reason(
+                    project, resource, faster_mode=cheapest, spending=spending[cheapest]
+                )
 
         # A resource with breaks has a shift, whose `worked(t)` counts the working periods before t.
         shift = project.resource_shifts[resource]
         if shift is not None:
             periods_off = (end - ready) - (shift.worked(end) - shift.worked(ready))
-            demand = project.held[chosen, resource]  # The units in use while each activity runs.
+            demand = project.units_in_use[chosen, resource]
             delayed = [activity for activity in chain if periods_off[activity] and demand[activity]]
             if delayed:
                 yield Reason(
@@ -252,7 +252,7 @@ def _budget_reason(project: Project, budget: int, faster_mode: int, spending: in
         where=view.resource_names[budget],
         message=(
             f"The faster mode `{project.mode_names[faster_mode]}` of "
-            f"`{view.names[project.owner[faster_mode]]}` would raise the usage to "
+            f"`{view.names[project.activity_of[faster_mode]]}` would raise the usage to "
             f"{spending} of {project.capacity[budget]}."
         ),
     )

@@ -25,7 +25,7 @@ def from_table(instance: Rcpsp, table: EditedTable) -> RcpspPlan:
     # The project lists the modes of all activities in a row; a plan numbers them per activity.
     written = table.texts("mode")
     modes = []
-    for row, first, count in zip(rows, project.first, project.count, strict=True):
+    for row, first, count in zip(rows, project.first_mode, project.mode_count, strict=True):
         names = [str(name or "") for name in project.mode_names[first : first + count]]
         if written[row] not in names:
             raise table.unknown(row, "mode", written[row], names)

@@ -12,7 +12,6 @@ kind of the arc. A cycle of arcs with a positive total weight is a contradiction
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,7 +23,7 @@ from planner.models.rcpsp.calendar import Calendar
 from planner.models.rcpsp.certificate import PricesProof, TreeProof
 from planner.models.rcpsp.lags import heads
 from planner.models.rcpsp.project import Project
-from planner.models.rcpsp.view import View
+from planner.models.rcpsp.view import Arc, View
 from planner.models.rcpsp.wording import SHOWN, dated, listed
 
 # By code of a reason: its meaning and an example.
@@ -54,31 +53,20 @@ REASONS = {
 }
 
 
-class _Arc(NamedTuple):
-    source: int
-    target: int
-    weight: int
-    field: str
-
-
 def cycle_reasons(
-    view: View, pairs: Sequence[tuple[int, int]], length: int, calendar: Calendar | None
+    view: View, cycle: Sequence[Arc], length: int, calendar: Calendar | None
 ) -> tuple[Reason, ...]:
-    """Return one reason per lag on a cycle of positive length, the maximum lags first.
-
-    `pairs` are the consecutive activities along the cycle, and `length` is the sum of their lags.
-    """
-    heaviest = view.heaviest()  # By (source, target): the weight and field of the heaviest arc.
-    cycle = [_Arc(source, target, *heaviest[source, target]) for source, target in pairs]
-
+    """Return one reason per lag on a cycle of positive length, the maximum lags first."""
     # A cycle with a deadline is easier to understand as a chain that ends too late.
     for position, arc in enumerate(cycle):
         if arc.field.endswith(".latest_end"):
             chain = [*cycle[position + 1 :], *cycle[:position]]
-            return _window_reasons(view, chain, arc, length, calendar)
+            return _window_reasons(view, chain, deadline_arc=arc, delay=length, calendar=calendar)
 
+    maximum_lags = [arc for arc in cycle if arc.field.endswith(".max")]
+    other_arcs = [arc for arc in cycle if not arc.field.endswith(".max")]
     reasons = []
-    for arc in cycle:
+    for arc in maximum_lags + other_arcs:
         if arc.field.endswith(".max"):
             fix = f"raise this `max` to {length - arc.weight}"
         else:
@@ -92,10 +80,10 @@ def cycle_reasons(
         reasons.append(
             Reason(code="lags-contradict", constraint=arc.field, where=where, message=message)
         )
-    return tuple(sorted(reasons, key=lambda reason: not reason.constraint.endswith(".max")))
+    return tuple(reasons)
 
 
-def _lag_text(view: View, arc: _Arc) -> str:
+def _lag_text(view: View, arc: Arc) -> str:
     source, target = view.names[arc.source], view.names[arc.target]
     if arc.field.endswith(".max"):
         return f"`{source}` starts at most {-arc.weight} after `{target}`"
@@ -103,7 +91,7 @@ def _lag_text(view: View, arc: _Arc) -> str:
 
 
 def _window_reasons(
-    view: View, chain: list[_Arc], deadline_arc: _Arc, delay: int, calendar: Calendar | None
+    view: View, chain: list[Arc], deadline_arc: Arc, delay: int, calendar: Calendar | None
 ) -> tuple[Reason, ...]:
     """Return a reason for a deadline that is missed by `delay`, and one for each arc of its chain.
 
@@ -177,7 +165,7 @@ def demand_reason(project: Project, activity: int, resource: int) -> Reason:
     """
     view = project.relaxed  # A `View` without modes, needed here only for names and capacities.
     name = view.names[activity]
-    mode = project.first[activity]
+    mode = project.first_mode[activity]
     demand = int(project.demand[mode, resource])
 
     # Only an activity without `modes` has a mode without a name.
@@ -247,11 +235,10 @@ def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[
 
 def _single_budget_reasons(project: Project) -> tuple[Reason, ...]:
     """Return a reason for each budget that even the cheapest usable modes exceed."""
-    # `least` takes the minimum over each activity's modes: [modes, resources] becomes [activities,
-    # resources]. A mode that capacities or breaks rule out gets the highest demand, to have no say.
+    # A mode that capacities or breaks rule out gets the highest demand, to have no say.
     highest = project.demand.max(initial=0)
     usable_demand = np.where(project.usable[:, None], project.demand, highest)
-    least_total = project.least(usable_demand).sum(axis=0)
+    least_total = project.min_by_activity(usable_demand).sum(axis=0)
 
     reasons = []
     for budget in np.flatnonzero(~project.renewable & (least_total > project.capacity)):
@@ -277,7 +264,7 @@ def part_reason(view: View, members: IntArray) -> Reason:
     """Return the reason if the activities `members` have no plan even without the others."""
     # The origin must be included, or the arcs of the members' deadlines would be lost.
     nodes = np.append(members, view.activities - 1) if view.has_origin else members
-    part = view.among(nodes)  # These activities, with only the arcs between them.
+    part = view.restricted_to(nodes)
     limits = [field for field in part.fields if field.endswith((".max", ".latest_end"))]
     relax = ", ".join(f"`{field}`" for field in limits[:SHOWN]) or "a time lag"
     return Reason(
@@ -297,7 +284,7 @@ def exhausted_reasons(view: View) -> tuple[Reason, ...]:
         return (_lag_reason(view),)
 
     deadlines = _deadline_reasons(view)
-    without_windows = view.among(np.arange(view.activities - 1))
+    without_windows = view.restricted_to(np.arange(view.activities - 1))
     has_maximum_lag = any(field.endswith(".max") for field in without_windows.fields)
     if deadlines and not has_maximum_lag:
         return deadlines

@@ -72,7 +72,7 @@ def critical_path(view: View) -> list[int]:
     return path[::-1]
 
 
-def longest(view: View) -> int:
+def sufficient_horizon(view: View) -> int:
     """Return an upper bound on the optimal makespan, if there is a plan (Neumann, Schwindt 1997).
 
     Move the activities of a plan as early as possible without changing their order. Each start is

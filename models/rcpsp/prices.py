@@ -25,10 +25,10 @@ from planner.models.rcpsp.certificate import PricesProof
 from planner.models.rcpsp.project import Project
 
 
-def are_shaped(project: Project, prices: PricesProof) -> bool:
+def are_well_formed(project: Project, prices: PricesProof) -> bool:
     """Return whether there is one non-negative price for every arc, activity and resource."""
     arrays = (prices.arcs, prices.ends, prices.resources)
-    sizes = [len(project.arcs), len(project.first), len(project.capacity)]
+    sizes = [len(project.arcs), project.activities, len(project.capacity)]
     return [len(array) for array in arrays] == sizes and all((array >= 0).all() for array in arrays)
 
 
@@ -36,7 +36,7 @@ def no_prices(project: Project) -> PricesProof:
     """Return prices of zero, which exclude nothing."""
     return PricesProof(
         arcs=np.zeros(len(project.arcs), np.int64),
-        ends=np.zeros_like(project.first),
+        ends=np.zeros_like(project.first_mode),
         resources=np.zeros_like(project.capacity),
     )
 
@@ -51,7 +51,7 @@ class Priced:
         source, target, lag, from_end = project.arcs.T
 
         # Raise e_i where necessary, so that no start has a negative coefficient.
-        net_inflow = np.zeros(len(project.first), object)
+        net_inflow = np.zeros(project.activities, object)
         np.add.at(net_inflow, target, arc_prices)
         np.subtract.at(net_inflow, source, arc_prices)
         end_prices = np.maximum(prices.ends.astype(object), net_inflow)
@@ -66,12 +66,12 @@ class Priced:
         duration_prices = end_prices.copy()
         np.add.at(duration_prices, source, np.where(from_end, arc_prices, 0))
 
-        self.cost = duration_prices[project.owner] * project.duration
+        self.cost = duration_prices[project.activity_of] * project.duration
         """(M,): the priced duration and loads of each mode of each activity."""
         self.cost += (project.load * self._resource_prices).sum(axis=1)
 
         usable_cost = np.where(project.usable, self.cost, self.cost.max())
-        self.least = int(project.least(usable_cost).sum())
+        self.least = int(project.min_by_activity(usable_cost).sum())
         """The total cost if every activity takes its cheapest usable mode."""
 
     def limit(self, horizon: int) -> int:

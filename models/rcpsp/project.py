@@ -2,7 +2,8 @@
 
 There are n activities and m resources. A *mode* is one way to execute an activity, with its own
 duration and demands; an activity without `modes` has exactly one. Here the M modes of all
-activities are numbered consecutively, whereas a plan numbers them within each activity.
+activities are numbered consecutively, whereas a plan numbers them within each activity. Two
+activities with 2 and 3 modes give `activity_of` = [0, 0, 1, 1, 1] and `first_mode` = [0, 2].
 
 A *renewable* resource limits the units in use at any time. Any other resource is a *budget*, which
 limits the total over the project. During a *break* of one of its resources an activity pauses, so
@@ -46,11 +47,13 @@ class Project:
                 modes.append(mode)
                 owners.append(number)
 
-        self.owner = np.array(owners, np.int64)
+        self.activities = len(instance.activities)
+        self.total_modes = len(modes)
+        self.activity_of = np.array(owners, np.int64)
         """(M,): the activity of each mode."""
-        self.count = np.bincount(self.owner)
+        self.mode_count = np.bincount(self.activity_of)
         """(n,): the number of modes of each activity."""
-        self.first = np.cumsum(self.count) - self.count
+        self.first_mode = np.cumsum(self.mode_count) - self.mode_count
         """(n,): the first mode of each activity."""
         self.mode_names = [mode.name for mode in modes]
         self.has_modes = any(activity.modes for activity in instance.activities)
@@ -61,7 +64,7 @@ class Project:
         self.renewable = np.array([resource.renewable for resource in instance.resources], bool)
         self.demand = _demand_table(instance, modes)
         """(M, m), in units."""
-        self.held = np.where(self.renewable & (self.duration > 0)[:, None], self.demand, 0)
+        self.units_in_use = np.where(self.renewable & (self.duration > 0)[:, None], self.demand, 0)
         """(M, m): units in use while a mode runs; 0 for budgets and for modes without duration."""
         self.load = np.where(self.renewable, self.duration[:, None], 1) * self.demand
         """(M, m): unit-periods of a renewable resource, units of a budget."""
@@ -81,7 +84,7 @@ class Project:
             for shift, duration, pauses in zip(self.shifts, self.duration, self.pauses, strict=True)
         ]
         """(M,): the last start that the breaks allow; usually infinite, -1 if there is none."""
-        self.usable = self._usable_modes()
+        self.usable = self._find_usable_modes()
         """(M,): whether the capacities and breaks allow a mode."""
 
         self.dates = Dates(instance)
@@ -100,21 +103,21 @@ class Project:
         self.is_plain = budgets_suffice and not has_extensions
         """Whether minimising the makespan of `anchored` solves the project exactly."""
 
-    def _usable_modes(self) -> NDArray[np.bool_]:
+    def _find_usable_modes(self) -> NDArray[np.bool_]:
         """Return which modes (M,) the capacities and breaks allow.
 
         For an activity with no such mode, only the capacities are tested. So an activity without a
         usable mode always exceeds a capacity, and that is reported as the reason for infeasibility.
         """
-        fits_capacities = np.all(self.held <= self.capacity, axis=1)
+        fits_capacities = np.all(self.units_in_use <= self.capacity, axis=1)
         fits_breaks = np.array(self.last_start) >= 0
         fits_both = fits_capacities & fits_breaks
         return np.asarray(np.where(self._any_of_activity(fits_both), fits_both, fits_capacities))
 
     def _any_of_activity(self, flags: NDArray[np.bool_]) -> NDArray[np.bool_]:
         """Return for each mode (M,) whether any mode of its activity is flagged in `flags` (M,)."""
-        by_activity: NDArray[np.bool_] = self.most(flags)
-        return by_activity[self.owner]
+        by_activity: NDArray[np.bool_] = self.max_by_activity(flags)
+        return by_activity[self.activity_of]
 
     def _relaxed_view(self, instance: Fields, fields: tuple[str, ...]) -> View:
         """Return the view with the least duration and demands of each activity's usable modes."""
@@ -122,8 +125,10 @@ class Project:
         is_kept = self.usable | ~self._any_of_activity(self.usable)
 
         # The other modes get the largest value of all, which cannot lower a minimum.
-        duration = self.least(np.where(is_kept, self.duration, self.duration.max()))
-        demand = self.least(np.where(is_kept[:, None], self.demand, self.demand.max(initial=0)))
+        duration = self.min_by_activity(np.where(is_kept, self.duration, self.duration.max()))
+        demand = self.min_by_activity(
+            np.where(is_kept[:, None], self.demand, self.demand.max(initial=0))
+        )
         return View(
             names=tuple(activity.name for activity in instance.activities),
             resource_names=tuple(resource.name for resource in instance.resources),
@@ -134,18 +139,20 @@ class Project:
             fields=fields,
         )
 
-    def least(self, values: Any) -> Any:
+    def min_by_activity(self, values: Any) -> Any:
         """Return the minimum (n, ...) of values (M, ...) over the modes of each activity."""
-        return np.minimum.reduceat(values, self.first)
+        return np.minimum.reduceat(values, self.first_mode)
 
-    def most(self, values: Any) -> Any:
+    def max_by_activity(self, values: Any) -> Any:
         """Return the maximum (n, ...) of values (M, ...) over the modes of each activity."""
-        return np.maximum.reduceat(values, self.first)
+        return np.maximum.reduceat(values, self.first_mode)
 
-    def modes(self, activity: int) -> list[int]:
+    def usable_modes(self, activity: int) -> list[int]:
         """Return the usable modes of an activity."""
-        first = int(self.first[activity])
-        return [mode for mode in range(first, first + self.count[activity]) if self.usable[mode]]
+        first = int(self.first_mode[activity])
+        return [
+            mode for mode in range(first, first + self.mode_count[activity]) if self.usable[mode]
+        ]
 
     def end(self, mode: int, start: Any) -> Any:
         """Return the end of a mode, including its pauses, for a start or an array of starts."""
@@ -153,7 +160,7 @@ class Project:
         duration = int(self.duration[mode])
         return start + duration if shift is None else shift.end(start, duration)
 
-    def missed(self, mode: int, start: Any) -> Any:
+    def break_violation(self, mode: int, start: Any) -> Any:
         """Return how many periods of break forbid a start, or an array of starts; 0 allows it.
 
         An activity must work in its first period, and in all its periods if it may not pause.
@@ -168,7 +175,7 @@ class Project:
             return duration - shift.worked(start + duration) + shift.worked(start)
 
         # Work always resumes if the recurring pattern of breaks has some working period.
-        always_resumes = shift.per_cycle > 0
+        always_resumes = shift.work_per_cycle > 0
         if always_resumes:
             return 1 - shift.worked(start + 1) + shift.worked(start)
 
@@ -219,12 +226,12 @@ class Project:
         cycles_begin, cycle = 0, 1
         for shift in self.shifts:
             if shift is not None:
-                cycles_begin, cycle = shift.regular, shift.cycle
+                cycles_begin, cycle = shift.cycles_begin, shift.cycle
         last_release = int(self.dates.earliest_start.max())
         regular_from = max(cycles_begin, last_release)
 
         source, _, lag, _ = self.arcs.T
-        longest_step = self.most(self._spans_within_cycles())
+        longest_step = self.max_by_activity(self._spans_within_cycles())
         np.maximum.at(longest_step, source, lag)
         return regular_from + int((longest_step + cycle - 1).sum())
 
@@ -237,34 +244,33 @@ class Project:
         for mode, shift in enumerate(self.shifts):
             if shift is None:
                 continue
-            work_per_cycle = shift.per_cycle
-            if work_per_cycle:
-                cycles_needed = -(-span[mode] // work_per_cycle)  # Rounded up.
+            if shift.work_per_cycle:
+                cycles_needed = -(-span[mode] // shift.work_per_cycle)  # Rounded up.
                 span[mode] = cycles_needed * shift.cycle
             else:
                 span[mode] = 0  # The mode must end before the cycles begin.
         return span
 
     @functools.cached_property
-    def worst(self) -> int:
+    def max_objective(self) -> int:
         """The objective if all activities end at `horizon`; an upper bound on any optimum."""
-        return self.value(np.full(len(self.first), self.horizon))
+        return self.objective(np.full(self.activities, self.horizon))
 
     @functools.cached_property
-    def early(self) -> IntArray:
+    def min_start(self) -> IntArray:
         """(n,): lower bounds on the starts, from release times, lags and breaks."""
         early = earliest_starts(self.relaxed, self.dates.earliest_start)
         if not self.has_breaks:
             return early
 
-        outgoing: list[list[list[int]]] = [[] for _ in self.first]
+        outgoing: list[list[list[int]]] = [[] for _ in self.first_mode]
         for source, *arc in self.arcs.tolist():
             outgoing[source].append(arc)
 
         # Move each activity past its breaks, and pass the delay on along its arcs. This is done
         # only once, because breaks could delay the starts on a cycle of lags for ever.
         for activity in np.argsort(early, kind="stable").tolist():
-            modes = self.modes(activity)
+            modes = self.usable_modes(activity)
             starts = [self.next_start(mode, int(early[activity])) for mode in modes]
             start = min([*starts, self.horizon])
             end = min([*map(self.end, modes, starts), self.horizon])
@@ -281,7 +287,7 @@ class Project:
         other.last_start = [math.inf] * len(self.shifts)
         return other
 
-    def value(self, end: IntArray) -> int:
+    def objective(self, end: IntArray) -> int:
         """Return the objective of a plan with these ends (n,)."""
         return self.dates.weighted_tardiness(end) if self.minimises_tardiness else int(end.max())
 
@@ -292,12 +298,12 @@ class Project:
     def plan(self, start: IntArray, modes: IntArray) -> RcpspPlan:
         """Return the plan with these starts (n,) and modes (n,), numbered from 0 to M - 1."""
         if self.has_modes:
-            return ModesPlan(start=start, mode=modes - self.first)
+            return ModesPlan(start=start, mode=modes - self.first_mode)
         return SchedulePlan(start=start)
 
     def chosen(self, plan: RcpspPlan) -> IntArray:
         """Return the modes (n,) of a plan, numbered from 0 to M - 1."""
-        return self.first + (plan.mode if isinstance(plan, ModesPlan) else 0)
+        return self.first_mode + (plan.mode if isinstance(plan, ModesPlan) else 0)
 
     def realised(self, plan: RcpspPlan) -> View:
         """Return the view with the modes of a plan; its durations include the pauses."""
@@ -324,7 +330,7 @@ class Project:
 
     def _ready(self, mode: int, start: int) -> int:
         """Return the first time from which the next allowed start is `start`."""
-        if start == 0 or not self.missed(mode, start - 1):
+        if start == 0 or not self.break_violation(mode, start - 1):
             return start
 
         # `next_start` never decreases with time, so a binary search over the earlier times works.

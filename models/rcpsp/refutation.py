@@ -18,7 +18,14 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.rcpsp.view import View
-from planner.models.rcpsp.windows import Frame, Windows, fits, opening, ordered, propagate
+from planner.models.rcpsp.windows import (
+    Frame,
+    Windows,
+    initial_windows,
+    is_small_enough,
+    propagate,
+    with_order,
+)
 from planner.models.rcpsp.windows import frame as frame_of
 
 NOT_BEFORE, NOT_AFTER, IN_ORDER = 0, 1, 2
@@ -33,27 +40,25 @@ MAX_WORK = 50_000_000
 def refuted_value(view: View, horizon: int, facts: IntArray) -> int | None:
     """Return the lower bound on the makespan that `facts` (k, 3) prove, or `None` if they fail.
 
-    The horizon and the facts count in multiples of `view.period`, the common divisor of all
+    The horizon and the facts count in multiples of `view.time_gcd`, the common divisor of all
     durations and lags. The result counts in ordinary periods.
 
-    The caller has checked `is_shaped`, and that the project has neither a positive cycle of lags
-    nor a demand above a capacity.
+    The caller has checked `is_well_formed`, and that the project has neither a positive cycle of
+    lags nor a demand above a capacity.
     """
-    # `coarse` divides all times by that divisor.
-    if not _refutes(view.coarse(), horizon, facts):
+    if not _refutes(view.divided_by_gcd(), horizon, facts):
         return None
-    return (horizon + 1) * view.period
+    return (horizon + 1) * view.time_gcd
 
 
-def most_steps(view: View, horizon: int) -> int:
+def fact_limit(view: View, horizon: int) -> int:
     """Return how many facts a refutation may have."""
     return min(MAX_FACTS, MAX_WORK // (view.activities * (horizon + 1)))
 
 
-def is_shaped(view: View, horizon: int, facts: IntArray) -> bool:
+def is_well_formed(view: View, horizon: int, facts: IntArray) -> bool:
     """Return whether the facts are well formed, and the proof is small enough to be verified."""
-    is_small_enough = fits(view, horizon)  # Propagation limits the activities and the horizon.
-    if not is_small_enough or len(facts) > most_steps(view, horizon):
+    if not is_small_enough(view, horizon) or len(facts) > fact_limit(view, horizon):
         return False
     if not len(facts):
         return True
@@ -70,17 +75,13 @@ def is_shaped(view: View, horizon: int, facts: IntArray) -> bool:
 
 
 def follows(frame: Frame, windows: Windows, fact: list[int]) -> bool:
-    """Return whether the negation of a fact propagates to a contradiction.
-
-    `frame` has the data that propagation does not change. Its `apart[i, j]` says that two
-    activities can never overlap, so that one of the two orders must hold.
-    """
+    """Return whether the negation of a fact propagates to a contradiction."""
     kind, activity, operand = fact
     if kind == NOT_BEFORE:
         negation = [NOT_AFTER, activity, operand - 1]
     elif kind == NOT_AFTER:
         negation = [NOT_BEFORE, activity, operand + 1]
-    elif frame.apart[activity, operand]:
+    elif frame.cannot_overlap[activity, operand]:
         negation = [IN_ORDER, operand, activity]
     else:
         # The two activities may overlap, so refuting the reverse order would not prove this one.
@@ -92,7 +93,7 @@ def with_fact(frame: Frame, windows: Windows, fact: list[int]) -> Windows:
     """Return the windows with a fact added, before any propagation."""
     kind, activity, operand = fact
     if kind == IN_ORDER:
-        return ordered(frame, windows, activity, operand)
+        return with_order(frame, windows, activity, operand)
 
     if kind == NOT_BEFORE:
         early = windows.early.copy()
@@ -107,9 +108,8 @@ def with_fact(frame: Frame, windows: Windows, fact: list[int]) -> Windows:
 def _refutes(view: View, horizon: int, facts: IntArray) -> bool:
     frame = frame_of(view, horizon)
 
-    # `opening` gives the first windows, from the longest paths before and after each activity.
     # Propagation returns `None` on a contradiction, which completes the proof.
-    windows = propagate(frame, opening(frame))
+    windows = propagate(frame, initial_windows(frame))
     for fact in facts.tolist():
         if windows is None:
             return True

@@ -21,7 +21,7 @@ def delays(
     """`count` draws in which every activity takes up to a `share` longer, rounded at random."""
     rng = np.random.default_rng(seed)
     planned = instance.project.duration
-    activity_of_mode = instance.project.owner
+    activity_of_mode = instance.project.activity_of
 
     # There is one planned duration per mode, where an activity without `modes` counts as one.
     paths = []

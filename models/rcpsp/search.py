@@ -26,7 +26,7 @@ from planner.models.rcpsp.lags import NEVER, distances, heads
 from planner.models.rcpsp.view import View
 
 # These tuning values limit the time of a search.
-LARGEST = 60
+MAX_SEARCH_ACTIVITIES = 60
 """The most activities for which a search is tried."""
 STEPS = 4000
 """The default limit on the nodes of a search."""
@@ -49,9 +49,9 @@ class Searched:
 def search(view: View, horizon: int | None, steps: int = STEPS) -> Searched:
     """Look for a schedule with a makespan of at most `horizon`, or for any if that is `None`.
 
-    The search gives up after `steps` nodes, or at once for more than `LARGEST` activities.
+    The search gives up after `steps` nodes, or at once above `MAX_SEARCH_ACTIVITIES`.
     """
-    if view.activities > LARGEST:
+    if view.activities > MAX_SEARCH_ACTIVITIES:
         return Searched(start=None, is_complete=False, steps=0)
     if heads(view).cycle:  # The lags form a positive cycle, and so contradict each other.
         return Searched(start=None, is_complete=True, steps=0)

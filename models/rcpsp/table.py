@@ -125,8 +125,9 @@ def _stretches(project: Project, mode: int, start: int) -> list[tuple[int, int]]
     if shift is None:
         return [(start, project.end(mode, start))]
 
-    # `worked(t)` counts the working periods before t, and `period(k)` is the k-th, from 0.
-    working_periods = shift.period(shift.worked(start) + np.arange(project.duration[mode]))
+    # `worked(t)` counts the working periods before t.
+    ranks = shift.worked(start) + np.arange(project.duration[mode])
+    working_periods = shift.nth_working_period(ranks)
     after_pause = np.flatnonzero(np.diff(working_periods) > 1) + 1
     return [(run[0], run[-1] + 1) for run in np.split(working_periods, after_pause)]
 

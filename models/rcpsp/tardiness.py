@@ -22,6 +22,7 @@ import math
 from dataclasses import dataclass
 
 import numpy as np
+from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp import tree
@@ -53,7 +54,7 @@ class Multipliers:
 
     @classmethod
     def of(cls, project: Project, proof: Lagrangian) -> "Multipliers":
-        """Return the multipliers of a proof that has passed `is_shaped`."""
+        """Return the multipliers of a proof that has passed `is_well_formed`."""
         periods = proof.periods.reshape(proof.horizon, _priced_resources(project, proof))
         return cls(periods / SCALE, proof.budgets / SCALE, proof.arcs / SCALE)
 
@@ -62,7 +63,7 @@ def longest_horizon(project: Project) -> int:
     """Return the most periods that may have multipliers."""
     # The tables have a row for each mode, and another for each arc that leaves it.
     source, *_ = project.arcs.T
-    rows = len(project.owner) + int(project.count[source].sum())
+    rows = project.total_modes + int(project.mode_count[source].sum())
     return min(project.horizon, MAX_CELLS // rows)
 
 
@@ -73,9 +74,11 @@ def capacities(project: Project, rounded: IntArray | None) -> tuple[IntArray, In
     (j + 1) x is an integer. Shares that add up to at most 1 still do so afterwards (a dual feasible
     function of Fekete and Schepers), so every plan respects the copy as well.
 
+    With j = 1, for example, the shares 0.4, 0.5 and 0.6 become 0, 0.5 and 1.
+
     With r renewable resources, an entry c of `rounded` means resource c mod r and j = 1 + c // r.
     """
-    demand = project.held[:, project.renewable]
+    demand = project.units_in_use[:, project.renewable]
     capacity = project.capacity[project.renewable]
     if rounded is None or not len(rounded):
         return demand, capacity
@@ -96,7 +99,7 @@ def _priced_resources(project: Project, proof: Lagrangian) -> int:
     return int(project.renewable.sum()) + copies
 
 
-def is_shaped(project: Project, proof: Lagrangian) -> bool:
+def is_well_formed(project: Project, proof: Lagrangian) -> bool:
     """Return whether a proof is well formed, and small enough to be verified exactly."""
     if not 0 <= proof.horizon <= longest_horizon(project):
         return False
@@ -120,7 +123,7 @@ def is_shaped(project: Project, proof: Lagrangian) -> bool:
         return False
 
     if isinstance(proof, TardinessProof) and proof.branches is not None:
-        if not tree.is_shaped(project, project.horizon, proof.branches):
+        if not tree.is_well_formed(project, project.horizon, proof.branches):
             return False
     return _largest_sum(project, proof) <= EXACT
 
@@ -131,7 +134,7 @@ def _largest_sum(project: Project, proof: Lagrangian) -> int:
     max_units = int((project.demand.sum(axis=0) + project.capacity).max(initial=0))
     if proof.rounded is not None and len(proof.rounded):
         max_copy_capacity = ROUNDINGS * (ROUNDINGS + 1)
-        max_units = max(max_units, max_copy_capacity * (len(project.owner) + 1))
+        max_units = max(max_units, max_copy_capacity * (project.total_modes + 1))
     total = sum(sum(values.tolist()) for values in (proof.periods, proof.budgets, proof.arcs))
     max_penalty = total * max(max_units, 2 * proof.horizon)
 
@@ -140,7 +143,7 @@ def _largest_sum(project: Project, proof: Lagrangian) -> int:
     if project.minimises_tardiness:
         max_tardiness = project.dates.weighted_tardiness(latest_end)
     else:
-        max_tardiness = latest_end * len(project.first)
+        max_tardiness = latest_end * project.activities
 
     # Without multipliers all costs are integers, so the step is 1 instead of 1 / SCALE.
     if not max_penalty:
@@ -149,9 +152,9 @@ def _largest_sum(project: Project, proof: Lagrangian) -> int:
 
 
 def _bound(project: Project, proof: Lagrangian) -> float:
-    relaxation = Relaxation(project, proof.horizon, proof.kept, proof.rounded)
-    cost, constant = relaxation.priced(Multipliers.of(project, proof))
-    return relaxation.least(cost) + constant
+    relaxation = Relaxation(project, proof.horizon, kept=proof.kept, rounded=proof.rounded)
+    cost, constant = relaxation.cell_costs(Multipliers.of(project, proof))
+    return relaxation.min_total_cost(cost) + constant
 
 
 def overruns(project: Project, proof: OverrunProof) -> bool:
@@ -159,10 +162,10 @@ def overruns(project: Project, proof: OverrunProof) -> bool:
     return _bound(project, proof) > 0
 
 
-def proved(project: Project, proof: TardinessProof, claimed: float) -> int:
+def proved_bound(project: Project, proof: TardinessProof, claimed: float) -> int:
     """Return the Lagrangian bound, or the higher `claimed` one if the proof's tree confirms it."""
-    # The relaxation may be infinite. No optimum exceeds `project.worst`, so one more suffices.
-    max_bound = project.worst + 1
+    # The relaxation may be infinite. One more than any optimum suffices.
+    max_bound = project.max_objective + 1
     bound = max(0, math.ceil(min(_bound(project, proof), max_bound)))
 
     if proof.branches is not None and bound < claimed <= max_bound:
@@ -182,22 +185,25 @@ class Relaxation:
         self, project: Project, horizon: int, kept: IntArray, rounded: IntArray | None
     ) -> None:
         self._project = project
-        self.held, self.capacity = capacities(project, rounded)
+        self.units_in_use, self.capacity = capacities(project, rounded)
         self._times = np.arange(horizon + 1)
-        self._rows_of = list(map(slice, project.first, project.first + project.count))
+        self._rows_of = list(
+            map(slice, project.first_mode, project.first_mode + project.mode_count)
+        )
         """By activity, the rows of its modes."""
-        owner, dates = project.owner, project.dates  # `owner` (M,) is each mode's activity.
+        owner, dates = project.activity_of, project.dates
 
         # The last column is optimistic: it takes the earliest of its starts, and no break bars it.
         start = np.tile(self._times, (len(owner), 1))
-        start[:, -1] = np.maximum(horizon, project.early[owner])
+        start[:, -1] = np.maximum(horizon, project.min_start[owner])
         end = np.array([project.end(mode, row) for mode, row in enumerate(start)])
-        avoids_breaks = np.array([project.missed(mode, row) for mode, row in enumerate(start)]) == 0
+        violation = [project.break_violation(mode, row) for mode, row in enumerate(start)]
+        avoids_breaks = np.array(violation) == 0
         avoids_breaks[:, -1] = True
 
-        # `early` (n,) bounds the starts from below.
-        in_window = (start >= project.early[owner, None]) & (end <= dates.latest_end[owner, None])
-        is_allowed = avoids_breaks & project.usable[:, None] & in_window
+        is_released = start >= project.min_start[owner, None]
+        meets_deadline = end <= dates.latest_end[owner, None]
+        is_allowed = avoids_breaks & project.usable[:, None] & is_released & meets_deadline
         if project.minimises_tardiness:
             tardiness = dates.weight[owner, None] * np.maximum(end - dates.due[owner, None], 0.0)
         else:
@@ -206,14 +212,15 @@ class Relaxation:
 
         self.end = np.minimum(end, horizon)
         """The column in which each cell ends."""
-        self.reach: list[IntArray] = []
+        self.min_target_start: list[IntArray] = []
         """Per arc, and by cell of its source: the first column in which the target may start."""
         for source, _, lag, from_end in project.arcs.tolist():
             source_time = end if from_end else start
-            self.reach.append(np.clip(source_time[self._rows_of[source]] + lag, 0, horizon))
-        self._forest = ArcForest(project, kept, self.reach, self._times)
+            required_start = source_time[self._rows_of[source]] + lag
+            self.min_target_start.append(np.clip(required_start, 0, horizon))
+        self._forest = ArcForest(project, kept, self.min_target_start, self._times)
 
-    def priced(self, prices: Multipliers) -> tuple[FloatArray, float]:
+    def cell_costs(self, prices: Multipliers) -> tuple[FloatArray, float]:
         """Return the cost of each cell, and the constant term of the Lagrangian function."""
         project = self._project
         is_budget = ~project.renewable
@@ -221,34 +228,35 @@ class Relaxation:
         # Prefix sums over time give the cost of running a mode from 0 until t. A cell pays the
         # difference between its end and its start.
         price_until = np.pad(prices.periods.cumsum(axis=0), ((1, 0), (0, 0)))
-        cost_until = np.einsum("mk,tk->mt", self.held.astype(float), price_until)
-        cost = self._tardiness + (np.take_along_axis(cost_until, self.end, axis=1) - cost_until)
+        cost_until = np.einsum("mk,tk->mt", self.units_in_use.astype(float), price_until)
+        cost_until_end = np.take_along_axis(cost_until, self.end, axis=1)
+        cost = self._tardiness + (cost_until_end - cost_until)
         cost += (project.demand[:, is_budget] @ prices.budgets)[:, None]
 
-        # An arc adds its multiplier times (reach of the source - start of the target).
+        # An arc adds its multiplier times the periods by which the target starts too early.
         for arc in np.flatnonzero(prices.arcs).tolist():
             source, target, _, _ = project.arcs[arc]
-            cost[self._rows_of[source]] += prices.arcs[arc] * self.reach[arc]
+            cost[self._rows_of[source]] += prices.arcs[arc] * self.min_target_start[arc]
             cost[self._rows_of[target]] -= prices.arcs[arc] * self._times
 
         priced_supply = price_until[-1] @ self.capacity
         priced_supply += prices.budgets @ project.capacity[is_budget]
         return cost, -float(priced_supply)
 
-    def least(self, cost: FloatArray) -> float:
+    def min_total_cost(self, cost: FloatArray) -> float:
         """Return the least sum of one cell per activity under the kept arcs; changes `cost`."""
-        return self._forest.least(cost)
+        return self._forest.min_total_cost(cost)
 
-    def cheapest(self, cost: FloatArray) -> tuple[IntArray, IntArray]:
-        """Return the modes (n,), numbered per activity, and columns (n,) that `least` found."""
-        return self._forest.cheapest(cost)
+    def optimal_cells(self, cost: FloatArray) -> tuple[IntArray, IntArray]:
+        """Return the modes (n,), numbered per activity, and columns (n,) of that least sum."""
+        return self._forest.optimal_cells(cost)
 
 
 class Rules(tree.Rules):
     """Propagation in a tree, for plans whose weighted tardiness is at most `max_tardiness`.
 
-    A *case* is a node of the tree: a boolean table of the cells that it still allows, with starts
-    up to `project.horizon`. That horizon must pass `tree.fits`.
+    A node of the tree is a boolean table of the cells that it still allows, with starts
+    up to `project.horizon`. That horizon must pass `tree.is_small_enough`.
     """
 
     def __init__(self, project: Project, proof: TardinessProof, max_tardiness: int) -> None:
@@ -256,17 +264,21 @@ class Rules(tree.Rules):
         self._max_tardiness = max_tardiness
         self._last_column = proof.horizon
 
-        weight = project.dates.weight[project.owner, None]
-        due = project.dates.due[project.owner, None]
+        weight = project.dates.weight[project.activity_of, None]
+        due = project.dates.due[project.activity_of, None]
         # The base class has the end of each cell in `_end`.
         self._tardiness = weight * np.maximum(self._end - due, 0)
 
-        self._relaxation = Relaxation(project, proof.horizon, proof.kept, proof.rounded)
-        self._cell_cost, self._constant = self._relaxation.priced(Multipliers.of(project, proof))
+        self._relaxation = Relaxation(
+            project, proof.horizon, kept=proof.kept, rounded=proof.rounded
+        )
+        self._cell_cost, self._constant = self._relaxation.cell_costs(
+            Multipliers.of(project, proof)
+        )
 
-    def narrowed(self, case: tree.Case) -> tree.Case | None:
-        """Propagate, and then refute the case (`None`) if its Lagrangian bound is too high."""
-        remaining = super().narrowed(case)
+    def propagate(self, node: tree.Node) -> tree.Node | None:
+        """Propagate, and then refute the node (`None`) if its Lagrangian bound is too high."""
+        remaining = super().propagate(node)
         if remaining is None:
             return None
 
@@ -274,16 +286,16 @@ class Rules(tree.Rules):
         has_late_start = remaining[:, self._last_column :].any(axis=1)
         is_allowed = np.c_[remaining[:, : self._last_column], has_late_start]
         cost = np.where(is_allowed, self._cell_cost, np.inf)
-        bound = self._relaxation.least(cost) + self._constant
+        bound = self._relaxation.min_total_cost(cost) + self._constant
         self.passes += 1
         return remaining if bound <= self._max_tardiness else None
 
-    def _allowed_starts(self, case: tree.Case, is_open: tree.Case) -> tree.Case:
+    def _allowed_starts(self, node: tree.Node, is_open: NDArray[np.bool_]) -> tree.Node:
         """Also remove the cells whose tardiness, plus the least of all others, is too high."""
-        least_by_mode = np.where(case, self._tardiness, self._max_tardiness + 1).min(axis=1)
-        least_by_activity = self.project.least(least_by_mode)
+        least_by_mode = np.where(node, self._tardiness, self._max_tardiness + 1).min(axis=1)
+        least_by_activity = self.project.min_by_activity(least_by_mode)
         slack = self._max_tardiness - least_by_activity.sum()
 
-        limit = (least_by_activity + slack)[self.project.owner, None]
-        is_affordable: tree.Case = self._tardiness <= limit
-        return super()._allowed_starts(case, is_open) & is_affordable
+        limit = (least_by_activity + slack)[self.project.activity_of, None]
+        is_affordable: tree.Node = self._tardiness <= limit
+        return super()._allowed_starts(node, is_open) & is_affordable

@@ -1,16 +1,14 @@
 """Verifies a branch-and-bound tree which proves that a multi-mode project exceeds a horizon T.
 
-There are n activities with M modes in all. A node of the tree is a *case*: a boolean table
+There are n activities with M modes in all. A *node* of the tree is a boolean table
 (M, T + 1) that marks the starts which each mode may still take. A mode is *open* while it has a
-start left. At each node, propagation removes the entries that no plan of the case can use. The case
+start left. At each node, propagation removes the entries that no plan of the node can use. The node
 is refuted once some activity has no open mode. Otherwise the next stored branch splits it:
 
     (BY_MODE, i, k)    activity i takes its k-th mode, or another one
     (BY_START, i, t)   activity i starts by time t, or later
 
-The verification only follows the stored branches; it does not search. In a `Project`, `owner` (M,)
-is each mode's activity, and `first` and `count` (n,) are each activity's first mode and number of
-modes. `least` and `most` reduce (M, ...) to (n, ...) by the minimum or maximum over these modes.
+The verification only follows the stored branches; it does not search.
 """
 
 from typing import NamedTuple
@@ -24,21 +22,20 @@ from planner.models.rcpsp.lags import NEVER, distances
 from planner.models.rcpsp.prices import Priced
 from planner.models.rcpsp.project import Project
 
-Case = NDArray[np.bool_]
+Node = NDArray[np.bool_]
 
 BY_MODE, BY_START = 0, 1
 """The kinds of branches."""
 
 # These tuning values let a verification finish within seconds.
 MAX_ACTIVITIES = 400
-MAX_EFFORT = 2_000_000
-"""Limit on the `effort` of one pass."""
+MAX_WORK_PER_PASS = 2_000_000
 MAX_PAIR_CELLS = 500_000
 """Limit on the size of the tables of `_apply_disjunctions`, which is skipped above it."""
 WORK = 100_000_000
-"""Limit on the number of branches times `effort`."""
+"""Limit on the number of branches times `work_per_pass`."""
 _PASS_OVERHEAD = 10_000
-"""The fixed cost of one pass, in the unit of `effort`."""
+"""The fixed cost of one pass, in the unit of `work_per_pass`."""
 
 _HUGE = -NEVER
 """2**60: larger than any cost or demand, and safe from overflow in 64 bits."""
@@ -52,22 +49,28 @@ class _Windows(NamedTuple):
     latest_start: IntArray
 
 
-def effort(project: Project, horizon: int) -> int:
+def work_per_pass(project: Project, horizon: int) -> int:
     """Return the cost of one pass of propagation, in table cells."""
-    cells = len(project.owner) * (horizon + 1)
-    # The timetable reads a case once per renewable resource; the other rules count as two more.
+    cells = project.total_modes * (horizon + 1)
+    # The timetable reads a node once per renewable resource; the other rules count as two more.
     return _PASS_OVERHEAD + cells * (int(project.renewable.sum()) + 2)
 
 
-def fits(project: Project, horizon: int) -> bool:
+def is_small_enough(project: Project, horizon: int) -> bool:
     """Return whether the project and the horizon are small enough for a tree."""
-    activities = len(project.first)
-    return activities <= MAX_ACTIVITIES and horizon >= 0 and effort(project, horizon) <= MAX_EFFORT
+    return (
+        project.activities <= MAX_ACTIVITIES
+        and horizon >= 0
+        and work_per_pass(project, horizon) <= MAX_WORK_PER_PASS
+    )
 
 
-def is_shaped(project: Project, horizon: int, branches: IntArray) -> bool:
+def is_well_formed(project: Project, horizon: int, branches: IntArray) -> bool:
     """Return whether the branches are well formed, and the tree is small enough to be verified."""
-    if not fits(project, horizon) or len(branches) * effort(project, horizon) > WORK:
+    if (
+        not is_small_enough(project, horizon)
+        or len(branches) * work_per_pass(project, horizon) > WORK
+    ):
         return False
     if not len(branches):
         return True
@@ -76,9 +79,9 @@ def is_shaped(project: Project, horizon: int, branches: IntArray) -> bool:
 
     for kind, activity, operand in branches.tolist():
         # The operand is the time t or the mode k of the branch.
-        if kind > BY_START or activity >= len(project.first):
+        if kind > BY_START or activity >= project.activities:
             return False
-        operand_limit = horizon if kind == BY_START else project.count[activity]
+        operand_limit = horizon if kind == BY_START else project.mode_count[activity]
         if operand >= operand_limit:
             return False
     return True
@@ -87,7 +90,7 @@ def is_shaped(project: Project, horizon: int, branches: IntArray) -> bool:
 class Rules:
     """Propagation and branching for plans that end by a horizon.
 
-    `fits` must hold, and the time lags between activities must have no positive cycle. `prices` are
+    `is_small_enough` must hold, and the lags must have no positive cycle. `prices` are
     non-negative weights of the constraints, whose weighted sum excludes expensive modes.
     """
 
@@ -96,10 +99,10 @@ class Rules:
         self.passes = 0
         """Passes of propagation so far, by which a search measures its work."""
         self._times = np.arange(horizon + 1)
-        self._modes = np.arange(len(project.owner))
+        self._modes = np.arange(project.total_modes)
 
         end = np.array([project.end(mode, self._times) for mode in self._modes.tolist()])
-        self.root: Case = _root_case(project, horizon, end)
+        self.root: Node = _root_node(project, horizon, end)
         self._end = np.minimum(end, horizon)
         """(M, T + 1): the end for each mode and start."""
         self._end_cell = self._end + (horizon + 1) * self._modes[:, None]
@@ -111,114 +114,119 @@ class Rules:
         self._end_to_start = _end_to_start(project, self._start_to_start)
         """(n, n): the same from the end of i."""
 
-        self._demand = project.held[:, project.renewable]
+        self._demand = project.units_in_use[:, project.renewable]
         """(M, R): the units of the R renewable resources that a mode uses while it runs."""
         self._capacity = project.capacity[project.renewable]
         self._cost, self._limit = _knapsacks(project, horizon, prices)
 
-        pair_cells = max(self.root.size * len(project.first), len(self._modes) ** 2)
+        pair_cells = max(self.root.size * project.activities, len(self._modes) ** 2)
         self._conflicts = self._conflicting_modes() if pair_cells <= MAX_PAIR_CELLS else None
 
     def _conflicting_modes(self) -> NDArray[np.bool_]:
         """Return whether two modes (M, M) of different activities together exceed a capacity."""
-        owner = self.project.owner
+        owner = self.project.activity_of
         joint_demand = self._demand[:, None] + self._demand  # [mode, mode, resource]
         exceed_capacity = np.asarray((joint_demand > self._capacity).any(axis=2))
         exceed_capacity &= owner[:, None] != owner
         return exceed_capacity
 
     def refutes(self, branches: IntArray) -> bool:
-        """Return whether the branches (k, 3), in depth-first order, refute every case."""
-        cases = [self.root]
+        """Return whether the branches (k, 3), in depth-first order, refute every node."""
+        nodes = [self.root]
         unused_branches = branches.tolist()[::-1]
-        while cases:
-            case = self.narrowed(cases.pop())
-            if case is None:
+        while nodes:
+            node = self.propagate(nodes.pop())
+            if node is None:
                 continue
             if not unused_branches:
                 return False
-            cases += self.split(case, *unused_branches.pop())
+            nodes += self.split(node, *unused_branches.pop())
         return True
 
-    def split(self, case: Case, kind: int, activity: int, operand: int) -> list[Case]:
-        """Return the two children of a case: the branch's condition fails, and it holds."""
+    def split(self, node: Node, kind: int, activity: int, operand: int) -> list[Node]:
+        """Return the two children of a node: the branch's condition fails, and it holds."""
         if kind == BY_MODE:
-            holds = (self._modes == self.project.first[activity] + operand)[:, None]
+            meets_condition = (self._modes == self.project.first_mode[activity] + operand)[:, None]
         else:
-            holds = self._times <= operand
+            meets_condition = self._times <= operand
 
-        is_other_activity = (self.project.owner != activity)[:, None]
-        return [case & (is_other_activity | ~holds), case & (is_other_activity | holds)]
+        is_other_activity = (self.project.activity_of != activity)[:, None]
+        return [
+            node & (is_other_activity | ~meets_condition),
+            node & (is_other_activity | meets_condition),
+        ]
 
-    def narrowed(self, case: Case) -> Case | None:
-        """Propagate until nothing changes; return the smaller case, or `None` if it is refuted."""
-        size = int(np.count_nonzero(case))
+    def propagate(self, node: Node) -> Node | None:
+        """Propagate until nothing changes; return the smaller node, or `None` if it is refuted."""
+        size = int(np.count_nonzero(node))
         while True:
-            is_open = np.logical_or.reduce(case, axis=1)
-            has_open_mode = self.project.most(is_open)
+            is_open = np.logical_or.reduce(node, axis=1)
+            has_open_mode = self.project.max_by_activity(is_open)
             if not has_open_mode.all():
                 return None
 
             self.passes += 1
-            case = self._allowed_starts(case, is_open) & self._affordable_modes(is_open)[:, None]
+            node = self._allowed_starts(node, is_open) & self._affordable_modes(is_open)[:, None]
 
-            previous_size, size = size, int(np.count_nonzero(case))
+            previous_size, size = size, int(np.count_nonzero(node))
             if size == previous_size:
-                return case
+                return node
 
-    def _affordable_modes(self, is_open: Case) -> Case:
+    def _affordable_modes(self, is_open: NDArray[np.bool_]) -> NDArray[np.bool_]:
         """Return which modes (M,) fit every knapsack if all other activities take the cheapest.
 
         A *knapsack* gives each mode a cost, and limits the total cost of the chosen modes.
         """
         open_cost = np.where(is_open[:, None], self._cost, _HUGE)  # [mode, knapsack]
-        least_cost = self.project.least(open_cost)  # [activity, knapsack]
+        least_cost = self.project.min_by_activity(open_cost)  # [activity, knapsack]
         slack = self._limit - least_cost.sum(axis=0)  # [knapsack]
-        extra_cost = self._cost - least_cost[self.project.owner]  # [mode, knapsack]
-        affordable: Case = np.all(extra_cost <= slack, axis=1)
+        extra_cost = self._cost - least_cost[self.project.activity_of]  # [mode, knapsack]
+        affordable: NDArray[np.bool_] = np.all(extra_cost <= slack, axis=1)
         return affordable
 
-    def _allowed_starts(self, case: Case, is_open: Case) -> Case:
-        """Return a copy of the case without the starts that lags or capacities exclude."""
-        windows = self._windows(case, is_open)
+    def _allowed_starts(self, node: Node, is_open: NDArray[np.bool_]) -> Node:
+        """Return a copy of the node without the starts that lags or capacities exclude."""
+        windows = self._windows(node, is_open)
 
-        case = case.copy()
-        self._apply_lags(case, windows)
-        self._apply_timetable(case, is_open, windows)
-        self._apply_disjunctions(case, is_open, windows)
-        return case
+        node = node.copy()
+        self._apply_lags(node, windows)
+        self._apply_timetable(node, is_open, windows)
+        self._apply_disjunctions(node, is_open, windows)
+        return node
 
-    def _windows(self, case: Case, is_open: Case) -> _Windows:
+    def _windows(self, node: Node, is_open: NDArray[np.bool_]) -> _Windows:
         horizon = self._times[-1]
-        first_start = case.argmax(axis=1)  # Over booleans, this finds the first true entry.
+        first_start = node.argmax(axis=1)  # Over booleans, this finds the first true entry.
         first_end = self._end[self._modes, first_start]
-        last_start = horizon - case[:, ::-1].argmax(axis=1)
+        last_start = horizon - node[:, ::-1].argmax(axis=1)
 
         # A closed mode gets a time outside the table, which never decides a minimum or maximum.
         return _Windows(
-            earliest_start=self.project.least(np.where(is_open, first_start, horizon + 1)),
-            earliest_end=self.project.least(np.where(is_open, first_end, horizon + 1)),
-            latest_start=self.project.most(np.where(is_open, last_start, -1)),
+            earliest_start=self.project.min_by_activity(
+                np.where(is_open, first_start, horizon + 1)
+            ),
+            earliest_end=self.project.min_by_activity(np.where(is_open, first_end, horizon + 1)),
+            latest_start=self.project.max_by_activity(np.where(is_open, last_start, -1)),
         )
 
-    def _apply_lags(self, case: Case, windows: _Windows) -> None:
+    def _apply_lags(self, node: Node, windows: _Windows) -> None:
         """Remove the starts that leave too little time from or to another activity."""
         earliest_start, earliest_end, latest_start = windows
-        owner = self.project.owner
+        owner = self.project.activity_of
 
         # Activity j must start late enough for every i. The tables are [i, j].
         after_start = earliest_start[:, None] + self._start_to_start
         after_end = earliest_end[:, None] + self._end_to_start
         start_from = np.maximum(after_start, after_end).max(axis=0)
-        case &= self._times >= start_from[owner, None]
+        node &= self._times >= start_from[owner, None]
 
         # Activity i must start and end early enough for the latest start of every j.
         start_by = (latest_start - self._start_to_start).min(axis=1)
         end_by = (latest_start - self._end_to_start).min(axis=1)
-        case &= self._times <= start_by[owner, None]
-        case &= self._end <= end_by[owner, None]
+        node &= self._times <= start_by[owner, None]
+        node &= self._end <= end_by[owner, None]
 
-    def _apply_timetable(self, case: Case, is_open: Case, windows: _Windows) -> None:
+    def _apply_timetable(self, node: Node, is_open: NDArray[np.bool_], windows: _Windows) -> None:
         """Remove the starts that overlap a period which other activities fill for certain."""
         is_blocked = self._blocked_periods(is_open, windows)
 
@@ -226,9 +234,9 @@ class Rules:
         # at its end is the same as at its start. Both tables are [mode, start].
         blocked_before_start = is_blocked.cumsum(axis=1) - is_blocked
         blocked_before_end = blocked_before_start.take(self._end_cell)
-        case &= blocked_before_end == blocked_before_start
+        node &= blocked_before_end == blocked_before_start
 
-    def _blocked_periods(self, is_open: Case, windows: _Windows) -> NDArray[np.bool_]:
+    def _blocked_periods(self, is_open: NDArray[np.bool_], windows: _Windows) -> NDArray[np.bool_]:
         """Return for each mode and period whether the other activities leave too little capacity.
 
         From its latest start to its earliest end, an activity uses at least its least demand.
@@ -238,45 +246,49 @@ class Rules:
         must_run = has_started & has_not_ended  # [activity, period]
 
         open_demand = np.where(is_open[:, None], self._demand, _HUGE)
-        least_demand = self.project.least(open_demand).T  # [resource, activity]
+        least_demand = self.project.min_by_activity(open_demand).T  # [resource, activity]
         certain_use = least_demand[:, :, None] * must_run  # [resource, activity, period]
         spare = self._capacity[:, None] - certain_use.sum(axis=1)  # [resource, period]
 
         # An activity does not block itself, so its own use is added back.
         available = spare[:, None] + certain_use  # [resource, activity, period]
-        available_to_mode = available[:, self.project.owner]  # [resource, mode, period]
+        available_to_mode = available[:, self.project.activity_of]  # [resource, mode, period]
         return np.asarray((self._demand.T[:, :, None] > available_to_mode).any(axis=0))
 
-    def _apply_disjunctions(self, case: Case, is_open: Case, windows: _Windows) -> None:
+    def _apply_disjunctions(
+        self, node: Node, is_open: NDArray[np.bool_], windows: _Windows
+    ) -> None:
         """Keep a mode from overlapping an activity whose open modes all conflict with it."""
         if self._conflicts is None:
             return
 
         # List the pairs of an open `mode` and an activity `other` that cannot run beside it in any
-        # open mode. Over booleans, `least` means "in all modes of the activity".
+        # open mode. Over booleans, the minimum means "in all modes of the activity".
         conflicts_or_closed = self._conflicts | ~is_open[:, None]  # [mode of other, mode]
-        always_conflicts = self.project.least(conflicts_or_closed)  # [other, mode]
+        always_conflicts = self.project.min_by_activity(conflicts_or_closed)  # [other, mode]
         other, mode = np.nonzero(always_conflicts & is_open)
 
         # The mode must then follow or precede the other activity. The tables are [pair, start].
         too_early_to_follow = self._times < windows.earliest_end[other, None]
         too_late_to_precede = self._end[mode] > windows.latest_start[other, None]
         pair, start = np.nonzero(too_early_to_follow & too_late_to_precede)
-        case[mode[pair], start] = False
+        node[mode[pair], start] = False
 
 
-def _root_case(project: Project, horizon: int, end: IntArray) -> Case:
+def _root_node(project: Project, horizon: int, end: IntArray) -> Node:
     """Return the starts that the horizon, breaks, capacities, releases and deadlines allow.
 
     `end` (M, T + 1) is the end for each mode and start.
     """
     times = np.arange(horizon + 1)
-    periods_in_break = np.array([project.missed(mode, times) for mode in range(len(project.owner))])
+    periods_in_break = np.array(
+        [project.break_violation(mode, times) for mode in range(project.total_modes)]
+    )
     is_usable = project.usable[:, None]  # Whether capacities and breaks allow the mode at all.
 
-    root: Case = (end <= horizon) & (periods_in_break == 0) & is_usable
-    root &= times >= project.dates.earliest_start[project.owner, None]
-    root &= end <= project.dates.latest_end[project.owner, None]
+    root: Node = (end <= horizon) & (periods_in_break == 0) & is_usable
+    root &= times >= project.dates.earliest_start[project.activity_of, None]
+    root &= end <= project.dates.latest_end[project.activity_of, None]
     return root
 
 

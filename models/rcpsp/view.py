@@ -12,6 +12,7 @@ resources) and the breaks of resources.
 """
 
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import numpy as np
 
@@ -19,6 +20,15 @@ from planner.models.base.arrays import IntArray
 
 SOURCE, TARGET, WEIGHT = 0, 1, 2
 """The columns of a table of arcs."""
+
+
+class Arc(NamedTuple):
+    """An arc of the lag graph, and the input field that it comes from."""
+
+    source: int
+    target: int
+    weight: int
+    field: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,21 +67,21 @@ class View:
         return self.duration[:, None] * self.demand
 
     @property
-    def period(self) -> int:
+    def time_gcd(self) -> int:
         """The coarsest time step, in periods: the GCD of all durations and lags, at least 1."""
         return max(1, int(np.gcd.reduce([*self.duration, *self.arcs[:, WEIGHT]])))
 
-    def coarse(self) -> "View":
-        """Return the same project with all times divided by `period`.
+    def divided_by_gcd(self) -> "View":
+        """Return the same project with all times divided by `time_gcd`.
 
         This keeps the optimum, because in some optimal plan every start is a sum of durations and
         lags.
         """
         arcs = self.arcs.copy()
-        arcs[:, WEIGHT] //= self.period
-        return replace(self, duration=self.duration // self.period, arcs=arcs)
+        arcs[:, WEIGHT] //= self.time_gcd
+        return replace(self, duration=self.duration // self.time_gcd, arcs=arcs)
 
-    def among(self, members: IntArray) -> "View":
+    def restricted_to(self, members: IntArray) -> "View":
         """Return the project of some activities (k,) alone, with the arcs between them."""
         new_index = np.full(self.activities, -1)  # It stays -1 for those that are left out.
         new_index[members] = np.arange(len(members))
@@ -100,16 +110,14 @@ class View:
         """Return the starts for a plan: relative to the origin and without it, if there is one."""
         return start[:-1] - start[-1] if self.has_origin else start
 
-    def heaviest(self) -> dict[tuple[int, int], tuple[int, str]]:
-        """Map each (source, target) to the (weight, field) of its strictest arc, the heaviest."""
-        heaviest: dict[tuple[int, int], tuple[int, str]] = {}
+    def strictest_arcs(self) -> dict[tuple[int, int], Arc]:
+        """Map each (source, target) to its first arc of the largest weight."""
+        strictest: dict[tuple[int, int], Arc] = {}
         for (source, target, weight), field in zip(self.arcs.tolist(), self.fields, strict=True):
-            if (source, target) in heaviest:
-                known_weight, _ = heaviest[source, target]
-                if weight <= known_weight:
-                    continue
-            heaviest[source, target] = (weight, field)
-        return heaviest
+            known = strictest.get((source, target))
+            if known is None or weight > known.weight:
+                strictest[source, target] = Arc(source, target, weight, field)
+        return strictest
 
     def usage(self, start: IntArray) -> tuple[IntArray, IntArray]:
         """Return the times (k,) of all starts and ends, and the units in use from each on (k, m).

@@ -72,7 +72,7 @@ def _malformed_modes(project: Project, plan: RcpspPlan) -> Violation | None:
         where = f"{len(mode)} modes for {len(plan.start)} activities"
         return Violation(code="plan-shape", constraint="activities", where=where)
 
-    out_of_range = np.flatnonzero((mode < 0) | (mode >= project.count))
+    out_of_range = np.flatnonzero((mode < 0) | (mode >= project.mode_count))
     if not len(out_of_range):
         return None
     activity = int(out_of_range[0])
@@ -131,7 +131,7 @@ def _budget_violations(project: Project, plan: RcpspPlan) -> Iterator[Violation]
 def _break_violations(project: Project, plan: RcpspPlan) -> Iterator[Violation]:
     starts = plan.start.tolist()
     for activity, mode in enumerate(project.chosen(plan).tolist()):
-        periods_in_break = project.missed(mode, starts[activity])
+        periods_in_break = project.break_violation(mode, starts[activity])
         if periods_in_break:
             yield Violation(
                 code="break-ignored",

@@ -28,7 +28,7 @@ from planner.models.rcpsp.view import View
 
 MAX_ACTIVITIES = 400
 """The rules keep tables of all pairs of activities. A tuning value."""
-HORIZON = 2000
+MAX_HORIZON = 2000
 """The longest horizon, since the rules keep tables by period. A tuning value."""
 _BATCH_SIZE = 128
 """Beginnings of intervals that energetic reasoning tests in one pass. A tuning value."""
@@ -40,12 +40,12 @@ class Frame:
 
     view: View
     horizon: int
-    between: IntArray
+    min_lag: IntArray
     """(n, n): at [i, j], the least time from the start of i to that of j that the lags imply.
 
     It is `NEVER`, a huge negative number, if no path of lags leads from i to j.
     """
-    apart: NDArray[np.bool_]
+    cannot_overlap: NDArray[np.bool_]
     """(n, n): whether two activities can never overlap."""
     demand: IntArray
     """(r, n): demands on the project's resources, and on redundant ones derived from them."""
@@ -59,7 +59,7 @@ class Windows:
 
     early: IntArray
     late: IntArray
-    between: IntArray = field(repr=False)
+    min_lag: IntArray = field(repr=False)
     """(n, n): the least time from start to start, by the lags and the orders added since."""
 
     @property
@@ -69,48 +69,48 @@ class Windows:
 
 
 def frame(view: View, horizon: int) -> Frame:
-    """Return the fixed data. The lags must have no positive cycle, and `fits(...)` be true."""
+    """Return the fixed data of a project that `is_small_enough` and has no positive cycle."""
     resources = cumulative_constraints(view)
     demand = np.array([resource.demand for resource in resources], np.int64)
     capacity = np.array([resource.capacity for resource in resources], np.int64)
     return Frame(
         view=view,
         horizon=horizon,
-        between=distances(view),
-        apart=incompatible(view),
+        min_lag=distances(view),
+        cannot_overlap=incompatible(view),
         demand=demand.reshape(-1, view.activities),
         capacity=capacity[:, None],
     )
 
 
-def fits(view: View, horizon: int) -> bool:
+def is_small_enough(view: View, horizon: int) -> bool:
     """Return whether the project and the horizon are small enough for the rules."""
-    return view.activities <= MAX_ACTIVITIES and 0 <= horizon <= HORIZON
+    return view.activities <= MAX_ACTIVITIES and 0 <= horizon <= MAX_HORIZON
 
 
-def opening(frame: Frame) -> Windows:
+def initial_windows(frame: Frame) -> Windows:
     """Return the initial windows, from the longest paths before and after each activity."""
     # A head is the longest path from time 0 to a start; a tail leads from there to the last end.
     early = heads(frame.view).length
     late = frame.horizon - tails(frame.view).length
-    return Windows(early, late, frame.between)
+    return Windows(early, late, frame.min_lag)
 
 
-def ordered(frame: Frame, windows: Windows, first: int, second: int) -> Windows:
+def with_order(frame: Frame, windows: Windows, first: int, second: int) -> Windows:
     """Return the windows with the added constraint that `first` ends before `second` starts."""
-    between = windows.between
+    min_lag = windows.min_lag
     duration = int(frame.view.duration[first])
 
     # A longest path from i to j may now use the new arc: i to first, the arc, second to j.
-    updated = np.maximum(between, between[:, first, None] + (duration + between[second]))
+    updated = np.maximum(min_lag, min_lag[:, first, None] + (duration + min_lag[second]))
     # Adding to `NEVER` has changed it slightly, but it still means that there is no path.
     updated[updated < NEVER // 2] = NEVER
-    return replace(windows, between=updated)
+    return replace(windows, min_lag=updated)
 
 
 def propagate(frame: Frame, windows: Windows) -> Windows | None:
     """Apply the rules until nothing changes; return the windows, or `None` on a contradiction."""
-    has_positive_cycle = (np.diagonal(windows.between) > 0).any()
+    has_positive_cycle = (np.diagonal(windows.min_lag) > 0).any()
     if has_positive_cycle:
         return None
 
@@ -131,10 +131,10 @@ def propagate(frame: Frame, windows: Windows) -> Windows | None:
 
 
 def _apply_lags(windows: Windows) -> tuple[IntArray, IntArray]:
-    """Return the earliest and latest starts that start[j] >= start[i] + between[i, j] allows."""
+    """Return the earliest and latest starts that start[j] >= start[i] + min_lag[i, j] allows."""
     # Both tables are [i, j]. The maximum over i bounds j, and the minimum over j bounds i.
-    early = np.maximum(windows.early, (windows.early[:, None] + windows.between).max(axis=0))
-    late = np.minimum(windows.late, (windows.late - windows.between).min(axis=1))
+    early = np.maximum(windows.early, (windows.early[:, None] + windows.min_lag).max(axis=0))
+    late = np.minimum(windows.late, (windows.late - windows.min_lag).min(axis=1))
     return early, late
 
 
@@ -144,7 +144,7 @@ def _apply_disjunctions(frame: Frame, early: IntArray, late: IntArray) -> tuple[
     early_end = early + duration
 
     # If i and j cannot overlap, and j cannot end by the latest start of i, then i precedes j.
-    precedes = frame.apart & (early_end > late[:, None])  # [i, j]
+    precedes = frame.cannot_overlap & (early_end > late[:, None])  # [i, j]
 
     # Then j starts after the earliest end of i, and i ends before the latest start of j.
     not_before = np.where(precedes, early_end[:, None], 0).max(axis=0)

@@ -7,7 +7,8 @@ at once. Arrays of shape (p, n) have one row per schedule and one column per act
 To test several resources in one operation, their free units share an integer *word*. Each resource
 has a bit field, with a *guard bit* above it that is set. Subtracting a word of demands borrows from
 a guard bit exactly if that resource has too few units. So a demand fits if all guard bits stay set
-(Lamport 1975, "Multiple byte processing with full-word instructions").
+(Lamport 1975, "Multiple byte processing with full-word instructions"). With 2 units free, the bits
+are 1|10. Taking 1 unit leaves 1|01, but taking 3 gives 0|11.
 """
 
 from typing import Any, NamedTuple
@@ -17,7 +18,7 @@ from numpy.lib.stride_tricks import sliding_window_view
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.rcpsp.lags import longest
+from planner.models.rcpsp.lags import sufficient_horizon
 from planner.models.rcpsp.view import View
 
 _WORD_BITS = 64
@@ -44,8 +45,8 @@ class BatchGenerator:
     def __init__(self, view: View) -> None:
         self._duration = view.duration
         self._max_duration = max(1, int(view.duration.max()))
-        # `longest` bounds the makespan. `serial` looks beyond that, so its tables need a margin.
-        self._periods = longest(view) + 2 * self._max_duration + 3
+        # `serial` looks beyond the makespan, so its tables need a margin.
+        self._periods = sufficient_horizon(view) + 2 * self._max_duration + 3
         self._words = pack_resources(view)
         self._is_running = np.arange(self._max_duration) < view.duration[:, None]
         """(n, maximum duration): whether an activity still runs so many periods after its start."""
@@ -60,7 +61,7 @@ class BatchGenerator:
             depth[target[is_too_shallow]] += 1
         self._levels = [np.flatnonzero(depth == level) for level in range(1, depth.max() + 1)]
 
-    def lists(self, priority: FloatArray) -> IntArray:
+    def activity_lists(self, priority: FloatArray) -> IntArray:
         """Return activity lists (p, n): by rising priority value, but predecessors first."""
         # `key` is (n + 1, p). Its last row is the dummy activity that pads `_predecessors`.
         key = np.vstack([priority.T, np.full(len(priority), -np.inf)])
@@ -74,7 +75,7 @@ class BatchGenerator:
         return np.argsort(key[:-1].T, axis=1, kind="stable")
 
     def serial(self, priority: FloatArray) -> IntArray:
-        """Return the starts (p, n) that the serial scheme gives in the order of `lists`."""
+        """Return the starts (p, n) of the serial scheme, in the order of `activity_lists`."""
         size, activities = priority.shape
         schedules = np.arange(size)
 
@@ -97,7 +98,7 @@ class BatchGenerator:
         window_offsets = schedules * self._periods
 
         last_end = 0
-        for activity in self.lists(priority).T.copy():
+        for activity in self.activity_lists(priority).T.copy():
             # `activity` (p,) is the next activity of each schedule. Find when its lags allow it.
             duration = self._duration[activity]
             arc_count = self._in_degree[activity].max() + 1  # Includes an arc from the dummy.
@@ -125,6 +126,7 @@ def _first_run(fits: NDArray[np.bool_], ready: IntArray, length: IntArray) -> In
     """Return each row's first column from `ready` on where `length` true values begin.
 
     `fits` is (p, periods), and every row must have such a column. The other arrays are (p,).
+    The row 1 1 1 0 1 1 1 0 with `ready` 1 and `length` 3 gives 4.
     """
     # Positions count through the flattened table.
     width = fits.shape[1]

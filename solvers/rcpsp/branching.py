@@ -4,16 +4,14 @@
 early as the lags allow, and branches on which activity waits wherever a resource is overloaded.
 This method lowers the horizon below each schedule found, until the search finds none.
 
-The verifier can repeat that last search, so an `ExhaustiveProof` needs to store nothing. Other
-bounds come from `best_bound(view, makespan)`, which tries expensive bounds only while it is below
-that makespan.
+The verifier can repeat that last search, so an `ExhaustiveProof` needs to store nothing.
 """
 
 from planner.models.base.arrays import IntArray
-from planner.models.rcpsp.bounds import best_bound, find_impossible
+from planner.models.rcpsp.bounds import best_bound, find_impossible, quick_bound
 from planner.models.rcpsp.certificate import ExhaustedCertificate, ExhaustiveProof, Proof
 from planner.models.rcpsp.instance import Rcpsp
-from planner.models.rcpsp.search import LARGEST, search
+from planner.models.rcpsp.search import MAX_SEARCH_ACTIVITIES, search
 from planner.models.rcpsp.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.rcpsp.answers import IMPOSSIBLE, answer_for, impossible
@@ -25,8 +23,8 @@ QUICK_STEPS = 100
 
 def refuses(instance: Rcpsp) -> str | None:
     """Return why this method does not support the instance, or `None`."""
-    if instance.view.activities > LARGEST:
-        return f"it handles up to {LARGEST} activities; use `cpsat`"
+    if instance.view.activities > MAX_SEARCH_ACTIVITIES:
+        return f"it handles up to {MAX_SEARCH_ACTIVITIES} activities; use `cpsat`"
     return None
 
 
@@ -68,12 +66,12 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
         bound, proof = best_bound(view, makespan(view, start))
         if bound >= makespan(view, start):
             return answer_for(view, start, (bound, proof))
-    return answer_for(view, start, best_bound(view, 0), stopped_by=run.stopping())
+    return answer_for(view, start, quick_bound(view), stopped_by=run.stopping())
 
 
 def exhaustive_proof(view: View, bound: int, steps: int) -> tuple[int, Proof] | None:
     """Return `bound` with a proof, if a search of `steps` nodes excludes all shorter makespans."""
-    if view.activities > LARGEST:
+    if view.activities > MAX_SEARCH_ACTIVITIES:
         return None
     result = search(view, bound - 1, steps)
     if result.is_complete and result.start is None:
@@ -90,5 +88,5 @@ def _final_answer(view: View, start: IntArray | None, is_complete: bool) -> Answ
 
     notes = ("The search stopped at its step limit.",)
     if start is None:
-        return answer_for(view, None, best_bound(view, 0), notes=notes)
+        return answer_for(view, None, quick_bound(view), notes=notes)
     return answer_for(view, start, best_bound(view, makespan(view, start)), notes=notes)

@@ -17,12 +17,13 @@ import itertools
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.rcpsp import windows
 from planner.models.rcpsp.bounds import best_bound
 from planner.models.rcpsp.certificate import ConflictCertificate
 from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.plan import SchedulePlan
-from planner.models.rcpsp.search import LARGEST, STEPS, search
+from planner.models.rcpsp.search import MAX_SEARCH_ACTIVITIES, STEPS, search
 from planner.solvers.contract import Answer, Run
 from planner.solvers.rcpsp import branching, sgs
 from planner.solvers.rcpsp.answers import answer_for, impossible
@@ -64,8 +65,8 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
     if best.start is not None:
         run.previous = SchedulePlan(start=view.without_origin(best.start))
 
-    # Without a schedule, the next step is branch and bound, which takes only `LARGEST` activities.
-    max_activities = LARGEST if best.start is None else _MAX_OPENING_ACTIVITIES
+    # Without a schedule, the next step is branch and bound.
+    max_activities = MAX_SEARCH_ACTIVITIES if best.start is None else _MAX_OPENING_ACTIVITIES
     if view.activities > max_activities:
         return best.answer() if best.is_closed else None
 
@@ -75,15 +76,7 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
     if has_cycle(view):
         _branch_briefly(best)
     elif best.start is not None and not best.is_closed:
-        # The clock is ignored (`time_spent` is 0), so the result is the same on every machine.
-        evolution = Evolution(view, run.rng("opening"))
-        generations = min(8, 1 + 360 // view.activities)  # Larger projects get fewer.
-        for start in evolution.schedules(
-            best.start, _OPENING_POPULATION, generations, time_spent=lambda: 0.0
-        ):
-            best.offer("schedules", start)
-            if best.is_closed or run.stopping() is not None:
-                break
+        _evolve_briefly(best, best.start)
     if best.start is None:
         return None
 
@@ -121,9 +114,8 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
 
     best = _initial_incumbent(instance, run, generate_schedule=run.previous is None)
 
-    # A project too large for shaving gets the bounds from cliques and intervals instead. Shaving
-    # counts time in units of `view.period`, the greatest common divisor of all durations and lags.
-    if not windows.fits(view, best.upper_bound // view.period):
+    # A project too large for shaving gets the bounds from cliques and intervals instead.
+    if not windows.is_small_enough(view, best.upper_bound // view.time_gcd):
         best.take_proof(best_bound(view, best.upper_bound))
     if not is_shop(view):
         best.shave(lambda: run.stopping() is not None, use_probes=False)
@@ -162,10 +154,21 @@ def _initial_incumbent(instance: Rcpsp, run: Run, *, generate_schedule: bool) ->
     return best
 
 
+def _evolve_briefly(best: Incumbent, known: IntArray) -> None:
+    """Run a few generations. They ignore the clock, so that all machines get the same result."""
+    evolution = Evolution(best.view, best.run.rng("opening"))
+    generations = min(8, 1 + 360 // best.view.activities)  # Larger projects get fewer.
+    for start in evolution.schedules(
+        known, size=_OPENING_POPULATION, generations=generations, time_spent=lambda: 0.0
+    ):
+        best.offer("schedules", start)
+        if best.is_closed or best.run.stopping() is not None:
+            return
+
+
 def _branch_briefly(best: Incumbent) -> None:
     """Use branch and bound for a schedule that meets the bound, then for ever shorter ones."""
-    # `search` looks for a schedule within a given makespan, in a limited number of tree nodes.
-    result = search(best.view, best.lower_bound, branching.QUICK_STEPS)
+    result = search(best.view, horizon=best.lower_bound, steps=branching.QUICK_STEPS)
     steps_left = branching.QUICK_STEPS
     while True:
         if result.start is not None:
@@ -187,7 +190,7 @@ def _infeasible_answer(best: Incumbent, probes: int) -> Answer:
     """Return the answer for a project that CP-SAT found infeasible, with a proof if possible."""
     # `best.conflict` lists activities that are infeasible by themselves. Confirm this by searching
     # their subproject for a schedule of any makespan.
-    result = search(best.view.among(best.conflict), None)
+    result = search(best.view.restricted_to(best.conflict), horizon=None)
     if result.is_complete and result.start is None:
         return Answer(certificate=ConflictCertificate(members=best.conflict), infeasible=True)
 
@@ -211,7 +214,7 @@ def _stop_after(best: Incumbent, probes: int) -> Stop:
 
     It counts its calls instead of seconds, so that every run gives the same proof.
     """
-    cells = best.view.activities * best.upper_bound // best.view.period
+    cells = best.view.activities * best.upper_bound // best.view.time_gcd
     probes_used = itertools.count(step=max(1.0, cells / _CELLS_PER_PROBE))
     return lambda: next(probes_used) >= probes or best.run.stopping() is not None
 

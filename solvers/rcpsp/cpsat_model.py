@@ -32,7 +32,7 @@ class MakespanModel:
     """A CP-SAT model that minimises the makespan, and the way to read its solutions."""
 
     model: Any
-    period: int
+    time_unit: int
     """The model's time unit, as a multiple of the instance's."""
     starts: Callable[[FloatArray], IntArray]
     """Gives the activities' starts, in the instance's unit, from the values of all variables."""
@@ -49,14 +49,13 @@ def build(
     """Return the model of all schedules with a makespan in the given range.
 
     `max_makespan` must be at least the critical path, so that every start has a domain. The search
-    begins with `hint`, which has a start for each activity, in multiples of `view.period`.
+    begins with `hint`, which has a start for each activity, in multiples of `view.time_gcd`.
     """
-    # The model counts time in units of `period`, the greatest common divisor of all durations and
-    # lags. `coarse` is the project with its times divided by that.
-    period = view.period
-    coarse = view.coarse()
-    min_units = -(-min_makespan // period)  # Rounded up.
-    max_units = max_makespan // period
+    # The model counts time in multiples of the GCD of all durations and lags.
+    time_unit = view.time_gcd
+    coarse = view.divided_by_gcd()
+    min_units = -(-min_makespan // time_unit)  # Rounded up.
+    max_units = max_makespan // time_unit
     cp_model = load_cp_model()
     model = cp_model.CpModel()
 
@@ -64,9 +63,8 @@ def build(
     latest = (max_units - tails(coarse).length).tolist()
     starts = [model.new_int_var(low, high, "") for low, high in zip(earliest, latest, strict=True)]
 
-    # Of several arcs between the same two activities, only the heaviest is needed.
-    for (source, target), (weight, _) in coarse.heaviest().items():
-        model.add(starts[target] - starts[source] >= weight)
+    for arc in coarse.strictest_arcs().values():
+        model.add(starts[arc.target] - starts[arc.source] >= arc.weight)
     _add_resources(model, coarse, starts)
 
     # A tail is at least the duration, so these constraints imply that all activities end in time.
@@ -82,17 +80,17 @@ def build(
     by_urgency = [starts[activity] for activity in np.argsort(latest, kind="stable")]
     model.add_decision_strategy(by_urgency, cp_model.CHOOSE_LOWEST_MIN, cp_model.SELECT_MIN_VALUE)
     if hint is not None:
-        for start, time in zip(starts, (hint // period).tolist(), strict=True):
+        for start, time in zip(starts, (hint // time_unit).tolist(), strict=True):
             model.add_hint(start, time)
-        model.add_hint(makespan, int((hint // period + coarse.duration).max()))
+        model.add_hint(makespan, int((hint // time_unit + coarse.duration).max()))
     if order_variables:
         _add_order_variables(model, coarse, starts)
 
     def read_starts(values: FloatArray) -> IntArray:
         # The starts are the model's first variables.
-        return values[: len(starts)].astype(np.int64) * period
+        return values[: len(starts)].astype(np.int64) * time_unit
 
-    return MakespanModel(model, period, read_starts)
+    return MakespanModel(model, time_unit, read_starts)
 
 
 def _add_resources(model: Any, view: View, starts: list[Any]) -> None:

@@ -5,7 +5,7 @@ is a backward arc, and so closes a cycle. A *cycle structure* is a strongly conn
 this graph. A project is feasible if and only if each cycle structure is feasible by itself, because
 they can run one after another (Bartusch, Moehring, Radermacher 1988; Neumann, Zhan 1995).
 
-`structures` finds the components, and `join` combines their schedules into one for the project.
+`strong_components` finds them, and `join` combines their schedules into one for the project.
 """
 
 from collections.abc import Iterable, Iterator
@@ -19,7 +19,7 @@ from planner.models.rcpsp.view import View
 from planner.solvers.rcpsp.generation import Profile, mirrored, network
 
 
-def structures(view: View) -> list[IntArray]:
+def strong_components(view: View) -> list[IntArray]:
     """Return the activities of each component, including single ones, in topological order.
 
     Subject to that order, components with a long path to the end of the project come first.
@@ -64,7 +64,7 @@ def _depth_first_trees(neighbours: list[list[int]], roots: Iterable[int]) -> Ite
 def join(view: View, components: list[IntArray], local_start: IntArray) -> IntArray:
     """Return starts (n,) in which each component, moved as a rigid block, is as early as it fits.
 
-    `components` are those of `structures`. `local_start` (n,) has each activity's start in a
+    `components` are those of `strong_components`. `local_start` (n,) has each activity's start in a
     schedule of its component alone.
     """
     profile = Profile(view.capacity)
@@ -80,7 +80,7 @@ def join(view: View, components: list[IntArray], local_start: IntArray) -> IntAr
                     shift = max(shift, int(start[source] + weight - local_start[target]))
 
         # The block's resource usage is a step function, whose last step is zero and is dropped.
-        block = replace(view, arcs=view.arcs[:0]).among(members)
+        block = replace(view, arcs=view.arcs[:0]).restricted_to(members)
         times, usage = block.usage(local_start[members])
         steps = list(zip(times.tolist(), np.diff(times).tolist(), usage, strict=False))
 

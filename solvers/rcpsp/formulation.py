@@ -53,8 +53,7 @@ def _checked_horizon(instance: Rcpsp, given: int | None) -> int:
     if given is None:
         return _HORIZON_FACTOR * project.horizon
 
-    # `project.early` has a lower bound on the start of each activity.
-    shortest = int((project.early + project.relaxed.duration).max())
+    shortest = int((project.min_start + project.relaxed.duration).max())
     longest = _MAX_HORIZON_WITH_BREAKS if project.has_breaks else _MAX_HORIZON
     is_integer = isinstance(given, int | np.integer) and not isinstance(given, bool)
     if not is_integer or not shortest <= given <= longest:
@@ -71,7 +70,7 @@ def _cp(instance: Rcpsp, *, horizon: int | None = None) -> Formulation:
 
     # The objective is largest if every activity ends at the horizon.
     names = project.relaxed.names
-    max_objective = project.value(np.full(len(names), horizon))
+    max_objective = project.objective(np.full(len(names), horizon))
     program = MultiModeModel(
         project,
         min_objective=0,
@@ -81,10 +80,9 @@ def _cp(instance: Rcpsp, *, horizon: int | None = None) -> Formulation:
         horizon=horizon,
     )
 
-    # `is_chosen` has the Boolean of each usable mode, and `owner` the activity of each mode.
     mode_variables = {}
     for mode, is_chosen in program.is_chosen.items():
-        activity_name = names[project.owner[mode]]
+        activity_name = names[project.activity_of[mode]]
         mode_variables[activity_name, project.mode_names[mode] or "default"] = is_chosen
     variables = name_variables(
         {

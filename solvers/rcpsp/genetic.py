@@ -22,7 +22,7 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.rcpsp.lags import longest, tails
+from planner.models.rcpsp.lags import sufficient_horizon, tails
 from planner.models.rcpsp.view import View
 from planner.solvers.rcpsp.batch_generation import BatchGenerator
 from planner.solvers.rcpsp.generation import backwards, mirrored, network, serial
@@ -44,6 +44,20 @@ _MIRROR_INTERVAL = 5
 """Generations after which the direction of time is reversed."""
 
 
+def _time_unit(view: View) -> int:
+    """Return the periods per step of the search; decoding takes time in proportion to the steps."""
+    coarse = view.divided_by_gcd()
+    factor_for_horizon = sufficient_horizon(coarse) // (_MAX_PERIODS_PER_ACTIVITY * view.activities)
+    factor_for_tables = view.activities * int(coarse.duration.max()) // _MAX_CELLS
+    return view.time_gcd * max(1, factor_for_horizon, factor_for_tables)
+
+
+def _rounded_to_unit(view: View, unit: int) -> View:
+    source, target, lag = view.arcs.T
+    arcs = np.column_stack([source, target, np.rint(lag / unit).astype(np.int64)])
+    return replace(view, duration=np.rint(view.duration / unit).astype(np.int64), arcs=arcs)
+
+
 class Evolution:
     """The genetic algorithm for one project."""
 
@@ -51,19 +65,9 @@ class Evolution:
         self._view = view
         self._rng = rng
 
-        # Decoding takes time in proportion to the horizon, so long horizons get a coarser unit.
-        # `view.period` is the greatest common divisor of all durations and lags, so that unit loses
-        # nothing. `coarse` is the project in that unit, and `longest` bounds its makespan.
-        coarse = view.coarse()
-        factor_for_horizon = longest(coarse) // (_MAX_PERIODS_PER_ACTIVITY * view.activities)
-        factor_for_tables = view.activities * int(coarse.duration.max()) // _MAX_CELLS
-        self._unit = view.period * max(1, factor_for_horizon, factor_for_tables)
-        self._duration = np.rint(view.duration / self._unit).astype(np.int64)
-        source, target, weight = (
-            view.arcs.T
-        )  # The target starts at least `weight` after the source.
-        arcs = np.column_stack([source, target, np.rint(weight / self._unit).astype(np.int64)])
-        rounded = replace(view, duration=self._duration, arcs=arcs)
+        self._unit = _time_unit(view)
+        rounded = _rounded_to_unit(view, self._unit)
+        self._duration = rounded.duration
 
         self._forward = BatchGenerator(rounded)
         self._backward = BatchGenerator(backwards(rounded))
@@ -133,21 +137,11 @@ class Evolution:
         one, other = rng.integers(size, size=(2, size))
         mother = father[np.where(makespans[one] <= makespans[other], one, other)]
 
-        # Draw windows of 20% to 70% of the makespan. Clipping puts some at the very start or end.
-        width = rng.uniform(0.2, 0.7, (size, 1)) * makespans[:, None]
-        offset_share = rng.uniform(-0.2, 1.2, (_WINDOW_DRAWS, size, 1)).clip(0, 1)
-        drawn_begins = offset_share * (makespans[:, None] - width)
-
-        # Keep each father's window with the most work, going by the activities' midpoints.
-        midpoint = father + self._duration / 2
-        # Midpoints (p, n) against begins (draws, p, 1) give (draws, p, n).
-        is_in_drawn_window = (midpoint >= drawn_begins) & (midpoint < drawn_begins + width)
-        work = (is_in_drawn_window * self._work).sum(axis=2)  # (draws, p)
-        begin = drawn_begins[work.argmax(axis=0), np.arange(size)]  # (p, 1)
+        begin, end = self._draw_busy_windows(father, makespans)
 
         # Sort the activities first by section: 0 is before the window, 1 inside it, 2 after it.
         # Within a section, sort by the father's starts if inside, and else by the mother's.
-        section = (father >= begin).astype(np.int64) + (father >= begin + width)
+        section = (father >= begin).astype(np.int64) + (father >= end)
         is_inside = section == 1
         key = np.where(is_inside, father, mother) + section * (makespans.max() + 1)
         # Sorting twice gives each activity's position in the sorted order.
@@ -156,6 +150,23 @@ class Evolution:
         mutated = rng.integers(activities, size=size)
         position[np.arange(size), mutated] += rng.normal(0, _MUTATION_SPREAD, size)
         return position
+
+    def _draw_busy_windows(
+        self, start: IntArray, makespans: IntArray
+    ) -> tuple[FloatArray, FloatArray]:
+        """Return the begin and end (p, 1) of the busiest of a few random windows per schedule."""
+        size = len(start)
+
+        # Draw windows of 20% to 70% of the makespan. Clipping puts some at the very start or end.
+        width = self._rng.uniform(0.2, 0.7, (size, 1)) * makespans[:, None]
+        offset_share = self._rng.uniform(-0.2, 1.2, (_WINDOW_DRAWS, size, 1)).clip(0, 1)
+        begins = offset_share * (makespans[:, None] - width)
+
+        midpoint = start + self._duration / 2
+        is_inside = (midpoint >= begins) & (midpoint < begins + width)  # (draws, p, n)
+        work = (is_inside * self._work).sum(axis=2)  # (draws, p)
+        busiest_begin = begins[work.argmax(axis=0), np.arange(size)]
+        return busiest_begin, busiest_begin + width
 
     def _rank(self, start: IntArray, progress: float) -> IntArray:
         """Sort schedules by makespan, but put those last that are too near a better one.
@@ -171,7 +182,7 @@ class Evolution:
         view = self._view
         forward_starts = self._mirror(population) if is_mirrored else population
         best: IntArray = forward_starts[self._makespans(population).argmin()]
-        if self._unit == view.period:
+        if self._unit == view.time_gcd:
             return best * self._unit
 
         # Times were rounded, so keep only the order, and decode and justify it with exact times.

@@ -5,8 +5,8 @@ search with CP-SAT. The `Incumbent` is shared with other threads. It holds the b
 (`start`, or `None`) and its makespan (`upper_bound`), and is marked as not repeatable once the
 clock may influence the result.
 
-The heuristics are called in *turns*, numbered from 0, and work longer in later turns. The `seconds`
-of a call may be infinite. All sizes in this file are tuning values.
+A call ends after its `seconds`, which may be infinite, or after the iterations that its `effort`
+allows: each level from 0 on triples them. All sizes in this file are tuning values.
 """
 
 import math
@@ -46,7 +46,8 @@ class Heuristics:
         self._run = best.run
         self._is_over = is_over
         # The genetic algorithm uses the serial scheme, which cannot handle cycles of lags.
-        self.can_evolve = best.view.activities <= sgs.MAX_ACTIVITIES and not has_cycle(best.view)
+        is_small_enough = best.view.activities <= sgs.MAX_ACTIVITIES
+        self.supports_genetic = is_small_enough and not has_cycle(best.view)
         self._neighbourhood_size = 20.0
 
     def justify(self) -> None:
@@ -66,11 +67,11 @@ class Heuristics:
                 start = serial(forward, start.astype(np.float64))
                 best.offer("schedules", start)
 
-    def evolve(self, turn: int, seconds: float) -> None:
-        """Run the genetic algorithm, with more schedules and generations in later turns."""
+    def evolve(self, effort: int, seconds: float) -> None:
+        """Run the genetic algorithm, with more schedules and generations at a higher effort."""
         view, run = self._view, self._run
         known = self._best.start
-        if known is None or self._is_over() or not self.can_evolve:
+        if known is None or self._is_over() or not self.supports_genetic:
             return
         started_at = run.elapsed()
         if math.isfinite(seconds):
@@ -80,16 +81,16 @@ class Heuristics:
             """Return the share of `seconds` that has passed; 1 ends the evolution."""
             return 1.0 if self._is_over() else (run.elapsed() - started_at) / seconds
 
-        size = min(256, 48 * 2**turn)
-        generations = (view.activities // 3 + 10) * 3**turn
-        evolution = Evolution(view, run.rng(f"population {turn}"))
+        size = min(256, 48 * 2**effort)
+        generations = (view.activities // 3 + 10) * 3**effort
+        evolution = Evolution(view, run.rng(f"population {effort}"))
         for start in evolution.schedules(known, size, generations, time_spent):
             self._best.offer("schedules", start)
 
-    def tabu_search(self, turn: int, seconds: float) -> None:
-        """Run rounds of tabu search on a job shop, more of them in later turns."""
+    def tabu_search(self, effort: int, seconds: float) -> None:
+        """Run rounds of tabu search on a job shop, more of them at a higher effort."""
         best, view = self._best, self._view
-        rng = self._run.rng(f"tabu {turn}")
+        rng = self._run.rng(f"tabu {effort}")
         step = Step(self._run, seconds, self._is_over)
         if math.isfinite(seconds):
             best.is_repeatable = False
@@ -99,7 +100,7 @@ class Heuristics:
         tabu = Tabu(view, best.start, rng)
         moves = _TABU_MOVES_PER_ACTIVITY * view.activities
         incumbent_before = best.upper_bound
-        for _ in range(3 ** (turn + 1)):
+        for _ in range(3 ** (effort + 1)):
             tabu_before = tabu.makespan
             for start in tabu.improvements(moves, lambda: bool(step.stopping())):
                 best.offer("schedules", start)
@@ -115,12 +116,12 @@ class Heuristics:
                 tabu.restart(serial(network(view), best.start + noise))
             incumbent_before = best.upper_bound
 
-    def search_neighbourhoods(self, random_stream: str, seconds: float) -> None:
+    def search_neighbourhoods(self, seconds: float, *, rng_name: str) -> None:
         """Run large neighbourhood search, which also accepts schedules of equal makespan."""
         best, view = self._best, self._view
         start = best.start
         step = Step(self._run, seconds, self._is_over)
-        rng = self._run.rng(random_stream)
+        rng = self._run.rng(rng_name)
         while start is not None and step.stopping() is None:
             neighbourhood = neighbourhoods.around(view, start, round(self._neighbourhood_size), rng)
             makespan = sgs.makespan(view, start)

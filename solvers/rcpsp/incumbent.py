@@ -3,8 +3,8 @@
 There are two lower bounds. The *verified* bound has a proof that the verifier can check without a
 solver. CP-SAT may report a higher one, which has no such proof.
 
-A schedule is an array of n start times, one per activity. All durations and time lags are multiples
-of `view.period`, their greatest common divisor, and so is the optimal makespan.
+A schedule is an array of n start times, one per activity. Starts and bounds count the instance's
+periods. The optimal makespan is a multiple of `view.time_gcd`, the GCD of all durations and lags.
 """
 
 import math
@@ -16,9 +16,9 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.rcpsp.bounds import best_bound
+from planner.models.rcpsp.bounds import quick_bound
 from planner.models.rcpsp.certificate import Proof
-from planner.models.rcpsp.lags import longest
+from planner.models.rcpsp.lags import sufficient_horizon
 from planner.models.rcpsp.view import View
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.rcpsp.answers import answer_for
@@ -46,11 +46,11 @@ class Incumbent:
         self.run = run
         self.start: IntArray | None = None
         """(n,): the shortest schedule so far."""
-        self.upper_bound = longest(view)
+        self.upper_bound = sufficient_horizon(view)
         """The makespan of `start`. Until there is one, a makespan within which every feasible
         project can finish."""
-        self.proved = best_bound(view, 0)
-        """The verified bound and its proof. The argument 0 asks for the cheap bounds only."""
+        self.proved = quick_bound(view)
+        """The verified bound and its proof."""
         self.lower_bound = self.verified_bound
         """The better of the two lower bounds. A value above `upper_bound` means infeasibility."""
         self.conflict = np.arange(view.activities)
@@ -80,18 +80,18 @@ class Incumbent:
         with self._lock:
             high = self.upper_bound
             if self.start is not None:
-                # The gap closes at a lower bound of upper_bound / (1 + gap). Rounded up to units of
-                # `period`, that is `closing_bound`; every shorter makespan must be excluded.
-                period = self.view.period
-                closing_bound = math.ceil(self.upper_bound / period / (1.0 + self.run.budget.gap))
-                high = (closing_bound - 1) * period
+                # With a makespan of 100, a gap of 8% and a GCD of 5, a bound of 95 closes the gap.
+                # So the makespans up to 90 must be excluded.
+                gcd = self.view.time_gcd
+                closing_multiple = math.ceil(self.upper_bound / gcd / (1.0 + self.run.budget.gap))
+                high = (closing_multiple - 1) * gcd
             low = min(self.lower_bound, self.upper_bound)
             return MakespanRange(low, max(low, high))
 
     def offer(self, phase: str, start: IntArray) -> None:
         """Keep a schedule (n,) if it is the shortest so far; `phase` labels the progress report."""
-        # All durations and lags are multiples of the period, so rounding down stays feasible.
-        start = np.asarray(start - start % self.view.period)
+        # All durations and lags are multiples of the GCD, so rounding down stays feasible.
+        start = np.asarray(start - start % self.view.time_gcd)
         # The view may have a dummy activity for time 0, the *origin*. Removing and restoring it
         # shifts the schedule so that the origin is at 0.
         start = self.view.with_origin(self.view.without_origin(start))

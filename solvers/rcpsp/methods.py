@@ -62,7 +62,7 @@ def open_cpsat(instance: Rcpsp, run: Run) -> Any:
 
 def verification_seconds(instance: Rcpsp, answer: Answer) -> float:
     """Return about how long the verification and the writing of the result take."""
-    mode_count = len(instance.project.owner)
+    mode_count = instance.project.total_modes
     return _VERIFICATION_SECONDS_PER_MODE * mode_count
 
 

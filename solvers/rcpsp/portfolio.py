@@ -3,8 +3,8 @@
 A short run of CP-SAT solves most projects. If a gap remains, two threads work side by side:
 
 - The *prover* asks CP-SAT for a shorter schedule until there is none.
-- The *improver* runs heuristics in turns of growing length: a genetic algorithm (tabu search for a
-  job shop) and large neighbourhood search. It also raises the verified bound by shaving.
+- The *improver* runs heuristics in rounds of growing length: a genetic algorithm (tabu search for a
+  job shop) and large neighbourhood search (LNS). *Shaving* gives it a bound that can be verified.
 
 They share an `Incumbent` with the best schedule and bounds. CP-SAT releases the interpreter lock
 while it searches, so threads suffice. With one worker, the heuristics run before the prover.
@@ -12,7 +12,15 @@ while it searches, so threads suffice. With one worker, the heuristics run befor
 CP-SAT has two models. The *interval* model suits any project. The *time-indexed* model proves
 faster, but it grows with the activities' time windows, so it needs a short makespan.
 
-All sizes, shares of time and seconds in this file are tuning values.
+For example, the improver spends at most these seconds on 100 activities without a time limit:
+
+    round   genetic   LNS   shaving   CP-SAT, if the round gained nothing
+    0       2         0.6   20        2
+    1       6         1.8   -         6
+    2       18        5.4   -         18
+
+With a time limit, a step also ends after its share of the remaining time. All numbers are tuning
+values.
 """
 
 import math
@@ -28,14 +36,18 @@ from planner.solvers.rcpsp.prover import CLIQUES, EDGE_FINDING, Prover, Step
 from planner.solvers.rcpsp.tabu import is_shop
 from planner.solvers.resources import cores
 
-_SMALL = 64
+_SMALL_PROJECT = 64
 """Activities up to which the proof, and not the schedule, is the hard part."""
-_MEDIUM = 150
+_MEDIUM_PROJECT = 150
 """Activities up to which stronger propagation is worth its time."""
-_LARGE = 400
+_LARGE_PROJECT = 400
 """Activities above which justifying one schedule gains sooner than the genetic algorithm."""
 _FIRST_CONFLICTS = 2000
 """CP-SAT solves most projects within this many conflicts, before a second core is used."""
+_FIRST_ROUND_SECONDS = 2.0
+_LAST_GROWING_ROUND = 8
+_EFFORT_UNTIL_TIME_LIMIT = 8
+"""An effort so high that the clock ends the tabu search."""
 
 
 class Portfolio:
@@ -56,10 +68,10 @@ class Portfolio:
         """Search until the gap is closed or the run must stop."""
         if self._best.start is None:  # No schedule is known yet.
             self._prover.find_first_schedule()
-        if self._view.activities <= _MEDIUM:
+        if self._view.activities <= _MEDIUM_PROJECT:
             first_options = {**CLIQUES, "max_number_of_conflicts": _FIRST_CONFLICTS}
-            self._prover.by_intervals(self._seconds(share=0.15), first_options)
-        elif self._view.activities > _LARGE and not has_cycle(self._view):
+            self._prover.solve_interval_model(self._seconds(share=0.15), first_options)
+        elif self._view.activities > _LARGE_PROJECT and not has_cycle(self._view):
             self._heuristics.justify()
         if self._is_over():
             return
@@ -73,15 +85,15 @@ class Portfolio:
         """Run heuristics, then the prover. Without a time limit, the result is repeatable."""
         has_time_limit = self._run.remaining() is not None
         if self._is_shop:
-            # With a time limit, the clock should end the tabu search, so ask for a long turn.
-            turn = 8 if has_time_limit else 0
-            self._heuristics.tabu_search(turn, self._seconds(share=0.4))
+            effort = _EFFORT_UNTIL_TIME_LIMIT if has_time_limit else 0
+            self._heuristics.tabu_search(effort, self._seconds(share=0.4))
         else:
-            self._heuristics.evolve(turn=1, seconds=self._seconds(share=0.4))
+            self._heuristics.evolve(effort=1, seconds=self._seconds(share=0.4))
             if has_time_limit:
                 self._best.is_repeatable = False
-                share = 0.2 if self._heuristics.can_evolve else 0.6
-                self._heuristics.search_neighbourhoods("alone", self._seconds(share, at_most=60.0))
+                share = 0.2 if self._heuristics.supports_genetic else 0.6
+                lns_seconds = self._seconds(share, at_most=60.0)
+                self._heuristics.search_neighbourhoods(lns_seconds, rng_name="alone")
                 self._shave()
         self._prover.prove()
 
@@ -94,7 +106,9 @@ class Portfolio:
             if self._workers > 2:
                 options = {**CLIQUES, "num_workers": self._workers - 2, "linearization_level": 1}
                 threads.append(
-                    pool.submit(copy_context().run, self._prover.by_intervals, math.inf, options)
+                    pool.submit(
+                        copy_context().run, self._prover.solve_interval_model, math.inf, options
+                    )
                 )
             prover.add_done_callback(lambda _: self._has_ended.set())
 
@@ -112,67 +126,65 @@ class Portfolio:
             return
 
         seconds = 0.5
-        is_large = self._view.activities > _MEDIUM
+        is_large = self._view.activities > _MEDIUM_PROJECT
         if is_large:
             # Large projects often meet their bound, and its short windows lead the search there.
             self._prover.try_lower_bound(seconds)
-            self._prover.by_intervals(seconds, {})
+            self._prover.solve_interval_model(seconds, options={})
 
-        neighbourhood_factor = 4 if is_large and self._heuristics.can_evolve else 0.5
+        lns_factor = 4 if is_large and self._heuristics.supports_genetic else 0.5
         while not self._is_over() and not time_indexed.is_small(self._view, self._best.upper_bound):
             seconds *= 2
-            self._prover.by_intervals(seconds, {})
-            self._heuristics.search_neighbourhoods(
-                f"help {seconds}", seconds * neighbourhood_factor
-            )
+            self._prover.solve_interval_model(seconds, options={})
+            self._heuristics.search_neighbourhoods(seconds * lns_factor, rng_name=f"help {seconds}")
         self._prover.prove()
 
     def _run_improver(self) -> None:
-        """Run the heuristics in turns, each three times as long as the last, up to a limit."""
-        turn = 0
+        """Run the heuristics in rounds, each three times as long as the last, up to a limit."""
+        round_index = 0
         while not self._is_over():
-            seconds = 2.0 * 3 ** min(turn, 8)
+            seconds = _FIRST_ROUND_SECONDS * 3 ** min(round_index, _LAST_GROWING_ROUND)
             if self._is_shop:
-                self._heuristics.tabu_search(
-                    turn + 1, self._seconds(share=0.9, at_most=5 * seconds)
-                )
-                self._shave()
-                self._heuristics.search_neighbourhoods(
-                    f"turn {turn}", self._seconds(share=1.0, at_most=0.5 * seconds)
-                )
+                self._job_shop_round(round_index, seconds)
             else:
-                self._improve_project(turn, seconds)
-            turn += 1
+                self._project_round(round_index, seconds)
+            round_index += 1
 
-    def _improve_project(self, turn: int, seconds: float) -> None:
-        """Run one turn of the improver on a project that is not a job shop."""
-        best = self._best
-        makespan_before = best.upper_bound
-        if self._view.activities <= _SMALL:
-            neighbourhood_seconds = 0.1 * seconds
-        elif self._heuristics.can_evolve:
-            neighbourhood_seconds = 0.3 * seconds
-        else:
-            neighbourhood_seconds = seconds
+    def _job_shop_round(self, round_index: int, seconds: float) -> None:
+        tabu_seconds = self._seconds(share=0.9, at_most=5 * seconds)
+        self._heuristics.tabu_search(effort=round_index + 1, seconds=tabu_seconds)
+        self._shave()
+        self._run_lns(round_index, self._seconds(share=1.0, at_most=0.5 * seconds))
 
-        # The first turn takes smaller shares, so that a short run has time left for shaving.
-        if turn == 0:
-            self._heuristics.evolve(turn, self._seconds(share=0.3, at_most=seconds))
-            self._heuristics.search_neighbourhoods(
-                f"turn {turn}", self._seconds(0.3, neighbourhood_seconds)
-            )
+    def _project_round(self, round_index: int, seconds: float) -> None:
+        makespan_before = self._best.upper_bound
+
+        # The first round takes smaller shares, so that a short run has time left for shaving.
+        is_first_round = round_index == 0
+        genetic_share = 0.3 if is_first_round else 0.75
+        lns_share = 0.3 if is_first_round else 1.0
+
+        genetic_seconds = self._seconds(genetic_share, at_most=seconds)
+        self._heuristics.evolve(effort=round_index, seconds=genetic_seconds)
+        self._run_lns(round_index, self._seconds(lns_share, at_most=self._max_lns_seconds(seconds)))
+        if is_first_round:
             self._shave()
-        else:
-            self._heuristics.evolve(turn, self._seconds(share=0.75, at_most=seconds))
-            self._heuristics.search_neighbourhoods(
-                f"turn {turn}", self._seconds(1.0, neighbourhood_seconds)
-            )
 
-        # If the heuristics gain nothing, try CP-SAT with stronger propagation than the prover's.
-        is_stalled = best.upper_bound == makespan_before
-        if best.start is None or (is_stalled and self._view.activities <= _MEDIUM):
-            options = EDGE_FINDING if turn % 2 else CLIQUES
-            self._prover.by_intervals(self._seconds(share=0.5, at_most=seconds), options)
+        # If the heuristics gain nothing, alternate between two stronger propagators of CP-SAT.
+        is_stalled = self._best.upper_bound == makespan_before
+        if self._best.start is None or (is_stalled and self._view.activities <= _MEDIUM_PROJECT):
+            options = CLIQUES if round_index % 2 == 0 else EDGE_FINDING
+            self._prover.solve_interval_model(self._seconds(share=0.5, at_most=seconds), options)
+
+    def _max_lns_seconds(self, round_seconds: float) -> float:
+        if self._view.activities <= _SMALL_PROJECT:
+            return 0.1 * round_seconds
+        if self._heuristics.supports_genetic:
+            return 0.3 * round_seconds
+        return round_seconds
+
+    def _run_lns(self, round_index: int, seconds: float) -> None:
+        self._heuristics.search_neighbourhoods(seconds, rng_name=f"turn {round_index}")
 
     def _shave(self) -> None:
         """Spend a little time on the verified bound, whose proof needs no solver."""

@@ -5,8 +5,7 @@ makespan (`upper_bound`) and the lower bound. Its *open range* is the makespans 
 excluded to close the gap.
 
 CP-SAT has two models. The *interval* model suits any project. The *time-indexed* model proves
-faster, but it grows with the activities' time windows, so it needs a short makespan. Both count
-time in multiples of `period`, the greatest common divisor of the durations and lags.
+faster, but it grows with the activities' time windows, so it needs a short makespan.
 
 All shares of time and seconds in this file are tuning values.
 """
@@ -17,7 +16,7 @@ from typing import Any
 
 import numpy as np
 
-from planner.models.rcpsp.lags import longest
+from planner.models.rcpsp.lags import sufficient_horizon
 from planner.solvers.contract import Part, Run, StopReason
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.outcome import Status
@@ -80,21 +79,21 @@ class Prover:
                 # Guided by the best schedule, the solver finds shorter ones near it on the way.
                 makespan = sgs.makespan(view, start)
                 model = cpsat_model.build(view, low, makespan, hint=start)
-                self._solve(model, makespan, math.inf, {}, stop_if_outdated=True)
+                self._solve(model, makespan, seconds=math.inf, options={}, stop_if_outdated=True)
             elif time_indexed.is_small(view, high):
                 model = time_indexed.build(view, low, high)
                 options = {"cp_model_presolve": False}
-                self._solve(model, high, math.inf, options, stop_if_outdated=True)
+                self._solve(model, high, seconds=math.inf, options=options, stop_if_outdated=True)
             else:
-                self.by_intervals(math.inf, {})
+                self.solve_interval_model(math.inf, {})
 
-    def by_intervals(self, seconds: float, options: Mapping[str, Any]) -> None:
+    def solve_interval_model(self, seconds: float, options: Mapping[str, Any]) -> None:
         """Search the interval model for a shorter schedule, with these extra CP-SAT options."""
         if self._is_over():
             return
         low, high = self._best.open_range()
         model = cpsat_model.build(self._view, low, high, order_variables=options is EDGE_FINDING)
-        self._solve(model, high, seconds, options)
+        self._solve(model, high, seconds=seconds, options=options)
 
     def find_first_schedule(self) -> None:
         """Schedule each strongly connected component of the lag graph alone, and join them.
@@ -102,14 +101,14 @@ class Prover:
         The project is feasible if and only if every component is.
         """
         best, view = self._best, self._view
-        components = cycle_structures.structures(view)
+        components = cycle_structures.strong_components(view)
         local_start = np.zeros(view.activities, np.int64)
         step = self._run.part(share=0.6, seconds=60.0)
         for members in sorted(components, key=len):
             if len(members) == 1:
                 continue
-            component = view.among(members)
-            model = cpsat_model.build(component, 0, longest(component))
+            component = view.restricted_to(members)
+            model = cpsat_model.build(component, 0, sufficient_horizon(component))
             options = {**BASE_OPTIONS, "stop_after_first_solution": True}
             outcome = solve_cpsat(model.model, run=step, options=options)
             best.backends = outcome.backends
@@ -117,7 +116,7 @@ class Prover:
             if outcome.status is Status.INFEASIBLE:
                 # A lower bound above the upper bound marks the project as infeasible.
                 best.conflict = members
-                best.take_solver_bound(best.upper_bound + view.period)
+                best.take_solver_bound(best.upper_bound + view.time_gcd)
                 return
             if outcome.values is None:
                 best.is_repeatable = False
@@ -128,7 +127,8 @@ class Prover:
     def try_lower_bound(self, seconds: float) -> None:
         """Search the interval model for a schedule whose makespan equals the lower bound."""
         bound = self._best.open_range().low
-        self._solve(cpsat_model.build(self._view, bound, bound), bound, seconds, {})
+        model = cpsat_model.build(self._view, min_makespan=bound, max_makespan=bound)
+        self._solve(model, bound, seconds=seconds, options={})
 
     def _solve(
         self,
@@ -146,7 +146,7 @@ class Prover:
         """
         best = self._best
         # The model says nothing about longer schedules, so it cannot prove a higher bound.
-        bound_if_infeasible = max_makespan + model.period
+        bound_if_infeasible = max_makespan + model.time_unit
         makespans_found = [bound_if_infeasible]
         earliest_restart = self._run.elapsed() + _RESTART_SECONDS
 
@@ -156,7 +156,7 @@ class Prover:
             best.offer(SOLVER, start)
 
         def on_bound(value: float) -> None:
-            best.take_solver_bound(min(bound_if_infeasible, math.ceil(value) * model.period))
+            best.take_solver_bound(min(bound_if_infeasible, math.ceil(value) * model.time_unit))
 
         def is_over() -> bool:
             is_outdated = best.start is not None and best.upper_bound < min(makespans_found)

@@ -17,8 +17,7 @@ from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import refuse
-from planner.models.rcpsp.bounds import best_bound, find_impossible
-from planner.models.rcpsp.certificate import Proof
+from planner.models.rcpsp.bounds import best_bound, find_impossible, quick_bound
 from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.lags import heads, tails
 from planner.models.rcpsp.view import View
@@ -57,8 +56,8 @@ def fits(instance: Rcpsp) -> str | None:
         return IMPOSSIBLE
 
     start = serial(network(view), priorities(view, "lft"))
-    quick_bound, _ = _quick_bound(view)
-    if makespan(view, start) <= quick_bound:
+    lower_bound, _ = quick_bound(view)
+    if makespan(view, start) <= lower_bound:
         return "a generated schedule meets a bound"
     return None
 
@@ -71,27 +70,21 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
         return infeasible
 
     samples = count_option(run, "samples", SAMPLES)
-    quick_bound, quick_proof = _quick_bound(view)
+    lower_bound, quick_proof = quick_bound(view)
     best: IntArray | None = None
     for start in schedules(view, run, samples):
         if best is None or makespan(view, start) < makespan(view, best):
             best = start
             run.report("schedules", answer=answer_for(view, start, None))
-        if makespan(view, best) <= quick_bound or run.stopping() is not None:
+        if makespan(view, best) <= lower_bound or run.stopping() is not None:
             break
     assert best is not None  # The first rule is tried whatever the limits.
 
     # If time is left, the slower bounds are tried too, until one reaches the makespan.
     stopped_by = run.stopping()
     if stopped_by is not None:
-        return answer_for(view, best, (quick_bound, quick_proof), stopped_by=stopped_by)
+        return answer_for(view, best, (lower_bound, quick_proof), stopped_by=stopped_by)
     return answer_for(view, best, best_bound(view, makespan(view, best)))
-
-
-def _quick_bound(view: View) -> tuple[int, Proof]:
-    """Return the best of the cheap lower bounds on the makespan, with its proof."""
-    # The slower bounds are tried only while the bound is below `ceiling`, so 0 skips them.
-    return best_bound(view, ceiling=0)
 
 
 def count_option(run: Run, name: str, default: int) -> int:

@@ -12,8 +12,7 @@ proof, which the verifier checks by repeating only the successful probes. A fact
     [NOT_AFTER, i, t]    activity i starts at t or earlier
     [IN_ORDER, i, j]     activity i ends before activity j starts
 
-Horizons and facts count time in units of `view.period`, the greatest common divisor of the
-project's durations and time lags. `view.coarse()` is the project in these units.
+Horizons and facts count time in multiples of `view.time_gcd`, the GCD of all durations and lags.
 """
 
 from collections.abc import Callable, Iterator
@@ -23,17 +22,25 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.rcpsp.certificate import Proof, RefutationProof, RefutedCertificate
-from planner.models.rcpsp.lags import longest
+from planner.models.rcpsp.lags import sufficient_horizon
 from planner.models.rcpsp.refutation import (
     IN_ORDER,
     NOT_AFTER,
     NOT_BEFORE,
+    fact_limit,
     follows,
-    most_steps,
     with_fact,
 )
 from planner.models.rcpsp.view import View
-from planner.models.rcpsp.windows import HORIZON, Frame, Windows, fits, frame, opening, propagate
+from planner.models.rcpsp.windows import (
+    MAX_HORIZON,
+    Frame,
+    Windows,
+    frame,
+    initial_windows,
+    is_small_enough,
+    propagate,
+)
 from planner.solvers.contract import Answer
 
 Stop = Callable[[], bool]
@@ -53,18 +60,17 @@ def improved_bounds(
     The bounds given and yielded are in the project's own time. The step between horizons doubles
     after each success, and returns to 1 after a failure.
     """
-    period = view.period
+    gcd = view.time_gcd
     known_bound, _ = known
 
-    # `bound` and `max_bound` count units of `period`. Propagation handles horizons up to `HORIZON`,
-    # and `fits` says whether the project is small enough for it at a given horizon.
-    bound = -(-known_bound // period)  # Rounded up.
-    max_bound = min(upper_bound // period, HORIZON + 1)
-    if bound >= max_bound or not fits(view, bound) or stop():
+    # `bound` and `max_bound` count multiples of the GCD.
+    bound = -(-known_bound // gcd)  # Rounded up.
+    max_bound = min(upper_bound // gcd, MAX_HORIZON + 1)
+    if bound >= max_bound or not is_small_enough(view, bound) or stop():
         return
 
     # A `Frame` holds what stays fixed during propagation: the project, its tables and the horizon.
-    problem = frame(view.coarse(), bound)
+    problem = frame(view.divided_by_gcd(), bound)
     step = 1
     while bound < max_bound and not stop():
         step = min(step, max_bound - bound)
@@ -74,7 +80,7 @@ def improved_bounds(
         facts = _find_facts(replace(problem, horizon=horizon), stop, use_probes and step == 1)
         if facts is not None:
             bound = horizon + 1
-            yield bound * period, RefutationProof(horizon=horizon, steps=facts)
+            yield bound * gcd, RefutationProof(horizon=horizon, steps=facts)
             step *= 2
         elif step == 1:
             return
@@ -83,11 +89,11 @@ def improved_bounds(
 
 
 def proof_of(view: View, bound: int, stop: Stop) -> tuple[int, Proof] | None:
-    """Return `bound`, a multiple of the period, with a proof of this lower bound, if found."""
-    horizon = bound // view.period - 1
-    if not fits(view, horizon) or stop():
+    """Return `bound`, a multiple of the GCD, with a proof of this lower bound, if found."""
+    horizon = bound // view.time_gcd - 1
+    if not is_small_enough(view, horizon) or stop():
         return None
-    facts = refute(view.coarse(), horizon, stop)
+    facts = refute(view.divided_by_gcd(), horizon, stop)
     if facts is None:
         return None
     return bound, RefutationProof(horizon=horizon, steps=facts)
@@ -95,9 +101,9 @@ def proof_of(view: View, bound: int, stop: Stop) -> tuple[int, Proof] | None:
 
 def refuted(view: View, stop: Stop) -> Answer | None:
     """Return the answer "infeasible" if shaving refutes a horizon that suffices for any plan."""
-    coarse = view.coarse()
-    horizon = longest(coarse)  # If there is any plan, there is one that ends by then.
-    if not fits(view, horizon):
+    coarse = view.divided_by_gcd()
+    horizon = sufficient_horizon(coarse)  # If there is any plan, there is one that ends by then.
+    if not is_small_enough(view, horizon):
         return None
     facts = refute(coarse, horizon, stop)
     if facts is None:
@@ -113,7 +119,7 @@ def refute(view: View, horizon: int, stop: Stop) -> IntArray | None:
 def _find_facts(problem: Frame, stop: Stop, use_probes: bool) -> IntArray | None:
     """Return facts (k, 3) that refute the horizon of `problem`; k is 0 if propagation suffices."""
     shaver = _Shaver(problem, stop)
-    max_facts = most_steps(problem.view, problem.horizon)  # The verifier accepts no longer proof.
+    max_facts = fact_limit(problem.view, problem.horizon)  # The verifier accepts no longer proof.
     while use_probes and shaver.windows is not None:
         facts_before = len(shaver.facts)
         shaver.shave_starts()
@@ -134,8 +140,7 @@ class _Shaver:
     def __init__(self, problem: Frame, stop: Stop) -> None:
         self._problem = problem
         self._stop = stop
-        # `opening` gives the initial windows, with the `early` and `late` start of each activity.
-        self.windows: Windows | None = propagate(problem, opening(problem))
+        self.windows: Windows | None = propagate(problem, initial_windows(problem))
         self.facts: list[list[int]] = []
         self._failures = np.ones(problem.view.activities)
         """(n,): one plus the number of passes in which an activity yielded no fact."""
@@ -166,17 +171,17 @@ class _Shaver:
     def shave_orders(self) -> None:
         """Try to fix the order of each two activities that cannot overlap."""
         duration = self._problem.view.duration
-        # `apart[i, j]` says that i and j cannot overlap. It is symmetric, so both orders are tried.
-        for first, second in np.argwhere(self._problem.apart).tolist():
+        # The table is symmetric, so both orders are tried.
+        for first, second in np.argwhere(self._problem.cannot_overlap).tolist():
             if self.windows is None:
                 return
 
-            # `min_gap[i, j]` is the least time from the start of i to the start of j. Skip
+            # `min_lag[i, j]` is the least time from the start of i to the start of j. Skip
             # a pair whose order is already decided.
-            min_gap = self.windows.between
-            if min_gap[first, second] >= duration[first]:
+            min_lag = self.windows.min_lag
+            if min_lag[first, second] >= duration[first]:
                 continue
-            if min_gap[second, first] >= duration[second]:
+            if min_lag[second, first] >= duration[second]:
                 continue
 
             if self._stop():

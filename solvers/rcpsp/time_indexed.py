@@ -55,10 +55,9 @@ class StartWindows(NamedTuple):
 def is_small(view: View, max_makespan: int) -> bool:
     """Return whether the model is small enough for schedules up to this makespan."""
     # A head is the longest path from time 0 to a start; a tail leads from there to the last end.
-    # `view.period` is the greatest common divisor of all durations and lags.
     latest_end = max_makespan - tails(view).length + view.duration
     periods_in_windows = int((latest_end - heads(view).length).sum())
-    return max(max_makespan, periods_in_windows) // view.period <= _MAX_WINDOW_PERIODS
+    return max(max_makespan, periods_in_windows) // view.time_gcd <= _MAX_WINDOW_PERIODS
 
 
 def windows(view: View, min_makespan: int, max_makespan: int) -> StartWindows:
@@ -74,12 +73,12 @@ def build(
     """Return the model of all schedules with a makespan in the given range.
 
     `min_makespan` must be at least the critical path. With `coarsen`, all times are divided by
-    `view.period`, their greatest common divisor, so that the model has fewer periods.
+    `view.time_gcd`, their greatest common divisor, so that the model has fewer periods.
     """
     time_unit = 1
     if coarsen:
-        time_unit = view.period
-        view = view.coarse()
+        time_unit = view.time_gcd
+        view = view.divided_by_gcd()
     min_units = -(-min_makespan // time_unit)  # Rounded up.
     max_units = max_makespan // time_unit
     project_end = view.activities
@@ -92,9 +91,10 @@ def build(
         return np.where(time >= latest[activity], _TRUE, literal)
 
     def read_starts(values: FloatArray) -> IntArray:
-        # start[i] = latest[i] - the number of true z(i, t). That number is the difference between
-        # the running sums of `values` just before the first variables of i and of i + 1.
-        true_counts = np.diff(np.cumsum(values.astype(np.int64))[first_variable - 1])
+        # In a window from 2 to 5, the values z = 0, 1, 1 give the start 5 - 2 = 3.
+        running_count = np.cumsum(values.astype(np.int64))
+        true_before_activity = running_count[first_variable - 1]
+        true_counts = np.diff(true_before_activity)
         start: IntArray = (latest - true_counts)[:project_end] * time_unit
         return start
 
@@ -102,18 +102,23 @@ def build(
     for source, target, weight in _arcs(view):
         times = np.arange(earliest[target], latest[target] + 1)
         lines += _clauses("precedence", ~started(target, times), started(source, times - weight))
-    lines += _capacity_constraints(view, max_units, started, variable_count)
+    lines += _capacity_constraints(view, max_units, started, next_variable=variable_count)
 
-    # Minimise makespan = max_units - sum_t z(end, t). The sum has max_units - min_units terms.
-    # If it has none, the objective is written as (min_units + 1) - 1, with variable 0 for the 1.
-    end_variables = list(range(first_variable[project_end], variable_count)) or [_TRUE]
-    coefficients = [-1] * len(end_variables)
-    offset = min_units + len(end_variables)
-    lines.append(f"objective{{vars:{end_variables} coeffs:{coefficients} offset:{offset}}}")
+    end_variables = list(range(first_variable[project_end], variable_count))
+    lines.append(_objective(end_variables, min_makespan=min_units))
 
     model = load_cp_model().CpModel()
     model.proto.parse_text_format("\n".join(lines))
     return MakespanModel(model, time_unit, read_starts)
+
+
+def _objective(end_variables: list[int], min_makespan: int) -> str:
+    """Return the makespan: its minimum, plus one for each z(end, t) that is false."""
+    if not end_variables:
+        end_variables = [_TRUE]  # This adds nothing, but gives the objective a term.
+    coefficients = [-1] * len(end_variables)
+    offset = min_makespan + len(end_variables)
+    return f"objective{{vars:{end_variables} coeffs:{coefficients} offset:{offset}}}"
 
 
 def _arcs(view: View) -> list[list[int]]:

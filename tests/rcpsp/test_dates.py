@@ -74,16 +74,16 @@ def test_no_multipliers_exceed_the_optimum(seed):
         best = optimum(instance := pl.load(data)) if "objective" in data else None
     project = instance.project
     assert find_impossible(instance.view) is None
-    for plan in improving(project, rng.random(len(project.owner)), rng, 20, lambda: False):
+    for plan in improving(project, rng.random(len(project.activity_of)), rng, 20, lambda: False):
         assert not evaluate(instance, plan).violations
     # Aiming too high, with any horizon, drives the multipliers to wherever the bound is unsound.
     for horizon in (3, project.horizon):
-        late = np.full(len(project.first), horizon)
+        late = np.full(len(project.first_mode), horizon)
         (value, proof), _ = lagrangian(project, late + 9, 40, lambda: False)
         assert value <= best
         for branches in ([], [[1, 0, 0]]):
             tree = proof.model_copy(update={"branches": np.array(branches, int).reshape(-1, 3)})
-            assert tardiness.proved(project, tree, best + 1) <= best
+            assert tardiness.proved_bound(project, tree, best + 1) <= best
 
 
 def test_a_window_forces_idle_time():

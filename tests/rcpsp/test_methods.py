@@ -9,7 +9,7 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.models.rcpsp.check import check_certificate
 from planner.models.rcpsp.evaluate import evaluate
-from planner.models.rcpsp.lags import longest
+from planner.models.rcpsp.lags import sufficient_horizon
 from planner.models.rcpsp.plan import SchedulePlan
 from planner.solvers.contract import Budget, Run, first_fit
 from planner.solvers.rcpsp import METHODS, by_cpsat, sgs
@@ -100,7 +100,7 @@ def test_every_start_of_an_optimum_fits_below_the_longest_makespan():
     """The ceiling of the search is no less than what is optimal with minimum lags."""
     for seed in range(5):
         instance = drawn(seed, 8)
-        assert pl.solve(instance, "branching").value <= longest(instance.view)
+        assert pl.solve(instance, "branching").value <= sufficient_horizon(instance.view)
 
 
 def test_a_limit_that_is_reached_is_not_an_optimum():

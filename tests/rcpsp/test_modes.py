@@ -76,7 +76,7 @@ def test_no_prices_and_no_tree_exclude_the_optimum(seed):
         instance = pl.load(draw_modes(rng))
         best = int(optimum(instance) or 0)
     project = instance.project
-    sizes = {"arcs": project.arcs, "ends": project.first, "resources": project.capacity}
+    sizes = {"arcs": project.arcs, "ends": project.first_mode, "resources": project.capacity}
     for _ in range(10):
         drawn = {key: rng.integers(-4, 4, len(each)).clip(0) for key, each in sizes.items()}
         prices = PricesProof(**drawn)
@@ -97,7 +97,7 @@ def test_no_prices_and_no_tree_exclude_the_optimum(seed):
         assert check_certificate(
             instance, BoundsCertificate(value=best + 1, proof=later)
         ).violations
-    for plan in improving(project, rng.random(len(project.owner)), rng, 25, lambda: False):
+    for plan in improving(project, rng.random(len(project.activity_of)), rng, 25, lambda: False):
         assert not evaluate(instance, plan).violations
 
 

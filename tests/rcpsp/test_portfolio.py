@@ -18,7 +18,7 @@ from planner.models.rcpsp.search import optimum
 from planner.solvers.contract import Budget, Run
 from planner.solvers.rcpsp import by_cpsat, sgs
 from planner.solvers.rcpsp.batch_generation import BatchGenerator
-from planner.solvers.rcpsp.cycle_structures import structures
+from planner.solvers.rcpsp.cycle_structures import strong_components
 from planner.solvers.rcpsp.generation import network, serial
 from planner.solvers.rcpsp.genetic import Evolution
 from planner.solvers.rcpsp.incumbent import Incumbent
@@ -56,7 +56,9 @@ def test_a_population_is_generated_as_its_members_would_be(capacities):
     for seed in range(4):
         view = drawn(seed, 25, capacities=capacities).view
         scheme, priority = BatchGenerator(view), np.random.default_rng(seed).random((6, 25))
-        for start, order in zip(scheme.serial(priority), scheme.lists(priority), strict=True):
+        for start, order in zip(
+            scheme.serial(priority), scheme.activity_lists(priority), strict=True
+        ):
             assert start.tolist() == serial(network(view), order.argsort()).tolist()
 
 
@@ -88,7 +90,7 @@ def test_every_schedule_of_a_neighbourhood_is_one_of_the_project():
     "search",
     [
         lambda portfolio: portfolio._prover.prove(),
-        lambda portfolio: portfolio._prover.by_intervals(math.inf, {}),
+        lambda portfolio: portfolio._prover.solve_interval_model(math.inf, {}),
         Portfolio.search,
     ],
     ids=["booleans", "intervals", "structures first"],
@@ -152,7 +154,7 @@ def test_structures_are_the_strong_components_in_the_order_of_the_arcs():
         ends = np.random.default_rng(seed).integers(30, size=(45, 2))
         view = replace(drawn(seed, 30).view, arcs=np.column_stack([ends, np.full(45, -1)]))
         label, reaches = np.full(30, -1), distances(view) > NEVER
-        for number, members in enumerate(structures(view)):
+        for number, members in enumerate(strong_components(view)):
             label[members] = number
         assert ((label[:, None] == label) == (reaches & reaches.T)).all()
         assert (label[ends[:, 0]] <= label[ends[:, 1]]).all()

@@ -17,7 +17,7 @@ from planner.models.rcpsp.redundant import cumulative_constraints, cut_both_ends
 from planner.models.rcpsp.refutation import IN_ORDER, follows
 from planner.models.rcpsp.samples import draw
 from planner.models.rcpsp.search import optimum, search
-from planner.models.rcpsp.windows import frame, opening, propagate
+from planner.models.rcpsp.windows import frame, initial_windows, propagate
 from planner.solvers.rcpsp.shaving import improved_bounds, refute, refuted
 
 
@@ -92,11 +92,11 @@ def test_rules_keep_every_schedule(seed):
         return
     for slack in (0, 2, 9):
         of = frame(view, int((found + view.duration).max()) + slack)
-        windows = propagate(of, opening(of))
+        windows = propagate(of, initial_windows(of))
         assert windows is not None
         assert (windows.early <= found).all()
         assert (found <= windows.late).all()
-        for first, second in np.argwhere(of.apart).tolist():
+        for first, second in np.argwhere(of.cannot_overlap).tolist():
             if found[first] + view.duration[first] > found[second]:
                 assert not follows(of, windows, [IN_ORDER, first, second])
 

@@ -92,7 +92,7 @@ def test_no_multipliers_of_rounded_resources_exceed_the_optimum(seed):
             "rounded": rounded,
         }
         if project.minimises_tardiness:
-            assert tardiness.proved(project, TardinessProof(**multipliers), 0) <= best
+            assert tardiness.proved_bound(project, TardinessProof(**multipliers), 0) <= best
         else:
             assert not tardiness.overruns(project, OverrunProof(**multipliers))
 
@@ -119,15 +119,17 @@ def test_bred_plans_are_valid_and_no_worse_than_the_first(seed):
     while True:
         instance, best = feasible(rng)
         project = instance.project
-        plans = list(improving(project, rng.random(len(project.owner)), rng, 1, never))
+        plans = list(improving(project, rng.random(len(project.activity_of)), rng, 1, never))
         if plans and genetic.fits(project, plans[0]):
             break
-    guide = Guide(np.ones(len(project.owner)), np.zeros(len(project.first)))
+    guide = Guide(np.ones(len(project.activity_of)), np.zeros(len(project.first_mode)))
     population = genetic.Population(project, plans[0], guide, rng)
     for progress in np.linspace(0, 1, 10):
-        evaluation = evaluate(instance, population.breed(progress, project.worst + 1) or plans[0])
+        evaluation = evaluate(
+            instance, population.breed(progress, project.max_objective + 1) or plans[0]
+        )
         assert not evaluation.violations
-    assert best <= evaluation.objective.value <= project.value(project.ends(plans[0]))
+    assert best <= evaluation.objective.value <= project.objective(project.ends(plans[0]))
 
 
 @pytest.mark.exhaustive
@@ -135,7 +137,7 @@ def test_the_relaxation_guides_the_search_to_shorter_plans():
     instance = pl.load(draw(40, 3, breaks=True, seed=1))
     project, rng = instance.project, np.random.default_rng(0)
     *_, plan = improving(project, project.load.sum(axis=1).astype(float), rng, 30, never)
-    sampled = project.value(project.ends(plan))
+    sampled = project.objective(project.ends(plan))
     tried = list(overruns(project, sampled // 2, sampled, 100, never))
     population = genetic.Population(project, plan, tried[-1][1], rng)
     bred = [population.breed(progress, sampled) for progress in np.linspace(0, 1, 20)]
@@ -145,7 +147,7 @@ def test_the_relaxation_guides_the_search_to_shorter_plans():
 
 
 def unguided(project, plan):
-    guide = Guide(np.ones(len(project.owner)), np.zeros(len(project.first)))
+    guide = Guide(np.ones(len(project.activity_of)), np.zeros(len(project.first_mode)))
     return genetic.Population(project, plan, guide, np.random.default_rng(0))
 
 
@@ -165,7 +167,7 @@ def test_breeding_reaches_the_optimum_under_maximum_lags(seed):
     assert genetic.fits(project, plan)
     population = unguided(project, plan)
     for progress in np.linspace(0, 1, 15):
-        plan = population.breed(progress, project.value(project.ends(plan))) or plan
+        plan = population.breed(progress, project.objective(project.ends(plan))) or plan
         evaluation = evaluate(instance, plan)
         assert not evaluation.violations
     assert evaluation.objective.value == optimum(instance)
@@ -177,7 +179,7 @@ def test_breeding_improves_a_project_with_many_tight_maximum_lags():
     project = instance.project
     plan = first_plan(project)
     population = unguided(project, plan)
-    bred = [population.breed(0.5, project.value(project.ends(plan))) for _ in range(25)]
+    bred = [population.breed(0.5, project.objective(project.ends(plan))) for _ in range(25)]
     assert any(bred)
     assert not any(evaluate(instance, each).violations for each in bred if each)
 
@@ -187,8 +189,11 @@ def test_a_poor_guide_does_not_hide_the_orders_by_urgency():
     for at, activity in enumerate(data["activities"]):
         activity["due"] = 2 * (40 - at)
     project = pl.load(data).project
-    known = project.plan(2 * np.arange(40), project.first)
-    assert project.value(project.ends(unguided(project, known).breed(0, project.worst))) == 0
+    known = project.plan(2 * np.arange(40), project.first_mode)
+    assert (
+        project.objective(project.ends(unguided(project, known).breed(0, project.max_objective)))
+        == 0
+    )
 
 
 def test_breeding_ends_early_without_feasible_children():
@@ -204,8 +209,10 @@ def test_activities_without_a_due_date_give_way_within_one_generation():
     for at, activity in enumerate(data["activities"]):
         activity.update(due=2 * (at - 19) if at >= 20 else 0, weight=int(at >= 20))
     project = pl.load(data).project
-    known = project.plan(2 * np.arange(40), project.first)
+    known = project.plan(2 * np.arange(40), project.first_mode)
     with mock.patch.object(genetic, "urgent_first", return_value=known.start):
         population = unguided(project, known)
     before = population._evaluate(population._schedules)[0].min()
-    assert project.value(project.ends(population.breed(0, project.worst))) < 0.7 * before
+    assert (
+        project.objective(project.ends(population.breed(0, project.max_objective))) < 0.7 * before
+    )

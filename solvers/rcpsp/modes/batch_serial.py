@@ -52,7 +52,7 @@ def _all_free(word: Word, size: int, periods: int, max_length: int) -> _FreeUnit
     """Return the free units of `size` empty schedules."""
     table = np.full((size, periods), word.capacity)
     windows = sliding_window_view(table.ravel(), max_length, writeable=True)
-    return _FreeUnits(table, word.guard, word.demand[:, None], windows)
+    return _FreeUnits(table=table, guard=word.guard, demand=word.demand[:, None], windows=windows)
 
 
 class SerialGenerator:
@@ -72,13 +72,13 @@ class SerialGenerator:
     def __init__(
         self, project: Project, arcs: IntArray, horizon: int, mirror_at: int | None = None
     ) -> None:
-        activities = len(project.first)
+        activities = project.activities
         self._horizon = horizon
 
         # The *lookup* mode * (horizon + 1) + t indexes both arrays. They give the mode's first
         # start from period t on that the breaks allow, and the end that follows from it.
         self._next_start, self._next_end = np.hstack(
-            [_next_starts(project, mode, horizon, mirror_at) for mode in range(len(project.owner))]
+            [_next_starts(project, mode, horizon, mirror_at) for mode in range(project.total_modes)]
         )
         self._max_length = max(1, int((self._next_end - self._next_start).max()))
 
@@ -86,7 +86,7 @@ class SerialGenerator:
         if mirror_at is not None:
             source, target = target, source
         graph = replace(project.relaxed, arcs=np.column_stack([source, target, lag]))
-        self._activity_lists = BatchGenerator(graph).lists
+        self._activity_lists = BatchGenerator(graph).activity_lists
         """Turns priorities (p, n) into orders (p, n) in which sources precede their targets."""
 
         # `serial` keeps all times in one table: rows 0 to n - 1 are the starts, row n is time 0,
@@ -102,7 +102,7 @@ class SerialGenerator:
             self._lags[:, -1] = project.dates.earliest_start
 
         # Pack the renewable resources into integer words, with one entry of demand per mode.
-        demand = np.where(project.usable[:, None], project.held, 0)[:, project.renewable]
+        demand = np.where(project.usable[:, None], project.units_in_use, 0)[:, project.renewable]
         capacity = project.capacity[project.renewable]
         self._words = pack_resources(
             replace(project.relaxed, duration=project.duration, demand=demand, capacity=capacity)
@@ -165,8 +165,9 @@ class SerialGenerator:
 
         # 2. Mark the periods in which subtracting the demand leaves all guard bits set.
         has_capacity = np.ones((len(schedules), scan_length), np.bool_)
-        for table, guard, demand, _ in free_units:
-            has_capacity &= (table[:, scan_begin:scan_end] - demand.take(mode, 0)) & guard == guard
+        for word in free_units:
+            units_left = word.table[:, scan_begin:scan_end] - word.demand.take(mode, 0)
+            has_capacity &= (units_left & word.guard) == word.guard
 
         # 3. List the runs of all schedules, and convert their flat positions to periods.
         flat_begin, flat_end = true_runs(has_capacity)
@@ -189,7 +190,7 @@ def _next_starts(project: Project, mode: int, horizon: int, mirror_at: int | Non
     The result is (2, horizon + 1).
     """
     times = np.arange(horizon + 1)
-    start = times[project.missed(mode, times) == 0]  # The starts that no break forbids.
+    start = times[project.break_violation(mode, times) == 0]  # The starts that no break forbids.
     end = project.end(mode, start)
     if mirror_at is not None:
         # The mirrored horizon reaches back before period 0, where there are no breaks.

@@ -1,9 +1,7 @@
 """Sampling and threshold accepting for projects with modes, budgets, breaks or dates.
 
-A project has n activities with M modes in all. The modes are numbered consecutively by activity:
-`project.owner` (M,) gives each mode's activity, and `project.first` (n,) each activity's first
-mode. `project.least` and `most` reduce (M,) to (n,) by the minimum or maximum over an activity's
-modes. A *budget* is a non-renewable resource. Each sample takes these steps:
+A project has n activities with M modes in all. The modes are numbered consecutively by activity.
+A *budget* is a non-renewable resource. Each sample takes these steps:
 
 1. Choose cheap modes and an order by urgency, both with noise. After the first samples, make a
    small change to the modes and the order of the current plan instead.
@@ -53,14 +51,14 @@ def improving(
 
     Modes with a low `cost` (M,) are preferred.
     """
-    activities = len(project.first)
+    activities = project.activities
     mean_duration = project.duration.mean()
     is_allowed = _allowed_modes(project)
 
     # Scale the costs to a mean of 1, and exclude the modes that are not allowed.
     cost = np.where(is_allowed, cost / (cost.mean() or 1), np.inf)
     # A mode's regret is its cost above that of its activity's cheapest mode.
-    regret = cost - project.least(cost)[project.owner]
+    regret = cost - project.min_by_activity(cost)[project.activity_of]
 
     forward = SerialScheme(project)
     justification_passes = []
@@ -77,7 +75,9 @@ def improving(
         # A fresh sample has no parent; a later one varies the current plan.
         parent = None if sample < _FRESH_SAMPLES else current
         sample += 1
-        modes, noisy_cost = _draw_modes(project, cost, regret, is_allowed, parent, rng)
+        modes, noisy_cost = _draw_modes(
+            project, cost, regret=regret, is_allowed=is_allowed, parent=parent, rng=rng
+        )
         if not _repair_budgets(project, modes, noisy_cost, stop):
             continue
 
@@ -88,11 +88,11 @@ def improving(
         if tail.cycle:
             # With these modes, the lags form a cycle of positive length, which no schedule meets.
             attempt = Attempt(blamed=list(tail.cycle))
+        elif parent is None:
+            urgency = _urgency(project, modes, tail.length, rng)
+            attempt = forward.place(modes, (urgency + noise).tolist(), stop)
         else:
-            priority = (
-                _urgency(project, modes, tail.length, rng) if parent is None else parent.start
-            )
-            attempt = forward.place(modes, (priority + noise).tolist(), stop)
+            attempt = forward.place(modes, (parent.start + noise).tolist(), stop)
 
         # The first plan is not justified, so that it is reported as soon as possible.
         if current is not None:
@@ -108,7 +108,7 @@ def improving(
 
         # Many plans have the same objective, `value`. The score prefers those whose activities
         # are less critical, as start + tail is the makespan that an activity forces.
-        value = project.value(attempt.end)
+        value = project.objective(attempt.end)
         score = value + (attempt.start + tail.length).mean()
         if score <= current_score + max_threshold * rng.random():
             current, current_score = project.plan(attempt.start, modes), score
@@ -128,9 +128,9 @@ def _max_threshold(project: Project) -> float:
 
 def _failure_penalties(project: Project, blamed: list[int]) -> FloatArray:
     """Return extra costs (M,) for the slow modes of the activities that caused a failure."""
-    shortest_duration = project.relaxed.duration[project.owner]  # Of each mode's activity.
+    shortest_duration = project.relaxed.duration[project.activity_of]  # Of each mode's activity.
     slowness = (project.duration - shortest_duration) / (project.duration.mean() or 1)
-    is_blamed = np.isin(project.owner, blamed)
+    is_blamed = np.isin(project.activity_of, blamed)
     return np.where(is_blamed, _FAILURE_PENALTY * slowness, 0.0)
 
 
@@ -142,7 +142,7 @@ def _allowed_modes(project: Project) -> NDArray[np.bool_]:
     """
     # A mode is `usable` if capacities and breaks allow it at all.
     always_fits = project.usable & np.isinf(project.last_start)
-    has_alternative = project.most(always_fits)[project.owner]
+    has_alternative = project.max_by_activity(always_fits)[project.activity_of]
     return np.where(has_alternative, always_fits, project.usable)
 
 
@@ -155,11 +155,11 @@ def _draw_modes(
     rng: np.random.Generator,
 ) -> tuple[IntArray, FloatArray]:
     """Return the modes (n,) of a sample, and the noisy costs (M,) that guide the budget repair."""
-    damping = min(1, 100 / len(project.first))  # Large projects get less noise per mode.
+    damping = min(1, 100 / project.activities)  # Large projects get less noise per mode.
     noisy_cost = cost + rng.random(len(cost)) * rng.choice([0.02, 0.1, 0.3]) * damping
     if parent is None:
-        # Sorting by activity and then by cost puts each activity's cheapest mode at `first`.
-        return np.lexsort((noisy_cost, project.owner))[project.first], noisy_cost
+        # Sorting by activity and then by cost puts each activity's cheapest mode first.
+        return np.lexsort((noisy_cost, project.activity_of))[project.first_mode], noisy_cost
 
     # Draw a few of the M modes, preferring a low regret (the Gumbel top-k method).
     ranked = np.argsort(regret - _REGRET_TEMPERATURE * rng.gumbel(size=len(cost)))
@@ -168,7 +168,7 @@ def _draw_modes(
 
     # Each replaces its activity's mode. A discount keeps the budget repair from undoing that.
     modes = project.chosen(parent)
-    modes[project.owner[drawn]] = drawn
+    modes[project.activity_of[drawn]] = drawn
     noisy_cost[drawn] -= 1
     return modes, noisy_cost
 
@@ -192,14 +192,14 @@ def _repair_budgets(
 
         # Rate each of the M modes as a replacement for its activity's present mode. `excess_after`
         # is (budgets, M), and `saving` (M,) is the weighted excess that each switch removes.
-        replaced = modes[project.owner]
+        replaced = modes[project.activity_of]
         excess_after = np.maximum(excess[:, None] + spending - spending[:, replaced], 0)
         saving = weight @ (np.maximum(excess, 0)[:, None] - excess_after)
         saving_per_cost = saving / np.maximum(cost - cost[replaced], 1e-9)
 
         if saving_per_cost.max() > 0:
             switches = _best_switches(saving_per_cost, excess, spending)
-            modes[project.owner[switches]] = switches
+            modes[project.activity_of[switches]] = switches
         else:
             # No switch helps, so allow more excess on the budgets that hold now.
             weight[excess <= 0] /= 1.5
@@ -221,7 +221,7 @@ def _best_switches(saving_per_cost: FloatArray, excess: IntArray, spending: IntA
 def path_of_cheapest(project: Project, cost: FloatArray) -> int:
     """Estimate the critical path if each activity takes its usable mode of least `cost` (M,)."""
     # Sort by activity, usable modes first, and then by cost; take the first mode of each activity.
-    modes = np.lexsort((cost, ~project.usable, project.owner))[project.first]
+    modes = np.lexsort((cost, ~project.usable, project.activity_of))[project.first_mode]
     return int(_tails(project, modes).length.max())
 
 
@@ -255,10 +255,10 @@ def _urgency(
         return -tail
 
     # Estimate the makespan by the critical path and by the busiest resource. `energy` is duration
-    # times demand (n, resources), and `early` (n,) has lower bounds on the starts.
+    # times demand (n, resources).
     view = _with_modes(project, modes)
     busiest = (view.energy.sum(axis=0) // np.maximum(view.capacity, 1)).max(initial=0)
-    makespan = max(int((project.early + tail).max()), int(busiest))
+    makespan = max(int((project.min_start + tail).max()), int(busiest))
     target_end = np.full(len(modes), makespan)
 
     if project.minimises_tardiness:

@@ -54,7 +54,7 @@ _INSIDE = 1
 
 def fits(project: Project, plan: RcpspPlan) -> bool:
     """Return whether the tables for improving this plan are small enough."""
-    cells = max(len(project.owner), _POPULATION) * int(project.ends(plan).max())
+    cells = max(project.total_modes, _POPULATION) * int(project.ends(plan).max())
     return cells <= _MAX_CELLS
 
 
@@ -102,7 +102,7 @@ class Population:
     def _first_generation(self, known: RcpspPlan, guide: Guide) -> Schedules:
         project, rng = self._project, self._rng
         known_modes = project.chosen(known)
-        modes = self._random_modes(np.tile(np.arange(len(project.first)), (_POPULATION, 1)))
+        modes = self._random_modes(np.tile(np.arange(project.activities), (_POPULATION, 1)))
         priority = guide.start + rng.normal(0, project.duration.mean(), modes.shape)
 
         # Every second schedule ignores the guide.
@@ -286,9 +286,9 @@ class Population:
     def _random_modes(self, activities: IntArray) -> IntArray:
         """Draw a usable mode for each of the activities, with the probabilities of the guide."""
         # Roulette wheel: an activity's modes fill one interval of the cumulative weights.
-        first_mode = self._project.first[activities]
+        first_mode = self._project.first_mode[activities]
         low = self._cumulative_weight[first_mode]
-        high = self._cumulative_weight[first_mode + self._project.count[activities]]
+        high = self._cumulative_weight[first_mode + self._project.mode_count[activities]]
         point = low + (high - low) * self._rng.uniform(1e-6, 1 - 1e-6, activities.shape)
         modes: IntArray = self._cumulative_weight.searchsorted(point) - 1
         return modes

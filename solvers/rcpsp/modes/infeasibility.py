@@ -19,7 +19,7 @@ from planner.models.rcpsp.prices import no_prices
 from planner.models.rcpsp.project import Project
 from planner.solvers.contract import Answer
 from planner.solvers.rcpsp.answers import impossible
-from planner.solvers.rcpsp.cycle_structures import structures
+from planner.solvers.rcpsp.cycle_structures import strong_components
 from planner.solvers.rcpsp.modes.proofs import Trees
 from planner.solvers.rcpsp.modes.steps import TREE_WORK
 
@@ -27,11 +27,12 @@ from planner.solvers.rcpsp.modes.steps import TREE_WORK
 def trivially_infeasible(project: Project) -> Answer | None:
     """Return the answer "infeasible" if lags, time windows or one activity exclude every plan."""
     # An activity has no usable mode only if each of its modes exceeds some capacity.
-    without_mode = np.flatnonzero(~project.most(project.usable))
+    without_mode = np.flatnonzero(~project.max_by_activity(project.usable))
     if len(without_mode):
         activity = int(without_mode[0])
-        # `held` is [mode, resource]. Name a resource that the activity's first mode exceeds.
-        resource = int(np.argmax(project.held[project.first[activity]] > project.capacity))
+        # Name a resource that the activity's first mode exceeds.
+        units = project.units_in_use[project.first_mode[activity]]
+        resource = int(np.argmax(units > project.capacity))
         certificate = DemandCertificate(activity=activity, resource=resource)
         return Answer(certificate=certificate, infeasible=True)
 
@@ -47,11 +48,11 @@ def find_infeasible_component(
     Such a set has a short horizon, so a tree refutes it sooner than the whole project.
     """
     activities = len(instance.activities)
-    for component in sorted(structures(instance.view), key=len):
+    for component in sorted(strong_components(instance.view), key=len):
         members = component[component < activities]  # Without the dummy activity for time 0.
         is_small_proper_subset = len(members) <= min(max_members, activities - 1)
         if len(component) > 1 and is_small_proper_subset and not stop():
-            certificate = _refute_subset(instance, members, TREE_WORK // 4, stop)
+            certificate = _refute_subset(instance, members, work=TREE_WORK // 4, stop=stop)
             if certificate is not None:
                 return Answer(certificate=_shrink(instance, certificate, stop), infeasible=True)
     return None
@@ -76,5 +77,7 @@ def _shrink(
     for member in certificate.members.tolist():
         others = certificate.members[certificate.members != member]
         if len(others) and not stop():
-            certificate = _refute_subset(instance, others, TREE_WORK // 40, stop) or certificate
+            certificate = (
+                _refute_subset(instance, others, work=TREE_WORK // 40, stop=stop) or certificate
+            )
     return certificate

@@ -13,8 +13,7 @@ the makespan M, or the weighted tardiness sum_i w_i T_i. The constraints have th
     capacity    a cumulative constraint for each renewable resource
     tardiness   T_i = max(0, E_i - due date)
 
-The modes of all activities are numbered consecutively. `project.first` [activities] has the first
-mode of each, and `project.modes(i)` lists those of activity i that capacities and breaks allow.
+The modes of all activities are numbered consecutively.
 """
 
 from collections import Counter
@@ -86,7 +85,7 @@ class MultiModeModel:
         # Without a hint, a placeholder (first modes, starts at 0) supplies values that never reach
         # the solver. The three hinted arrays have one entry per activity.
         self._has_hint = hint is not None
-        hinted = hint or project.plan(np.zeros_like(project.first), project.first)
+        hinted = hint or project.plan(np.zeros_like(project.first_mode), project.first_mode)
         self._hinted_mode: list[int] = project.chosen(hinted).tolist()
         self._hinted_start = hinted.start
         self._hinted_end = project.ends(hinted)
@@ -106,7 +105,7 @@ class MultiModeModel:
         latest = latest_starts(project.relaxed, np.minimum(deadline, max_makespan)).tolist()
         times = [
             self._add_activity(activity, earliest[activity], latest[activity])
-            for activity in range(len(project.first))
+            for activity in range(project.activities)
         ]
         self.starts = [interval.start for interval in times]
         self.ends = [interval.end for interval in times]
@@ -141,7 +140,7 @@ class MultiModeModel:
         hinted_length = hinted_end - hinted_start
         start = self._variable([[earliest, latest]], hinted_start)
 
-        modes = project.modes(activity)
+        modes = project.usable_modes(activity)
         length_options = []  # Pairs of a length and the literal that selects it.
         for mode in modes:
             is_hinted_mode = mode == self._hinted_mode[activity]
@@ -197,13 +196,13 @@ class MultiModeModel:
             return
         self.model.add(total_load <= capacity * self.makespan).with_name("energy")
 
-        # `held` [modes, resources] has the units in use while a mode runs, and `most` takes the
-        # maximum over each activity's modes. The users are the activities that may need some.
-        mode_demand = project.held[:, resource].tolist()
-        users = np.flatnonzero(project.most(mode_demand)).tolist()
+        mode_demand = project.units_in_use[:, resource].tolist()
+        users = np.flatnonzero(project.max_by_activity(mode_demand)).tolist()
         demands = []
         for user in users:
-            options = [(mode_demand[mode], self.is_chosen[mode]) for mode in project.modes(user)]
+            options = [
+                (mode_demand[mode], self.is_chosen[mode]) for mode in project.usable_modes(user)
+            ]
             demands.append(self._selected(options, mode_demand[self._hinted_mode[user]]))
         user_intervals = [intervals[user] for user in users]
         self.model.add_cumulative(user_intervals, demands, capacity).with_name("capacity")
@@ -254,9 +253,11 @@ def _lengths_by_start(
     project: Project, mode: int, earliest: int, latest: int
 ) -> Iterator[tuple[int, list[list[int]]]]:
     """Yield each length of a mode, pauses included, with the ranges of starts that give it."""
-    # `missed` is positive for a start that a break forbids. Mark such starts with the length 0.
+    # Mark the starts that a break forbids with the length 0.
     start = np.arange(earliest, latest + 1)
-    length = np.where(project.missed(mode, start) == 0, project.end(mode, start) - start, 0)
+    length = np.where(
+        project.break_violation(mode, start) == 0, project.end(mode, start) - start, 0
+    )
 
     # Split the starts into runs of equal length.
     run_first = np.flatnonzero(np.diff(length, prepend=-1))

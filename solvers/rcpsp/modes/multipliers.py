@@ -9,8 +9,7 @@ mode and start of every activity. Any non-negative multipliers give a bound, so 
 - `overruns` bounds the makespan. It makes every activity due at the horizon, so that a positive
   bound on the total tardiness shows that no plan ends by then.
 
-There are n activities with M modes in all: `project.first` (n,) has each activity's first mode, and
-`project.owner` (M,) each mode's activity. A *budget* is a resource that is not renewable.
+There are n activities with M modes in all. A *budget* is a resource that is not renewable.
 """
 
 import math
@@ -65,27 +64,29 @@ def without_resources(project: Project) -> Proved:
         arcs=np.zeros(len(project.arcs), np.int64),
         kept=empty,
     )
-    return tardiness.proved(project, proof, claimed=0), proof
+    return tardiness.proved_bound(project, proof, claimed=0), proof
 
 
 def lagrangian(
     project: Project, end: IntArray, steps: int, stop: Callable[[], bool]
 ) -> tuple[Proved, Guide]:
     """Return the best bound on the weighted tardiness, given the ends (n,) of a known plan."""
-    upper_bound = project.value(end)
+    upper_bound = project.objective(end)
     horizon = min(int(end.max()), tardiness.longest_horizon(project))
 
     # The objective is an integer, so a bound above `upper_bound - 1` proves the plan optimal.
     # The extra tenth is a margin for rounding the multipliers.
     good_enough = upper_bound - 0.9
-    multipliers, guide = _ascend(project, horizon, upper_bound, good_enough, steps, stop)
+    multipliers, guide = _ascend(
+        project, horizon, estimate=upper_bound, good_enough=good_enough, steps=steps, stop=stop
+    )
 
     # The verifier refuses multipliers that are too large for exact arithmetic.
     proof = TardinessProof(**dict(multipliers))
-    is_verifiable = tardiness.is_shaped(project, proof)
+    is_verifiable = tardiness.is_well_formed(project, proof)
     if not is_verifiable:
         return without_resources(project), guide
-    bound = tardiness.proved(project, proof, claimed=0)
+    bound = tardiness.proved_bound(project, proof, claimed=0)
     return (bound, proof), guide
 
 
@@ -103,9 +104,16 @@ def overruns(
     while low < high and not stop():
         # A success ends the ascent early and a failure does not, so try a horizon near `low`.
         horizon = (3 * low + high) // 4
-        multipliers, guide = _ascend(project, horizon, estimate, _SAFELY_POSITIVE, steps, stop)
+        multipliers, guide = _ascend(
+            project,
+            horizon,
+            estimate=estimate,
+            good_enough=_SAFELY_POSITIVE,
+            steps=steps,
+            stop=stop,
+        )
         proof = OverrunProof(**dict(multipliers))
-        is_refuted = tardiness.is_shaped(project, proof) and tardiness.overruns(project, proof)
+        is_refuted = tardiness.is_well_formed(project, proof) and tardiness.overruns(project, proof)
         if is_refuted:
             low = horizon + 1
             yield proof, guide
@@ -129,7 +137,7 @@ def _ascend(
     """
     forest = _tightest_forest(project)
     rounded_copies = _useful_rounded_copies(project)
-    relaxation = Relaxation(project, horizon, forest, rounded_copies)
+    relaxation = Relaxation(project, horizon, kept=forest, rounded=rounded_copies)
     resources = len(relaxation.capacity)  # The renewable resources, and then their copies.
 
     # One vector has all multipliers: of the capacities by period, of the budgets, and of the arcs.
@@ -142,14 +150,13 @@ def _ascend(
     step_factor = _INITIAL_STEP_FACTOR
     stalled_steps = 0
     # Before the first solution, the guide has the earliest starts.
-    guide = Guide(np.zeros(len(project.owner)), project.early.astype(float))
+    guide = Guide(np.zeros(project.total_modes), project.min_start.astype(float))
     for step in range(1, steps + 1):
-        # Solve the relaxation. `cost` (M, horizon + 1) is by mode and start, and `least` is its
-        # minimum sum over one mode and start per activity, subject to the forest's arcs.
+        # Solve the relaxation. `cost` (M, horizon + 1) is by mode and start.
         periods, budgets, arcs = np.split(multipliers, [first_budget, first_arc])
         by_period = periods.reshape(horizon, resources)
-        cost, constant = relaxation.priced(Multipliers(by_period, budgets, arcs))
-        bound = relaxation.least(cost) + constant
+        cost, constant = relaxation.cell_costs(Multipliers(by_period, budgets, arcs))
+        bound = relaxation.min_total_cost(cost) + constant
 
         stalled_steps += 1
         if bound > best_bound:
@@ -160,13 +167,14 @@ def _ascend(
         if best_bound > good_enough or step_factor < _MIN_STEP_FACTOR or stop():
             break
 
-        # In the solution, `local_mode` (n,) numbers each activity's modes from 0.
-        local_mode, start = relaxation.cheapest(cost)
-        _average_into(guide, project.first + local_mode, start, window=min(step, _AVERAGED_STEPS))
+        mode_offset, start = relaxation.optimal_cells(cost)
+        _average_into(
+            guide, project.first_mode + mode_offset, start, window=min(step, _AVERAGED_STEPS)
+        )
 
         # The violations are a subgradient. Each is divided by its typical size, so that one step
         # length suits all constraints. A multiplier at zero cannot fall further.
-        violation = _violations(project, relaxation, local_mode, start, horizon)
+        violation = _violations(project, relaxation, mode_offset, start, horizon)
         direction = _MOMENTUM * direction + (1 - _MOMENTUM) * (violation / typical_violation)
         direction[(multipliers == 0) & (direction < 0)] = 0
         if not direction.any():
@@ -192,7 +200,7 @@ def _ascend(
 def _typical_violations(project: Project, relaxation: Relaxation, horizon: int) -> FloatArray:
     """Return a rough size for the violation of each relaxed constraint."""
     of_capacities = np.tile(np.maximum(relaxation.capacity, 1), horizon)
-    of_budgets = np.maximum(project.capacity[~project.renewable], 1) / math.sqrt(len(project.first))
+    of_budgets = np.maximum(project.capacity[~project.renewable], 1) / math.sqrt(project.activities)
     of_arcs = np.full(len(project.arcs), 2 * project.duration.mean() + 1)
     sizes: FloatArray = np.r_[of_capacities, of_budgets, of_arcs]
     return sizes
@@ -211,14 +219,13 @@ def by_trees(
     """Yield ever higher bounds on the weighted tardiness, by branch and bound.
 
     The multipliers of the `known` proof bound each node. `work` limits the effort of all trees
-    together; one pass of propagation at a node costs `tree.effort`. Projects that are too large
-    for a tree yield nothing.
+    together. Projects that are too large for a tree yield nothing.
     """
-    if not tree.fits(project, project.horizon):
+    if not tree.is_small_enough(project, project.horizon):
         return
     bound, proof = known
     trees = Trees(project, no_prices(project), stop)
-    passes_left = min(work, tree.WORK) // tree.effort(project, project.horizon)
+    passes_left = min(work, tree.WORK) // tree.work_per_pass(project, project.horizon)
 
     # Try to prove the plan optimal first, and then goals a third of the way up the open range.
     max_goal = upper_bound
@@ -238,13 +245,13 @@ def by_trees(
 
 
 def _violations(
-    project: Project, relaxation: Relaxation, local_mode: IntArray, start: IntArray, horizon: int
+    project: Project, relaxation: Relaxation, mode_offset: IntArray, start: IntArray, horizon: int
 ) -> FloatArray:
     """Return by how much a solution violates each relaxed constraint; negative for slack."""
-    modes = project.first + local_mode
+    modes = project.first_mode + mode_offset
 
     # Each activity takes its units at its start, and returns them at its end.
-    units = relaxation.held[modes]  # [activity, resource]
+    units = relaxation.units_in_use[modes]  # [activity, resource]
     end = relaxation.end[modes, start]
     usage_change = np.zeros((horizon + 1, len(relaxation.capacity)))  # [period, resource]
     np.add.at(usage_change, start, units)
@@ -253,10 +260,10 @@ def _violations(
 
     overspent = (project.demand[modes].sum(axis=0) - project.capacity)[~project.renewable]
 
-    # Each arc has a table `reach`: the target's earliest start, by the source's mode and start.
     too_early = []
-    for reach, (source, target, _, _) in zip(relaxation.reach, project.arcs.tolist(), strict=True):
-        too_early.append(reach[local_mode[source], start[source]] - start[target])
+    for arc, (source, target, _, _) in enumerate(project.arcs.tolist()):
+        required_start = relaxation.min_target_start[arc][mode_offset[source], start[source]]
+        too_early.append(required_start - start[target])
     return np.concatenate([overload.ravel(), overspent, too_early])
 
 
@@ -286,8 +293,8 @@ def _tightest_forest(project: Project) -> IntArray:
     """Return the arcs of a spanning forest with little slack at the earliest starts (Kruskal)."""
     # Each of these arcs demands start[target] >= start[source] + weight, in whichever modes.
     source, target, weight = project.relaxed.arcs.T
-    slack = project.early[target] - project.early[source] - weight
-    component = np.arange(len(project.first))
+    slack = project.min_start[target] - project.min_start[source] - weight
+    component = np.arange(project.activities)
     forest = []
     for arc in np.argsort(slack, kind="stable").tolist():
         if component[source[arc]] != component[target[arc]]:

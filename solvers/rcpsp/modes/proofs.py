@@ -45,9 +45,9 @@ def best_prices(project: Project, horizon: int, run: Run) -> PricesProof:
     """
     from scipy import sparse
 
-    # `share_sum` (n, M) adds up the shares of each activity. `owner` gives each mode's activity.
-    mode_count = len(project.owner)
-    share_sum = sparse.csr_array((np.ones(mode_count), (project.owner, np.arange(mode_count))))
+    # `share_sum` (n, M) adds up the shares of each activity.
+    modes = np.arange(project.total_modes)
+    share_sum = sparse.csr_array((np.ones(len(modes)), (project.activity_of, modes)))
 
     # The rows of the resources are divided by their capacities, and so are their duals below.
     scale = np.maximum(project.capacity, 1)
@@ -60,7 +60,7 @@ def best_prices(project: Project, horizon: int, run: Run) -> PricesProof:
         negative_budget=-supply * is_budget,
     )
 
-    first_resource = len(project.arcs) + len(project.first)  # After the rows of arcs and ends.
+    first_resource = len(project.arcs) + project.activities  # After the rows of arcs and ends.
     duals = _makespan_duals(project, share_sum, resource_rows, run)
     if duals is None:
         # The budgets may be impossible to keep, which prices of the budgets alone can prove.
@@ -89,7 +89,7 @@ def _makespan_duals(
     """Solve the LP of the module's docstring, and return the duals of arcs, ends and resources."""
     from scipy import sparse
 
-    activities = len(project.first)
+    activities = project.activities
     source, target, lag, from_end = project.arcs.T
     duration = (share_sum * project.duration).tocsr()  # Row i maps x to d_i.
     start = sparse.eye_array(activities, format="csr")  # Row i maps S to S_i.
@@ -102,7 +102,7 @@ def _makespan_duals(
         [resources.negative_load, None, resources.supply_per_period[:, None]],
     ]
     right_side = np.r_[lag, np.zeros(activities), resources.negative_budget]
-    return _solve_for_duals(project, blocks, right_side, run)
+    return _solve_for_duals(project, blocks, right_side, run, has_starts=True)
 
 
 def _overspending_duals(
@@ -116,11 +116,11 @@ def _overspending_duals(
         [share_sum, None],
         [resources.negative_load * is_budget[:, None], np.ones((len(is_budget), 1))],
     ]
-    return _solve_for_duals(project, blocks, resources.negative_budget, run)
+    return _solve_for_duals(project, blocks, resources.negative_budget, run, has_starts=False)
 
 
 def _solve_for_duals(
-    project: Project, blocks: object, right_side: FloatArray, run: Run
+    project: Project, blocks: object, right_side: FloatArray, run: Run, *, has_starts: bool
 ) -> FloatArray | None:
     """Minimise the last variable of an LP, and return the duals of its inequalities, if solved.
 
@@ -136,16 +136,15 @@ def _solve_for_duals(
     cost = np.zeros(variables)
     cost[-1] = 1
 
-    ones = np.ones(len(project.first))
+    ones = np.ones(project.activities)
     row_lower = np.r_[ones, right_side]
     row_upper = np.r_[ones, np.full(len(right_side), np.inf)]
 
     lower = np.zeros(variables)
     upper = np.full(variables, np.inf)
     upper[np.flatnonzero(~project.usable)] = 0  # Modes that capacities or breaks rule out.
-    has_starts = variables > len(project.owner) + 1
     if has_starts:
-        lower[len(project.owner) : -1] = project.dates.earliest_start
+        lower[project.total_modes : -1] = project.dates.earliest_start
 
     duals = solve_lp(cost, matrix, row_lower, row_upper, lower, upper, run=run).duals
     return None if duals is None else np.maximum(duals[len(ones) :], 0)
@@ -186,16 +185,15 @@ def resource_prices(project: Project) -> PricesProof:
         utilisation = used / supply / np.where(renewable, max(best_bound, 1), 1)
         price = price * np.exp(step * np.clip(_OVERUSE_GAIN * (utilisation - 1), -1, 1))
 
-    arc_and_end_prices = np.zeros(len(project.arcs) + len(project.first))
+    arc_and_end_prices = np.zeros(len(project.arcs) + project.activities)
     return _as_integers(project, np.r_[arc_and_end_prices, best_price])
 
 
 def _cheapest_modes(project: Project, cost: FloatArray) -> IntArray:
     """Return each activity's usable mode (n,) of least `cost` (M,). A tie goes to the last."""
-    # `least` and `most` take the minimum and the maximum over each activity's modes.
     usable_cost = np.where(project.usable, cost, np.inf)
-    is_cheapest = usable_cost == project.least(usable_cost)[project.owner]
-    modes: IntArray = project.most(np.where(is_cheapest, np.arange(len(cost)), 0))
+    is_cheapest = usable_cost == project.min_by_activity(usable_cost)[project.activity_of]
+    modes: IntArray = project.max_by_activity(np.where(is_cheapest, np.arange(len(cost)), 0))
     return modes
 
 
@@ -203,7 +201,7 @@ def _as_integers(project: Project, prices: FloatArray) -> PricesProof:
     """Scale the prices of arcs, ends and resources to integers; only their ratios matter."""
     integers = np.rint(prices / (prices.max() or 1) * _MAX_PRICE).astype(np.int64)
     integers //= max(1, np.gcd.reduce(integers))
-    arcs, activities = len(project.arcs), len(project.first)
+    arcs, activities = len(project.arcs), project.activities
     of_arcs, of_ends, of_resources = np.split(integers, [arcs, arcs + activities])
     return PricesProof(arcs=of_arcs, ends=of_ends, resources=of_resources)
 
@@ -211,7 +209,7 @@ def _as_integers(project: Project, prices: FloatArray) -> PricesProof:
 class _Branch(NamedTuple):
     """A split of a node into two children."""
 
-    rule: int
+    kind: int
     """`tree.BY_MODE` or `tree.BY_START`."""
     activity: int
     value: int
@@ -224,17 +222,17 @@ class Trees:
 
     A node is a Boolean table (M, horizon + 1) of the starts that each mode still has. Propagation
     removes starts from it, and uses `prices` to exclude modes. The search branches on the activity
-    and rule whose children have recently been smallest, in this tree or an earlier one.
+    and kind of branch whose children have recently been smallest, in this or an earlier tree.
     """
 
     def __init__(self, project: Project, prices: PricesProof, stop: Callable[[], bool]) -> None:
         self._project = project
         self._prices = prices
         self._stop = stop
-        self._rating = np.zeros((2, len(project.first)))
-        """By rule and activity: a moving average of the size of the children; lower is better."""
+        self._rating = np.zeros((2, project.activities))
+        """By kind and activity: a moving average of the size of the children; lower is better."""
         self._work_done = 0
-        """The passes of propagation so far, each times its cost `tree.effort`."""
+        """The passes of propagation so far, each times its cost `tree.work_per_pass`."""
 
     def improved_bounds(
         self, lower_bound: int, upper_bound: int, work: int, is_likely_optimal: bool
@@ -260,11 +258,10 @@ class Trees:
 
     def refute(self, horizon: int, work: int) -> TreeProof | None:
         """Return a proof that no plan ends by the horizon, if one is found within `work`."""
-        # `tree.fits` and `tree.WORK` limit the tree to a size that can be verified quickly.
-        if not tree.fits(self._project, horizon):
+        if not tree.is_small_enough(self._project, horizon):
             return None
         rules = tree.Rules(self._project, horizon, self._prices)
-        work_per_pass = tree.effort(self._project, horizon)
+        work_per_pass = tree.work_per_pass(self._project, horizon)
         branches = self.search(rules, min(work, tree.WORK) // work_per_pass)
         self._work_done += rules.passes * work_per_pass
         if branches is None:
@@ -276,8 +273,8 @@ class Trees:
 
         Return `None` if a node survives with nothing left to branch on, or at a limit.
         """
-        # `narrowed` propagates, and returns `None` for an infeasible node.
-        stack = [rules.narrowed(rules.root)]
+        # Propagation returns `None` for an infeasible node.
+        stack = [rules.propagate(rules.root)]
         branches = []
         while stack:
             node = stack.pop()
@@ -286,35 +283,35 @@ class Trees:
             branch = self._choose_branch(node)
             if branch is None or rules.passes >= max_passes or self._stop():
                 return None
-            children = [rules.narrowed(child) for child in rules.split(node, *branch)]
+            children = [rules.propagate(child) for child in rules.split(node, *branch)]
             branches.append(branch)
             stack += children
 
             # A child's size is the square of the fraction of starts that it keeps; 0 if infeasible.
             size = sum((child.sum() / node.sum()) ** 2 for child in children if child is not None)
-            rated = branch.rule, branch.activity
+            rated = branch.kind, branch.activity
             self._rating[rated] += _RATING_STEP * (size - self._rating[rated])
         return np.array(branches, np.int64).reshape(-1, 3)
 
-    def _choose_branch(self, node: tree.Case) -> _Branch | None:
+    def _choose_branch(self, node: tree.Node) -> _Branch | None:
         """Return the best rated branch, or `None` if every activity has one mode and one start."""
         project = self._project
         is_open_mode = node.any(axis=1)
-        is_open_start = project.most(node)  # (n, horizon + 1): in any mode of the activity.
+        is_open_start = project.max_by_activity(node)  # (n, horizon + 1): in any mode.
 
-        # A branch needs at least two choices. Like the ratings, `choices` is by rule and activity.
-        modes_left = np.add.reduceat(is_open_mode, project.first)
+        # A branch needs at least two choices. Like the ratings, `choices` is by kind and activity.
+        modes_left = np.add.reduceat(is_open_mode, project.first_mode)
         starts_left = is_open_start.sum(axis=1)
         choices = np.array([modes_left, starts_left])
         rating = np.where(choices > 1, self._rating, np.inf)
-        rule, activity = divmod(int(rating.argmin()), len(project.first))
-        if choices[rule, activity] == 1:
+        kind, activity = divmod(int(rating.argmin()), project.activities)
+        if choices[kind, activity] == 1:
             return None
 
         # Split at the median start, or separate the shortest mode.
-        if rule == tree.BY_START:
+        if kind == tree.BY_START:
             starts = np.flatnonzero(is_open_start[activity])
-            return _Branch(rule, activity, int(starts[(len(starts) - 1) // 2]))
-        modes = np.flatnonzero(is_open_mode & (project.owner == activity))
+            return _Branch(kind, activity, int(starts[(len(starts) - 1) // 2]))
+        modes = np.flatnonzero(is_open_mode & (project.activity_of == activity))
         shortest = modes[project.duration[modes].argmin()]
-        return _Branch(rule, activity, int(shortest - project.first[activity]))
+        return _Branch(kind, activity, int(shortest - project.first_mode[activity]))

@@ -37,11 +37,11 @@ from planner.solvers.rcpsp.modes.serial import closes_cycle
 from planner.solvers.rcpsp.modes.steps import SINGLE_WORKER, SOLVER, TREE_WORK, Search
 from planner.solvers.resources import cores
 
-_SMALL = 15
+_SMALL_PROJECT = 15
 """Activities up to which a short tree is tried first; it saves loading the solvers."""
-_MEDIUM = 50
+_MEDIUM_PROJECT = 50
 """Activities up to which one CP-SAT worker often closes the gap."""
-_LARGE = 400
+_LARGE_PROJECT = 400
 """Activities above which quick prices precede the LP, and heuristics precede CP-SAT."""
 
 _SAMPLES_WITHOUT_SOLVER = 30
@@ -60,12 +60,12 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
         return infeasible
 
     search = Search(project, run)
-    if len(project.first) > _LARGE:
+    if project.activities > _LARGE_PROJECT:
         infeasible = search.apply_prices(resource_prices(project))
         if infeasible is not None:
             return infeasible
 
-    if len(project.first) <= _SMALL:
+    if project.activities <= _SMALL_PROJECT:
         search.sample(5, share=1.0)
         search.grow_trees(no_prices(project), share=0.2, work=TREE_WORK // 40)
     else:
@@ -86,7 +86,7 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
         return infeasible
 
     search = Search(project, run)
-    is_large = len(project.first) > _LARGE
+    is_large = project.activities > _LARGE_PROJECT
     if is_large:
         infeasible = search.apply_prices(resource_prices(project))
         if infeasible is not None:
@@ -103,14 +103,16 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
     if search.is_too_large_for_cpsat():
         return _sample_until_end(search, run)
     if search.plan is None:
-        infeasible = find_infeasible_component(instance, _SMALL, search.stop_after(share=0.3))
+        infeasible = find_infeasible_component(
+            instance, _SMALL_PROJECT, search.stop_after(share=0.3)
+        )
         if infeasible is not None:
             return infeasible
 
     _close_gap(search, project, prices, run.budget.workers)
 
-    # Every feasible project has a plan with an objective of at most `worst`, within its `horizon`.
-    if search.lower_bound > project.worst:
+    # Every feasible project has a plan with an objective of at most `max_objective`.
+    if search.lower_bound > project.max_objective:
         trees = Trees(project, prices, search.stop_after(share=0.4))
         proof = trees.refute(project.horizon, TREE_WORK)
         if proof is None:
@@ -120,33 +122,35 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
     # Raise the verified bound. Trees for the tardiness use the multipliers, so these come first.
     if search.is_closed():
         if project.minimises_tardiness:
-            search.relax(share=0.2)
+            search.solve_lagrangian(share=0.2)
         search.grow_trees(prices, share=0.4)
-        search.relax(share=0.1)
+        search.solve_lagrangian(share=0.1)
     return search.answer()
 
 
 def _close_gap(search: Search, project: Project, prices: PricesProof, workers: int | None) -> None:
     """Run steps 3 to 6."""
-    activities = len(project.first)
+    activities = project.activities
     search.find_first_plan()
-    if activities <= _LARGE or search.plan is None:
-        search.run_cpsat(share=0.25 if activities <= _MEDIUM else 0.1, options=SINGLE_WORKER)
+    if activities <= _LARGE_PROJECT or search.plan is None:
+        search.run_cpsat(
+            share=0.25 if activities <= _MEDIUM_PROJECT else 0.1, options=SINGLE_WORKER
+        )
     if search.is_closed():
         return
 
     # The larger the project, the less CP-SAT gains, so the more time goes to the heuristics.
-    relative_size = min(1.0, activities / (2 * _MEDIUM))
+    relative_size = min(1.0, activities / (2 * _MEDIUM_PROJECT))
     if search.can_breed():
         has_maximum_lags = closes_cycle(project).any()
         if has_maximum_lags:
             # Sampling repairs maximum lags at once; breeding needs tens of generations for it.
             search.sample(_SAMPLES_BEFORE_BREEDING, share=0.15 * relative_size)
-        search.relax(share=0.3)
+        search.solve_lagrangian(share=0.3)
         search.breed(generations=activities**2 // 10, share=min(0.85, 1.25 * relative_size))
     else:
         search.sample(10 * activities, share=max(0.2, 0.4 * relative_size))
-        search.relax(share=0.3 * relative_size)
+        search.solve_lagrangian(share=0.3 * relative_size)
     search.grow_trees(prices, share=0.25 if project.minimises_tardiness else 0.06)
 
     # With few workers, none is spent on the weak linear relaxation.

@@ -26,7 +26,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.rcpsp.lags import heads
 from planner.models.rcpsp.project import NO_START, Project
-from planner.solvers.rcpsp.cycle_structures import structures
+from planner.solvers.rcpsp.cycle_structures import strong_components
 
 # Tuning values: an attempt is given up after this many repairs of one constraint, or placements.
 _MAX_LAG_REPAIRS = 25
@@ -63,12 +63,14 @@ class SerialScheme:
         """Whether shifting a schedule to its end and back can break no lag and miss no date."""
 
         # Arcs at each activity, as (other activity, lag, from_end): all that enter it, and those
-        # that leave it and close a cycle. `project.first` has one entry per activity.
-        self._incoming: list[list[tuple[int, int, int]]] = [[] for _ in project.first]
-        self._outgoing_closing: list[list[tuple[int, int, int]]] = [[] for _ in project.first]
+        # that leave it and close a cycle.
+        self._incoming: list[list[tuple[int, int, int]]] = [[] for _ in range(project.activities)]
+        self._outgoing_closing: list[list[tuple[int, int, int]]] = [
+            [] for _ in range(project.activities)
+        ]
         # The acyclic graph that the order respects.
-        self._predecessors: list[list[int]] = [[] for _ in project.first]
-        self._successors: list[list[int]] = [[] for _ in project.first]
+        self._predecessors: list[list[int]] = [[] for _ in range(project.activities)]
+        self._successors: list[list[int]] = [[] for _ in range(project.activities)]
         for arc, closes in zip(project.arcs.tolist(), is_closing, strict=True):
             source, target, lag, from_end = arc
             if backwards:
@@ -196,7 +198,8 @@ class SerialScheme:
 
 def _urgent_first(activities: list[int], urgent: set[int]) -> list[int]:
     """Return the urgent activities and then the others, each in their given order."""
-    return sorted(activities, key=lambda activity: activity not in urgent)
+    others = [activity for activity in activities if activity not in urgent]
+    return [activity for activity in activities if activity in urgent] + others
 
 
 def _as_array(time_by_activity: dict[int, int]) -> IntArray:
@@ -211,11 +214,12 @@ def closes_cycle(project: Project) -> IntArray:
     """
     view = project.relaxed  # The same arcs, with each activity at its shortest duration.
     component = np.zeros(view.activities, np.int64)
-    for number, members in enumerate(structures(view)):  # The strongly connected components.
+    for number, members in enumerate(strong_components(view)):
         component[members] = number
 
     earliest_start = heads(view).length
-    rank = np.lexsort((view.duration, earliest_start)).argsort()
+    by_start_then_duration = np.lexsort((view.duration, earliest_start))
+    rank = by_start_then_duration.argsort()
     source, target, _ = view.arcs.T
     closes: IntArray = (component[source] == component[target]) & (rank[source] > rank[target])
     return closes
@@ -225,13 +229,13 @@ class _Profile:
     """The free units of each resource, as a step function of time.
 
     Row k of `_free_units` holds from `_times[k]` on. The table has a column per resource, and spare
-    rows at its end. While a mode runs, it takes `project.held[mode]` units of each resource.
+    rows at its end.
     """
 
     def __init__(self, project: Project) -> None:
         self._project = project
         self._times = array("q", [0])
-        max_steps = 2 * len(project.first) + 1
+        max_steps = 2 * project.activities + 1
         self._free_units = np.asfortranarray(np.tile(project.capacity, (max_steps, 1)))
 
     def book(self, mode: int, ready: int) -> tuple[int, int]:
@@ -250,13 +254,13 @@ class _Profile:
                 free_units[step : len(times) + 1] = free_units[step - 1 : len(times)]
                 times.insert(step, time)
         steps = slice(bisect.bisect_left(times, start), bisect.bisect_left(times, end))
-        free_units[steps] -= self._project.held[mode]
+        free_units[steps] -= self._project.units_in_use[mode]
         return start, end
 
     def cancel(self, mode: int, start: int, end: int) -> None:
         """Give back the units that `book` took."""
         steps = slice(bisect.bisect_left(self._times, start), bisect.bisect_left(self._times, end))
-        self._free_units[steps] += self._project.held[mode]
+        self._free_units[steps] += self._project.units_in_use[mode]
 
     def _first_fit(self, mode: int, ready: int) -> tuple[int, int]:
         """Return the first start from `ready` on that has enough free units, and its end."""
@@ -278,7 +282,7 @@ class _Profile:
     def _blocked_intervals(self, mode: int, ready: int, duration: int) -> list[list[int]]:
         """Return the intervals [from, until) that end after `ready` and lack units for the mode."""
         times = self._times
-        demand = self._project.held[mode]
+        demand = self._project.units_in_use[mode]
         first_step = bisect.bisect(times, ready) - 1
 
         # Mark the steps that lack units. The leading false entry makes the first change a begin.

@@ -5,7 +5,7 @@ checked without a solver. CP-SAT may report a higher one, which has none.
 
 Plans come from sampling, a genetic algorithm and CP-SAT. Verified bounds come from *prices* (the
 duals of a linear relaxation), Lagrangian relaxation and branch-and-bound trees. If any plan exists,
-some optimal one ends by `project.horizon`, with an objective of at most `project.worst`.
+some optimal one ends by `project.horizon`, with an objective of at most `project.max_objective`.
 
 A step takes a `share` of the remaining time. All shares and sizes are tuning values.
 """
@@ -18,7 +18,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.rcpsp.bounds import best_bound
+from planner.models.rcpsp.bounds import best_bound, quick_bound
 from planner.models.rcpsp.certificate import (
     BoundsCertificate,
     ExcludedCertificate,
@@ -69,7 +69,7 @@ class Search:
         self._project = project
         self._run = run
         self.plan: RcpspPlan | None = None
-        self._upper_bound = project.worst + 1
+        self._upper_bound = project.max_objective + 1
         """The objective of `plan`; until there is one, more than any optimum can be."""
 
         self._proof: Proof
@@ -77,7 +77,7 @@ class Search:
             self._verified_bound, self._proof = multipliers.without_resources(project)
         else:
             # `anchored` is the single-mode project with the shortest durations.
-            self._verified_bound, self._proof = best_bound(project.anchored, 0)
+            self._verified_bound, self._proof = quick_bound(project.anchored)
         self.lower_bound = self._verified_bound
         """The better of the verified bound and the bound that CP-SAT reports."""
 
@@ -158,7 +158,7 @@ class Search:
 
         guide = self._guide
         if guide is None:  # Without a solved relaxation, start near the best plan.
-            is_chosen = np.bincount(project.chosen(self.plan), minlength=len(project.owner))
+            is_chosen = np.bincount(project.chosen(self.plan), minlength=project.total_modes)
             guide = Guide(is_chosen.astype(float), self.plan.start.astype(float))
         population = genetic.Population(project, self.plan, guide, self._run.rng("breeding"))
 
@@ -180,7 +180,7 @@ class Search:
     def find_first_plan(self) -> None:
         """If there is no plan, let CP-SAT try doubling horizons: the full horizon is slow."""
         project = self._project
-        makespan_bound, _ = best_bound(project.anchored, 0)
+        makespan_bound, _ = quick_bound(project.anchored)
         horizon = 2 * makespan_bound + 1
         if not project.minimises_tardiness:
             horizon = max(horizon, 2 * self.lower_bound)
@@ -197,11 +197,16 @@ class Search:
 
         # CP-SAT stops a little before its time limit, so coming near the limit counts as a timeout.
         is_near_limit = self.stop_after(0.9 * share)
-        max_objective = min(self._upper_bound, self._project.worst)
+        max_objective = min(self._upper_bound, self._project.max_objective)
         stop_building = self.stop_after(1.0)
         try:
             model = MultiModeModel(
-                self._project, self.lower_bound, max_objective, self.plan, stop_building, horizon
+                self._project,
+                min_objective=self.lower_bound,
+                max_objective=max_objective,
+                hint=self.plan,
+                stop=stop_building,
+                horizon=horizon,
             )
         except TimeoutError:
             return
@@ -249,7 +254,7 @@ class Search:
         if self._verified_bound < self._upper_bound and not is_over():
             self._offer_proof(*best_bound(project.anchored, self._upper_bound))
 
-    def relax(self, share: float) -> None:
+    def solve_lagrangian(self, share: float) -> None:
         """Raise the verified bound by Lagrangian relaxation, unless that has been tried."""
         project = self._project
         is_over = self.stop_after(share)
@@ -302,7 +307,7 @@ class Search:
 
     def _offer_plan(self, phase: str, plan: RcpspPlan) -> None:
         """Keep and report a plan unless it is worse than the best."""
-        value = self._project.value(self._project.ends(plan))
+        value = self._project.objective(self._project.ends(plan))
         if value <= self._upper_bound:
             self.plan, self._upper_bound = plan, value
             self._run.report(phase, answer=self._verified_answer(), bound=float(self.lower_bound))
