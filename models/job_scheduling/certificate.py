@@ -80,7 +80,7 @@ def certify(instance: JobScheduling, executors: int) -> WorkCertificate:
     )
 
 
-def too_few(instance: JobScheduling, max_executors: int) -> int:
+def max_insufficient_executors(instance: JobScheduling, max_executors: int) -> int:
     """Return the most executors, from 0 to `max_executors`, that provably miss the limit."""
     view = instance.view
 
@@ -149,7 +149,7 @@ def _infeasibility_reason(instance: JobScheduling, min_mean: float) -> Reason:
         mean_path = readable(view.mean(critical_paths), DURATION)
         advice = f"; the critical paths take {mean_path} with any number of executors"
     else:
-        insufficient = max(too_few(instance, instance.tasks), instance.executors)
+        insufficient = max(max_insufficient_executors(instance, instance.tasks), instance.executors)
         advice = f", or `executors` to at least {insufficient + 1}"
 
     where = counted(instance.executors, "executor")
@@ -240,8 +240,7 @@ def _min_stage_length(stage: Node, cores: int) -> int:
     """
     bound = stage.work // cores
     task_count = 0
-    # `runs` lists the tasks as (ticks per task, number of tasks).
-    for time, count in sorted(stage.runs, reverse=True):
+    for time, count in sorted(stage.task_groups, reverse=True):
         task_count += count
         on_busiest_core = -(-task_count // cores)
         bound = max(bound, on_busiest_core * time)
@@ -273,7 +272,7 @@ def _srpt_ends(view: View, cores: int) -> list[int]:
     return ends
 
 
-def makespan(view: View, cores: int) -> int:
+def min_last_end(view: View, cores: int) -> int:
     """Return a lower bound on the end of the last job.
 
     From a job's arrival, that job must still run, and the cores must do its work and that of all

@@ -14,7 +14,7 @@ import numpy as np
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
-from planner.models.job_scheduling.certificate import makespan
+from planner.models.job_scheduling.certificate import min_last_end
 from planner.models.job_scheduling.instance import SECOND, JobScheduling
 from planner.models.job_scheduling.plan import SPARK_RULES, DispatchPlan
 from planner.models.job_scheduling.replay import Replay
@@ -88,8 +88,7 @@ def evaluate(instance: JobScheduling, plan: DispatchPlan) -> Evaluation:
         "rule": plan.rule,
         "p95_completion": float(np.quantile(completion_seconds, 0.95, method="inverted_cdf")),
         "makespan": span / SECOND,
-        # `makespan` is a lower bound on the tick at which the last job ends.
-        "makespan_bound": (makespan(view, cores) - first_arrival) / SECOND,
+        "makespan_bound": (min_last_end(view, cores) - first_arrival) / SECOND,
         "utilisation": sum(view.work) / (cores * span),
         "moves": replay.moves,
     }

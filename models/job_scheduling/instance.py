@@ -190,8 +190,8 @@ class Node:
 
     name: str
     job: int
-    runs: list[tuple[int, int]]
-    """The tasks in start order, run-length encoded: (ticks per task, number of tasks)."""
+    task_groups: list[tuple[int, int]]
+    """The tasks in start order, as (ticks, count): the times 5, 5, 2 give [(5, 2), (2, 1)]."""
     wait: int
     """Ticks between the end of the parents, or the job's arrival, and the first task."""
     position: int
@@ -202,7 +202,7 @@ class Node:
     @property
     def work(self) -> int:
         """Sum of the task times."""
-        return sum(time * count for time, count in self.runs)
+        return sum(time * count for time, count in self.task_groups)
 
 
 class View:
@@ -236,20 +236,20 @@ class View:
         nodes = {}
         for position, stage in enumerate(job.stages):
             if stage.task_time is not None:
-                runs = [(ticks(stage.task_time), stage.tasks)]
+                task_groups = [(ticks(stage.task_time), stage.tasks)]
             else:
-                runs = [(ticks(time), len(list(same))) for time, same in groupby(stage.task_times)]
-            nodes[stage.name] = Node(stage.name, job_number, runs, ticks(stage.wait), position)
+                task_groups = [
+                    (ticks(time), len(list(same))) for time, same in groupby(stage.task_times)
+                ]
+            nodes[stage.name] = Node(
+                name=stage.name,
+                job=job_number,
+                task_groups=task_groups,
+                wait=ticks(stage.wait),
+                position=position,
+            )
 
-        # Find the longest path from the start of each stage to the job's end, children first.
-        # A stage counts with its longest task. Until its turn, its entry holds the path after it.
-        path = dict.fromkeys(parents_of, 0)
-        for name in reversed(list(TopologicalSorter(parents_of).static_order())):
-            longest_task, _ = max(nodes[name].runs)
-            path[name] += longest_task
-            for parent in parents_of[name]:
-                path[parent] = max(path[parent], nodes[name].wait + path[name])
-
+        path = _paths_to_end(nodes, parents_of)
         longest_path_first = sorted(parents_of, key=lambda name: -path[name])
         numbers = range(len(self.stages), len(self.stages) + len(nodes))
         number_of = dict(zip(longest_path_first, numbers, strict=True))
@@ -259,3 +259,16 @@ class View:
                 nodes[name].parents.append(number_of[parent])
                 nodes[parent].children.append(number_of[name])
         return numbers
+
+
+def _paths_to_end(nodes: dict[str, Node], parents_of: dict[str, tuple[str, ...]]) -> dict[str, int]:
+    """Return the ticks from the start of each stage to its job's end, with unlimited cores."""
+    from_start = {}
+    from_end = dict.fromkeys(parents_of, 0)
+    parents_first = list(TopologicalSorter(parents_of).static_order())
+    for name in reversed(parents_first):
+        longest_task, _ = max(nodes[name].task_groups)
+        from_start[name] = longest_task + from_end[name]
+        for parent in parents_of[name]:
+            from_end[parent] = max(from_end[parent], nodes[name].wait + from_start[name])
+    return from_start

@@ -26,6 +26,7 @@ from planner.models.job_scheduling.sequences import NO_JOB, Sequencer
 _REMAINING_WORK_RULES = ("shortest_remaining", "hold", "reserve")
 """The rules whose priority value is the work that a job has not yet started."""
 
+_UNLIMITED = MAX_TASKS
 _FREE = -1
 """Stands for the pool of cores that any job can take without a move delay."""
 
@@ -78,7 +79,7 @@ class Replay:
         view = instance.view
         self._stages = view.stages
         self._rule = plan.rule
-        self._delay = ticks(instance.move_delay)
+        self._move_delay = ticks(instance.move_delay)
         self._job_count = len(view.names)
         self._records_batches = record_batches
         self.batches: list[Batch] = []
@@ -103,9 +104,9 @@ class Replay:
         if plan.rule == "sequence":
             self._follow_sequence(Sequencer(instance, plan.executors), plan.steps(instance))
         elif plan.rule == "reserve":
-            self._run(self._dispatch_reserved, awaited_stages)
-        elif plan.rule == "hold" and self._delay > 0:
-            self._run(self._dispatch_held, awaited_stages)
+            self._run(self._dispatch_by_reserve, awaited_stages)
+        elif plan.rule == "hold" and self._move_delay > 0:
+            self._run(self._dispatch_by_hold, awaited_stages)
         else:
             self._run(self._dispatch, awaited_stages)
         self.completion = [end - begin for end, begin in zip(self.end, view.arrival, strict=True)]
@@ -118,27 +119,28 @@ class Replay:
         # The job with the lowest priority value goes first, and ties go to the earlier job.
         if plan.rule == "shortest_work" or plan.rule in _REMAINING_WORK_RULES:
             priorities = view.work
-        else:
-            # Under `order` this is the job's place in the plan. `fifo` and `fair` list no jobs, so
-            # all start at 0; `fair` then adds 1 for each running task.
+        elif plan.rule == "order":
             place_in_plan = {name: position for position, name in enumerate(plan.order)}
             priorities = [place_in_plan.get(name, 0) for name in view.names]
+        else:
+            priorities = [0] * self._job_count  # `fair` adds 1 for each running task.
 
         # A key encodes (priority, job) as one integer, which compares faster than a pair.
         # With 10 jobs, job 3 at priority 7 has the key 73, and `key % job_count` is the job.
-        self._key = [priority * self._job_count + job for job, priority in enumerate(priorities)]
-        self._queue: list[int] = []
+        self._queue_key = [
+            priority * self._job_count + job for job, priority in enumerate(priorities)
+        ]
+        self._job_queue: list[int] = []
         """The sorted keys of the jobs that have a ready task."""
 
         # Spark ranks a job's stages as they are listed. Otherwise all have rank 0 and their numbers
         # decide, which puts the stage with the longest path to the job's end first.
         as_listed = in_spark or instance.scheduler == "spark"
         self._stage_rank = [stage.position if as_listed else 0 for stage in view.stages]
-        self._ready: list[list[tuple[int, int]]] = [[] for _ in view.names]
+        self._ready_stages: list[list[tuple[int, int]]] = [[] for _ in view.names]
         """Per job: a heap of (rank, stage) of the ready stages that have tasks left to start."""
 
-        # A stage's `runs` are its groups of consecutive equal tasks, in the order of their start.
-        self._unstarted = [stage.runs[::-1] for stage in view.stages]
+        self._unstarted = [stage.task_groups[::-1] for stage in view.stages]
         """Per stage: a stack of (task time, number of tasks), with the next tasks on top."""
 
     def _init_pools(self, instance: JobScheduling, plan: DispatchPlan) -> None:
@@ -148,7 +150,7 @@ class Replay:
         the pool of that task's job, and counts as the job's *own*. Otherwise it is free again.
         """
         cores = plan.executors * instance.cores
-        self._free = list(reversed(range(min(cores, instance.tasks))))
+        self._free_cores = list(reversed(range(min(cores, instance.tasks))))
         """The free pool, as a stack."""
         self._job_pools: OrderedDict[int, list[int]] = OrderedDict()
         """The non-empty pools by job; a pool moves to the end whenever it gains cores."""
@@ -156,11 +158,12 @@ class Replay:
     def _init_hold(self, instance: JobScheduling, plan: DispatchPlan) -> None:
         """Set each job's allowance under `hold`: how many more cores it may add to its own."""
         self._hold_allowance = [0] * self._job_count
-        if plan.rule == "hold" and self._delay > 0:
+        if plan.rule == "hold" and self._move_delay > 0:
             # On k cores, a job runs for work / k and causes k * delay of moves. The sum is least
             # at k = sqrt(work / delay), which the plan's `width` scales.
             self._hold_allowance = [
-                math.ceil(plan.width * math.sqrt(work / self._delay)) for work in instance.view.work
+                math.ceil(plan.width * math.sqrt(work / self._move_delay))
+                for work in instance.view.work
             ]
 
     def _init_reserve(self, instance: JobScheduling, plan: DispatchPlan) -> None:
@@ -176,27 +179,26 @@ class Replay:
 
     def _follow_sequence(self, sequencer: Sequencer, steps: list[tuple[int | None, int]]) -> None:
         """Simulate the rule `sequence`, whose steps (stage, core) dispatch one task each."""
-        # `state.started` counts the tasks that each stage has started. `state.cores` has, for each
-        # core, the `job` of its last task and the time `free_at` at which that task ends.
         state = sequencer.empty
         for stage, core in steps:
             assert stage is not None
             job = self._stages[stage].job
-            task_time = sequencer.task_times[stage][state.started[stage]]
-            if state.cores[core].job not in (NO_JOB, job):
+            task_time = sequencer.task_times[stage][state.tasks_started[stage]]
+            if state.cores[core].last_job not in (NO_JOB, job):
                 self.moves += 1
 
             state = sequencer.dispatch(state, stage, core)
             finish = state.cores[core].free_at
             self.end[job] = max(self.end[job], finish)
             if self._records_batches:
-                self.batches.append(Batch(finish - task_time, finish, stage, [core]))
+                start = finish - task_time
+                self.batches.append(Batch(start=start, end=finish, stage=stage, cores=[core]))
 
     def _run(self, dispatch: Callable[[int], None], awaited_stages: set[int]) -> None:
         """Process events until the awaited stages have ended; `dispatch(now)` starts tasks."""
         events, stages = self._events, self._stages
         is_fair = self._rule == "fair"
-        tasks_left = [sum(count for _, count in stage.runs) for stage in stages]
+        tasks_left = [sum(count for _, count in stage.task_groups) for stage in stages]
         parents_left = [len(stage.parents) for stage in stages]
         while awaited_stages:
             now, stage, cores = heappop(events)
@@ -204,11 +206,11 @@ class Replay:
             becomes_ready = not cores
             if becomes_ready:
                 self._make_ready(job, stage)
-            elif self._delay:
+            elif self._move_delay:
                 self._job_pools.setdefault(job, []).extend(cores)
                 self._job_pools.move_to_end(job)
             else:
-                self._free += cores
+                self._free_cores += cores
             if is_fair:
                 self._add_to_priority(job, -len(cores))
 
@@ -227,18 +229,18 @@ class Replay:
                 dispatch(now)
 
     def _make_ready(self, job: int, stage: int) -> None:
-        if not self._ready[job]:
-            insort(self._queue, self._key[job])
-        heappush(self._ready[job], (self._stage_rank[stage], stage))
+        if not self._ready_stages[job]:
+            insort(self._job_queue, self._queue_key[job])
+        heappush(self._ready_stages[job], (self._stage_rank[stage], stage))
         if self._rule == "reserve":
-            heappush(self._maybe_short, self._key[job])
+            heappush(self._maybe_short, self._queue_key[job])
 
     def _dispatch(self, now: int) -> None:
         """Give all idle cores to the first jobs in the queue."""
-        queue, job_pools = self._queue, self._job_pools
-        while queue and (self._free or job_pools):
+        queue, job_pools = self._job_queue, self._job_pools
+        while queue and (self._free_cores or job_pools):
             job = queue[0] % self._job_count
-            max_tasks = MAX_TASKS  # No instance has more, so this is no limit.
+            max_tasks = _UNLIMITED
             if self._rule == "fair" and len(queue) > 1:
                 # Start just enough tasks to put this job behind the next one in the queue. Each
                 # task raises its priority value by 1, and so its key by `job_count`.
@@ -247,20 +249,20 @@ class Replay:
             # Prefer the job's own cores, then free ones, and only then move another job's.
             if job in job_pools:
                 pool = job
-            elif self._free:
+            elif self._free_cores:
                 pool = _FREE
             else:
-                pool = next(iter(job_pools))
+                pool = next(iter(job_pools))  # The pool that has gone longest without a new core.
             self._start_batch(now, job, pool, max_tasks)
 
-    def _dispatch_reserved(self, now: int) -> None:
+    def _dispatch_by_reserve(self, now: int) -> None:
         """Dispatch as `_dispatch` does, but keep long tasks within their allowance of cores."""
-        queue, job_pools = self._queue, self._job_pools
+        queue, job_pools = self._job_queue, self._job_pools
         while self._long_batches and self._long_batches[0][0] <= now:
             _, ended_tasks = heappop(self._long_batches)
             self._long_allowance += ended_tasks
 
-        while queue and (self._free or job_pools):
+        while queue and (self._free_cores or job_pools):
             # Once long tasks have used up their allowance, only short tasks can start.
             job = queue[0] % self._job_count if self._long_allowance else self._first_short_job()
             if job is None:
@@ -268,22 +270,22 @@ class Replay:
 
             if job in job_pools:
                 pool = job
-            elif self._free:
+            elif self._free_cores:
                 pool = _FREE
             else:
                 pool = next(iter(job_pools))
 
             if self._has_short_task(job):
-                self._start_batch(now, job, pool, MAX_TASKS)
+                self._start_batch(now, job, pool, _UNLIMITED)
             else:
                 end, count = self._start_batch(now, job, pool, self._long_allowance)
                 heappush(self._long_batches, (end, count))
                 self._long_allowance -= count
-            heappush(self._maybe_short, self._key[job])
+            heappush(self._maybe_short, self._queue_key[job])
 
     def _has_short_task(self, job: int) -> bool:
         """Return whether the next ready task of a job is short."""
-        _, stage = self._ready[job][0]
+        _, stage = self._ready_stages[job][0]
         time, _ = self._unstarted[stage][-1]
         return time <= self._short_task
 
@@ -292,20 +294,20 @@ class Replay:
         while self._maybe_short:
             key = heappop(self._maybe_short)
             job = key % self._job_count
-            is_current = key == self._key[job]  # The heap may still hold a job's earlier keys.
-            if is_current and self._ready[job] and self._has_short_task(job):
+            is_current = key == self._queue_key[job]  # The heap may hold a job's earlier keys.
+            if is_current and self._ready_stages[job] and self._has_short_task(job):
                 return job
         return None
 
-    def _dispatch_held(self, now: int) -> None:
+    def _dispatch_by_hold(self, now: int) -> None:
         """Let each job use its own idle cores, and take others only within its allowance."""
         self._serve_queue_within_allowances(now)
 
         # The jobs that were not reached may still use their own cores.
-        job_pools, ready = self._job_pools, self._ready
+        job_pools, ready = self._job_pools, self._ready_stages
         for job in list(job_pools):
             while ready[job] and job in job_pools:
-                self._start_batch(now, job, pool=job, max_tasks=MAX_TASKS)
+                self._start_batch(now, job, pool=job, max_tasks=_UNLIMITED)
 
     def _serve_queue_within_allowances(self, now: int) -> None:
         """Serve the jobs in queue order, until one that may take more cores finds none.
@@ -313,15 +315,15 @@ class Replay:
         A job takes its own cores, then free ones, and then those of a *donor*: the job with idle
         cores that comes last in `_donor_order`, provided that it comes after the taker.
         """
-        job_pools, ready, allowance = self._job_pools, self._ready, self._hold_allowance
-        for key in self._queue.copy():
+        job_pools, ready, allowance = self._job_pools, self._ready_stages, self._hold_allowance
+        for key in self._job_queue.copy():
             job = key % self._job_count
             while ready[job]:
                 if job in job_pools:
-                    self._start_batch(now, job, pool=job, max_tasks=MAX_TASKS)
+                    self._start_batch(now, job, pool=job, max_tasks=_UNLIMITED)
                 elif not allowance[job]:
                     break  # Leave the other cores to the next job.
-                elif self._free:
+                elif self._free_cores:
                     self._start_batch(now, job, pool=_FREE, max_tasks=allowance[job])
                 elif not job_pools:
                     return  # Every core is busy.
@@ -334,20 +336,20 @@ class Replay:
     def _donor_order(self, job: int) -> float:
         """Return the job's key, or infinity if it has started all its tasks and needs no cores."""
         # The priority value is the unstarted work; if that is zero, the key is just the job.
-        has_unstarted_work = self._key[job] >= self._job_count
-        return self._key[job] if has_unstarted_work else math.inf
+        has_unstarted_work = self._queue_key[job] >= self._job_count
+        return self._queue_key[job] if has_unstarted_work else math.inf
 
     def _start_batch(self, now: int, job: int, pool: int, max_tasks: int) -> tuple[int, int]:
         """Start up to `max_tasks` equal tasks of a job, and return their end and their number.
 
         `pool` is `_FREE`, or the job whose idle cores are taken.
         """
-        ready = self._ready[job]
+        ready = self._ready_stages[job]
         _, stage = ready[0]
-        runs = self._unstarted[stage]
-        task_time, equal_tasks = runs.pop()
+        task_groups = self._unstarted[stage]
+        task_time, equal_tasks = task_groups.pop()
 
-        pool_cores = self._free if pool == _FREE else self._job_pools[pool]
+        pool_cores = self._free_cores if pool == _FREE else self._job_pools[pool]
         count = min(equal_tasks, len(pool_cores), max_tasks)
         cores = pool_cores[-count:]
         del pool_cores[-count:]
@@ -362,7 +364,7 @@ class Replay:
             self._hold_allowance[job] -= count
             self._hold_allowance[pool] += count
             self.moves += count
-            start += self._delay
+            start += self._move_delay
         end = start + task_time
         heappush(self._events, (end, stage, cores))
         if self._records_batches:
@@ -370,11 +372,11 @@ class Replay:
 
         # Put back the tasks that got no core. A stage or job with no task left leaves its queue.
         if equal_tasks > count:
-            runs.append((task_time, equal_tasks - count))
-        elif not runs:
+            task_groups.append((task_time, equal_tasks - count))
+        elif not task_groups:
             heappop(ready)
             if not ready:
-                del self._queue[bisect_left(self._queue, self._key[job])]
+                del self._job_queue[bisect_left(self._job_queue, self._queue_key[job])]
 
         if self._rule == "fair":
             self._add_to_priority(job, count)
@@ -384,8 +386,8 @@ class Replay:
 
     def _add_to_priority(self, job: int, change: int) -> None:
         """Change a job's priority value, and keep the queue sorted."""
-        old_key = self._key[job]
-        self._key[job] = new_key = old_key + change * self._job_count
-        if self._ready[job]:
-            del self._queue[bisect_left(self._queue, old_key)]
-            insort(self._queue, new_key)
+        old_key = self._queue_key[job]
+        self._queue_key[job] = new_key = old_key + change * self._job_count
+        if self._ready_stages[job]:
+            del self._job_queue[bisect_left(self._job_queue, old_key)]
+            insort(self._job_queue, new_key)

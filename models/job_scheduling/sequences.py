@@ -31,17 +31,17 @@ class Core(NamedTuple):
     """The state of a core."""
 
     free_at: int
-    job: int
-    """The job of its last task; `NO_JOB` if it is unused or there is no move delay."""
+    last_job: int
+    """`NO_JOB` if it is unused or there is no move delay."""
 
 
 class State(NamedTuple):
     """A partial schedule."""
 
     cores: tuple[Core, ...]
-    started: tuple[int, ...]
+    tasks_started: tuple[int, ...]
     """Per stage: the number of tasks dispatched."""
-    end: tuple[int, ...]
+    stage_end: tuple[int, ...]
     """Per stage: the last end of these tasks."""
 
 
@@ -51,23 +51,25 @@ class Sequencer:
     def __init__(self, instance: JobScheduling, executors: int) -> None:
         self._view = view = instance.view
         self._delay = ticks(instance.move_delay)
-        # `stage.runs` encodes the tasks as pairs (ticks per task, number of such tasks).
         self.task_times = [
-            [time for time, count in stage.runs for _ in range(count)] for stage in view.stages
+            [time for time, count in stage.task_groups for _ in range(count)]
+            for stage in view.stages
         ]
         """Per stage: the time of each task, in start order."""
 
         # Each executor has `instance.cores` cores. More cores than tasks would stay unused.
         cores = (Core(0, NO_JOB),) * min(executors * instance.cores, instance.tasks)
         zeros = (0,) * len(view.stages)
-        self.empty = State(cores, started=zeros, end=zeros)
+        self.empty = State(cores, tasks_started=zeros, stage_end=zeros)
 
     def may_start(self, state: State, stage: int) -> bool:
         """Return whether a stage has a task left to dispatch, and its parents have none."""
-        if state.started[stage] == len(self.task_times[stage]):
+        if state.tasks_started[stage] == len(self.task_times[stage]):
             return False
         parents = self._view.stages[stage].parents
-        return all(state.started[parent] == len(self.task_times[parent]) for parent in parents)
+        return all(
+            state.tasks_started[parent] == len(self.task_times[parent]) for parent in parents
+        )
 
     def _ready_time(self, stage_ends: Sequence[int], stage: int) -> int:
         """Return the stage's `wait` plus its parents' last end, or else plus its job's arrival."""
@@ -78,27 +80,29 @@ class Sequencer:
     def dispatch(self, state: State, stage: int, core: int) -> State:
         """Return the state after the next task of a stage is given to a core."""
         job = self._view.stages[stage].job
-        now = max(state.cores[core].free_at, self._ready_time(state.end, stage))
-        delay = 0 if state.cores[core].job in (NO_JOB, job) else self._delay
-        finish = now + delay + self.task_times[stage][state.started[stage]]
+        now = max(state.cores[core].free_at, self._ready_time(state.stage_end, stage))
+        delay = 0 if state.cores[core].last_job in (NO_JOB, job) else self._delay
+        finish = now + delay + self.task_times[stage][state.tasks_started[stage]]
 
         # No core counts as free before `now`, so that later steps are dispatched no earlier.
-        cores = [other if other.free_at >= now else Core(now, other.job) for other in state.cores]
+        cores = [
+            other if other.free_at >= now else Core(now, other.last_job) for other in state.cores
+        ]
         # Without a move delay the last job is irrelevant, and dropping it makes more states equal.
         cores[core] = Core(finish, job if self._delay else NO_JOB)
 
-        started = list(state.started)
+        started = list(state.tasks_started)
         started[stage] += 1
-        end = list(state.end)
+        end = list(state.stage_end)
         end[stage] = max(end[stage], finish)
         return State(tuple(cores), tuple(started), tuple(end))
 
     def choices(self, state: State) -> Iterator[tuple[int, int]]:
         """Yield the next steps (stage, core) that are worth trying."""
-        # Of the cores with the same last job, only the one that is free first is worth trying. It
-        # comes last in `latest_first`, and so is the one that the dictionary keeps.
+        # Of the cores with the same last job, only the one that is free first is worth trying.
         latest_first = sorted(range(len(state.cores)), key=state.cores.__getitem__)[::-1]
-        earliest_by_job = {state.cores[core].job: core for core in latest_first}
+        # The last entry of each job, its earliest core, is the one that the dictionary keeps.
+        earliest_by_job = {state.cores[core].last_job: core for core in latest_first}
         for stage in range(len(self.task_times)):
             if self.may_start(state, stage):
                 for core in earliest_by_job.values():
@@ -115,10 +119,10 @@ class Sequencer:
         now = min(state.cores).free_at
 
         # With unlimited cores, a stage would need only its longest remaining task.
-        stage_ends = list(state.end)
+        stage_ends = list(state.stage_end)
         remaining_work = [0] * len(view.names)  # Per job.
         for stage, node in enumerate(view.stages):
-            remaining_tasks = self.task_times[stage][state.started[stage] :]
+            remaining_tasks = self.task_times[stage][state.tasks_started[stage] :]
             if remaining_tasks:
                 start = max(now, self._ready_time(stage_ends, stage))
                 stage_ends[stage] = max(stage_ends[stage], start + max(remaining_tasks))
@@ -135,7 +139,7 @@ class Sequencer:
 
 
 @dataclass(frozen=True, slots=True)
-class Best:
+class BestSequence:
     """The best schedule that the search found."""
 
     total: int
@@ -146,7 +150,7 @@ class Best:
 
 def best_sequence(
     instance: JobScheduling, executors: int, is_over: Callable[[], object] = lambda: False
-) -> Best:
+) -> BestSequence:
     """Search all schedules, trying the step with the lowest bound first.
 
     The search ends early at `MAX_STATES`, or if `is_over()` once it has a schedule.
@@ -170,9 +174,9 @@ def best_sequence(
         for step in sequencer.choices(state):
             # The cores are interchangeable, so states that differ only in their order are equal.
             child = sequencer.dispatch(state, *step)
-            key = (*sorted(child.cores), child.started, child.end)
+            key = (*sorted(child.cores), child.tasks_started, child.stage_end)
             if key not in seen:
                 seen.add(key)
                 children.append((sequencer.lower_bound(child), (*steps, step), child))
         stack += sorted(children, reverse=True)
-    return Best(int(best_total), best_steps, is_optimal=not stack)
+    return BestSequence(int(best_total), best_steps, is_optimal=not stack)

@@ -1,8 +1,7 @@
 """The methods of job scheduling, each of which searches for the best of some dispatch rules.
 
 `Search` proposes candidate plans and *replays* (simulates) them. It keeps their sums of completion
-times in `totals`, and the `best` plan. Its `proof` is the certificate of a lower bound, and
-`checked` is what that proves, which may be that no plan meets the limit on the mean completion.
+times in `totals`.
 """
 
 from dataclasses import dataclass, replace
@@ -35,7 +34,7 @@ class BestOf:
         search = Search(instance, run, self.rules)
         slowdown = max(1.0, (run.elapsed() - wall_before) / max(process_time() - cpu_before, 0.01))
 
-        answer = Answer(plan=search.best, certificate=search.proof)
+        answer = Answer(plan=search.best_plan, certificate=search.certificate)
         run.report("opening", answer=answer)
 
         # A search needs time for at least one replay, which takes about as long as verification.
@@ -46,8 +45,8 @@ class BestOf:
     def solve(self, instance: JobScheduling, run: Run) -> Answer:
         """Return the best plan that meets the limit."""
         search = Search(instance, run, self.rules)
-        if search.checked.infeasible:
-            return Answer(infeasible=True, certificate=search.proof)
+        if search.proved.infeasible:
+            return Answer(infeasible=True, certificate=search.certificate)
 
         # The first plan is replayed even if the time is up.
         stopped_by: StopReason | None = None
@@ -61,15 +60,15 @@ class BestOf:
             search.replay(plan)
 
         # The search of all schedules may have strengthened the proof.
-        if search.checked.infeasible:
+        if search.proved.infeasible:
             return Answer(
-                infeasible=True, certificate=search.proof, notes=search.task_order_notes()
+                infeasible=True, certificate=search.certificate, notes=search.task_order_notes()
             )
 
         # A single rule is a baseline, whose plan is of interest even if it misses the limit.
         answer = replace(search.answer(), stopped_by=stopped_by)
         is_finished_baseline = len(self.rules) == 1 and not stopped_by
-        if search.meets_limit(search.best) or is_finished_baseline:
+        if search.meets_limit(search.best_plan) or is_finished_baseline:
             return answer
 
         note = (

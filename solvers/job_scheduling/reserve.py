@@ -22,8 +22,7 @@ _THRESHOLD_RATIO = 2
 
 def short_task_thresholds(instance: JobScheduling) -> list[int]:
     """Return task times, in ticks, that separate short tasks from long ones at the widest gaps."""
-    # A stage's `runs` are pairs of a task time and a number of tasks.
-    times = sorted({time for stage in instance.view.stages for time, _ in stage.runs})
+    times = sorted({time for stage in instance.view.stages for time, _ in stage.task_groups})
     ratio_to_next = {time: time / longer for time, longer in pairwise(times)}
 
     # The smallest ratio is the widest gap.

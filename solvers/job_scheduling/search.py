@@ -18,14 +18,18 @@ from itertools import permutations
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
-from planner.models.job_scheduling.certificate import certify, check_certificate, too_few
+from planner.models.job_scheduling.certificate import (
+    certify,
+    check_certificate,
+    max_insufficient_executors,
+)
 from planner.models.job_scheduling.instance import JobScheduling
 from planner.models.job_scheduling.plan import RULES, SPARK_RULES, DispatchPlan, Rule, Step
 from planner.models.job_scheduling.replay import Replay
 from planner.models.job_scheduling.sequences import FEW_TASKS, best_sequence
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import is_closed
-from planner.solvers.job_scheduling import EFFORT, MAX_ORDERED_JOBS
+from planner.solvers.job_scheduling import MAX_ORDERED_JOBS, MAX_SIMULATED_TASKS
 from planner.solvers.job_scheduling.reserve import short_task_thresholds, tune_reserve
 
 # Tuning values.
@@ -59,39 +63,43 @@ class Search:
 
         self._is_sizing = instance.objective == "executors"
         if self._is_sizing:
-            provably_too_few = too_few(instance, instance.executors)
+            provably_too_few = max_insufficient_executors(instance, instance.executors)
             self._min_executors = provably_too_few + 1
             certified_executors = max(provably_too_few, 1)
         else:
             self._min_executors = instance.executors
             certified_executors = instance.executors
-        self.proof = certify(instance, certified_executors)
+        self.certificate = certify(instance, certified_executors)
         """The certificate: a lower bound on the mean completion time, on some executors."""
-        self.checked = check_certificate(instance, self.proof)
-        """What `proof` implies: a bound on the objective, or that the limit cannot be met."""
+        self.proved = check_certificate(instance, self.certificate)
+        """What `certificate` implies: a bound on the objective, or that the limit cannot be met."""
 
         self.totals: dict[DispatchPlan, int] = {}
         """The total of each plan that has been replayed."""
-        self.best = self._rule_plans(instance.executors)[0]
+        self.best_plan = self._rule_plans(instance.executors)[0]
         """The best plan; before the first replay, the most promising one."""
         self._notes: list[str] = []
 
     def replay(self, plan: DispatchPlan) -> None:
         """Simulate a plan, and keep it if it is the best so far."""
         self.totals[plan] = Replay(self._instance, plan).total
-        has_rival = self.best in self.totals and self.best != plan
-        if has_rival and self._rank(self.best) <= self._rank(plan):
+        has_rival = self.best_plan in self.totals and self.best_plan != plan
+        if has_rival and not self._is_better(plan, self.best_plan):
             return
 
-        self.best = plan
+        self.best_plan = plan
         if self.meets_limit(plan):
-            bound = self.checked.bounds[self._instance.objective]
+            bound = self.proved.bounds[self._instance.objective]
             self._run.report("replay", answer=self.answer(), bound=bound)
 
-    def _rank(self, plan: DispatchPlan) -> tuple[float, int, int]:
-        """Return a plan's sort key. Plans that miss the limit come after all that meet it."""
-        executors = plan.executors if self.meets_limit(plan) else float("inf")
-        return executors, self.totals[plan], _PREFERRED_RULES.index(plan.rule)
+    def _is_better(self, plan: DispatchPlan, rival: DispatchPlan) -> bool:
+        if self.meets_limit(plan) != self.meets_limit(rival):
+            return self.meets_limit(plan)
+        if self.meets_limit(plan) and plan.executors != rival.executors:
+            return plan.executors < rival.executors
+        if self.totals[plan] != self.totals[rival]:
+            return self.totals[plan] < self.totals[rival]
+        return _PREFERRED_RULES.index(plan.rule) < _PREFERRED_RULES.index(rival.rule)
 
     def meets_limit(self, plan: DispatchPlan) -> bool:
         """Return whether a replayed plan meets the limit on the mean completion time, if any."""
@@ -99,43 +107,44 @@ class Search:
 
     def _best_objective(self) -> float:
         if self._is_sizing:
-            return self.best.executors
-        return self._view.mean(self.totals[self.best])
+            return self.best_plan.executors
+        return self._view.mean(self.totals[self.best_plan])
 
     def answer(self) -> Answer:
         """Return the best plan, with a note that compares the rules on as many executors."""
-        notes = [self._comparison_of_rules(self.best.executors), *self._notes]
-        if (self.best.order or self.best.sequence) and self._has_later_arrivals:
+        notes = [self._comparison_of_rules(self.best_plan.executors), *self._notes]
+        if (self.best_plan.order or self.best_plan.sequence) and self._has_later_arrivals:
             notes.append("The order is chosen in hindsight; the rules do not know future arrivals.")
         notes += self.task_order_notes()
         return Answer(
-            plan=self.best,
+            plan=self.best_plan,
             objective=self._best_objective(),
-            certificate=self.proof,
+            certificate=self.certificate,
             notes=tuple(notes),
         )
 
     def _comparison_of_rules(self, executors: int) -> str:
         """Return a sentence with the best mean of each rule that was tried on these executors."""
-        results = [
-            (total, plan.rule) for plan, total in self.totals.items() if plan.executors == executors
-        ]
-        mean_by_rule = {}
-        for total, rule in sorted(results, reverse=True):  # Better settings overwrite worse ones.
-            mean_by_rule[rule] = self._view.mean(total)
+        totals_of: dict[Rule, list[int]] = {}
+        for plan, total in self.totals.items():
+            if plan.executors == executors:
+                totals_of.setdefault(plan.rule, []).append(total)
 
-        means = [f"`{rule}` {readable(mean, DURATION)}" for rule, mean in mean_by_rule.items()]
+        worst_first = sorted(totals_of, key=lambda rule: (max(totals_of[rule]), rule), reverse=True)
+        means = []
+        for rule in worst_first:
+            best_mean = self._view.mean(min(totals_of[rule]))
+            means.append(f"`{rule}` {readable(best_mean, DURATION)}")
         return f"Mean completion on {counted(executors, 'executor')}: {', '.join(means)}."
 
     def task_order_notes(self) -> tuple[str, ...]:
         """Return the caveat that the search of all schedules keeps each stage's order of tasks."""
-        # A stage has one run for each stretch of tasks with equal times.
-        has_unequal_tasks = any(len(stage.runs) > 1 for stage in self._view.stages)
+        has_unequal_tasks = any(len(stage.task_groups) > 1 for stage in self._view.stages)
         if self._instance.tasks > FEW_TASKS or not has_unequal_tasks:
             return ()
 
         # A proof without an optimum from that search is valid for every order of the tasks.
-        is_closed_for_every_order = self.proof.optimum is None and self._is_closed()
+        is_closed_for_every_order = self.certificate.optimum is None and self._is_closed()
         if is_closed_for_every_order:
             return ()
         return (
@@ -146,11 +155,11 @@ class Search:
     def candidates(self) -> Iterator[DispatchPlan]:
         """Yield the plans of the four steps; a plan may come more than once."""
         # Step 1: bisect the number of executors.
-        most_failing = yield from self._bisection_plans()
+        largest_failing = yield from self._bisection_plans()
 
         # Step 2: fewer executors can end sooner (Graham 1969), so bisection may miss the fewest.
-        yield from self._descending_plans(most_failing)
-        yield from self._rule_plans(self.best.executors)
+        yield from self._descending_plans(largest_failing)
+        yield from self._rule_plans(self.best_plan.executors)
 
         # Step 3: reserved cores serve short jobs that arrive while long tasks are running.
         if self._tries_tuned_rules and self._has_later_arrivals:
@@ -212,23 +221,22 @@ class Search:
         if has_time_limit:  # The clock ends the search instead.
             return float("inf")
 
-        # `EFFORT` is the number of simulated tasks that one step may spend.
         effort_per_replay = self._instance.tasks + _TASKS_PER_STAGE * len(self._view.stages)
-        return len(self.totals) + EFFORT / effort_per_replay
+        return len(self.totals) + MAX_SIMULATED_TASKS / effort_per_replay
 
     def _is_closed(self) -> bool:
         """Return whether the limit is proved unreachable, or the best plan is within the gap."""
-        if self.checked.infeasible:
+        if self.proved.infeasible:
             return True
-        if not self.meets_limit(self.best):
+        if not self.meets_limit(self.best_plan):
             return False
-        bound = self.checked.bounds[self._instance.objective]
+        bound = self.proved.bounds[self._instance.objective]
         return is_closed(self._best_objective(), bound, self._run.budget.gap)
 
     def _max_useful_executors(self) -> int:
         """Return the most executors on which a plan could be better than the best."""
-        if self._is_sizing and self.meets_limit(self.best):
-            return self.best.executors - 1
+        if self._is_sizing and self.meets_limit(self.best_plan):
+            return self.best_plan.executors - 1
         return self._instance.executors
 
     def _reserve_plans(self) -> Iterator[DispatchPlan]:
@@ -265,18 +273,18 @@ class Search:
         while executors >= self._min_executors:
             if self._is_closed() or self._run.stopping():
                 return
-            best = best_sequence(self._instance, executors, self._run.stopping)
-            meets_limit = best.total <= view.allowed
+            schedule = best_sequence(self._instance, executors, self._run.stopping)
+            meets_limit = schedule.total <= view.allowed
 
             # When sizing, an optimum gives a bound only if it shows that the executors are too few.
             gives_bound = not self._is_sizing or not meets_limit
-            if best.is_optimal and gives_bound:
-                optimum = {"optimum": view.mean(best.total)}
-                self.proof = certify(self._instance, executors).model_copy(update=optimum)
-                self.checked = check_certificate(self._instance, self.proof)
+            if schedule.is_optimal and gives_bound:
+                optimum = {"optimum": view.mean(schedule.total)}
+                self.certificate = certify(self._instance, executors).model_copy(update=optimum)
+                self.proved = check_certificate(self._instance, self.certificate)
 
             steps = []
-            for number, core in best.steps:
+            for number, core in schedule.steps:
                 stage = view.stages[number]
                 steps.append(Step(job=view.names[stage.job], stage=stage.name, core=core))
             yield DispatchPlan(executors=executors, rule="sequence", sequence=tuple(steps))

@@ -11,7 +11,7 @@ from repeats import ALL, repeated
 
 import planner as pl
 from planner.models.job_scheduling import check_certificate, evaluate, explain
-from planner.models.job_scheduling.certificate import certify, makespan, totals
+from planner.models.job_scheduling.certificate import certify, min_last_end, totals
 from planner.models.job_scheduling.instance import SECOND
 from planner.models.job_scheduling.plan import RULES, DispatchPlan
 from planner.models.job_scheduling.replay import Replay
@@ -162,7 +162,7 @@ def test_no_schedule_beats_the_bounds():
         total, last = best_of_all(instance)
         own, shared, joint = totals(instance.view, instance.executors)
         assert max(own, shared) <= joint <= total * SECOND
-        assert makespan(instance.view, instance.executors) <= last * SECOND
+        assert min_last_end(instance.view, instance.executors) <= last * SECOND
 
 
 def best_in_start_order(instance):
