@@ -3,8 +3,7 @@
 An *event* is a robot's step from one leg of its path to the next, and its *head* is a tick before
 which it cannot happen. A *stay* lasts from the event at which a robot enters a shared place to the
 event at which it leaves. An *exclusive* place holds one robot, and a *lane* is left in the order of
-entry. The *cost* of some robots (`view.cost`) is the sum of their arrivals if `view.is_mean`, and
-otherwise the last. `view.combine` joins the costs of disjoint sets of robots in the same way.
+entry. The *cost* of some robots is the sum of their arrivals or the last, by the objective.
 
 The bound is the largest of three:
 
@@ -16,7 +15,6 @@ Verification searches nothing. It replays the stored branchings, each of which c
 """
 
 import heapq
-import math
 from collections.abc import Collection, Iterator, Sequence
 from itertools import permutations
 from typing import Literal, NamedTuple
@@ -29,7 +27,7 @@ from planner.models.base.record import Index, Name, Record
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import lower
 from planner.models.passing_order.instance import PassingOrder
-from planner.models.passing_order.plan import BlockedError, earliest, waits_for
+from planner.models.passing_order.plan import BlockedError, earliest_ticks, waits_for
 from planner.models.passing_order.view import Arc, Stay, View
 
 REASONS = {
@@ -64,7 +62,7 @@ class CasesCertificate(Certificate):
 CERTIFICATES = (CasesCertificate,)
 
 
-class Case(NamedTuple):
+class TreeNode(NamedTuple):
     """A node of a group's branch-and-bound tree: some orders are decided, and the others open."""
 
     times: dict[int, int]
@@ -73,17 +71,17 @@ class Case(NamedTuple):
     """The arcs (earlier event, later event, minimum gap) of the decisions, by earlier event."""
 
     @classmethod
-    def root(cls, view: View, heads: list[int], robots: Sequence[int]) -> "Case":
-        """Return the case in which nothing is decided."""
-        return cls({event: heads[event] for robot in robots for event in view.events[robot]}, {})
+    def root(cls, view: View, heads: list[int], robots: Sequence[int]) -> "TreeNode":
+        """Return the node in which nothing is decided."""
+        return cls({event: heads[event] for robot in robots for event in view.events_of[robot]}, {})
 
-    def split(self, view: View, stays: Sequence[int]) -> Iterator["Case"]:
+    def split(self, view: View, stays: Sequence[int]) -> Iterator["TreeNode"]:
         """Yield the children that do not deadlock.
 
         `stays` are the indices of k + 1 stays in a place for k robots, so one must follow another.
         """
         for u, v in permutations(stays, 2):
-            child = Case(self.times.copy(), self.arcs.copy())
+            child = TreeNode(self.times.copy(), self.arcs.copy())
             if child._put_before(view, u, v):
                 yield child
 
@@ -91,24 +89,24 @@ class Case(NamedTuple):
         """Decide that stay u comes before stay v; return false if that deadlocks."""
         # The two robots must keep this order along the whole stretch of places that they share.
         for ahead, behind in view.stretch(u, v):
-            arcs = view.arcs(ahead, behind)  # `None` if this order is impossible.
-            if arcs is None or not all(self._add(view, arc) for arc in arcs):
+            arcs = view.ordering_arcs(ahead, behind)  # `None` if this order is impossible.
+            if arcs is None or not all(self._add_arc(view, arc) for arc in arcs):
                 return False
         return True
 
-    def _add(self, view: View, arc: Arc) -> bool:
+    def _add_arc(self, view: View, arc: Arc) -> bool:
         """Add an arc and propagate its delay; return false if that delays the arc's own origin."""
         times, arcs = self.times, self.arcs
-        unhindered = view.unhindered  # The tick of each event if nobody waits.
+        unhindered = view.unhindered
         origin, _, _ = arc
         arcs[origin] = (*arcs.get(origin, ()), arc)
 
         queue = [arc]
         for earlier, later, gap in queue:
             # Delay the rest of the robot's path, up to the first event that is late enough.
-            # `view.events[robot]` is the range of a robot's events, in the order of its path.
+            # `view.events_of[robot]` is the range of a robot's events, in the order of its path.
             delay = times[earlier] + gap - unhindered[later]
-            for event in range(later, view.events[view.robot_of[later]].stop):
+            for event in range(later, view.events_of[view.robot_of[later]].stop):
                 if unhindered[event] + delay <= times[event]:
                     break
                 if event == origin:
@@ -119,7 +117,7 @@ class Case(NamedTuple):
         return True
 
 
-def free_travel(view: View) -> list[int]:
+def event_heads(view: View) -> list[int]:
     """Return the head of each event. Raises `BlockedError` if every plan deadlocks.
 
     Only the orders that all plans share count: a robot that starts inside a place comes first
@@ -134,7 +132,7 @@ def free_travel(view: View) -> list[int]:
             if u != v and pair not in forced:
                 forced.update(view.stretch(*pair))
     # Turn the pairs into arcs, and take the longest path to each event.
-    return earliest(view, waits_for(view, sorted(forced)))
+    return earliest_ticks(view, waits_for(view, sorted(forced)))
 
 
 class Passage(NamedTuple):
@@ -171,11 +169,11 @@ def _single_machine(view: View, passages: list[Passage]) -> int:
             remaining -= served
 
         if remaining:
-            priority = remaining if view.is_mean else -tail
+            priority = remaining if view.sums_arrivals else -tail
             heapq.heappush(waiting, (priority, remaining, tail))
         else:
             arrivals.append(clock + tail)
-    return view.combine(arrivals)
+    return view.combine_costs(arrivals)
 
 
 def last_stays(view: View, place: str) -> dict[int, Stay]:
@@ -186,12 +184,15 @@ def last_stays(view: View, place: str) -> dict[int, Stay]:
 def queue_cost(view: View, heads: list[int], place: str, stays: Collection[Stay]) -> int:
     """Return a lower bound on the cost of the robots of `stays` in an exclusive place or a lane."""
     # Robots pass each end of a lane at least `headway` ticks apart, so an end is a single machine.
-    # `view.remaining` gives the ticks from an event to the robot's arrival, if it never waits.
     if place in view.lanes:
         costs = []
         for events in ([stay.enter for stay in stays], [stay.leave for stay in stays]):
             passages = [
-                Passage(heads[event], hold=view.headway, tail=view.remaining(event) - view.headway)
+                Passage(
+                    heads[event],
+                    hold=view.headway,
+                    tail=view.ticks_to_arrival(event) - view.headway,
+                )
                 for event in events
             ]
             costs.append(_single_machine(view, passages))
@@ -202,7 +203,7 @@ def queue_cost(view: View, heads: list[int], place: str, stays: Collection[Stay]
         Passage(
             head=heads[stay.enter],
             hold=view.unhindered[stay.leave] - view.unhindered[stay.enter] + view.clearance,
-            tail=view.remaining(stay.leave) - view.clearance,
+            tail=view.ticks_to_arrival(stay.leave) - view.clearance,
         )
         for stay in stays
     ]
@@ -217,7 +218,7 @@ def place_bound(view: View, heads: list[int]) -> int:
         stays = last_stays(view, place)
         # A sum needs the robots that avoid this place. For a maximum, `bound` covers them already.
         other_robots = 0
-        if view.is_mean:
+        if view.sums_arrivals:
             other_robots = cost_without_queues - view.cost(heads, stays.keys())
         bound = max(bound, other_robots + queue_cost(view, heads, place, stays.values()))
     return bound
@@ -231,14 +232,14 @@ def bottleneck_bound(view: View, heads: list[int], places: Sequence[str]) -> int
         stays = [stay for stay in last_stays(view, place).values() if stay.robot in uncounted]
         costs.append(queue_cost(view, heads, place, stays))
         uncounted.difference_update(stay.robot for stay in stays)
-    return view.combine([*costs, view.cost(heads, uncounted)])
+    return view.combine_costs([*costs, view.cost(heads, uncounted)])
 
 
 def check_certificate(instance: PassingOrder, certificate: CasesCertificate) -> CheckedBound:
     """Return the bound in seconds, or that every order deadlocks; computed in integer ticks."""
     view = instance.view
     try:
-        heads = free_travel(view)
+        heads = event_heads(view)
     except BlockedError as error:
         return _infeasible(str(error))
 
@@ -262,7 +263,7 @@ def check_certificate(instance: PassingOrder, certificate: CasesCertificate) -> 
         group_costs.append(min(view.cost(leaf.times, robots) for leaf in leaves))
 
     cost = max(
-        view.combine([*group_costs, view.cost(heads, ungrouped)]),
+        view.combine_costs([*group_costs, view.cost(heads, ungrouped)]),
         place_bound(view, heads),
         bottleneck_bound(view, heads, certificate.bottlenecks),
     )
@@ -274,29 +275,31 @@ def check_certificate(instance: PassingOrder, certificate: CasesCertificate) -> 
     return CheckedBound(bounds={instance.objective: lower(value)}, violations=mismatches)
 
 
-def _leaves(view: View, heads: list[int], group: Group) -> list[Case] | None:
+def _leaves(view: View, heads: list[int], group: Group) -> list[TreeNode] | None:
     """Replay a group's tree and return its leaves; `None` if a split might leave out a plan."""
-    place_of = {
-        stay: view.stays[stay].place for robot in group.robots for stay in view.stays_of[robot]
-    }
-    leaves = {0: Case.root(view, heads, group.robots)}
+    group_stays = {stay for robot in group.robots for stay in view.stays_of[robot]}
+    leaves = {0: TreeNode.root(view, heads, group.robots)}
     node_count = 1
     for split in group.splits:
-        # A split names a leaf, then k + 1 distinct stays of the group in a place of capacity k.
-        # A stay from outside the group gets the place "", whose infinite capacity fails the test.
-        stays = split[1:]
-        places = {place_of.get(stay, "") for stay in stays}
-        if len(places) != 1 or split[0] not in leaves:
+        if not split:
             return None
-        capacity = view.capacity.get(places.pop(), math.inf)
-        if not len(stays) == len(set(stays)) == capacity + 1:
+        node, *stays = split
+        if node not in leaves or not group_stays.issuperset(stays) or not _overfill(view, stays):
             return None
 
-        parent = leaves.pop(split[0])
+        parent = leaves.pop(node)
         for child in parent.split(view, stays):
             leaves[node_count] = child
             node_count += 1
     return list(leaves.values())
+
+
+def _overfill(view: View, stays: Sequence[int]) -> bool:
+    """Return whether these are k + 1 distinct stays in one place of capacity k."""
+    places = {view.stays[stay].place for stay in stays}
+    if len(places) != 1:
+        return False
+    return len(stays) == len(set(stays)) == view.capacity[places.pop()] + 1
 
 
 def always_locks(where: str) -> Reason:

@@ -1,7 +1,7 @@
 """The arrival and waiting times that passing orders give, from the instance and plan alone.
 
-Each robot's path is a sequence of *events*, of which the last is its arrival. `earliest` computes
-their times in integer ticks, and `view.unhindered` has these times for a robot that never waits.
+Each robot's path is a sequence of *events*, of which the last is its arrival. Their times are
+integer ticks, and `view.unhindered` has those for a robot that never waits.
 """
 
 from planner.models.base.evaluation import Evaluation, Metric, Objective
@@ -9,7 +9,7 @@ from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
 from planner.models.passing_order.collisions import collision_warnings, swaps
 from planner.models.passing_order.instance import PassingOrder
-from planner.models.passing_order.plan import BlockedError, OrdersPlan, earliest, waits_of
+from planner.models.passing_order.plan import BlockedError, OrdersPlan, earliest_ticks, waits_of
 
 VIOLATIONS = {
     "deadlock": (
@@ -43,7 +43,7 @@ def evaluate(instance: PassingOrder, plan: OrdersPlan) -> Evaluation:
     """Return objective and metrics in seconds, with every visit as early as the orders allow."""
     view = instance.view
     try:
-        times = earliest(view, waits_of(view, plan))
+        times = earliest_ticks(view, waits_of(view, plan))
     except BlockedError as error:
         unknown = Objective(name=instance.objective, value=None, unit="s")
         return Evaluation(objectives=(unknown,), metrics={}, violations=(error.violation,))
@@ -56,7 +56,7 @@ def evaluate(instance: PassingOrder, plan: OrdersPlan) -> Evaluation:
             f"Entries of the orders that are on no path count as already passed: {surplus_entries}."
         )
 
-    arrival_events = [events[-1] for events in view.events]
+    arrival_events = [events[-1] for events in view.events_of]
     arrivals = [times[event] for event in arrival_events]
     waits = [times[event] - view.unhindered[event] for event in arrival_events]
     swapped = swaps(view, times)

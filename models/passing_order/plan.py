@@ -8,8 +8,8 @@ The `View` numbers robots, events and stays. `view.stays[u]` has the `robot`, th
 events `enter` and `leave` of stay u, and `view.stays_in[place]` lists the stays in a place.
 
 `waits_of` turns the orders into arcs (earlier event, later event, minimum gap) between robots.
-`earliest` adds the arcs along each path and computes longest paths. A cycle of positive length is a
-deadlock.
+`earliest_ticks` adds the arcs along each path and computes longest paths. A cycle of positive
+length is a deadlock.
 """
 
 from collections import defaultdict
@@ -78,7 +78,8 @@ def _successions(
 ) -> Iterable[tuple[int, int]]:
     """Return the pairs (u, v) of stays in one place such that v waits until u has left.
 
-    The (i + capacity)-th stay to enter waits for the i-th to leave.
+    The (i + capacity)-th stay to enter waits for the i-th to leave. If a, b, c enter a hall for two
+    and b leaves first, c waits for b.
     """
     pairs = zip(leaving, entering[capacity:], strict=False)
     if capacity == 1:
@@ -98,7 +99,7 @@ def waits_for(view: View, pairs: Iterable[tuple[int, int]]) -> Waits:
     """Return the arcs that put each first stay before the second. Raises `BlockedError`."""
     waits = []
     for u, v in pairs:
-        arcs = view.arcs(u, v)
+        arcs = view.ordering_arcs(u, v)
         if arcs is None:  # No timing puts u before v.
             raise _impossible_order(view, u, v)
         waits += [(arc, view.stays[u].place) for arc in arcs]
@@ -131,14 +132,14 @@ def _named_stays(view: View, place: str, names: Sequence[str]) -> list[int]:
     return backwards[::-1]
 
 
-def earliest(view: View, waits: Waits) -> list[int]:
+def earliest_ticks(view: View, waits: Waits) -> list[int]:
     """Return the tick of every event, in linear time. Raises `BlockedError` (`deadlock`)."""
-    unhindered = view.unhindered  # The tick of each event if nobody waits.
+    unhindered = view.unhindered
 
-    # `view.events[robot]` is a range of consecutive events. Each leg takes at least its own time.
+    # A robot's events have consecutive numbers. Each leg takes at least its own time.
     arcs = [
         (event, event + 1, unhindered[event + 1] - unhindered[event])
-        for events in view.events
+        for events in view.events_of
         for event in events[:-1]
     ]
     arcs += [arc for arc, _ in waits]

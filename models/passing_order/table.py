@@ -1,7 +1,7 @@
 """Passing orders as a table and a timeline, and the places at which robots wait.
 
-An *event* is a robot's step from one leg of its path to the next, and `earliest` gives the time of
-each event in integer ticks. A *stay* is a robot's time in a shared place, between two events.
+An *event* is a robot's step from one leg of its path to the next. Times are integer ticks.
+A *stay* is a robot's time in a shared place, between two events.
 
 `waits_of` turns a plan into constraints ((earlier, later, gap), place). Each says that, because of
 that place, the event `later` comes at least `gap` ticks after the event `earlier`.
@@ -18,7 +18,7 @@ from planner.models.base.readable import readable
 from planner.models.base.table import Column, Table, pick
 from planner.models.base.timeline import Timeline
 from planner.models.passing_order.instance import PassingOrder
-from planner.models.passing_order.plan import OrdersPlan, earliest, waits_of
+from planner.models.passing_order.plan import OrdersPlan, earliest_ticks, waits_of
 
 _STATES = ("moves", "waits")
 
@@ -36,7 +36,7 @@ class _Bar(NamedTuple):
 def table(instance: PassingOrder, plan: OrdersPlan) -> Table:
     """Return one row per stay in a shared place, place by place in the order of entry."""
     view = instance.view
-    times = earliest(view, waits_of(view, plan))
+    times = earliest_ticks(view, waits_of(view, plan))
     stays = sorted(view.stays, key=lambda stay: (stay.place, times[stay.enter], times[stay.leave]))
 
     # A robot that ends inside a place never leaves it.
@@ -53,7 +53,7 @@ def table(instance: PassingOrder, plan: OrdersPlan) -> Table:
 def timeline(instance: PassingOrder, plan: OrdersPlan) -> Timeline:
     """Return a Gantt chart in seconds, with a row (`lane`) of moves and waits for each robot."""
     view = instance.view
-    times = earliest(view, waits_of(view, plan))
+    times = earliest_ticks(view, waits_of(view, plan))
 
     # `view.visits` lists the legs robot by robot, each with the event that begins it.
     bars = []
@@ -76,14 +76,13 @@ def timeline(instance: PassingOrder, plan: OrdersPlan) -> Timeline:
         if leg == len(robot.path) - 1 and ready < times[event + 1]:
             bars.append(_Bar(index, "waits", ready, times[event + 1], label="waits"))
 
-    # `view.tick` is the length of a tick in microseconds.
     return Timeline(
         lanes=view.names,
         groups=_STATES,
         lane=np.array([bar.robot for bar in bars]),
         group=np.array([_STATES.index(bar.state) for bar in bars]),
-        start=np.array([bar.start for bar in bars]) * view.tick / 1e6,
-        end=np.array([bar.end for bar in bars]) * view.tick / 1e6,
+        start=np.array([bar.start for bar in bars]) * view.us_per_tick / 1e6,
+        end=np.array([bar.end for bar in bars]) * view.us_per_tick / 1e6,
         lane_kind="robot",
         group_kind="state",
         labels=[bar.label for bar in bars],
@@ -94,7 +93,7 @@ def waited_for(instance: PassingOrder, plan: OrdersPlan) -> list[tuple[str, floa
     """Return the seconds that robots wait for each place, the most first; they sum to all waits."""
     view = instance.view
     waits = waits_of(view, plan)
-    times = earliest(view, waits)
+    times = earliest_ticks(view, waits)
 
     # The wait at an event is charged to one place whose constraint is binding there.
     binding_place = {}
@@ -107,7 +106,7 @@ def waited_for(instance: PassingOrder, plan: OrdersPlan) -> list[tuple[str, floa
     waited: Counter[str] = Counter()
     for event, place in binding_place.items():
         previous_delay = 0
-        first_event_of_robot = view.events[view.robot_of[event]].start  # Of a range of events.
+        first_event_of_robot = view.events_of[view.robot_of[event]].start  # Of a range of events.
         if event > first_event_of_robot:
             previous_delay = times[event - 1] - view.unhindered[event - 1]
         waited[place] += times[event] - view.unhindered[event] - previous_delay

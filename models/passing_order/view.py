@@ -6,8 +6,11 @@ occupies some places. A shared place is one of three kinds: an *exclusive* place
 
 The graph's nodes are *events*: a robot begins or ends a leg of its path. A *stay* is the time from
 the event at which a robot enters a place to the event at which it leaves. Deciding that stay u
-comes before stay v adds arcs between their events (`View.arcs`). The earliest time of each event is
-then a longest path, and a cycle of positive length is a deadlock.
+comes before stay v adds arcs between their events (`ordering_arcs`). The earliest time of each
+event is then a longest path, and a cycle of positive length is a deadlock.
+
+For example, a robot that spends 2 ticks in `door` and then 3 in `aisle` has the events 0, 1 and 2,
+at the ticks 0, 2 and 5 if it never waits. Its stay in `aisle` lasts from event 1 to event 2.
 
 All times are integers. Their unit, the *tick*, is the greatest common divisor of the given times.
 """
@@ -46,8 +49,10 @@ def microseconds(seconds: float) -> int:
 
 def _shared_places(stays: Sequence[Stay]) -> set[str]:
     """Return the places that at least two different robots use."""
-    one_visitor = {stay.place: stay.robot for stay in stays}
-    return {stay.place for stay in stays if stay.robot != one_visitor[stay.place]}
+    visitors = defaultdict(set)
+    for stay in stays:
+        visitors[stay.place].add(stay.robot)
+    return {place for place, robots in visitors.items() if len(robots) > 1}
 
 
 class View:
@@ -57,11 +62,11 @@ class View:
         robots = fields.robots
         self.fields = fields
         self.names = [robot.name for robot in robots]
-        self.is_mean = fields.objective == "mean_arrival"
+        self.sums_arrivals = fields.objective == "mean_arrival"
 
         durations = {visit.time for robot in robots for visit in robot.path}
         durations |= {fields.clearance, fields.headway, *(robot.start for robot in robots)}
-        self.tick = math.gcd(*map(microseconds, durations)) or 1
+        self.us_per_tick = math.gcd(*map(microseconds, durations)) or 1
         """Microseconds per tick."""
         self.clearance = self.ticks(fields.clearance)
         """Minimum ticks between one robot leaving a place and the next entering."""
@@ -74,7 +79,7 @@ class View:
         """The tick of each event if its robot never waits."""
         self.robot_of: list[int] = []
         """The robot of each event."""
-        self.events: list[range] = []
+        self.events_of: list[range] = []
         """The events of each robot; the last is its arrival."""
         self.visits: list[tuple[int, int, int]] = []
         """For each leg of each path: the robot, the leg's index, and the event that begins it."""
@@ -126,7 +131,7 @@ class View:
 
     def ticks(self, seconds: float) -> int:
         """Return a time of the instance in ticks."""
-        return microseconds(seconds) // self.tick
+        return microseconds(seconds) // self.us_per_tick
 
     def _add_path(self, index: int, robot: Robot) -> list[Stay]:
         """Add the events of the robot `index`, and return its stays."""
@@ -148,7 +153,7 @@ class View:
             clock += self.ticks(visit.time)
             unhindered.append(clock)
 
-        self.events.append(range(first_event, len(unhindered)))
+        self.events_of.append(range(first_event, len(unhindered)))
         self.robot_of += [index] * (len(unhindered) - first_event)
         return _stays_along(index, robot, begin_events, steps_aside=steps_aside)
 
@@ -160,7 +165,7 @@ class View:
                 stays_in[self.stays[stay].place].append(stay)
         return {place: stays for place, stays in stays_in.items() if len(stays) > 1}
 
-    def arcs(self, u: int, v: int) -> tuple[Arc, ...] | None:
+    def ordering_arcs(self, u: int, v: int) -> tuple[Arc, ...] | None:
         """Return the arcs that put stay u before stay v, or `None` if that is impossible."""
         ahead, behind = self.stays[u], self.stays[v]
         if ahead.ends_inside or behind.starts_inside:
@@ -250,28 +255,28 @@ class View:
         is_swap = first_overlap == 0 and second_overlap == 0
         return not (is_swap and self.allows_swaps)
 
-    def remaining(self, event: int) -> int:
+    def ticks_to_arrival(self, event: int) -> int:
         """Return the ticks from an event to the arrival of its robot, if it never waits."""
-        arrival = self.events[self.robot_of[event]][-1]
+        arrival = self.events_of[self.robot_of[event]][-1]
         return self.unhindered[arrival] - self.unhindered[event]
 
-    def combine(self, costs: Iterable[int]) -> int:
+    def combine_costs(self, costs: Iterable[int]) -> int:
         """Return the cost of several robots, or groups of them: the sum or the largest."""
-        return sum(costs) if self.is_mean else max(costs, default=0)
+        return sum(costs) if self.sums_arrivals else max(costs, default=0)
 
     def cost(self, times: Times, robots: Iterable[int] | None = None) -> int:
         """Return the sum or the last of the arrivals in ticks, by default of all robots."""
         chosen = range(len(self.names)) if robots is None else robots
-        return self.combine(times[self.events[robot][-1]] for robot in chosen)
+        return self.combine_costs(times[self.events_of[robot][-1]] for robot in chosen)
 
     def objective(self, cost: float) -> float:
         """Return the mean or last arrival in seconds, from the cost of the whole fleet."""
-        arrivals = len(self.names) if self.is_mean else 1
-        return cost * self.tick / (10**6 * arrivals)
+        arrivals = len(self.names) if self.sums_arrivals else 1
+        return cost * self.us_per_tick / (10**6 * arrivals)
 
     def seconds(self, ticks: float) -> float:
         """Return ticks in seconds."""
-        return ticks * self.tick / 10**6
+        return ticks * self.us_per_tick / 10**6
 
 
 def _stays_along(

@@ -6,8 +6,8 @@ another order, and keeps the result unless it is worse.
 
 An *event* is a robot's step from one leg of its path to the next. `times[event]` is its tick, and
 its *head* is a lower bound on that. A *stay* lasts from the event at which a robot enters a shared
-place to the event at which it leaves. `view.arcs(u, v)` has the constraints (earlier event, later
-event, minimum gap) that put stay u before stay v, or is `None` if that order is impossible.
+place to the event at which it leaves. Its `ordering_arcs` with another stay are constraints
+(earlier event, later event, minimum gap), or `None` if that order is impossible.
 """
 
 import math
@@ -26,7 +26,7 @@ SHUFFLE_PROBABILITY = 0.2
 """How often these robots are rebooked in a new random order. A tuning value."""
 
 
-def stay_key(view: View, times: Times, index: int) -> StayKey:
+def entry_order_key(view: View, times: Times, index: int) -> StayKey:
     """Return the sort key of a stay at these times."""
     # A robot that ends inside the place never leaves it. One that starts inside wins a tie.
     stay = view.stays[index]
@@ -36,7 +36,7 @@ def stay_key(view: View, times: Times, index: int) -> StayKey:
 
 def is_before(view: View, times: Times, u: int, v: int) -> bool:
     """Return whether stay u comes before stay v at these times, with the required gap."""
-    arcs = view.arcs(u, v)
+    arcs = view.ordering_arcs(u, v)
     if arcs is None:
         return False
     return all(times[earlier] + gap <= times[later] for earlier, later, gap in arcs)
@@ -45,7 +45,7 @@ def is_before(view: View, times: Times, u: int, v: int) -> bool:
 def conflicts_in(view: View, times: Times, place: str, stays: Iterable[int]) -> Iterable[list[int]]:
     """Yield the conflicts in a place for k robots: k + 1 of `stays` that overlap in time."""
     inside: list[int] = []
-    for *_, entering in sorted([stay_key(view, times, stay) for stay in stays]):
+    for *_, entering in sorted([entry_order_key(view, times, stay) for stay in stays]):
         inside = [stay for stay in inside if not is_before(view, times, stay, entering)]
         inside.append(entering)
         if len(inside) > view.capacity[place]:
@@ -82,20 +82,25 @@ class Bookings:
 
     def _reserve(self, robot: int) -> None:
         for stay in self.view.stays_of[robot]:
-            insort(self.booked[self.view.stays[stay].place], stay_key(self.view, self.times, stay))
+            insort(
+                self.booked[self.view.stays[stay].place],
+                entry_order_key(self.view, self.times, stay),
+            )
 
     def _cancel(self, robot: int) -> None:
         for stay in self.view.stays_of[robot]:
-            self.booked[self.view.stays[stay].place].remove(stay_key(self.view, self.times, stay))
+            self.booked[self.view.stays[stay].place].remove(
+                entry_order_key(self.view, self.times, stay)
+            )
 
-    def book(self, robot: int, latest: float = math.inf) -> Attempt:
-        """Book a robot; this fails if it is blocked for good or would arrive after `latest`.
+    def book(self, robot: int, max_arrival: float = math.inf) -> Attempt:
+        """Book a robot, unless it is blocked for good or would arrive after `max_arrival`.
 
         Its times start at the heads and only rise. So it must follow any booked stay that it
         cannot precede now, and no search is needed.
         """
         view, times = self.view, self.times
-        events = view.events[robot]  # A range of event numbers, of which the last is the arrival.
+        events = view.events_of[robot]  # A range, which ends with the arrival.
         stays = view.stays_of[robot]
         times[events.start : events.stop] = self.heads[events.start : events.stop]
 
@@ -108,11 +113,11 @@ class Bookings:
                 continue
 
             blockers.append(view.stays[blocking_stay].robot)
-            arcs = view.arcs(blocking_stay, stays[position])
+            arcs = view.ordering_arcs(blocking_stay, stays[position])
             if arcs is None:
                 return Attempt(succeeded=False, blockers=blockers)
             self._postpone(events, arcs)
-            if times[events[-1]] > latest:
+            if times[events[-1]] > max_arrival:
                 return Attempt(succeeded=False, blockers=blockers)
             position = self._first_prolonged(stays, position)
 
@@ -122,7 +127,7 @@ class Bookings:
     def _postpone(self, events: range, arcs: tuple[Arc, ...]) -> None:
         """Postpone a robot's `events` just enough to satisfy arcs that lead to them.
 
-        If their `unhindered` ticks, without waiting, are 0, 2, 5 and the second must wait until 6,
+        If their ticks without waiting are 0, 2, 5 and the second must wait until 6,
         the delay is 4. The ticks 0, 2, 5 then become 0, 6, 9, and 0, 2, 12 become 0, 6, 12.
         """
         times, unhindered = self.times, self.view.unhindered
@@ -158,7 +163,7 @@ class Bookings:
 
         # The booked stays follow each other, so only the two neighbours in time can conflict.
         booked = self.booked[place]
-        key = stay_key(view, times, index)
+        key = entry_order_key(view, times, index)
         enters_at, _, leaves_at, _ = key
         rank = bisect(booked, key)
         if rank < len(booked):
@@ -181,7 +186,7 @@ class Bookings:
         """
         view, times, gap = self.view, self.times, self._safe_gap
         stay = view.stays[index]
-        enters_at, _, leaves_at, _ = stay_key(view, times, index)
+        enters_at, _, leaves_at, _ = entry_order_key(view, times, index)
         nearby = [
             other
             for other_enters_at, _, other_leaves_at, other in self.booked[stay.place]
@@ -205,7 +210,7 @@ class Bookings:
     def _rebook(self, robots: list[int]) -> Attempt:
         """Rebook robots in this order, unless that is worse; it succeeds if the cost falls."""
         view, times = self.view, self.times
-        spans = [slice(view.events[robot].start, view.events[robot].stop) for robot in robots]
+        spans = [slice(view.events_of[robot].start, view.events_of[robot].stop) for robot in robots]
         old_times = [times[span] for span in spans]
         old_cost = view.cost(times, robots)
         for robot, span in zip(robots, spans, strict=True):
@@ -214,12 +219,11 @@ class Bookings:
 
         blockers: list[int] = []
         for booked_count, robot in enumerate(robots):
-            # The cost is the sum of the arrivals if `is_mean`, and otherwise the last arrival. It
-            # must not exceed the old cost. Robots that are not yet booked count with their heads.
-            latest = old_cost
-            if view.is_mean:
-                latest -= view.cost(times, set(robots) - {robot})
-            attempt = self.book(robot, latest)
+            # The cost must not rise. Robots that are not yet booked count with their heads.
+            max_arrival = old_cost
+            if view.sums_arrivals:
+                max_arrival -= view.cost(times, set(robots) - {robot})
+            attempt = self.book(robot, max_arrival)
             blockers += attempt.blockers
             if attempt.succeeded:
                 continue
@@ -235,7 +239,7 @@ class Bookings:
         return Attempt(succeeded=view.cost(times, robots) < old_cost, blockers=blockers)
 
     def _is_delayed(self, robot: int) -> bool:
-        arrival = self.view.events[robot][-1]
+        arrival = self.view.events_of[robot][-1]
         return self.times[arrival] > self.heads[arrival]
 
     def sweep(self, rng: random.Random, is_over: Callable[[], bool]) -> None:

@@ -4,14 +4,9 @@ The CP-SAT model is that of a blocking job shop. An *event* is a robot's step fr
 path to the next, and has an integer variable for its tick. A *stay* is a robot's time in a shared
 place, between two events. Two stays in a place for one robot get a literal for their order, and a
 *hall*, which holds several robots, gets a cumulative constraint. The cost is the sum or the last of
-the arrivals: the sum if the objective is the mean arrival (`view.is_mean`).
-
-`view.events` lists the events of each robot, of which the last is its arrival. `view.unhindered`
-has the tick of each event if its robot never waits. `Search` keeps the best `plan`, its event
-`times` and its `cost` (`None`, empty and infinite without a plan), and a lower `bound` on the cost.
+the arrivals. A robot's arrival is its last event.
 """
 
-import math
 from dataclasses import replace
 from itertools import combinations, pairwise
 from typing import Any
@@ -100,18 +95,18 @@ def build(search: Search) -> Any:
     # The horizon bounds the tick of every event. A chain of dependent events contains each event at
     # most once, and leaves it either by the robot's own travel or by a wait for another robot. A
     # wait lasts at most the `clearance` between robots in a place, their `headway` in a lane, or 1.
-    horizon = sum(view.unhindered[events[-1]] for events in view.events)
+    horizon = sum(view.unhindered[events[-1]] for events in view.events_of)
     horizon += len(view.unhindered) * max(view.clearance, view.headway, 1)
 
     ticks = _add_paths(model, search, horizon)
     _add_orders(model, search, ticks)
     _add_capacities(model, search, ticks, never=horizon + view.clearance + 1)
 
-    arrivals = [ticks[events[-1]] for events in view.events]
+    arrivals = [ticks[events[-1]] for events in view.events_of]
     max_cost = min(search.cost, horizon * len(arrivals))
     cost = model.new_int_var(int(search.bound), int(max_cost), "")
-    model.add_max_equality(cost, [sum(arrivals)] if view.is_mean else arrivals)
-    if search.cost < math.inf:
+    model.add_max_equality(cost, [sum(arrivals)] if view.sums_arrivals else arrivals)
+    if search.has_plan:
         model.add_hint(cost, int(search.cost))
     model.minimize(cost)
     return model
@@ -125,12 +120,12 @@ def _add_paths(model: Any, search: Search, horizon: int) -> list[Any]:
     max_delay = search.cost - view.cost(heads)
 
     ticks = []
-    for robot, events in zip(view.fields.robots, view.events, strict=True):
+    for robot, events in zip(view.fields.robots, view.events_of, strict=True):
         # A later arrival would make the plan worse than the best one known.
-        arrival_limit = heads[events[-1]] + max_delay if view.is_mean else search.cost
+        arrival_limit = heads[events[-1]] + max_delay if view.sums_arrivals else search.cost
         latest_arrival = int(min(horizon, arrival_limit))
         for event in events:
-            latest = latest_arrival - view.remaining(event)  # Its unhindered time to the arrival.
+            latest = latest_arrival - view.ticks_to_arrival(event)
             ticks.append(model.new_int_var(heads[event], latest, ""))
 
         # Each leg takes at least its unhindered time.
@@ -147,8 +142,7 @@ def _add_paths(model: Any, search: Search, horizon: int) -> list[Any]:
 def _add_orders(model: Any, search: Search, ticks: list[Any]) -> None:
     """Add that, of two stays in a lane or a place for one robot, one follows the other.
 
-    `view.arcs(u, v)` gives the constraints (earlier event, later event, minimum gap) under which
-    stay u precedes stay v.
+    An order holds if its arcs (earlier event, later event, minimum gap) do.
     """
     view = search.view
     literals: dict[tuple[int, int], Any] = {}
@@ -160,11 +154,12 @@ def _add_orders(model: Any, search: Search, ticks: list[Any]) -> None:
             # stays in it share one literal.
             if (u, v) not in literals:
                 literals |= dict.fromkeys(view.stretch(u, v), model.new_bool_var(""))
-                if search.times:
+                if search.has_plan:
                     model.add_hint(literals[u, v], is_before(view, search.times, u, v))
 
             u_is_first = literals[u, v]
-            for literal, arcs in ((u_is_first, view.arcs(u, v)), (~u_is_first, view.arcs(v, u))):
+            for literal, ahead, behind in ((u_is_first, u, v), (~u_is_first, v, u)):
+                arcs = view.ordering_arcs(ahead, behind)
                 if arcs is None:  # This order is impossible.
                     model.add_bool_or([~literal])
                     continue

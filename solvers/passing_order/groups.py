@@ -1,8 +1,8 @@
 """A lower bound by conflict-based search within groups of robots.
 
 Ignoring the conflicts between groups relaxes the problem, so the groups' optima bound the fleet's
-cost (the sum or the last of the arrivals). `grow` solves one group by best-first branch and bound.
-`merged` starts with single robots, and merges the groups whose solutions conflict.
+cost (the sum or the last of the arrivals). `solve_group` uses best-first branch and bound.
+`merge_groups` starts with single robots, and merges the groups whose solutions conflict.
 
 Each robot follows a fixed path. A *stay* is its time in a shared place, and an *event* is a point
 on the path, such as entering or leaving that place. Stays and events are given by their numbers,
@@ -15,7 +15,7 @@ from functools import partial
 from itertools import permutations
 from typing import NamedTuple
 
-from planner.models.passing_order.certificate import Case, Group
+from planner.models.passing_order.certificate import Group, TreeNode
 from planner.models.passing_order.view import Times, View
 from planner.solvers.passing_order.booking import conflicts_in
 
@@ -38,8 +38,13 @@ class Tree(NamedTuple):
     is_solved: bool = True
     """Whether these times have no conflict, and so are optimal for the group."""
 
+    @property
+    def always_deadlocks(self) -> bool:
+        """Whether no branch has a plan."""
+        return not self.times
 
-def grow(
+
+def solve_group(
     view: View,
     heads: list[int],
     robots: tuple[int, ...],
@@ -48,31 +53,31 @@ def grow(
 ) -> Tree:
     """Solve a group of robots by best-first branch and bound, with about `max_splits` at most.
 
-    A *case* is a node of the tree. Its `times` are the earliest tick of each event, given the
+    A node's `times` are the earliest tick of each event, given the
     orders decided so far; at the root they are `heads`. A *split* branches on which stay of a
-    conflict follows which. The cheapest case is split, until it has no conflict.
+    conflict follows which. The cheapest node is split, until it has no conflict.
     """
     stays_by_place = view.by_place(robots)
     splits: list[tuple[int, ...]] = []
 
-    # Cases are numbered as they are created. The negated number breaks ties for the newest case.
-    queue = [(view.cost(heads, robots), 0, Case.root(view, heads, robots))]
-    case_count = 1
-    max_cases = 2 * max_splits  # A split usually has two children.
+    # Nodes are numbered as they are created. The negated number breaks ties for the newest node.
+    queue = [(view.cost(heads, robots), 0, TreeNode.root(view, heads, robots))]
+    node_count = 1
+    max_nodes = 2 * max_splits  # A split usually has two children.
     while queue:
-        cost, negated_number, case = heapq.heappop(queue)
-        unresolved = conflicts(view, case.times, stays_by_place)
+        cost, negated_number, node = heapq.heappop(queue)
+        unresolved = conflicts(view, node.times, stays_by_place)
         splittable = [conflict for conflict in unresolved if len(conflict) <= LARGEST_HALL + 1]
-        if not splittable or case_count > max_cases or is_over():
+        if not splittable or node_count > max_nodes or is_over():
             group = Group(robots=robots, splits=tuple(splits))
-            return Tree(group, cost, case.times, is_solved=not unresolved)
+            return Tree(group, cost, node.times, is_solved=not unresolved)
 
         # The conflict whose cheapest resolution costs most promises to raise the bound most.
-        worst = max(splittable, key=partial(_resolution_costs, view, case.times))
+        worst = max(splittable, key=partial(_resolution_costs, view, node.times))
         splits.append((-negated_number, *worst))
-        for child in case.split(view, worst):
-            heapq.heappush(queue, (view.cost(child.times, robots), -case_count, child))
-            case_count += 1
+        for child in node.split(view, worst):
+            heapq.heappush(queue, (view.cost(child.times, robots), -node_count, child))
+            node_count += 1
 
     return Tree(Group(robots=robots, splits=tuple(splits)), cost=0, times={})
 
@@ -94,44 +99,45 @@ def conflicts(view: View, times: Times, stays_by_place: dict[str, list[int]]) ->
 def _resolution_costs(view: View, times: Times, conflict: list[int]) -> list[int]:
     """Return an estimate of the cost of each way to resolve a conflict, in increasing order.
 
-    The cost is the new arrival of the robot that gives way. If the objective is the mean arrival
-    (`view.is_mean`), it is the increase of that arrival.
-    Only the first three stays of a larger conflict are considered.
+    The cost is the new arrival of the robot that gives way. If the objective is the mean arrival,
+    it is the increase of that arrival. Only the first three stays of a larger conflict count.
     """
     costs = []
     for u, v in permutations(conflict[:3], 2):
         # Putting u before v adds arcs (earlier event, later event, gap) along their whole stretch.
         # An arc requires later >= earlier + gap. A pair that cannot have this order gives `None`.
-        arcs_by_pair = [view.arcs(*pair) for pair in view.stretch(u, v)]
+        arcs_by_pair = [view.ordering_arcs(*pair) for pair in view.stretch(u, v)]
         if None in arcs_by_pair:
             costs.append(_IMPOSSIBLE)
             continue
 
-        # `remaining` is the time from an event to its robot's arrival, if the robot never waits.
         arrivals = [
-            times[earlier] + gap + view.remaining(later)
+            times[earlier] + gap + view.ticks_to_arrival(later)
             for arcs in arcs_by_pair
             for earlier, later, gap in arcs or ()
         ]
         cost = max(arrivals, default=0)
-        if view.is_mean:
+        if view.sums_arrivals:
             cost -= view.cost(times, [view.stays[v].robot])
         costs.append(cost)
     return sorted(costs)
 
 
-def merged(view: View, heads: list[int], is_over: Callable[[], bool]) -> Iterator[list[Tree]]:
+def merge_groups(view: View, heads: list[int], is_over: Callable[[], bool]) -> Iterator[list[Tree]]:
     """Yield the trees of ever coarser partitions of the fleet, one partition per round.
 
     If a group deadlocks in every order, its tree is yielded alone and ends the search.
     """
-    tree_of = [grow(view, heads, (robot,), SPLITS, is_over) for robot in range(len(view.names))]
+    tree_of = [
+        solve_group(view, heads, (robot,), max_splits=SPLITS, is_over=is_over)
+        for robot in range(len(view.names))
+    ]
     tried = set()
     while not is_over():
         # Take the times of each robot's events from the tree of its group.
         times = {
             event: tree.times[event]
-            for tree, events in zip(tree_of, view.events, strict=True)
+            for tree, events in zip(tree_of, view.events_of, strict=True)
             for event in events
         }
 
@@ -154,12 +160,12 @@ def merged(view: View, heads: list[int], is_over: Callable[[], bool]) -> Iterato
                 continue
 
             tried.add(robots)
-            union = grow(view, heads, robots, SPLITS, is_over)
-            if not union.times:
+            union = solve_group(view, heads, robots, max_splits=SPLITS, is_over=is_over)
+            if union.always_deadlocks:
                 yield [union]
                 return
             # Keep the merger if it is solved, or raises the bound above that of its separate parts.
-            if union.is_solved or union.cost > view.combine(tree.cost for tree in trees):
+            if union.is_solved or union.cost > view.combine_costs(tree.cost for tree in trees):
                 merged_robots.update(robots)
                 for robot in robots:
                     tree_of[robot] = union

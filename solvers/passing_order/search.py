@@ -13,7 +13,6 @@ which it cannot happen. A *stay* is a robot's time in a shared place, and a *hal
 several robots. Times are integer ticks, and the *cost* is the sum or the last of the arrivals.
 """
 
-import contextlib
 import heapq
 import math
 import random
@@ -24,16 +23,16 @@ from planner.models.passing_order.certificate import (
     CasesCertificate,
     Group,
     bottleneck_bound,
-    free_travel,
+    event_heads,
     last_stays,
     queue_cost,
 )
 from planner.models.passing_order.instance import PassingOrder
-from planner.models.passing_order.plan import BlockedError, OrdersPlan, earliest, waits_of
+from planner.models.passing_order.plan import BlockedError, OrdersPlan, earliest_ticks, waits_of
 from planner.models.passing_order.view import Times, View, microseconds
 from planner.solvers.contract import Answer, Run
-from planner.solvers.passing_order.booking import Bookings, stay_key
-from planner.solvers.passing_order.groups import Tree, conflicts, grow, merged
+from planner.solvers.passing_order.booking import Bookings, entry_order_key
+from planner.solvers.passing_order.groups import Tree, conflicts, merge_groups, solve_group
 
 FEW_STAYS = 60
 """A fleet with at most this many stays is also solved as a single group. A tuning value."""
@@ -57,9 +56,7 @@ def orders_at(view: View, times: Times, *, per_tick: int = 1) -> OrdersPlan:
     orders = {}
     leaving = {}
     for place, stays in view.stays_in.items():
-        # A key is (entry time, false if it starts inside, leaving time, index of the stay).
-        keys = sorted([stay_key(view, times, stay) for stay in stays])
-        by_entry = [stay for _, _, _, stay in keys]
+        by_entry = sorted(stays, key=lambda stay: entry_order_key(view, times, stay))
         orders[place] = tuple(view.names[view.stays[stay].robot] for stay in by_entry)
 
         if view.capacity[place] > 1:
@@ -91,15 +88,14 @@ def _release_key(view: View, times: Times, clearance: int, index: int) -> tuple[
         next_stay = view.re_entry[index]
         re_enters_at = times[view.stays[next_stay].enter]
         if re_enters_at < freed_at:
-            return re_enters_at, _REUSED, *stay_key(view, times, next_stay)
+            return re_enters_at, _REUSED, *entry_order_key(view, times, next_stay)
     return freed_at, _FREED
 
 
 def planned_orders(view: View) -> OrdersPlan:
     """Return the orders of the `planned` times, which the user's path planner has supplied."""
     # Planned times need not be whole ticks, so all times here are in microseconds (us).
-    us_per_tick = view.tick
-    unhindered_us = [tick * us_per_tick for tick in view.unhindered]  # If no robot ever waits.
+    unhindered_us = [tick * view.us_per_tick for tick in view.unhindered]
     times_us = unhindered_us.copy()
 
     # A robot keeps its delay until it reaches the next leg that has a planned time.
@@ -111,7 +107,7 @@ def planned_orders(view: View) -> OrdersPlan:
         end_event = begin_event + 1
         times_us[begin_event] = unhindered_us[begin_event] + delay_us[robot]
         times_us[end_event] = unhindered_us[end_event] + delay_us[robot]
-    return orders_at(view, times_us, per_tick=us_per_tick)
+    return orders_at(view, times_us, per_tick=view.us_per_tick)
 
 
 def bottlenecks(view: View, heads: list[int]) -> tuple[str, ...]:
@@ -144,7 +140,7 @@ def _cost_added_by_queue(view: View, heads: list[int], place: str, fleet_cost: i
     # This is a lower bound on the cost of these robots, given that they pass one at a time.
     queued_cost = queue_cost(view, heads, place, stay_by_robot.values())
 
-    if view.is_mean:  # The sum of all arrivals rises by as much as that of these robots.
+    if view.sums_arrivals:  # The sum of all arrivals rises by as much as that of these robots.
         return queued_cost - view.cost(heads, stay_by_robot.keys())
     return queued_cost - fleet_cost  # Both are times of a last arrival.
 
@@ -170,11 +166,12 @@ class Search:
         self.bound = math.inf
         """The bound that `groups` and `bottlenecks` prove; infinite if every order deadlocks."""
 
-        # The robots that start or end in each other's way may already force a deadlock.
-        with contextlib.suppress(BlockedError):
-            self.heads = free_travel(view)  # From only the orders that every plan shares.
-            self.bottlenecks = bottlenecks(view, self.heads)
-            self.bound = bottleneck_bound(view, self.heads, self.bottlenecks)
+        try:
+            self.heads = event_heads(view)
+        except BlockedError:
+            return  # Robots that start or end in each other's way deadlock in every order.
+        self.bottlenecks = bottlenecks(view, self.heads)
+        self.bound = bottleneck_bound(view, self.heads, self.bottlenecks)
 
     @property
     def has_plan(self) -> bool:
@@ -204,14 +201,17 @@ class Search:
 
     def offer(self, plan: OrdersPlan) -> None:
         """Keep and report a plan, unless it deadlocks or is worse."""
-        with contextlib.suppress(BlockedError):
-            times = earliest(self.view, waits_of(self.view, plan))
-            cost = self.view.cost(times)
-            if cost <= self.cost:
-                self.plan = plan
-                self.times = times
-                self.cost = cost
-                self._report()
+        try:
+            times = earliest_ticks(self.view, waits_of(self.view, plan))
+        except BlockedError:
+            return
+
+        cost = self.view.cost(times)
+        if cost <= self.cost:
+            self.plan = plan
+            self.times = times
+            self.cost = cost
+            self._report()
 
     def _report(self) -> None:
         self.run.report("orders", answer=self.answer(), bound=self.view.objective(self.bound))
@@ -271,21 +271,20 @@ class Search:
         view = self.view
         is_over = self._stopping_rule(share)
         if not is_over():
-            # `merged` joins groups that conflict, and yields the trees of each coarser partition.
-            for trees in merged(view, self.heads, is_over):
+            for trees in merge_groups(view, self.heads, is_over):
                 self._use_trees(trees)
 
         if len(view.stays) <= FEW_STAYS and not is_over():
             fleet = tuple(range(len(view.names)))
-            self._use_trees([grow(view, self.heads, fleet, FLEET_SPLITS, is_over)])
+            tree = solve_group(view, self.heads, fleet, max_splits=FLEET_SPLITS, is_over=is_over)
+            self._use_trees([tree])
 
     def _use_trees(self, trees: list[Tree]) -> None:
         """Update the bound, and possibly the plan, from the search trees of disjoint groups."""
-        # A tree has the times of its cheapest leaf, or none if its group always deadlocks.
-        if not any(tree.times for tree in trees):
+        if all(tree.always_deadlocks for tree in trees):
             self._raise_bound(math.inf, trees)
             return
-        self._raise_bound(self.view.combine(tree.cost for tree in trees), trees)
+        self._raise_bound(self.view.combine_costs(tree.cost for tree in trees), trees)
 
         # These times are optimal if they have no conflict. Without a plan, any are worth a try.
         leaf_times = {event: tick for tree in trees for event, tick in tree.times.items()}

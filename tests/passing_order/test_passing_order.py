@@ -10,7 +10,7 @@ from repeats import ALL, repeated
 
 import planner as pl
 from planner.models.passing_order import check_certificate, evaluate
-from planner.models.passing_order.certificate import CasesCertificate, bottleneck_bound, free_travel
+from planner.models.passing_order.certificate import CasesCertificate, bottleneck_bound, event_heads
 from planner.models.passing_order.plan import OrdersPlan
 from planner.models.passing_order.samples import draw, optimum
 from planner.models.passing_order.table import table, timeline, waited_for
@@ -187,7 +187,7 @@ def test_no_order_beats_the_queues_at_lanes(seeds):
         if (best := optimum(instance)) is not None:
             view = instance.view
             for places in permutations(view.stays_in, 2):
-                assert view.objective(bottleneck_bound(view, free_travel(view), places)) <= best
+                assert view.objective(bottleneck_bound(view, event_heads(view), places)) <= best
 
 
 @pytest.mark.parametrize("place", ["b", "unknown"])
