@@ -20,7 +20,7 @@ from planner.models.base.numbers import NUMBER, WHOLE
 from planner.models.base.quantities import DURATION, Quantity
 from planner.models.base.record import Name, Record
 from planner.models.batch_overlap.layer import Layer
-from planner.models.batch_overlap.roofline import Estimate
+from planner.models.batch_overlap.roofline import Estimate, TimedOperation
 
 # Limits on the size of an instance.
 MAX_TOKENS = 2**20
@@ -90,13 +90,13 @@ class Fields(Instance):
     @cached_property
     def names(self) -> list[str]:
         """The names of the operations, in launch order."""
-        return [name for name, _, _ in self._timed_operations(self.batches[0])]
+        return [op.name for op in self._timed_operations(self.batches[0])]
 
     @cached_property
     def resources(self) -> list[str]:
         """The names of the resources, in order of first use."""
         operations = self._timed_operations(self.batches[0])
-        return list(dict.fromkeys(resource for _, resource, _ in operations))
+        return list(dict.fromkeys(op.resource for op in operations))
 
     @cached_property
     def splits(self) -> dict[int, list[Split]]:
@@ -157,10 +157,10 @@ class Fields(Instance):
         times = []  # Seconds [parts, operations].
         for tokens in split:
             operations = self._timed_operations(tokens, is_part=is_split)
-            times.append([time * slowdown.get(resource, 1) for _, resource, time in operations])
+            times.append([op.seconds * slowdown.get(op.resource, 1) for op in operations])
 
         # Operations use the same resources in every part, so those of the last part serve for all.
-        resource_indices = [self.resources.index(resource) for _, resource, _ in operations]
+        resource_indices = [self.resources.index(op.resource) for op in operations]
 
         # An operation waits for the previous one, unless it names its predecessors.
         after = [[index - 1] if index else [] for index in range(len(self.names))]
@@ -170,16 +170,14 @@ class Fields(Instance):
 
         return Layer(np.array(times), np.array(resource_indices), after)
 
-    def _timed_operations(
-        self, tokens: int, *, is_part: bool = False
-    ) -> list[tuple[str, str, float]]:
+    def _timed_operations(self, tokens: int, *, is_part: bool = False) -> list[TimedOperation]:
         """Return the name, resource and seconds of each operation for a number of tokens.
 
         `is_part` tells the roofline that other parts run concurrently and share memory bandwidth.
         """
         if self.estimate is not None:
             return self.estimate.operations(tokens, is_part=is_part)
-        return [(op.name, op.resource, op.times[tokens]) for op in self.operations]
+        return [TimedOperation(op.name, op.resource, op.times[tokens]) for op in self.operations]
 
     def _all_splits(self) -> Iterator[Split]:
         part_counts = sorted(set(self.choices.parts))
@@ -200,6 +198,7 @@ class _MeasuredSplits:
         self.sizes = sizes
 
         # Subset sums as bit sets: bit t of reachable[p] is set if p sizes can add up to t tokens.
+        # The sizes 1 and 3 set the bits 2, 4 and 6 of reachable[2].
         self.reachable = [1]
         for _ in range(max_parts - 1):
             totals = 0

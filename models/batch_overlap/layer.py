@@ -48,8 +48,8 @@ class Layer:
     """
 
     def __init__(self, times: FloatArray, resource: IntArray, after: Sequence[list[int]]) -> None:
-        self.times = times
-        """[p, m]: seconds by part and operation; `time` has the same values by task."""
+        self.time_by_part = times
+        """[p, m]: seconds by part and operation."""
         self.after = after
         self.time = times.ravel()
         """[n]: seconds of each task."""
@@ -100,7 +100,7 @@ class Layer:
         heights[other_first_tasks, 0] = 1
 
         # Parts with equal times are interchangeable, so they can begin in their listed order.
-        equals_next_part = (self.times[1:] == self.times[:-1]).all(axis=1)
+        equals_next_part = (self.time_by_part[1:] == self.time_by_part[:-1]).all(axis=1)
         first_tasks = operations * np.flatnonzero(equals_next_part)
         heights[first_tasks, first_tasks + operations] = 0
 
@@ -116,10 +116,6 @@ class Layer:
         """Return the schedule of the shortest period that keeps a draft's order on every resource.
 
         The draft's starts [n] and period may be in any unit, since only the order is used.
-
-        With the order fixed, the shortest period is the maximum over all cycles of total time /
-        total height. Starting from `load`, Bellman-Ford either finds start times, or a positive
-        cycle whose ratio is the next period to try.
         """
         # Task a must end before the next run of b that the draft starts after a. So the height is
         # the least integer h with draft_start[b] + h * draft_period > draft_start[a].
@@ -128,6 +124,15 @@ class Layer:
         draft_heights = (draft_start[a] - draft_start[b]) // draft_period + 1
         heights[a, b] = np.minimum(heights[a, b], draft_heights)
 
+        return self._shortest_schedule(heights)
+
+    def _shortest_schedule(self, heights: FloatArray) -> Schedule:
+        """Return the earliest starts at the shortest period that arcs of these heights allow.
+
+        That period is the maximum over all cycles of total time / total height. Starting from
+        `load`, Bellman-Ford either finds start times, or a positive cycle whose ratio is the next
+        period to try.
+        """
         tasks = len(self.time)
         period = self.load
         while True:
@@ -137,13 +142,12 @@ class Layer:
             start = np.zeros(tasks)
             parent = np.arange(tasks)
             for _ in range(2 * tasks):
-                latest_predecessor = (start + incoming).argmax(axis=1)
-                earliest = (
-                    start[latest_predecessor] + incoming[np.arange(tasks), latest_predecessor]
-                )
+                via_arc = start + incoming
+                latest_predecessor = via_arc.argmax(axis=1)
+                earliest = via_arc[np.arange(tasks), latest_predecessor]
                 is_delayed = earliest > start + PERIOD_TOLERANCE * period
                 if not is_delayed.any():
-                    return Schedule(period, start.reshape(self.times.shape))
+                    return Schedule(period, start.reshape(self.time_by_part.shape))
                 start[is_delayed] = earliest[is_delayed]
                 parent[is_delayed] = latest_predecessor[is_delayed]
 
@@ -156,9 +160,10 @@ class Layer:
         """Return the round-robin schedule, which for two halves is dual-batch overlap.
 
         A *stage* is a run of consecutive operations on one resource. Every part runs its first
-        stage in turn, then every part its second stage, and so on.
+        stage in turn, then every part its second stage, and so on. With two parts and the stages
+        compute and network, the order is compute 1, compute 2, network 1, network 2.
         """
-        parts, operations = self.times.shape
+        parts, operations = self.time_by_part.shape
         resource = self.resource[:operations]
         stage = np.r_[0, np.cumsum(resource[1:] != resource[:-1])]  # [m], counted from 0.
         last_stage = int(stage[-1])

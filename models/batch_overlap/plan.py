@@ -107,11 +107,11 @@ def timeline(instance: Fields, plan: RhythmPlan) -> Timeline:
 def _bars(instance: Fields, rhythm: Rhythm, first_lane: int) -> _Bars:
     """Return a bar for every combination of layer, part and operation of one rhythm."""
     tasks = instance.layer(rhythm.tokens)
-    # `tasks.times` holds seconds by (part, operation). Each index array has one entry per bar.
-    layer, part, operation = np.indices((SHOWN_LAYERS, *tasks.times.shape)).reshape(3, -1)
+    # Each index array has one entry per bar.
+    layer, part, operation = np.indices((SHOWN_LAYERS, *tasks.time_by_part.shape)).reshape(3, -1)
     lane = first_lane + tasks.resource[operation]
     start = np.array(rhythm.start)[part, operation] + layer * rhythm.period
-    end = start + tasks.times[part, operation]
+    end = start + tasks.time_by_part[part, operation]
 
     # Bars that touch must not overlap by a rounding error.
     return _Bars(layer, part, operation, lane, np.round(start, 13), np.round(end, 13))

@@ -7,7 +7,7 @@ latency plus their bytes over the link bandwidth. All rates are peak rates.
 """
 
 from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 from pydantic import Field
 
@@ -18,6 +18,14 @@ from planner.models.descriptions.hardware import look_up
 from planner.models.descriptions.preset import Preset
 
 Amount = Annotated[float, Field(ge=1, le=1e15), COUNT]
+
+
+class TimedOperation(NamedTuple):
+    """An operation of a layer, for a given number of tokens."""
+
+    name: str
+    resource: str
+    seconds: float
 
 
 class Gpus(Preset):
@@ -141,7 +149,7 @@ class Estimate(Record):
             "best_throughput": gpu.peak / flops_per_token,  # Tokens per second and GPU.
         }
 
-    def operations(self, tokens: int, *, is_part: bool = False) -> list[tuple[str, str, float]]:
+    def operations(self, tokens: int, *, is_part: bool = False) -> list[TimedOperation]:
         """Return the name, resource and seconds of each operation of one layer.
 
         `is_part` says that the tokens are one of several parts of a batch that run concurrently.
@@ -177,16 +185,14 @@ class Estimate(Record):
             attention_time += sum(memory_times)
 
         operations = [
-            ("kqv", "compute", kqv_time),
-            ("attention", "memory", attention_time),
-            ("gather_attention", "network", gpu.latency + tokens * self.gather),
-            ("o", "compute", output_time),
-            ("gather_o", "network", gpu.latency + tokens * self.gather),
-            ("ffn", "compute", ffn_time),
-            ("all_reduce", "network", gpu.latency + 2 * tokens * self.gather),
+            TimedOperation("kqv", "compute", kqv_time),
+            TimedOperation("attention", "memory", attention_time),
+            TimedOperation("gather_attention", "network", gpu.latency + tokens * self.gather),
+            TimedOperation("o", "compute", output_time),
+            TimedOperation("gather_o", "network", gpu.latency + tokens * self.gather),
+            TimedOperation("ffn", "compute", ffn_time),
+            TimedOperation("all_reduce", "network", gpu.latency + 2 * tokens * self.gather),
         ]
         if gpu.count > 1:
             return operations
-        return [
-            (name, resource, time) for name, resource, time in operations if resource != "network"
-        ]
+        return [operation for operation in operations if operation.resource != "network"]

@@ -66,7 +66,9 @@ def solve(instance: Fields, run: Run) -> Answer:
     search.report()
 
     # Splits with fewer parts come first, so that they win ties.
-    order = sorted(search.bound, key=lambda split: (len(split), search.bound[split]))
+    order = sorted(
+        search.bound_by_split, key=lambda split: (len(split), search.bound_by_split[split])
+    )
     for max_steps, split in product(STEP_LIMITS, order):
         if search.is_open(split) and not search.stopped_by:
             search.bisect(split, max_steps)
@@ -99,47 +101,49 @@ class _Search:
         self.last_report_time = 0.0
 
         self.loads = instance.loads()
-        self.bound = dict(self.loads)
+        self.bound_by_split = dict(self.loads)
         self.proofs: dict[Split, Refutation] = {}
 
-        self.best: dict[int, Rhythm] = {}
+        self.best_by_batch: dict[int, Rhythm] = {}
         for split in initial_splits:
             self.keep_if_better(split, instance.layer(split).in_turns())
 
     def keep_if_better(self, split: Split, schedule: Schedule) -> None:
         batch = sum(split)
-        best = self.best.get(batch)
+        best = self.best_by_batch.get(batch)
         if best is None or schedule.period < best.period * (1 - MIN_IMPROVEMENT):
             start = schedule.start.tolist()
-            self.best[batch] = Rhythm(tokens=split, period=schedule.period, start=start)
+            self.best_by_batch[batch] = Rhythm(tokens=split, period=schedule.period, start=start)
 
-    def target(self, split: Split) -> float:
+    def closing_period(self, split: Split) -> float:
         """Return the period that must be refuted for this split to close the requested gap."""
         gap = ROUNDING_GAP
         if self.run.budget.gap > DEFAULT_GAP:
             gap = 0.999 * self.run.budget.gap  # Stay within the gap despite rounding.
-        return self.best[sum(split)].period / (1 + gap)
+        return self.best_by_batch[sum(split)].period / (1 + gap)
 
     def is_open(self, split: Split) -> bool:
-        return self.bound[split] < self.target(split)
+        return self.bound_by_split[split] < self.closing_period(split)
 
     def bisect(self, split: Split, max_steps: int) -> None:
-        """Narrow the interval between a split's bound and its target."""
-        # Refuting the target closes the split at once. If a better schedule turns up instead, test
+        """Narrow the interval between a split's bound and its closing period."""
+        # Refuting the closing period is enough. If a better schedule turns up instead, test
         # the midpoint, so that the search does not advance by many small improvements.
         while self.is_open(split):
-            is_decided = self.test_period(split, self.target(split), max_steps)
+            is_decided = self.test_period(split, self.closing_period(split), max_steps)
             if not is_decided:
                 break
             if self.is_open(split):
-                self.test_period(split, (self.bound[split] + self.target(split)) / 2, max_steps)
+                middle = (self.bound_by_split[split] + self.closing_period(split)) / 2
+                self.test_period(split, middle, max_steps)
 
-        # If the target stayed undecided, a shorter period may still be refuted within the limit.
-        undecided_period = self.target(split)
+        # If the closing period stayed undecided, a shorter one may still be refuted.
+        undecided_period = self.closing_period(split)
         for _ in range(FALLBACK_BISECTIONS):
             if not self.is_open(split):
                 break
-            middle = (self.bound[split] + min(undecided_period, self.target(split))) / 2
+            high = min(undecided_period, self.closing_period(split))
+            middle = (self.bound_by_split[split] + high) / 2
             is_decided = self.test_period(split, middle, max_steps)
             if not is_decided:
                 undecided_period = middle
@@ -161,11 +165,12 @@ class _Search:
             # A schedule was found, with its start times in units of the period. Keeping its order
             # of tasks and starting each as early as possible may give an even shorter period.
             self.keep_if_better(split, layer.earliest_schedule(verdict.start, draft_period=1.0))
-        elif verdict.cases is not None:
-            # The period was refuted; `cases` are the nodes of the tree that proves it.
-            self.bound[split] = period
-            self.proofs[split] = Refutation(tokens=split, period=period, cases=verdict.cases)
-            self.verification_time += SECONDS_PER_CASE * len(verdict.cases)
+        elif verdict.refuting_tree is not None:
+            self.bound_by_split[split] = period
+            self.proofs[split] = Refutation(
+                tokens=split, period=period, cases=verdict.refuting_tree
+            )
+            self.verification_time += SECONDS_PER_CASE * len(verdict.refuting_tree)
         else:
             self.wasted_steps += max_steps
             return False
@@ -184,7 +189,7 @@ class _Search:
     def bound_by_batch(self) -> dict[int, float]:
         """Return for each batch size the lowest bound of its splits."""
         return {
-            batch: min(self.bound[split] for split in splits)
+            batch: min(self.bound_by_split[split] for split in splits)
             for batch, splits in self.instance.splits.items()
         }
 
@@ -195,7 +200,7 @@ class _Search:
             proof for split, proof in self.proofs.items() if self.loads[split] < bounds[sum(split)]
         )
         return Answer(
-            plan=RhythmPlan(rhythms=tuple(self.best.values())),
-            objective=fmean(rhythm.period for rhythm in self.best.values()),
+            plan=RhythmPlan(rhythms=tuple(self.best_by_batch.values())),
+            objective=fmean(rhythm.period for rhythm in self.best_by_batch.values()),
             certificate=LoadCertificate(value=fmean(bounds.values()), refutations=needed_proofs),
         )

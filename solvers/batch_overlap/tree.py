@@ -31,7 +31,7 @@ class Verdict:
 
     start: FloatArray | None = None
     """[tasks]: the start of each task, in periods."""
-    cases: IntArray | None = None
+    refuting_tree: IntArray | None = None
     """[nodes, 3]: the triple (a, b, h) of each node, in depth-first order."""
 
 
@@ -115,7 +115,7 @@ def decide_period(layer: Layer, period: float, max_steps: int, run: Run) -> Verd
                 open_nodes.append(np.maximum(paths, paths_via_arc))
 
         if not open_nodes:
-            return Verdict(cases=triples[: step + 1].copy())
+            return Verdict(refuting_tree=triples[: step + 1].copy())
 
     return Verdict()
 
