@@ -93,10 +93,9 @@ def check_certificate(
     if best_value is None:
         return refused("certificate-kind", "there are too many splits to enumerate")
 
-    # `goal` is the name of the objective: `latency` or `period`.
-    mismatches = tuple(compare_values(instance.goal, proof.value, best_value))
+    mismatches = tuple(compare_values(instance.objective_name, proof.value, best_value))
     operations = len(instance.view.names) + 4  # The evaluator rounds a sum of about so many terms.
-    bounds = {instance.goal: lower(best_value, operations)}
+    bounds = {instance.objective_name: lower(best_value, operations)}
     return CheckedBound(bounds=bounds, source="enumeration", violations=mismatches)
 
 
@@ -108,7 +107,7 @@ def _check_flow(instance: NetworkSplit, flow: FloatArray, weights: FloatArray) -
 
     # `pace` is (1, seconds per byte on the link, 1), so all capacities are weighted seconds.
     prices = weights * instance.pace
-    tail, head, capacity = network(instance.view, must_stay=instance.stays, prices=prices)
+    tail, head, capacity = network(instance.view, must_stay=instance.must_stay, prices=prices)
     if len(flow) != len(tail):
         return refused("certificate-shape", f"{len(flow)} flows on {len(tail)} arcs")
     violates_capacity = (flow < 0) | (flow > capacity)
@@ -132,7 +131,13 @@ def _check_flow(instance: NetworkSplit, flow: FloatArray, weights: FloatArray) -
     max_created = upper((created.clip(0) + rounding_error).sum(), len(flow))
     weighted_sum = max(0, lower(inflow[sink], len(flow)) - max_created)
 
-    if instance.goal == "period":
+    bound = _objective_bound(instance, weighted_sum, weights)
+    return CheckedBound(bounds={instance.objective_name: lower(bound, len(flow))})
+
+
+def _objective_bound(instance: NetworkSplit, weighted_sum: float, weights: FloatArray) -> float:
+    """Return the bound on the objective if no split has a lower weighted sum of its three times."""
+    if instance.objective_name == "period":
         # The largest of the three times is at least their weighted mean.
         bound = weighted_sum / weights.sum()
     else:
@@ -140,4 +145,4 @@ def _check_flow(instance: NetworkSplit, flow: FloatArray, weights: FloatArray) -
         # split also pays the link's latency, except the one with all layers on the device.
         with_cloud = weighted_sum / weights.max() + instance.uplink.latency
         bound = min(with_cloud, instance.view.device.sum())
-    return CheckedBound(bounds={instance.goal: lower(float(bound), len(flow))})
+    return float(bound)

@@ -35,7 +35,7 @@ def optimum(instance: NetworkSplit) -> float | None:
     """Return the best objective in seconds, or `None` if there are too many splits."""
     view = instance.view
     n = len(view.names)
-    if instance.stays.all():  # No layer may leave the device.
+    if instance.must_stay.all():  # No layer may leave the device.
         return math.fsum(view.device)
 
     # An output that no layer reads is never sent.
@@ -57,7 +57,7 @@ def optimum(instance: NetworkSplit) -> float | None:
     reader_masks = [_bit_mask(nodes) for nodes in readers]
     pinned_to_device = _bit_mask(np.flatnonzero(view.pinned).tolist())
 
-    is_period = instance.goal == "period"
+    is_period = instance.objective_name == "period"
     best = sum(device_times)
     work = 0
     all_nodes = (1 << n) - 1

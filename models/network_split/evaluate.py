@@ -126,8 +126,9 @@ def evaluate(instance: NetworkSplit, plan: SplitPlan) -> Evaluation:
         "tensors_sent": [view.names[node] for node in view.sent(local)],
         "sent": float(bytes_sent),
     }
-    # The `goal` is `latency`, or `period` if the user asks for the highest throughput.
-    objective = Objective(name=instance.goal, value=times.get(instance.goal), unit="s")
+    objective = Objective(
+        name=instance.objective_name, value=times.get(instance.objective_name), unit="s"
+    )
     warnings = () if objective.value is None else tuple(_warnings(instance, local, objective.value))
     return Evaluation(
         objectives=(objective,), metrics=metrics, violations=violations, warnings=warnings
@@ -161,10 +162,9 @@ def _violations(
     for node in readers_of_cloud[:_MAX_LISTED]:
         yield Violation(code="split-returns", constraint="layers", where=names[node])
 
-    # The mask `instance.stays` marks the nodes that must be on the device: those that `on_device`
-    # lists, or all if there is no link (a bandwidth of 0).
+    # Without a link (a bandwidth of 0), all nodes must stay on the device.
     field = "on_device" if instance.uplink.bandwidth else "uplink.bandwidth"
-    for node in np.flatnonzero(instance.stays & ~local)[:_MAX_LISTED]:
+    for node in np.flatnonzero(instance.must_stay & ~local)[:_MAX_LISTED]:
         yield Violation(code="split-leaves", constraint=field, where=names[node])
 
 

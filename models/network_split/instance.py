@@ -162,12 +162,12 @@ class NetworkSplit(Instance):
         )
 
     @property
-    def goal(self) -> str:
+    def objective_name(self) -> str:
         """Name of the objective in results."""
         return "latency" if self.objective == "latency" else "period"
 
     @property
-    def stays(self) -> Mask:
+    def must_stay(self) -> Mask:
         """The nodes that may not leave the device: without a link, all."""
         return self.view.pinned | (self.uplink.bandwidth == 0)
 
@@ -267,14 +267,19 @@ def _topological_order(rows: Rows, edges: list[tuple[int, int]]) -> list[int]:
             if not missing_inputs[head]:
                 heapq.heappush(ready, head)
 
-    # If nodes remain unsorted, there is a cycle; find a node on it for the message. Each unsorted
-    # node reads another unsorted node. A walk along these edges, which removes each as it goes,
-    # ends at the first node that it visits twice.
-    unsorted_input = {head: tail for tail, head in edges if missing_inputs[tail]}
-    if unsorted_input:
-        node = min(unsorted_input)
-        while node in unsorted_input:
-            node = unsorted_input.pop(node)
+    if any(missing_inputs):
+        unsorted_input = {head: tail for tail, head in edges if missing_inputs[tail]}
+        node = _node_on_cycle(unsorted_input)
         message = f"`{rows.columns['layer'][node - 1]}` depends on its own output"
         raise rows.error("layer-cycle", node - 1, message, "Correct `after`, or unroll the loop.")
     return order
+
+
+def _node_on_cycle(input_of: dict[int, int]) -> int:
+    """Walk from node to input, and return the first node that is visited twice."""
+    visited = set()
+    node = min(input_of)
+    while node not in visited:
+        visited.add(node)
+        node = input_of[node]
+    return node

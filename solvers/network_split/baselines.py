@@ -48,14 +48,14 @@ def prefix_loads(view: View) -> FloatArray:
 def best_prefix(instance: NetworkSplit) -> Mask:
     """Return the best split that cuts the list of layers in two."""
     times = prefix_loads(instance.view) * instance.pace
-    if instance.goal == "period":
+    if instance.objective_name == "period":
         objectives = times.max(axis=1)
     else:
         objectives = times.sum(axis=1)
         objectives[:-1] += instance.uplink.latency  # The longest prefix does not use the link.
 
     # The prefix must include every node that has to stay on the device.
-    last_pinned = np.flatnonzero(instance.stays)[-1]
+    last_pinned = np.flatnonzero(instance.must_stay)[-1]
     objectives[:last_pinned] = np.inf
     return np.arange(len(objectives)) <= int(objectives.argmin())
 
@@ -82,7 +82,7 @@ def opening(instance: NetworkSplit, run: Run) -> Answer | None:
     """
     prefix = single_cut(instance, run)
     run.report("single cut", answer=prefix)
-    if instance.goal != "period" or run.stopping():
+    if instance.objective_name != "period" or run.stopping():
         return None
 
     best_period = optimum(instance)

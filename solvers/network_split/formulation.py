@@ -30,10 +30,10 @@ def _build(instance: NetworkSplit) -> Formulation:
     sent = columns[len(names) : -1]
     objective = columns[-1]
 
-    if instance.goal == "latency":
+    if instance.objective_name == "latency":
         problem = _for_latency(problem, objective, on_device, instance.uplink.latency / time_unit)
 
-    objective.name = f"scaled_{instance.goal}"
+    objective.name = f"scaled_{instance.objective_name}"
     variables = name_variables(
         {
             "on_device": dict(zip(names, on_device, strict=True)),
@@ -50,7 +50,7 @@ def _build(instance: NetworkSplit) -> Formulation:
         library="pulp",
         model=problem,
         variables=variables,
-        objective=instance.goal,
+        objective=instance.objective_name,
         unit="s",
         scale=time_unit,
         scope="every split",

@@ -44,7 +44,7 @@ def solve(instance: NetworkSplit, run: Run) -> Answer:
         # The period is at least any weighted mean of the three times, and a minimum cut minimises
         # such a mean. `pace` converts the load of device, link and cloud into seconds.
         weights = _best_weights(program, run)
-        local, flow = minimum_cut(instance.view, instance.stays, weights * instance.pace)
+        local, flow = minimum_cut(instance.view, instance.must_stay, weights * instance.pace)
         proof = FlowCertificate(flow=flow, weights=tuple(weights.tolist()))
         splits.append(local)
     run.report("bound", answer=replace(answer(instance, *splits), certificate=proof))
@@ -100,7 +100,7 @@ def build_program(instance: NetworkSplit, time_unit: float) -> Linear:
         matrix=sparse.bmat(blocks),
         row_lower=np.full(len(row_upper), -np.inf),
         row_upper=row_upper,
-        col_lower=np.r_[instance.stays, np.zeros(n + 1)],  # x = 1 if the node must stay.
+        col_lower=np.r_[instance.must_stay, np.zeros(n + 1)],  # x = 1 if the node must stay.
         col_upper=np.r_[np.ones(2 * n), np.inf],
         integrality=np.arange(2 * n + 1) < n,
     )

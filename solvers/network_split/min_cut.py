@@ -30,7 +30,7 @@ _FLOW_BITS = 28
 
 def solve(instance: NetworkSplit, run: Run) -> Answer:
     """Return the minimum cut, or all layers on the device if that saves enough link latency."""
-    local, flow = minimum_cut(instance.view, must_stay=instance.stays, prices=instance.pace)
+    local, flow = minimum_cut(instance.view, must_stay=instance.must_stay, prices=instance.pace)
     all_on_device = np.ones_like(local)
     better_answer = answer(instance, all_on_device, local)
     return replace(
@@ -61,18 +61,19 @@ def minimum_cut(view: View, must_stay: Mask, prices: FloatArray) -> tuple[Mask, 
     flow = np.zeros(len(tail))
     source_side = nodes != sink
     while True:
-        # `gap` is the residual capacity of the current cut, which bounds any further flow.
+        # The residual capacity of the current cut bounds any further flow.
         residual = np.r_[capacity - flow, flow]
-        gap = residual[source_side[residual_tail] & ~source_side[residual_head]].sum()
-        if gap <= 1e-10 * flow[head == sink].sum():
+        crosses_cut = source_side[residual_tail] & ~source_side[residual_head]
+        max_extra_flow = residual[crosses_cut].sum()
+        if max_extra_flow <= 1e-10 * flow[head == sink].sum():
             return source_side[:n], flow
 
-        # The unit is a power of two in which the gap is at most 2 ** `_FLOW_BITS`. An arc with
+        # The unit is a power of two in which that bound is at most 2 ** `_FLOW_BITS`. An arc with
         # twice that capacity is never saturated, so larger capacities can be clipped.
-        unit = 2 ** np.ceil(np.log2(gap) - _FLOW_BITS)
-        units = np.minimum(residual / unit, 2 ** (_FLOW_BITS + 1)).astype(np.int32)
+        unit = 2 ** np.ceil(np.log2(max_extra_flow) - _FLOW_BITS)
+        integer_capacity = np.minimum(residual / unit, 2 ** (_FLOW_BITS + 1)).astype(np.int32)
         graph = sparse.csr_array(
-            (units, (residual_tail, residual_head)), shape=(sink + 1, sink + 1)
+            (integer_capacity, (residual_tail, residual_head)), shape=(sink + 1, sink + 1)
         )
         added = csgraph.maximum_flow(graph, source, sink).flow  # Units [from node, to node].
         flow = (flow + unit * np.asarray(added[tail, head]).ravel()).clip(0, capacity)
