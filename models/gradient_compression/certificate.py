@@ -26,7 +26,7 @@ from planner.models.base.evaluation import CheckedBound, Reason
 from planner.models.base.prices import Knapsack
 from planner.models.base.refusals import refused
 from planner.models.base.rounding import COMBINATORIAL, keeps_digits, lower
-from planner.models.gradient_compression.instance import GradientCompression, of
+from planner.models.gradient_compression.instance import GradientCompression
 
 # By code of a reason for infeasibility: its meaning and an example.
 REASONS = {
@@ -68,14 +68,9 @@ class Lagrangian:
     Attributes
     ----------
     weights, price
-        The multipliers w [layers] and p [1].
-    rounding
-        A bound on the relative rounding error of a sum over all layers.
+        The multipliers w [layers] and p.
     error_limit
-        The budget B, widened by `rounding`.
-    knapsack
-        The multiple-choice knapsack with the costs (w_l - w_(l-1)) r_l + w_l c_lo. Its method
-        `priced(p)` returns the table of these costs plus p e_lo.
+        The budget B, rounded up.
     error
         The table `view.error`, rounded down so that sums within the budget are exact.
     bound
@@ -86,9 +81,9 @@ class Lagrangian:
         view = instance.view
         self.view = view
         self.weights = np.ones(len(view.layers)) if proof.weights is None else proof.weights
-        self.price = np.array([proof.price])
-        self.rounding = 4 * (len(view.layers) + 8) * math.ulp(1.0)
-        self.error_limit = instance.error_limit * (1 + self.rounding)
+        self.price = proof.price
+        self._relative_rounding = 4 * (len(view.layers) + 8) * math.ulp(1.0)
+        self.error_limit = self.round_up(instance.error_limit)
 
         # Layers with fewer choices are padded with infinity, which must not be multiplied by zero.
         is_choice = np.isfinite(view.cost)
@@ -97,16 +92,28 @@ class Lagrangian:
 
         weighted_release = np.diff(self.weights, prepend=0) * view.release
         weighted_cost = self.weights[:, None] * finite_cost + weighted_release[:, None]
-        self.knapsack = Knapsack(
+        self._knapsack = Knapsack(
             cost=np.where(is_choice, weighted_cost, np.inf),
             uses=finite_error[:, :, None],  # [layers, choices, budgets], with one budget.
             budgets=np.array([self.error_limit]),
         )
-        self.bound = self.knapsack.bound(self.price)
+        self.bound = self._knapsack.bound(np.array([self.price]))
 
         # Round errors down to multiples of the budget's last binary digit, so that sums are exact.
         # Plans that only permute the choices of equal layers then tie, and are merged.
         self.error = view.error - finite_error % math.ulp(self.error_limit)
+
+    def round_up(self, total: float) -> float:
+        """Return a sum over the layers, plus its largest possible rounding error."""
+        return total * (1 + self._relative_rounding)
+
+    def round_down(self, totals: FloatArray) -> FloatArray:
+        """Return sums over the layers, minus their largest possible rounding errors."""
+        return totals * (1 - self._relative_rounding)
+
+    def priced_costs(self, price: float) -> FloatArray:
+        """Return the table of the *weighted costs* (w_l - w_(l-1)) r_l + w_l c_lo, plus p e_lo."""
+        return self._knapsack.priced(np.array([price]))
 
     def viable_choices(self, target: float) -> list[IntArray]:
         """Return the choices of each layer that a plan below the target may take.
@@ -115,12 +122,12 @@ class Lagrangian:
         plan that takes it is no better than `bound` plus that much, so the reduced cost must fit
         in the gap between the bound and the target.
         """
-        priced = self.knapsack.priced(self.price)
+        priced = self.priced_costs(self.price)
         cheapest = priced.min(axis=1, keepdims=True)
         reduced_cost = priced - cheapest
 
-        # gap = target - bound, where bound = sum(cheapest) - p B. It is widened for rounding.
-        gap = (target + self.price * self.error_limit) * (1 + self.rounding) - cheapest.sum()
+        # gap = target - bound, where bound = sum(cheapest) - p B.
+        gap = self.round_up(target + self.price * self.error_limit) - cheapest.sum()
         return [np.flatnonzero(is_viable) for is_viable in reduced_cost <= gap]
 
     def enumeration_order(self, default_order: IntArray, choices: list[IntArray]) -> IntArray:
@@ -131,15 +138,15 @@ class Lagrangian:
 
         # The relaxation may mix two choices, so it is weakest for a layer whose costs lie far
         # apart. Such layers come first, and those with a single choice before all others.
-        widest_gaps = []
+        widest_spacings = []
         for layer, layer_choices in enumerate(choices):
-            cost_gaps = np.diff(np.sort(self.view.cost[layer, layer_choices]))
-            widest_gaps.append(cost_gaps.max() if len(cost_gaps) else np.inf)
-        return np.argsort(np.negative(widest_gaps), kind="stable")
+            spacings = np.diff(np.sort(self.view.cost[layer, layer_choices]))
+            widest_spacings.append(spacings.max() if len(spacings) else np.inf)
+        return np.argsort(np.negative(widest_spacings), kind="stable")
 
 
 class RemainderBounds:
-    """Lagrangian bounds on the knapsack cost of the layers that an enumeration has yet to reach.
+    """Lagrangian bounds on the weighted cost of the layers that an enumeration has yet to reach.
 
     If a partial plan leaves the error E to these layers, every price p gives the bound
 
@@ -153,21 +160,20 @@ class RemainderBounds:
 
         # The priced cost and the error of each layer's cheapest choice, at each price.
         errors = relaxation.view.error
-        cost_by_price = []
-        error_by_price = []
-        for price in self._prices:
-            priced = relaxation.knapsack.priced(np.array([price]))
+        layers = np.arange(len(errors))
+        cheapest_cost = np.empty((len(layers), len(self._prices)))
+        cheapest_error = np.empty_like(cheapest_cost)
+        for column, price in enumerate(self._prices):
+            priced = relaxation.priced_costs(price)
             cheapest = priced.argmin(axis=1)
-            # `of(table, columns)` takes the given column of each row.
-            cost_by_price.append(of(priced, cheapest))
-            error_by_price.append(of(errors, cheapest))
+            cheapest_cost[:, column] = priced[layers, cheapest]
+            cheapest_error[:, column] = errors[layers, cheapest]
 
         def sums_after_each_step(by_layer: FloatArray) -> FloatArray:
-            rounded_down = 1 - relaxation.rounding
-            return _sums_of_later_rows(by_layer[order]) * rounded_down
+            return relaxation.round_down(_sums_of_later_rows(by_layer[order]))
 
-        self._priced_cost = sums_after_each_step(np.array(cost_by_price).T)  # [steps, prices]
-        self._error = sums_after_each_step(np.array(error_by_price).T)  # [steps, prices]
+        self._priced_cost = sums_after_each_step(cheapest_cost)  # [steps, prices]
+        self._error = sums_after_each_step(cheapest_error)  # [steps, prices]
         self._min_error = sums_after_each_step(errors.min(axis=1))  # [steps]
 
     def after(self, step: int, error_left: FloatArray) -> FloatArray:
@@ -201,7 +207,7 @@ def can_beat(relaxation: Lagrangian, value: float) -> bool | None:
 
     1. To meet the target, it must start sending by `latest_start`, the target minus its cost.
     2. By then, layer l must be ready, and the earlier layers must have been sent.
-    3. If the earlier layers end at time T, their knapsack cost is at most w_(l-1) T. Indeed, this
+    3. If the earlier layers end at time T, their weighted cost is at most w_(l-1) T. Indeed, this
        cost is a sum of terms of at most T, with factors w_k - w_(k-1) that add up to w_(l-1).
     4. `earlier_bound` is at most that cost, so it may not exceed w_(l-1) times `latest_start`.
 
@@ -210,10 +216,9 @@ def can_beat(relaxation: Lagrangian, value: float) -> bool | None:
     view = relaxation.view
     target = value * (1 - COMBINATORIAL)  # The constant is the tolerance of 1e-9.
     choices = relaxation.viable_choices(target)
-    order = relaxation.enumeration_order(np.arange(len(choices))[::-1], choices)
+    backwards = np.arange(len(choices))[::-1]
+    order = relaxation.enumeration_order(backwards, choices)
     remainder_bounds = RemainderBounds(relaxation, order)
-    # By step: w_(l-1), the weight of the next layer to be enumerated, or 0 if none remains.
-    next_weight = np.append(relaxation.weights[order[1:]], 0)
 
     # These are the sums of each partial plan, over the layers that are enumerated so far.
     error = np.zeros(1)
@@ -228,9 +233,11 @@ def can_beat(relaxation: Lagrangian, value: float) -> bool | None:
         error = np.add.outer(relaxation.error[layer, choices[layer]], error).ravel()
         cost = np.add.outer(view.cost[layer, choices[layer]], cost).ravel()
 
-        latest_start = target * (1 + relaxation.rounding) - cost
+        layers_left = order[step + 1 :]
+        earlier_weight = relaxation.weights[layers_left[0]] if len(layers_left) else 0.0  # w_(l-1)
+        latest_start = relaxation.round_up(target) - cost
         earlier_bound = remainder_bounds.after(step, relaxation.error_limit - error)
-        can_send_earlier_layers = earlier_bound <= next_weight[step] * latest_start
+        can_send_earlier_layers = earlier_bound <= earlier_weight * latest_start
         is_ready_in_time = view.release[layer] < latest_start
         viable = np.flatnonzero(can_send_earlier_layers & is_ready_in_time)
 

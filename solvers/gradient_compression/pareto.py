@@ -42,6 +42,15 @@ class _BeamResult(NamedTuple):
     """Whether a wider beam is useless, because this one dropped nothing or ran into a limit."""
 
 
+class _Step(NamedTuple):
+    """How the partial plans were extended by one layer."""
+
+    layer: int
+    parent_count: int
+    survivors: IntArray
+    """The extended plans that were kept, each as choice * `parent_count` + parent."""
+
+
 def solve(instance: GradientCompression, run: Run) -> Answer:
     """Return the optimum, or a plan with the Lagrangian bound if the Pareto sets grow too large."""
     if (no_plan := infeasible_answer(instance)) is not None:
@@ -60,7 +69,7 @@ def solve(instance: GradientCompression, run: Run) -> Answer:
         value = view.value(chosen)
         if is_final or run.stopping() or is_closed(value, relaxation.bound, run.budget.gap):
             break
-        better, is_final = _beam_search(relaxation, value, budget, width, run)
+        better, is_final = _beam_search(relaxation, run, target=value, budget=budget, width=width)
         if better is not None:
             chosen = improve(view, better, budget, run)  # Local search.
 
@@ -82,7 +91,7 @@ def solve(instance: GradientCompression, run: Run) -> Answer:
 
 
 def _beam_search(
-    relaxation: Lagrangian, target: float, budget: float, width: int, run: Run
+    relaxation: Lagrangian, run: Run, *, target: float, budget: float, width: int
 ) -> _BeamResult:
     """Search for a plan with an objective below `target` and an error within `budget`."""
     view = relaxation.view
@@ -107,15 +116,15 @@ def _beam_search(
     is_exhaustive = True
 
     for step, layer in enumerate(order):
-        parents = len(error)
-        plans_formed += parents * len(choices[layer])
+        parent_count = len(error)
+        plans_formed += parent_count * len(choices[layer])
         if plans_formed > MAX_PARTIAL_PLANS or run.stopping():
             return _BeamResult(None, is_final=True)
 
-        # Extend every plan by every choice. A new plan has the index choice * parents + parent.
+        # Extend every plan by every choice.
         error = np.add.outer(relaxation.error[layer, choices[layer]], error).ravel()
         finish = np.add.outer(view.cost[layer, choices[layer]], next_start).ravel()
-        next_start = finish.clip(release[step + 1])
+        next_start = finish.clip(min=release[step + 1])
 
         # `remainder_bounds.after` bounds the later layers' part of that mean, given the error left.
         # It includes `release_term` for the next layer, whose actual start is now known, so
@@ -134,15 +143,19 @@ def _beam_search(
 
         error = error[survivors]
         next_start = next_start[survivors]
-        history.append((layer, parents, survivors))
+        history.append(_Step(layer, parent_count, survivors))
 
-    # Trace the plan that finishes first back through its parents.
-    chosen = np.zeros_like(order)
-    plan = next_start.argmin()
-    for layer, parents, survivors in reversed(history):
-        choice, plan = divmod(survivors[plan], parents)
-        chosen[layer] = choices[layer][choice]
-    return _BeamResult(chosen, is_final=is_exhaustive)
+    fastest_plan = int(next_start.argmin())
+    return _BeamResult(_trace_back(fastest_plan, history, choices), is_final=is_exhaustive)
+
+
+def _trace_back(plan: int, history: list[_Step], choices: list[IntArray]) -> IntArray:
+    """Return the choice of each layer in a survivor of the last step."""
+    chosen = np.zeros(len(choices), np.int64)
+    for step in reversed(history):
+        choice, plan = divmod(step.survivors[plan], step.parent_count)
+        chosen[step.layer] = choices[step.layer][choice]
+    return chosen
 
 
 def _pareto_set(plans: IntArray, error: FloatArray, time: FloatArray) -> IntArray:

@@ -36,6 +36,8 @@ from planner.solvers.engines.prices import best_price, least_price
 
 RELATIVE_TOLERANCE = 1e-12
 """Relative differences of prices or objectives up to this size are treated as rounding error."""
+PRICE_DISCOUNTS = np.geomspace(1e-9, 0.9, 40)
+"""Shares by which `_round_relaxation` lowers the price in turn. These are tuning values."""
 
 
 def infeasible_answer(instance: GradientCompression) -> Answer | None:
@@ -77,11 +79,12 @@ def relax(instance: GradientCompression, run: Run) -> tuple[IntArray, PricesCert
     has_different_releases = np.ptp(view.release) > 0
     if has_different_releases:
         idle_prices = _idle_prices(view, run)
-        max_useful_error = of(error, _cheapest(view, idle_prices[:, None]))
+        idle_choices = _cheapest(view, idle_prices[:, None])
+        max_useful_error = of(error, idle_choices)
         cost = np.where(error <= max_useful_error[:, None], cost, np.inf)
 
     # This is a multiple-choice knapsack. Its uses are [layers, choices, budgets], with one budget.
-    price = best_price(Knapsack(cost, error[:, :, None], np.array([budget])))
+    price = best_price(Knapsack(cost, uses=error[:, :, None], budgets=np.array([budget])))
     chosen = _round_relaxation(cost, error, price, budget)
 
     if idle_prices is None:
@@ -96,8 +99,8 @@ def _round_relaxation(cost: FloatArray, error: FloatArray, price: float, budget:
     chosen = (cost + price * error).argmin(axis=1)
 
     # Just below the price, a large layer or many equal ones switch at once and exceed the budget.
-    # So lower the price gradually, and accept only the switches that fit. These are tuning values.
-    for discount in np.geomspace(1e-9, 0.9, 40):
+    # So lower the price gradually, and accept only the switches that fit.
+    for discount in PRICE_DISCOUNTS:
         cheaper = (cost + price * (1 - discount) * error).argmin(axis=1)
         extra_error = of(error, cheaper) - of(error, chosen)
         error_left = budget - of(error, chosen).sum()
@@ -172,6 +175,12 @@ def _finish_time_multipliers(
     return PricesCertificate(price=price if price > 1e-100 else 0, weights=weights)
 
 
+def _maxima_of_later(values: FloatArray) -> FloatArray:
+    """Return for each value the largest of those after it: [5, 2, 3] gives [3, 3, 0]."""
+    maxima_from_here = np.maximum.accumulate(values[::-1])[::-1]
+    return np.append(maxima_from_here[1:], 0)
+
+
 def improve(view: View, chosen: IntArray, budget: float, run: Run) -> IntArray:
     """Change one layer at a time in `chosen` while that lowers the objective, or else the error."""
     while not run.stopping():
@@ -185,8 +194,7 @@ def improve(view: View, chosen: IntArray, budget: float, run: Run) -> IntArray:
         # and raising it is free up to the slack, objective - max(terms[:i + 1]).
         terms = finish_bounds(view.release, cost)
         objective = terms.max()
-        max_later_term = np.append(np.maximum.accumulate(terms[:0:-1])[::-1], 0)
-        max_saving = objective - max_later_term
+        max_saving = objective - _maxima_of_later(terms)
         slack = objective - np.maximum.accumulate(terms)
 
         # Prefer the largest saving within the budget. Failing that, reduce the error for free.
