@@ -2,7 +2,7 @@
 
 There are two kinds:
 
-1. *Prices* are Lagrange multipliers for the `relaxation`, a knapsack in which identical nodes pool
+1. *Prices* are Lagrange multipliers for the `pooled_knapsack`, in which identical nodes pool
    their resources. Any non-negative prices give a lower bound.
 2. For a very small instance, verification enumerates all placements.
 
@@ -24,7 +24,7 @@ from planner.models.base.rounding import agrees, lower
 from planner.models.model_placement.enumeration import optimum
 from planner.models.model_placement.instance import ModelPlacement
 from planner.models.model_placement.plan import Placement
-from planner.models.model_placement.relaxation import fewest_nodes, relaxation
+from planner.models.model_placement.relaxation import fewest_nodes, pooled_knapsack
 from planner.models.model_placement.shortage import shortage
 from planner.models.model_placement.view import STATIC
 
@@ -66,7 +66,7 @@ def check_certificate(instance: ModelPlacement, certificate: Proof) -> CheckedBo
     source: BoundSource
     if isinstance(certificate, PricesCertificate):
         source = "certificate"
-        knapsack = relaxation(view)
+        knapsack = pooled_knapsack(view)
         prices = certificate.prices
         if not knapsack.accepts(prices):
             return refused(

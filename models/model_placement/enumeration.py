@@ -53,14 +53,18 @@ def optimum(instance: ModelPlacement) -> float | None:
     cheapest_first = move_price.argsort(axis=1)
     sorted_price = np.sort(move_price, axis=1)
     for is_on_node in (waiting_a <= waiting_b, waiting_a > waiting_b):
-        work = np.take_along_axis(np.where(is_on_node, view.work, 0.0), cheapest_first, axis=1)
-
-        # A model's work moves as far as it and the costlier work after it exceed the node's time.
-        work_from_here_on = work[:, ::-1].cumsum(axis=1)[:, ::-1]
-        moved = (work_from_here_on - node_time).clip(0, work)
+        work_on_node = np.where(is_on_node, view.work, 0.0)
+        sorted_work = np.take_along_axis(work_on_node, cheapest_first, axis=1)
+        moved = _excess(sorted_work, node_time)
         total += (moved * np.where(moved > 0, sorted_price, 0)).sum(axis=1)
 
     return float(total.min(initial=np.inf))
+
+
+def _excess(work: FloatArray, limit: float) -> FloatArray:
+    """Return what to take from the front of each row: [2, 3, 4] and a limit of 6 give [2, 1, 0]."""
+    work_from_here_on = work[:, ::-1].cumsum(axis=1)[:, ::-1]
+    return np.asarray((work_from_here_on - limit).clip(0, work))
 
 
 def _state_count(view: View) -> int:
@@ -92,6 +96,8 @@ def _node_contents(view: View, node: int) -> tuple[IntArray, FloatArray]:
     fits &= is_on_demand @ view.size <= capacity[HOST]
     fits &= is_resident[:, view.pins[:, node]].all(axis=1)
 
-    # The alternatives are for `ON_DEMAND`, `RESIDENT` and `ABSENT`.
-    waiting = np.choose(state[fits], [view.on_demand_waiting[:, view.kind[node]], 0.0, np.inf])
+    waiting_if_present = np.where(
+        is_resident[fits], 0.0, view.on_demand_waiting[:, view.kind[node]]
+    )
+    waiting = np.where(state[fits] == ABSENT, np.inf, waiting_if_present)
     return is_resident[fits].astype(int), waiting

@@ -55,7 +55,7 @@ def _position_in_run(ascending: IntArray) -> IntArray:
     return np.arange(len(ascending)) - np.searchsorted(ascending, ascending)
 
 
-def relaxation(view: View) -> Knapsack:
+def pooled_knapsack(view: View) -> Knapsack:
     """Return the knapsack in which the nodes of each kind pool their resources.
 
     Each of the `fewest_copies` takes one of 2 K options: option k is resident on kind k, and option
@@ -90,12 +90,15 @@ def relaxation(view: View) -> Knapsack:
         allowed[pinned_copy[is_node_overfilled]] = False
 
     # An unlimited resource gets no uses and a budget of zero, so its price has no effect.
-    charged_to = _budget_of_each_use(kinds, len(model), pinned_copy, view.kind[pinned_node])
+    charged_to = _budget_of_each_use(
+        kinds=kinds, copies=len(model), pinned_copy=pinned_copy, pinned_kind=view.kind[pinned_node]
+    )
     is_budget_limited = np.isfinite(capacity).ravel()
+    pooled_capacity = (capacity * nodes_of_kind[:, None]).ravel()
     return Knapsack(
         cost=np.where(allowed, np.nan_to_num(waiting) * share[:, None], np.inf),
         uses=np.where(is_budget_limited[charged_to], uses, 0.0),
-        budgets=np.nan_to_num(capacity * nodes_of_kind[:, None], posinf=0).ravel(),
+        budgets=np.where(is_budget_limited, pooled_capacity, 0.0),
         charged_to=charged_to,
     )
 

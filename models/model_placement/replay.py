@@ -55,26 +55,32 @@ def replay(view: View, plan: Placement, requests: IntArray) -> dict[str, list[in
     accesses = np.r_[residents, requests]
     clock = np.arange(len(accesses), dtype=float)
 
-    # Find for each access the time of the next access to the same copy, which follows it after
-    # a stable sort by copy. The last access to a copy keeps a time beyond the end.
-    by_copy = np.argsort(accesses, kind="stable")
-    is_used_again = np.diff(accesses[by_copy]) == 0
-    next_use = clock + len(accesses)
-    earlier, later = by_copy[:-1], by_copy[1:]
-    next_use[earlier[is_used_again]] = later[is_used_again]
-
     # This priority exceeds every time on the clock, so that residents are evicted last. Among them,
     # `traffic`, a copy's share of all requests, decides.
     resident_priority = len(accesses) + plan.traffic(view)[accesses]
     priorities = {
         "plan": np.where(plan.resident[accesses], resident_priority, clock),
         "lru": clock,
-        "belady": -next_use,
+        "belady": -_next_use(accesses),
     }
     return {
         rule: _simulate_caches(view, plan, accesses, priority, warm_up=len(residents))
         for rule, priority in priorities.items()
     }
+
+
+def _next_use(accesses: IntArray) -> FloatArray:
+    """Return when each access's copy is used again, or else a time beyond the end.
+
+    The copies [7, 8, 7] give the times [2, 4, 5].
+    """
+    by_copy_then_time = np.argsort(accesses, kind="stable")
+    earlier, later = by_copy_then_time[:-1], by_copy_then_time[1:]
+    is_same_copy = accesses[earlier] == accesses[later]
+
+    next_use = np.arange(len(accesses), dtype=float) + len(accesses)
+    next_use[earlier[is_same_copy]] = later[is_same_copy]
+    return next_use
 
 
 def beside_pinned(view: View, plan: Placement) -> tuple[FloatArray, NDArray[np.bool_]]:

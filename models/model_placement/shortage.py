@@ -19,7 +19,7 @@ from planner.models.model_placement.relaxation import (
     fewest_copies,
     overfilled_by_pins,
     pinned_use,
-    relaxation,
+    pooled_knapsack,
 )
 from planner.models.model_placement.view import HOST, LIMITS, MEMORY, SLACK, SLOTS, TIME, View
 
@@ -31,10 +31,10 @@ def shortage(view: View) -> Reason:
         node, resource = overfilled[0]
         return _pins_do_not_fit(view, node, resource)
 
-    # `model` has an entry for each copy that a plan needs. The relaxation's cost [copies, options]
+    # `model` has an entry for each copy that a plan needs. The knapsack's cost [copies, options]
     # is infinite where a copy cannot go.
     model, _ = fewest_copies(view)
-    without_option = model[np.isinf(relaxation(view).cost).all(axis=1)]
+    without_option = model[np.isinf(pooled_knapsack(view).cost).all(axis=1)]
     if len(without_option):
         name = view.models[without_option[0]]
         copies = max(1, view.replicas[without_option[0]])

@@ -3,12 +3,13 @@
 A *copy* of a model on a node serves a share of the model's requests. A resident copy takes GPU
 memory, a slot and node time. An on-demand copy takes host memory and node time, and its requests
 wait for a load. The objective is the mean waiting, and among plans without any, the nodes in use.
+A *pin*, such as `pin: {chat: gpu0}` in the input, requires a resident copy on a given node.
 
 The LP relaxation pools the nodes of each kind. Its dual values, the *prices* of the four resources,
 give a lower bound. Each round of the search then builds one plan:
 
 1. Divide the models into copies, and pack those that save most waiting per unit of capacity.
-2. Swap copies to save more waiting, and to merge the nodes' unused capacity into usable gaps.
+2. Swap copies to save more waiting, and to gather the unused capacity on few nodes.
 3. Route the remaining requests greedily, to copies on demand where necessary.
 
 If a plan has no waiting, the same rounds are repeated on fewer nodes.
@@ -25,7 +26,7 @@ from planner.models.base.readable import readable
 from planner.models.model_placement.certificate import PricesCertificate
 from planner.models.model_placement.instance import ModelPlacement
 from planner.models.model_placement.plan import Placement
-from planner.models.model_placement.relaxation import fewest_nodes, relaxation
+from planner.models.model_placement.relaxation import fewest_nodes, pooled_knapsack
 from planner.models.model_placement.view import HOST, RESOURCES, TIME, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import is_closed
@@ -39,8 +40,9 @@ COPY_TIME_SHARES = (0.95, 1.0, 0.9, 0.8)
 leave their nodes no time for other models."""
 ON_DEMAND_MARGINS = (1.1, 0.0, 1.5, 1.0, 0.5)
 """Time kept free of resident copies, as a multiple of what the relaxation spends on demand."""
-HALF_VALUE_GAPS = (0.05, 0.3, 2.0, 1e4)
-"""One per phase of swaps: the gap, in mean copies, that is worth half as much as used capacity."""
+HALF_VALUE_SIZES = (0.05, 0.3, 2.0, 1e4)
+"""One per phase of swaps, which value a node's free space the less per byte, the smaller it is.
+With 0.3, space for 0.3 average copies counts half. Later phases thus ask for larger spaces."""
 NOISE = 0.2
 """Standard deviation of the log-normal noise in the packing order of later rounds."""
 MIN_RESIDENT_TIME = 0.1
@@ -52,14 +54,14 @@ MIN_ROUNDS, MAX_ROUNDS, MODEL_ROUNDS = 2, 24, 4_000
 def solve(instance: ModelPlacement, run: Run, rounds: int | None = None) -> Answer:
     """Return the best plan of several rounds; by default, smaller instances get more rounds."""
     view = instance.view
-    knapsack = relaxation(view)
+    knapsack = pooled_knapsack(view)
     rng = run.rng("fill")
     lp = best_prices(knapsack, run)
     bound_only = Answer(certificate=PricesCertificate(prices=lp.prices), backends=lp.backends)
     if lp.infeasible:
         return replace(bound_only, infeasible=True)
 
-    search = _Search(view, run, rng, knapsack, lp, bound_only)
+    search = _Search(view, run, rng, knapsack=knapsack, lp=lp, bound_only=bound_only)
     run.report("prices", answer=bound_only, bound=search.bound)
 
     # The greedy plan takes as long as routing does. A round ends by routing twice, so reserve that.
@@ -83,6 +85,7 @@ class _Search:
         view: View,
         run: Run,
         rng: np.random.Generator,
+        *,
         knapsack: Knapsack,
         lp: Relaxation,
         bound_only: Answer,
@@ -93,6 +96,7 @@ class _Search:
         self.bound = knapsack.bound(lp.prices)
         self.prices = lp.prices.reshape(-1, RESOURCES)  # [kinds of node, resources]
         self.on_demand_time = _on_demand_time(view, knapsack, lp.shares)
+        self.nodes_by_preference = _nodes_by_preference(view)
         self.answer = bound_only
         self.best = INFEASIBLE
         """The score of the best plan: its `waiting`, and then the `nodes` that it uses."""
@@ -119,36 +123,36 @@ class _Search:
         """If a plan has no waiting, bisect for the fewest nodes that still give such a plan."""
         low = fewest_nodes(self.view)
         while self.best.waiting == 0 and low < self.best.nodes and not self.run.stopping():
-            nodes = (3 * low + self.best.nodes) // 4  # The lower bound is rarely far off.
+            node_count = (3 * low + self.best.nodes) // 4  # The lower bound is rarely far off.
             for round_index in range(MIN_ROUNDS):
-                waiting = self.pack(nodes, round_index)
-                if waiting == 0 and self.best.nodes <= nodes:
+                waiting = self.pack(node_count, round_index)
+                if waiting == 0 and self.best.nodes <= node_count:
                     break
             else:
-                low = nodes + 1
+                low = node_count + 1
 
-    def pack(self, nodes: int, round_index: int) -> float:
+    def pack(self, node_count: int, round_index: int) -> float:
         """Run one round on this many nodes, and return the waiting of its best plan."""
-        # Use the nodes that have pins, and then the largest: by memory, then slots, and so on.
         capacity = self.view.capacity.copy()
-        lacks_pins = ~self.view.pins.any(axis=0)
-        preferred_first = np.lexsort([*-capacity.T[::-1], lacks_pins])  # The last key leads.
-        capacity[preferred_first[nodes:]] = 0
+        unused_nodes = self.nodes_by_preference[node_count:]
+        capacity[unused_nodes] = 0
 
         node_time = capacity[:, TIME]
         margin = ON_DEMAND_MARGINS[round_index % len(ON_DEMAND_MARGINS)]
         resident_time = node_time - margin * self.on_demand_time
-        resident_time = resident_time.clip(MIN_RESIDENT_TIME * node_time)
+        resident_time = resident_time.clip(min=MIN_RESIDENT_TIME * node_time)
         copy_time_share = COPY_TIME_SHARES[round_index % len(COPY_TIME_SHARES)]
         max_copy_time = copy_time_share * resident_time.max()
 
         # Once every size of copy has been tried, noise makes further rounds differ.
         noise = NOISE if round_index >= len(COPY_TIME_SHARES) else 0.0
         view = replace(self.view, capacity=capacity)
-        packing = Packing(view, self.prices, resident_time, max_copy_time)
+        packing = Packing(
+            view, self.prices, resident_time=resident_time, max_copy_time=max_copy_time
+        )
         packing.place(self.rng, noise)
-        for half_value_gap in HALF_VALUE_GAPS:
-            packing.swap(half_value_gap, self.rng, self.run)
+        for half_value_size in HALF_VALUE_SIZES:
+            packing.swap(half_value_size, self.rng, self.run)
 
         return min(self.keep_if_better(plan) for plan in packing.plans())
 
@@ -167,6 +171,13 @@ class _Search:
         return replace(self.answer, stopped_by=stopped_by, notes=(note,))
 
 
+def _nodes_by_preference(view: View) -> list[int]:
+    """Return the nodes with pins, and then the others, each from the largest to the smallest."""
+    has_pins = view.pins.any(axis=0).tolist()
+    size = view.capacity.tolist()  # Lists compare by memory, then by slots, and so on.
+    return sorted(range(len(size)), key=lambda node: (has_pins[node], size[node]), reverse=True)
+
+
 def _on_demand_time(view: View, knapsack: Knapsack, lp_shares: FloatArray | None) -> FloatArray:
     """Return the fraction of each node's time that the LP solution gives to on-demand copies."""
     nodes_of_kind = np.bincount(view.kind)
@@ -179,4 +190,5 @@ def _on_demand_time(view: View, knapsack: Knapsack, lp_shares: FloatArray | None
 
     # The knapsack's options are to be resident on each kind, and then on demand on each kind.
     time_by_option = (lp_shares * knapsack.uses[:, :, TIME]).sum(axis=0)
-    return np.asarray((time_by_option[kinds:] / nodes_of_kind)[view.kind])
+    _, on_demand_by_kind = np.split(time_by_option, 2)
+    return np.asarray((on_demand_by_kind / nodes_of_kind)[view.kind])

@@ -26,9 +26,11 @@ MIN_FREE_TIME = 100 * ROUNDING
 """A node with less time left than this is full."""
 
 # `complete` sends requests to the node of the lowest cost. An on-demand copy costs zero or more, so
-# these two cases are preferred to it. Infinity marks an infeasible node, and NaN an excluded one.
+# these two cases are preferred to it.
 _HAS_RESIDENT_COPY = -2
 _FITS_RESIDENT_COPY = -1
+_BREAKS_A_LIMIT = np.inf
+_EXCLUDED = np.nan
 
 
 class Score(NamedTuple):
@@ -72,7 +74,7 @@ def complete(
     order: IntArray,
     on_demand_cost: FloatArray,
     *,
-    by_host: bool = False,
+    prefer_free_host_memory: bool = False,
 ) -> Placement:
     """Extend a partial plan until every model has its replicas and all its requests are served.
 
@@ -88,7 +90,7 @@ def complete(
     on_demand_cost
         [models, kinds of node]: an on-demand copy goes where this cost is lowest. `view.kind` gives
         the kind of each node.
-    by_host
+    prefer_free_host_memory
         Whether ties between nodes for an on-demand copy go to the most free host memory, instead
         of to the most free time.
     """
@@ -102,8 +104,8 @@ def complete(
         shares_by_model[model][node] = share
         resident_by_model[model][node] = 1
 
-    replicated_first = order[np.argsort(view.replicas[order] == 0, kind="stable")]
-    for model in replicated_first:
+    needs_replicas = view.replicas[order] > 0
+    for model in np.concatenate([order[needs_replicas], order[~needs_replicas]]):
         shares = shares_by_model[model]
         resident = resident_by_model[model]
         size = view.size[model]
@@ -117,21 +119,23 @@ def complete(
             share = max(unserved, 0.0) / max(missing_replicas, 1)
 
             fits_on_gpu = (free[MEMORY] >= size) & (free[SLOTS] >= 1)
-            cost = np.where(free[HOST] >= size, on_demand_cost[model, view.kind], np.inf)
+            cost = np.where(free[HOST] >= size, on_demand_cost[model, view.kind], _BREAKS_A_LIMIT)
             cost[fits_on_gpu] = _FITS_RESIDENT_COPY
             if missing_replicas > 0:
-                cost[list(shares)] = np.nan  # A further replica needs another node.
+                cost[list(shares)] = _EXCLUDED  # A further replica needs another node.
             elif work:
                 cost[[node for node in resident if resident[node]]] = _HAS_RESIDENT_COPY
-                cost[free[TIME] < MIN_FREE_TIME] = np.inf
+                cost[free[TIME] < MIN_FREE_TIME] = _BREAKS_A_LIMIT
 
-            # Of the cheapest nodes, take the least busy. Without run times, count requests instead.
+            # Break ties among the cheapest nodes.
             min_cost = np.nanmin(cost)
-            preference = free[TIME] if work else -routed_rate
-            if by_host and 0 <= min_cost < np.inf:  # The cheapest choice is a copy on demand.
-                # Rank the nodes with enough time by host memory. Adding 1 puts them before the
-                # others, which are ranked by their free time of at most 1.
-                preference = np.where(free[TIME] >= work * share, 1 + free[HOST], free[TIME])
+            is_on_demand = 0 <= min_cost < _BREAKS_A_LIMIT
+            if is_on_demand and prefer_free_host_memory:
+                preference = _host_memory_preference(free, time_needed=work * share)
+            elif work:
+                preference = free[TIME]
+            else:
+                preference = -routed_rate
             node = np.where(cost == min_cost, preference, -np.inf).argmax()
 
             # The node takes what it has time for. If no node is feasible, it takes the full share.
@@ -153,6 +157,11 @@ def complete(
             unserved -= share
 
     return _as_placement(shares_by_model, resident_by_model)
+
+
+def _host_memory_preference(free: FloatArray, time_needed: float) -> FloatArray:
+    """Score nodes that have the time by host memory, from 1 up, and others by time, up to 1."""
+    return np.where(free[TIME] >= time_needed, 1 + free[HOST], free[TIME])
 
 
 def _as_placement(shares: list[dict[int, float]], resident: list[dict[int, int]]) -> Placement:

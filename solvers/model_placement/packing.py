@@ -135,7 +135,7 @@ class Packing:
         priced_resources = np.c_[view.size, view.work] @ prices[:, [HOST, TIME]].T
         self.on_demand_cost = view.on_demand_waiting + priced_resources  # [models, kinds]
         min_time_price = prices[:, TIME].min()
-        saving = _savings(view, self.on_demand_cost, min_time_price, model, count)
+        saving = _savings(view, self.on_demand_cost, min_time_price, model=model, count=count)
 
         # Measure each resource in mean capacities of a node, so that resources can be compared.
         capacity = _capacity_beside_pins(view, self.pinned, resident_time, need)
@@ -214,7 +214,7 @@ class Packing:
         total_scarce = self.need[_SCARCE_ROW, marginal].sum()
         self.marginal_time_per_unit = max(total_time / total_scarce, ROUNDING)
 
-    def swap(self, half_value_gap: float, rng: np.random.Generator, run: Run) -> None:
+    def swap(self, half_value_size: float, rng: np.random.Generator, run: Run) -> None:
         """Swap pairs of copies while the waiting saved plus the value of the gaps grows.
 
         A node's *gap* is its free amount of the scarce resource, as far as it has the time to use
@@ -222,69 +222,79 @@ class Packing:
 
             marginal_density * g * g / (g + h),
 
-        where h is `half_value_gap` times the mean need of a copy. With h = 1 and a density of 1,
+        where h is `half_value_size` times the mean need of a copy. With h = 1 and a density of 1,
         two gaps of 1 are worth 0.5 each, but one gap of 2 is worth 1.33. Merging gaps thus pays.
         """
-        need, node, free = self.need, self.node, self.free
-        mean_need = need[_SCARCE_ROW, self.model != _BLANK].mean()
-        h = half_value_gap * mean_need
+        mean_need = self.need[_SCARCE_ROW, self.model != _BLANK].mean()
+        h = half_value_size * mean_need
 
         # Negligible gains are ignored, so that the search ends.
         negligible_gap_value = MIN_GAIN_FACTOR * self.marginal_density * mean_need / (1 + h)
         min_gain = negligible_gap_value + ROUNDING * self.saving.max()
 
-        def gap_value(free_capacity: FloatArray) -> FloatArray:
-            usable_in_time = free_capacity[_TIME_ROW] / self.marginal_time_per_unit
-            gap = np.minimum(free_capacity[_SCARCE_ROW], usable_in_time)
-            gap = np.where(np.isinf(gap), 0, gap)  # `outside` has no gap.
-            return np.asarray(self.marginal_density * gap * gap / (gap + h))
-
         # Each pass revisits only the copies on nodes that the previous pass has changed.
         changed_nodes = set(range(self.outside))
         while changed_nodes:
-            candidates = np.flatnonzero(np.isin(node, list(changed_nodes)))
+            candidates = np.flatnonzero(np.isin(self.node, list(changed_nodes)))
             changed_nodes = set()
             for copy in rng.permutation(candidates):
                 if run.stopping():
                     return
-                here = node[copy]
+                here = self.node[copy]
                 if here == self.outside:
                     continue
 
-                # A swap adds the difference of the needs here, and frees it at the partner's node.
-                difference = need - need[:, [copy]]  # [3, copies]: one column per possible partner
-                fits_here = difference <= free[:, [here]]
-                fits_there = -difference <= free.take(node, axis=1)
-                partners = np.flatnonzero((fits_here & fits_there).all(axis=0) & (node != here))
-                if not len(partners):
-                    continue
-                there = node[partners]
-                added = difference.take(partners, axis=1)
+                partner = self._best_partner(copy, h, min_gain)
+                if partner is not None:
+                    there = self.node[partner]
+                    self._move(copy, there)
+                    self._move(partner, here)
+                    changed_nodes |= {here, there} - {self.outside}
 
-                # Only a swap with `outside` changes which copies are resident.
-                saving_change = self.saving[partners] - self.saving[copy]
-                gain = np.where(there == self.outside, saving_change, 0.0)
+    def _best_partner(self, copy: int, h: float, min_gain: float) -> int | None:
+        """Return the copy with which a swap gains most, if one gains more than `min_gain`."""
+        need, node, free = self.need, self.node, self.free
+        here = node[copy]
 
-                # The time that is added here is no longer paid for there.
-                gain += added[_TIME_ROW] * (self.time_price[there] - self.time_price[here])
+        # A swap adds the difference of the needs here, and frees it at the partner's node.
+        difference = need - need[:, [copy]]  # [3, copies]: one column per possible partner
+        fits_here = difference <= free[:, [here]]
+        fits_there = -difference <= free.take(node, axis=1)
+        partners = np.flatnonzero((fits_here & fits_there).all(axis=0) & (node != here))
+        if not len(partners):
+            return None
+        there = node[partners]
+        added = difference.take(partners, axis=1)
 
-                # The gaps of both nodes change.
-                value_before = gap_value(free)
-                value_here = gap_value(free[:, [here]] - added)
-                value_there = gap_value(free.take(there, axis=1) + added)
-                gain += value_here + value_there
-                gain -= value_before[here] + value_before[there]
+        # Only a swap with `outside` changes which copies are resident.
+        saving_change = self.saving[partners] - self.saving[copy]
+        gain = np.where(there == self.outside, saving_change, 0.0)
 
-                # Make the best swap that leaves no node with two copies of a model.
-                best = gain.argmax()
-                while gain[best] > min_gain:
-                    if self._may_go(copy, there[best]) and self._may_go(partners[best], here):
-                        self._move(copy, there[best])
-                        self._move(partners[best], here)
-                        changed_nodes |= {here, there[best]} - {self.outside}
-                        break
-                    gain[best] = 0
-                    best = gain.argmax()
+        # The time that is added here is no longer paid for there.
+        gain += added[_TIME_ROW] * (self.time_price[there] - self.time_price[here])
+
+        # The gaps of both nodes change.
+        value_before = self._gap_value(free, h)
+        value_here = self._gap_value(free[:, [here]] - added, h)
+        value_there = self._gap_value(free.take(there, axis=1) + added, h)
+        gain += value_here + value_there
+        gain -= value_before[here] + value_before[there]
+
+        # Take the best swap that leaves no node with two copies of a model.
+        best = gain.argmax()
+        while gain[best] > min_gain:
+            if self._may_go(copy, there[best]) and self._may_go(partners[best], here):
+                return int(partners[best])
+            gain[best] = 0
+            best = gain.argmax()
+        return None
+
+    def _gap_value(self, free: FloatArray, h: float) -> FloatArray:
+        """Return what the gaps in free capacities [3, nodes] are worth, as defined in `swap`."""
+        usable_in_time = free[_TIME_ROW] / self.marginal_time_per_unit
+        gap = np.minimum(free[_SCARCE_ROW], usable_in_time)
+        gap = np.where(np.isinf(gap), 0, gap)  # `outside` has no gap.
+        return np.asarray(self.marginal_density * gap * gap / (gap + h))
 
     def _may_go(self, copy: int, node: int) -> bool:
         """Return whether the node has no copy of this copy's model yet, pinned or packed."""
@@ -309,18 +319,19 @@ class Packing:
         share = np.r_[self.pinned.share, self.share_per_copy[self.model[is_packed]]]
         residents = Placement(model=model, node=node, resident=np.ones_like(model), share=share)
 
-        # For scarce node time: first the models that could wait most per unit of work.
         waiting_per_work = view.on_demand_waiting.max(axis=1) / view.work.clip(ROUNDING)
         costliest_first = np.argsort(-waiting_per_work, kind="stable")
-
-        # For scarce host memory: first the largest models.
         largest_first = np.argsort(-view.size, kind="stable")
         all_hosts_limited = bool(np.isfinite(view.capacity[:, HOST]).all())
 
-        # `complete` routes the models in the given order, at the given costs [models, kinds].
-        return [
-            complete(view, residents, costliest_first, view.on_demand_waiting),
-            complete(
-                view, residents, largest_first, self.on_demand_cost, by_host=all_hosts_limited
-            ),
-        ]
+        for_scarce_time = complete(
+            view, start=residents, order=costliest_first, on_demand_cost=view.on_demand_waiting
+        )
+        for_scarce_host_memory = complete(
+            view,
+            start=residents,
+            order=largest_first,
+            on_demand_cost=self.on_demand_cost,
+            prefer_free_host_memory=all_hosts_limited,
+        )
+        return [for_scarce_time, for_scarce_host_memory]

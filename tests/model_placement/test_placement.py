@@ -12,7 +12,7 @@ from planner.models.model_placement import METRICS, check_certificate, evaluate
 from planner.models.model_placement.certificate import PricesCertificate
 from planner.models.model_placement.enumeration import optimum
 from planner.models.model_placement.plan import Placement
-from planner.models.model_placement.relaxation import relaxation
+from planner.models.model_placement.relaxation import pooled_knapsack
 from planner.models.model_placement.samples import draw
 from planner.solvers.contract import Run
 from planner.solvers.model_placement import fill, ilp
@@ -54,7 +54,7 @@ def test_programme_and_any_prices_agree_with_enumeration(seeds, monkeypatch):
         assert answer.infeasible == np.isinf(least), seed
         if not answer.infeasible:
             assert answer.objective == pytest.approx(least, rel=1e-6), seed
-            pooled, best = relaxation(instance.view), answer.certificate.prices
+            pooled, best = pooled_knapsack(instance.view), answer.certificate.prices
             for prices in (best, best * rng.lognormal(size=len(best))):
                 assert pooled.bound(prices) <= least, seed
 
