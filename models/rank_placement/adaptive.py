@@ -63,11 +63,12 @@ class Balancer:
         self._switch_count = len(cabling.switches)
 
         # A cable leads from the switch `tail` to the switch `head`. Merge parallel cables into
-        # links, which also sorts the links by their tail.
+        # links, which also sorts the links by the switch that they leave.
         cable_keys = cabling.tail * self._switch_count + cabling.head
         link_keys, link_of_cable = np.unique(cable_keys, return_inverse=True)
-        self._tail, self._head = np.divmod(link_keys, self._switch_count)
+        self._from_switch, self._to_switch = np.divmod(link_keys, self._switch_count)
         self._rate = np.bincount(link_of_cable, cabling.rate)
+        self._first_link = np.searchsorted(self._from_switch, np.arange(self._switch_count + 1))
 
         self._cache: dict[tuple[bytes, bytes, float], float] = {}
         self.hops = self._distances()
@@ -76,7 +77,7 @@ class Balancer:
     def _distances(self) -> NDArray[np.int32]:
         """Return `hops`, by breadth-first search backwards from all targets at once."""
         hops = np.full((self._switch_count, len(self._ends)), -1, np.int32)
-        tails, first_link = np.unique(self._tail, return_index=True)
+        senders, first_link = np.unique(self._from_switch, return_index=True)
         frontier = np.arange(self._switch_count)[:, None] == self._ends  # [switch, target]
         distance = 0
         while frontier.any():
@@ -85,8 +86,8 @@ class Balancer:
             # A switch joins a target's frontier if one of its links enters that frontier. With a
             # bit per target, this is an OR over the links of each switch.
             bits = np.packbits(frontier, axis=1)
-            neighbour_bits = np.bitwise_or.reduceat(bits[self._head], first_link)
-            frontier[tails] = np.unpackbits(neighbour_bits, axis=1, count=len(self._ends))
+            neighbour_bits = np.bitwise_or.reduceat(bits[self._to_switch], first_link)
+            frontier[senders] = np.unpackbits(neighbour_bits, axis=1, count=len(self._ends))
             frontier &= hops < 0
             distance += 1
         return hops
@@ -117,25 +118,17 @@ class Balancer:
 
     def _layers(self, sources: IntArray, demand: FloatArray) -> list[_Layer]:
         """Return the layers, the farthest first, for `demand` bytes from the states `sources`."""
-        first_link = np.searchsorted(self._tail, np.arange(self._switch_count + 1))
         distance_of = self.hops.T.ravel()  # By state.
         source_distance = distance_of[sources]
 
         layers = []
         states = sources[source_distance == source_distance.max()]
         for distance in range(source_distance.max(), 0, -1):
-            # List a candidate arc for every link out of each state's switch. `tail` is the index in
-            # `states` that it leaves. A state's arcs are consecutive from `first_arc`, and so are
-            # their links from `first_link`.
+            # Of the links out of each state's switch, keep those that get closer to its target.
             switch = states % self._switch_count
-            degree = first_link[switch + 1] - first_link[switch]
-            first_arc = degree.cumsum() - degree
-            tail = np.repeat(np.arange(len(states)), degree)
-            link = np.arange(len(tail)) + (first_link[switch] - first_arc)[tail]
-
-            # `states - switch` is the target's part of the encoding, to which the link's far switch
-            # is added. Keep the arcs that get closer to the target.
-            next_state = (states - switch)[tail] + self._head[link]
+            encoded_target = states - switch
+            tail, link = self._links_out_of(switch)
+            next_state = encoded_target[tail] + self._to_switch[link]
             closer = np.flatnonzero(distance_of[next_state] == distance - 1)
             tail, link, next_state = tail[closer], link[closer], next_state[closer]
 
@@ -151,9 +144,21 @@ class Balancer:
 
             rate = self._rate[link]
             share = rate / np.bincount(tail, rate)[tail]
-            layers.append(_Layer(layer_demand, tail, index_in_next_layer[next_state], link, share))
+            head = index_in_next_layer[next_state]
+            layers.append(_Layer(demand=layer_demand, tail=tail, head=head, link=link, share=share))
             states = np.flatnonzero(is_in_next_layer)
         return layers
+
+    def _links_out_of(self, switches: IntArray) -> tuple[IntArray, IntArray]:
+        """Return an index into `switches`, and a link, for every link that leaves one of them.
+
+        A switch with the links 5 and 6, and one with link 2, give [0, 0, 1] and [5, 6, 2].
+        """
+        first_link = self._first_link[switches]
+        degree = self._first_link[switches + 1] - first_link
+        listed_before = degree.cumsum() - degree
+        index = np.repeat(np.arange(len(switches)), degree)
+        return index, np.arange(len(index)) + (first_link - listed_before)[index]
 
     def _balance(self, layers: list[_Layer], min_time: float) -> float:
         """Return the busiest link's seconds in the best round, but at least `min_time`."""

@@ -18,7 +18,7 @@ import itertools
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.rank_placement.cables import Cables
+from planner.models.rank_placement.cables import Cables, Cut
 from planner.models.rank_placement.group_bound import least_leaving
 from planner.models.topologies.training_traffic import TrainingTraffic
 
@@ -58,25 +58,18 @@ def time_bound(cables: Cables, traffic: TrainingTraffic) -> float:
     # Flows that the user lists one by one have no pattern, and count with their NIC time only.
     field_of = _FIELDS | dict.fromkeys(traffic.flows, "flows")
     phase_fields = [field_of.get(phase.name, "other") for phase in job.phases]
-    if set(phase_fields) <= {"flows"}:
+    if all(field == "flows" for field in phase_fields):
         return bound
 
     for cut in cables.cuts:
-        # Port k of all nodes is *rail* k, and `cut.part[cables.switch]` [candidate, rail] is the
-        # part of each port. Rails with equal columns there share their uplinks, and form a *class*.
-        # `class_parts` is [class, candidate], and `rail_class` is [rail].
-        class_parts, rail_class = np.unique(cut.part[cables.switch].T, axis=0, return_inverse=True)
-
-        # `cables.weights` [phase, rail] is the multiple of a flow's size that a rail carries. Sum
-        # it over the rails of each class. The least sum of any phase is valid for every set S.
-        multiples = np.min(
-            [np.bincount(rail_class.ravel(), rail_weights) for rail_weights in cables.weights],
-            axis=0,
-        )
-
+        class_parts, multiples = _rail_classes(cables, cut)
         largest_part = min(max(np.bincount(parts).max() for parts in class_parts), job.nodes)
         leaving, other_time = _by_phase_set(
-            traffic, job.nodes, largest_part, phase_fields, nic_times
+            traffic,
+            nodes=job.nodes,
+            largest_part=largest_part,
+            phase_fields=phase_fields,
+            nic_times=nic_times,
         )
 
         # As many bytes must enter a part as must leave it, so the slower direction counts.
@@ -89,6 +82,22 @@ def time_bound(cables: Cables, traffic: TrainingTraffic) -> float:
             step_time = (link_time + other_time[:, np.newaxis]).max(axis=1)  # [part, m]
             bound = max(bound, _best_division(step_time, capacities, job.nodes))
     return bound
+
+
+def _rail_classes(cables: Cables, cut: Cut) -> tuple[IntArray, FloatArray]:
+    """Return the parts [class, candidate], and the multiple [class] of a flow's size sent there.
+
+    Port k of all nodes is *rail* k. Rails that share their uplinks form a *class*: if every node
+    has its ports 0 and 1 in one part and its ports 2 and 3 in another, there are two classes.
+    """
+    part_of_port = cut.part[cables.switch].T  # [rail, candidate]
+    class_parts, class_of_rail = np.unique(part_of_port, axis=0, return_inverse=True)
+    multiples_by_phase = [
+        np.bincount(class_of_rail.ravel(), weights=multiples) for multiples in cables.rail_multiples
+    ]
+
+    # The least multiple of any phase is valid for every set S.
+    return class_parts, np.min(multiples_by_phase, axis=0)
 
 
 def _by_phase_set(

@@ -50,25 +50,24 @@ class Routes:
 
     site: IntArray
     """The site of each candidate."""
-    links: Callable[[IntArray, IntArray], Links]
+    links_between: Callable[[IntArray, IntArray], Links]
     """Maps each flow's source site and target candidate to links [flow, slot]; -1 if unused."""
     rate: FloatArray
     """The rate of each link, in byte/s."""
-    rail: IntArray
-    """The rail of each slot."""
-    rails: int
+    rail_of_slot: IntArray
+    rail_count: int
 
-    def weights(self, phase: Phase) -> FloatArray:
+    def slot_multiples(self, phase: Phase) -> FloatArray:
         """Return for each slot the multiple of a flow's size that its link carries.
 
-        If a phase uses 2 of 4 rails, for example, the weights of the rails are 2, 2, 0, 0.
+        If a phase uses 2 of 4 rails, for example, the multiples on the rails are 2, 2, 0, 0.
         """
-        return phase.rail_weights(self.rails)[self.rail]
+        return phase.rail_weights(self.rail_count)[self.rail_of_slot]
 
     def times(self, phase: Phase, order: IntArray) -> FloatArray:
         """Return the seconds that each link needs for a phase."""
-        links = self.links(self.site[order[phase.source]], order[phase.target])
-        sizes = np.outer(phase.size, self.weights(phase))  # [flow, slot]
+        links = self.links_between(self.site[order[phase.source]], order[phase.target])
+        sizes = np.outer(phase.size, self.slot_multiples(phase))  # [flow, slot]
 
         # The shift by one collects the unused slots in a first bin, which is dropped.
         loads = np.bincount(links.ravel() + 1, sizes.ravel(), len(self.rate) + 1)[1:]
@@ -85,6 +84,35 @@ class Cut:
     """For each part, the total rate of the links that leave it."""
     in_rate: FloatArray
     """For each part, the total rate of the links that enter it."""
+
+
+class _MergedLinks:
+    """One link out of each part of some cuts, and one into it, numbered by [cut, direction, part].
+
+    With 10 switches, the numbers 0 to 9 lead out of the single switches and 10 to 19 into them; 20
+    to 29 lead out of the pods and 30 to 39 into them. Most of the numbers for pods stay unused.
+    """
+
+    def __init__(self, cuts: list[Cut], sites: Sites, switch_count: int) -> None:
+        self._site_of = sites.of_candidate
+        self._inward_offset = switch_count
+        outward_by_cut = [
+            2 * switch_count * index + cut.part[sites.switches] for index, cut in enumerate(cuts)
+        ]
+        self._outward = np.hstack(outward_by_cut).astype(np.int32)  # [site, cuts x rails]
+
+        # A part without links has the rate 0, which would divide by zero. No route uses it, as the
+        # candidates are connected.
+        rate = np.ravel([(cut.out_rate, cut.in_rate) for cut in cuts])
+        self.rate = np.where(rate > 0, rate, np.inf)
+
+    def between(self, source_sites: IntArray, targets: IntArray) -> Links:
+        """Return the links [flow, slot] out of the source's parts and into the target's."""
+        out_of_source = self._outward[source_sites]
+        out_of_target = self._outward[self._site_of[targets]]
+        into_target = out_of_target + self._inward_offset
+        crosses = out_of_source != out_of_target
+        return np.hstack([np.where(crosses, out_of_source, -1), np.where(crosses, into_target, -1)])
 
 
 @dataclass(frozen=True, eq=False)
@@ -119,7 +147,7 @@ class Cables:
         return np.asarray(self.cabling.host_rate[self.ports].min(axis=1))
 
     @functools.cached_property
-    def weights(self) -> FloatArray:
+    def rail_multiples(self) -> FloatArray:
         """[phase, rail]: the multiple of a flow's size that each rail carries."""
         rails = self.ports.shape[1]
         return np.array([phase.rail_weights(rails) for phase in self.allocation.phases])
@@ -131,7 +159,9 @@ class Cables:
         phases = self.allocation.phases
         sent = [np.bincount(phase.source, phase.size, nodes) for phase in phases]
         received = [np.bincount(phase.target, phase.size, nodes) for phase in phases]
-        return np.asarray(np.maximum(sent, received) * self.weights.max(axis=1, keepdims=True))
+        return np.asarray(
+            np.maximum(sent, received) * self.rail_multiples.max(axis=1, keepdims=True)
+        )
 
     @functools.cached_property
     def balancer(self) -> Balancer:
@@ -163,31 +193,18 @@ class Cables:
 
         A flow uses these merged links wherever its source and target are in different parts of a
         cut. Any routing must do so too, so none is faster.
-
-        The merged links are numbered along the axes [cut, direction, part]. With 10 switches, the
-        numbers 0 to 9 lead out of the single switches and 10 to 19 into them; 20 to 29 lead out of
-        the pods and 30 to 39 into them. Most of the numbers for pods stay unused.
         """
-        site_switches, site = self.sites
-        switch_count = len(self.cabling.switches)
-        links_per_cut = 2 * switch_count
-
-        # For each cut, the links [site, rail] out of the parts that hold the site's switches.
-        outward_by_cut = [
-            index * links_per_cut + cut.part[site_switches] for index, cut in enumerate(self.cuts)
-        ]
-        outward = np.hstack(outward_by_cut).astype(np.int32)
-        links = functools.partial(_cut_links, outward, site, switch_count)
-
-        # A part without links has the rate 0, which would divide by zero. No route uses it, as the
-        # candidates are connected.
-        rate = np.ravel([(cut.out_rate, cut.in_rate) for cut in self.cuts])
-        rate = np.where(rate > 0, rate, np.inf)
+        merged = _MergedLinks(self.cuts, self.sites, len(self.cabling.switches))
 
         # A route has a slot for each rail, in each direction of each cut.
-        rails = self.ports.shape[1]
-        slot_rail = np.tile(np.arange(rails), 2 * len(self.cuts))
-        return Routes(site, links, rate, slot_rail, rails)
+        rail_count = self.ports.shape[1]
+        return Routes(
+            site=self.sites.of_candidate,
+            links_between=merged.between,
+            rate=merged.rate,
+            rail_of_slot=np.tile(np.arange(rail_count), 2 * len(self.cuts)),
+            rail_count=rail_count,
+        )
 
     @functools.cached_property
     def routes(self) -> Routes:
@@ -195,18 +212,22 @@ class Cables:
         if self.forwarding is None:
             return self.cut_routes
 
-        site_switches, site = self.sites
         paths_by_rail = [
             _paths_on_rail(self.cabling, self.forwarding, switches, ports)
-            for switches, ports in zip(site_switches.T, self.ports.T, strict=True)
+            for switches, ports in zip(self.sites.switches.T, self.ports.T, strict=True)
         ]
 
         # A route consists of the hops of rail 0, then those of rail 1, and so on.
-        links = functools.partial(_table_links, np.concatenate(paths_by_rail, axis=2))
-        rails = len(paths_by_rail)
-        hops_by_rail = [paths.shape[2] for paths in paths_by_rail]
-        slot_rail = np.repeat(np.arange(rails), hops_by_rail)
-        return Routes(site, links, self.cabling.rate, slot_rail, rails)
+        paths = np.concatenate(paths_by_rail, axis=2)  # [site, target, slot]
+        rail_count = len(paths_by_rail)
+        hops_by_rail = [rail_paths.shape[2] for rail_paths in paths_by_rail]
+        return Routes(
+            site=self.sites.of_candidate,
+            links_between=functools.partial(_table_links, paths),
+            rate=self.cabling.rate,
+            rail_of_slot=np.repeat(np.arange(rail_count), hops_by_rail),
+            rail_count=rail_count,
+        )
 
     def nic_times(self, order: IntArray) -> FloatArray:
         """Return the times of the busiest ports."""
@@ -214,8 +235,8 @@ class Cables:
 
     def route_times(self, routes: Routes, order: IntArray) -> FloatArray:
         """Return the times of the busiest port or link of some routes."""
-        links = [routes.times(phase, order).max(initial=0) for phase in self.allocation.phases]
-        return np.maximum(self.nic_times(order), links)
+        link_times = [routes.times(phase, order).max(initial=0) for phase in self.allocation.phases]
+        return np.maximum(self.nic_times(order), link_times)
 
     def adaptive_times(self, order: IntArray) -> FloatArray:
         """Return the times when flows are balanced over all shortest paths."""
@@ -225,14 +246,14 @@ class Cables:
 
         switch = self.switch[order]  # [position, rail]
         times = []
-        for phase, weights, lower_bound in zip(
-            self.allocation.phases, self.weights, cut_times, strict=True
+        for phase, multiples, lower_bound in zip(
+            self.allocation.phases, self.rail_multiples, cut_times, strict=True
         ):
-            on_used_rails = switch[:, weights > 0]
+            on_used_rails = switch[:, multiples > 0]
             source = on_used_rails[phase.source]  # [flow, used rail]
             target = on_used_rails[phase.target]
-            bytes_per_rail = phase.size * weights.max()  # All used rails have the same weight.
-            times.append(self.balancer.time(source, target, bytes_per_rail, lower_bound))
+            bytes_per_rail = phase.size * multiples.max()  # It is the same on all used rails.
+            times.append(self.balancer.time(source, target, bytes_per_rail, min_time=lower_bound))
         return np.array(times)
 
     def times(self, order: IntArray) -> FloatArray:
@@ -245,13 +266,13 @@ class Cables:
         """Return the bytes per step, over all rails, that leave the leaf of their source."""
         switch = self.switch[order]  # [position, rail]
 
-        def phase_bytes(phase: Phase, rail_weights: FloatArray) -> float:
+        def phase_bytes(phase: Phase, multiples: FloatArray) -> float:
             changes_leaf = switch[phase.source] != switch[phase.target]  # [flow, rail]
-            return float(phase.size @ (changes_leaf @ rail_weights))
+            return float(phase.size @ (changes_leaf @ multiples))
 
         return sum(
-            phase_bytes(phase, rail_weights)
-            for phase, rail_weights in zip(self.allocation.phases, self.weights, strict=True)
+            phase_bytes(phase, multiples)
+            for phase, multiples in zip(self.allocation.phases, self.rail_multiples, strict=True)
         )
 
     def best_of(self, orders: Sequence[IntArray]) -> IntArray:
@@ -290,18 +311,3 @@ def _paths_on_rail(
 
 def _table_links(table: Links, source_sites: IntArray, targets: IntArray) -> Links:
     return table[source_sites, targets]
-
-
-def _cut_links(
-    outward: Links, site: IntArray, switch_count: int, source_sites: IntArray, targets: IntArray
-) -> Links:
-    """Return the links [flow, slot] out of the source's parts and into the target's.
-
-    `outward` has a row per site, with the link out of its part for each cut and rail. The link into
-    a part is numbered `switch_count` higher. A flow that stays within a part gets -1 for both.
-    """
-    out_of_source = outward[source_sites]
-    out_of_target = outward[site[targets]]
-    into_target = out_of_target + switch_count
-    crosses = out_of_source != out_of_target
-    return np.hstack([np.where(crosses, out_of_source, -1), np.where(crosses, into_target, -1)])

@@ -131,11 +131,11 @@ def _busiest_links(cables: Cables, order: IntArray, phase_index: int, phase_time
         return f"The links {'into' if is_inward else 'out of'} {place} are full."
 
     # With tables, name the flows that pass this link. A flow has one path per rail (port k of all
-    # nodes), and `routes.links` lists the links of all its paths as [flow, slot]. Slots of weight 0
-    # are on rails that the phase does not use. `site` is where a node attaches to the fabric.
+    # nodes), and a *slot* is one hop of one path. `site` is where a node joins the fabric.
     sources = order[phase.source]
     targets = order[phase.target]
-    flow_links = routes.links(routes.site[sources], targets)[:, routes.weights(phase) > 0]
+    is_slot_used = routes.slot_multiples(phase) > 0
+    flow_links = routes.links_between(routes.site[sources], targets)[:, is_slot_used]
     flows = np.flatnonzero((flow_links == link).any(axis=1))
     carried = ", ".join(
         f"`{job.names[sources[flow]]}` to `{job.names[targets[flow]]}`" for flow in flows[:3]

@@ -43,27 +43,27 @@ def lower_bound(traffic: TrainingTraffic, nodes: int, capacities: Sequence[int])
     # k-th largest share, which is at most nodes / k, and uses at most `nodes` groups.
     largest_first = np.argsort(np.negative(capacities), kind="stable")[:nodes]
 
-    # Knapsack: `best[n]` is the fewest bytes with n positions in the groups so far, and
-    # `best_share[n]` is how many of these positions the latest group takes.
-    best = np.full(nodes + 1, np.inf)
-    best[0] = 0.0
-    best_shares = []
+    # Knapsack: `least[n]` is the fewest bytes with n positions in the groups so far, and
+    # `last_share[n]` is how many of these positions the latest group takes.
+    least = np.full(nodes + 1, np.inf)
+    least[0] = 0.0
+    share_tables = []
     for k, group in enumerate(largest_first, start=1):
-        previous = best.copy()
-        best_share = np.zeros(nodes + 1, np.min_scalar_type(capacities[group]))
+        previous = least.copy()
+        last_share = np.zeros(nodes + 1, np.min_scalar_type(capacities[group]))
         for share in range(1, min(capacities[group], nodes // k) + 1):
-            # For all n >= share at once, compare best[n] with previous[n - share] + leaving[share].
+            # For all n >= share at once, try previous[n - share] + leaving[share] for least[n].
             total = previous[:-share] + leaving[share]
-            is_better = total < best[share:]
-            np.copyto(best[share:], total, where=is_better)
-            best_share[share:][is_better] = share
-        best_shares.append(best_share)
+            is_better = total < least[share:]
+            np.copyto(least[share:], total, where=is_better)
+            last_share[share:][is_better] = share
+        share_tables.append(last_share)
 
     # Recover the shares, from the last group to the first.
     shares = np.zeros(len(capacities), np.int64)
-    for group, best_share in zip(largest_first[::-1], best_shares[::-1], strict=True):
-        shares[group] = best_share[nodes - shares.sum()]
-    return GroupBound(float(best[nodes]), shares)
+    for group, last_share in zip(largest_first[::-1], share_tables[::-1], strict=True):
+        shares[group] = last_share[nodes - shares.sum()]
+    return GroupBound(float(least[nodes]), shares)
 
 
 def least_leaving(traffic: TrainingTraffic, nodes: int, max_m: int) -> FloatArray:
@@ -99,12 +99,7 @@ def least_leaving(traffic: TrainingTraffic, nodes: int, max_m: int) -> FloatArra
         wraparound = np.zeros((len(counts), 1))
 
     for stage in range(1, traffic.pipeline):
-        # Set table[x] to the minimum of table[y] + pipeline_size * |x - y| over the previous
-        # stage's count y. One sweep upwards and one downwards suffice.
-        for x in counts[1:]:
-            np.minimum(table[x], table[x - 1] + traffic.pipeline_size, out=table[x])
-        for x in reversed(counts[:-1]):
-            np.minimum(table[x], table[x + 1] + traffic.pipeline_size, out=table[x])
+        _add_pipeline_flows(table, traffic.pipeline_size)
 
         # Add this stage's x positions to m, and their bytes within the stage.
         for x in counts[1:]:
@@ -113,6 +108,14 @@ def least_leaving(traffic: TrainingTraffic, nodes: int, max_m: int) -> FloatArra
 
     bounds: FloatArray = (table + wraparound[:, np.newaxis, :]).min(axis=(0, 2))
     return bounds
+
+
+def _add_pipeline_flows(table: FloatArray, size: float) -> None:
+    """Set table[x] to the minimum over y of table[y] + size * |x - y|, in two sweeps."""
+    for x in range(1, len(table)):
+        np.minimum(table[x], table[x - 1] + size, out=table[x])
+    for x in reversed(range(len(table) - 1)):
+        np.minimum(table[x], table[x + 1] + size, out=table[x])
 
 
 def _weak_bound(traffic: TrainingTraffic, nodes: int, max_m: int, within: FloatArray) -> FloatArray:

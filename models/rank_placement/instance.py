@@ -142,7 +142,8 @@ class RankPlacement(Instance):
         first_ports = ports[:, 0]
         pods, leaves = tiers.names_above(first_ports)
         tables = None if self.routing == "adaptive" else self.topology.forwarding
-        return Cables(self._allocate(names, leaves, (pods, leaves)), cabling, ports, tables, tiers)
+        job = self._allocate(names, leaves, tree=(pods, leaves))
+        return Cables(allocation=job, cabling=cabling, ports=ports, forwarding=tables, tiers=tiers)
 
     def _allocate(
         self, names: Sequence[str], leaves: Sequence[str], tree: Sequence[Sequence[str]]
@@ -154,12 +155,19 @@ class RankPlacement(Instance):
         """
         traffic = self.workload.training
         nodes = traffic.nodes or len(names)  # By default, the job takes all candidates.
-        stage_width = nodes // traffic.pipeline
 
         pool_of = {name: index for index, pool in enumerate(self.limits.pools) for name in pool}
         unlisted_pool = len(self.limits.pools)
         pool = np.array([pool_of.get(name, unlisted_pool) for name in names])
-        return Allocation(names, leaves, pool, nodes, stage_width, phases(traffic, nodes), tree)
+        return Allocation(
+            names=names,
+            leaves=leaves,
+            pool=pool,
+            nodes=nodes,
+            width=nodes // traffic.pipeline,
+            phases=phases(traffic, nodes),
+            tree=tree,
+        )
 
     @property
     def has_stages(self) -> bool:

@@ -49,11 +49,11 @@ def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
     good_enough = bound * (1 + max(run.budget.gap, 1e-9))
     proof: Proof = PodCountingCertificate(value=bound)
 
-    def report(phase: str, order: IntArray) -> float:
+    def report(activity: str, order: IntArray) -> float:
         """Report an order, and return its time."""
         time = float(cables.times(order).sum())
         answer = Answer(plan=OrderPlan.of(job, order), objective=time, certificate=proof)
-        run.report(phase, answer=answer, bound=bound)
+        run.report(activity, answer=answer, bound=bound)
         return time
 
     started_at = run.elapsed()
@@ -68,7 +68,9 @@ def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
     if time > good_enough and stopped_by is None:
         optimal_order = best_order(instance)  # `None` unless the job is tiny.
         if optimal_order is None:
-            improved, stopped_by = _local_search(instance, run, order, good_enough, reserve, report)
+            improved, stopped_by = _local_search(
+                instance, run, order, good_enough=good_enough, reserve=reserve, report=report
+            )
             order = cables.best_of([order, improved])
         else:
             order = cables.best_of([order, optimal_order])
@@ -115,20 +117,19 @@ def _local_search(
         period += _TRADE_EFFORT * min(job.nodes, 32) ** 2
     max_effort = period if run.budget.time_limit is None else period * _WITH_TIME_LIMIT
 
-    # `descent.order` is the best order so far, and `descent.best` has the times of its phases.
     for is_better in descent.steps(descent_effort, period):
         # Under adaptive routing the search sees only lower bounds, and a true time is costly.
         if is_better and has_tables:
-            report("search", descent.order)
-        if descent.best.sum() <= good_enough or descent.loads.effort > max_effort:
+            report("search", descent.best_order)
+        if descent.best_times.sum() <= good_enough or descent.loads.effort > max_effort:
             break
 
         remaining = run.remaining()
         if reason := run.stopping():
-            return descent.order, reason
+            return descent.best_order, reason
         if remaining is not None and remaining < reserve:
-            return descent.order, "time"
-    return descent.order, None
+            return descent.best_order, "time"
+    return descent.best_order, None
 
 
 def _why_gap(instance: RankPlacement, run: Run) -> str:

@@ -31,6 +31,7 @@ from planner.solvers.rank_placement.permutations import random_permutations
 # These constants are tuning values.
 _PATIENCE = 200
 """Steps without a better order after which a round ends."""
+_PATIENCE_AFTER_SUCCESS = 3 * _PATIENCE
 _DECAY = 0.995
 """Share of its extra weight that a link keeps whenever weights grow."""
 _LOCALITY = 1e-3
@@ -39,6 +40,7 @@ _NODES_PER_MOVE = 48
 """A step makes one more exchange for so many nodes, since distant ones rarely interact."""
 _STEP_EFFORT = 8_000
 """The fixed cost of a step, in the unit of `Loads.effort`: array entries processed."""
+_TRADE_STEP_EFFORT = _STEP_EFFORT // 4
 _LINKS_PER_EFFORT = 16
 """A descent step costs one more unit of effort for so many links, counted over all phases."""
 _LOWERED_SHARE = 0.3
@@ -67,7 +69,7 @@ class _TradeOff(NamedTuple):
 
 
 class Descent:
-    """The search on `cables.routes`; `order` is the best one found and `best` its phase times."""
+    """The search on `cables.routes`, with the best order so far and its times by phase."""
 
     def __init__(
         self, cables: Cables, start: IntArray, expert_group: int, rng: np.random.Generator
@@ -82,7 +84,7 @@ class Descent:
         self._exchanges = ExchangeSampler(cables, self.loads, expert_group, rng)
 
         # The busiest port of a node sends a multiple [phases] of each flow's size.
-        port_multiple = cables.weights.max(axis=1)
+        port_multiple = cables.rail_multiples.max(axis=1)
         smallest_flow = np.array([phase.size.min() for phase in self._job.phases])
         rate = cables.routes.rate
         fastest_rate = rate[np.isfinite(rate)].max(initial=1)
@@ -90,19 +92,19 @@ class Descent:
         """Seconds [phases] that the smallest flow takes on the fastest link."""
 
         self.loads.reset(start)
-        self.order = start
-        self.best = self._current_times()
+        self.best_order = start
+        self.best_times = self._current_times()
 
     def steps(self, descent_effort: int, period: int) -> Iterator[bool]:
-        """Yield after each step whether it improved `order`; end only at the NIC bound.
+        """Yield after each step whether it improved `best_order`; end only at the NIC bound.
 
         Of every `period` of effort, descent rounds get the first `descent_effort`, and trade-off
         rounds the rest.
         """
         last_success: _TradeOff | None = None
         for round_number in itertools.count():
-            above_bound = self.best - self._min_times
-            if above_bound.sum() <= _TIE * self.best.sum():
+            above_bound = self.best_times - self._min_times
+            if above_bound.sum() <= _TIE * self.best_times.sum():
                 return
 
             # Even rounds aim at the NIC bound itself, and odd ones just below the best times.
@@ -113,9 +115,14 @@ class Descent:
             else:
                 # The slack phase changes every second round, so each gets both kinds of target.
                 slack_phase = round_number // 2 % len(target)
-                trade_off = _TradeOff(self.order, target, slack_phase, self.best.sum())
+                trade_off = _TradeOff(
+                    start=self.best_order,
+                    target=target,
+                    slack_phase=slack_phase,
+                    total=self.best_times.sum(),
+                )
                 yield from self._trade(trade_off)
-                has_improved = self.order is not trade_off.start
+                has_improved = self.best_order is not trade_off.start
                 if has_improved:
                     last_success = trade_off
 
@@ -133,16 +140,16 @@ class Descent:
         is_lowered = self._rng.random(len(above_bound)) < _LOWERED_SHARE
         # At least one of them must be a phase that is above its bound.
         is_lowered[self._rng.choice(len(above_bound), p=above_bound / above_bound.sum())] = True
-        lowered = np.where(is_lowered, self.best - self._flow_seconds, self.best)
+        lowered = np.where(is_lowered, self.best_times - self._flow_seconds, self.best_times)
         return np.maximum(self._min_times, lowered)
 
     def _descend(self, phase_target: FloatArray) -> Iterator[bool]:
         """Run a descent round from the best order, and yield whether each step improved it."""
         loads = self.loads
-        loads.reset(self.order)
+        loads.reset(self.best_order)
 
         # A cell is one link in one phase. `target`, `weight` and `loads.seconds` are [cells].
-        _, link_count = loads.shape
+        _, link_count = loads.cell_shape
         target = np.repeat(phase_target * (1 + _TIE), link_count)
         weight = np.ones(len(target))
 
@@ -162,7 +169,7 @@ class Descent:
             # positions `these[m]` with those at `those[m]`.
             these, those = self._exchanges.sample(cumulative_blame)
             move_costs = self._move_costs(these, those, target, weight)
-            self._make_best(these, those, move_costs)
+            self._make_cheapest_moves(these, those, move_costs)
 
             # Only a batch that exchanges single nodes counts as evidence of a local minimum.
             exchanges_single_nodes = these.shape[1] == 1
@@ -209,7 +216,7 @@ class Descent:
             # The trials are random neighbours of the current order, and last that order itself.
             neighbours = order[self._rng.choice(self._permutations, 2 * BATCH)]
             trials = np.vstack([neighbours, order])
-            seconds = self.loads.of_orders(trials.T.copy())  # [link, phase, trial]
+            seconds = self.loads.link_times_of(trials.T.copy())  # [link, phase, trial]
 
             # Any overload costs at least 1, or links that are barely too slow would be ignored.
             is_overloaded = seconds > target[:, None]
@@ -229,9 +236,9 @@ class Descent:
             times = np.maximum(seconds[..., best_trial].max(axis=0), self._min_times)
             if (times <= target).all():
                 target[slack_phase] = times[slack_phase] * (1 - _MARGIN)
-                steps_left = 3 * _PATIENCE
+                steps_left = _PATIENCE_AFTER_SUCCESS
 
-            self.loads.effort += _STEP_EFFORT // 4
+            self.loads.effort += _TRADE_STEP_EFFORT
             yield self._keep_if_best(order, times)
 
     @cached_property
@@ -240,20 +247,22 @@ class Descent:
         return random_permutations(self._job, self.loads.order, self._rng)
 
     def _keep_if_best(self, order: IntArray, times: FloatArray) -> bool:
-        is_better = bool(times.sum() < self.best.sum() * (1 - _TIE))
+        is_better = bool(times.sum() < self.best_times.sum() * (1 - _TIE))
         if is_better:
-            self.order = order[: self._job.nodes].copy()
-            self.best = times
+            self.best_order = order[: self._job.nodes].copy()
+            self.best_times = times
         return is_better
 
     def _current_times(self) -> FloatArray:
-        busiest = self.loads.seconds.reshape(self.loads.shape).max(axis=1, initial=0)
+        busiest = self.loads.seconds.reshape(self.loads.cell_shape).max(axis=1, initial=0)
         return np.asarray(np.maximum(busiest, self._min_times))
 
-    def _make_best(self, these: IntArray, those: IntArray, move_costs: FloatArray) -> None:
+    def _make_cheapest_moves(
+        self, these: IntArray, those: IntArray, move_costs: FloatArray
+    ) -> None:
         """Make the best exchanges that do no harm and have no position in common."""
         max_moves = 1 + self._job.nodes // _NODES_PER_MOVE
-        tolerance = 1e-12 * self.best.sum()
+        tolerance = 1e-12 * self.best_times.sum()
         chosen: list[int] = []
         used_positions: set[int] = set()
         for move in np.argsort(move_costs, kind="stable")[:max_moves]:

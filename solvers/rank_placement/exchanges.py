@@ -30,6 +30,7 @@ class ExchangeSampler:
     ) -> None:
         self._loads = loads
         self._job = cables.allocation
+        self._stages = self._job.nodes // self._job.width
         self._expert_group = expert_group
         self._rng = rng
 
@@ -46,38 +47,49 @@ class ExchangeSampler:
         of two pipelines, or `length` consecutive nodes within stages. `cumulative_blame` is the
         running sum of the blame over the flows.
         """
-        rng, job = self._rng, self._job
-        stages = job.nodes // job.width
-        height = length = 1
-        draw = rng.random()
-        if draw < 1 / 8:
-            height = int(rng.integers(1, stages + 1))
-        elif draw < 1 / 4 and self._expert_group > 1:
-            length = self._expert_group
-        elif draw < 1 / 4:
-            length = int(rng.integers(min(job.width, 8))) + 1
-
+        height, length = self._sample_block_shape()
         count = max(BATCH // (height * length), 8)
         sides = self._sample_pairs(cumulative_blame, count)[:, :, None]  # [side, move, k]
-
-        # Extend each position to a block of the grid. Spare positions are mapped into the grid.
-        if height * length > 1:
-            stage, column = np.divmod(sides % job.nodes, job.width)
-            if height > 1:
-                # Both sides get the same stages, around that of the first side.
-                first_stage = stage[0] - rng.integers(height, size=(count, 1))
-                block_stages = first_stage.clip(0, stages - height) + np.arange(height)
-                sides = block_stages * job.width + column
-            else:
-                first_column = column - column % self._expert_group
-                sides = stage * job.width + (first_column + np.arange(length)) % job.width
+        if height > 1:
+            sides = self._extend_along_pipelines(sides, height)
+        elif length > 1:
+            sides = self._extend_within_stages(sides, length)
 
         # The sides must not overlap, and each node must stay in a position of its pool.
         these, those = sides
-        order = self._loads.order
-        is_allowed = (job.pool[order[these]] == job.pool[order[those]]).all(axis=1)
+        order, pool = self._loads.order, self._job.pool
+        is_allowed = (pool[order[these]] == pool[order[those]]).all(axis=1)
         is_allowed &= (these[:, :, None] != those[:, None]).all(axis=(1, 2))
         return these[is_allowed], those[is_allowed]
+
+    def _sample_block_shape(self) -> tuple[int, int]:
+        """Return the height and the length of the sides; at least one of them is 1."""
+        draw = self._rng.random()
+        if draw >= 1 / 4:
+            return 1, 1
+        if draw < 1 / 8:
+            return int(self._rng.integers(1, self._stages + 1)), 1
+        if self._expert_group > 1:
+            return 1, self._expert_group
+        return 1, int(self._rng.integers(min(self._job.width, 8))) + 1
+
+    def _extend_along_pipelines(self, sides: IntArray, height: int) -> IntArray:
+        """Give both sides the same `height` stages, around that of the first side."""
+        stage, column = self._stage_and_column(sides)
+        first_stage = stage[0] - self._rng.integers(height, size=stage[0].shape)
+        block_stages = first_stage.clip(0, self._stages - height) + np.arange(height)
+        return np.asarray(block_stages * self._job.width + column)
+
+    def _extend_within_stages(self, sides: IntArray, length: int) -> IntArray:
+        """Give each side `length` columns, from the start of its expert group on."""
+        stage, column = self._stage_and_column(sides)
+        first_column = column - column % self._expert_group
+        block_columns = (first_column + np.arange(length)) % self._job.width
+        return np.asarray(stage * self._job.width + block_columns)
+
+    def _stage_and_column(self, positions: IntArray) -> tuple[IntArray, IntArray]:
+        """Locate positions in the grid; spare ones wrap around into it."""
+        return np.divmod(positions % self._job.nodes, self._job.width)
 
     def _sample_pairs(self, cumulative_blame: FloatArray, count: int) -> IntArray:
         """Return positions [2, count]: an end of a flow drawn by its blame, and a partner."""

@@ -69,7 +69,7 @@ class GroupSearch:
     def __init__(self, search_pass: Pass, start: IntArray, rng: np.random.Generator) -> None:
         moved, fixed, improved = search_pass
         self.allocation = moved.allocation
-        self.traffic = moved.traffic
+        self.training = moved.traffic
         self.rng = rng
         self.is_first_pass = not fixed and len(improved) == 1
 
@@ -86,8 +86,8 @@ class GroupSearch:
 
         # A position may only take a node of the same pool as its node in `start`. Dividing the
         # user's pools by the groups of the fixed levels keeps these levels unchanged.
-        labels = np.column_stack([self.allocation.pool, *(level.group for level in fixed)])
-        _, pool = np.unique(labels, axis=0, return_inverse=True)
+        pool_and_groups = np.column_stack([self.allocation.pool, *(level.group for level in fixed)])
+        _, pool = np.unique(pool_and_groups, axis=0, return_inverse=True)
         self.pool = pool.ravel()
         self.start = np.append(start, np.setdiff1d(np.arange(len(self.group)), start))
 
@@ -95,9 +95,9 @@ class GroupSearch:
         sent = sparse.csr_array(shape)
         for phase in self.allocation.phases:
             sent = sent + sparse.csr_array((phase.size, (phase.source, phase.target)), shape)
-        self.between = sparse.csr_array(sent + sent.T)
+        self.bytes_between = sparse.csr_array(sent + sent.T)
         """Bytes between two positions, both ways together."""
-        self.pairs = sparse.triu(self.between, format="coo")
+        self.pairs = sparse.triu(self.bytes_between, format="coo")
         """The same, with each pair of positions listed once."""
 
     def leaving(self, order: IntArray) -> float:
@@ -141,10 +141,10 @@ class GroupSearch:
 
     def _layouts(self) -> Iterator[Layout]:
         """Yield layouts for strips of several heights, with pieces of several sizes."""
-        stages = self.traffic.pipeline
+        stages = self.training.pipeline
         width = self.allocation.width
         heights = {stages, *(height for height in (1, 2, 3, 4, 6, 8, 16) if height < stages)}
-        block_widths = {1, self.traffic.expert_group}
+        block_widths = {1, self.training.expert_group}
 
         # A group contributes either all its nodes, or as many as the lower bound suggests.
         share_options = (np.bincount(self.group), self.bound_shares)
@@ -160,7 +160,15 @@ class GroupSearch:
                     yield Layout(path, pieces)
 
     def _path(self, height: int, block_width: int) -> IntArray:
-        """Return a path along strips of `height` stages, in blocks of `block_width` columns."""
+        """Return a path along strips of `height` stages, in blocks of `block_width` columns.
+
+        With strips of 2 stages and blocks of 1 column, it visits a grid in this order:
+
+             0  3  4
+             1  2  5
+            10  9  6
+            11  8  7
+        """
         stage, column = np.divmod(np.arange(self.allocation.nodes), self.allocation.width)
         strip = stage // height
         block = column // block_width
@@ -245,6 +253,6 @@ class GroupSearch:
 
     def _weighted_gains(self, order: IntArray) -> list[tuple[float, SwapGains]]:
         return [
-            (weight, SwapGains(self.between, group[order]))
+            (weight, SwapGains(self.bytes_between, group[order]))
             for weight, group in self.weighted_levels
         ]

@@ -48,13 +48,16 @@ def _at_bounds(levels: Sequence[Grouping], order: IntArray, run: Run) -> bool:
 def _passes(levels: Sequence[Grouping]) -> list[Pass]:
     """Return the passes for these levels, which are listed by priority."""
     # First, each level is searched within the groups of the levels before it.
-    nested = [Pass(level, levels[:index], (level,)) for index, level in enumerate(levels)]
+    nested = [
+        Pass(moved=level, fixed=levels[:index], improved=(level,))
+        for index, level in enumerate(levels)
+    ]
     if len(levels) == 1:
         return nested
 
     # Then pieces move freely, to choose among orders that are equal on the first levels. That may
     # give other groups on those levels, so the further levels are searched again.
-    unrestricted = [Pass(level, (), levels) for level in levels]
+    unrestricted = [Pass(moved=level, fixed=(), improved=levels) for level in levels]
     return [*nested, *unrestricted, *nested[1:]]
 
 

@@ -46,9 +46,11 @@ class _Flows(NamedTuple):
 def _job_flows(cables: Cables) -> list[_Flows]:
     """Return the flows between the job's positions, phase by phase."""
     # A phase that uses only 2 of a node's 4 ports sends twice a flow's `size` through each.
-    size_factor = cables.weights.max(axis=1)  # [phase]
+    size_factor = cables.rail_multiples.max(axis=1)  # [phase]
     return [
-        _Flows(index, phase.source, phase.target, phase.size * size_factor[index])
+        _Flows(
+            index, source=phase.source, target=phase.target, size=phase.size * size_factor[index]
+        )
         for index, phase in enumerate(cables.allocation.phases)
     ]
 
@@ -57,7 +59,7 @@ def _nic_flows(cables: Cables) -> list[_Flows]:
     """Return a flow from each position to itself, with the bytes of its busiest NIC port."""
     positions = np.arange(cables.allocation.nodes)
     return [
-        _Flows(index, positions, positions, port_bytes)
+        _Flows(index, source=positions, target=positions, size=port_bytes)
         for index, port_bytes in enumerate(cables.port_bytes)
     ]
 
@@ -74,12 +76,12 @@ class _Router:
         job, routes = cables.allocation, cables.routes
         self._node_count = len(job.names)
         self._site = routes.site  # [node]
-        self._fabric_links = routes.links  # Maps (sites, receiving nodes) to link[route, slot].
+        self._fabric_links = routes.links_between
 
         self.route_count = len(cables.sites.switches) * self._node_count
         self.rate = routes.rate
         """The bytes per second of each link."""
-        self.uses_slot = np.array([routes.weights(phase) > 0 for phase in job.phases])
+        self.uses_slot = np.array([routes.slot_multiples(phase) > 0 for phase in job.phases])
         """[phase, slot]: whether the phase sends through the port of that slot."""
 
     def between(self, sender: IntArray, receiver: IntArray) -> IntArray:
@@ -145,8 +147,7 @@ class Loads:
         self._router = _RouterWithNics(cables) if has_unequal_nics else _Router(cables)
 
         rate = self._router.rate
-        self.shape = (len(job.phases), len(rate))
-        """The cells, as (phases, links)."""
+        self.cell_shape = (len(job.phases), len(rate))
         self._seconds_per_byte = np.tile(1 / rate, len(job.phases))
 
         # These arrays have one entry per flow, over all phases.
@@ -168,12 +169,12 @@ class Loads:
         """Return the flows [position, k] that start or end at each position, padded with -1."""
         flows = np.arange(len(self.source))
         ends = np.concatenate([self.source, self.target])
-        column = rank_by(ends)  # The number of earlier entries with the same position.
-        flows_at = np.full((self._node_count, column.max() + 1), -1)
+        k = rank_by(ends)  # The number of earlier entries with the same position.
+        flows_at = np.full((self._node_count, k.max() + 1), -1)
 
         # A flow from a position to itself is listed only once.
         at_target = np.where(self.source == self.target, -1, flows)
-        flows_at[ends, column] = np.concatenate([flows, at_target])
+        flows_at[ends, k] = np.concatenate([flows, at_target])
         return flows_at
 
     def reset(self, order: IntArray) -> None:
@@ -212,7 +213,8 @@ class Loads:
         term, cell = self._cells(term_flow, route[used])
         self.effort += len(cell)
         cell_count = len(self._seconds_per_byte)
-        keys, added_bytes = _sum_by_key(term_move[term] * cell_count + cell, term, term_bytes)
+        move_and_cell = term_move[term] * cell_count + cell
+        keys, added_bytes = _sum_by_key(move_and_cell, indices=term, values=term_bytes)
 
         move_of_key = keys // cell_count
         cell_of_key = keys - move_of_key * cell_count
@@ -263,14 +265,14 @@ class Loads:
         ]
         return sparse.csr_array(np.unique(rows, axis=0)), block_of_flow * router.route_count
 
-    def of_orders(self, orders: IntArray) -> FloatArray:
+    def link_times_of(self, orders: IntArray) -> FloatArray:
         """Return seconds[link, phase, trial] for many trial orders, given as node[position, trial].
 
         Links whose loads are equal under every order appear only once.
         """
         matrix, block_start = self._route_matrix
         _, columns = matrix.shape
-        phases, _ = self.shape
+        phases, _ = self.cell_shape
         _, trials = orders.shape
 
         route = self._router.between(orders[self.source], orders[self.target])  # [flow, trial]
@@ -283,7 +285,7 @@ class Loads:
 
     def _bytes_by_column(self, column: IntArray, columns: int) -> FloatArray:
         """Return the flows' total bytes [column, phase, trial], given column[flow, trial]."""
-        phases, _ = self.shape
+        phases, _ = self.cell_shape
         _, trials = column.shape
 
         # `bincount` needs indices into the flattened result.

@@ -209,7 +209,7 @@ def test_incremental_loads_equal_recomputed_ones(tables):
         before[change.cell[own]] += change.seconds[own]
         assert loads.seconds == pytest.approx(before, abs=1e-9)
         expected = cables.route_times(cables.routes, loads.order[:16])
-        assert loads.seconds.reshape(loads.shape).max(axis=1) == pytest.approx(expected)
+        assert loads.seconds.reshape(loads.cell_shape).max(axis=1) == pytest.approx(expected)
 
 
 @pytest.mark.exhaustive
@@ -241,7 +241,7 @@ def test_batched_loads_equal_recomputed_ones():
     cables, rng = pl.load(with_context_ring(irregular(1))).cables, np.random.default_rng(0)
     orders = np.array([rng.permutation(20) for _ in range(5)])
     expected = np.array([cables.times(order[:16]) for order in orders])
-    found = Loads(cables).of_orders(orders.T).max(axis=0).T
+    found = Loads(cables).link_times_of(orders.T).max(axis=0).T
     assert found == pytest.approx(expected)
 
 
@@ -255,9 +255,9 @@ def test_trade_offs_keep_pools_and_report_true_times():
     for is_better in itertools.islice(descent.steps(descent_effort=0, period=10**12), 300):
         if is_better:
             improvements += 1
-            assert len(set(descent.order)) == 8
-            assert (job.pool[descent.order] == job.pool[:8]).all()
-            assert descent.best == pytest.approx(cables.times(descent.order))
+            assert len(set(descent.best_order)) == 8
+            assert (job.pool[descent.best_order] == job.pool[:8]).all()
+            assert descent.best_times == pytest.approx(cables.times(descent.best_order))
     assert improvements > 1
 
 
