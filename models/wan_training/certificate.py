@@ -46,6 +46,10 @@ NO_RING = Reason(
 )
 COST_NAMES = "memory_overhead", "synchronisation_period", "staleness"
 
+# These lie on either side of the solver's tolerance, so that rounding cannot cause a refusal.
+_DOMINANCE_TOLERANCE = COMBINATORIAL / 10
+_COMPLETENESS_TOLERANCE = 10 * COMBINATORIAL
+
 
 class EnumerationCertificate(Certificate):
     """Every variant within the limits was simulated; verification repeats this."""
@@ -183,8 +187,6 @@ def _front_violations(
     if any(later < value - COMBINATORIAL * abs(value) for value, later in pairwise(signed_values)):
         yield _wrong_value("front_value: the best does not come first")
 
-    # The solver builds the front with the tolerance `COMBINATORIAL`. Dominance is tested here with
-    # a smaller one and completeness with a larger one, so that rounding cannot cause a refusal.
     by_name = {
         str(variant): (variant, costs) for variant, costs in variants_within_limits(instance)
     }
@@ -202,12 +204,12 @@ def _front_violations(
             yield _wrong_value(f"{name}: claimed {claimed}, recomputed {(true_value, *true_costs)}")
 
         other_points = points[:index] + points[index + 1 :]
-        if any(_is_no_worse(other, points[index], COMBINATORIAL / 10) for other in other_points):
+        if any(_is_no_worse(other, points[index], _DOMINANCE_TOLERANCE) for other in other_points):
             yield _wrong_value(f"front_variant: {name} is dominated")
 
     for candidate in candidates:
         true_point = (sign * candidate.value, *candidate.costs)
-        if not any(_is_no_worse(point, true_point, 10 * COMBINATORIAL) for point in points):
+        if not any(_is_no_worse(point, true_point, _COMPLETENESS_TOLERANCE) for point in points):
             yield _wrong_value(f"front_variant: {candidate.variant} is missing")
 
 

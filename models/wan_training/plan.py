@@ -100,7 +100,7 @@ def variants_of(
     gradients, with any of the precisions `outer_bits`.
     """
     if schedule == "dp":
-        return [Variant("dp", 1, gradient_bits)]
+        return [Variant("dp", inner_steps=1, bits=gradient_bits)]
 
     periods_and_bits = product(choices.inner_steps, outer_bits)
     if schedule in ("diloco", "co2"):
@@ -111,7 +111,14 @@ def variants_of(
     intervals: tuple[int | None, ...] = choices.fragment_interval or (None,)
     combinations = product(periods_and_bits, choices.fragment_layers, intervals, delays)
     return [
-        Variant(schedule, steps, bits, layers, interval, delay)
+        Variant(
+            schedule,
+            steps,
+            bits,
+            fragment_layers=layers,
+            fragment_interval=interval,
+            overlap_steps=delay,
+        )
         for (steps, bits), layers, interval, delay in combinations
     ]
 

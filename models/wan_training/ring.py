@@ -30,11 +30,11 @@ def bandwidth_matrix(link: Link) -> FloatArray:
     index_of = {name: index for index, name in enumerate(link.sites)}
     bandwidths = np.zeros((len(index_of), len(index_of)))
 
-    # `link.between` lists pairs of sites `a` and `b` with their bandwidth. If a pair is listed
-    # several times, its slowest entry is written last and counts.
-    for pair in sorted(link.between, key=lambda pair: -pair.bandwidth):
+    # If a pair of sites is listed several times, its slowest entry counts.
+    for pair in link.between:
         a, b = index_of[pair.a], index_of[pair.b]
-        bandwidths[a, b] = bandwidths[b, a] = pair.bandwidth
+        if bandwidths[a, b] == 0 or pair.bandwidth < bandwidths[a, b]:
+            bandwidths[a, b] = bandwidths[b, a] = pair.bandwidth
     return bandwidths
 
 
@@ -47,7 +47,7 @@ def slowest_hop(link: Link, ring: tuple[str, ...]) -> Hop:
     for site, successor in zip(ring, ring[1:] + ring[:1], strict=True):
         bandwidth = float(bandwidths[sites.index(site), sites.index(successor)])
         hops.append(Hop(bandwidth, f"{site} - {successor}"))
-    return min(hops)
+    return min(hops, key=lambda hop: (hop.bandwidth, hop.name))
 
 
 def with_uniform_link(instance: WanTraining, bandwidth: float) -> WanTraining:
@@ -98,11 +98,7 @@ def _has_hamiltonian_cycle(linked: BoolArray) -> bool:
     """Run the Held-Karp dynamic program over paths that start at the last site, the *root*.
 
     A subset S of the other sites is numbered by its bit mask. A *collection* of subsets is one
-    large integer, in which bit number S is set if S belongs to it. If no subset of a collection
-    contains site v, a shift left by 2^v adds v to all of them at once.
-
-    For example, the collection of {} and {0} has the bits 0 and 1. A shift by 2^1 gives the bits 2
-    and 3, which are {1} and {0, 1}.
+    large integer, in which bit number S is set if S belongs to it.
     """
     root = len(linked) - 1
     others = range(root)
@@ -112,17 +108,27 @@ def _has_hamiltonian_cycle(linked: BoolArray) -> bool:
     # lack the new site are the 2^site subsets of the earlier sites, which are the lowest bits.
     without: list[int] = []
     for site in others:
-        without = [subsets | (subsets << 2**site) for subsets in without]
+        without = [subsets | _with_site(subsets, site) for subsets in without]
         without.append((1 << 2**site) - 1)
 
     # `paths[v]` is the collection of the S for which a path from the root visits just S and ends in
     # v. It starts with the paths of one link, and each round extends all paths by a link.
-    paths = [1 << 2**v if linked[root, v] else 0 for v in others]
+    only_empty_set = 0b1
+    paths = [_with_site(only_empty_set, v) if linked[root, v] else 0 for v in others]
     for _ in range(len(others) - 1):
         at_neighbours = [0] * len(others)
         for u, v in np.argwhere(linked[:root, :root]).tolist():
             at_neighbours[v] |= paths[u]
-        paths = [(at_neighbours[v] & without[v]) << 2**v for v in others]
+        paths = [_with_site(at_neighbours[v] & without[v], v) for v in others]
 
     # Every remaining path visits all sites, and needs only a link back to the root.
     return any(paths[v] and linked[v, root] for v in others)
+
+
+def _with_site(collection: int, site: int) -> int:
+    """Add a site to all subsets of a collection, none of which contains it yet.
+
+    Adding site 1 turns {} and {0}, the bits 0 and 1, into {1} and {0, 1}, the bits 2 and 3.
+    """
+    site_mask = 1 << site
+    return collection << site_mask

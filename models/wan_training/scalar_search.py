@@ -33,11 +33,13 @@ def grid_bandwidth(
     ratio = search.highest / search.lowest
     last = search.points - 1
     points: list[float] = [search.lowest * ratio ** (index / last) for index in range(last + 1)]
-    if cutoff is not None:
-        # The cutoff is a grid point, and `slack` is a rounding tolerance that keeps or drops it.
-        # `published` keeps it, since reaching the target there reports the point before.
-        slack = COMBINATORIAL if is_published else -COMBINATORIAL
-        points = [point for point in points if point < cutoff * (1 + slack)]
+
+    # The cutoff is a grid point, up to the rounding tolerance `COMBINATORIAL`. `published` keeps
+    # it, since reaching the target there reports the point before.
+    if cutoff is not None and is_published:
+        points = [point for point in points if point < cutoff * (1 + COMBINATORIAL)]
+    elif cutoff is not None:
+        points = [point for point in points if point < cutoff * (1 - COMBINATORIAL)]
     if not points or not reaches_target(points[-1]):
         return None
 
@@ -73,10 +75,10 @@ def _find_root(overrun: Callable[[float], float], low: float, high: float) -> fl
     1 / bandwidth. Once both ends lie on one piece, their chord gives the exact root, and probes
     just above and below it close the interval.
     """
-    at_low = overrun(low)
-    at_high = min(overrun(high), 0.0)
+    low_overrun = overrun(low)
+    high_overrun = min(overrun(high), 0.0)
     while high > low * (1 + 3 * BANDWIDTH_TOLERANCE):
-        chord_root = (at_low - at_high) / (at_low / high - at_high / low)
+        chord_root = (low_overrun - high_overrun) / (low_overrun / high - high_overrun / low)
         probes = (
             chord_root * (1 + BANDWIDTH_TOLERANCE),
             chord_root * (1 - BANDWIDTH_TOLERANCE),
@@ -84,9 +86,9 @@ def _find_root(overrun: Callable[[float], float], low: float, high: float) -> fl
         )
         for probe in probes:
             if low < probe < high:
-                at_probe = overrun(probe)
-                if at_probe > 0:
-                    low, at_low = probe, at_probe
+                probe_overrun = overrun(probe)
+                if probe_overrun > 0:
+                    low, low_overrun = probe, probe_overrun
                 else:
-                    high, at_high = probe, at_probe
+                    high, high_overrun = probe, probe_overrun
     return high

@@ -45,11 +45,10 @@ class Completion(NamedTuple):
 class Queue(NamedTuple):
     """The all-reduces of one step on a first-in-first-out link; the later of two cases applies."""
 
-    link_bound: Completion
-    """They run back to back as soon as the link is free. Times count from that moment."""
-    release_bound: Completion
-    """The link is free, and waits for their release. Times count from the end of the forward
-    pass."""
+    after_link_free: Completion
+    """They run back to back as soon as the link is free."""
+    after_forward: Completion
+    """The link is free, and waits for their release."""
 
 
 def utilisation(instance: WanTraining, variant: Variant, bandwidth: float) -> float:
@@ -76,26 +75,30 @@ def utilisation(instance: WanTraining, variant: Variant, bandwidth: float) -> fl
     waiting_steps = {step + 1 + delay for step in sending_steps}
     active_steps = sorted(step for step in sending_steps | waiting_steps if step <= steps)
 
-    clock = 0.0  # the end of `previous_step`
+    step_end = 0.0
     previous_step = 0
     link_free_at = 0.0
     earliest_forward_end: dict[int, float] = {}  # by waiting step
     for step in active_steps:
-        forward_end = clock + (step - 1 - previous_step) * model.step_time + forward
+        quiet_steps = step - 1 - previous_step
+        forward_end = step_end + quiet_steps * model.step_time + forward
         forward_end = max(forward_end, earliest_forward_end.pop(step, 0.0))
 
         if step in sending_steps:
-            link_bound, release_bound = queues[(step - 1) % period + 1]
+            step_of_period = (step - 1) % period + 1
+            queue = queues[step_of_period]
             earliest_forward_end[step + 1 + delay] = max(
-                link_free_at + link_bound.used, forward_end + release_bound.used
+                link_free_at + queue.after_link_free.used, forward_end + queue.after_forward.used
             )
-            link_free_at = max(link_free_at + link_bound.sent, forward_end + release_bound.sent)
+            link_free_at = max(
+                link_free_at + queue.after_link_free.sent, forward_end + queue.after_forward.sent
+            )
 
-        clock = forward_end + model.step_time - forward
+        step_end = forward_end + model.step_time - forward
         previous_step = step
 
-    clock += (steps - previous_step) * model.step_time
-    return min(1.0, steps * model.step_time / max(clock, link_free_at))
+    step_end += (steps - previous_step) * model.step_time
+    return min(1.0, steps * model.step_time / max(step_end, link_free_at))
 
 
 def _operation_seconds(instance: WanTraining) -> float:
@@ -146,9 +149,11 @@ def _queues_by_step(instance: WanTraining, variant: Variant, transfer: float) ->
             continue
 
         # Buckets depend only on the numbers of fragments and layers, so most steps share a queue.
-        size = len(fragments), sum(map(len, fragments))
+        layer_count = sum(map(len, fragments))
+        size = len(fragments), layer_count
         if size not in queue_by_size:
-            queue_by_size[size] = _queue(_bucket_all_reduces(instance, *size, transfer))
+            buckets = _bucket_all_reduces(instance, len(fragments), layer_count, transfer)
+            queue_by_size[size] = _queue(buckets)
         queues[step] = queue_by_size[size]
     return queues
 

@@ -79,7 +79,7 @@ class _Simulator:
 
             finish[k] = max(link_free_at, max over j <= k of (release[j] - D[j - 1])) + D[k]
         """
-        duration = self.transfer[:, None] * sent.share + sent.count * self.timing.latency
+        duration = self._durations(sent)
         total_duration = np.cumsum(duration, axis=1)
         shifted_release = forward_end[:, None] + sent.release - (total_duration - duration)
         latest_release = np.maximum.accumulate(shifted_release, axis=1)
@@ -87,6 +87,16 @@ class _Simulator:
 
         self.link_free_at = finish[:, -1]
         return finish
+
+    def latest_sends(self) -> list[Interval]:
+        """Return when the last step's all-reduces occupy the link, at the first bandwidth."""
+        in_flight = self.in_flight[self.step + 1 + self.timing.delay]
+        finish = in_flight.finish[0]
+        start = finish - self._durations(in_flight.all_reduces)[0]
+        return list(zip(start, finish, strict=True))
+
+    def _durations(self, sent: AllReduces) -> FloatArray:
+        return self.transfer[:, None] * sent.share + sent.count * self.timing.latency
 
     def relative_state(self) -> dict[int, FloatArray]:
         """Return all times that affect the future, relative to the present.
@@ -178,7 +188,8 @@ def second_period(timing: Timing, transfer: float) -> dict[str, list[Interval]]:
 
     # Keep the waits of the last simulated period, and all transfers.
     sends: list[Interval] = []
-    for period_index in range(2 + timing.delay // timing.period):
+    warm_up_periods = 1 + timing.delay // timing.period
+    for period_index in range(warm_up_periods + 1):
         period_start = float(simulator.now[0])
         waits: list[Interval] = []
         for step_of_period in active_steps:
@@ -190,9 +201,7 @@ def second_period(timing: Timing, transfer: float) -> dict[str, list[Interval]]:
                 waits.append((wait_start, wait_end))
 
             if step_of_period in timing.sends:
-                sent, (finish,) = simulator.in_flight[step + 1 + timing.delay]
-                duration = transfer * sent.share + sent.count * timing.latency
-                sends += zip(finish - duration, finish, strict=True)
+                sends += simulator.latest_sends()
 
     # The sites compute whenever they do not wait.
     compute_starts = [period_start, *(end for _, end in waits)]

@@ -8,6 +8,7 @@ utilisation, the share of time spent computing, or the bandwidth at which that r
 The objectives come from a simulation that deliberately shares no code with the solvers.
 """
 
+import operator
 from collections.abc import Iterator
 from itertools import chain, product
 from typing import NamedTuple
@@ -43,7 +44,9 @@ def pareto_candidates(instance: WanTraining) -> list[ScoredVariant]:
     Variants are visited in order of costs. One is kept if its objective beats that of all earlier
     variants with no higher costs, although a later variant with equal costs may beat it in turn.
     """
-    best_of = max if instance.objective == "utilisation" else min
+    maximises = instance.objective == "utilisation"
+    best_of = max if maximises else min
+    is_better = operator.gt if maximises else operator.lt
 
     candidates: list[ScoredVariant] = []
     for variant, costs in sorted(variants_within_limits(instance), key=lambda pair: pair[1]):
@@ -56,8 +59,7 @@ def pareto_candidates(instance: WanTraining) -> list[ScoredVariant]:
         value = objective_of(instance, variant, cutoff)
         if value is None:
             continue
-        beats_rivals = cutoff is None or best_of(cutoff, value) != cutoff
-        if beats_rivals:
+        if cutoff is None or is_better(value, cutoff):
             candidates.append(ScoredVariant(variant, value, costs))
     return candidates
 
@@ -86,7 +88,7 @@ def _all_variants(instance: WanTraining) -> Iterator[Variant]:
     intervals = choices.fragment_interval or (None,)
     for schedule in choices.schedules:
         if schedule == "dp":
-            yield Variant("dp", 1, instance.model.gradient_bits)
+            yield Variant("dp", inner_steps=1, bits=instance.model.gradient_bits)
             continue
 
         delays = choices.overlap_steps if schedule == "overlap" else (None,)
@@ -95,7 +97,14 @@ def _all_variants(instance: WanTraining) -> Iterator[Variant]:
                 yield Variant(schedule, steps, bits)
                 continue
             for layers, interval, delay in product(choices.fragment_layers, intervals, delays):
-                yield Variant(schedule, steps, bits, layers, interval, delay)
+                yield Variant(
+                    schedule,
+                    steps,
+                    bits,
+                    fragment_layers=layers,
+                    fragment_interval=interval,
+                    overlap_steps=delay,
+                )
 
 
 def _memory_overhead(instance: WanTraining, variant: Variant) -> float:
