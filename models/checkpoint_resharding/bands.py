@@ -39,17 +39,10 @@ class Bands:
         plain = all_ranges.take(all_ranges.repeats == 1)
         repeated = all_ranges.take(all_ranges.repeats > 1)
 
-        # A row inside which a plain range starts or stops must be a band of its own. `rows_at`
-        # gives the `start` and `length` of the row that contains each position.
-        plain_ends = distinct(np.concatenate([plain.start, plain.start + plain.length]))
-        end_rows = rows_at(state, plain_ends)
-        is_inside_row = end_rows.start < plain_ends
-        split_row_stops = (end_rows.start + end_rows.length)[is_inside_row]
-
-        # Bands also end above and below each repeated range.
+        # Bands end above and below each repeated range, and around the ends of plain ones.
         top, bottom = self._row_span(repeated)
-        state_ends = [0, round(state.count())]  # The number of parameters.
-        edges = np.concatenate([state_ends, top, bottom, end_rows.start, split_row_stops])
+        parameter_count = round(state.count())
+        edges = np.concatenate([[0, parameter_count], top, bottom, self._edges_around(plain)])
         self._edges = distinct(edges)
         """Band k runs from `_edges[k]` to `_edges[k + 1]`; a last, empty one follows the state."""
 
@@ -60,6 +53,17 @@ class Bands:
         row_count = band_size // rows_at(state, self._edges).length
         self._height = np.where(begun > ended, row_count, 1)
         """The rows h of each band; 1 where no range repeats, which keeps the storage order."""
+
+    def _edges_around(self, plain: Strided) -> IntArray:
+        """Return the edges that plain ranges need: a row that they divide is a band of its own.
+
+        In rows of 4 parameters, the range [4, 10) needs the edges 4, 8 and 12.
+        """
+        ends = distinct(np.concatenate([plain.start, plain.start + plain.length]))
+        rows = rows_at(self._state, ends)
+        row_stops = rows.start + rows.length
+        divides_row = rows.start < ends
+        return np.concatenate([rows.start, row_stops[divides_row]])
 
     def count(self, ranges: Strided) -> int:
         """Return how many ranges `renumber` gives, without building them."""
@@ -73,18 +77,17 @@ class Bands:
         # Plain ranges cover whole bands, or parts of bands of height 1, and so keep their ends.
         plain = ranges.take(ranges.repeats == 1)
 
-        # A repeated range becomes one range in each band that it crosses. For each new range,
-        # `entry` is the index of the repeated range and `band` that of the band.
+        # A repeated range becomes one range in each band that it crosses.
         repeated = ranges.take(ranges.repeats > 1)
         top, bottom = self._row_span(repeated)
         first_band, stop_band = np.searchsorted(self._edges, (top, bottom))
-        entry, band = enumerate_ranges(first_band, stop_band)
-        first_column = (repeated.start - top)[entry]
+        range_index, band = enumerate_ranges(first_band, stop_band)
+        first_column = (repeated.start - top)[range_index]
         start = self._edges[band] + first_column * self._height[band]
-        stop = start + repeated.length[entry] * self._height[band]
+        stop = start + repeated.length[range_index] * self._height[band]
 
         return Ranges(
-            owner=np.concatenate([plain.owner, repeated.owner[entry]]),
+            owner=np.concatenate([plain.owner, repeated.owner[range_index]]),
             start=np.concatenate([plain.start, start]),
             stop=np.concatenate([plain.start + plain.length, stop]),
         )

@@ -45,6 +45,7 @@ def port_loads(
     leaves_node = view.node[sender] != view.node[receiver]
     node_sent = sum_by_owner(view.node[sender[leaves_node]], amount[leaves_node], nodes)
     node_received = sum_by_owner(view.node[receiver[leaves_node]], amount[leaves_node], nodes)
+    between_nodes = int(amount[leaves_node].sum())
 
     time: float | None = None
     busiest: str | None = None
@@ -62,4 +63,4 @@ def port_loads(
         if time is None or seconds > time:
             time = seconds
             busiest = label.format(names[port]) if seconds else None
-    return PortLoads(sent, received, int(amount[leaves_node].sum()), time, busiest)
+    return PortLoads(sent, received, between_nodes=between_nodes, time=time, busiest=busiest)

@@ -161,42 +161,49 @@ class _Slices(NamedTuple):
 def parallel_ranges(state: State, layout: ParallelLayout) -> Strided:
     """Return the ranges of all ranks of a parallel layout; the owner of a range is its rank."""
     slices = _tensor_slices(state, layout)
-    slice_size = slices.rows * slices.width
-
-    # Find the DP ranks [first, stop) that hold any of each slice.
     if layout.zero:
-        chunk_size = _chunk_sizes(state, layout)[slices.stage]
-        first_rank = slices.buffer_offset // chunk_size
-        stop_rank = (slices.buffer_offset + slice_size - 1) // chunk_size + 1
+        slice_index, held = _divide_among_data_ranks(slices, _chunk_sizes(state, layout))
     else:
-        first_rank = np.zeros(len(slice_size), dtype=np.int64)
-        stop_rank = first_rank + layout.data
-
-    # From here on, arrays have one entry per pair of a slice and such a DP rank.
-    slice_index, data_rank = enumerate_ranges(first_rank, stop_rank)
+        slice_index, held = _replicate_on_data_ranks(slices, layout.data)
     held_slices = _Slices(*(column[slice_index] for column in slices))
 
-    # The DP rank holds the parameters [begin, end) of the slice; with ZeRO, those in its chunk.
-    begin = np.zeros_like(slice_index)
-    end = slice_size[slice_index]
-    if layout.zero:
-        rank_chunk_size = chunk_size[slice_index]
-        begin = np.maximum(begin, data_rank * rank_chunk_size - held_slices.buffer_offset)
-        end = np.minimum(end, (data_rank + 1) * rank_chunk_size - held_slices.buffer_offset)
-
     # Ranks are numbered by stage, then by DP rank, and then by TP rank.
+    data_rank = held.owner
     rank = (held_slices.stage * layout.data + data_rank) * layout.tensor + held_slices.tensor_rank
-    return _in_storage(held_slices, Ranges(rank, begin, end))
+    return _in_storage(held_slices, Ranges(rank, held.start, held.stop))
+
+
+def _replicate_on_data_ranks(slices: _Slices, data_ranks: int) -> tuple[IntArray, Ranges]:
+    """Return, for each pair of a slice and a DP rank, the slice's index and its whole range."""
+    size = slices.rows * slices.width
+    slice_index, data_rank = np.divmod(np.arange(len(size) * data_ranks), data_ranks)
+    return slice_index, Ranges(data_rank, start=np.zeros_like(data_rank), stop=size[slice_index])
+
+
+def _divide_among_data_ranks(slices: _Slices, chunk_by_stage: IntArray) -> tuple[IntArray, Ranges]:
+    """Return, for each part of a slice in one ZeRO chunk, the slice's index and the part's range.
+
+    With chunks of 10, a slice of 8 at offset 7 gives [0, 3) to DP rank 0, and [3, 8) to rank 1.
+    """
+    size = slices.rows * slices.width
+    chunk_size = chunk_by_stage[slices.stage]
+    first_rank = slices.buffer_offset // chunk_size
+    last_rank = (slices.buffer_offset + size - 1) // chunk_size
+    slice_index, data_rank = enumerate_ranges(first_rank, last_rank + 1)
+
+    start = data_rank * chunk_size[slice_index] - slices.buffer_offset[slice_index]
+    stop = start + chunk_size[slice_index]
+    return slice_index, Ranges(data_rank, start.clip(min=0), stop.clip(max=size[slice_index]))
 
 
 def _tensor_slices(state: State, layout: ParallelLayout) -> _Slices:
     """Return the slices of all tensors, for all stages and TP ranks."""
     # Storage is laid out like the buffer of a single stage that holds every tensor whole.
-    in_storage = _locate_copies(state, [tensor.size for tensor in state.tensors], stages=1)
-    in_buffers = _locate_copies(state, _slice_sizes(state, layout), stages=layout.pipeline)
+    stored_copies = _locate_copies(state, [tensor.size for tensor in state.tensors], stages=1)
+    buffered_copies = _locate_copies(state, _slice_sizes(state, layout), stages=layout.pipeline)
 
     groups = []
-    for tensor, stored, buffered in zip(state.tensors, in_storage, in_buffers, strict=True):
+    for tensor, stored, buffered in zip(state.tensors, stored_copies, buffered_copies, strict=True):
         split = split_tensor(tensor, layout)
         for tensor_rank in range(layout.tensor):
             slices = _slices_of_rank(split, tensor_rank, stored.offset, buffered)

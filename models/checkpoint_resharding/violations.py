@@ -128,11 +128,7 @@ def coverage_violations(view: View, plan: DirectPlan) -> Iterator[Violation]:
     """Yield the devices that send data they do not hold, and those whose shard stays incomplete."""
     # Every range has an integer *owner*. It is the device in `view.held_strided` (the old layout),
     # the shard in `view.wanted_strided` (the new layout), and the transfer's index in `transfers`.
-    index = np.arange(len(plan.start))
-    if isinstance(plan, StridedPlan):
-        transfers = Strided(index, plan.start, plan.length, plan.repeats, plan.stride)
-    else:
-        transfers = Strided.plain(Ranges(index, plan.start, plan.stop))
+    transfers = _transfer_ranges(plan)
 
     # Ranges can be compared only without strides, which `Bands` removes by renumbering the
     # parameters. A numbering suits only the ranges that it was built for, so build a new one.
@@ -146,22 +142,34 @@ def coverage_violations(view: View, plan: DirectPlan) -> Iterator[Violation]:
         yield _violation("plan-shape", "plan", where)
         return
 
-    # `with_owners(array)` replaces owner k by array[k], here a device. `uncovered` counts, for each
-    # device, the parameters of its first argument that are missing from the second.
+    # `with_owners(array)` replaces owner k by array[k], here a device.
     devices = len(view.names)
     held = bands.renumber(view.held_strided)
     moved = bands.renumber(transfers)
-    not_held = uncovered(moved.with_owners(plan.sender), held, devices)
+    not_held = uncovered(needed=moved.with_owners(plan.sender), held=held, owner_count=devices)
     yield from _missing_data_violations(view, "range-not-held", "layout.old", not_held)
 
     held_afterwards = Ranges(
-        np.concatenate([held.owner, plan.receiver[moved.owner]]),
-        np.concatenate([held.start, moved.start]),
-        np.concatenate([held.stop, moved.stop]),
+        owner=np.concatenate([held.owner, plan.receiver[moved.owner]]),
+        start=np.concatenate([held.start, moved.start]),
+        stop=np.concatenate([held.stop, moved.stop]),
     )
     wanted = bands.renumber(view.wanted_strided).with_owners(plan.device)
-    not_received = uncovered(wanted, held_afterwards, devices)
+    not_received = uncovered(needed=wanted, held=held_afterwards, owner_count=devices)
     yield from _missing_data_violations(view, "range-missing", "layout.new", not_received)
+
+
+def _transfer_ranges(plan: DirectPlan) -> Strided:
+    index = np.arange(len(plan.start))
+    if isinstance(plan, StridedPlan):
+        return Strided(
+            owner=index,
+            start=plan.start,
+            length=plan.length,
+            repeats=plan.repeats,
+            stride=plan.stride,
+        )
+    return Strided.plain(Ranges(owner=index, start=plan.start, stop=plan.stop))
 
 
 def _missing_data_violations(

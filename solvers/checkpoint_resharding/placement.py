@@ -126,24 +126,7 @@ def plan_transfers(view: View, device: IntArray, strided: bool | None) -> Direct
     If `strided` is true, one transfer stands for the same columns of many rows of a tensor. If it
     is false, each row has its own transfer. `None` chooses by the size of the plan.
     """
-    cuts = cut_points(view.wanted, view.held)  # Piece k is from `cuts[k]` to `cuts[k + 1]`.
-    held = split_into_pieces(view.held, cuts)
-    needed = split_into_pieces(view.wanted.with_owners(device), cuts)
-    missing = _missing_pieces(needed, held, len(view.names))
-
-    # Senders take turns. Taking the largest pieces first keeps their loads within one piece.
-    largest_first = np.argsort(-np.diff(cuts)[missing.piece], kind="stable")
-    missing = OwnedPieces(missing.piece[largest_first], missing.owner[largest_first])
-    sender = _choose_senders(view, missing, held)
-
-    # Encode receiver and sender as the owner of a range, so that `coalesce` joins adjacent pieces
-    # between the same two devices.
-    device_pair = missing.owner * len(view.names) + sender
-    pieces = Ranges(device_pair, cuts[missing.piece], cuts[missing.piece + 1])
-
-    # The view numbers some matrices by column, whereas plans use the storage order, by row. There,
-    # a range of columns becomes a strided range, which occurs in `repeats` rows.
-    transfers = view.bands.in_storage(coalesce(pieces))
+    transfers = _transfers(view, device)
 
     # `MAX_LISTED` chooses the form, and `MAX_PIECES` guards the memory. Neither applies if listing
     # every row is no longer than the strided plan, which has `len(transfers)` entries.
@@ -156,6 +139,49 @@ def plan_transfers(view: View, device: IntArray, strided: bool | None) -> Direct
         message = f"listing every row takes {row_transfers:,} transfers, more than {MAX_PIECES:,}"
         raise refuse("option-value", message, "Leave the option out.", "options.strided")
     return _listed_plan(view, device, coalesce(transfers.unrolled()))
+
+
+def _transfers(view: View, device: IntArray) -> Strided:
+    """Return the ranges to send, each with the owner receiver * (number of devices) + sender."""
+    cuts = cut_points(view.wanted, view.held)  # Piece k is from `cuts[k]` to `cuts[k + 1]`.
+    held = split_into_pieces(view.held, cuts)
+    needed = split_into_pieces(view.wanted.with_owners(device), cuts)
+    missing = _missing_pieces(needed, held, len(view.names))
+
+    # Senders take turns. Taking the largest pieces first keeps their loads within one piece.
+    piece_size = np.diff(cuts)
+    largest_first = np.argsort(-piece_size[missing.piece], kind="stable")
+    missing = OwnedPieces(missing.piece[largest_first], missing.owner[largest_first])
+    sender = _choose_senders(view, missing, held)
+
+    # With the pair as owner, `coalesce` joins adjacent pieces between the same two devices.
+    device_pair = missing.owner * len(view.names) + sender
+    pieces = Ranges(device_pair, cuts[missing.piece], cuts[missing.piece + 1])
+
+    # The view numbers some matrices by column, whereas plans use the storage order, by row. There,
+    # a range of columns becomes a strided range, which occurs in `repeats` rows.
+    return view.bands.in_storage(coalesce(pieces))
+
+
+def _listed_plan(view: View, device: IntArray, transfers: Ranges) -> TransfersPlan:
+    receiver, sender = np.divmod(transfers.owner, len(view.names))
+    return TransfersPlan(
+        device=device, sender=sender, receiver=receiver, start=transfers.start, stop=transfers.stop
+    )
+
+
+def _strided_plan(view: View, device: IntArray, transfers: Strided) -> StridedPlan:
+    transfers = transfers.take(np.lexsort((transfers.start, transfers.owner)))
+    receiver, sender = np.divmod(transfers.owner, len(view.names))
+    return StridedPlan(
+        device=device,
+        sender=sender,
+        receiver=receiver,
+        start=transfers.start,
+        length=transfers.length,
+        repeats=transfers.repeats,
+        stride=np.where(transfers.repeats > 1, transfers.stride, 0),
+    )
 
 
 def _missing_pieces(needed: OwnedPieces, held: OwnedPieces, devices: int) -> OwnedPieces:
@@ -199,7 +225,7 @@ def _choose_senders(view: View, missing: OwnedPieces, held: OwnedPieces) -> IntA
 
 
 def _index_within_group(group: IntArray) -> IntArray:
-    """Return for each entry the number of earlier entries that are in the same group."""
+    """Count the earlier entries in the same group: [7, 4, 7, 7] gives [0, 0, 1, 2]."""
     order = np.argsort(group, kind="stable")
     sorted_groups = group[order]
     group_start = np.searchsorted(sorted_groups, sorted_groups, side="left")
@@ -207,24 +233,3 @@ def _index_within_group(group: IntArray) -> IntArray:
     index = np.empty(len(group), dtype=np.int64)
     index[order] = np.arange(len(group)) - group_start
     return index
-
-
-def _listed_plan(view: View, device: IntArray, transfers: Ranges) -> TransfersPlan:
-    receiver, sender = np.divmod(transfers.owner, len(view.names))
-    return TransfersPlan(
-        device=device, sender=sender, receiver=receiver, start=transfers.start, stop=transfers.stop
-    )
-
-
-def _strided_plan(view: View, device: IntArray, transfers: Strided) -> StridedPlan:
-    transfers = transfers.take(np.lexsort((transfers.start, transfers.owner)))
-    receiver, sender = np.divmod(transfers.owner, len(view.names))
-    return StridedPlan(
-        device=device,
-        sender=sender,
-        receiver=receiver,
-        start=transfers.start,
-        length=transfers.length,
-        repeats=transfers.repeats,
-        stride=np.where(transfers.repeats > 1, transfers.stride, 0),
-    )
