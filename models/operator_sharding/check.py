@@ -32,7 +32,12 @@ from planner.models.operator_sharding.layouts import symbols
 from planner.models.operator_sharding.stages import offers
 from planner.models.operator_sharding.tables.bucket_elimination import TableSizeError
 from planner.models.operator_sharding.tables.messages import message_bound, message_count
-from planner.models.operator_sharding.tree_bound import ShapeError, bound_of_tree, replay_leaves
+from planner.models.operator_sharding.tree_bound import (
+    MemoryLeaf,
+    ShapeError,
+    bound_of_tree,
+    replay_leaves,
+)
 
 REASONS = {
     "pins-unreachable": (
@@ -83,10 +88,9 @@ def _check_infeasibility(
     instance: OperatorSharding, certificate: NoPlanCertificate
 ) -> CheckedBound:
     """Return the reason why no plan exists, or refuse a tree that does not prove it."""
-    # A leaf without a `price` on memory has the minimum of the resident bytes, to which the largest
-    # working set adds. Any other leaf minimises time, and proves nothing about memory.
+    # A leaf that bounds the time proves nothing about memory.
     min_memory = min(
-        leaf.minimum + leaf.min_working if leaf.price is None else 0.0
+        leaf.min_memory if isinstance(leaf, MemoryLeaf) else 0.0
         for leaf in replay_leaves(instance, certificate)
     )
     if math.isinf(min_memory):

@@ -140,7 +140,7 @@ class Router:
                 if new_symbol != symbol:
                     after = list(placement)
                     after[dimension] = (new_symbol, new_order)
-                    yield self._step(tensor, block, dimension, placement, tuple(after))
+                    yield self._step(tensor, block, dimension, before=placement, after=tuple(after))
 
     def _step(
         self, tensor: Tensor, block: list[int], dimension: int, before: Layout, after: Layout
@@ -165,11 +165,12 @@ class Router:
         else:
             # A device receives the part of its new block that its old block does not overlap.
             new_block = block_shape(tensor.shape, after, self._view.sizes)
-            elements = math.prod(new_block) - math.prod(map(min, block, new_block))
+            overlap = map(min, block, new_block)
+            elements = math.prod(new_block) - math.prod(overlap)
 
         sent = elements * tensor.width
         seconds = rounds * link.latency + sent / link.bandwidth
-        return Step(collective, dimension, before, after, sent, seconds)
+        return Step(collective, dimension, before=before, after=after, sent=sent, seconds=seconds)
 
 
 def arrives(path: Sequence[Step], mesh_sizes: Shape) -> bool:
@@ -204,7 +205,7 @@ def _arrives(path: Path, mesh_sizes: Shape) -> bool:
 
     # The terms of a partial sum are not unique, so compare their totals.
     for dimension in dimensions_with(target, "P"):
-        blocks = _run_collective(blocks, mesh_sizes, dimension, "P", "B")
+        blocks = _run_collective(blocks, mesh_sizes, dimension, old_symbol="P", new_symbol="B")
     reduced_target = tuple(B if entry == P else entry for entry in target)
     expected = deal(tensor, reduced_target, mesh_sizes)
     return all(np.array_equal(blocks[device], block) for device, block in expected.items())

@@ -218,23 +218,32 @@ class Sharding:
                 payload = tensor if width == tensor.width else replace(tensor, width=width)
                 path = self._router.path(payload, source, target)
                 seconds = times * sum(step.seconds for step in path or ())
-                exposed = exposed_share * seconds
-                yield Move(tensor, phase, source, target, times, path, seconds, exposed)
+                yield Move(
+                    tensor=tensor,
+                    phase=phase,
+                    source=source,
+                    target=target,
+                    times=times,
+                    path=path,
+                    seconds=seconds,
+                    exposed=exposed_share * seconds,
+                )
 
     def _parameter_move_counts(self, parameter: Tensor) -> _MoveCounts:
         """Count the gathers of a parameter, and in training the moves to and from its state."""
         training = self.view.training
         readers = self.readers(parameter)
         home = self.home(parameter)
-        counts = {("gather", home, self.placement(node, slot)): 1 for node, slot in readers}
+        needed = [self.placement(node, slot) for node, slot in readers]
         if training is None:
-            return counts
+            return {("gather", home, placement): 1 for placement in needed}
 
         # A gathered copy that was freed must be gathered again for the backward pass.
-        if not training.keep_gathered:
-            for node, slot in readers:
-                if node.saves[slot]:  # The backward pass needs this operand.
-                    counts["gather", home, self.placement(node, slot)] = 2
+        gathered_again = () if training.keep_gathered else self._needed_in_backward(parameter)
+        counts = {
+            ("gather", home, placement): 2 if placement in gathered_again else 1
+            for placement in needed
+        }
 
         # Gradients go to the optimizer state, and the updated values return from there.
         state = self.states[parameter]
@@ -262,11 +271,14 @@ class Sharding:
                 counts["backward", self.gradient(node, slot), target] = 1
         return counts
 
+    def _needed_in_backward(self, tensor: Tensor) -> set[Layout]:
+        """Return the placements in which the backward passes of a tensor's readers need it."""
+        readers = self.readers(tensor)
+        return {self.placement(node, slot) for node, slot in readers if node.saves[slot]}
+
     def resident(self, tensor: Tensor, *, in_megatron: bool = False) -> Resident:
         """Return the bytes that a tensor keeps on a device; see `memory` for `in_megatron`."""
-        saved_placements = {
-            self.placement(node, slot) for node, slot in self.readers(tensor) if node.saves[slot]
-        }
+        saved_placements = self._needed_in_backward(tensor)
         if tensor.role == "parameter":
             return self._resident_parameter(tensor, saved_placements)
 

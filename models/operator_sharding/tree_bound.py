@@ -36,12 +36,8 @@ class ShapeError(ValueError):
 class MemoryLeaf(NamedTuple):
     """A replayed leaf which claims that no plan of its region fits in memory."""
 
-    minimum: float
-    """The fewest resident bytes of any plan; infinite if the region has no plan."""
-    min_working: float
-    """A lower bound on the bytes of the largest working set."""
-    price: None = None
-    """Unlike a `TimeLeaf`, it puts no price on memory."""
+    min_memory: float
+    """A lower bound on the bytes of any plan; infinite if the region has no plan."""
 
 
 class TimeLeaf(NamedTuple):
@@ -79,18 +75,14 @@ def bound_of_tree(instance: OperatorSharding, certificate: Eliminated) -> tuple[
 
     bound = max_claim = math.inf
     for leaf in replay_leaves(instance, certificate):
-        if math.isinf(leaf.minimum):  # The region has no plan.
-            continue
-
-        if isinstance(leaf, TimeLeaf):
+        if isinstance(leaf, MemoryLeaf):
+            is_ruled_out = math.isinf(leaf.min_memory) or leaf.min_memory > capacity
+            if not is_ruled_out:  # A plan may fit after all, and nothing bounds its step time.
+                return 0.0, 0.0
+        elif not math.isinf(leaf.minimum):
             penalty = leaf.max_penalty(capacity)
             bound = min(bound, max(0.0, lower(leaf.minimum, operations) - penalty))
             max_claim = min(max_claim, max(0.0, leaf.minimum * (1 + COMBINATORIAL) - penalty))
-            continue
-
-        exceeds_memory = leaf.minimum + leaf.min_working > capacity
-        if not exceeds_memory:  # A plan may fit after all, and nothing bounds its step time.
-            return 0.0, 0.0
     return bound, max_claim
 
 
@@ -134,9 +126,10 @@ def replay_leaves(
         if math.isfinite(min_working):
             minimum = minimum_sum(factors, factors.priced(case.price, region, case.tolls), order)
         if case.price is None:
-            leaves.append(MemoryLeaf(minimum, min_working))
+            leaves.append(MemoryLeaf(min_memory=minimum + min_working))
         else:
-            leaves.append(TimeLeaf(case.price, minimum, min_working, _max_tolls(case, region)))
+            max_tolls = _max_tolls(case, region)
+            leaves.append(TimeLeaf(case.price, minimum, min_working, max_tolls=max_tolls))
 
     if stack:
         raise ShapeError("the tree does not cover all plans")
@@ -160,9 +153,9 @@ def _is_well_formed(case: Case, region: Region, costs: Costs) -> bool:
     if isinstance(case, CountSplit):
         if case.most >= len(case.variables) or max(case.variables) >= len(costs.variables):
             return False
-        # The counted variables must all have the same number of values.
-        size, *other_sizes = {len(costs.variables[variable].domain) for variable in case.variables}
-        return not other_sizes and all(value < size for value in case.values)
+        sizes = [len(costs.variables[variable].domain) for variable in case.variables]
+        are_sizes_equal = min(sizes) == max(sizes)
+        return are_sizes_equal and all(value < sizes[0] for value in case.values)
 
     if isinstance(case, ValueSplit):
         return case.variable < len(costs.variables)

@@ -77,9 +77,9 @@ class Alternatives:
             values.append(value)
             working_sets.append(variable.working[value])
 
-        self._point = self._costs.point(values)  # The plan's values, with its time and memory.
+        self._plan = self._costs.point(values)
         self._second_working, self._largest_working = sorted(working_sets)[-2:]
-        self._rounding_noise = self._point.seconds * 1e-11
+        self._rounding_noise = self._plan.seconds * 1e-11
 
     def runners_up(self, nodes: Sequence[Node]) -> list[RunnersUp]:
         """Return the next best signatures of each operator."""
@@ -88,13 +88,8 @@ class Alternatives:
         other_splits = {}
         for index in indices:
             domain = self._costs.variables[index].domain
-            # `symbols` drops the order of the splits from a layout. Identical operators share their
-            # domain, so the list is cached by the domain's identity.
-            unordered: list[list[str]] = self._memo.once(
-                id(domain), list, map(layouts.symbols, domain)
-            )
             other_signatures[index] = self._other_values(index, domain)
-            other_splits[index] = self._other_values(index, unordered)
+            other_splits[index] = self._other_values(index, self._without_split_order(domain))
 
         # The loss of a value is the extra time of the best plan that has it. `losses` computes the
         # smallest ones, until it has reached one of the wanted values. The other splits are a
@@ -112,17 +107,21 @@ class Alternatives:
             for index in indices
         ]
 
+    def _without_split_order(self, domain: tuple[Layout, ...]) -> list[list[str]]:
+        """Return each layout's symbols, cached for the identical operators that share a domain."""
+        return self._memo.once(id(domain), lambda: [layouts.symbols(layout) for layout in domain])
+
     def _is_fastest_plan(self) -> bool:
         """Return whether variable elimination confirms that no plan is faster, ignoring memory."""
         elimination = elimination_of(self._instance)
         if not elimination.is_narrow:  # Its tables would exceed their size limits.
             return False
 
-        # Memory has the price 0, and the default region excludes no plan.
-        fastest = elimination.solve(0.0, Region())
+        all_plans = Region()
+        fastest = elimination.solve(price=0.0, region=all_plans)
         if not fastest:
             return False
-        return self._costs.point(fastest).seconds >= self._point.seconds * (1 - 1e-9)
+        return self._costs.point(fastest).seconds >= self._plan.seconds * (1 - 1e-9)
 
     def _runner_up(
         self, index: int, candidates: list[int], reoptimised_seconds: FloatArray | None
@@ -173,7 +172,7 @@ class Alternatives:
             reason = max(by_cause, key=lambda cause: by_cause[cause][value])
         elif not self._fits(changes.memory[value]):
             reason = "memory"
-        elif alternative.seconds:  # Negative, so the alternative is faster.
+        elif alternative.seconds < 0:
             reason = "nothing"
         else:
             reason = "tie"
@@ -189,11 +188,11 @@ class Alternatives:
         return self._memo.once((id(domain), OUTPUT), list, placements)
 
     def _fits(self, extra_bytes: float) -> bool:
-        return self._point.memory + extra_bytes <= self._instance.view.capacity
+        return self._plan.memory + extra_bytes <= self._instance.view.capacity
 
     def _other_values(self, index: int, key_by_value: Sequence[object]) -> list[int]:
         """Return the values of a variable whose key differs from that of the plan's value."""
-        current_key = key_by_value[self._point.values[index]]
+        current_key = key_by_value[self._plan.values[index]]
         return [value for value, key in enumerate(key_by_value) if key != current_key]
 
     def _cheapest(
@@ -219,7 +218,7 @@ class Alternatives:
     def _changes(self, index: int) -> _Changes:
         """Return the change of time and memory for each value of a variable."""
         variable = self._costs.variables[index]
-        values = self._point.values
+        values = self._plan.values
         current = values[index]
 
         # Only the largest working set counts, so compare with the largest of the other operators.
@@ -247,7 +246,8 @@ class Alternatives:
                 seconds[term.name] += term.cost_array(*positions)
 
         by_cause = {cause: total - total[current] for cause, total in seconds.items()}
-        return _Changes(np.sum(list(by_cause.values()), axis=0), memory - memory[current], by_cause)
+        extra_seconds = np.sum(list(by_cause.values()), axis=0)
+        return _Changes(extra_seconds, memory - memory[current], seconds_by_cause=by_cause)
 
 
 def alternatives(instance: OperatorSharding, sharding: Sharding) -> Alternatives | None:

@@ -203,7 +203,7 @@ def _seconds_given_earlier(
         # A term is the cost of resharding one tensor: `table[from placement, to placement]`.
         # `rows` and `columns` map the values of the source and reader variables to these indices.
         term = costs.terms[term_index]
-        source, rows = term.source
+        source, rows = term.source.variable, term.source.positions
         for reader, columns in term.readers:
             if reader != index or term.is_memory:
                 continue

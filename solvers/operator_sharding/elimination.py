@@ -84,17 +84,8 @@ class Elimination:
         if math.isinf(_optimum(tables)):
             return None
 
-        # In reverse order, the other variables of each step already have their values.
-        values = [0] * len(self.factors.sizes)
-        memo = Memo()
-        for variable, rest, indices, axes in reversed(self.buckets):
-            rest_values = [values[other] for other in rest]
-            joined = [tables[index] for index in indices]
-            key = (axes, *rest_values, *map(id, joined))
-            values[variable] = memo.once(key, best_value, joined, axes, rest_values)
-
         # Drop the auxiliary variables that `Factors` has added.
-        return values[: len(self.costs.variables)]
+        return self._backward(tables)[: len(self.costs.variables)]
 
     def _with_ties_broken(self, priced: list[FloatArray]) -> list[FloatArray]:
         """Return the tables with `OUT_OF_ORDER_PENALTY` applied to the operators' own costs."""
@@ -142,6 +133,17 @@ class Elimination:
             joined = [tables[index] for index in bucket.tables]
             key = (bucket.axes, *map(id, joined))
             tables.append(memo.once(key, minimise, joined, bucket.axes, tick))
+
+    def _backward(self, tables: list[FloatArray]) -> list[int]:
+        """Return the best values. Going backwards, a step's other variables already have theirs."""
+        values = [0] * len(self.factors.sizes)
+        memo = Memo()
+        for bucket in reversed(self.buckets):
+            rest_values = [values[other] for other in bucket.rest]
+            joined = [tables[index] for index in bucket.tables]
+            key = (bucket.axes, *rest_values, *map(id, joined))
+            values[bucket.variable] = memo.once(key, best_value, joined, bucket.axes, rest_values)
+        return values
 
 
 def _optimum(tables: list[FloatArray]) -> float:

@@ -48,6 +48,10 @@ class EliminationOrder:
         self.work = 0
         """The number of entries in all distinct joins."""
 
+        # Tables with equal contents have the same class, and are computed and stored only once.
+        self._class_of_key: dict[object, int] = {}
+        self._classes: list[int] = []
+
         factors_fit = max(map(self.factors.entries, self.scopes)) <= MAX_STORED_ENTRIES
         self.is_narrow = factors_fit and self._plan_steps()
         """Whether all tables stay within the size limits. If not, nothing may be run."""
@@ -65,13 +69,8 @@ class EliminationOrder:
                 tables_of[variable].add(table)
                 join_of[variable].update(scope)
 
-        # Tables with equal contents have the same class, and are computed and stored only once.
-        class_of_key: dict[object, int] = {}
-        classes = [
-            class_of_key.setdefault(table_key, len(class_of_key))
-            for table_key in self.factors.table_keys
-        ]
-        scope_of_class = dict(zip(classes, scopes, strict=True))
+        self._classes = [self._class_of(key) for key in self.factors.table_keys]
+        scope_of_class = dict(zip(self._classes, scopes, strict=True))
         stored_entries = sum(map(entries, scope_of_class.values()))
 
         # A variable is queued again whenever its join changes. Its version tells outdated entries
@@ -84,17 +83,9 @@ class EliminationOrder:
             if version != versions[variable]:
                 continue
 
-            # Sort the tables, so that the same step of another layer gets the same key.
             rest = tuple(sorted(join_of[variable] - {variable}))
-            position = (variable, *rest).index
-            inputs = sorted(
-                (tuple(map(position, scopes[table])), classes[table], table)
-                for table in tables_of[variable]
-            )
-            axes, input_classes, tables = zip(*inputs, strict=True)
-            key = (axes, input_classes)
-
-            if key not in class_of_key:
+            bucket, key = self._step(variable, rest, tables_of[variable])
+            if key not in self._class_of_key:
                 self.work += join_size
                 stored_entries += entries(rest)
             if join_size > MAX_JOINED_ENTRIES or entries(rest) > MAX_STORED_ENTRIES:
@@ -103,15 +94,29 @@ class EliminationOrder:
             # The result replaces the joined tables.
             result = len(scopes)
             scopes.append(rest)
-            classes.append(class_of_key.setdefault(key, len(class_of_key)))
-            self.buckets.append(Bucket(variable, rest, tables, axes))
+            self._classes.append(self._class_of(key))
+            self.buckets.append(bucket)
             for other in rest:
-                tables_of[other] = tables_of[other].difference(tables) | {result}
+                tables_of[other] = tables_of[other].difference(bucket.tables) | {result}
                 join_of[other] = join_of[other].union(rest) - {variable}
                 versions[other] += 1
                 heapq.heappush(queue, (entries(join_of[other]), versions[other], other))
 
         return self.work <= MAX_WORK and stored_entries <= MAX_TOTAL_ENTRIES
+
+    def _class_of(self, key: object) -> int:
+        return self._class_of_key.setdefault(key, len(self._class_of_key))
+
+    def _step(self, variable: int, rest: Scope, tables: set[int]) -> tuple[Bucket, object]:
+        """Return a step, and a key that sorting makes equal for the same step of another layer."""
+        axis_in_join = (variable, *rest).index
+        inputs = []
+        for table in tables:
+            table_axes = tuple(map(axis_in_join, self.scopes[table]))
+            inputs.append((table_axes, self._classes[table], table))
+
+        axes, classes, sorted_tables = zip(*sorted(inputs), strict=True)
+        return Bucket(variable, rest, tables=sorted_tables, axes=axes), (axes, classes)
 
 
 def _pop_in_rounds(queue: list[tuple[int, int, int]]) -> Iterator[tuple[int, int, int]]:

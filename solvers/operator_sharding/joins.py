@@ -59,7 +59,8 @@ def minimise(
     `tick` is called before each chunk, and may raise an exception to stop the work.
     """
     summands = _merged(aligned(tables, axes))
-    value_count, *result_shape = map(max, zip(*(table.shape for table in summands), strict=True))
+    lengths_by_axis = zip(*(table.shape for table in summands), strict=True)
+    value_count, *result_shape = map(max, lengths_by_axis)
     first, *others = summands
 
     minimum = np.full(result_shape, np.inf)

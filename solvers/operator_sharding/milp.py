@@ -1,8 +1,8 @@
 """An ILP for operator sharding after Alpa (arXiv 2201.12023). The LP relaxation is solved first.
 
 Each *variable* v chooses the sharding s of an operator or parameter. A *term* T is the cost of
-resharding or saving one tensor: a table with a row a for each placement at its source, and a column
-b for each placement that a reader r may need. Readers that need the same placement pay only once.
+resharding or saving one tensor: a table over the placements a at its source, and the
+placements b that a reader r may need. Readers that need the same placement pay only once.
 
     x[v, s]        v has the value s             binary; sum over s = 1
     y[T, r, a, b]  T goes from a to b for r      its marginals equal the x of the source and of r
@@ -31,7 +31,7 @@ tuning value."""
 MAX_COLUMNS = 600_000
 """A larger program is not built. A tuning value."""
 
-_ROW, _COLUMN = 0, 1
+_SOURCE_AXIS, _READER_AXIS = 0, 1
 """The axes of a term's table."""
 
 
@@ -79,7 +79,7 @@ class ShardingIlp:
 
         self.x = [[self._add_column() for _ in variable.domain] for variable in costs.variables]
         self.z: list[dict[Any, Any]] = []
-        """For each term, its z by (row, column) of its table."""
+        """For each term, its z by the placements (a, b)."""
 
         # These are lists of (column, coefficient). A variable has its costs in arrays by value.
         seconds: list[tuple[Any, float]] = []
@@ -119,8 +119,8 @@ class ShardingIlp:
         is_shared = len(term.readers) > 1
         for reader in term.readers:
             y = {pair: self._add_column() for pair in pairs} if is_shared else z
-            self._add_marginals(y, term, term.source, _ROW)
-            self._reader_rows += self._add_marginals(y, term, reader, _COLUMN)
+            self._add_marginals(y, term, term.source, axis=_SOURCE_AXIS)
+            self._reader_rows += self._add_marginals(y, term, reader, axis=_READER_AXIS)
             if is_shared:
                 for pair in pairs:
                     self._add_row(z[pair] >= y[pair])

@@ -2,7 +2,8 @@
 
 Variable elimination has already run. Each of its steps added up some cost tables, which gave their
 *join*, and minimised the join over one variable, which gave the step's *result*. The *loss* of a
-table entry is the time by which the best plan that uses it exceeds the optimum.
+table entry is the time by which the best plan that uses it exceeds the optimum. If the best plans
+with a variable's three values take 10, 12 and 15 s, the losses are 0, 2 and 5 s.
 
 Losses are traced from the last step back to the first. Only entries whose loss is within a
 threshold are followed, which saves work.
@@ -56,20 +57,20 @@ def losses_up_to(
     near_optimal: dict[int, _NearOptimal] = {}
     memo = Memo()
     for result, bucket in reversed(relevant_steps):
-        of_result = near_optimal.pop(result, scalar)
+        in_result = near_optimal.pop(result, scalar)
         joined = [tables[index] for index in bucket.tables]
         # A slot is the position of a relevant table among the inputs of the step.
         slots = tuple(slot for slot, index in enumerate(bucket.tables) if index in relevant_tables)
-        contents = (of_result.entries.tobytes(), of_result.losses.tobytes())
+        contents = (in_result.entries.tobytes(), in_result.losses.tobytes())
         key = (bucket.axes, slots, *map(id, joined), *contents)
-        traced = memo.once(key, _trace_back, joined, bucket.axes, slots, of_result, threshold)
-        for slot, of_input in zip(slots, traced, strict=True):
-            near_optimal[bucket.tables[slot]] = of_input
+        traced = memo.once(key, _trace_back, joined, bucket.axes, slots, in_result, threshold)
+        for slot, in_input in zip(slots, traced, strict=True):
+            near_optimal[bucket.tables[slot]] = in_input
 
     # Only the variables' own tables are left.
     losses = {variable: np.full(factors.sizes[variable], np.inf) for variable in variables}
-    for variable, of_variable in near_optimal.items():
-        losses[variable][of_variable.entries] = of_variable.losses
+    for variable, in_table in near_optimal.items():
+        losses[variable][in_table.entries] = in_table.losses
     return losses
 
 
@@ -77,7 +78,7 @@ def _trace_back(
     tables: list[FloatArray],
     axes: tuple[Scope, ...],
     slots: tuple[int, ...],
-    of_result: _NearOptimal,
+    in_result: _NearOptimal,
     threshold: float,
 ) -> list[_NearOptimal]:
     """Return the near-optimal entries of `tables[slot]` for each slot, from those of the result.
@@ -90,21 +91,23 @@ def _trace_back(
     input_losses = [np.full(tables[slot].shape, np.inf) for slot in slots]
 
     chunk_size = max(1, CHUNK_ENTRIES // value_count)
-    for start in range(0, len(of_result.entries), chunk_size):
+    for start in range(0, len(in_result.entries), chunk_size):
         chunk = slice(start, start + chunk_size)
-        rest_index = np.unravel_index(of_result.entries[chunk], join_shape)[1:]
+        rest_index = np.unravel_index(in_result.entries[chunk], join_shape)[1:]
 
         # Both arrays have the shape [value of the eliminated variable, result entry].
         costs = join_at(tables, axes, [np.arange(value_count)[:, None], *rest_index])
-        losses = costs - costs.min(axis=0) + of_result.losses[chunk]
+        losses = costs - costs.min(axis=0) + in_result.losses[chunk]
 
-        values, entries = np.nonzero(losses <= threshold)
-        join_index = [values, *(coordinates[entries] for coordinates in rest_index)]
-        for slot, table in zip(slots, input_losses, strict=True):
+        values, columns = np.nonzero(losses <= threshold)
+        join_index = [values, *(coordinates[columns] for coordinates in rest_index)]
+        for slot, slot_losses in zip(slots, input_losses, strict=True):
             table_index = tuple(join_index[axis] for axis in axes[slot])
-            np.minimum.at(table, table_index, losses[values, entries])
+            np.minimum.at(slot_losses, table_index, losses[values, columns])
 
     return [
-        _NearOptimal(np.flatnonzero(table <= threshold), table[table <= threshold])
-        for table in input_losses
+        _NearOptimal(
+            np.flatnonzero(slot_losses <= threshold), slot_losses[slot_losses <= threshold]
+        )
+        for slot_losses in input_losses
     ]

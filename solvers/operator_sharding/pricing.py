@@ -18,7 +18,6 @@ gives a new plan. If a gap remains, the *region* of plans is split in one of thr
 - by the value of a single variable.
 """
 
-import contextlib
 import heapq
 import itertools
 import math
@@ -101,12 +100,23 @@ def tightest_relaxation(instance: OperatorSharding) -> Relaxation | None:
 def solve(instance: OperatorSharding, run: Run) -> Answer:
     """Return the best plan found with its bound, or the proof that there is none."""
     search = _Search(instance, run)
-    with contextlib.suppress(StoppedError):
+    try:
         infeasibility = search.find_initial_plans()
         if infeasibility is not None:
             return Answer(infeasible=True, certificate=infeasibility)
         search.branch_and_bound()
+    except StoppedError:
+        pass  # The best plan and the bound so far remain valid.
     return search.answer()
+
+
+def _lagrangian_bound(cheapest: Point, mix: Mix, region: Region, resident_limit: float) -> float:
+    """Return the bound that the region's cheapest plan at the mix's multipliers proves."""
+    bound = cheapest.seconds
+    if mix.price:
+        bound += mix.price * (cheapest.resident - resident_limit)
+    tolled_quotas = zip(mix.tolls, region.quotas, strict=True)
+    return bound + sum(toll * excess(cheapest, quota) for toll, quota in tolled_quotas)
 
 
 class _Search:
@@ -125,16 +135,15 @@ class _Search:
 
         self.root = TreeNode(Region(), bound=0.0, leaf=Leaf(price=0.0), points=[])
         self.leaves = {self.root}
-        self.best: Point | None = None
-        self.work = 0.0
-        """The estimated seconds spent so far."""
+        self.best_plan: Point | None = None
+        self.work_spent = 0.0
         self.stopped_by: StopReason | None = None
 
     def find_initial_plans(self) -> NoPlanCertificate | None:
         """Find the fastest plan and a plan that fits, or return a proof that none fits."""
         is_slow = pass_seconds(self.elimination) > _INTERRUPTIBLE_PASS_SECONDS
         if is_slow or self.run.budget.time_limit is not None:
-            self._offer(baselines.layout("fully_sharded", self.instance))
+            self._keep_if_best(baselines.layout("fully_sharded", self.instance))
 
         fastest = self._eliminate(self.root, price=0.0)
         if fastest is None:  # No plan exists, even without the memory limit.
@@ -144,18 +153,18 @@ class _Search:
         self.root.bound = fastest.seconds
 
         # If no plan fits so far, minimise the memory. `_least_resident` records the plans found.
-        if self.best is None:
+        if self.best_plan is None:
             no_fit = minimise_memory(self._least_resident, self.costs.working_sizes, self.capacity)
             if no_fit is not None:
                 return no_fit.certificate(self.elimination.order, self.max_readers)
 
         # Try the standard layouts, unless the best plan is already optimal.
         for name in baselines.NAMES:
-            if self._is_within(fastest.seconds, EXACT_GAP):
+            if self._is_within_gap(fastest.seconds, EXACT_GAP):
                 break
             self._check_deadline()
             if baselines.refuses(name, self.instance) is None:
-                self._offer(baselines.layout(name, self.instance))
+                self._keep_if_best(baselines.layout(name, self.instance))
         return None
 
     def _least_resident(self, cap: float) -> Point | None:
@@ -171,7 +180,7 @@ class _Search:
             bound, _, node = heapq.heappop(queue)
             if self._is_done(bound):
                 return
-            objective = None if self.best is None else self.best.seconds
+            objective = None if self.best_plan is None else self.best_plan.seconds
             self.run.report("pricing", objective=objective, bound=bound)
 
             # The first visit raises a node's bound and chooses its split. The split is made only
@@ -188,19 +197,19 @@ class _Search:
                 self.leaves.add(child)
                 heapq.heappush(queue, (child.bound, next(tie_breaker), child))
 
-    def _is_within(self, bound: float, gap: float) -> bool:
+    def _is_within_gap(self, bound: float, gap: float) -> bool:
         """Return whether the best plan is within a relative `gap` of `bound`."""
-        return self.best is not None and self.best.seconds <= bound * (1 + gap)
+        return self.best_plan is not None and self.best_plan.seconds <= bound * (1 + gap)
 
     def _is_share_of_gap(self, node: TreeNode, gain: float, *, one_in: int) -> bool:
         """Return whether `gain` is at least 1 / `one_in` of the node's gap to the best plan."""
-        return self._is_within(node.bound + one_in * gain, 0.0)
+        return self._is_within_gap(node.bound + one_in * gain, 0.0)
 
     def _is_done(self, bound: float) -> bool:
         """Return whether the requested gap is reached, or the work is spent."""
         # Aim slightly below the requested gap, because verification rounds the bound down.
-        if self._is_within(bound, max(0.99 * self.run.budget.gap, EXACT_GAP)):
-            self.stopped_by = None if self._is_within(bound, CLOSED_GAP) else "gap"
+        if self._is_within_gap(bound, max(0.99 * self.run.budget.gap, EXACT_GAP)):
+            self.stopped_by = None if self._is_within_gap(bound, CLOSED_GAP) else "gap"
             return True
 
         # The root is always bounded, whatever that costs.
@@ -210,9 +219,9 @@ class _Search:
     def _is_work_spent(self, bound: float) -> bool:
         budget = self.run.budget
         has_default_gap = budget.gap == Budget().gap
-        if has_default_gap and self._is_within(bound, GOOD_GAP):
-            return self.work > WORK_WITH_GOOD_GAP
-        return budget.time_limit is None and self.work > WORK_WITHOUT_TIME_LIMIT
+        if has_default_gap and self._is_within_gap(bound, GOOD_GAP):
+            return self.work_spent > WORK_WITH_GOOD_GAP
+        return budget.time_limit is None and self.work_spent > WORK_WITHOUT_TIME_LIMIT
 
     def _bound_node(self, node: TreeNode) -> Split | None:
         """Raise a node's bound by column generation, and return a split if it needs one."""
@@ -220,7 +229,7 @@ class _Search:
         min_working = node.region.min_working(self.costs)
         resident_limit = self.capacity - min_working
 
-        if not self._find_plan_within(node, resident_limit, min_working):
+        if not self._find_fitting_plan(node, resident_limit, min_working):
             node.bound = math.inf
             node.leaf = Leaf(price=None)  # This marks the node as infeasible in the proof.
             return None
@@ -231,7 +240,7 @@ class _Search:
         self._round_mix(node, mix)
         return self._choose_split(node, mix, min_working)
 
-    def _find_plan_within(self, node: TreeNode, resident_limit: float, min_working: float) -> bool:
+    def _find_fitting_plan(self, node: TreeNode, resident_limit: float, min_working: float) -> bool:
         """Give the node a plan within the limit, which a mix needs; return whether one exists."""
         if any(point.resident <= resident_limit for point in node.points):
             return True
@@ -245,7 +254,7 @@ class _Search:
     def _choose_split(self, node: TreeNode, mix: Mix, min_working: float) -> Split | None:
         """Return a split on the working set if that is promising, or else one on variables."""
         # The mix within a quota takes its cutoff from the best plan, so that plan must exist.
-        variable_split = branching.split(self.costs, mix, allow_quotas=self.best is not None)
+        variable_split = branching.split(self.costs, mix, allow_quotas=self.best_plan is not None)
 
         # The bound assumed a working set of `min_working`. A split on the working set can help
         # only if the mix needs more than that, and memory is binding.
@@ -281,19 +290,14 @@ class _Search:
             if quotas and len(mix.plans) > 1 and not is_promising:
                 return mix
 
-            # The cheapest plan at the mix's multipliers gives the Lagrangian bound.
             point = self._eliminate(node, mix.price, mix.tolls)
             assert point is not None
-            bound = point.seconds
-            if mix.price:
-                bound += mix.price * (point.resident - resident_limit)
-            tolled_quotas = zip(mix.tolls, quotas, strict=True)
-            bound += sum(toll * excess(point, quota) for toll, quota in tolled_quotas)
+            bound = _lagrangian_bound(point, mix, node.region, resident_limit)
             if bound > node.bound:
                 node.bound = bound
                 node.leaf = Leaf(price=mix.price, tolls=mix.tolls)
 
-            if self._is_within(node.bound, EXACT_GAP):
+            if self._is_within_gap(node.bound, EXACT_GAP):
                 return None
             # The new plan is the last of the list. If it was known before, the mix is optimal.
             if point in node.points[:-1]:
@@ -302,16 +306,16 @@ class _Search:
     def _fastest_mix(self, node: TreeNode, resident_limit: float) -> Mix | None:
         """Solve the master problem of column generation, over the node's known plans."""
         quotas = node.region.quotas
-        if quotas and self.best:
-            self.work += MASTER_LP_WORK
-            cutoff = 1.01 * self.best.seconds
+        if quotas and self.best_plan:
+            self.work_spent += MASTER_LP_WORK
+            cutoff = 1.01 * self.best_plan.seconds
             return mix_within_quotas(node.points, resident_limit, quotas, cutoff)
         return mix_within_memory(node.points, resident_limit)
 
     def _round_mix(self, node: TreeNode, mix: Mix) -> None:
         """Look for a good plan that fits, by combining the plans of a mix."""
         costs = self.instance.costs
-        previous_best = self.best
+        previous_best = self.best_plan
         plans = [WeightedPlan(share, self._exact(point)) for share, point in mix.plans]
         smallest = plans[0].point
         largest = plans[-1].point
@@ -319,56 +323,60 @@ class _Search:
         # Take the first layers from one plan, and the remaining layers from the other.
         for head, tail in ((smallest, largest), (largest, smallest)):
             self._check_deadline()
-            self._offer(splice(costs, head, tail, self.capacity))
+            self._keep_if_best(splice(costs, head, tail, self.capacity))
 
         # Spend free memory on the faster choices of the largest plan.
         for start in (smallest, rounded(costs, plans)):
             self._check_deadline()
             if start.memory <= self.capacity:
-                self._offer(fill(costs, start, largest, self.capacity))
+                self._keep_if_best(fill(costs, start, largest, self.capacity))
 
         # If that has improved the best plan, do the same with every faster plan that is known.
-        if self.best is previous_best:
+        if self.best_plan is previous_best:
             return
         for other in sorted(node.points, key=lambda point: point.resident):
-            if self.best and other.seconds < self.best.seconds:
+            if self.best_plan and other.seconds < self.best_plan.seconds:
                 self._check_deadline()
-                self._offer(fill(costs, self.best, other, self.capacity))
+                self._keep_if_best(fill(costs, self.best_plan, other, self.capacity))
 
     def _eliminate(
         self, node: TreeNode, price: float | None, tolls: tuple[float, ...] = ()
     ) -> Point | None:
         """Find and record the node's cheapest plan; the price `None` minimises resident bytes."""
         values = self.elimination.solve(price, node.region, self._check_deadline, tolls)
-        self.work += pass_seconds(self.elimination)
+        self.work_spent += pass_seconds(self.elimination)
         if values is None:
             return None
 
         point = self.costs.point(values)
         node.points.append(point)
-        self._offer(self._exact(point))
+        self._keep_if_best(self._exact(point))
         return point
 
     def _exact(self, point: Point) -> Point:
         """Return a plan with its exact costs, in case the search uses relaxed ones."""
         return point if self.max_readers is None else self.instance.costs.point(point.values)
 
-    def _offer(self, point: Point | None) -> None:
+    def _keep_if_best(self, point: Point | None) -> None:
         """Keep a plan if it fits and is the fastest so far. Ties go to fewer resident bytes."""
         if point is None or point.memory > self.capacity:
             return
-        best = self.best
+        best = self.best_plan
         if best is None or (point.seconds, point.resident) < (best.seconds, best.resident):
-            self.best = point
+            self.best_plan = point
+
+    def _has_bound(self) -> bool:
+        """Return whether the first elimination has finished, and given the root its plan."""
+        return bool(self.root.points)
 
     def _check_deadline(self) -> None:
         """Raise `StoppedError` on request, or if the remaining time is needed for verification."""
         remaining = self.run.remaining()
         reason = self.run.stopping()
 
-        # Verification repeats one elimination per leaf, once there is a bound to verify.
+        # Verification repeats one elimination per leaf.
         reserve = 0.0
-        if self.root.points:
+        if self._has_bound():
             reserve = 1.5 * len(self.leaves) * pass_seconds(self.elimination)
         if reason or (remaining is not None and remaining < reserve):
             self.stopped_by = reason or "time"
@@ -377,7 +385,7 @@ class _Search:
     def answer(self) -> Answer:
         bound = min(node.bound for node in self.leaves)
         certificate = None
-        if self.root.points:
+        if self._has_bound():
             certificate = EliminationCertificate(
                 value=bound,
                 order=np.array(self.elimination.order, np.int64),
@@ -386,7 +394,7 @@ class _Search:
             )
 
         notes: tuple[str, ...] = ()
-        if self.stopped_by is None and not self._is_within(bound, CLOSED_GAP):
+        if self.stopped_by is None and not self._is_within_gap(bound, CLOSED_GAP):
             if self.max_readers:
                 advice = "`milp` is exact."
             else:
@@ -394,8 +402,8 @@ class _Search:
             notes = (f"The search ended before the gap was closed. {advice}",)
 
         return Answer(
-            plan=None if self.best is None else self.costs.plan(self.best.values),
-            objective=None if self.best is None else self.best.seconds,
+            plan=None if self.best_plan is None else self.costs.plan(self.best_plan.values),
+            objective=None if self.best_plan is None else self.best_plan.seconds,
             certificate=certificate,
             stopped_by=self.stopped_by,
             notes=notes,

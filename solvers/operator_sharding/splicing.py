@@ -43,8 +43,7 @@ def splice(costs: Costs, head: Point, tail: Point, capacity: float) -> Point | N
     seconds = tail.seconds
     resident = tail.resident
     best_seconds = math.inf
-    # The boundary is the number of variables taken from `head`; 0 means that no plan fits so far.
-    best_boundary = 0
+    best_boundary: int | None = None  # The number of variables taken from `head`.
     pending = []
 
     # `pending` has the variables that the boundary has passed, but that keep the tail's value until
@@ -67,7 +66,7 @@ def splice(costs: Costs, head: Point, tail: Point, capacity: float) -> Point | N
             best_seconds = seconds
             best_boundary = boundary
 
-    if not best_boundary:
+    if best_boundary is None:
         return None
     return costs.point(head.values[:best_boundary] + tail.values[best_boundary:])
 
@@ -89,11 +88,10 @@ def fill(costs: Costs, plan: Point, faster: Point, capacity: float) -> Point:
     resident = plan.resident
     working = plan.working
     for _, extra_resident, component in sorted(items):
-        new_working = working
-        for index in component:
-            new_working = max(
-                new_working, costs.variables[index].working.item(faster.values[index])
-            )
+        working_sets = [
+            costs.variables[index].working.item(faster.values[index]) for index in component
+        ]
+        new_working = max(working, *working_sets)
         if resident + extra_resident + new_working <= capacity:
             resident += extra_resident
             working = new_working
@@ -122,19 +120,18 @@ def rounded(costs: Costs, mix: list[WeightedPlan]) -> Point:
 
     for components in groups.values():
         smallest_first = sorted(
-            (_change(costs, values, components[0], point).resident, share, point)
-            for share, point in mix
+            (_change(costs, values, components[0], plan.point).resident, plan) for plan in mix
         )
 
         # The smallest plan gets all components. Each larger plan then takes over as many as its
         # own share and those of the still larger plans allow. With four components and the shares
         # 0.4 (small) and 0.6 (large), the large plan takes floor(0.6 * 4) = 2.
         remaining_share = 1.0
-        for _, share, point in smallest_first:
+        for _, plan in smallest_first:
             count = math.floor(remaining_share * len(components) + _INTEGRALITY_TOLERANCE)
             for index in itertools.chain(*components[:count]):
-                values[index] = point.values[index]
-            remaining_share -= share
+                values[index] = plan.point.values[index]
+            remaining_share -= plan.share
     return costs.point(values)
 
 

@@ -60,9 +60,8 @@ class _Builder:
         self.view = view
         self.memo = Memo()
         self.variables: list[Variable] = []
-        self.index_of: dict[Node | Tensor, int] = {}
-        """The variable of each operator and parameter."""
-        self.state_index_of: dict[Tensor, int] = {}
+        self.variable_of: dict[Node | Tensor, int] = {}
+        self.state_variable_of: dict[Tensor, int] = {}
         """In training, the variable for each parameter's *state*: gradient and optimizer state."""
 
         for node in view.nodes:
@@ -74,12 +73,12 @@ class _Builder:
             self._add_variables(parameter)
 
     def _add_variables(self, owner: Node | Tensor) -> None:
-        if owner in self.index_of:
+        if owner in self.variable_of:
             return
-        self.index_of[owner] = len(self.variables)
+        self.variable_of[owner] = len(self.variables)
         self.variables.append(self._variable(owner, is_state=False))
         if isinstance(owner, Tensor) and self.view.training:
-            self.state_index_of[owner] = len(self.variables)
+            self.state_variable_of[owner] = len(self.variables)
             self.variables.append(self._variable(owner, is_state=True))
 
     def _variable(self, owner: Node | Tensor, *, is_state: bool) -> Variable:
@@ -88,8 +87,11 @@ class _Builder:
         # Equivalent owners share one domain object, and differ at most in their bytes per element.
         # `memo.once(key, function, *arguments)` calls the function only for a new key.
         width = owner.width if isinstance(owner, Tensor) else None
-        arrays = self.memo.once((id(domain), width), self._unary_costs, owner, is_state, domain)
-        return Variable(owner, is_state, domain, *arrays)
+        key = (id(domain), width)
+        seconds, resident, working = self.memo.once(key, self._unary_costs, owner, is_state, domain)
+        return Variable(
+            owner, is_state, domain, seconds=seconds, resident=resident, working=working
+        )
 
     def _unary_costs(
         self, owner: Node | Tensor, is_state: bool, domain: tuple[Layout, ...]
@@ -120,7 +122,7 @@ class _Builder:
         `rule` is `layouts.placement` for the tensor itself, or `layouts.gradient` for its gradient.
         """
         node = self.view.nodes[node_index]
-        variable = self.index_of[node]
+        variable = self.variable_of[node]
         domain = self.variables[variable].domain
 
         def placements() -> tuple[Layout, ...]:
@@ -171,35 +173,36 @@ class _Builder:
         # An `End` is a side whose placements are replaced by their rows or columns in the table.
         variables = [side.variable for side in sides]
         source, *readers = map(End, variables, positions)
-        return Term(draft.name, tensor, source, tuple(readers), table)
+        return Term(draft.name, tensor, source=source, readers=tuple(readers), table=table)
 
     def _parameter_drafts(self, parameter: Tensor) -> Iterator[_Draft]:
         training = self.view.training
-        index = self.index_of[parameter]
+        index = self.variable_of[parameter]
         stored = _Side(index, self.variables[index].domain)
         readers = self._reader_sides(layouts.placement, parameter)
         if training is None:
-            yield _Draft("gather", 1, stored, readers)
+            yield _Draft("gather", factor=1, source=stored, readers=readers)
             return
 
         # The backward pass may need the gathered parameter too, so it is kept or gathered again.
         exposed = 1 - training.hidden  # The share that does not overlap with compute.
         backward_readers = self._saving_readers(parameter, readers)
         if training.keep_gathered:
-            yield _Draft("gather", exposed, stored, readers)
-            yield _Draft("saved", exposed, stored, backward_readers)
+            yield _Draft("gather", factor=exposed, source=stored, readers=readers)
+            yield _Draft("saved", factor=exposed, source=stored, readers=backward_readers)
         elif len(backward_readers) == len(readers):
             # Both passes have the same readers, so one term counts both gathers.
-            yield _Draft("gather", 2 * exposed, stored, readers)
+            yield _Draft("gather", factor=2 * exposed, source=stored, readers=readers)
         else:
-            yield _Draft("gather", exposed, stored, readers)
-            yield _Draft("gather", exposed, stored, backward_readers)
+            yield _Draft("gather", factor=exposed, source=stored, readers=readers)
+            yield _Draft("gather", factor=exposed, source=stored, readers=backward_readers)
 
         # Gradients go to the optimizer state, and the updated values return from there.
-        state_index = self.state_index_of[parameter]
+        state_index = self.state_variable_of[parameter]
         state = _Side(state_index, self.variables[state_index].domain)
-        yield _Draft("gradient", exposed, state, self._reader_sides(layouts.gradient, parameter))
-        yield _Draft("update", exposed, state, [stored])
+        gradients = self._reader_sides(layouts.gradient, parameter)
+        yield _Draft("gradient", factor=exposed, source=state, readers=gradients)
+        yield _Draft("update", factor=exposed, source=state, readers=[stored])
 
     def _input_drafts(self, tensor: Tensor) -> Iterator[_Draft]:
         """Yield the drafts of an input, which has no producer and no gradient."""
@@ -213,7 +216,7 @@ class _Builder:
             # each can have a term of its own.
             for reader in readers:
                 replicated = self._fixed_side(self.view.everywhere, beside=reader)
-                yield _Draft("forward", passes, replicated, [reader])
+                yield _Draft("forward", factor=passes, source=replicated, readers=[reader])
 
         yield from self._saved_drafts(self._saving_readers(tensor, readers))
 
@@ -229,10 +232,11 @@ class _Builder:
         pin = view.pins.get(tensor)
 
         targets = [self._fixed_side(pin, beside=producer)] if pin else readers
-        yield _Draft("forward", passes, producer, targets)
+        yield _Draft("forward", factor=passes, source=producer, readers=targets)
         if view.training:
             gradient = self._operator_side(layouts.gradient, producer_index, OUTPUT)
-            yield _Draft("backward", 1, gradient, self._reader_sides(layouts.gradient, tensor))
+            reader_gradients = self._reader_sides(layouts.gradient, tensor)
+            yield _Draft("backward", factor=1, source=gradient, readers=reader_gradients)
         if pin:
             yield from self._drafts_from_pin(pin, passes, readers)
 
@@ -249,14 +253,15 @@ class _Builder:
     def _drafts_from_pin(self, pin: Layout, passes: int, readers: list[_Side]) -> Iterator[_Draft]:
         """Yield the resharding from a pinned placement to the readers, if there are any."""
         if readers:
-            yield _Draft("forward", passes, self._fixed_side(pin, beside=readers[0]), readers)
+            pinned = self._fixed_side(pin, beside=readers[0])
+            yield _Draft("forward", factor=passes, source=pinned, readers=readers)
 
     def _saved_drafts(self, saved_as: list[_Side]) -> Iterator[_Draft]:
         """Yield the memory to save an input or activation in these placements, if there are any."""
         if saved_as:
             # The bytes do not depend on a source, so any placement serves as one.
             source = self._fixed_side(self.view.everywhere, beside=saved_as[0])
-            yield _Draft("saved", 1, source, saved_as)
+            yield _Draft("saved", factor=1, source=source, readers=saved_as)
 
     def _table(self, tensor: Tensor, draft: _Draft) -> tuple[FloatArray, list[IntArray]]:
         """Return a term's table, and for each side the row or column of each of its placements."""

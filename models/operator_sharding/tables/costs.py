@@ -68,7 +68,8 @@ class End(NamedTuple):
 class Term(NamedTuple):
     """The cost `table[source's row, column]`, summed over the distinct columns of the readers.
 
-    Rows and columns are placements of the tensor. Readers that need the same one pay only once.
+    Rows and columns are placements of the tensor. Readers that need the same one pay only once:
+    with the source's row [0, 3, 5], readers in the columns 1, 1 and 2 cost 3 + 5.
     """
 
     name: str
@@ -189,13 +190,11 @@ class Costs:
             return End(end.variable, restrict(end.variable, end.positions))
 
         variables = [
-            Variable(
-                variable.owner,
-                variable.is_state,
-                restrict(index, variable.domain),
-                restrict(index, variable.seconds),
-                restrict(index, variable.resident),
-                restrict(index, variable.working),
+            variable._replace(
+                domain=restrict(index, variable.domain),
+                seconds=restrict(index, variable.seconds),
+                resident=restrict(index, variable.resident),
+                working=restrict(index, variable.working),
             )
             for index, variable in enumerate(self.variables)
         ]

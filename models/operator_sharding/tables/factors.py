@@ -215,13 +215,8 @@ class Factors:
         class of such values. If two readers have 300 values each, in 10 classes, their joint table
         shrinks from 300 x 300 to 10 x 10 entries per value of the source.
         """
-        # These are the readers that share a term with another reader.
-        joint_readers = {
-            end.variable for term in terms if len(term.readers) > 1 for end in term.readers
-        }
-        if len(joint_readers) < 2:
-            return terms
-        if len(joint_readers) == 2 and self.entries(joint_readers) < _MIN_PAIRS_FOR_PROXIES:
+        joint_readers = self._readers_worth_proxies(terms)
+        if not joint_readers:
             return terms
 
         position_arrays = defaultdict(list)
@@ -250,6 +245,12 @@ class Factors:
             for term in terms
         ]
 
+    def _readers_worth_proxies(self, terms: list[Term]) -> set[int]:
+        """Return the readers that share a term with another, unless their joint table is small."""
+        readers = {end.variable for term in terms if len(term.readers) > 1 for end in term.readers}
+        is_large_pair = len(readers) == 2 and self.entries(readers) >= _MIN_PAIRS_FOR_PROXIES
+        return readers if len(readers) > 2 or is_large_pair else set()
+
     def _add_proxy(
         self, variable: int, classes: "_ValueClasses", tensor: Tensor
     ) -> tuple[int, Term]:
@@ -262,7 +263,7 @@ class Factors:
 
         source = End(proxy, classes.indices)
         reader = End(variable, classes.class_of_value)
-        return proxy, Term("proxy", tensor, source, (reader,), classes.equality)
+        return proxy, Term("proxy", tensor, source, readers=(reader,), table=classes.equality)
 
 
 def _priced_cost(seconds: FloatArray, resident: FloatArray, price: float | None) -> FloatArray:
@@ -307,18 +308,16 @@ def _value_classes(position_arrays: list[IntArray]) -> _ValueClasses:
     example, the single array of positions 7, 2, 7, 5 gives the classes 0, 1, 0, 2.
     """
     # The arrays are stacked to the shape (arrays, values), so a class is a set of equal columns.
-    # `np.unique` labels the classes in the sorted order of these columns.
-    _, first_value_of_label, label_of_value = np.unique(
+    _, first_values, inverse = np.unique(
         position_arrays, axis=1, return_index=True, return_inverse=True
     )
-    label_of_class = np.argsort(first_value_of_label)
-    class_of_label = np.argsort(label_of_class)  # The inverse permutation.
-    first_value_of_class = first_value_of_label[label_of_class]
+    first_equal_value = first_values[inverse.ravel()]  # In the example: 0, 1, 0, 3.
+    first_value_of_class, class_of_value = np.unique(first_equal_value, return_inverse=True)
 
     indices = np.arange(len(first_value_of_class))
     return _ValueClasses(
         indices=indices,
-        class_of_value=class_of_label[label_of_value.ravel()],
+        class_of_value=class_of_value,
         position_arrays=[positions[first_value_of_class] for positions in position_arrays],
         equality=np.where(indices[:, None] == indices, 0.0, np.inf),
     )

@@ -11,6 +11,7 @@ max-sum problem). The memory limit is relaxed with a Lagrange multiplier.
 """
 
 import math
+from collections.abc import Iterator
 
 import numpy as np
 
@@ -33,7 +34,7 @@ def message_bound(costs: Costs, messages: FloatArray, price: float, capacity: fl
     `messages` are in seconds, and `price` is the multiplier of memory in seconds per byte.
     """
     # The cost of each value of each variable, to which all other costs are moved.
-    beliefs = [variable.seconds + price * variable.resident for variable in costs.variables]
+    value_costs = [variable.seconds + price * variable.resident for variable in costs.variables]
 
     start = 0
     message_magnitude = 0.0
@@ -46,14 +47,14 @@ def message_bound(costs: Costs, messages: FloatArray, price: float, capacity: fl
         # A column that none of a reader's values selects keeps an infinite cost.
         reader_costs = np.full(shape, np.inf)
         for reader, (variable, columns) in enumerate(term.readers):
-            beliefs[variable] += term_messages[reader, columns]
+            value_costs[variable] += term_messages[reader, columns]
             reader_costs[reader, columns] = -term_messages[reader, columns]
 
         table = term.table * price if term.is_memory else term.table
         row_minima = _minimise_over_readers(table, reader_costs)
-        beliefs[term.source.variable] += row_minima[term.source.positions]
+        value_costs[term.source.variable] += row_minima[term.source.positions]
 
-    total = math.fsum(belief.min() for belief in beliefs)
+    total = math.fsum(by_value.min() for by_value in value_costs)
     if math.isinf(total):
         return 0.0
 
@@ -83,11 +84,15 @@ def _minimise_over_readers(table: FloatArray, reader_costs: FloatArray) -> Float
     for subset in range(1, 2**count):
         members = [reader for reader in range(count) if subset >> reader & 1]
         best = (table + reader_costs[members].sum(axis=0)).min(axis=1)
-
-        # Visit the proper subsets in descending order, until the splits would repeat.
-        part = (subset - 1) & subset
-        while part > subset ^ part:
-            best = np.minimum(best, minima[part] + minima[subset ^ part])
-            part = (part - 1) & subset
+        for part, complement in _splits(subset):
+            best = np.minimum(best, minima[part] + minima[complement])
         minima.append(best)
     return minima[-1]
+
+
+def _splits(subset: int) -> Iterator[tuple[int, int]]:
+    """Yield each division of a bit mask in two: 111 gives (110, 001), (101, 010) and (100, 011)."""
+    part = (subset - 1) & subset
+    while part > subset ^ part:
+        yield part, subset ^ part
+        part = (part - 1) & subset

@@ -51,7 +51,8 @@ def operator_costs(view: View, form: Form, signature: Layout) -> tuple[float, fl
             continue
 
         # A norm or cross entropy all-reduces a statistic for each row of its first operand.
-        row_length = form.shapes[0][form.letters[0].index(symbol)] // shards[symbol]
+        row_axis = form.letters[0].index(symbol)
+        row_length = form.shapes[0][row_axis] // shards[symbol]
         rows = local_bytes[0] / form.widths[0] / row_length
         ring_step = link.latency + rows * ROW_BYTES / link.size / link.bandwidth
         all_reduce = 2 * (link.size - 1) * ring_step
