@@ -45,6 +45,12 @@ def test_the_slot_follows_links_and_swaps():
     assert pl.solve(instance).value == 500
 
 
+@pytest.mark.parametrize("mode", ["timetable", "reservations"])
+def test_only_reservations_assume_an_order_of_swaps(mode):
+    question = dict(MODEL.question(pl.load(chain(mode=mode))))
+    assert ("fixed order of swaps" in question["assumed"]) == (mode == "reservations")
+
+
 def test_the_slowest_demand_fits_into_the_hyperperiod():
     assert pl.load(chain(rate="0.004 Hz")).hardware.slot == 0.005  # 250 s in 100,000 slots.
 

@@ -114,6 +114,8 @@ def _settings(view: View) -> Iterator[Setting]:
     yield duration("swaps of {}", "swap")
     yield Setting(f"swap success {100 * hardware.swap_success:g} %", ("hardware.swap_success",))
     yield Setting(f"swap error {hardware.swap_error:g}", ("hardware.swap_error",))
+    if not is_timetable:
+        yield Setting("SeQUeNCe's fixed order of swaps", paths=())
 
     # In a *fitted* timetable, the time to generate a pair suits each demand's period. Such
     # timetables and reservations take their number of routes from `reservation_routes`, if set.
