@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 import planner as pl
-from planner.models.gossip_rates import check_certificate
+from planner.models.gossip_rates import MODEL, check_certificate
 from planner.models.gossip_rates.evaluation.slow_links import edge_scope, slow_sets
 from planner.results.performance import headline_parts
 from planner.studies.running.offers import Offer
@@ -98,6 +98,20 @@ def test_slow_links_stay_where_they_help():
 
 
 @pytest.mark.exhaustive
+def test_the_advice_on_slow_rounds_at_least_halves_them():
+    """Exchanges take 80 ms on the path, and 157 and 163 ms on the two further links."""
+    data = network(nx.path_graph(4), [(0, 2, 51), (1, 3, 49)], budget={"matching": True})
+    (warning,) = pl.solve(data, "uniform").warnings
+    assert "163 ms because of 1 - 3. Links of up to 80 ms" in warning.message
+
+
+def test_the_budget_states_the_workers_own_limits():
+    graph = nx.path_graph(3)
+    graph.nodes[1]["concurrency"] = 3
+    question = dict(MODEL.question(pl.load(network(graph, []))))
+    assert "1 to 3 exchanges at a time per worker" in question["budget"]
+
+
 def test_a_round_waits_only_for_usable_links():
     rounds = {"budget.matching": True}
     (warning,) = pl.solve(with_backup(), overrides=rounds).warnings
