@@ -53,8 +53,8 @@ def settings_of(instance: Instance, written: Any) -> list[Setting]:
 
     full_shared = shared.model_dump(mode="json", exclude=_METADATA)
     settings = itertools.chain(
-        _walk(type(shared), full_shared, written, shared_keys),
-        _walk(type(instance), full, written, problem_keys),
+        _walk(type(shared), full_shared, written, roots=shared_keys),
+        _walk(type(instance), full, written, roots=problem_keys),
     )
     return sorted(itertools.islice(settings, MAX_FIELDS), key=lambda setting: setting.is_default)
 
@@ -81,17 +81,13 @@ def _walk(
             continue
         value = at(written, path) if is_given else full_value
 
-        # Queue the fields inside this one.
-        if isinstance(value, dict) and value:
-            keys = value | full_value if isinstance(full_value, dict) else value
-            queue += [(*path, key) for key in itertools.islice(keys, MAX_FIELDS)]
-        elif len(path) == 1 and isinstance(value, str) and model is Descriptions:
-            # A name, as in `model: llama-3-8b`, stands for all fields of a catalog entry.
-            queue += [(*path, key) for key in full_value]
-        elif is_given and isinstance(value, list) and not _is_short_flat_list(value):
-            queue += [(*path, index) for index in range(min(len(value), MAX_FIELDS))]
+        is_catalog_name = model is Descriptions and len(path) == 1 and isinstance(value, str)
+        if is_catalog_name:  # `model: llama-3-8b` stands for all fields of that entry.
+            inner_keys = list(full_value)
+        else:
+            inner_keys = _inner_keys(value, full_value, is_given=is_given)
+        queue += [(*path, key) for key in inner_keys]
 
-        # Then list this field itself, unless it is only edited through its parts, or is a name.
         if not _is_one_field(value) or path[-1] == "name":
             continue
         meaning, choices = _meaning_and_choices(model, path, full)
@@ -106,6 +102,16 @@ def _walk(
             meaning=meaning,
             choices=["true", "false"] if isinstance(value, bool) else choices,
         )
+
+
+def _inner_keys(value: Any, full_value: Any, *, is_given: bool) -> list[Any]:
+    """Return the keys or indices of those parts of a value that are fields of their own."""
+    if isinstance(value, dict) and value:
+        keys = value | full_value if isinstance(full_value, dict) else value
+        return list(itertools.islice(keys, MAX_FIELDS))
+    if is_given and isinstance(value, list) and not _is_short_flat_list(value):
+        return list(range(min(len(value), MAX_FIELDS)))
+    return []
 
 
 def _is_deprecated(model: type[BaseModel], path: Path, data: Any) -> bool:

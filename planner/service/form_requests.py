@@ -10,6 +10,7 @@ are visible only with certain values of earlier ones.
 
 import math
 import re
+from collections.abc import Collection
 from typing import Any
 
 from planner.api.training.purchase import study_text
@@ -57,9 +58,7 @@ def posed(problem: str, body: FormBody) -> Posed:
     filled = _distinct_values(problem, body)
     varied = [label for label, values in filled.items() if len(values) > 1]
     cases = cases_of(filled)
-    if varied and any(
-        _values_by_path(problem, case, body.files).get("is_sizing") for case in cases
-    ):
+    if varied and any(_is_sizing(problem, case, body.files) for case in cases):
         fix = "Give one value, or plan for your GPUs."
         raise refuse("axis-form", "a sizing varies only the GPUs", fix, varied[0])
 
@@ -74,6 +73,10 @@ def posed(problem: str, body: FormBody) -> Posed:
     name = f"Comparison by {' and '.join(axes)}"
     study = {"study": 1, "name": name, "instance": first, "axes": axes}
     return Posed(request=StudyBody(study=study_text(study), form=filled))
+
+
+def _is_sizing(problem: str, case: Case, files: Files) -> bool:
+    return bool(_values_by_path(problem, case, files).get("is_sizing"))
 
 
 def _distinct_values(problem: str, body: FormBody) -> Filled:
@@ -145,23 +148,28 @@ def _build(problem: str, case: Case, files: Files) -> tuple[Any, tuple[str, ...]
 
     if problem == TRAINING:
         data, notes = training_data(values, files)
-    else:
-        # Other forms start from the problem's example instance, and replace values in it.
-        data = override(example(problem), values)
-        notes = ()
-        fields = visible(problem, case)
-        data["name"] = next(fields[label] for label in _SUBJECTS if label in fields)
+        load(InstanceBody(instance=data))  # Validates the data.
+        return data, notes
 
-    # Loading validates the data. A choice may leave fields of the example without effect, which
-    # would cause a warning that the user cannot fix in the form, so these fields are removed.
+    # Other forms start from the problem's example instance, and replace values in it.
+    data = override(example(problem), values)
+    fields = visible(problem, case)
+    data["name"] = next(fields[label] for label in _SUBJECTS if label in fields)
+    return _without_unused_fields(data, set_by_user=values), ()
+
+
+def _without_unused_fields(data: Any, set_by_user: Collection[str]) -> Any:
+    """Validate an edited example, and drop its fields that the edits have left without effect.
+
+    They would cause a warning that the user cannot fix in the form.
+    """
     instance, _ = load(InstanceBody(instance=data))
-    for unused, _ in instance._unused():  # The path of such a field as a text, and the reason.
+    for unused, _reason in instance._unused():
         path, _ = parse_path(unused)
-        is_from_example = problem != TRAINING and unused not in values
-        if is_from_example and at(data, path):  # `at` looks up the value at a path.
-            # A top-level section is emptied instead.
-            data = remove(data, path) if len(path) > 1 else data | {unused: {}}
-    return data, notes
+        if unused not in set_by_user and at(data, path):
+            is_section = len(path) == 1
+            data = data | {unused: {}} if is_section else remove(data, path)
+    return data
 
 
 def _build_or_blame_field(problem: str, case: Case, files: Files) -> tuple[Any, tuple[str, ...]]:

@@ -2,8 +2,7 @@
 
 Nothing is read from the server's disk: every file that a request names must come with it. A solve
 runs on the machinery of studies, as a batch of one task. A task is a list of *changes* (paths with
-new values) to a `Base`, which is the instance as it was written, with its data files. `Sent` reads
-these files from the request.
+new values) to a `Base`, which is the instance as it was written, with its data files.
 """
 
 from collections.abc import Mapping
@@ -34,7 +33,7 @@ from planner.service.bodies import (
     SolveBody,
     Written,
 )
-from planner.service.sent_files import Sent, document_of
+from planner.service.sent_files import SentFiles, document_of
 from planner.service.settings import Settings
 from planner.service.training_bodies import SizingBody
 from planner.solvers.resources import cores
@@ -95,7 +94,7 @@ def changes_of(body: InstanceBody, data: Any) -> list[Override]:
 def load(body: InstanceBody, document: Document | None = None) -> tuple[Instance, Base]:
     """Return the changed instance, and the unchanged one for workers; raises `InputError`."""
     document = document or document_of(body.instance, body.file_name, body.files)
-    base = Base(document.data, document.file, Sent(body.files))
+    base = Base(document.data, source=document.file, reader=SentFiles(body.files))
     changes = changes_of(body, document.data)
     # The origin records the file and the changes from which the instance is built.
     origin = Origin(source=base.source, overrides={format_path(key): new for key, new in changes})
@@ -166,13 +165,17 @@ def batch_of_instance(
     task = Task(id=identity, changes=changes, method=body.method, seed=body.seed)
     # A time limit that the user did not ask for only guards against an endless solve.
     budget = replace(asked.budget, is_safeguard=body.time_limit is None)
-    return Batch(instance.problem, (base,), budget, asked.options, (task,))
+    return Batch(
+        instance.problem, bases=(base,), budget=budget, options=asked.options, tasks=(task,)
+    )
 
 
 def study_of_document(document: Document, files: Files, settings: Settings) -> Study:
     """Return a study with its instances inlined and the server's limits; raises `InputError`."""
     if not isinstance(document.data, dict) or "problem" in document.data:  # A key of instances.
-        return Study(document, sidecars=Sent(files))  # This is no study, and `Study` reports why.
+        return Study(
+            document, sidecars=SentFiles(files)
+        )  # This is no study, and `Study` reports why.
     document, fields = validate_record(document, Fields)
     limits = _checked_limits(document, fields, settings)
 
@@ -180,7 +183,7 @@ def study_of_document(document: Document, files: Files, settings: Settings) -> S
     inlined = [_instance_data(document, given, files) for given in fields.instance]
     instance = inlined if isinstance(document.data["instance"], list) else inlined[0]
     data = document.data | {"instance": instance, "limits": limits}
-    study = Study(document.changed(data), sidecars=Sent(files))
+    study = Study(document.changed(data), sidecars=SentFiles(files))
 
     # `limits` now always has a time, so the study cannot tell whether the user gave it.
     study._has_default_time = "time" not in fields.limits.model_fields_set

@@ -6,7 +6,7 @@ in order: `state`, `progress`, `cases`, and at last `end`.
 A job is a solve or a study. A solve's result is a `Row`, whose `document` is the *packed* result:
 compressed JSON. A study keeps its results in a file of its own.
 
-The end of a job must survive a full disk. An ended job is therefore *held* in memory, with its
+The end of a job must survive a full disk. An ended job is therefore kept in memory, with its
 result, and served from there until it has been written to the store.
 """
 
@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from planner.loading.words import quote
 from planner.service import audit, tables
@@ -70,6 +70,11 @@ _AFTER_ALL_IDS = "z"
 """Ids are hexadecimal, so this sorts after all of them."""
 
 
+class _EndedJob(NamedTuple):
+    job: Job
+    result: Row | None
+
+
 def new_job(**values: Any) -> Job:
     """Return a job whose id sorts by age."""
     now = time.time()
@@ -88,8 +93,7 @@ class Jobs:
         self._settings = settings
         self._watchers: dict[Callable[[], object], str] = {}
         """For each callback of `watched`, the id of its job."""
-        self._held: dict[str, tuple[Job, Row | None]] = {}
-        """Jobs that have ended, with their results, until they are written to the store."""
+        self._unsaved_ends: dict[str, _EndedJob] = {}
         self._last_trial_write = -math.inf
         """The monotonic time of the last trial write."""
 
@@ -114,7 +118,7 @@ class Jobs:
         was solved elsewhere, and so does not enter the queue.
         """
         with self.lock:
-            if earlier_job := self.known(key, request):
+            if earlier_job := self.find_by_key(key, request):
                 return earlier_job
             if row is None:
                 self.check_capacity()
@@ -138,7 +142,7 @@ class Jobs:
                 self._prune(job.id)
             return job
 
-    def known(self, key: str | None, request: str) -> Job | None:
+    def find_by_key(self, key: str | None, request: str) -> Job | None:
         """Return the job that the same request with the same key has made."""
         # The column `record` is the `Job` as JSON. A key of `None` matches no row.
         query = "SELECT record, request FROM jobs JOIN requests USING (id) WHERE key = ?"
@@ -161,7 +165,7 @@ class Jobs:
     def count(self, state: str) -> int:
         """Return how many unfinished jobs are in a state."""
         found = self._connection.rows("SELECT id FROM jobs WHERE state = ?", state)
-        return sum(identity not in self._held for (identity,) in found)
+        return sum(identity not in self._unsaved_ends for (identity,) in found)
 
     def get(self, identity: str, kind: Kind | None = None) -> Job:
         """Return a job, which has to be of `kind` if that is given."""
@@ -180,7 +184,7 @@ class Jobs:
     def unfinished(self) -> list[Job]:
         """Return the jobs that have not ended, the oldest first."""
         found = self._jobs("state IN ('queued', 'running', 'stopping') ORDER BY id")
-        # A held job has ended, although the store still lists it as unfinished.
+        # The store still lists a job as unfinished while its end is unsaved.
         return [job for job in found if not job.has_ended]
 
     def request(self, identity: str) -> str:
@@ -214,9 +218,12 @@ class Jobs:
             if not job.has_ended:
                 raise _not_finished(job)
 
-            _, held_row = self._held.get(identity, (None, None))
-            with self._connection.refusing_on_failure():
-                document = held_row.document if held_row else self._store.document(identity)
+            unsaved = self._unsaved_ends.get(identity)
+            if unsaved and unsaved.result:
+                document = unsaved.result.document
+            else:
+                with self._connection.refusing_on_failure():
+                    document = self._store.document(identity)
             if document is not None:
                 return document
 
@@ -232,8 +239,8 @@ class Jobs:
     def change(self, identity: str, **values: Any) -> Job:
         """Give a job other values; a new `state`, `progress` or `cases` is an event."""
         with self.lock:
-            if identity in self._held:
-                self.store_held()
+            if identity in self._unsaved_ends:
+                self.save_ended_jobs()
             job = self.get(identity).model_copy(update=values)
             events = [key for key in ("progress", "cases", "state") if values.get(key)]
             with self._connection.transaction():
@@ -248,25 +255,25 @@ class Jobs:
     def end(self, identity: str, row: Row | None = None, **values: Any) -> Job:
         """End a job, `finished` unless `values` say otherwise.
 
-        If that cannot be stored, job and result are served from memory until `store_held` succeeds.
+        If that cannot be stored, it is served from memory until `save_ended_jobs` succeeds.
         """
         with self.lock:
             values = {"state": "finished", "ended": time.time()} | values
             job = self.get(identity).model_copy(update=values)
-            self._held[identity] = (job, row)
+            self._unsaved_ends[identity] = _EndedJob(job, result=row)
 
             # For the log: the error, else the solver's status (such as `optimal`), else the state.
             outcome = job.error.code if job.error else (job.status or job.state)
             audit.record("end", job.user, job.id, outcome, stopped_by=job.stopped_by)
             self.lock.notify_all()
             with suppress(Refusal):
-                self.store_held()
+                self.save_ended_jobs()
             return job
 
-    def store_held(self) -> None:
+    def save_ended_jobs(self) -> None:
         """Store the jobs whose end is only in memory."""
         with self.lock:
-            for job, row in list(self._held.values()):
+            for job, row in list(self._unsaved_ends.values()):
                 study_file = self.study_file(job.id)
                 size = study_file.stat().st_size if study_file.exists() else _result_bytes(row)
                 with self._connection.transaction():
@@ -281,7 +288,7 @@ class Jobs:
                     if row is not None:
                         self._store.put(row)  # Last, because `put` commits.
 
-                del self._held[job.id]
+                del self._unsaved_ends[job.id]
                 self._prune(job.id)
 
     def store_error(self, max_age: float = 0.0) -> Trouble | None:
@@ -300,7 +307,7 @@ class Jobs:
                 return self._connection.error
 
             self._last_trial_write = time.monotonic()
-            self.store_held()
+            self.save_ended_jobs()
             self._connection.try_writing()
         return self._connection.error
 
@@ -314,7 +321,7 @@ class Jobs:
             with self._connection.transaction():
                 for table in ("jobs", "requests", "incumbents", "events", "results"):
                     self._db.execute(f"DELETE FROM {table} WHERE id = ?", (identity,))
-            self._held.pop(identity, None)
+            self._unsaved_ends.pop(identity, None)
             self.lock.notify_all()  # A running study must no longer make way for this job.
             audit.record("delete", user, identity, outcome, owner=job.user)
 
@@ -335,7 +342,7 @@ class Jobs:
             if found:
                 return found
 
-            if identity in self._held:  # Its event `end` comes when it is stored.
+            if identity in self._unsaved_ends:  # Its event `end` comes when it is stored.
                 return []
             is_unfinished = any(not job.has_ended for job in self._jobs("id = ?", identity))
         return [] if is_unfinished else None
@@ -394,11 +401,11 @@ class Jobs:
             self.delete(oldest_id, outcome="retention")
 
     def _jobs(self, where: str, *values: object) -> list[Job]:
-        """Return the jobs whose stored row meets `where`, held ones in their final state."""
+        """Return the jobs whose stored row meets `where`, with any unsaved ends applied."""
         with self.lock:
             found = self._connection.rows(f"SELECT id, record FROM jobs WHERE {where}", *values)
-            held = {job.id: job for job, _ in self._held.values()}
-        return [held.get(identity) or Job.model_validate_json(record) for identity, record in found]
+            ended = {identity: unsaved.job for identity, unsaved in self._unsaved_ends.items()}
+        return [ended.get(identity) or Job.model_validate_json(text) for identity, text in found]
 
 
 def _parsed_request(request: str) -> Any:

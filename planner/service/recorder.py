@@ -24,7 +24,7 @@ from planner.solvers.contract import Answer, Budget, Listener, Progress
 from planner.studies.running.batch import BEGUN, ENDED, Batch
 from planner.studies.storage.rows import Row
 
-PAUSE = 0.25
+PROGRESS_INTERVAL = 0.25
 """Seconds between two events on progress."""
 INCUMBENT_INTERVAL = 1.0
 """The least seconds between two incumbents that are stored."""
@@ -67,24 +67,23 @@ class Recorder:
             self._answer = answer
 
     def _record(self) -> None:
-        """Store what has changed every `PAUSE`, and the incumbent once more at the end."""
+        """Store what has changed at regular intervals, and the incumbent once more at the end."""
         stored_progress: tuple[Progress, bodies.Scale | None] | None = None
         stored_answer: Answer | None = None
         next_incumbent_time = 0.0
         is_over = False
         while not is_over:
-            is_over = self._is_over.wait(PAUSE)
+            is_over = self._is_over.wait(PROGRESS_INTERVAL)
             # Other threads replace these, so each is read once.
             progress, scale, answer = self._progress, self._scale, self._answer
 
             with suppress(Refusal):  # What the store does not take is tried again next time.
                 is_due = is_over or time.monotonic() > next_incumbent_time
                 if answer is not None and answer is not stored_answer and is_due:
-                    self._jobs.keep_incumbent(self._id, solves.packed(answer))
+                    self._jobs.keep_incumbent(self._id, solves.pack_incumbent(answer))
                     is_first_incumbent = stored_answer is None
                     if is_first_incumbent and not is_over:
-                        plan = solves.packed(Answer(plan=answer.plan))
-                        threading.Thread(target=self._find_scale, args=(plan,), daemon=True).start()
+                        self._find_scale_in_background(answer)
                     stored_answer = answer
                     next_incumbent_time = time.monotonic() + INCUMBENT_INTERVAL
 
@@ -92,12 +91,18 @@ class Recorder:
                     self._jobs.change(self._id, progress=_progress_body(progress, scale))
                     stored_progress = (progress, scale)
 
+    def _find_scale_in_background(self, answer: Answer) -> None:
+        plan = solves.pack_incumbent(Answer(plan=answer.plan))
+        threading.Thread(target=self._find_scale, args=(plan,), daemon=True).start()
+
     def _find_scale(self, incumbent: bytes) -> None:
         """Set the scale from a serialised incumbent; if that fails, progress has no scale."""
-        if not self._is_over.wait(PAUSE):  # A solve that ends at once needs no second worker.
+        if not self._is_over.wait(
+            PROGRESS_INTERVAL
+        ):  # A solve that ends at once needs no second worker.
             with suppress(PlannerError, MemoryError):
-                # `errand` runs `judged`, the evaluation, in a worker process and waits for it.
-                self._scale = scale_of(errand(self._budget, solves.judged, self._batch, incumbent))
+                row = errand(self._budget, solves.verify_incumbent, self._batch, incumbent)
+                self._scale = scale_of(row)
 
 
 def is_worse(objective: float | None, earlier: Row | None) -> bool:

@@ -28,7 +28,7 @@ from planner.service.bodies import (
     ResultBody,
     SolveBody,
 )
-from planner.service.sent_files import Sent, sidecars_of
+from planner.service.sent_files import SentFiles, sidecars_of
 from planner.service.solves import Adopted
 from planner.service.workspace import empty_folder
 from planner.studies.storage.rows import Row, filled
@@ -132,5 +132,5 @@ def _companion_files(text: str, uploads: Files) -> dict[str, bytes]:
     for name in sorted(uploads.keys() - sidecar_names):
         if name.endswith(".npz"):
             with contextlib.suppress(PydanticCustomError):  # An unreadable upload is skipped.
-                files.setdefault("result.npz", Sent(uploads).content(name))
+                files.setdefault("result.npz", SentFiles(uploads).content(name))
     return files

@@ -45,7 +45,7 @@ INPUT_ERRORS = {
 
 log = logging.getLogger(__name__)
 
-TO_CLOSE = 5.0
+SECONDS_TO_CLOSE = 5.0
 """Seconds for running jobs to hand in what they have when the server shuts down."""
 RETRY = 1.0
 """Seconds between two attempts to use a store that has failed."""
@@ -119,10 +119,10 @@ class Runner:
             self._jobs.lock.notify_all()
             for ticket in self._tickets.values():
                 ticket.stop.set()
-            self._jobs.lock.wait_for(lambda: not self._active(), TO_CLOSE)
+            self._jobs.lock.wait_for(lambda: not self._active(), SECONDS_TO_CLOSE)
 
             try:
-                self._jobs.store_held()
+                self._jobs.save_ended_jobs()
                 for identity in self._active():
                     self._requeue(identity)
             except Refusal as refusal:
@@ -158,7 +158,7 @@ class Runner:
 
     def _dispatch(self) -> None:
         """Give each unfinished job a ticket, and each free slot a job."""
-        self._jobs.store_held()  # Stores the ended jobs that a failed write has left in memory.
+        self._jobs.save_ended_jobs()
 
         jobs = {job.id: job for job in self._jobs.unfinished()}
         self._tickets = {
@@ -191,10 +191,11 @@ class Runner:
 
     def _run_turn(self, job: Job, ticket: Ticket) -> None:
         """Run a job in its slot; then free the slot, and end or requeue the job."""
+        final_fields: dict[str, Any] | None
         try:
             final_fields = self._follow_worker(job, ticket)
         except Requeue:
-            final_fields = {}
+            final_fields = None
         except Exception as error:
             final_fields = failure_fields(error)
 
@@ -203,8 +204,7 @@ class Runner:
             ticket.slot = None
             self._jobs.lock.notify_all()
 
-            was_preempted = not final_fields
-            if was_preempted or self._is_cut_short_by_shutdown(final_fields):
+            if final_fields is None or self._is_cut_short_by_shutdown(final_fields):
                 self._requeue(job.id)
             else:
                 self._jobs.end(job.id, **final_fields)
@@ -217,7 +217,14 @@ class Runner:
             return run_solve(
                 job, ticket, self._jobs, self._settings, supervise, is_resumed=is_resumed
             )
-        turn = StudyTurn(job, ticket, self._jobs, self._settings, supervise, self.study_errors)
+        turn = StudyTurn(
+            job,
+            ticket,
+            jobs=self._jobs,
+            settings=self._settings,
+            supervise=supervise,
+            storage_errors=self.study_errors,
+        )
         return turn.run()
 
     def _is_cut_short_by_shutdown(self, final_fields: dict[str, Any]) -> bool:

@@ -38,7 +38,7 @@ _FILE_NAME = re.compile(r"[^\n{=]*\.(ya?ml|json|toml)|[^\s{]*[/\\]\S*", re.IGNOR
 _NAME_LENGTH_LIMIT = 1000
 
 
-class Sent:
+class SentFiles:
     """The files of a request. Calling it reads a side-car, as the loader's `SidecarReader`."""
 
     def __init__(self, files: Files) -> None:
@@ -83,7 +83,7 @@ def document_of(written: Written, name: str, files: Files) -> Document:
         return from_data(written)
     try:
         if is_file_name(written):
-            return from_text(decode(Sent(files).content(written)), written)
+            return from_text(decode(SentFiles(files).content(written)), written)
         return from_text(decode(written.encode()), name)
     except PydanticCustomError as error:
         raise refuse(error.type, error.message(), SEND_FIX) from None
@@ -97,7 +97,7 @@ def sidecars_of(result: Any, files: Files) -> dict[str, bytes]:
     if not isinstance(named, dict):
         return {}
 
-    sent = Sent(files)
+    sent = SentFiles(files)
     sidecars = {}
     for name in named:
         try:

@@ -49,7 +49,7 @@ def run_solve(
     best: Row | None = None
     if incumbent is not None:
         with suppress(PlannerError):  # Another version may have stored it.
-            best = errand(errand_budget, solves.judged, batch, incumbent)
+            best = errand(errand_budget, solves.verify_incumbent, batch, incumbent)
             if is_resumed:
                 warm_start = best.document or warm_start
     batch = replace(batch, tasks=(replace(batch.tasks[0], previous=warm_start),))

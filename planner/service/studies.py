@@ -22,7 +22,7 @@ from planner.service.bodies import Cases, Drawing, SolveBody, Table
 from planner.service.fields import text_of
 from planner.service.forms import form_of_case
 from planner.service.intake import StudyBody, study_document, study_of
-from planner.service.sent_files import Sent, is_file_name
+from planner.service.sent_files import SentFiles, is_file_name
 from planner.service.settings import Settings
 from planner.service.solves import Adopted, drawings
 from planner.service.troubles import CLUSTER_FIX, is_storage_error
@@ -268,11 +268,10 @@ def case(studied: Studied, number: int) -> Adopted | None:
     base_index = definition.variant.base
     written = fields.instance[base_index]
     if isinstance(written, str) and is_file_name(written):
-        written = decode(Sent(body.files).content(written))
+        written = decode(SentFiles(body.files).content(written))
 
-    # The axes change that instance, and `limited` adds the changes that enforce the study's limits.
     base = solved_case._base
-    _, changes = base.limited(definition.variant.changes)
+    _, changes = base.with_changes_and_limits(definition.variant.changes)
 
     # Uploads are passed on if the instance reads data files (side-cars), or comes from a web form.
     needs_files = base.sidecars or body.form
@@ -297,5 +296,8 @@ def case(studied: Studied, number: int) -> Adopted | None:
         options=options,
     )
     return Adopted(
-        result.instance.name, request, replace(row, document=pack(result)), result.headline
+        name=result.instance.name,
+        body=request,
+        row=replace(row, document=pack(result)),
+        headline=result.headline,
     )

@@ -21,7 +21,7 @@ from planner.models.base.errors import PlannerError
 from planner.service.bodies import Cases, Job, Trouble
 from planner.service.endings import Requeue, stopped_fields
 from planner.service.jobs import Jobs
-from planner.service.recorder import PAUSE
+from planner.service.recorder import PROGRESS_INTERVAL
 from planner.service.scheduler import Ticket
 from planner.service.settings import Settings
 from planner.service.studies import Studied
@@ -32,7 +32,7 @@ from planner.solvers.isolation import ask, crashed, failed
 from planner.solvers.messages import Failure, Part
 from planner.solvers.resources import limit_message
 from planner.solvers.warm import worker
-from planner.studies.running.local import TO_KEEP
+from planner.studies.running.local import SECONDS_TO_RETURN_PLAN
 
 log = logging.getLogger(__name__)
 
@@ -96,9 +96,9 @@ class StudyTurn:
         """Start a worker, and follow its messages until it ends or a stop has timed out."""
         job, ticket = self.job, self.ticket
         studied = Studied(
-            self.jobs.request(job.id),
-            self.jobs.study_file(job.id),
-            self.settings,
+            request=self.jobs.request(job.id),
+            store=self.jobs.study_file(job.id),
+            settings=self.settings,
             spent=ticket.spent,
         )
         ending = stopped_fields(job)  # This stands unless the worker sends its final fields.
@@ -109,9 +109,8 @@ class StudyTurn:
         with worker(fresh=True) as child:
             ask(child, "planner.service.studies:work", studied, Run())
             while time.monotonic() < stop_deadline:
-                # A message is a `Part` with a value that the worker has yielded, `None` after
-                # `PAUSE` seconds of silence, or else the news of a failure or an exit.
-                message = child.next_message(PAUSE)
+                # A `Part` has a value that the worker has yielded. `None` means silence.
+                message = child.next_message(PROGRESS_INTERVAL)
                 if isinstance(message, Part) and isinstance(message.value, Cases):
                     # The study's time limit runs from the first counts, not the worker's start.
                     first_counts_time = min(first_counts_time, time.monotonic())
@@ -127,15 +126,15 @@ class StudyTurn:
                 # To give way, send SIGUSR1: the worker finishes its running cases, and begins no
                 # others. Wait for its first counts, by when it has a handler and has begun a case.
                 should_give_way = self.supervise(child)
-                if should_give_way and "cases" in ending and not is_giving_way:
+                has_sent_counts = first_counts_time < math.inf
+                if should_give_way and has_sent_counts and not is_giving_way:
                     child.send_signal(signal.SIGUSR1)
                     is_giving_way = True
 
                 if ticket.stop.is_set() and stop_deadline == math.inf:
                     child.ask_to_stop()
-                    # The worker gets `TO_KEEP` seconds to verify and return its plans. One that is
-                    # trying to reconnect has none to return.
-                    grace_seconds = TO_KEEP if ticket.cluster_lost is None else 0.0
+                    # A worker that is trying to reconnect has no plans to return.
+                    grace_seconds = SECONDS_TO_RETURN_PLAN if ticket.cluster_lost is None else 0.0
                     stop_deadline = time.monotonic() + grace_seconds
 
         has_cases_left = is_giving_way and ending["stopped_by"] == "interrupt"

@@ -3,8 +3,6 @@
 A `Question` is a model, a job and given GPUs, from which an instance is built. A *sizing* asks how
 many GPUs a job needs; it is a `Purchase`, and runs as a study with one case per size. A *diagnosis*
 evaluates the layout in a user's training script or configuration.
-
-Within `laid_out`, the working directory holds the request's uploaded files and nothing else.
 """
 
 import re
@@ -31,7 +29,7 @@ from planner.service.training_bodies import (
     TrainingBody,
     TrainingChoices,
 )
-from planner.service.uploads import check_sent, laid_out
+from planner.service.uploads import check_sent, in_upload_folder
 from planner.service.workspace import logged
 
 _ARGUMENTS = {"batch", "sequence", "precision", "framework", "tokens", "lora", "qlora", "optimizer"}
@@ -55,7 +53,7 @@ def posed(body: TrainingBody) -> Imported:
     """Return the instance for a model, GPUs and a batch; raises `InputError`."""
     job = job_fields(**body.model_dump(include=_ARGUMENTS))
     # Messages that are logged while the instance is built become notes for the client.
-    with laid_out(body.files), logged() as records:
+    with in_upload_folder(body.files), logged() as records:
         cluster_file = None  # A request gives only GPU counts.
         asked = question(_model(body), body.gpus, cluster_file, job, _overrides(body), body.price)
         view = asked.instance().view
@@ -80,7 +78,7 @@ def instance_file(asked: Question, notes: Iterable[str | None] = ()) -> Imported
 def purchase_of(body: SizingBody) -> Purchase:
     """Return a sizing question; raises `InputError`."""
     arguments = body.model_dump(include=_ARGUMENTS | {"gpus", "price", "deadline"})
-    with laid_out(body.files):
+    with in_upload_folder(body.files):
         return purchase(_model(body), overrides=_overrides(body), **arguments)
 
 
@@ -108,7 +106,7 @@ def diagnosed(body: DiagnosisBody) -> Diagnosed:
     check_sent(body.file, body.files)
     arguments = body.model_dump(exclude={"file", "files", "mean_sequence"})
     overrides = {"job.mean_sequence": body.mean_sequence} if body.mean_sequence else {}
-    with laid_out(body.files):
+    with in_upload_folder(body.files):
         found = diagnose(body.file, root=Path.cwd(), overrides=overrides, **arguments)
     return Diagnosed(outline=outline(found), result=found.result.model_dump_json(by_alias=True))
 

@@ -21,7 +21,7 @@ from planner.loading.words import quote, suggest
 from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.base.field_errors import fix_of
 from planner.service.bodies import Binary, Files, ImportBody, Imported, UploadBody
-from planner.service.sent_files import Sent
+from planner.service.sent_files import SentFiles
 from planner.service.settings import Settings
 from planner.service.workspace import check_option, empty_folder, logged
 
@@ -56,7 +56,7 @@ def importers() -> list[Format]:
 def recognised(body: UploadBody) -> dict[str, list[str]]:
     """Return the names of the formats that each file may be in, the most likely first."""
     allowed = importers()
-    with laid_out(body.files):
+    with in_upload_folder(body.files):
         return {
             name: [kind.name for kind in recognise(Path(name)) if kind in allowed]
             for name in body.files
@@ -77,7 +77,7 @@ def imported(body: ImportBody, settings: Settings) -> Imported:
         check_option(name, value, "Upload that file too, and give its name without a folder.")
 
     # The warnings that the importer logs become the notes of the response.
-    with laid_out(body.files), logged() as records:
+    with in_upload_folder(body.files), logged() as records:
         data = import_file(body.format, body.file, body.options)
     notes = [record.getMessage() for record in records]
 
@@ -97,7 +97,7 @@ def check_sent(name: str, files: Files) -> None:
 
 
 @contextlib.contextmanager
-def laid_out(files: Files) -> Iterator[None]:
+def in_upload_folder(files: Files) -> Iterator[None]:
     """Work in a folder that holds these files and nothing else; raises `InputError`."""
     for name in files:
         _check_name(name)
@@ -106,7 +106,7 @@ def laid_out(files: Files) -> Iterator[None]:
         with contextlib.chdir(_FOLDER):
             for name in files:
                 try:
-                    content = Sent(files).content(name)
+                    content = SentFiles(files).content(name)
                 except PydanticCustomError as error:
                     raise refuse(error.type, error.message(), fix_of(error)) from None
                 _refuse_pickle(name, content)

@@ -48,7 +48,7 @@ class Entry(entries.Entry):
             document = None if self.row is None else self._store.document(self.row.id)
         if document is None:
             reason = self.status
-            if self.holds:  # The case has a feasible plan.
+            if self.is_feasible:
                 reason = "only its metrics were stored; run it again with --fresh"
             raise CapabilityError(f"case {self.number} has no stored result: {reason}.")
 
@@ -85,10 +85,9 @@ class StudyRun:
         outdated: Collection[int] = (),
         unlimited: Collection[int] = (),
     ) -> None:
-        # `rows` has an entry for each case, which is `None` if the case has not run. `bases` are
-        # the instances that the study varies. `outdated` has the numbers of the cases that were
-        # solved with older catalog data or cost models. `unlimited` has those that were solved
-        # without the limits that the study now passes to the solver.
+        # `rows` has `None` for a case that has not run. `bases` are the instances that are varied.
+        # The `outdated` cases were solved with older catalog data or cost models, and the
+        # `unlimited` ones without the limits that the study now passes to the solver.
         solved_instances = [
             _SolvedInstance(
                 variant=case.variant,
@@ -107,11 +106,11 @@ class StudyRun:
         """What this run did; `None` where the store was only read."""
         self._entries = [
             Entry(
-                case.number,
-                case.labels,
-                row,
-                case.variant,
-                study.problem.shortfalls,  # The warnings that mean a missed requirement.
+                number=case.number,
+                labels=case.labels,
+                row=row,
+                variant=case.variant,
+                _shortfalls=study.problem.shortfalls,
                 is_outdated=case.number in outdated,
                 lacks_limits=case.number in unlimited,
                 _store=store,
@@ -124,7 +123,7 @@ class StudyRun:
         # only when the table first needs them.
         baselines = Baselines(store, study._batch(), study._baseline_workers)
         performances = StoredPerformances(study.cases, rows, self._result_of, baselines, tally)
-        self.table = CaseTable(study, self._entries, self._result_of, performances)
+        self.table = CaseTable(study, self._entries, result_of=self._result_of, source=performances)
         self.answer = Answer(self.table)
         self.axes: list[str] = self.table.axes
         """The axes that vary, `method` and `seed` among them."""
@@ -177,7 +176,7 @@ class StudyRun:
     @property
     def ignored(self) -> dict[str, str]:
         """The axes that the model ignores, each with the reason."""
-        return self.table.ignored
+        return self.table.ignored_axes
 
     @property
     def performances(self) -> Performances:
@@ -188,7 +187,7 @@ class StudyRun:
     @property
     def intact(self) -> dict[str, str]:
         """The axes that list failures, each with its label of the case without any."""
-        return self.table.intact
+        return self.table.intact_labels
 
     def label(self, axis: str, case: int) -> str:
         """Return the value of a case on an axis as people read it: `intact` instead of `[]`."""

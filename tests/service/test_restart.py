@@ -5,7 +5,7 @@ import pytest
 from serving import CHAIN, FIRST, command, eventually, hard_project, served
 
 import planner as pl
-from planner.service.solves import packed
+from planner.service.solves import pack_incumbent
 from planner.solvers.contract import Answer
 
 ENDLESS = {"samples": 10**6}
@@ -55,7 +55,7 @@ def test_a_solve_and_a_study_end_after_the_next_start(tmp_path, end, attempt):
 
 def test_a_second_death_fails_the_job_and_a_stop_is_not_forgotten(tmp_path):
     (tmp_path / "chain.yaml").write_text(CHAIN)
-    incumbent = packed(Answer(plan=pl.solve(tmp_path / "chain.yaml").plan))
+    incumbent = pack_incumbent(Answer(plan=pl.solve(tmp_path / "chain.yaml").plan))
     with served(tmp_path, workers=0) as client:
         twice, stopped = (client.start(instance=CHAIN).rpartition("/")[2] for _ in range(2))
         client.service.jobs.change(twice, state="running", attempt=2)

@@ -59,7 +59,7 @@ async def start(
     request = body.model_dump_json()
     # A request that is repeated with the same idempotency key gets the job that it already made.
     stored_key = f"solve {key}" if key else None  # Solves and studies have separate keys.
-    if known := service.jobs.known(stored_key, request):
+    if known := service.jobs.find_by_key(stored_key, request):
         return located(known, response)
 
     service.check_capacity()

@@ -25,7 +25,7 @@ async def start(
     """Check a study and queue it."""
     request = body.model_dump_json()
     stored_key = f"study {key}" if key else None  # Solves and studies have separate keys.
-    if known := service.jobs.known(stored_key, request):
+    if known := service.jobs.find_by_key(stored_key, request):
         return located(known, response)
 
     service.check_capacity()

@@ -71,9 +71,9 @@ class Level:
     """Pairs of the path of a field in the instance and its new value."""
     place: Path
     """The keys and list positions that lead to the level in the study file."""
-    builds_on_earlier: bool = False
+    is_from_scenario: bool = False
     """Whether a scenario generated it, so that its changes depend on the earlier axes."""
-    obstacle: InputError | None = None
+    scenario_error: InputError | None = None
     """The error that kept a scenario from running: the earlier axes give an invalid instance.
 
     This level then changes nothing, and is the only one of its axis.
@@ -206,7 +206,7 @@ def _scenario(
         yield Level(UNCHANGED, (), place)
         try:
             for label, fields in generate(instance, **arguments):
-                yield replace(_level(document, place, label, fields), builds_on_earlier=True)
+                yield replace(_level(document, place, label, fields), is_from_scenario=True)
         except InputError as error:
             finding = error.findings[0]
             raise document.error("scenario-unusable", place, finding.message, finding.fix) from None

@@ -14,7 +14,7 @@ from planner.loading.validation.versions import with_default_head
 from planner.loading.words import quote
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader
-from planner.studies.definition.cases import ABOUT, Base
+from planner.studies.definition.cases import DESCRIPTIVE_FIELDS, Base
 from planner.studies.definition.errors import ErrorCollector
 from planner.studies.definition.fields import Fields
 from planner.studies.definition.inputs import Inputs
@@ -74,7 +74,7 @@ def read_bases(
                 fix = "List instances of one problem, each with a unique name."
                 raise study.error("study-instance", ("instance", index), message, fix)
 
-            base.about = {key: getattr(instance, key) for key in ABOUT}
+            base.about = {key: getattr(instance, key) for key in DESCRIPTIVE_FIELDS}
             bases[label] = base
 
     errors.raise_if_any()

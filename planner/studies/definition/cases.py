@@ -39,8 +39,10 @@ INPUT_ERRORS = {
     ),
 }
 
-ABOUT = ("name", "description", "source")
+DESCRIPTIVE_FIELDS = ("name", "description", "source")
 """The fields of an instance that only describe it, and change no result."""
+NO_SEED = "-"
+"""The label on the axis `seed` of a case whose method uses none."""
 
 
 @dataclass(eq=False)
@@ -56,7 +58,7 @@ class Base:
     reader: SidecarReader | None
     sidecars: dict[str, SidecarContent] = field(default_factory=dict)
     about: Mapping[str, str | None] = field(default_factory=dict)
-    """The values of the fields in `ABOUT`."""
+    """The values of the fields in `DESCRIPTIVE_FIELDS`."""
     limits: Mapping[str, float] = field(default_factory=dict)
     """Limits on metrics, by name and in base units. They are those from the study's section
     `choose` that the solver can enforce."""
@@ -76,10 +78,12 @@ class Base:
 
         Raises `InputError`.
         """
-        instance, _ = self.limited(changes)
+        instance, _ = self.with_changes_and_limits(changes)
         return instance
 
-    def limited(self, changes: Sequence[Override]) -> tuple[Instance, Sequence[Override]]:
+    def with_changes_and_limits(
+        self, changes: Sequence[Override]
+    ) -> tuple[Instance, Sequence[Override]]:
         """Apply `changes` and then `limits`; return the instance, and all changes that were made.
 
         Each limit that takes effect adds one change to the given ones.
@@ -134,7 +138,7 @@ class Case:
     def labels(self) -> dict[str, str]:
         """The value of each axis, of `method` and of `seed`."""
         labels = {name: level.label for name, level in self.variant.levels.items()}
-        seed = "-" if self.seed is None else str(self.seed)
+        seed = NO_SEED if self.seed is None else str(self.seed)
         return {**labels, "method": self.method, "seed": seed}
 
 
@@ -166,7 +170,7 @@ def _levels_of(axis: Axis, base: Base, start: Variant) -> Iterable[Level]:
         instance = base.changed(start.changes)
     except InputError as error:
         # A placeholder carries the error, which is reported when the variants are validated.
-        return [Level(label=UNCHANGED, changes=(), place=("axes", axis.name), obstacle=error)]
+        return [Level(label=UNCHANGED, changes=(), place=("axes", axis.name), scenario_error=error)]
     return axis.scenario(instance)
 
 
@@ -212,12 +216,13 @@ def labels_by_axis(cases: Sequence[Case], ordered_as: Sequence[Case] = ()) -> di
 
     If `cases` is a selection, `ordered_as` may give all cases, whose order is then used.
     """
-    # Both are ordered sets of (axis, label).
     present = dict.fromkeys(pair for case in cases for pair in case.labels.items())
-    order = dict.fromkeys(pair for case in ordered_as for pair in case.labels.items())
+    in_order = present
+    if ordered_as:
+        in_order = dict.fromkeys(pair for case in ordered_as for pair in case.labels.items())
 
     labels: dict[str, list[str]] = {axis: [] for axis, _ in present}
-    for axis, label in order or present:
+    for axis, label in in_order:
         if (axis, label) in present:
             labels[axis].append(label)
     return labels

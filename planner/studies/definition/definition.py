@@ -78,7 +78,7 @@ class Definition:
         # Read the bases.
         self._inputs = Inputs(path)
         self._bases, first_instance = read_bases(
-            self.fields, self._folder, self._inputs, sidecars, errors
+            self.fields, folder=self._folder, inputs=self._inputs, sidecars=sidecars, errors=errors
         )
         self.instance = first_instance
         """The first instance, unchanged."""
@@ -99,7 +99,11 @@ class Definition:
             if not seeds_by_valid_method:  # Without a valid method, there are no cases to form.
                 errors.raise_if_any()
             unfiltered = all_cases(
-                self._document, self._bases, axes, seeds_by_valid_method, self.fields.limits.cases
+                self._document,
+                self._bases,
+                axes,
+                seeds=seeds_by_valid_method,
+                max_cases=self.fields.limits.cases,
             )
         self._schemes_to_test = self._find_schemes_to_test()
         self.cases = select_cases(unfiltered, self.fields, where, errors)
@@ -164,11 +168,15 @@ class Definition:
             bases = list(self._bases.values())
             with without_notes():
                 self._identified = identify(
-                    self._document, bases, self.cases, self._setting, self._load
+                    self._document,
+                    bases,
+                    self.cases,
+                    setting=self._solver_settings,
+                    load=self._load,
                 )
         return self._identified
 
-    def _setting(self, case: Case) -> object:
+    def _solver_settings(self, case: Case) -> object:
         """Return the solver settings of a case, which are part of its identity."""
         limits = self.fields.limits
         options = self._methods.options[case.method]
@@ -203,8 +211,7 @@ class Definition:
         """Return whether a limit of `choose` tightens a field of a valid variant."""
         if not self.solver_limits:
             return False
-        # `limited` appends a change for each limit that is stricter than the instance's field.
-        _, changes_with_limits = self._base_of(variant).limited(variant.changes)
+        _, changes_with_limits = self._base_of(variant).with_changes_and_limits(variant.changes)
         return len(changes_with_limits) > len(variant.changes)
 
     def _changing_scheme(self, case: Case) -> str | None:

@@ -7,7 +7,6 @@ the digest would make users solve their stored cases again, so older forms of it
 
 import itertools
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 from pydantic import ValidationError
@@ -19,7 +18,7 @@ from planner.loading.documents.document import Document
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance, digest
 from planner.models.descriptions.tables import reading
-from planner.studies.definition.cases import ABOUT, Base, Case, Variant
+from planner.studies.definition.cases import DESCRIPTIVE_FIELDS, Base, Case, Variant
 from planner.studies.definition.variant_errors import check_variants
 
 
@@ -82,9 +81,9 @@ def _content_digest(instance: Instance, base: Base) -> str:
     """Return the digest of an instance and its data files, without fields that change no plan."""
     data = _identifying_data(instance, base)
 
-    # Leave out the name, description and source (`ABOUT`), and the nested fields that the instance
-    # declares irrelevant, such as `topology.protocol`.
-    data = {key: value for key, value in data.items() if key not in ABOUT}
+    # Leave out the name, description and source, and the nested fields that the instance declares
+    # irrelevant, such as `topology.protocol`.
+    data = {key: value for key, value in data.items() if key not in DESCRIPTIVE_FIELDS}
     for section, name in instance._outside_identity():
         if isinstance(data.get(section), dict):
             data[section].pop(name, None)
@@ -113,9 +112,10 @@ def _identifying_data(instance: Instance, base: Base) -> dict[str, Any]:
     # Load the instance again as it was written, with the same data files but the frozen catalogs.
     with_names = instance.data()
     context = {"normalised": instance.is_normalised, "sidecars": base.read}
-    # These errors mean that the frozen catalogs lack one of the names.
-    with reading("frozen"), suppress(ValidationError, PydanticCustomError, KeyError):
-        with_frozen_values = instance.model_validate(with_names, context=context).expanded_data()
-        if with_frozen_values == with_values:
-            return with_names
-    return with_values
+    try:
+        with reading("frozen"):
+            frozen_instance = instance.model_validate(with_names, context=context)
+            with_frozen_values = frozen_instance.expanded_data()
+    except (ValidationError, PydanticCustomError, KeyError):
+        return with_values  # The frozen catalogs lack one of the names.
+    return with_names if with_frozen_values == with_values else with_values

@@ -141,16 +141,18 @@ def expand_range(written: Mapping[str, Any], most: int) -> list[Any]:
         raise ValueError(f"the range has more than {most:,} values")
     numbers = [first * factor**index + step * index for index in range(int(step_count) + 1)]
 
-    # A step such as 1/3 has no exact decimals. The inner values are then rounded to the fourth
-    # significant digit of the step, and the final value is replaced by `last`.
-    if step != step.normalize(_FLOAT_DIGITS):
-        leading_exponent = step.adjusted()  # -1 for 0.333..., which gives a resolution of 0.0001.
-        resolution = Decimal(1).scaleb(leading_exponent - 3)
-        inner = [round(number / resolution) * resolution for number in numbers[1:-1]]
-        numbers = [numbers[0], *inner]
+    has_exact_decimals = step == step.normalize(_FLOAT_DIGITS)
+    if not has_exact_decimals:
+        numbers = [numbers[0], *(_rounded_for_step(number, step) for number in numbers[1:-1])]
 
     values = (_joined(number, unit) for number in (*numbers, last))
     return list(dict.fromkeys(values))  # The steps may have reached `last` already.
+
+
+def _rounded_for_step(number: Decimal, step: Decimal) -> Decimal:
+    """Round to the fourth significant digit of the step: in steps of 1/3, 2/3 becomes 0.6667."""
+    resolution = Decimal(1).scaleb(step.adjusted() - 3)
+    return round(number / resolution) * resolution
 
 
 def _progression(

@@ -1,8 +1,9 @@
 """Decides which errors of variants stop a study, and locates them in the study file.
 
-A study varies an instance along axes. A *level* is one value of an axis; its `changes` are pairs of
-a field's path and a value. A *scenario* is an axis whose levels are computed from the instance that
-the earlier axes give. A *variant* has one level of each axis, and a *case* solves it by one method.
+With `spines: [0, 4]` and `leaves: [8, 16]`, each of the four values is a *level*, and each of the
+four combinations is a *variant*. The level `spines = 0` is valid in none, so the error is located
+there. A *scenario* is an axis whose levels, such as link failures, are computed from the instance
+that the earlier axes give.
 
 An invalid variant is tolerated if each of its levels also occurs in a valid variant, since only the
 combination is then wrong. A study is refused if:
@@ -61,12 +62,14 @@ def _fatal_findings(
 
     variants_by_finding: dict[Finding, list[Variant]] = {}
     for variant in variants:
-        error = _axis_conflict(variant)
-        if error is None:
-            if variant not in invalid:
-                error = _scenario_obstacle(variant)
-            elif not _axes_and_labels(variant).issubset(valid_levels):
-                error = invalid[variant]
+        if conflict := _axis_conflict(variant):
+            error: InputError | None = conflict
+        elif variant not in invalid:
+            error = _scenario_error(variant)
+        elif _axes_and_labels(variant).issubset(valid_levels):
+            error = None  # Only the combination is wrong.
+        else:
+            error = invalid[variant]
 
         if error is not None:
             for finding in error.findings:
@@ -78,24 +81,24 @@ def _axes_and_labels(variant: Variant) -> set[tuple[str, str]]:
     return {(axis, level.label) for axis, level in variant.levels.items()}
 
 
-def _scenario_obstacle(variant: Variant) -> InputError | None:
+def _scenario_error(variant: Variant) -> InputError | None:
     """Return the error that kept a scenario from generating its levels.
 
     Later axes may have made the variant valid, but the scenario's cases are still missing.
     """
-    return next((level.obstacle for level in variant.levels.values() if level.obstacle), None)
+    return next(
+        (level.scenario_error for level in variant.levels.values() if level.scenario_error), None
+    )
 
 
 def _axis_conflict(variant: Variant) -> InputError | None:
     """Return an error if a later axis undoes a level, whose label in the table would be false."""
     later_axis_of: dict[Path, str] = {}  # The axis that sets each path, among those seen so far.
     for axis, level in reversed(list(variant.levels.items())):
-        is_from_scenario = level.builds_on_earlier
-
         # A scenario computes its values for the cluster as it is at that point. They take
         # precedence over the cluster, so a later change to the cluster would not reach them.
         cluster_axes = [name for path, name in later_axis_of.items() if path[0] == "cluster"]
-        if is_from_scenario and level.changes and cluster_axes:
+        if level.is_from_scenario and level.changes and cluster_axes:
             cluster_axis = quote(cluster_axes[0])
             message = f"the axis {cluster_axis} changes the cluster after {quote(axis)} read it"
             fix = "Put the scenario after that axis."
@@ -110,7 +113,7 @@ def _axis_conflict(variant: Variant) -> InputError | None:
             return refuse("axis-overwritten", message, fix, format_path(overwriting[0]))
 
         # A scenario derives its values from those of earlier axes, so it does not undo them.
-        if not is_from_scenario:
+        if not level.is_from_scenario:
             later_axis_of |= {path: axis for path, _ in level.changes}
     return None
 
@@ -136,7 +139,8 @@ def _located(
     named_axes = [axis for axis in common_axes if axis in varied_axes or axis in setting_axes]
 
     # Later axes override earlier ones, so the last of the likeliest axes is blamed.
-    blamed_axis = (setting_axes or named_axes or list(levels))[-1]
+    likeliest_axes = setting_axes or named_axes or list(levels)
+    blamed_axis = likeliest_axes[-1]
     place = levels[blamed_axis].place  # The path of that level in the study file.
     if blamed_axis not in common_axes:
         place = place[:2]  # The whole axis, `("axes", name)`, instead of one of its levels.

@@ -13,7 +13,7 @@ from planner.models.base.readable import counted
 from planner.results.assessment import relative_gap
 from planner.results.field_names import names_in
 from planner.results.run_warnings import input_warnings
-from planner.studies.presentation.entries import ABOUT_INPUT, Entry
+from planner.studies.presentation.entries import INPUT_WARNING_CODES, Entry
 from planner.studies.presentation.table import CaseTable
 from planner.studies.storage.rows import Row
 
@@ -25,7 +25,7 @@ WARNINGS = {
     ),
 }
 
-LISTED = 5
+MAX_LISTED_CASES = 5
 """The maximum number of cases that a warning lists by their numbers."""
 
 
@@ -33,23 +33,27 @@ def with_best_bounds(rows: Sequence[Row | None], variants: Sequence[object]) -> 
     """Return the rows, each measured against the best bound that any method has for its variant.
 
     `rows` has the stored result of each case, or `None`, and `variants` the variant of each case.
-    A verified bound is preferred to a solver-reported one. A bound whose `bound_scope` is `None` is
-    valid for all plans. Any other is valid for one class of plans, so only rows of the same scope
-    can use it.
+    A bound with a `bound_scope` is valid for one class of plans, so only that scope can use it.
     """
     best_by_scope: dict[tuple[object, str | None], Row] = {}
     for variant, row in zip(variants, rows, strict=True):
         if row is not None and row.bound is not None and row.objective is not None:
             key = (variant, row.bound_scope)
-            best_by_scope[key] = max(best_by_scope.get(key, row), row, key=_preference)
+            best_by_scope[key] = _with_preferred_bound([best_by_scope.get(key, row), row])
 
-    def with_best_bound(variant: object, row: Row | None) -> Row | None:
+    def tightened(variant: object, row: Row | None) -> Row | None:
         # Only a `feasible` row, whose plan is not proved optimal, has a gap to tighten.
         if row is None or row.status != "feasible" or row.objective is None:
             return row
 
-        candidates = (best_by_scope.get((variant, scope)) for scope in (None, row.bound_scope))
-        donor = max(filter(None, candidates), key=_preference, default=row)
+        for_all_plans = best_by_scope.get((variant, None))
+        for_same_scope = best_by_scope.get((variant, row.bound_scope))
+        candidates = [other for other in (for_all_plans, for_same_scope) if other is not None]
+        if not candidates:
+            return row
+
+        # A row never gives up its own bound for a looser one, even if that is verified.
+        donor = _with_preferred_bound(candidates)
         if _tightness(donor) <= _tightness(row):
             return row
         return replace(
@@ -60,7 +64,13 @@ def with_best_bounds(rows: Sequence[Row | None], variants: Sequence[object]) -> 
             gap=relative_gap(row.objective, donor.bound),
         )
 
-    return list(map(with_best_bound, variants, rows))
+    return list(map(tightened, variants, rows))
+
+
+def _with_preferred_bound(rows: Sequence[Row]) -> Row:
+    """Return the row with the tightest verified bound, or else the tightest solver-reported one."""
+    verified = [row for row in rows if row.bound_source != "solver"]
+    return max(verified or rows, key=_tightness)
 
 
 def _tightness(row: Row) -> float:
@@ -70,31 +80,29 @@ def _tightness(row: Row) -> float:
     return row.bound if row.sense == "min" else -row.bound
 
 
-def _preference(row: Row) -> tuple[bool, float]:
-    return row.bound_source != "solver", _tightness(row)
-
-
 def about_input(table: CaseTable, chosen: int | None) -> list[PlanWarning]:
     """Return the warnings that concern the input and not a plan, one per field.
 
-    Their codes (`ABOUT_INPUT`) say that a default was replaced or a size overruled. Stored warnings
-    may be incomplete or outdated, so they are derived again from the instances. Only a sample of
-    these is loaded: the last case, one for each field with a stored warning, and the case that the
-    study has `chosen` as its answer, or else the first.
+    An example is that `cluster.pools[0].nodes: 6` has no effect beside `cluster.nodes: 3`. Stored
+    warnings may be incomplete or outdated, so they are derived again from the instances.
     """
     case_by_field = {}
     for entry in table:
         if entry.row and entry.row.warnings:
             for warning in entry.row.warnings:
-                if warning.code in ABOUT_INPUT:
+                if warning.code in INPUT_WARNING_CODES:
                     case_by_field[warning.field] = entry.number
-    sample = dict.fromkeys([len(table) - 1, *case_by_field.values(), chosen or 0])
+
+    # Loading an instance is slow, so take a sample. The main case is last, so that its text wins.
+    last_case = len(table) - 1
+    main_case = 0 if chosen is None else chosen
+    sample = dict.fromkeys([last_case, *case_by_field.values(), main_case])
 
     warning_by_field = {}
     for case in sample:
         if instance := table.study._instance_of(table[case].variant):
             for warning in input_warnings(instance):
-                if warning.code in ABOUT_INPUT:
+                if warning.code in INPUT_WARNING_CODES:
                     warning_by_field[warning.field] = warning
     return list(warning_by_field.values())
 
@@ -113,29 +121,39 @@ def warnings(table: CaseTable, chosen: int | None) -> Iterator[PlanWarning]:
         )
         yield PlanWarning(code="figures-changed", field="instance", message=message)
 
-    # For each code, the first such warning of each case, starting with the worst case.
-    by_code: dict[str, dict[int, PlanWarning]] = {}
-    for entry in sorted(table, key=_cost, reverse=True):
+    cases_by_code: dict[str, set[int]] = {}
+    for entry in sorted(table, key=_cost, reverse=True):  # The worst case's codes come first.
         for warning in entry.warnings:
-            by_code.setdefault(warning.code, {}).setdefault(entry.number, warning)
+            cases_by_code.setdefault(warning.code, set()).add(entry.number)
 
     if chosen is not None:
         for stored in table[chosen].warnings:
             warning = _with_user_field_names(table, chosen, stored)
             # The code is removed, so that the loop below does not report it again.
-            other_cases = by_code.pop(warning.code, {}).keys() - {chosen}
+            other_cases = cases_by_code.pop(warning.code, set()) - {chosen}
             subject = "The chosen case"
             if other_cases:
                 subject += f", and similarly {counted(len(other_cases), 'other')}"
             yield warning.model_copy(update={"message": f"{subject}: {warning.message}"})
 
-    for code, by_case in by_code.items():
-        worst_case = next(iter(by_case))
-        warning = _with_user_field_names(table, worst_case, by_case[worst_case])
-        subject = _cases(sorted(by_case), len(table))
-        if len(set(by_case.values())) > 1:
-            subject += f", for example case {worst_case}"
-        yield PlanWarning(code=code, field=warning.field, message=f"{subject}: {warning.message}")
+    for code, cases in cases_by_code.items():
+        yield _merged_warning(table, code, sorted(cases))
+
+
+def _merged_warning(table: CaseTable, code: str, cases: Sequence[int]) -> PlanWarning:
+    """Return one warning for several cases: `2 of 9 cases (3, 7), for example case 7: ...`."""
+
+    def warning_of(case: int) -> PlanWarning:
+        return next(warning for warning in table[case].warnings if warning.code == code)
+
+    worst_case = max(cases, key=lambda case: _cost(table[case]))
+    example = warning_of(worst_case)
+    subject = _cases(cases, len(table))
+    if any(warning_of(case) != example for case in cases):
+        subject += f", for example case {worst_case}"
+
+    example = _with_user_field_names(table, worst_case, example)
+    return PlanWarning(code=code, field=example.field, message=f"{subject}: {example.message}")
 
 
 def _with_user_field_names(table: CaseTable, case: int, warning: PlanWarning) -> PlanWarning:
@@ -159,7 +177,7 @@ def _cases(numbers: Sequence[int], total: int) -> str:
     if len(numbers) == total:
         return f"All {total:,} cases"
 
-    listed = ", ".join(map(str, numbers[:LISTED]))
-    if len(numbers) > LISTED:
+    listed = ", ".join(map(str, numbers[:MAX_LISTED_CASES]))
+    if len(numbers) > MAX_LISTED_CASES:
         listed += ", ..."
     return f"{len(numbers):,} of {total:,} cases ({listed})"

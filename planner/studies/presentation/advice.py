@@ -1,22 +1,22 @@
 """Sentences on the plan behind a decision, and on how a baseline would fare instead.
 
-A decision picks a *choice*: a group of cases that differ only in their seed, or on *adverse* axes
-such as failures. The worst of them is its *deciding case*. The choice holds only if the user
-deploys the plans that were found, so these sentences describe the plan, and say whether the best
-baseline (current practice) would also meet the limits.
+For example, in a study of spines and link failures:
 
-Cases are given by their numbers, and a choice by that of its first case. A *series* has the value
-of a metric or an axis for each case. A `Limit` bounds one series, and its `violation` is the share
-by which a value misses the bound: zero or negative if the value meets it.
+    The choice assumes replanning for each failure. The deciding case (failure leaf0 - spine0)
+    assumes this plan: ... The limit is missed by tuned ECMP (7.1 ms).
+
+A *choice*, such as 8 spines, has a case for each failure and seed, and the number of the first.
+Its worst case is the *deciding case*. The `violation` of a limit is relative: 33 days miss a limit
+of 30 days by 0.1, and 27 days give -0.1.
 """
 
 from collections.abc import Iterator
-from contextlib import suppress
 
 from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.readable import counted
 from planner.results.messages import range_remark
 from planner.solvers.headline import joined
+from planner.studies.definition.cases import NO_SEED
 from planner.studies.definition.figures import RUNNING
 from planner.studies.presentation import ranking
 from planner.studies.presentation.decision import Decision
@@ -33,24 +33,19 @@ def advice(decision: Decision, chosen: int) -> Iterator[str]:
     if row is None or performance is None:
         return
 
-    # Each adverse case was planned again, which the user must know. This does not matter for a
-    # baseline, which needs no planning, or with a limit on the series `running`, which keeps the
-    # intact system's plan after a failure.
-    adverse_axes = decision.choices.adverse_axes
-    methods = table.study.problem.solver.methods
-    is_baseline = any(each.name == row.method and each.proves == "baseline" for each in methods)
-    has_running_limit = any(limit.series.name == RUNNING for limit in decision.limits)
-    if adverse_axes and not is_baseline and not has_running_limit:
+    adverse_axes = decision.choices.adverse_axes  # Those that cannot be chosen, such as failures.
+    if adverse_axes and _assumes_replanning(decision, row.method):
         titles = joined([table.titles[axis] for axis in adverse_axes])
         yield f"The choice assumes replanning for each {titles}."
 
-    # The value is a mean if the case has a seed (`-` means none). It is also one if it differs from
-    # that of the stored plan, since the row then averages the draws of a randomised method.
-    is_mean = table[case].labels["seed"] != "-"
-    caveat = ""
-    with suppress(CapabilityError, InputError):  # A study may store only the metrics.
+    is_mean = table[case].labels["seed"] != NO_SEED
+    try:
         result = table.result_of(case)
-        is_mean = is_mean or result.value != row.objective
+    except (CapabilityError, InputError):  # A study may store only the metrics.
+        caveat = ""
+    else:
+        averages_random_draws = row.objective != result.value
+        is_mean = is_mean or averages_random_draws
         caveat = range_remark(result)  # Why the predicted time is uncertain; often empty.
 
     subject = f"The chosen {decision.noun}"
@@ -64,14 +59,24 @@ def advice(decision: Decision, chosen: int) -> Iterator[str]:
     yield from _on_baseline(decision, case)
 
 
+def _assumes_replanning(decision: Decision, method_name: str) -> bool:
+    """Return whether the limits are met by a new plan after each failure."""
+    for method in decision.cases.study.problem.solver.methods:
+        if method.name == method_name and method.proves == "baseline":
+            return False  # A baseline needs no planning.
+
+    limits_unchanged_plan = any(limit.series.name == RUNNING for limit in decision.limits)
+    return not limits_unchanged_plan
+
+
 def _on_baseline(decision: Decision, case: int) -> Iterator[str]:
     """Yield whether the baseline of a case meets the limit in which it does worst."""
     baseline_values: list[tuple[Limit, float]] = []
     for limit in decision.limits:
-        value = limit.under_practice(decision.cases, case)  # The baseline's value, if it has one.
+        value = limit.baseline_value(decision.cases, case)
         if value is not None:
             baseline_values.append((limit, value))
-    baseline = decision.cases.performances.practice(case)
+    baseline = decision.cases.performances.best_baseline(case)
     if not baseline_values or baseline is None:
         return
 
@@ -125,13 +130,12 @@ def _baseline_that_meets(decision: Decision, choice: int, limit: Limit) -> str |
     outcomes = []
     for entry in decision.choices.members[choice]:
         if limit.violation(planned_values[entry.number]) > 0:
-            # The baseline must meet the limit even if the prediction is wrong by `margin`, its
-            # likely error as a share of the limit.
-            value = limit.under_practice(table, entry.number)
-            if value is None or limit.violation(value) + limit.margin(choice) > 0:
+            # The baseline must meet the limit even if the prediction is too optimistic.
+            value = limit.baseline_value(table, entry.number)
+            if value is None or limit.violation(value) + limit.error_margin(choice) > 0:
                 return None
             outcomes.append((limit.violation(value), value, entry.number))
 
     _, worst_value, worst_case = max(outcomes)
-    baseline = table.performances.practice(worst_case)
+    baseline = table.performances.best_baseline(worst_case)
     return f"{baseline.description} ({limit.series.text(worst_value)})" if baseline else None

@@ -23,7 +23,7 @@ from planner.studies.presentation import across_cases, failure_tables, pivots, r
 from planner.studies.presentation.case_answers import partial_metrics, varying_metrics
 from planner.studies.presentation.conclusion import Conclusion
 from planner.studies.presentation.decision import Decision
-from planner.studies.presentation.levels import NEAR
+from planner.studies.presentation.levels import TIE_TOLERANCE
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import Sheet
 from planner.studies.presentation.table import CaseTable
@@ -89,28 +89,22 @@ class Answer:
     def _usual_candidates(self, conclusion: Conclusion) -> Iterator[Series]:
         """Yield the baseline, and then the cost of a training run or else the rates per GPU."""
         # In a mere ranking of cases, some pair nearly always diverges in a baseline or a rate.
-        follows_one_axis = conclusion.is_sweep
         series = conclusion.series
 
         baseline = self._common_baseline(series)
         compares_methods = "method" in self.table.axes  # Such a study needs no further baseline.
-        if baseline is not None and follows_one_axis and not compares_methods:
+        if baseline is not None and conclusion.follows_one_axis and not compares_methods:
             yield replace(baseline, label=f"{series.label} under {baseline.label}")
 
         if "cost" in run_totals(self.table):
             yield self.table.series("cost")
-        elif follows_one_axis:
+        elif conclusion.follows_one_axis:
             yield from self._rates_per_gpu(series)
 
     def _common_baseline(self, series: Series) -> Series | None:
         """Return a series under current practice, if that is the same method in every case."""
         performances = self.table.performances
-        if not performances.has_baseline(series):
-            return None
-        if not performances.compare_if_few():  # It runs the baselines, unless there are too many.
-            return None
-
-        baseline = performances.baseline(series)
+        baseline = performances.baseline_if_few(series)
         names = performances.baseline_names(range(len(self.table)))
         return baseline if len(names) == 1 else None
 
@@ -174,7 +168,7 @@ class Answer:
     def cases(self) -> Sheet:
         """Return every case, with all that the headline states."""
         named_cases = _first_cases_of_levels(self.conclusion) if self.conclusion else set()
-        return views.cases(self.table, self.value, self.contrasts, named_cases)
+        return views.cases(self.table, self.value, stated=self.contrasts, named_cases=named_cases)
 
     def pivot(self, rows: str | None, columns: str | None) -> Sheet:
         """Return a pivot table. By default, people see the figure, and programs the objective."""
@@ -196,7 +190,7 @@ class Answer:
         table = self.table
         if self.conclusion is None or len(table.axes) != 1:
             return None
-        if not self._lists_failures(table.axes[0]):
+        if not table.lists_failures(table.axes[0]):
             return None
         return failure_tables.failures(table, self.conclusion.series, self.contrasts)
 
@@ -212,11 +206,11 @@ class Answer:
         if rows_and_columns := self._grid_axes(axes):
             row_axis, column_axis = rows_and_columns
             grid = pivots.grid(table, row_axis, column_axis, self.value)
-            return failure_tables.without_repeats(grid) if self._lists_failures(row_axis) else grid
+            return failure_tables.without_repeats(grid) if table.lists_failures(row_axis) else grid
 
         # A grid with the default rows and columns is still worthwhile if it averages seeds.
         if axes and "seed" in table.axes:
-            return pivots.grid(table, None, None, self.value)
+            return pivots.grid(table, row_axis=None, column_axis=None, metric=self.value)
         return None
 
     def _grid_axes(self, axes: Sequence[str]) -> tuple[str, str] | None:
@@ -224,20 +218,15 @@ class Answer:
         if len(axes) != 2:
             return None
 
-        # For the rows, prefer an axis that does not list failures, and then the longer axis.
         length = {axis: len(self.table.study.axes[axis]) for axis in axes}
-        preferred, other = sorted(
-            axes, key=lambda axis: (self._lists_failures(axis), -length[axis])
-        )
+        design_axes = [axis for axis in axes if not self.table.lists_failures(axis)]
+        preferred = max(design_axes or axes, key=lambda axis: length[axis])  # For the rows.
+        (other,) = set(axes) - {preferred}
         if length[other] <= GRID_COLUMNS:
             return preferred, other
         if length[preferred] <= GRID_COLUMNS:
             return other, preferred
         return None
-
-    def _lists_failures(self, axis: str) -> bool:
-        """Return whether an axis lists failures; only such an axis has an intact value."""
-        return axis in self.table.intact
 
 
 def _diverging(conclusion: Conclusion, candidates: Iterable[Series]) -> list[Series]:
@@ -257,4 +246,4 @@ def _first_cases_of_levels(conclusion: Conclusion) -> set[int]:
 def _is_flat(series: Series) -> bool:
     """Return whether a series has values, and all of them are nearly equal."""
     values = [value for value in series.values if value is not None]
-    return bool(values) and math.isclose(min(values), max(values), rel_tol=NEAR)
+    return bool(values) and math.isclose(min(values), max(values), rel_tol=TIE_TOLERANCE)

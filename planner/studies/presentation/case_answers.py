@@ -38,25 +38,12 @@ def with_answers(
     output so far: the rows to show, and any columns of its own, which will follow the figure. The
     `asked` metrics come first. Those that the headline above the table has `stated` are kept.
     """
-    # `performances` has each case's figures, baselines and plan in words. Baselines are computed
-    # only for the rows that are kept when a long table is cut short.
     performances = table.performances
-    performances.compare(sheet.kept())
+    performances.run_baselines(sheet.shown_rows())
 
-    # Divide the metrics into three disjoint groups of falling importance: `leading`, `totals` (the
-    # duration and cost of a whole training run) and `details`. A problem may declare several
-    # figures, of which the first is the one that cases are compared by.
-    figure, *other_figures = performances.figures
-    objectives = [table.series(objective.name) for objective in table.objectives]
-    leading = _distinct(table, [*asked, figure, *(objectives if len(objectives) > 1 else [])])
-    totals = _distinct(table, [table.series(name) for name in run_totals(table)], without=leading)
+    figure = performances.main_figure
     varying = varying_metrics(table)
-    objective_series = table.series()
-    if other_figures:  # The problem has chosen these as its most useful metrics.
-        further = [*other_figures, objective_series]
-    else:
-        further = [objective_series, *varying]
-    details = _distinct(table, further, without=[*leading, *totals])
+    leading, totals, details = _metrics_by_importance(table, asked, varying)
 
     # Both forms of the table start with the same columns.
     asked_names = {series.name for series in asked}
@@ -71,7 +58,8 @@ def with_answers(
         if column.name not in asked_names:
             common.append(column)
 
-    display = _display(table, replace(sheet, columns=common), asked, [*stated, *totals], details)
+    common_sheet = replace(sheet, columns=common)
+    display = _display(table, common_sheet, asked, essential=[*stated, *totals], details=details)
     columns = [
         *common,
         *_columns(totals),
@@ -84,6 +72,25 @@ def with_answers(
     ]
     columns += _under_metric_names(table, varying, columns)
     return replace(sheet, title=sheet.title or "all cases", columns=columns, display=display)
+
+
+def _metrics_by_importance(
+    table: CaseTable, asked: Sequence[Series], varying: Sequence[Series]
+) -> tuple[list[Series], list[Series], list[Series]]:
+    """Return the leading metrics, a training run's duration and cost, and details; none twice."""
+    main_figure, *other_figures = table.performances.figures
+    leading = [*asked, main_figure]
+    if len(table.objectives) > 1:
+        leading += [table.series(objective.name) for objective in table.objectives]
+    leading = _distinct(table, leading)
+
+    totals = _distinct(table, [table.series(name) for name in run_totals(table)], without=leading)
+
+    if other_figures:  # The problem has chosen these as its most useful metrics.
+        details = [*other_figures, table.series("objective")]
+    else:
+        details = [table.series("objective"), *varying]
+    return leading, totals, _distinct(table, details, without=[*leading, *totals])
 
 
 def _under_metric_names(
@@ -108,7 +115,7 @@ def _display(
     details: Sequence[Series],
 ) -> Sheet:
     """Return the table for people: the `common` columns, `essential` metrics, notes and details."""
-    figure = table.performances.figures[0]
+    figure = table.performances.main_figure
     essential = [series for series in essential if series.name != BASELINE]  # It is in `common`.
     essential = _distinct(table, essential, without=[*asked, figure])
     details = _distinct(table, details, without=essential)
@@ -129,23 +136,23 @@ def _display(
         hidden = {figure.name, GAIN} - asked_names
     visible = [column for column in columns if column.role == "key" or column.name not in hidden]
 
-    # `facts` are the lines below the table. `folded` moves a column there if it is the same in all
-    # feasible rows, unless it is among `fixed_names`.
-    sheet = replace(common, columns=visible, facts=qualifications(table, asked, common.kept()))
-    fixed_names = {column.name for column in (*common.columns, notes)}
-    feasible_rows = [row for row in sheet.rows if table[row].holds]
-    return sheet.folded(fixed_names, feasible_rows)
+    sheet = replace(
+        common, columns=visible, facts=qualifications(table, asked, common.shown_rows())
+    )
+    never_moved = {column.name for column in (*common.columns, notes)}
+    feasible_rows = [row for row in sheet.rows if table[row].is_feasible]
+    return sheet.with_constants_as_facts(never_moved, feasible_rows)
 
 
 def _notes(table: CaseTable) -> Column:
     """Return what sets each case apart: no plan, a caveat, an open gap or a warning."""
     some_are_optimal = "optimal" in table.statuses
-    all_are_warned = all(entry.warnings for entry in table if entry.holds)
+    all_are_warned = all(entry.warnings for entry in table if entry.is_feasible)
 
     def words(case: int) -> str:
         entry = table[case]
         row = entry.row  # The stored result, if any.
-        if row is None or not entry.holds:  # There is no feasible plan.
+        if row is None or not entry.is_feasible:
             return entry.status_words
 
         # A gap is unusual only beside optimal cases, and only for the planner's own search.
@@ -170,7 +177,7 @@ def partial_metrics(table: CaseTable) -> set[str]:
     The figure itself is never among them.
     """
     extended = {measure.extends for measure in table.measures.values() if measure.extends}
-    return extended - {table.performances.figures[0].name}
+    return extended - {table.performances.main_figure.name}
 
 
 def varying_metrics(table: CaseTable) -> list[Series]:

@@ -29,7 +29,7 @@ class Choices:
 
         choosable = [axis for axis in table.study.axes if axis not in ("seed", *self.adverse_axes)]
         self.varied_axes = [axis for axis in choosable if axis in table.axes]
-        self.effective_axes = [axis for axis in self.varied_axes if axis not in table.ignored]
+        self.effective_axes = [axis for axis in self.varied_axes if axis not in table.ignored_axes]
         """The axes that can be chosen, vary, and are not ignored by the model."""
 
         # If nothing varies, the single choice still needs an axis by which to name it.
@@ -57,7 +57,7 @@ class Choices:
     def _worst_mean(self, series: Series, members: Sequence[Entry]) -> float | None:
         """Return the value of a choice; `None` unless each case has a feasible plan and a value."""
         has_numbers = all(isinstance(series.values[entry.number], int | float) for entry in members)
-        if not has_numbers or not all(entry.holds for entry in members):
+        if not has_numbers or not all(entry.is_feasible for entry in members):
             return None
 
         means = [

@@ -71,12 +71,13 @@ def respectively(series: Series, levels: Sequence[Level | None]) -> str:
     for level in levels:
         if level is None or level[0].note:
             return ""
-        # A level adds one text if its lowest and highest value look the same, and otherwise two.
-        texts += {series.text(value) for value in _value_range(level)}
+        distinct_texts = {series.text(value) for value in _value_range(level)}
+        if len(distinct_texts) != 1:
+            return ""
+        texts += distinct_texts
 
-    # Each level needs exactly one text, and a distinct one, since `listed` would drop a repeat.
-    has_repeats = len(set(texts)) < len(texts)
-    if len(levels) == 1 or len(texts) != len(levels) or has_repeats:
+    has_repeats = len(set(texts)) < len(texts)  # `listed` would drop them.
+    if len(levels) == 1 or has_repeats:
         return ""
     return f"{listed(texts, 'and')} respectively"
 

@@ -116,11 +116,10 @@ def _exported_axis(table: CaseTable, axis: str) -> list[Column]:
 def _performance_columns(table: CaseTable) -> list[Column]:
     """Return the figure by which practitioners compare plans, its baseline, and the plan."""
     performances = table.performances
-    performances.compare_if_few()  # Baselines are costly, so this runs them only in a small study.
-    figure = performances.figures[0]  # The main figure comes first.
+    performances.run_baselines_if_few()
+    figure = performances.main_figure
 
-    # An entry `holds` if it has a feasible plan.
-    figure_names = [performances.figure_name if entry.holds else None for entry in table]
+    figure_names = [performances.figure_name if entry.is_feasible else None for entry in table]
     return [
         replace(figure.column(), name="figure"),
         Column("figure_name", figure_names),

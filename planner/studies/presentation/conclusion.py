@@ -7,8 +7,8 @@ or is a *design* axis, such as the number of spines. The text is built in three 
 
 1. The `Outline` divides the cases into *sweeps*, one for each sentence. With both kinds of axis,
    one sweep has the intact cases, and another the failed ones, of which the worst is stated.
-2. Each sweep gets a *point* for each value of the axes that the sentence follows (`along`).
-3. Neighbouring points within the share `NEAR` merge into *levels*, and each level gets a clause.
+2. Each sweep gets a *point* for each value of the axes that the sentence follows.
+3. Neighbouring points within 2 % of each other merge into *levels*, and each level gets a clause.
 """
 
 import math
@@ -21,7 +21,14 @@ from planner.studies.presentation import ranking
 from planner.studies.presentation.clauses import clauses, respectively
 from planner.studies.presentation.entries import grouped
 from planner.studies.presentation.leading_axes import leading_axes
-from planner.studies.presentation.levels import NEAR, Level, Point, abridged, extremes, levels_of
+from planner.studies.presentation.levels import (
+    TIE_TOLERANCE,
+    Level,
+    Point,
+    abridged,
+    extremes,
+    levels_of,
+)
 from planner.studies.presentation.naming import named
 from planner.studies.presentation.outline import Outline, Sweep, why_no_value
 from planner.studies.presentation.series import Series
@@ -49,12 +56,9 @@ class Conclusion:
         self._outline = outline = Outline(table)
         self.axes = outline.axes
         has_design_axes = bool(outline.design_axes)
-        self._varies_design_and_failures = bool(outline.worst_over)
-        self._ranks_failures = bool(outline.along) and not has_design_axes
-        self.is_summary = has_design_axes and len(outline.along) > 1
-        """Whether sentences give only the best and the worst combination of several axes."""
-        self.is_sweep = has_design_axes and len(outline.along) == 1
-        """Whether sentences follow one axis, instead of ranking failures or combinations."""
+        self._ranks_failures = bool(outline.failure_axes) and not has_design_axes
+        self.gives_only_extremes = has_design_axes and len(outline.point_axes) > 1
+        self.follows_one_axis = has_design_axes and len(outline.point_axes) == 1
         self.case = _example_case(table, series, outline)
 
         all_sweeps = outline.sweeps()
@@ -63,16 +67,20 @@ class Conclusion:
         self.levels = [self._levels(series, points) for points in self._points]
         """For each sentence, the levels that it states; `None` marks an ellipsis."""
 
-        sentences = []
+        self._omitted_sweep_count = len(all_sweeps) - len(self._sweeps)
+        self.text = " ".join(self._sentences())
+
+    def _sentences(self) -> Iterator[str]:
         for sweep, levels in zip(self._sweeps, self.levels, strict=True):
-            sentences.append(self._main_sentence(sweep, levels))
-        sentences += self._without_replanning()
-        if self.is_summary:  # Name the axes that matter most.
-            sentences += leading_axes(table, series, outline.along, self._points[0])
-        if omitted_count := len(all_sweeps) - len(self._sweeps):
-            sentences.append(self._on_omitted_sweeps(omitted_count))
-        sentences += self._on_unnamed_cases()
-        self.text = " ".join(sentences)
+            yield self._main_sentence(sweep, levels)
+        yield from self._without_replanning()
+        if self.gives_only_extremes:  # Name the axes that matter most.
+            yield from leading_axes(
+                self._table, self.series, axes=self._outline.point_axes, points=self._points[0]
+            )
+        if self._omitted_sweep_count:
+            yield self._on_omitted_sweeps(self._omitted_sweep_count)
+        yield from self._on_unnamed_cases()
 
     def contrast(self, other: Series) -> str:
         """Return a sentence on `other` if it changes where this series is flat, or opposes it."""
@@ -99,17 +107,17 @@ class Conclusion:
         return pairs
 
     def _labels(self, point: Point) -> tuple[str, ...]:
-        return tuple(self._table[point.case].labels[axis] for axis in self._outline.along)
+        return tuple(self._table[point.case].labels[axis] for axis in self._outline.point_axes)
 
     def _levels(
         self, series: Series, points: Sequence[Point], max_levels: int | None = None
     ) -> list[Level | None]:
         """Merge the points into levels, and return those that the sentence states."""
-        if self.is_summary:
+        if self.gives_only_extremes:
             return extremes(levels_of(points), series)
         if max_levels is None:
             is_only_sentence = len(self._sweeps) == 1
-            max_levels = MANY_LEVELS if self.is_sweep and is_only_sentence else FEW_LEVELS
+            max_levels = MANY_LEVELS if self.follows_one_axis and is_only_sentence else FEW_LEVELS
         return abridged(levels_of(points), max_levels, is_ranked=not self._outline.is_numeric)
 
     def _main_sentence(self, sweep: Sweep, levels: Sequence[Level | None]) -> str:
@@ -132,7 +140,7 @@ class Conclusion:
 
         # The intact sweep has no setting, but needs one here, after the sentence on failures.
         setting = sweep.setting
-        if self._varies_design_and_failures and not setting:
+        if self._outline.varies_design_and_failures and not setting:
             setting = " without a failure"
         return f"{self._subject(other)}{setting}: {values}."
 
@@ -148,11 +156,11 @@ class Conclusion:
         return clauses(
             self._table,
             series,
-            self._outline.along,
-            levels,
-            reference,
+            axes=self._outline.point_axes,
+            levels=levels,
+            reference=reference,
             is_titled=names_axis,
-            are_extremes=self.is_summary,
+            are_extremes=self.gives_only_extremes,
         )
 
     def _subject(self, series: Series) -> str:
@@ -185,7 +193,7 @@ class Conclusion:
         if running is None:
             return
         pairs = zip(running.values, self.series.values, strict=True)
-        if all(math.isclose(old or 0.0, new or 0.0, rel_tol=NEAR) for old, new in pairs):
+        if all(math.isclose(old or 0.0, new or 0.0, rel_tol=TIE_TOLERANCE) for old, new in pairs):
             yield "The running routes do as well."
             return
 
@@ -200,13 +208,13 @@ class Conclusion:
         values = self._without_labels(running, levels)
         if not values:
             values = self._clauses(running, levels, names_axis=True, reference=intact_value)
-        setting = " after the worst failure" if self._varies_design_and_failures else ""
+        setting = " after the worst failure" if self._outline.varies_design_and_failures else ""
         yield f"With the running routes{setting}: {values}."
 
     def _on_omitted_sweeps(self, count: int) -> str:
         """Return the sentence that refers to the table for the sweeps that are not stated."""
         # There are many sweeps only if one further axis has a sweep for each of its values.
-        (other_axis,) = set(self.axes) - set(self._outline.along)
+        (other_axis,) = set(self.axes) - set(self._outline.point_axes)
         return f"The table has {counted(count, 'more value')} of {self._table.titles[other_axis]}."
 
     def _on_unnamed_cases(self) -> Iterator[str]:
@@ -218,11 +226,13 @@ class Conclusion:
                 continue
 
             first = seeds[0]
-            has_feasible_plan = any(entry.holds for entry in seeds)
+            has_feasible_plan = any(entry.is_feasible for entry in seeds)
             if not has_feasible_plan:
                 by_reason.setdefault(why_no_value(first), []).append(first.number)
-            elif first.shortfall:  # A requirement that the plan misses, as in `overloads a link`.
-                by_reason.setdefault(f"the plan {first.shortfall}", []).append(first.number)
+            elif first.missed_requirement:
+                by_reason.setdefault(f"the plan {first.missed_requirement}", []).append(
+                    first.number
+                )
 
         for reason, cases in by_reason.items():
             yield f"{capitalised(reason)} with {named(self._table, cases, self.axes)}."
@@ -234,12 +244,11 @@ class Conclusion:
             for level in filter(None, levels):
                 cases.update(point.case for point in level)
 
-        if not self._varies_design_and_failures:
+        if not self._outline.varies_design_and_failures:
             return cases
 
         # The sentence on the worst failure gives its value, but does not say which failure it is.
-        failure_axes = self._outline.worst_over
-        return {case for case in cases if self._outline.is_intact(self._table[case], failure_axes)}
+        return {case for case in cases if self._outline.is_intact(self._table[case])}
 
 
 def _stated_sweeps(sweeps: list[Sweep], example: int | None) -> list[Sweep]:
@@ -263,12 +272,11 @@ def _example_case(table: CaseTable, series: Series, outline: Outline) -> int | N
     if all(axis in table.performances.incomparable for axis in outline.design_axes):
         return None  # The cases cannot be ranked, so none is the best.
 
-    failure_axes = outline.worst_over
-    intact = [case for case in valid if outline.is_intact(table[case], failure_axes)]
+    intact = [case for case in valid if outline.is_intact(table[case])]
     candidates = intact or valid
     lowest_cost = min((costs[case] for case in candidates), default=math.inf)
     near_best = (
-        case for case in candidates if math.isclose(costs[case], lowest_cost, rel_tol=NEAR)
+        case for case in candidates if math.isclose(costs[case], lowest_cost, rel_tol=TIE_TOLERANCE)
     )
     return next(near_best, None)
 
@@ -283,7 +291,9 @@ def _worst_failure(table: CaseTable, cases: Sequence[int], costs: Sequence[float
 
     # Sampling noise decides among nearly equal failures, so take the first of them.
     for case in cases:
-        if not table.is_intact(case) and math.isclose(costs[case], costs[worst], rel_tol=NEAR):
+        if not table.is_intact(case) and math.isclose(
+            costs[case], costs[worst], rel_tol=TIE_TOLERANCE
+        ):
             return case
     return worst
 
@@ -296,7 +306,7 @@ def _diverge(cost_pairs: Sequence[tuple[float, float]]) -> bool:
     # Check each step between neighbours, and that from the first point to the last.
     steps = [*pairwise(cost_pairs), (cost_pairs[0], cost_pairs[-1])]
     for (main, other), (next_main, next_other) in steps:
-        is_flat = math.isclose(main, next_main, rel_tol=NEAR)
+        is_flat = math.isclose(main, next_main, rel_tol=TIE_TOLERANCE)
         is_opposite = (next_main > main) != (next_other > other)
         is_notable = not math.isclose(other, next_other, rel_tol=NOTABLE)
         if is_notable and (is_flat or is_opposite):

@@ -6,7 +6,7 @@ first case. The choices are ranked by the goal, and narrowed down in steps:
 
 1. A choice is *known* if it has a value in the goal and in every limited metric.
 2. It is *valid* if none of its plans misses a requirement of the instance, as an overloaded link
-   does. Such a miss is called a shortfall.
+   does.
 3. It is *eligible* if its values also meet the limits.
 4. It is *safe* if they still do at the unfavourable end of the likely range of a prediction.
 
@@ -51,7 +51,9 @@ class Decision:
 
         self.goal = self.choices.pooled(choose.goal)
         self.limits = list(read_limits(choose, self.choices))
-        self.only_checked = [limit for limit in self.limits if limit.is_only_checked(table)]
+        self.limits_unknown_to_solver = [
+            limit for limit in self.limits if limit.is_unknown_to_solver(table)
+        ]
         """The limits that the solver did not know of, and that are only checked on its plans."""
         limited = [limit.series for limit in self.limits]
         self.compared = list({series.name: series for series in (self.goal, *limited)}.values())
@@ -64,14 +66,20 @@ class Decision:
         self.closest = min(ranked, key=self._excess, default=None)
         """The known choice that misses the limits by the least."""
 
-        self.shortfalls = self._shortfalls(ranked)
-        self.valid = [choice for choice in ranked if choice not in self.shortfalls]
+        self.missed_requirements = self._missed_requirements(ranked)
+        self.valid = [choice for choice in ranked if choice not in self.missed_requirements]
         within_limits = [choice for choice in ranked if self._excess(choice) <= 0]
-        self.passed_over = list(takewhile(lambda choice: choice in self.shortfalls, within_limits))
-        """The choices that meet the limits and beat all eligible ones, but have a shortfall."""
+        self.passed_over = list(
+            takewhile(lambda choice: choice in self.missed_requirements, within_limits)
+        )
+        """The choices that meet the limits and beat all eligible ones, but are not valid."""
 
-        eligible_by_goal = [choice for choice in within_limits if choice not in self.shortfalls]
-        self.eligible = sorted(eligible_by_goal, key=self._is_doubtful)  # Doubtful ones go last.
+        eligible_by_goal = [
+            choice for choice in within_limits if choice not in self.missed_requirements
+        ]
+        doubtful = [choice for choice in eligible_by_goal if self._is_doubtful(choice)]
+        reliable = [choice for choice in eligible_by_goal if not self._is_doubtful(choice)]
+        self.eligible = reliable + doubtful
         self.safe = [choice for choice in self.valid if self._excess(choice, with_error=True) <= 0]
         self.chosen = self.eligible[0] if self.eligible else None
 
@@ -89,7 +97,7 @@ class Decision:
         else:
             # The model ignores every axis along which there is something to choose.
             needed = self.choices.varied_axes
-        return [table.titles[name] for name in needed if name in table.ignored]
+        return [table.titles[name] for name in needed if name in table.ignored_axes]
 
     def _is_known(self, choice: int) -> bool:
         if self.ignored_titles:  # Nothing can be decided by an axis that has no effect.
@@ -105,14 +113,14 @@ class Decision:
 
         return sorted(choices, key=position)
 
-    def _shortfalls(self, choices: Sequence[int]) -> dict[int, str]:
-        """Return the choices of which some case has a shortfall, each with the words for it."""
-        shortfalls = {}
+    def _missed_requirements(self, choices: Sequence[int]) -> dict[int, str]:
+        """Return the choices of which some case misses a requirement, with the words for it."""
+        missed_requirements = {}
         for choice in choices:
             for entry in self.choices.members[choice]:
-                if entry.shortfall:
-                    shortfalls[choice] = entry.shortfall
-        return shortfalls
+                if entry.missed_requirement:
+                    missed_requirements[choice] = entry.missed_requirement
+        return missed_requirements
 
     def _excess(self, choice: int, *, with_error: bool = False) -> float:
         """Return the largest relative violation of a limit; it is not positive if all are met.
@@ -202,27 +210,29 @@ class Decision:
             rows = list(dict.fromkeys(best_first))  # Each choice keeps its first position.
 
         sheet = Sheet(self._title(verdicts), columns, rows)
-        shown_rows = sheet.kept()  # Those that remain if the table is cut short.
-        return replace(sheet, columns=[*columns, *self._baseline_and_plan(shown_rows)])
+        return replace(sheet, columns=[*columns, *self._baseline_and_plan(sheet.shown_rows())])
 
     def _verdicts(self) -> list[str]:
-        """Return a verdict for each case number. Each step overrides the earlier ones."""
-        # An entry `holds` if it has a feasible plan.
-        verdicts = {
-            entry.number: "unknown" if entry.holds else entry.status.replace("_", " ")
-            for entry in self.cases
-        }
-        for choice, members in self.choices.members.items():
-            if any(entry.status == "infeasible" for entry in members):
-                verdicts[choice] = "no plan"
+        """Return a verdict for each case number."""
+        safe = set(self.safe)
+        eligible = set(self.eligible)
+        known = set(self.known)
 
-        verdicts |= dict.fromkeys(self.known, "misses")
-        verdicts |= self.shortfalls
-        verdicts |= dict.fromkeys(self.eligible, "marginal")
-        verdicts |= dict.fromkeys(self.safe, "meets")
-        if self.chosen is not None:
-            verdicts[self.chosen] = "chosen"
-        return list(verdicts.values())
+        def verdict(choice: int) -> str:
+            if choice == self.chosen:
+                return "chosen"
+            if choice in safe:
+                return "meets"
+            if choice in eligible:
+                return "marginal"
+            if choice in known:
+                return self.missed_requirements.get(choice, "misses")
+            if any(entry.status == "infeasible" for entry in self.choices.members.get(choice, ())):
+                return "no plan"
+            entry = self.cases[choice]
+            return "unknown" if entry.is_feasible else entry.status.replace("_", " ")
+
+        return [verdict(entry.number) for entry in self.cases]
 
     def _title(self, verdicts: Sequence[str]) -> str:
         title = ranking.better(self.goal)
@@ -244,7 +254,7 @@ class Decision:
         case_by_row = self._case_by_row(shown_rows)
 
         if series := next(filter(performances.has_baseline, self.compared), None):
-            performances.compare(case_by_row[row] for row in shown_rows)  # Runs their baselines.
+            performances.run_baselines(case_by_row[row] for row in shown_rows)
             baseline_by_case = performances.columns(series).value
             if any(value is not None for value in baseline_by_case.values):
                 yield baseline_by_case.picked(case_by_row)

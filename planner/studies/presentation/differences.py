@@ -14,6 +14,7 @@ from planner.models.base.errors import refuse
 from planner.results import shown
 from planner.studies.definition.cases import resolved
 from planner.studies.presentation import ranking
+from planner.studies.presentation.entries import grouped
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import Column
 from planner.studies.presentation.table import CaseTable
@@ -36,19 +37,19 @@ def reference_cases(
 
     fixed_labels = resolved(reference, table.study.axes, Document(data=None), ())
 
-    # The last label is the seed. The reference may use a method that lacks this seed, so the
-    # first case with the other labels serves as a fallback.
-    case_by_labels: dict[tuple[str, ...], int] = {}
-    for entry in table:
-        labels = tuple(entry.labels.values())
-        case_by_labels[labels] = entry.number
-        case_by_labels.setdefault(labels[:-1], entry.number)
+    by_labels = grouped(table, list(table.study.axes))
+    axes_without_seed = [axis for axis in table.study.axes if axis != "seed"]
+    by_labels_without_seed = grouped(table, axes_without_seed)
 
-    references = []
+    references: list[int | None] = []
     for entry in table:
-        labels = tuple({**entry.labels, **fixed_labels}.values())
-        fallback = case_by_labels.get(labels[:-1])
-        references.append(case_by_labels.get(labels, fallback))
+        wanted = {**entry.labels, **fixed_labels}
+        same_seed = by_labels.get(tuple(wanted[axis] for axis in table.study.axes))
+        any_seed = by_labels_without_seed.get(tuple(wanted[axis] for axis in axes_without_seed))
+        if same_seed:
+            references.append(same_seed[-1].number)
+        else:  # The reference may use a method that lacks this seed.
+            references.append(any_seed[0].number if any_seed else None)
 
     name = ", ".join(f"{table.titles[axis]} = {label}" for axis, label in fixed_labels.items())
     return name, references

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from planner.studies.definition.labels import case_name, readable_label
 from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.leading_axes import spread
-from planner.studies.presentation.levels import NEAR
+from planner.studies.presentation.levels import TIE_TOLERANCE
 from planner.studies.presentation.naming import named
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
@@ -21,7 +21,7 @@ from planner.studies.presentation.table import CaseTable
 MOST_VALUES = 5
 """Of a longer axis, only the ends are compared, and only if it is numeric."""
 NEGLIGIBLE = 0.1
-"""A change counts as none if it is at most `NEAR` (2 %) and at most this share of the largest."""
+"""A change counts as none if it is within `TIE_TOLERANCE` and this share of the largest."""
 
 Setting = tuple[str, ...]
 """The labels of a case on the other axes."""
@@ -49,20 +49,21 @@ class Pair(NamedTuple):
 
 def effects(table: CaseTable, series: Series) -> Iterator[str]:
     """Yield a line on the metric `series` for each axis and label, if at least two axes vary."""
-    # An `ignored` axis has no effect on the model. An `incomparable` one changes a condition that
-    # two cases must share for their values to be compared.
-    axes = [axis for axis in table.axes if axis not in ("seed", *table.ignored)]
+    axes = [axis for axis in table.axes if axis not in ("seed", *table.ignored_axes)]
     incomparable = table.performances.incomparable
     if len(axes) < 2 or series.name in axes:
         return
 
-    # An entry is one case, which `holds` if it has a feasible plan.
-    usable = [entry for entry in table if entry.holds and series.values[entry.number] is not None]
+    usable = [
+        entry for entry in table if entry.is_feasible and series.values[entry.number] is not None
+    ]
     error = max((series.error(entry.number) for entry in usable), default=0.0)
     for axis in axes:
         if axis not in incomparable:
             other_axes = [other for other in axes if other != axis]
-            yield from _effects_of_axis(table, series, usable, axis, other_axes, error)
+            yield from _effects_of_axis(
+                table, series, usable, axis=axis, other_axes=other_axes, error=error
+            )
 
 
 def _effects_of_axis(
@@ -91,7 +92,7 @@ def _effects_of_axis(
         if not pairs:
             continue
         affected_pairs, condition = _interaction(table, other_axes, pairs)
-        subject = _replacement_words(table, axis, labels[0], label)
+        subject = _replacement_words(table, axis, old_label=labels[0], new_label=label)
         line = f"{subject}: {_effect(affected_pairs, series, error)}{condition}"
 
         most_settings = max(map(len, means.values()))
@@ -111,7 +112,7 @@ def _pairs(old: Mapping[Setting, Mean], new: Mapping[Setting, Mean]) -> list[Pai
 
 def _replacement_words(table: CaseTable, axis: str, old_label: str, new_label: str) -> str:
     """Return for example `16 nodes instead of 8`."""
-    lists_failures = axis in table.intact  # On such an axis, the empty list reads `intact`.
+    lists_failures = table.lists_failures(axis)  # On such an axis, the empty list reads `intact`.
     old = readable_label(old_label, is_failure=lists_failures)
     new = readable_label(new_label, is_failure=lists_failures)
 
@@ -130,9 +131,9 @@ def _interaction(
     Otherwise return all pairs and an empty clause.
     """
     largest_change = max(pair.change for pair in pairs)
-    if largest_change <= NEAR:
+    if largest_change <= TIE_TOLERANCE:
         return pairs, ""
-    threshold = min(NEAR, NEGLIGIBLE * largest_change)
+    threshold = min(TIE_TOLERANCE, NEGLIGIBLE * largest_change)
     changed_cases = [pair.case for pair in pairs if pair.change > threshold]
 
     # An axis is a condition if the changes occur at only some of its labels.

@@ -12,7 +12,7 @@ from planner.models.base.evaluation import PlanWarning
 from planner.studies.definition.cases import Variant
 from planner.studies.storage.rows import Row
 
-ABOUT_INPUT = ("default-replaced", "size-overruled")
+INPUT_WARNING_CODES = ("default-replaced", "size-overruled")
 """Codes of the warnings that a study reports once, and not for each case."""
 
 
@@ -36,10 +36,12 @@ class Entry:
         """The warnings of its result, except those about the input, which a study reports once."""
         if self.row is None or not self.row.warnings:
             return ()
-        return tuple(warning for warning in self.row.warnings if warning.code not in ABOUT_INPUT)
+        return tuple(
+            warning for warning in self.row.warnings if warning.code not in INPUT_WARNING_CODES
+        )
 
     @property
-    def shortfall(self) -> str | None:
+    def missed_requirement(self) -> str | None:
         """How its plan misses a requirement that is only a warning, as in `overloads a link`."""
         words = {**self._shortfalls, "result-outdated": "fails verification"}
         for warning in self.warnings:
@@ -57,7 +59,7 @@ class Entry:
         return self.row.outcome if self.row.has_failed else str(self.row.status)
 
     @property
-    def holds(self) -> bool:
+    def is_feasible(self) -> bool:
         """Whether it has a feasible plan."""
         return self.row is not None and self.row.status in ("optimal", "feasible")
 

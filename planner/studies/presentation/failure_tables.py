@@ -31,13 +31,14 @@ def failures(table: CaseTable, series: Series, stated: Sequence[Series]) -> Shee
 
     costs = ranking.costs(table, series)
 
-    def priority(case: int) -> tuple[bool, bool, bool, float]:
-        has_no_plan = not table[case].holds
-        misses_requirement = bool(table[case].shortfall)
-        return table.is_intact(case), has_no_plan, misses_requirement, costs[case]
+    def severity(case: int) -> tuple[bool, bool, float]:
+        has_no_plan = not table[case].is_feasible
+        return has_no_plan, bool(table[case].missed_requirement), costs[case]
 
-    rows = sorted(repeats, key=priority, reverse=True)
-    sheet = with_answers(table, Sheet("", [], rows), [series], stated).for_people()
+    intact = [case for case in repeats if table.is_intact(case)]
+    failed = [case for case in repeats if not table.is_intact(case)]
+    sheet = Sheet(title="", columns=[], rows=intact + sorted(failed, key=severity, reverse=True))
+    sheet = with_answers(table, sheet, asked=[series], stated=stated).for_people()
     case_numbers, failure_names, *answers = sheet.columns
     return replace(sheet, columns=[case_numbers, _with_repeats(failure_names, repeats), *answers])
 

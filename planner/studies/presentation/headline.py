@@ -5,8 +5,8 @@ else how a metric varies over the cases (a conclusion). The `remarks` keep the r
 wrong lesson. They name axes without an effect, cases without a plan, baselines that beat the plan,
 and differences that may not be real.
 
-`choose` has a goal and limits, such as the lowest cost within 30 days. An `Entry` is one case: it
-`holds` if it has a feasible plan, and its `row` is the stored outcome, or `None` before it has run.
+`choose` has a goal and limits, such as the lowest cost within 30 days. An `Entry` is one case,
+whose `row` is the stored outcome, or `None` before it has run.
 An *incomparable* axis changes the conditions so much that the metric cannot rank its cases.
 """
 
@@ -47,7 +47,7 @@ def lead(answer: Answer) -> str:
     sentences = []
     if "not run" in table.statuses or "unfinished" in table.statuses:
         sentences.append("The study is incomplete, so this may change.")
-    if not any(entry.holds for entry in table):
+    if not any(entry.is_feasible for entry in table):
         limits = ""
         if answer.decision and _infeasible_under_limits(table):
             limits = _solver_limits_clause(answer.decision)
@@ -88,7 +88,7 @@ def remarks(answer: Answer) -> list[str]:
         goal = answer.decision.goal.name
         sentences += [why for axis, why in table.performances.incomparable.items() if axis != goal]
         sentences += _on_decision(answer.decision)
-    elif answer.conclusion and any(entry.holds for entry in table):
+    elif answer.conclusion and any(entry.is_feasible for entry in table):
         # `contrasts` are further metrics that behave differently from the main one.
         sentences += map(answer.conclusion.contrast, answer.contrasts)
         sentences += reservations(table, answer.conclusion)
@@ -110,7 +110,7 @@ def _limitations(table: CaseTable) -> Iterator[str]:
 
     objective = table.objectives[0].name if len(table.objectives) == 1 else None
     for entry in table:
-        if entry.row and (entry.holds or entry.status == "infeasible"):
+        if entry.row and (entry.is_feasible or entry.status == "infeasible"):
             yield limitation(objective, entry.row.metrics)
 
 
@@ -140,7 +140,7 @@ def _omitted_parts(table: CaseTable, compared: Sequence[Series]) -> Iterator[str
 
 
 def _ignored(table: CaseTable) -> list[str]:
-    return [f"The model ignores `{axis}`: {reason}." for axis, reason in table.ignored.items()]
+    return [f"The model ignores `{axis}`: {reason}." for axis, reason in table.ignored_axes.items()]
 
 
 def _on_decision(decision: Decision) -> Iterator[str]:
@@ -149,9 +149,9 @@ def _on_decision(decision: Decision) -> Iterator[str]:
     yield from justification(decision)
     yield from _ignored(table)
 
-    axes = [axis for axis in table.axes if axis not in ("seed", *table.ignored)]
+    axes = [axis for axis in table.axes if axis not in ("seed", *table.ignored_axes)]
     yield from _on_indifferent_axes(decision, axes)
-    if any(entry.holds for entry in table):
+    if any(entry.is_feasible for entry in table):
         yield from _on_infeasible_cases(decision, axes)
     yield _counts(table)
 
@@ -162,23 +162,26 @@ def _on_indifferent_axes(decision: Decision, axes: Sequence[str]) -> Iterator[st
     names = [series.name for series in decision.compared if series.name in table.metrics]
     metrics = [table.series(name) for name in names]
     # `known` lists the cases that have a value in the goal and in every limited metric.
-    if not metrics or not decision.known:  # Fall back on the study's main metric.
-        metrics = table.performances.figures[:1]
+    if not metrics or not decision.known:
+        metrics = [table.performances.main_figure]
     # A cost is a value signed so that less is better; a case without a value has infinity.
     costs_by_metric = [ranking.costs(table, metric) for metric in metrics]
 
     for axis in axes:
-        # For each metric and each group of cases that differ only in the axis: the distinct costs.
-        cost_sets = []
-        for sweep in sweeps(table, axis):
-            for costs in costs_by_metric:
-                distinct_costs = {costs[entry.number] for entry in sweep}
-                if distinct_costs != {math.inf}:  # Some case has a value.
-                    cost_sets.append(distinct_costs)
-
-        if cost_sets and all(len(distinct_costs) == 1 for distinct_costs in cost_sets):
+        if _is_constant_along(table, axis, costs_by_metric):
             labels = joined([metric.label for metric in metrics])
             yield f"The values tried for `{axis}` all give the same {labels}."
+
+
+def _is_constant_along(table: CaseTable, axis: str, costs_by_metric: Sequence[list[float]]) -> bool:
+    """Return whether cases that differ only in an axis have equal costs, not all infinite."""
+    has_value = False
+    for first, *others in sweeps(table, axis):
+        for costs in costs_by_metric:
+            if any(costs[other.number] != costs[first.number] for other in others):
+                return False
+            has_value = has_value or costs[first.number] < math.inf
+    return has_value
 
 
 def _on_infeasible_cases(decision: Decision, axes: Sequence[str]) -> Iterator[str]:
@@ -192,7 +195,7 @@ def _on_infeasible_cases(decision: Decision, axes: Sequence[str]) -> Iterator[st
     infeasible = [entry.number for entry in table if entry.status == "infeasible"]
     others = [case for case in infeasible if case not in limited]
     # The table of a decision has no row for a single failure, so the text must name such cases.
-    varies_failures = bool(table.intact)
+    varies_failures = bool(table.intact_labels)
     if others and varies_failures:
         yield f"No plan with {named(table, others, axes)}."
 
@@ -222,7 +225,7 @@ def _solver_limits_clause(decision: Decision) -> str:
 
 def _counts(table: CaseTable) -> str:
     """Return how many cases are infeasible, failed or unfinished."""
-    kinds = Counter(_kind(table, entry) for entry in table if not entry.holds)
+    kinds = Counter(_kind(table, entry) for entry in table if not entry.is_feasible)
     if not kinds or not table.rows:
         return ""
     counts = [f"{count:,} {kind}" for kind, count in kinds.most_common()]

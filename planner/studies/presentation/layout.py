@@ -6,9 +6,7 @@ The headline and the table are followed by three parts:
 - `findings`: the effect of each axis on the compared metrics;
 - `question`: the system and the workload of one case, so that the answer can be read on its own.
 
-A study may vary failures, such as which link is down. A case is *intact* if nothing has failed in
-it, and `table.intact` maps each axis of failures to its label for that. An `Entry` is a case with
-its stored `row`, and `holds` if it has a feasible plan. A case is *refused* if its instance is
+A case is *intact* if nothing, such as a link, has failed in it. It is *refused* if its instance is
 invalid or its method does not apply. A `Row` of the output is a pair (label, text).
 """
 
@@ -26,7 +24,7 @@ from planner.studies.presentation.answer import Answer
 from planner.studies.presentation.effects import effects
 from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.headline import headline
-from planner.studies.presentation.levels import NEAR
+from planner.studies.presentation.levels import TIE_TOLERANCE
 from planner.studies.presentation.naming import named
 from planner.studies.presentation.proofs import proof_summary
 from planner.studies.presentation.sheet import Sheet
@@ -63,7 +61,9 @@ def question(answer: Answer) -> Question:
         return Question("", rows)
 
     # An axis of failures is not named if nothing has failed on it.
-    named_axes = [axis for axis in instance_axes if entry.labels[axis] != table.intact.get(axis)]
+    named_axes = [
+        axis for axis in instance_axes if entry.labels[axis] != table.intact_labels.get(axis)
+    ]
     if not named_axes:
         return Question("Without a failure", rows)
     return Question(f"With {table.name_of(entry.number, named_axes)}", rows)
@@ -75,11 +75,11 @@ def _described_case(answer: Answer) -> Entry:
     # first case with a plan.
     table = answer.table
     if answer.case is None:
-        return next((entry for entry in table if entry.holds), table[0])
+        return next((entry for entry in table if entry.is_feasible), table[0])
 
     # Describe the same case without its failures.
     intact = table[intact_cases(table.study).get(answer.case, answer.case)]
-    return intact if intact.holds else table[0]
+    return intact if intact.is_feasible else table[0]
 
 
 def facts(table: CaseTable, sheet: Sheet) -> list[Row]:
@@ -89,7 +89,7 @@ def facts(table: CaseTable, sheet: Sheet) -> list[Row]:
     rows += _reasons(table, "refused")
     if _has_helpful_failure(table):
         rows.append(("note", "removing a part can help here; the intact plan does not try that"))
-    if any(entry.holds for entry in table):
+    if any(entry.is_feasible for entry in table):
         rows.append(("proof", proof_summary(table)))
     return rows
 
@@ -124,14 +124,14 @@ def _has_helpful_failure(table: CaseTable) -> bool:
     That looks impossible to a reader, and so gets a note.
     """
     # The costs rank the cases by the problem's main metric: lower is better.
-    main_metric = table.performances.figures[0]
+    main_metric = table.performances.main_figure
     costs = ranking.eligible_costs(table, main_metric)
-    design_axes = [axis for axis in table.axes if axis not in table.intact]
+    design_axes = [axis for axis in table.axes if not table.lists_failures(axis)]
     for same_design in grouped(table, design_axes).values():
         lowest_cost = min(costs[entry.number] for entry in same_design)
         for entry in same_design:
             is_intact_optimum = table.is_intact(entry.number) and entry.status == "optimal"
-            is_best = math.isclose(lowest_cost, costs[entry.number], rel_tol=NEAR)
+            is_best = math.isclose(lowest_cost, costs[entry.number], rel_tol=TIE_TOLERANCE)
             if is_intact_optimum and not is_best:
                 return True
     return False
@@ -141,9 +141,9 @@ def findings(answer: Answer) -> dict[str, list[str]]:
     """Return the lines on the effect of each axis, under a heading for each compared metric."""
     # An answer is a `decision` if the study asks to choose a case, and otherwise a `conclusion`,
     # which puts the table into words. With up to two axes, a conclusion already describes their
-    # effects, unless it is a summary of only the best and the worst case.
+    # effects, unless it gives only the best and the worst case.
     table = answer.table
-    gives_only_extremes = answer.conclusion is not None and answer.conclusion.is_summary
+    gives_only_extremes = answer.conclusion is not None and answer.conclusion.gives_only_extremes
     axis_count = len(set(table.axes) - {"seed"})
     if not answer.decision and not gives_only_extremes and axis_count <= 2:
         return {}

@@ -3,7 +3,7 @@
 A study varies some parameters, its *axes*, and solves one *case* per combination of their values.
 The *spread* of some results is their range as a share of the largest magnitude: 80 and 100 have a
 spread of 0.2. The spread s of a case along an axis is that of the cases that differ from it only in
-this axis. Spreads up to `NEAR` (2 %) are negligible. The *effect* of an axis is the mean over the
+this axis. Spreads up to 2 % are negligible. The *effect* of an axis is the mean over the
 cases of -log(1 - s), which for positive results is log(highest / lowest).
 
 Two bottlenecks can hide each other. For example, neither faster NICs nor more spines may help the
@@ -17,7 +17,7 @@ from statistics import fmean
 
 from planner.solvers.headline import joined
 from planner.studies.presentation.entries import grouped
-from planner.studies.presentation.levels import NEAR, Point
+from planner.studies.presentation.levels import TIE_TOLERANCE, Point
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
@@ -41,8 +41,10 @@ def leading_axes(
 
     # An axis is incomparable if it changes a condition that cases must share to be ranked.
     comparable = [axis for axis in axes if axis not in table.performances.incomparable]
-    spreads = {axis: _spreads(table, values, axes, [axis]) for axis in comparable}
-    notable = [axis for axis in comparable if max(spreads[axis].values(), default=0.0) > NEAR]
+    spreads = {axis: _spreads(table, values, axes, varied=[axis]) for axis in comparable}
+    notable = [
+        axis for axis in comparable if max(spreads[axis].values(), default=0.0) > TIE_TOLERANCE
+    ]
     if len(comparable) < 2 or not notable:
         return
     if not all(spreads.values()):  # An axis that was never varied alone may matter most of all.
@@ -58,7 +60,7 @@ def leading_axes(
         sentence = f"The axes that matter most are {titles}"
 
     notable_spreads = {axis: spreads[axis] for axis in notable}
-    if partners := _partners(table, series, values, axes, notable_spreads):
+    if partners := _partners(table, series, values, axes=axes, spreads=notable_spreads):
         partner_titles = joined([table.titles[axis] for axis in partners])
         subject = "they" if partners == leading else partner_titles
         sentence += f"; to improve on the worst case, {subject} must change together"
@@ -78,16 +80,22 @@ def _partners(
     """
     # `sign` is 1 if lower results are better, and otherwise -1.
     worst_value = max(values.values(), key=lambda value: series.sign * value)
-    worst_cases = [case for case, value in values.items() if spread([value, worst_value]) <= NEAR]
+    worst_cases = [
+        case for case, value in values.items() if spread([value, worst_value]) <= TIE_TOLERANCE
+    ]
 
     def axes_without_effect(case: int) -> list[str]:
-        return [axis for axis, by_case in spreads.items() if by_case.get(case, math.inf) <= NEAR]
+        return [
+            axis
+            for axis, by_case in spreads.items()
+            if by_case.get(case, math.inf) <= TIE_TOLERANCE
+        ]
 
     # Start from the worst case with the most axes without effect. Try the smallest groups first.
     start = max(worst_cases, key=lambda case: len(axes_without_effect(case)))
     for size in range(2, MOST_PARTNERS + 1):
         groups = combinations(axes_without_effect(start), size)
-        gains = {group: _spreads(table, values, axes, group)[start] for group in groups}
+        gains = {group: _spreads(table, values, axes, varied=group)[start] for group in groups}
         if gains and max(gains.values()) > JOINT_GAIN:
             return list(max(gains, key=gains.__getitem__))
     return []

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from planner.studies.presentation.series import Series
 
-NEAR = 0.02
+TIE_TOLERANCE = 0.02
 """Neighbouring values that differ by at most this share are stated together."""
 
 
@@ -33,7 +33,7 @@ class Point(NamedTuple):
 
 
 Level = list[Point]
-"""Neighbouring points with the same note, and values within `NEAR`."""
+"""Neighbouring points with the same note, and values within `TIE_TOLERANCE`."""
 
 
 def levels_of(points: Sequence[Point]) -> list[Level]:
@@ -52,7 +52,7 @@ def levels_of(points: Sequence[Point]) -> list[Level]:
             value = point.value or 0.0
             low = min(low, value)
             high = max(high, value)
-            if not math.isclose(low, high, rel_tol=NEAR):
+            if not math.isclose(low, high, rel_tol=TIE_TOLERANCE):
                 levels.append([])
                 low = high = value
             levels[-1].append(point)
@@ -86,8 +86,13 @@ def abridged(levels: Sequence[Level], max_levels: int, *, is_ranked: bool) -> li
     if len(selected) == len(levels) - 1:  # An ellipsis would save little.
         return list(levels)
 
-    with_gaps = (level if index in selected else None for index, level in enumerate(levels))
-    return [level for level, _ in groupby(with_gaps)]  # This merges consecutive gaps.
+    stated: list[Level | None] = []
+    for index, level in enumerate(levels):
+        if index in selected:
+            stated.append(level)
+        elif stated[-1] is not None:
+            stated.append(None)
+    return stated
 
 
 def _telling_failures(
@@ -125,7 +130,7 @@ def _ends_and_extremes(levels: Sequence[Level], with_value: Sequence[int]) -> se
 
 def _lies_between(value: float, others: Sequence[float]) -> bool:
     """Return whether some others are clearly below a value, and some clearly above."""
-    distinct = [other for other in others if not math.isclose(other, value, rel_tol=NEAR)]
+    distinct = [other for other in others if not math.isclose(other, value, rel_tol=TIE_TOLERANCE)]
     is_above = [other > value for other in distinct]
     return any(is_above) and not all(is_above)
 

@@ -44,7 +44,7 @@ class Limit:
         """Return the violation of a case; `with_error`, that at the adverse end of its range."""
         violation = self.violation(self.series.values[case])
         if with_error:
-            violation += self.margin(case)
+            violation += self.error_margin(case)
         return round(violation, VIOLATION_DECIMALS)
 
     def violation(self, value: float) -> float:
@@ -56,7 +56,7 @@ class Limit:
         """Return whether a value misses the limit by more than a rounding error."""
         return round(self.violation(value), VIOLATION_DECIMALS) > 0
 
-    def is_only_checked(self, table: CaseTable) -> bool:
+    def is_unknown_to_solver(self, table: CaseTable) -> bool:
         """Return whether the solver ignored the limit, so that another plan may meet it."""
         name = self.series.name
         metric = table.series(name)  # With its own direction, which may be opposite to the limit's.
@@ -76,17 +76,16 @@ class Limit:
             return True
 
         # Not every instance can have that field. A feasible plan beyond the limit reveals this.
-        # Each entry of the table is a case, which `holds` if it has a feasible plan.
-        feasible_values = [metric.values[entry.number] for entry in table if entry.holds]
+        feasible_values = [metric.values[entry.number] for entry in table if entry.is_feasible]
         return any(self.is_missed_by(value) for value in feasible_values if value is not None)
 
-    def under_practice(self, table: CaseTable, case: int) -> float | None:
+    def baseline_value(self, table: CaseTable, case: int) -> float | None:
         """Return the limited quantity of a case under current practice; `None` if it is unknown."""
         if table.performances.has_baseline(self.series):
-            table.performances.compare([case])  # Runs its baselines, unless they are stored.
-        return table.performances.value_under_practice(self.series, case)
+            table.performances.run_baselines([case])
+        return table.performances.baseline_value(self.series, case)
 
-    def margin(self, case: int, *, is_adverse: bool = True) -> float:
+    def error_margin(self, case: int, *, is_adverse: bool = True) -> float:
         """Return how far the violation moves at the adverse, or the other, end of the range."""
         if self.is_relative:
             return 0.0
@@ -101,7 +100,9 @@ class Limit:
     def is_doubtful(self, case: int) -> bool:
         """Return whether a case misses the limit at the adverse end of its likely range."""
         metrics = self.series.metrics[case] if self.series.metrics else {}
-        is_one_sided = self.margin(case) > ONE_SIDED * self.margin(case, is_adverse=False)
+        is_one_sided = self.error_margin(case) > ONE_SIDED * self.error_margin(
+            case, is_adverse=False
+        )
 
         # Cases stored by release 0.2.0 or earlier lack the metric `RANGE_COVERAGE`, and their
         # ranges describe only tuned benchmarks. So that a stored study keeps its decision, such a

@@ -59,8 +59,7 @@ def named(
 
 def _named_on_axis(table: CaseTable, cases: Sequence[int], axis: str, *, is_titled: bool) -> str:
     """Return a phrase for the labels that some cases have on one axis."""
-    # `table.intact` maps each axis of failures, such as failed links, to its label for no failure.
-    lists_failures = axis in table.intact
+    lists_failures = table.lists_failures(axis)
     if lists_failures:
         cases = sorted(cases)  # Their order by value may be only sampling noise.
     case_by_label = {table[case].labels[axis]: case for case in cases}
@@ -91,7 +90,7 @@ def _named_on_axis(table: CaseTable, cases: Sequence[int], axis: str, *, is_titl
 
 def _are_all_failures(table: CaseTable, axis: str, labels: Collection[str]) -> bool:
     """Return whether the only label of an axis that is missing is that of the intact system."""
-    return set(table.study.axes[axis]) - set(labels) == {table.intact[axis]}
+    return set(table.study.axes[axis]) - set(labels) == {table.intact_labels[axis]}
 
 
 def _is_unbroken_range(table: CaseTable, axis: str, cases: Collection[int]) -> bool:

@@ -1,15 +1,13 @@
 """Divides the cases of a study into the sentences of its conclusion, and these into points.
 
-A sentence runs *along* some axes, and has a *point* for each combination of their labels. The cases
-of one sentence form a `Sweep`. The axes that do not list failures are called *design* axes.
+A study of `spines: [4, 8]` and of link failures gets two sentences, with two points each:
 
-    the study varies              sentences                       each runs along
-    only failures                 one                             the failures, from the worst
-    only design axes              one                             the design axes
-    both                          intact, and the worst failure   the design axes
+    Bus bandwidth: 167 GB/s with 4 spines; 311 GB/s (+86 %) with 8 spines.
+    After the worst failure and replanning: 138 and 230 GB/s respectively.
 
-Along several design axes, a sentence gives only the best and the worst combination. Seeds are
-averaged.
+Here `spines` is a *design* axis, and the failed link is a *failure* axis. With only one kind of
+axis there is usually one sentence, which has a point for each design or for each failure. Seeds
+are averaged.
 """
 
 from collections.abc import Sequence
@@ -36,50 +34,59 @@ class Sweep(NamedTuple):
     entries: Sequence[Entry]
 
 
+class _Badness(NamedTuple):
+    """How bad a point is. An earlier field outweighs all later ones."""
+
+    is_infeasible: bool
+    lacks_value: bool
+    misses_requirement: bool
+    cost: float
+
+
 class Outline:
-    """The role of each axis in a conclusion."""
+    """The role of each axis in a conclusion: `axes` consists of design axes and failure axes."""
 
     def __init__(self, table: CaseTable) -> None:
         self._table = table
-        # `table.ignored` has the axes that the model ignores. `table.intact` maps each axis of
-        # failures to its label at which nothing fails.
-        used = [axis for axis in table.axes if axis not in table.ignored]
-        self.axes = [axis for axis in used if axis != "seed"] or used
-        """The axes that matter. The seed is among them only if nothing else is."""
-        self.design_axes = [axis for axis in self.axes if axis not in table.intact]
+        self.axes = [axis for axis in table.axes if axis not in table.ignored_axes]
+        if "seed" in self.axes and len(self.axes) > 1:
+            self.axes.remove("seed")
 
-        failure_axes = [axis for axis in self.axes if axis in table.intact]
-        self.along = self._design_axes_to_follow() or failure_axes
-        """The axes along which each sentence runs."""
-        self.worst_over = failure_axes if self.design_axes else []
-        """The axes of failures over which a point takes its worst value."""
-        self.is_numeric = len(self.along) == 1 and table.is_numeric(self.along[0])
-        """Whether sentences run along one axis of numbers."""
+        self.design_axes = [axis for axis in self.axes if not table.lists_failures(axis)]
+        self.failure_axes = [axis for axis in self.axes if table.lists_failures(axis)]
+        self.varies_design_and_failures = bool(self.design_axes and self.failure_axes)
 
-    def _design_axes_to_follow(self) -> list[str]:
-        """Return the design axes along which sentences run; usually all of them."""
-        # An axis is incomparable if it changes a condition that cases must share to be ranked. If
-        # there are only two axes, each of its values gets a sentence along the other axis.
+        self.point_axes = self._choose_point_axes()
+        """The axes that tell the points of a sentence apart; `spines` in the example."""
+        self.is_numeric = len(self.point_axes) == 1 and table.is_numeric(self.point_axes[0])
+
+    def _choose_point_axes(self) -> list[str]:
+        if not self.design_axes:
+            return self.failure_axes
+
+        # If the cases cannot be ranked along one of two axes, each of its values gets a sentence.
         incomparable = self._table.performances.incomparable
         if len(self.axes) == 2 and any(axis in incomparable for axis in self.design_axes):
             comparable = [axis for axis in self.design_axes if axis not in incomparable]
             return comparable[:1] or self.design_axes[:1]
         return self.design_axes
 
-    def is_intact(self, entry: Entry, axes: Sequence[str]) -> bool:
-        """Return whether all these axes list failures, and a case has no failure on any."""
-        return all(entry.labels[axis] == self._table.intact.get(axis) for axis in axes)
+    def is_intact(self, entry: Entry) -> bool:
+        """Return whether nothing has failed in a case."""
+        return all(
+            entry.labels[axis] == self._table.intact_labels[axis] for axis in self.failure_axes
+        )
 
     def sweeps(self) -> list[Sweep]:
         """Return the cases of each sentence."""
         table = self._table
-        if self.worst_over:
-            intact = [entry for entry in table if self.is_intact(entry, self.worst_over)]
-            failed = [entry for entry in table if not self.is_intact(entry, self.worst_over)]
+        if self.varies_design_and_failures:
+            intact = [entry for entry in table if self.is_intact(entry)]
+            failed = [entry for entry in table if not self.is_intact(entry)]
             sweeps = [Sweep("", intact), Sweep(" after the worst failure and replanning", failed)]
             return [sweep for sweep in sweeps if sweep.entries]
 
-        other_axes = [axis for axis in self.axes if axis not in self.along]
+        other_axes = [axis for axis in self.axes if axis not in self.point_axes]
         if not other_axes:
             return [Sweep("", table.entries)]
         return [
@@ -90,25 +97,26 @@ class Outline:
     def points(self, series: Series, sweep: Sweep) -> list[Point]:
         """Return the points of a sentence, in the order in which it states them."""
 
-        def badness(point: Point) -> tuple[bool, bool, bool, float]:
-            """Worst is no plan, then no value, then a missed requirement, then a poor value."""
-            # A shortfall is a missed requirement that is only a warning, such as an overloaded
-            # link. `sign` makes less better, and the 0.0 only stands in for a missing value.
+        def badness(point: Point) -> _Badness:
             entry = self._table[point.case]
-            misses_requirement = bool(entry.shortfall) and _concerns_own_plan(series)
-            cost = rounded(series.sign * (point.value or 0.0))
-            return entry.status == "infeasible", point.value is None, misses_requirement, cost
+            return _Badness(
+                is_infeasible=entry.status == "infeasible",
+                lacks_value=point.value is None,
+                misses_requirement=bool(entry.missed_requirement) and _concerns_own_plan(series),
+                cost=0.0 if point.value is None else rounded(series.sign * point.value),
+            )
 
         # A point is the mean over the seeds, under the failure for which that mean is worst.
         points = []
-        for cases in grouped(sweep.entries, self.along).values():
-            seeds_by_failure = grouped(cases, self.worst_over).values()
+        for cases in grouped(sweep.entries, self.point_axes).values():
+            seeds_by_failure = grouped(cases, self.failure_axes).values()
             means = (self._mean_point(series, seeds) for seeds in seeds_by_failure)
             points.append(max(means, key=badness))
 
-        if not self.design_axes:  # The intact system comes first, and then the worst failure.
-            points.sort(key=badness, reverse=True)
-            return sorted(points, key=lambda point: not point.is_intact)
+        if not self.design_axes:
+            intact = [point for point in points if point.is_intact]
+            failed = [point for point in points if not point.is_intact]
+            return intact + sorted(failed, key=badness, reverse=True)
         if not self.is_numeric:  # Names have no order of their own, so the best comes first.
             return sorted(points, key=badness)
         return self._in_numeric_order(points)
@@ -118,7 +126,7 @@ class Outline:
 
         A long sentence merges or omits neighbouring points, so these must be in order.
         """
-        positions = self._table.axis_series(self.along[0]).values  # By case number.
+        positions = self._table.axis_series(self.point_axes[0]).values  # By case number.
         is_falling = all(positions[a.case] > positions[b.case] for a, b in pairwise(points))
         if len(points) <= MAX_UNSORTED_POINTS or is_falling:
             return points
@@ -127,22 +135,23 @@ class Outline:
     def _mean_point(self, series: Series, seeds: Sequence[Entry]) -> Point:
         """Return the mean over those seeds of a case that have a feasible plan and a value."""
         first = seeds[0]
-        is_intact = bool(self.along) and self.is_intact(first, self.along)
-        feasible = [entry.number for entry in seeds if entry.holds]
+        ranks_failures = bool(self.failure_axes) and not self.design_axes
+        is_intact = ranks_failures and self.is_intact(first)
+        feasible = [entry.number for entry in seeds if entry.is_feasible]
         usable = [case for case in feasible if series.values[case] is not None]
         if not usable:
-            return Point(first.number, None, why_no_value(first), is_intact)
+            return Point(first.number, value=None, note=why_no_value(first), is_intact=is_intact)
 
         notes = []
         if _concerns_own_plan(series):
-            # A caveat, such as `3 of 7 demands rejected`, qualifies the value. One stands for all
-            # seeds, and `max` picks a text that is not empty if there is any.
-            notes.append(max(map(self._table.caveat, usable)))
+            notes.append(self._table.caveat_of_seeds(usable))
         if len(usable) < len(seeds):
             notes.append(f"only {len(usable):,} of {len(seeds):,} runs")
 
         mean = fmean(series.values[case] for case in usable)
-        return Point(usable[0], mean, ", ".join(filter(None, notes)), is_intact)
+        return Point(
+            usable[0], value=mean, note=", ".join(filter(None, notes)), is_intact=is_intact
+        )
 
 
 def _concerns_own_plan(series: Series) -> bool:
@@ -155,7 +164,7 @@ def _concerns_own_plan(series: Series) -> bool:
 
 def why_no_value(entry: Entry) -> str:
     """Return the words that stand in a sentence in place of a case's value."""
-    if entry.holds:  # It has a feasible plan.
+    if entry.is_feasible:
         return "no value"
     if entry.status == "violates_limits":
         return "no valid plan"

@@ -3,15 +3,15 @@
 The *figure* is the metric by which practitioners compare plans, such as bus bandwidth. It may
 differ from the objective. *Current practice* is the best baseline of a case, such as tuned ECMP,
 and the *gain* is the factor by which the plan beats it. A `Performance` holds all of these for one
-case with a feasible plan (`Entry.holds`). An entry's `row` is its stored outcome, if it has run.
+case with a feasible plan. An entry's `row` is its stored outcome, if it has run.
 
-Baselines take time to run, so they are requested only for the cases that are shown (`compare`).
+Baselines take time to run, so they are requested only for the cases that are shown.
 Until then, a case may have no values under current practice.
 """
 
 import functools
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple, Protocol
 
@@ -49,7 +49,7 @@ class PracticeColumns(NamedTuple):
 class Performances:
     """The `Performance` of each case, by its number; `None` without a feasible plan.
 
-    `choice_axes` are the axes that vary, except those that list failures.
+    `design_axes` are the axes that vary, except those that list failures.
     """
 
     def __init__(
@@ -57,14 +57,14 @@ class Performances:
         problem: str,
         entries: Sequence[Entry],
         objective: Series,
-        choice_axes: Sequence[str],
+        design_axes: Sequence[str],
         source: PerformanceSource,
     ) -> None:
         self._problem = problem
         self._entries = entries
         self._objective = objective
         self._objective_names = {entry.row.objective_name for entry in entries if entry.row}
-        self._choice_axes = choice_axes
+        self._design_axes = design_axes
         self._source = source
         self._failed_comparisons: set[int] = set()
 
@@ -72,13 +72,13 @@ class Performances:
         # Their figures are requested from the source.
         self._by_case = [entry.row.performance if entry.row else None for entry in entries]
         for entry in entries:
-            if entry.holds and self[entry.number] is None:
+            if entry.is_feasible and self[entry.number] is None:
                 self._by_case[entry.number] = source.figures(entry.number)
 
     def __getitem__(self, case: int) -> Performance | None:
         return self._by_case[case]
 
-    def compare(self, cases: Iterable[int]) -> None:
+    def run_baselines(self, cases: Iterable[int]) -> None:
         """Request the baselines of those cases that have no stored comparison."""
         pending = []
         for case in sorted(set(cases) - self._failed_comparisons):
@@ -95,14 +95,20 @@ class Performances:
             else:
                 self._by_case[case] = compared
 
-    def compare_if_few(self) -> bool:
-        """Compare all cases if one table shows them all, and return whether it does."""
+    def run_baselines_if_few(self) -> bool:
+        """Run all baselines if one table shows all cases, and return whether it does."""
         is_few = len(self._entries) <= ROWS
         if is_few:
-            self.compare(range(len(self._entries)))
+            self.run_baselines(range(len(self._entries)))
         return is_few
 
-    def practice(self, case: int) -> Practice | None:
+    def baseline_if_few(self, series: Series) -> Series | None:
+        """Return a series under current practice; `None` if it has no baseline, or many cases."""
+        if self.has_baseline(series) and self.run_baselines_if_few():
+            return self.baseline(series)
+        return None
+
+    def best_baseline(self, case: int) -> Practice | None:
         """Return the best baseline of a case, if it was compared."""
         performance = self[case]
         return performance.baseline if performance else None
@@ -110,7 +116,9 @@ class Performances:
     @functools.cached_property
     def declared(self) -> list[Figure]:
         """The figures that all feasible cases have. Cases are compared by the first."""
-        by_case = [_figures_by_name(self[entry.number]) for entry in self._entries if entry.holds]
+        by_case = [
+            _figures_by_name(self[entry.number]) for entry in self._entries if entry.is_feasible
+        ]
         if not by_case:
             return []
         candidates = by_case[0].values()
@@ -120,6 +128,11 @@ class Performances:
     def figures(self) -> list[Series]:
         """A series for each `declared` figure; the objective alone if there are none."""
         return list(map(self._series, self.declared)) or [self._objective]
+
+    @property
+    def main_figure(self) -> Series:
+        """The figure by which cases are compared."""
+        return self.figures[0]
 
     def _series(self, figure: Figure) -> Series:
         """Return a figure over all cases; one that is a share is shown as a percentage."""
@@ -134,7 +147,7 @@ class Performances:
         is_main = figure is self.declared[0]
         name = FIGURE if is_main else figure.name
         unit = shown.objective_unit(self._problem, figure)
-        series = Series(name, figure.label, unit, figure.sense, values)
+        series = Series(name, figure.label, unit=unit, sense=figure.sense, values=values)
 
         # `predicted` attaches the expected error of each case's time, if that is a prediction. The
         # error applies to the main figure and to rates, but not to memory.
@@ -151,11 +164,11 @@ class Performances:
     def series(self, name: str) -> Series:
         """Return `figure`, `baseline` or `gain`. The last two run the baselines of every case."""
         if name == FIGURE:
-            return self.figures[0]
-        self.compare(range(len(self._entries)))
-        return self.baseline(self.figures[0]) if name == BASELINE else self._gain()
+            return self.main_figure
+        self.run_baselines(range(len(self._entries)))
+        return self.baseline(self.main_figure) if name == BASELINE else self._gain()
 
-    def value_under_practice(self, series: Series, case: int) -> float | None:
+    def baseline_value(self, series: Series, case: int) -> float | None:
         """Return a baseline's value in the objective or the figure; `None` for other metrics."""
         performance = self[case]
         row = self._entries[case].row
@@ -180,25 +193,25 @@ class Performances:
 
     def baseline(self, series: Series) -> Series:
         """Return the values of current practice in a series, as far as cases were compared."""
-        values = [self.value_under_practice(series, entry.number) for entry in self._entries]
+        values = [self.baseline_value(series, entry.number) for entry in self._entries]
         names = self.baseline_names(range(len(values)))
         label = names[0] if len(names) == 1 else "current practice"
         return replace(series, name=BASELINE, label=label, values=values)
 
     def baseline_names(self, cases: Iterable[int]) -> list[str]:
         """Return the distinct names of the baselines of some cases."""
-        practices = map(self.practice, cases)
+        practices = map(self.best_baseline, cases)
         return list(dict.fromkeys(practice.name for practice in practices if practice))
 
     def _gain(self) -> Series:
         gains = [performance.gain if performance else None for performance in self._by_case]
-        return Series(GAIN, GAIN, "1", "max", gains)
+        return Series(GAIN, label=GAIN, unit="1", sense="max", values=gains)
 
     def columns(self, series: Series) -> PracticeColumns:
         """Return the columns that compare a series with current practice."""
         baseline = self.baseline(series)
         gains = self._gain().values
-        practices = map(self.practice, range(len(gains)))
+        practices = map(self.best_baseline, range(len(gains)))
         names = [practice.name if practice else None for practice in practices]
 
         # The baseline is shown in the unit of the plan's values.
@@ -212,7 +225,7 @@ class Performances:
 
     def gain_words(self, case: int) -> str:
         """Return the gain of a case over current practice, as in `1.35x` or `tie`."""
-        practice = self.practice(case)
+        practice = self.best_baseline(case)
         if practice and practice.is_tie:
             return "tie"
         if practice is None or practice.gain is None:
@@ -261,16 +274,21 @@ class Performances:
             return {}
 
         reasons = {}
-        for axis in self._choice_axes:
+        for axis in self._design_axes:
             # A sweep is a group of cases that differ only in this axis.
             for sweep in sweeps(self._entries, axis):
-                first_values: dict[str, float] = {}
-                for performance in filter(None, (self[entry.number] for entry in sweep)):
-                    for condition in performance.conditions:
-                        first_value = first_values.setdefault(condition.name, condition.value)
-                        if condition.value != first_value:
-                            reasons[axis] = condition.reason
+                for reason in self._changed_conditions(sweep):
+                    reasons[axis] = reason
         return reasons
+
+    def _changed_conditions(self, entries: Sequence[Entry]) -> Iterator[str]:
+        """Yield the reason of each condition on which some cases differ."""
+        first_values: dict[str, float] = {}
+        for performance in filter(None, (self[entry.number] for entry in entries)):
+            for condition in performance.conditions:
+                first_value = first_values.setdefault(condition.name, condition.value)
+                if condition.value != first_value:
+                    yield condition.reason
 
 
 def _figures_by_name(performance: Performance | None) -> dict[str, Figure]:

@@ -65,11 +65,12 @@ def _plotted_metrics(answer: Answer) -> list[PlottedMetric]:
     """Return the metric that the study asks for if it has values, or else each objective."""
     table = answer.table
     show = table.study.fields.show
-    name = show.value
-    if not name and show.pareto:
+    name = None
+    if show.value:
+        name = show.value
+    elif show.pareto:
         _, name = show.pareto
-    is_unspecified = not show.value and not show.pareto
-    if is_unspecified and len(table.objectives) == 1 and not answer.decision:
+    elif len(table.objectives) == 1 and not answer.decision:
         name = FIGURE
     if name and (metric := PlottedMetric.of(table, name)).has_values:
         return [metric]
@@ -82,11 +83,11 @@ def _plots_of(metric: PlottedMetric) -> list[Picture | None]:
     table = metric.table
     show = table.study.fields.show
 
-    def position(axis: str) -> tuple[bool, bool, int]:
-        """Put `show.rows` first, `show.columns` last, and the others from the longest."""
-        return axis != show.rows, axis == show.columns, -len(table.study.axes[axis])
-
-    axes = sorted((axis for axis in table.axes if axis != "seed"), key=position)
+    row_axes = [axis for axis in table.axes if axis == show.rows]
+    column_axes = [axis for axis in table.axes if axis == show.columns]
+    other_axes = [axis for axis in table.axes if axis not in (show.rows, show.columns)]
+    other_axes.sort(key=lambda axis: len(table.study.axes[axis]), reverse=True)
+    axes = [axis for axis in (*row_axes, *other_axes, *column_axes) if axis != "seed"]
     numeric_axes = [axis for axis in axes if None not in table.axis_series(axis).values]
 
     plots = []

@@ -6,14 +6,15 @@ For example:
     leaves          4            8
     16      167 (138)    311 (230)
 
-A cell holds one case, or the mean over the cases that differ only in their seed. Only cases with a
-feasible plan (`Entry.holds`) count; a cell without one shows the status instead. A *series* is one
-metric over all cases. The *baseline* is that metric under current practice, such as tuned ECMP.
+A cell holds one case, or the mean over the cases that differ only in their seed. A cell without a
+feasible plan shows the status instead. A *series* is one metric over all cases, and the *baseline*
+is that metric under current practice.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -29,6 +30,11 @@ from planner.studies.presentation.sheet import WARNED, Column, Sheet
 from planner.studies.presentation.table import CaseTable
 
 
+class _Cell(NamedTuple):
+    value: Any
+    text: str
+
+
 def grid(
     table: CaseTable, row_axis: str | None, column_axis: str | None, metric: str | None
 ) -> Sheet:
@@ -36,35 +42,40 @@ def grid(
 
     The default `metric` is the one by which practitioners compare plans, such as bus bandwidth.
     """
-    performances = table.performances
-    series = table.series(metric) if metric else performances.figures[0]
-    # Baselines take time. `compare_if_few` runs them only for few cases, and says whether it did.
-    is_compared = performances.has_baseline(series) and performances.compare_if_few()
-    baseline = performances.baseline(series) if is_compared else None
-    sheet = pivot_sheet(table, row_axis, column_axis, series, baseline)
+    series = table.series(metric) if metric else table.performances.main_figure
+    baseline = table.performances.baseline_if_few(series)
+    sheet = pivot_sheet(
+        table, series, row_axis=row_axis, column_axis=column_axis, baseline=baseline
+    )
 
-    # If an axis lists failures, `series` has the values after replanning. Further columns give the
-    # *running* values, which the intact system's plan achieves after each failure.
-    columns = list(sheet.columns)
-    if running := table.running(series):
-        # Skip the columns that name the rows (role `key`) and that of the intact system, which
-        # would be repeated. `table.intact` has the intact label of each axis of failures.
-        intact_label = table.intact.get(column_axis or "")
-        for column in pivot_sheet(table, row_axis, column_axis, running).columns:
-            if column.role != "key" and column.name != intact_label:
-                name = f"{column.name}, running"
-                columns.append(replace(column, name=name, label=f"{column.title}, running routes"))
+    without_replanning = _columns_without_replanning(table, series, row_axis, column_axis)
+    cases_with_baseline = () if baseline is None else range(len(table))
+    footnotes = qualifications(table, [series], cases_with_baseline)
+    return replace(sheet, columns=[*sheet.columns, *without_replanning], facts=footnotes)
 
-    # The `facts` are notes that accompany the table and qualify its values.
-    compared_cases = range(len(table)) if is_compared else ()
-    return replace(sheet, columns=columns, facts=qualifications(table, [series], compared_cases))
+
+def _columns_without_replanning(
+    table: CaseTable, series: Series, row_axis: str | None, column_axis: str | None
+) -> Iterator[Column]:
+    """Yield the values after failures if the intact system's plan keeps running, where known."""
+    running = table.running(series)
+    if running is None:
+        return
+
+    intact_label = table.intact_labels.get(column_axis) if column_axis else None
+    for column in pivot_sheet(table, running, row_axis=row_axis, column_axis=column_axis).columns:
+        is_already_shown = column.role == "key" or column.name == intact_label
+        if not is_already_shown:
+            heading = f"{column.title}, running routes"
+            yield replace(column, name=f"{column.name}, running", label=heading)
 
 
 def pivot_sheet(
     table: CaseTable,
+    series: Series,
+    *,
     row_axis: str | None,
     column_axis: str | None,
-    series: Series,
     baseline: Series | None = None,
 ) -> Sheet:
     """Return a series by two axes. Further axes become rows, and seeds are averaged.
@@ -80,27 +91,22 @@ def pivot_sheet(
     first_cases = [entries[0].number for entries in cases_by_row]
     columns = [axis_column(table, axis).picked(first_cases) for axis in side_axes]
 
-    # Cells whose optimality is not proved get a star, but only if that of some others is.
-    marks_unproved = len({is_proved(entry) for entry in table if entry.holds}) > 1
-
-    def value_column(name: str, label: str, cells: Sequence[Sequence[Entry]]) -> Column:
-        """Return a column of values; `cells` has the cases of each row."""
-        contents = [
-            _cell(table, seeds, series, baseline, marks_unproved=marks_unproved) for seeds in cells
-        ]
-        values, texts = zip(*contents, strict=True)
-        return Column(name, values, series.unit, texts.__getitem__, label)
+    proved = [is_proved(entry) for entry in table if entry.is_feasible]
+    marks_unproved = any(proved) and not all(proved)
+    cell_of = partial(_cell, table, series=series, baseline=baseline, marks_unproved=marks_unproved)
 
     if column_axis:
         # The unit stands in the title: under the values of an axis, it would seem to be theirs.
         title = f"{series.column().heading} by {table.titles[column_axis]}"
         rows = [grouped(entries, [column_axis]) for entries in cases_by_row]
-        for label in table.study.axes[column_axis]:
-            heading = readable_label(label, is_failure=column_axis in table.intact)
-            columns.append(value_column(label, heading, [row.get((label,), []) for row in rows]))
+        for axis_value in table.study.axes[column_axis]:
+            cells = [cell_of(row.get((axis_value,), [])) for row in rows]
+            heading = readable_label(axis_value, is_failure=table.lists_failures(column_axis))
+            columns.append(_column(cells, series, export_name=axis_value, heading=heading))
     else:
         title = series.label
-        column = value_column(series.name, series.label, cases_by_row)
+        cells = [cell_of(entries) for entries in cases_by_row]
+        column = _column(cells, series, export_name=series.name, heading=series.label)
         columns.append(replace(column, shown_unit=series.shown_unit))
 
     if baseline is not None and any(value is not None for value in baseline.values):
@@ -109,7 +115,14 @@ def pivot_sheet(
         title += "; mean over seeds (5th to 95th percentile, seeds with a plan)"
     if marks_unproved:
         title += "; * optimality not independently verified"
-    return Sheet(title + method_changes(table), columns, range(len(cases_by_row)))
+    return Sheet(title + method_changes(table), columns, rows=range(len(cases_by_row)))
+
+
+def _column(cells: Sequence[_Cell], series: Series, *, export_name: str, heading: str) -> Column:
+    values = [cell.value for cell in cells]
+    return Column(
+        export_name, values, series.unit, words=lambda row: cells[row].text, label=heading
+    )
 
 
 def _cell(
@@ -119,13 +132,15 @@ def _cell(
     baseline: Series | None,
     *,
     marks_unproved: bool,
-) -> tuple[Any, str]:
-    """Return the value and the text of a cell, whose cases differ only in their seed."""
+) -> _Cell:
+    """Return `311 (230)` for one case, or `305 (290 to 318; 4 of 5)` for several seeds."""
     if not seeds:
-        return None, "skipped"
-    usable = [entry for entry in seeds if entry.holds and series.values[entry.number] is not None]
+        return _Cell(None, "skipped")
+    usable = [
+        entry for entry in seeds if entry.is_feasible and series.values[entry.number] is not None
+    ]
     if not usable:
-        return None, shown.NOTHING if seeds[0].holds else seeds[0].status_words
+        return _Cell(None, shown.NOTHING if seeds[0].is_feasible else seeds[0].status_words)
 
     values = [series.values[entry.number] for entry in usable]
     if len(seeds) == 1 or isinstance(values[0], str):  # Names cannot be averaged, so list them.
@@ -142,10 +157,8 @@ def _cell(
 
     if marks_unproved and not all(map(is_proved, usable)):
         text += "*"
-    # A caveat is what a value hides, as in `3 of 7 demands rejected`, or empty. `max` picks one to
-    # stand for all seeds, and is empty only if all are.
-    if caveat := max(table.caveat(entry.number) for entry in usable):
+    if caveat := table.caveat_of_seeds([entry.number for entry in usable]):
         text += f", {caveat}"
     if any(entry.warnings for entry in usable):
         text += f" {WARNED}"
-    return value, text
+    return _Cell(value, text)

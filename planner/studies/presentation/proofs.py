@@ -2,7 +2,7 @@
 
 A bound or a proof of infeasibility is either verified without a solver, or only reported by one. A
 bound with a *scope* is valid only for one class of plans. Cases with a feasible plan
-(`Entry.holds`) are `optimal`, or else `feasible` with a gap to their bound, if they have one.
+are `optimal`, or else `feasible` with a gap to their bound, if they have one.
 """
 
 from collections import Counter
@@ -35,7 +35,7 @@ def is_proved(entry: Entry) -> bool:
 
 def method_changes(table: CaseTable) -> str:
     """Return a clause for a title if a jump between cases may come from a change of method."""
-    automatic = [entry for entry in table if entry.holds and entry.labels["method"] == "auto"]
+    automatic = [entry for entry in table if entry.is_feasible and entry.labels["method"] == "auto"]
     methods = dict.fromkeys(entry.row.method for entry in automatic if entry.row)
 
     # An optimal value does not depend on the method that found it.
@@ -46,7 +46,7 @@ def method_changes(table: CaseTable) -> str:
 
 def proof_summary(table: CaseTable) -> str:
     """Return the line below a table, for example `all 3 plans are optimal and verified`."""
-    feasible_rows = [entry.row for entry in table if entry.row and entry.holds]
+    feasible_rows = [entry.row for entry in table if entry.row and entry.is_feasible]
     total = len(feasible_rows)
     proved_count = sum(map(is_proved, table))
     open_gaps = [row.gap for row in feasible_rows if row.status != "optimal"]

@@ -53,7 +53,7 @@ def _running_words(table: CaseTable) -> str:
     """Return how the intact system's plan is assumed to react to failures."""
     if not table.failovers:
         # Say so only if there are failures, and the problem could have evaluated them.
-        if table.intact and table.study.problem.solver.failover:
+        if table.intact_labels and table.study.problem.solver.failover:
             return "not evaluated; all values assume that traffic is routed anew after a failure"
         return ""
 
@@ -62,7 +62,7 @@ def _running_words(table: CaseTable) -> str:
         by_assumption.setdefault(failover.assumption, []).append(case)
 
     # Different assumptions are distinguished by the axes that do not list failures.
-    design_axes = [axis for axis in table.axes if axis not in table.intact]
+    design_axes = [axis for axis in table.axes if not table.lists_failures(axis)]
     if len(by_assumption) == 1 or not design_axes:
         return "; or ".join(by_assumption)
     return "; ".join(

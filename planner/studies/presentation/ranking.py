@@ -1,7 +1,7 @@
 """Which metrics can rank the cases of a study, and the costs by which they do.
 
 The *cost* of a case is its value, signed so that less is better. A case without a feasible plan
-(`Entry.holds`) has an infinite cost.
+has an infinite cost.
 """
 
 import math
@@ -30,7 +30,7 @@ def comparable(table: CaseTable, name: str | None, *, is_numeric: bool = True) -
 def costs(table: CaseTable, series: Series) -> list[float]:
     """Return the cost of each case; infinity without a feasible plan or a value."""
     return [
-        rounded(series.sign * value) if entry.holds and value is not None else math.inf
+        rounded(series.sign * value) if entry.is_feasible and value is not None else math.inf
         for entry, value in zip(table, series.values, strict=True)
     ]
 
@@ -38,11 +38,11 @@ def costs(table: CaseTable, series: Series) -> list[float]:
 def eligible_costs(table: CaseTable, series: Series) -> list[float]:
     """Return `costs`, with infinity for the cases that must not win.
 
-    These are the cases whose plan misses a requirement of the instance (`Entry.shortfall`), and
-    all cases if the series is an axis that the model ignores.
+    These are the cases whose plan misses a requirement of the instance, and all cases if the
+    series is an axis that the model ignores.
     """
     return [
-        math.inf if entry.shortfall or series.name in table.ignored else cost
+        math.inf if entry.missed_requirement or series.name in table.ignored_axes else cost
         for entry, cost in zip(table, costs(table, series), strict=True)
     ]
 

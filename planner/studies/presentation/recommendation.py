@@ -1,14 +1,14 @@
 """A decision in words: what to use, why, and which alternatives deserve a look.
 
-A decision picks the *choice* with the best goal among those that meet the limits. A choice is given
-by a case number. Predicted values have a likely range, and a choice is *safe* if it meets the
-limits over all of that range. A choice is *passed over* if it would win, but its plan misses a
-requirement of the instance, as an overloaded link does.
+For example:
 
-`decision.requirement` is the limits as a phrase, such as `finish within 30 days`. The *adverse
-axes*, such as failures, cannot be chosen: a choice has a case for each of their values, and is
-judged by the worst. A *series* has a metric's value for each choice, and `decision.compared` has
-the series of the goal and of the limited metrics.
+    Use 8 spines: total time 6.38 ms at worst. It has the fewest spines of the cases tried that
+    keep the total time within 7 ms for every failure.
+
+Here `8 spines` is a *choice*, which is given by a case number, and the number of spines is the
+*goal*. The text from `keep` on is the *requirement*, and `failure` is an *adverse* axis. A choice
+is *safe* if it meets the limits over the whole likely range of a prediction. It is *passed over*
+if it would win, but its plan has a defect such as an overloaded link.
 """
 
 from collections.abc import Iterator, Sequence
@@ -71,8 +71,7 @@ def _why_no_values(decision: Decision) -> str:
 
 
 def _none_meets(decision: Decision, noun: str) -> str:
-    # `only_checked` has the limits that the solver did not know of; another plan may meet them.
-    if decision.only_checked:
+    if decision.limits_unknown_to_solver:  # Another plan may meet them.
         return f"None of the plans found would {decision.requirement}."
     return f"No {noun} tried can {decision.requirement}."
 
@@ -107,10 +106,8 @@ def justification(decision: Decision) -> Iterator[str]:
     yield from _on_checked_limits(decision)
     yield from _on_passed_over(decision)
 
-    # Count the choices whose cases all have a feasible plan (`holds`), but that are not `known`,
-    # which means that they lack a compared value.
     cases_by_choice = decision.choices.members.values()
-    feasible_count = sum(all(entry.holds for entry in members) for members in cases_by_choice)
+    feasible_count = sum(all(entry.is_feasible for entry in members) for members in cases_by_choice)
     uncompared_count = feasible_count - len(decision.known)
     if decision.known and uncompared_count:
         yield f"Not compared, for lack of a usable value: {counted(uncompared_count, 'case')}."
@@ -181,9 +178,8 @@ def _near_miss(decision: Decision, chosen: int) -> int | None:
     for choice in decision.valid:  # Those that miss no requirement of the instance, best first.
         # `sign` is 1 for a goal that is minimised, and otherwise -1.
         gain = goal.sign * (goal.values[chosen] - goal.values[choice])
-        # `excess` is the relative violation of a limit; within the range it may fall by `margin`.
         may_meet_limits = all(
-            limit.excess(choice) <= limit.margin(choice, is_adverse=False)
+            limit.excess(choice) <= limit.error_margin(choice, is_adverse=False)
             for limit in decision.limits
         )
         if may_meet_limits and gain > NOTABLE_GAIN * abs(goal.values[chosen]):
@@ -210,9 +206,11 @@ def _rivals_with_more_margin(
 def _on_checked_limits(decision: Decision) -> Iterator[str]:
     """Yield notes on the limits that were not passed to the solver, but only checked afterwards."""
     table = decision.cases
-    if decision.only_checked and decision.known:
+    if decision.limits_unknown_to_solver and decision.known:
         objectives = joined([table.series(objective.name).label for objective in table.objectives])
-        labels = list(dict.fromkeys(limit.series.label for limit in decision.only_checked))
+        labels = list(
+            dict.fromkeys(limit.series.label for limit in decision.limits_unknown_to_solver)
+        )
         subject = f"limit on the {labels[0]} was"
         if len(labels) > 1:
             subject = f"limits on the {joined(labels)} were"
@@ -228,7 +226,8 @@ def _on_checked_limits(decision: Decision) -> Iterator[str]:
 def _on_passed_over(decision: Decision) -> Iterator[str]:
     """Yield a sentence for each kind of missed requirement."""
     reasons = {
-        decision.name(choice): decision.shortfalls[choice] for choice in decision.passed_over
+        decision.name(choice): decision.missed_requirements[choice]
+        for choice in decision.passed_over
     }
     names_by_reason: dict[str, list[str]] = {}
     for name, reason in reasons.items():

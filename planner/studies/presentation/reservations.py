@@ -3,8 +3,6 @@
 A conclusion states how one metric, `conclusion.series`, varies along the axes of a study. There are
 three reservations: a baseline may beat the plan, an axis may change nothing at all, and a stated
 difference may be smaller than the error of the model or the optimality gap.
-
-`Entry.holds` says that a case has a feasible plan. Values within the share `NEAR` count as tied.
 """
 
 import math
@@ -15,7 +13,7 @@ from planner.api.request import AUTO
 from planner.studies.presentation import ranking
 from planner.studies.presentation.conclusion import NOTABLE, Conclusion
 from planner.studies.presentation.entries import Entry, sweeps
-from planner.studies.presentation.levels import NEAR
+from planner.studies.presentation.levels import TIE_TOLERANCE
 from planner.studies.presentation.naming import named
 from planner.studies.presentation.table import CaseTable
 
@@ -39,16 +37,16 @@ def _beaten(table: CaseTable, conclusion: Conclusion) -> str:
 
     # Baselines take time, so a large study runs only those of the conclusion's example.
     cases = list(range(len(table)))
-    if not performances.compare_if_few():
+    if not performances.run_baselines_if_few():
         cases = [] if conclusion.case is None else [conclusion.case]
-        performances.compare(cases)
+        performances.run_baselines(cases)
 
     winner_by_case = {}
     for case in cases:
-        baseline = performances.practice(case)
+        baseline = performances.best_baseline(case)
         if baseline is None or baseline.is_tie or baseline.gain is None:
             continue
-        if baseline.gain < 1 - NEAR:  # The plan's gain over the baseline is a ratio.
+        if baseline.gain < 1 - TIE_TOLERANCE:  # The plan's gain over the baseline is a ratio.
             winner_by_case[case] = baseline.name
     if not winner_by_case:
         return ""
@@ -66,15 +64,21 @@ def _without_effect(table: CaseTable, conclusion: Conclusion) -> Iterator[str]:
     def outcome(entry: Entry) -> object:
         metrics = entry.row.metrics if entry.row else {}
         rounded_metrics = {name: ranking.rounded(value) for name, value in metrics.items()}
-        return entry.holds, ranking.rounded(conclusion.series.values[entry.number]), rounded_metrics
+        return (
+            entry.is_feasible,
+            ranking.rounded(conclusion.series.values[entry.number]),
+            rounded_metrics,
+        )
 
     def is_constant(sweep: Sequence[Entry]) -> bool:
         return all(outcome(entry) == outcome(following) for entry, following in pairwise(sweep))
 
     for axis in conclusion.axes:
-        if axis in ("method", "seed", "instance", *table.intact):
+        if axis in ("method", "seed", "instance", *table.intact_labels):
             continue  # Along these, equal results are a real finding.
-        with_plans = [sweep for sweep in sweeps(table, axis) if any(entry.holds for entry in sweep)]
+        with_plans = [
+            sweep for sweep in sweeps(table, axis) if any(entry.is_feasible for entry in sweep)
+        ]
         if with_plans and all(map(is_constant, with_plans)):
             yield f"`{axis}` changes no metric here: it is unused, overridden or not binding."
 
@@ -90,7 +94,7 @@ def _precision(table: CaseTable, conclusion: Conclusion) -> Iterator[str]:
     gap_threshold = NOTABLE
     if math.isfinite(smallest_difference):
         gap_threshold = min(WIDE_GAP, smallest_difference)
-    searched = [entry for entry in table if entry.holds and entry.labels["method"] == AUTO]
+    searched = [entry for entry in table if entry.is_feasible and entry.labels["method"] == AUTO]
     largest_gap = max((entry.row.gap or 0.0 for entry in searched if entry.row), default=0.0)
     if largest_gap > gap_threshold:
         yield f"Optimality gaps reach {100 * largest_gap:.0f} %."
@@ -103,4 +107,4 @@ def _smallest_stated_difference(conclusion: Conclusion) -> float:
         first_points = [level[0] for level in sentence if level]
         values = [point.value for point in first_points if point.value]
         steps += [abs(new / old - 1) for old, new in pairwise(values)]
-    return min((step for step in steps if step > NEAR), default=math.inf)
+    return min((step for step in steps if step > TIE_TOLERANCE), default=math.inf)

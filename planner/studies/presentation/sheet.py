@@ -92,12 +92,14 @@ class Sheet:
     """What people are shown instead, while programs get every row and column."""
     facts: Sequence[tuple[str, str]] = ()
     """Labelled lines below the table, such as its constant columns."""
+    pinned_rows: Collection[int] = ()
+    """Rows that stay when the table is cut short."""
 
     def for_people(self) -> "Sheet":
         """Return the table as it is displayed."""
         return self.display or self
 
-    def kept(self, most: int = ROWS) -> list[int]:
+    def shown_rows(self, most: int = ROWS) -> list[int]:
         """Return the rows that remain, in their order, if the table is cut short to `most` rows.
 
         The groups take turns: first each keeps its first row, then its second, and so on.
@@ -105,6 +107,9 @@ class Sheet:
         group_sizes: Counter[str] = Counter()
         rank_in_group = {}
         for row in self.rows:
+            if row in self.pinned_rows:
+                rank_in_group[row] = 1
+                continue
             group = self.groups[row] if self.groups else ""
             group_sizes[group] += 1
             rank_in_group[row] = group_sizes[group]
@@ -113,7 +118,9 @@ class Sheet:
         remaining = set(by_rank[:most])
         return [row for row in self.rows if row in remaining]
 
-    def folded(self, fixed_names: Collection[str], compared_rows: Sequence[int]) -> "Sheet":
+    def with_constants_as_facts(
+        self, fixed_names: Collection[str], compared_rows: Sequence[int]
+    ) -> "Sheet":
         """Return the table without empty columns, and with constant columns moved to the `facts`.
 
         A column is constant if it has the same text in all `compared_rows`. Key columns always
@@ -142,7 +149,7 @@ class Sheet:
 
     def text(self, most: int = ROWS) -> tuple[list[str], list[list[str]], str]:
         """Return headings, at most `most` rows of texts, and a sentence on what is left out."""
-        shown_rows = self.kept(most)
+        shown_rows = self.shown_rows(most)
         lines = [[column.text(row) for column in self.columns] for row in shown_rows]
 
         left_out = ""

@@ -49,7 +49,7 @@ class CaseTable:
     """The cases of a study in their order, with their labels and metrics.
 
     Each case is an `Entry`. Its `labels` give its value on each axis as text, and its `row` is the
-    stored outcome, or `None` until it has run. It `holds` if it has a feasible plan.
+    stored outcome, or `None` until it has run.
 
     Whole results and baselines are too costly to hold for thousands of cases, so they are requested
     by case number from `result_of` and `source`.
@@ -91,34 +91,47 @@ class CaseTable:
     @functools.cached_property
     def performances(self) -> Performances:
         """The figure, the short plan and the comparison with current practice, by case number."""
-        choice_axes = [axis for axis in self.axes if axis not in self.intact]  # Without failures.
-        problem = self.study.problem.name
-        return Performances(problem, self.entries, self.series(), choice_axes, self._source)
+        design_axes = [axis for axis in self.axes if not self.lists_failures(axis)]
+        return Performances(
+            problem=self.study.problem.name,
+            entries=self.entries,
+            objective=self.series(),
+            design_axes=design_axes,
+            source=self._source,
+        )
 
     def caveat(self, case: int) -> str:
         """Return what the figure of a feasible case hides, as in `3 of 7 demands rejected`."""
         entry = self[case]
-        if entry.row is None or not entry.holds:
+        if entry.row is None or not entry.is_feasible:
             return ""
 
         metrics = entry.row.metrics
         declared = [
             describe(metrics) for name, describe in self._caveats.items() if name in metrics
         ]
-        # A shortfall is a requirement that the plan misses, as in `overloads a link`.
-        return ", ".join(filter(None, [entry.shortfall, *declared]))
+        return ", ".join(filter(None, [entry.missed_requirement, *declared]))
+
+    def caveat_of_seeds(self, cases: Sequence[int]) -> str:
+        """Return one caveat for several seeds; if they differ, the last in alphabetical order."""
+        caveats = sorted(filter(None, map(self.caveat, cases)))
+        return caveats[-1] if caveats else ""
 
     @functools.cached_property
-    def ignored(self) -> dict[str, str]:
+    def ignored_axes(self) -> dict[str, str]:
         """The axes that the model ignores, each with the reason."""
         # A sweep is a group of cases that differ only in the given axis.
         reasons = {name: why_ignored(self.study, name, sweeps(self, name)) for name in self.axes}
         return {name: reason for name, reason in reasons.items() if reason}
 
     @functools.cached_property
-    def intact(self) -> dict[str, str]:
+    def intact_labels(self) -> dict[str, str]:
         """The axes that list failures, each with its label of the case without any."""
         return intact_labels(self.study)
+
+    def lists_failures(self, axis: str) -> bool:
+        """Return whether the values of an axis are failures, such as lost links."""
+        return axis in self.intact_labels
 
     @functools.cached_property
     def failovers(self) -> dict[int, Running]:
@@ -138,7 +151,7 @@ class CaseTable:
 
     def is_intact(self, case: int) -> bool:
         """Return whether nothing has failed in a case."""
-        return self.intact.items() <= self[case].labels.items()
+        return all(self[case].labels[axis] == label for axis, label in self.intact_labels.items())
 
     def running(self, series: Series) -> Series | None:
         """Return a series without replanning after failures; `None` if no failure has a value."""
@@ -163,7 +176,7 @@ class CaseTable:
 
     def label(self, axis: str, case: int) -> str:
         """Return the value of a case on an axis as people read it: `intact` instead of `[]`."""
-        return readable_label(self[case].labels[axis], is_failure=axis in self.intact)
+        return readable_label(self[case].labels[axis], is_failure=self.lists_failures(axis))
 
     def name_of(self, case: int, axes: Sequence[str] | None = None) -> str:
         """Return the display name of a case, by some axes or all that vary."""
@@ -171,9 +184,11 @@ class CaseTable:
         labels = {axis: self.label(axis, case) for axis in (*axes, "method")}
 
         # Without the title of its axis, a failed part would read as a part that is present.
-        failure_axes = [axis for axis in axes if axis in self.intact]
-        titled = [axis for axis in failure_axes if self[case].labels[axis] != self.intact[axis]]
-        return case_name(labels, axes, self.titles, titled)
+        failure_axes = [axis for axis in axes if self.lists_failures(axis)]
+        failed = [
+            axis for axis in failure_axes if self[case].labels[axis] != self.intact_labels[axis]
+        ]
+        return case_name(labels, axes, self.titles, titled=failed)
 
     @property
     def statuses(self) -> dict[str, int]:
@@ -242,7 +257,8 @@ class CaseTable:
             value, dimension = self._magnitude(entry.labels[name]) or (None, None)
             values.append(value)
             axis_dimension = axis_dimension or dimension
-        return Series(name, self.titles[name], axis_dimension or "1", "min", values)
+        unit = axis_dimension or "1"
+        return Series(name, label=self.titles[name], unit=unit, sense="min", values=values)
 
     def series(self, name: str | None = None) -> Series:
         """Return a metric, an axis or another quantity over all cases; by default the objective.
@@ -264,8 +280,9 @@ class CaseTable:
         if name in self.study.axes:
             return self.axis_series(name)
         if name == RUNNING:
-            unknown = Series(name, "figure with running routes", "1", "min", [None] * len(self))
-            return self.running(self.performances.figures[0]) or unknown
+            label = "figure with running routes"
+            unknown = Series(name, label, unit="1", sense="min", values=[None] * len(self))
+            return self.running(self.performances.main_figure) or unknown
         if name in NAMES:  # `figure`, `baseline` or `gain`.
             return self.performances.series(name)
 
@@ -276,15 +293,15 @@ class CaseTable:
         """Return `objective`, `bound`, `gap` or `seconds`, which every stored row has."""
         values = [getattr(entry.row, name) if entry.row else None for entry in self]
         if name == "seconds":
-            return Series(name, name, "s", "min", values)
+            return Series(name, label=name, unit="s", sense="min", values=values)
         # A gap has no unit, and different objectives have no common one.
         if name == "gap" or len(self.objectives) != 1:
-            return Series(name, name, "1", "min", values)
+            return Series(name, label=name, unit="1", sense="min", values=values)
 
         objective = self.series(self.objectives[0].name)
         if name == "objective":
             return objective
-        return Series(name, name, objective.unit, objective.sense, values)
+        return Series(name, label=name, unit=objective.unit, sense=objective.sense, values=values)
 
     def _metric_series(self, name: str) -> Series:
         """Return a metric over all cases, with its declared unit and direction."""
@@ -293,7 +310,8 @@ class CaseTable:
         measure = self.measures.get(name) or self.measures.get(base_name, _UNDECLARED_MEASURE)
         label = shown.label(name, self.measures.get(name))
         values = [entry.row.metrics.get(name) if entry.row else None for entry in self]
-        series = Series(name, label, measure.unit_in(self.study.instance), measure.sense, values)
+        declared_unit = measure.unit_in(self.study.instance)
+        series = Series(name, label, unit=declared_unit, sense=measure.sense, values=values)
 
         objective = next((each for each in self.objectives if each.name == name), None)
         is_sampled = f"{name}_p5" in self.metrics
@@ -303,7 +321,7 @@ class CaseTable:
         elif not is_sampled and name == self.performances.figure_name:
             # The figure may be scored on held-out data, so it replaces the metric of the same
             # name. A sampled metric is left alone, because only the rows hold its mean.
-            series = replace(series, values=self.performances.figures[0].values)
+            series = replace(series, values=self.performances.main_figure.values)
 
         # A predicted metric also carries the expected error of each value.
         return series.predicted(self.entries) if measure.is_predicted else series

@@ -1,15 +1,14 @@
 """The tables that users can ask of a study.
 
 They show all cases, a pivot, the best cases, a Pareto front, the differences from a reference case,
-or the cases without an answer. Only cases with a feasible plan (`Entry.holds`) are compared, but
-the others keep their rows.
+or the cases without an answer. Each function selects and orders case numbers as the rows of a
+`Sheet`, to which `with_answers` adds the usual columns:
 
-`value` is the name of the metric to show, and `by` is an axis whose values are treated separately.
-The *figure* is the metric by which practitioners compare plans, such as bus bandwidth. The *cost*
-of a case is its value, signed so that less is better, and infinite if the case cannot be ranked.
+    case    spines    bus bandwidth (GB/s)    tuned ECMP (GB/s)    gain
+    0       4         167                     138                  1.21x
 
-A `Sheet` lists case numbers as its rows. If it is cut short, it keeps rows of each of its `groups`.
-`with_answers` adds the usual columns: the axes, the given metrics, the baseline and the plan.
+`value` names the metric to show. `FIGURE` is the problem's main metric, such as bus bandwidth. The
+*cost* of a case is its value, signed so that less is better, and infinite without a feasible plan.
 """
 
 import math
@@ -17,6 +16,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from planner.studies.definition.figures import FIGURE
 from planner.studies.presentation import ranking
 from planner.studies.presentation.case_answers import with_answers
 from planner.studies.presentation.columns import keys_and_status, stored_column
@@ -36,12 +36,9 @@ def cases(
     `stated` and `named_cases` are the metrics and cases that the sentence above the table mentions.
     They are shown even if the table is cut short.
     """
-    series = table.series(value) if value else table.performances.figures[0]
-    rows = range(len(table))
-
-    # Every group keeps its first row, so each named case forms a group of its own.
-    groups = [str(case) if case in named_cases else "" for case in rows]
-    return with_answers(table, Sheet("", columns=[], rows=rows, groups=groups), [series], stated)
+    series = table.series(value) if value else table.performances.main_figure
+    sheet = Sheet(title="all cases", columns=[], rows=range(len(table)), pinned_rows=named_cases)
+    return with_answers(table, sheet, asked=[series], stated=stated)
 
 
 def failed(table: CaseTable) -> Sheet:
@@ -51,7 +48,7 @@ def failed(table: CaseTable) -> Sheet:
     errors = replace(messages, words=lambda case: error_line(str(messages.values[case])))
     keys, status = keys_and_status(table)
     rows = [entry.number for entry in table if entry.row and entry.row.has_failed]
-    return Sheet("cases without an answer", [*keys, *status, errors], rows)
+    return Sheet("cases without an answer", columns=[*keys, *status, errors], rows=rows)
 
 
 def error_line(message: str) -> str:
@@ -64,15 +61,14 @@ def error_line(message: str) -> str:
 
 def pivot(table: CaseTable, rows: str | None, columns: str | None, value: str | None) -> Sheet:
     """Return one metric by two axes; further axes become rows, and seeds are averaged."""
-    return pivot_sheet(table, rows, columns, ranking.comparable(table, value, is_numeric=False))
+    series = ranking.comparable(table, value or "objective", is_numeric=False)
+    return pivot_sheet(table, series, row_axis=rows, column_axis=columns)
 
 
 def best(table: CaseTable, by: str | None, value: str | None) -> Sheet:
     """Return the best cases with their ties, of all cases or for each value of an axis."""
-    series = ranking.comparable(table, value or "figure")
-    # An eligible cost is also infinite if the case must not win, as when its plan misses a
-    # requirement of the instance by overloading a link.
-    eligible_costs = ranking.eligible_costs(table, series)
+    series = ranking.comparable(table, value or FIGURE)
+    eligible_costs = ranking.eligible_costs(table, series)  # Infinite if a requirement is missed.
     plain_costs = ranking.costs(table, series)
 
     rows = []
@@ -87,7 +83,8 @@ def best(table: CaseTable, by: str | None, value: str | None) -> Sheet:
     title = ranking.better(series)
     if by:
         title += f" for each {table.titles[by]}"
-    return with_answers(table, Sheet(title, [], rows, _labels(table, by)), [series])
+    sheet = Sheet(title, columns=[], rows=rows, groups=_labels(table, by))
+    return with_answers(table, sheet, asked=[series])
 
 
 def pareto(table: CaseTable, x: str, y: str, by: str | None) -> Sheet:
@@ -104,7 +101,8 @@ def pareto(table: CaseTable, x: str, y: str, by: str | None) -> Sheet:
     title = f"Pareto front of {ranking.better(x_series)} and {ranking.better(y_series)}"
     if by:
         title += f", by {table.titles[by]}"
-    return with_answers(table, Sheet(title, [], rows, _labels(table, by)), [x_series, y_series])
+    sheet = Sheet(title, columns=[], rows=rows, groups=_labels(table, by))
+    return with_answers(table, sheet, asked=[x_series, y_series])
 
 
 def _pareto_front(
@@ -124,22 +122,25 @@ def _pareto_front(
 
 def against(table: CaseTable, case: int | Mapping[str, Any] | None, value: str | None) -> Sheet:
     """Return how far each case is from a reference `case`, by method and with the worst first."""
-    series = ranking.comparable(table, value)
+    series = ranking.comparable(table, value or "objective")
     reference_name, references = reference_cases(table, case)
     absolute, relative = difference_columns(table, series, references)
-    methods = [entry.labels["method"] for entry in table]
 
-    def position(case_number: int) -> tuple[int, bool, bool, float]:
-        """Sort by method. Within one: cases without a plan, falling loss, and cases not run."""
-        method_index = table.study.axes["method"].index(methods[case_number])
-        is_not_run = table[case_number].row is None  # `row` is what the store has of a case.
-        change = relative.values[case_number] or absolute.values[case_number] or 0.0
-        loss = ranking.rounded(series.sign * change)
-        return method_index, is_not_run, table[case_number].holds, -loss
+    def loss(entry: Entry) -> float:
+        change = relative.values[entry.number] or absolute.values[entry.number] or 0.0
+        return float(ranking.rounded(series.sign * change))
+
+    rows: list[int] = []
+    for entries in table.ordered_groups(["method"]).values():
+        not_run = [entry for entry in entries if entry.row is None]
+        without_plan = [entry for entry in entries if entry.row and not entry.is_feasible]
+        feasible = [entry for entry in entries if entry.is_feasible]
+        feasible.sort(key=loss, reverse=True)
+        rows += [entry.number for entry in (*without_plan, *feasible, *not_run)]
 
     title = f"{series.label} against {reference_name}, the worst first"
-    rows = sorted(range(len(table)), key=position)
-    return with_answers(table, Sheet(title, [absolute, relative], rows, methods), [series])
+    sheet = Sheet(title, columns=[absolute, relative], rows=rows, groups=_labels(table, "method"))
+    return with_answers(table, sheet, asked=[series])
 
 
 def _groups(table: CaseTable, by: str | None) -> Collection[list[Entry]]:

@@ -30,7 +30,7 @@ Need = Literal["solve", "continue", "recheck", "retry"]
 from another version of the planner, or a second attempt after a crash."""
 
 
-def need_of(row: Row, time_limit: float, *, retry_failed: bool) -> Need | None:
+def remaining_work(row: Row, time_limit: float, *, retry_failed: bool) -> Need | None:
     """Return what is left to do for a case that has a row; `None` if it is finished.
 
     The row records the latest attempt, with the time limit that it had and what stopped it.
@@ -87,7 +87,7 @@ class Backlog:
     def follower_batches(self, workers: int) -> Iterator[Batch]:
         """Return the batches of the followers, with those of one leader next to each other."""
         followers = sorted(self.leader_of, key=lambda identity: self.leader_of[identity])
-        return self._batches(followers, (), workers)
+        return self._batches(followers, chained_methods=(), workers=workers)
 
     def retry_batches(self) -> Iterator[Batch]:
         """Yield a batch of its own for each case that has crashed once."""
@@ -113,11 +113,7 @@ class Backlog:
                     yield replace(self._batch, tasks=tasks)
 
     def _tasks(self, identities: Sequence[str], *, is_chain: bool) -> tuple[Task, ...]:
-        """Return the tasks of one batch, each with the result that it is offered.
-
-        A follower gets its leader's result as `equal`. A case in a chain gets its predecessor's
-        stored result as `neighbour`, or has `follows` set if that is solved in the same batch.
-        """
+        """Return the tasks of one batch, each with the result that it is offered."""
         tasks: list[Task] = []
         donor = functools.cache(self._donor)
         for index, identity in enumerate(identities):
@@ -126,11 +122,11 @@ class Backlog:
 
             task = self._task(identity)
             if identity in self.leader_of:
-                task = replace(task, equal=donor(self.leader_of[identity]))
+                task = replace(task, equal_case=donor(self.leader_of[identity]))
             elif is_chain and index > 0:
                 predecessor = identities[index - 1]
                 if tasks and tasks[-1].id == predecessor:  # The worker will have its result.
-                    task = replace(task, follows=True)
+                    task = replace(task, reuses_previous_task=True)
                 else:
                     task = replace(task, neighbour=donor(predecessor))
             tasks.append(task)

@@ -52,11 +52,11 @@ class Task:
     attempt: int = 1
     """2 for a case that is tried again after a crash."""
 
-    equal: Donor | None = None
+    equal_case: Donor | None = None
     """A case whose instance is the same up to names."""
     neighbour: Donor | None = None
     """An earlier case along an axis of the study, whose plan may be optimal for this one too."""
-    follows: bool = False
+    reuses_previous_task: bool = False
     """Whether the task before it in its batch becomes its `neighbour` once that is solved."""
 
     previous: bytes | None = None
@@ -115,7 +115,7 @@ class Batch:
         return replace(self.budget, time_limit=None, cutoff=self.budget.time_limit)
 
     @property
-    def effort(self) -> float:
+    def search_seconds(self) -> float:
         """The seconds allowed for the search, which a row records for comparison with later runs.
 
         Under the study's default limit, the method `auto` keeps its own limit of `CUTOFF` seconds.
@@ -123,7 +123,7 @@ class Batch:
         limit = self.budget.time_limit or 0.0
         return min(limit, CUTOFF) if self.budget.is_safeguard else limit
 
-    def blank(self, outcome: Outcome, message: str | None = None, **more: Any) -> Row:
+    def row_without_result(self, outcome: Outcome, message: str | None = None, **more: Any) -> Row:
         """Return the row of the first task, without a result."""
         task = self.tasks[0]
         return Row(
@@ -131,7 +131,7 @@ class Batch:
             problem=self.problem,
             method=task.method,
             seed=task.seed,
-            time_limit=self.effort,
+            time_limit=self.search_seconds,
             attempts=task.attempt,
             outcome=outcome,
             message=message,
@@ -141,7 +141,7 @@ class Batch:
     def after(self, row: Row) -> "Batch":
         """Return the remaining batch, after the first task has ended with `row`."""
         done, *rest = self.tasks
-        if rest and rest[0].follows and row.document is not None:
+        if rest and rest[0].reuses_previous_task and row.document is not None:
             donor = Donor(name=done.name, base=done.base, document=row.document)
             rest[0] = replace(rest[0], neighbour=donor)
         return replace(self, tasks=tuple(rest))

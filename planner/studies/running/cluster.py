@@ -26,7 +26,7 @@ from planner.models.base.errors import BackendError, refuse
 from planner.studies.running.batch import Batch, Task
 from planner.studies.running.cluster_tasks import close_run, end_run, portable_task
 from planner.studies.running.cluster_workers import Workers
-from planner.studies.running.local import TICK, TO_KEEP
+from planner.studies.running.local import SECONDS_TO_RETURN_PLAN, TICK
 from planner.studies.storage.rows import Row
 
 # For each code: its meaning, an example, and the fix.
@@ -48,7 +48,7 @@ MIN_THREADS = 16
 """Work is divided and submitted for at least so many threads, because a cluster may grow."""
 MAX_LOSSES = 3
 """Times that a batch may lose all its workers before it is blamed for their deaths, as in Dask."""
-TO_CONNECT = 10.0
+SECONDS_TO_CONNECT = 10.0
 """Seconds for the scheduler to answer."""
 
 
@@ -104,7 +104,7 @@ class Cluster:
         from distributed import Client
 
         try:
-            self._client = Client(self._address, timeout=TO_CONNECT, set_as_default=False)
+            self._client = Client(self._address, timeout=SECONDS_TO_CONNECT, set_as_default=False)
         except (OSError, ValueError, TypeError, RuntimeError) as error:
             fix = "Give the address that `dask scheduler` prints."
             message = f"no scheduler answers at `{self._address}` ({error})"
@@ -154,8 +154,8 @@ class Cluster:
         """Cancel the tasks that have not begun, and yield the rows of the others."""
         deadline = math.inf
         while self._in_flight and time.monotonic() < deadline:
-            if stop.is_set():  # Interrupted tasks get `TO_KEEP` seconds to return their plans.
-                deadline = min(deadline, time.monotonic() + TO_KEEP)
+            if stop.is_set():
+                deadline = min(deadline, time.monotonic() + SECONDS_TO_RETURN_PLAN)
 
             # This is repeated, because the task of a worker that dies returns to Dask's queue.
             self._cancel_tasks_not_begun(interrupts_others=stop.is_set())
@@ -259,8 +259,7 @@ class Cluster:
         """Yield the rows of a task that has ended, and resubmit what is left of its batch."""
         from distributed import KilledWorker
 
-        # Fetching the rows may take as long as an interrupted task gets to return them.
-        seconds_to_fetch = TO_KEEP
+        seconds_to_fetch = SECONDS_TO_RETURN_PLAN
         if future.status == "lost":
             # Dask would recompute the result, but may first have to wait long for a new worker.
             seconds_to_fetch = TICK
@@ -288,7 +287,7 @@ class Cluster:
         """Fail a case that its workers do not survive; a batch is split to find that case."""
         cases = _cases_of(batch)
         if len(cases) == 1:
-            yield batch.blank("crashed", "every Dask worker that ran this case died")
+            yield batch.row_without_result("crashed", "every Dask worker that ran this case died")
         else:
             self._waiting.extend(replace(batch, tasks=(case,)) for case in cases)
 

@@ -37,18 +37,19 @@ class FailureRound:
     ) -> None:
         self._store = store
         self._batch = batch
-        self.failures: dict[str, dict[str, Case]] = {}
-        """For each intact case, its failures; all by identity."""
+        self.failures_by_intact_case: dict[str, dict[str, Case]] = {}
         self.pending: dict[str, str] = {}
         """The failures that await a reply, each with the `Row.stamp` of its intact case."""
         if get(batch.problem).solver.failover:
             for failed, intact in intact_of.items():
-                its_failures = self.failures.setdefault(identities[intact], {})
+                its_failures = self.failures_by_intact_case.setdefault(identities[intact], {})
                 its_failures[identities[failed]] = cases[failed]
 
     def batches(self, workers: int) -> Iterator[Batch]:
         """Return the work that is left once the cases are solved."""
-        tasks = [task for identity in self.failures for task in self._tasks(identity)]
+        tasks = [
+            task for identity in self.failures_by_intact_case for task in self._tasks(identity)
+        ]
         size = batch_size(len(tasks), workers)
         starts = range(0, len(tasks), size)
         return (replace(self._batch, tasks=tuple(tasks[at : at + size])) for at in starts)
@@ -61,7 +62,7 @@ class FailureRound:
             return []
 
         tasks = []
-        for identity, case in self.failures[intact_identity].items():
+        for identity, case in self.failures_by_intact_case[intact_identity].items():
             row = self._store.row(identity)
             if row is None or row.performance is None:
                 continue

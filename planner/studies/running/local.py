@@ -39,9 +39,9 @@ OVERHEAD_SECONDS = 60.0
 OVERRUN_FACTOR = 1.1
 OVERRUN_SECONDS = 0.5
 """A method is killed after `OVERRUN_FACTOR` times its limit plus these seconds; tuning values."""
-TO_STOP = 1.0
+SECONDS_TO_STOP = 1.0
 """Seconds after a stop for a running method to end."""
-TO_KEEP = 15.0
+SECONDS_TO_RETURN_PLAN = 15.0
 """Seconds after a stop for a plan to be verified and returned."""
 
 
@@ -169,7 +169,7 @@ class _Watchdog:
         self.kill_reason: StopReason | None = None
         self._time_limit = time_limit
         self._deadline = time_limit + OVERHEAD_SECONDS
-        self._grace_after_stop = TO_KEEP
+        self._grace_after_stop = SECONDS_TO_RETURN_PLAN
         self._first_method_began = math.inf
         self._stopped_at = math.inf
 
@@ -178,12 +178,12 @@ class _Watchdog:
         self._first_method_began = min(self._first_method_began, now)
         end_of_search = self._first_method_began + OVERRUN_FACTOR * self._time_limit
         self._deadline = max(end_of_search, now) + OVERRUN_SECONDS
-        self._grace_after_stop = TO_STOP
+        self._grace_after_stop = SECONDS_TO_STOP
 
     def method_ended(self, now: float) -> None:
         """Relax the deadline, to leave time for verification."""
         self._deadline = now + self._time_limit + OVERHEAD_SECONDS
-        self._grace_after_stop = TO_KEEP
+        self._grace_after_stop = SECONDS_TO_RETURN_PLAN
 
     def check(self, child: Child, stop: threading.Event, now: float) -> None:
         """Pass a new stop on to the worker, and kill the worker if it is overdue."""
@@ -191,9 +191,11 @@ class _Watchdog:
             self._stopped_at = now
             child.ask_to_stop()
 
-        if now > min(self._deadline, self._stopped_at + self._grace_after_stop):
+        is_overdue = now > self._deadline
+        has_ignored_stop = now > self._stopped_at + self._grace_after_stop
+        if is_overdue or has_ignored_stop:
             if self.kill_reason is None:
-                self.kill_reason = "time" if now > self._deadline else "interrupt"
+                self.kill_reason = "time" if is_overdue else "interrupt"
             child.end_after_message()
 
 
@@ -223,12 +225,12 @@ def _await_task(
             elif message.progress.phase == ENDED:
                 watchdog.method_ended(now)
             run.relay(message.progress, message.answer)
-        elif message is not None:
-            # An empty `Answer` follows the last row. The other messages mean a lost worker:
-            # `Failure` for an exception, and `Gone` for an exit. That is harmless without a task.
-            if isinstance(message, Answer) or not batch.tasks:
+        elif isinstance(message, Answer):  # It follows the last row.
+            return None
+        elif message is not None:  # The worker has raised an exception, or has exited.
+            if not batch.tasks:
                 return None
-            return _rescue(child, batch, run, message, watchdog.kill_reason)
+            return _rescue(child, batch, run, message, kill_reason=watchdog.kill_reason)
 
         supervise(child)
         watchdog.check(child, stop, now)
@@ -250,7 +252,7 @@ def _rescue(
         else:
             answer = crashed(child, run)
     except BackendError as error:
-        return batch.blank("crashed", str(error), seconds=run.elapsed())
+        return batch.row_without_result("crashed", str(error), seconds=run.elapsed())
 
     if run.incumbent is not None:
         return Finished(replace(answer, trace=tuple(run.trace)), run.elapsed(), build=None)
@@ -258,4 +260,6 @@ def _rescue(
     outcome, explanation = WITHOUT_PLAN[answer.stopped_by]
     if child.is_over_limit:  # A server limits the memory of its workers.
         explanation = limit_message()
-    return batch.blank(outcome, explanation, stopped_by=answer.stopped_by, seconds=run.elapsed())
+    return batch.row_without_result(
+        outcome, explanation, stopped_by=answer.stopped_by, seconds=run.elapsed()
+    )

@@ -59,31 +59,30 @@ class Offer:
         )
         self._solver_failed = any(warning.code == "solver-failed" for warning in result.warnings)
 
-    def judged(self, instance: Instance, *, renamed: bool) -> Result | None:
-        """Return the result on another instance if a search would do no better, else `None`.
-
-        `renamed` is true for an instance that is equal up to names, and false for a neighbour.
-        """
-        if not self._is_reusable(renamed=renamed):
+    def try_on(self, instance: Instance, *, is_equal_instance: bool) -> Result | None:
+        """Return the result on another instance if a search would do no better, else `None`."""
+        if not self._is_reusable(is_equal_instance=is_equal_instance):
             return None
 
         try:
-            result = self._transfer(instance, renamed=renamed)
+            result = self._transfer(instance, is_equal_instance=is_equal_instance)
         except Exception:  # An evaluator may raise anything for a plan of another shape.
             log.debug("the offer of %s does not fit", self._name, exc_info=True)
             return None
 
-        if result is None or not self._is_as_good_as_a_search(result, renamed=renamed):
+        if result is None:
             return None
-        return result
+        is_as_good = self._is_as_good_as_a_search(result, is_equal_instance=is_equal_instance)
+        return result if is_as_good else None
 
-    def _is_reusable(self, *, renamed: bool) -> bool:
+    def _is_reusable(self, *, is_equal_instance: bool) -> bool:
         """Return whether the donor's result is worth verifying on another instance."""
         donor = self._donor
         # An equal instance would get the same search, so even a result with an open gap is final
         # there, unless a limit or a failure ended that search.
         has_finished = donor.status == "feasible" and donor.stopped_by is None
-        is_final = donor.is_optimal or (renamed and has_finished and not self._solver_failed)
+        search_would_repeat = is_equal_instance and has_finished and not self._solver_failed
+        is_final = donor.is_optimal or search_would_repeat
         if not is_final or not donor.bound_verified:
             return False
 
@@ -91,13 +90,13 @@ class Offer:
         if donor.why:
             return False
         # The warnings of a search hold only for an equal instance.
-        if self._search_warnings and not renamed:
+        if self._search_warnings and not is_equal_instance:
             return False
 
         # Some certificates cover only a class of plans that was chosen for the donor's instance.
         return donor.certificate is None or donor.certificate._is_transferable
 
-    def _is_as_good_as_a_search(self, result: Result, *, renamed: bool) -> bool:
+    def _is_as_good_as_a_search(self, result: Result, *, is_equal_instance: bool) -> bool:
         """Return whether the transferred result is as good in every objective as a new one."""
         donor = self._donor
         if not result.verified:
@@ -109,13 +108,14 @@ class Offer:
         # donor's plan also wins that tie on a neighbour.
         measures = measures_of(donor.problem)
         tie_breaks = {name for name, measure in measures.items() if measure.breaks_ties}
-        if not renamed and tie_breaks & result.metrics.keys():
+        if not is_equal_instance and tie_breaks & result.metrics.keys():
             return False
 
         # The tests above cover the first objective. On a neighbour, each further objective must
         # reach its bound. If it has none, or the instance is equal, it must have the donor's value.
         for objective, donors in zip(result.objectives[1:], donor.objectives[1:], strict=False):
-            target = donors.value if renamed or objective.bound is None else objective.bound
+            must_reach_bound = not is_equal_instance and objective.bound is not None
+            target = objective.bound if must_reach_bound else donors.value
             if not matches(objective.value, target, donor.gap_tolerance):
                 return False
         return True
@@ -130,14 +130,14 @@ class Offer:
         _, numbering = canonical(instance_of(self._donor))
         return numbering
 
-    def _transfer(self, instance: Instance, *, renamed: bool) -> Result | None:
+    def _transfer(self, instance: Instance, *, is_equal_instance: bool) -> Result | None:
         """Evaluate the donor's plan and certificate on an instance; `None` if they do not fit."""
         donor = self._donor
         problem = get(instance.problem)
         plan = donor.plan
         certificate = donor.certificate
         # `problem.rename` names the function that does this mapping, if the problem has one.
-        if renamed and problem.rename is not None:
+        if is_equal_instance and problem.rename is not None:
             rename = resolve(problem.rename)
             _, new_numbering = canonical(instance)
             plan, certificate = rename(plan, certificate, self._numbering, new_numbering)
@@ -149,7 +149,7 @@ class Offer:
 
         # A certificate states the value that it proves. If the plan has another value on a
         # neighbour, checking the certificate is not worth the time.
-        if not renamed:
+        if not is_equal_instance:
             if not matches(evaluation.objective.value, donor.value, donor.gap_tolerance):
                 return None
         _, checked = recompute(problem, instance, Answer(certificate=certificate))
@@ -169,7 +169,7 @@ class Offer:
             plan=plan,
             certificate=certificate,
             warnings=self._search_warnings,
-            statistics=_scaled_statistics(donor, evaluation.objective) if renamed else {},
+            statistics=_scaled_statistics(donor, evaluation.objective) if is_equal_instance else {},
             deterministic=donor.deterministic,
             programs=frozenset(donor.provenance.programs or ()),
         )

@@ -23,7 +23,7 @@ from planner.catalog import get
 from planner.results.version import build
 from planner.studies.definition.cases import Case
 from planner.studies.definition.fields import Fields
-from planner.studies.running.backlog import Backlog, need_of
+from planner.studies.running.backlog import Backlog, remaining_work
 from planner.studies.running.baselines import Comparison
 from planner.studies.running.batch import Batch
 from planner.studies.running.failures import FailureRound
@@ -95,18 +95,17 @@ class Schedule:
         self._start = time.monotonic() - spent
 
         case_identities = [identity for identity, _ in identities]
-        self._keys = dict(identities)
+        self._canonical_keys = dict(identities)
         self._case_counts = Counter(case_identities)
         self._cases: dict[str, Case] = {}
         """The first case of each identity."""
         for case, identity in zip(cases, case_identities, strict=True):
             self._cases.setdefault(identity, case)
 
-        # `_backlog.needs` maps each unfinished case to its need: "solve" from scratch, "continue"
-        # from its stored plan, "retry" after a crash, or "recheck", which only verifies the result
-        # of another version of the planner. `_failures` runs round 4.
         self._backlog = Backlog(store, batch, self._cases)
-        self._failures = FailureRound(store, batch, cases, case_identities, intact_of)
+        self._failure_round = FailureRound(
+            store, batch, cases, identities=case_identities, intact_of=intact_of
+        )
         self._needed_later: set[str] = set()
         """The cases whose whole result a later round reads."""
 
@@ -119,11 +118,11 @@ class Schedule:
                 needs[identity] = "solve"
                 continue
 
-            # A case without an answer from another version of the planner (`build`) is tried again.
-            # `need_of` is `None` for a finished case; one that ran out of time continues only if
-            # `effort`, the seconds that a search now gets, is greater than before.
+            # A case that another version of the planner failed to answer is tried again.
             is_other_version = row.version != build()
-            need = need_of(row, self._batch.effort, retry_failed=retry_failed or is_other_version)
+            need = remaining_work(
+                row, self._batch.search_seconds, retry_failed=retry_failed or is_other_version
+            )
             if need:
                 needs[identity] = need
             elif is_other_version:
@@ -147,11 +146,11 @@ class Schedule:
         if offers:
             problem = get(self._batch.problem)
             methods = {name for name in self._fields.methods if takes_offers(problem, name)}
-            self._backlog.allow_reuse(methods, self._keys)
+            self._backlog.allow_reuse(methods, self._canonical_keys)
 
-        # Round 2 reads the results of the leaders, and round 4 those of the intact cases, which are
-        # the keys of `failures`.
-        self._needed_later = {*self._backlog.leader_of.values(), *self._failures.failures}
+        leaders = self._backlog.leader_of.values()
+        intact_cases = self._failure_round.failures_by_intact_case.keys()
+        self._needed_later = {*leaders, *intact_cases}
 
         with held(stop.set):  # Ctrl-C sets `stop` instead of raising an exception.
             try:
@@ -170,7 +169,7 @@ class Schedule:
 
         # A run counts as stopped only if work is left.
         self.tally.seconds = time.monotonic() - self._start
-        if self._backlog.needs or self._failures.pending:
+        if self._backlog.needs or self._failure_round.pending:
             self.tally.stopped_by = self.tally.stopped_by or "interrupt"
         else:
             self.tally.stopped_by = None
@@ -187,15 +186,15 @@ class Schedule:
         self, workers: int, cases_with_baselines: int
     ) -> Iterator[tuple[Iterator[Batch], Callable[[Row], None]]]:
         """Yield each round's batches, and the function that stores its rows."""
-        yield self._backlog.first_batches(workers), self._keep
-        yield self._backlog.follower_batches(workers), self._keep
+        yield self._backlog.first_batches(workers), self._store_reply
+        yield self._backlog.follower_batches(workers), self._store_reply
 
         # Each retry runs alone and in a fresh worker, since another case may have corrupted the
         # process or filled the memory.
         for batch in self._backlog.retry_batches():
-            yield iter([batch]), self._keep
+            yield iter([batch]), self._store_reply
 
-        yield self._failures.batches(workers), self._failures.keep
+        yield self._failure_round.batches(workers), self._failure_round.keep
         comparison = Comparison(self._store, self._batch, self._uncompared(cases_with_baselines))
         yield comparison.batches(workers), comparison.keep
 
@@ -207,7 +206,7 @@ class Schedule:
             if row and row.performance and not row.performance.is_final:
                 yield case, row
 
-    def _keep(self, reply: Row) -> None:
+    def _store_reply(self, reply: Row) -> None:
         """Store a worker's row for a case, and update the backlog and the tally."""
         row = self._merged_with_stored(reply)
         if row is None:
@@ -219,7 +218,7 @@ class Schedule:
         keeps_result = self._fields.keep == "results" or is_needed
         self._store.defer(row if keeps_result else replace(row, document=None))
 
-        need = need_of(row, self._batch.effort, retry_failed=False)
+        need = remaining_work(row, self._batch.search_seconds, retry_failed=False)
         if need:
             self._backlog.needs[row.id] = need
         else:

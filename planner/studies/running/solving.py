@@ -65,7 +65,7 @@ def _find_result(
     base = batch.bases[task.base]
     start = time.perf_counter()
 
-    # Step 1.
+    # Step 1: the stored result.
     stored = _try_unpack(task.stored, base)
     if stored is not None and verify(stored):
         return stored, "rechecked"
@@ -89,10 +89,12 @@ def _find_result(
         if other_kinds or len(unprepared._attempts()) > 1:
             return None
         offer = _offer_of(donor, batch, offers)
-        return None if offer is None else offer.judged(instance, renamed=donor is task.equal)
+        if offer is None:
+            return None
+        return offer.try_on(instance, is_equal_instance=donor is task.equal_case)
 
-    # Step 2.
-    if (reused := try_offer(task.equal)) is not None:
+    # Step 2: the equal case.
+    if (reused := try_offer(task.equal_case)) is not None:
         return reused, "offered"
 
     # Step 3, unless the method is quicker than checking an offer that may be rejected. An
@@ -102,7 +104,7 @@ def _find_result(
         if (reused := try_offer(task.neighbour)) is not None:
             return reused, "offered"
 
-    # Step 4.
+    # Step 4: the search.
     def runner(method: Method, instance: Instance, asked: Request, **more: Any) -> Finished:
         if task.rescued is not None:
             return task.rescued

@@ -37,15 +37,17 @@ def work(batch: Batch, run: Run) -> Iterator[Row]:
                 row = _evaluate_deployed_plan(batch, task, failovers)
             else:
                 result, origin = solve_task(batch, task, offers, run)
-                row = filled(batch.blank("answered", origin=origin), result)
-                # The next task may reuse this result. Tasks with an `equal` case reuse that one's
+                row = filled(batch.row_without_result("answered", origin=origin), result)
+                # The next task may reuse this result. Tasks with an equal case reuse that one's
                 # result instead, so it stays in the cache.
-                if row.document is not None and not task.equal:
+                if row.document is not None and not task.equal_case:
                     offers = {row.document: Offer(task.name, result)}
         except (CapabilityError, InputError) as error:
-            row = batch.blank("refused", str(error))
+            row = batch.row_without_result("refused", str(error))
         except PlannerError as error:
-            row = batch.blank("crashed" if isinstance(error, BackendError) else "error", str(error))
+            row = batch.row_without_result(
+                "crashed" if isinstance(error, BackendError) else "error", str(error)
+            )
 
         seconds_in_lost_worker = 0.0 if task.rescued is None else task.rescued.seconds
         yield replace(row, seconds=seconds_in_lost_worker + time.perf_counter() - start)
@@ -63,7 +65,7 @@ def _run_baselines(batch: Batch, task: Task, run: Run) -> Row:
     # Baselines never check for a stop. Reporting them as a method makes the parent process kill
     # this worker soon after one.
     run.report(BEGUN)
-    return batch.blank("answered", performance=performance_of(result))
+    return batch.row_without_result("answered", performance=performance_of(result))
 
 
 def _evaluate_deployed_plan(
@@ -78,4 +80,4 @@ def _evaluate_deployed_plan(
     request = Request(budget=batch.search_budget, seed=task.seed, options=batch.options)
     failed_instance, _, _ = with_scheme(base.changed(task.changes), task.method, request)
     running = evaluate_failover(failovers[task.deployed], failed_instance)
-    return batch.blank("answered", running=running)
+    return batch.row_without_result("answered", running=running)

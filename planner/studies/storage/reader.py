@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 LOCK_TIMEOUT = 30.0
 """Seconds for which a statement waits for another process's lock."""
-TO_COMMIT = 1.0
+SECONDS_TO_COMMIT = 1.0
 """Seconds that a commit may take. A journal without a lock then counts as a killed writer's."""
 
 
@@ -80,7 +80,7 @@ class Reader:
             self.close()
             self._open()
 
-        deadline = time.monotonic() + TO_COMMIT
+        deadline = time.monotonic() + SECONDS_TO_COMMIT
         while True:
             try:
                 return self._db.execute(query, values).fetchall()
@@ -91,7 +91,7 @@ class Reader:
                     raise
 
             # Poll until the commit ends. If it does not, its writer is taken to be dead.
-            time.sleep(TO_COMMIT / 50)
+            time.sleep(SECONDS_TO_COMMIT / 50)
             self.close()
             self._open(must_copy=time.monotonic() > deadline)
 

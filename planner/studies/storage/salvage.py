@@ -67,7 +67,7 @@ def _copy(old: Pages, new: sqlite3.Connection, checks: Mapping[str, str]) -> str
         # The table and each of its indexes have one record per row, so any of these trees that is
         # complete tells how many rows there were.
         names = new.execute("SELECT name FROM sqlite_master WHERE tbl_name = ?", (table,))
-        row_counts = [trees[name].records for (name,) in names if trees[name].is_complete]
+        row_counts = [trees[name].record_count for (name,) in names if trees[name].is_complete]
         if not row_counts:
             lost.append(f"{table} (number unknown)")
         elif max(row_counts) > copied:

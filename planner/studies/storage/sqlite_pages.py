@@ -60,7 +60,7 @@ class Tree:
     """The readable pages of a table or index, and the number of records on them."""
 
     pages: set[int] = field(default_factory=set)
-    records: int = 0
+    record_count: int = 0
     is_complete: bool = True
 
 
@@ -69,11 +69,11 @@ class Pages:
 
     def __init__(self, file: IO[bytes], log: bytes) -> None:
         self._file = file
-        size_code = _number(file.read(_FILE_HEADER), _PAGE_SIZE_AT, length=2)
-        self._size = _PAGE_SIZES.get(size_code, _DEFAULT_PAGE_SIZE)
-        self._logged = _committed_pages(log, self._size)
-        page_count = file.seek(0, os.SEEK_END) // self._size
-        self._numbers = {*range(1, page_count + 1), *self._logged}
+        size_code = _read_uint(file.read(_FILE_HEADER), _PAGE_SIZE_AT, length=2)
+        self._page_size = _PAGE_SIZES.get(size_code, _DEFAULT_PAGE_SIZE)
+        self._logged = _committed_pages(log, self._page_size)
+        page_count = file.seek(0, os.SEEK_END) // self._page_size
+        self._page_numbers = {*range(1, page_count + 1), *self._logged}
 
     def tree(self, root: int) -> Tree:
         """Return what can be reached from a root page."""
@@ -88,26 +88,26 @@ class Pages:
                 continue
             tree.pages.add(number)
             if kind in _WITH_RECORDS:
-                tree.records += len(cells)
+                tree.record_count += len(cells)
             if kind in _INTERIOR:
                 # Each cell starts with the number of a child, and the header has the last child.
                 rightmost = _header_start(number) + _RIGHTMOST_CHILD_AT
-                waiting += [_number(page, at) for at in (*cells, rightmost)]
+                waiting += [_read_uint(page, at) for at in (*cells, rightmost)]
         return tree
 
     def in_use(self) -> set[int]:
         """Return the pages that are not on the free list, where deleted rows may linger."""
-        used = set(self._numbers)
+        used = set(self._page_numbers)
         # The free list is a chain of trunk pages: [next trunk] [count] [that many free pages].
-        trunk = _number(self._page(SCHEMA_PAGE), _FREE_LIST_AT)
+        trunk = _read_uint(self._page(SCHEMA_PAGE), _FREE_LIST_AT)
         while trunk in used:
             used.remove(trunk)
             page = self._page(trunk)
-            count = _number(page, at=_PAGE_NUMBER_SIZE)
+            count = _read_uint(page, at=_PAGE_NUMBER_SIZE)
             start = 2 * _PAGE_NUMBER_SIZE
-            end = min(start + count * _PAGE_NUMBER_SIZE, self._size)
-            used -= {_number(page, at) for at in range(start, end, _PAGE_NUMBER_SIZE)}
-            trunk = _number(page, 0)
+            end = min(start + count * _PAGE_NUMBER_SIZE, self._page_size)
+            used -= {_read_uint(page, at) for at in range(start, end, _PAGE_NUMBER_SIZE)}
+            trunk = _read_uint(page, 0)
         return used
 
     def records(self, numbers: set[int]) -> Iterator[list[Any]]:
@@ -124,11 +124,11 @@ class Pages:
         """Return a page; zeros where it is missing or the disk cannot read it."""
         if number in self._logged:
             return self._logged[number]
-        if number in self._numbers:
+        if number in self._page_numbers:
             with suppress(OSError):
-                self._file.seek((number - 1) * self._size)
-                return self._file.read(self._size)
-        return bytes(self._size)
+                self._file.seek((number - 1) * self._page_size)
+                return self._file.read(self._page_size)
+        return bytes(self._page_size)
 
     def _payload(self, page: bytes, kind: int, cell: int) -> bytes:
         """Return the record of the cell at an offset, joined with its overflow pages."""
@@ -146,15 +146,15 @@ class Pages:
         # The cell ends with the number of the first overflow page, and each overflow page starts
         # with that of the next.
         payload = bytearray(page[at : at + local])
-        following = _number(page, at + local)
+        following = _read_uint(page, at + local)
         seen = set()
         while len(payload) < length:
-            if following in seen or following not in self._numbers:
+            if following in seen or following not in self._page_numbers:
                 raise ValueError("the chain of overflow pages is broken")
             seen.add(following)
             overflow = self._page(following)
             payload += overflow[_PAGE_NUMBER_SIZE:]
-            following = _number(overflow, 0)
+            following = _read_uint(overflow, 0)
         return bytes(payload[:length])
 
     def _bytes_in_cell(self, kind: int, length: int) -> int:
@@ -164,15 +164,15 @@ class Pages:
         specification, which calls `max_local` X, `min_local` M and `local` K.
         """
         if kind == _TABLE_LEAF:
-            max_local = self._size - 35
+            max_local = self._page_size - 35
         else:
-            max_local = (self._size - 12) * 64 // 255 - 23
+            max_local = (self._page_size - 12) * 64 // 255 - 23
         if length <= max_local:
             return length
 
         # If it can, the cell keeps just so much that the rest fills whole overflow pages.
-        min_local = (self._size - 12) * 32 // 255 - 23
-        local = min_local + (length - min_local) % (self._size - _PAGE_NUMBER_SIZE)
+        min_local = (self._page_size - 12) * 32 // 255 - 23
+        local = min_local + (length - min_local) % (self._page_size - _PAGE_NUMBER_SIZE)
         return local if local <= max_local else min_local
 
 
@@ -209,11 +209,11 @@ def _cells(number: int, page: bytes) -> tuple[int | None, list[int]]:
     start = _header_start(number)
     kind = page[start]
     first = start + (_INTERIOR_HEADER if kind in _INTERIOR else _LEAF_HEADER)
-    cell_count = _number(page, start + _CELL_COUNT_AT, length=2)
+    cell_count = _read_uint(page, start + _CELL_COUNT_AT, length=2)
     end = first + 2 * cell_count
     if kind not in (*_INTERIOR, *_WITH_RECORDS) or end > len(page):
         return None, []
-    return kind, [_number(page, at, length=2) for at in range(first, end, 2)]
+    return kind, [_read_uint(page, at, length=2) for at in range(first, end, 2)]
 
 
 def _decode(record: bytes) -> list[Any]:
@@ -257,6 +257,6 @@ def _varint(raw: bytes, start: int) -> tuple[int, int]:
     return value << 8 | raw[start + 8], start + 9
 
 
-def _number(raw: bytes, at: int, length: int = 4) -> int:
+def _read_uint(raw: bytes, at: int, length: int = 4) -> int:
     """Return the big-endian unsigned integer of `length` bytes at an offset."""
     return int.from_bytes(raw[at : at + length])

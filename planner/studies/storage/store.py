@@ -52,7 +52,7 @@ COMMIT_INTERVAL = 0.25
 
 _PLACEHOLDERS = ", ".join("?" * (len(COLUMNS) + 1))  # The last is for the digest.
 _PUT = f"INSERT OR REPLACE INTO results VALUES ({_PLACEHOLDERS})"
-_AMEND = "UPDATE results SET metrics = ?, sha256 = ? WHERE id = ? AND sha256 = ?"
+_AMEND = "UPDATE results SET metrics = :metrics, sha256 = :new WHERE id = :id AND sha256 = :old"
 """Matching the old digest leaves a row alone that another process has replaced in the meantime."""
 
 
@@ -77,7 +77,7 @@ class Store:
         self._is_writable = path is None
         self._deferred: dict[str, tuple[Any, ...]] = {}
         """The values of rows that await the next commit, by identity."""
-        self._amendments: list[tuple[Any, ...]] = []
+        self._amendments: list[dict[str, str]] = []
         """The parameters of `_AMEND` for each amendment that awaits the next commit."""
         self._committed_at = -math.inf
         if path is None:
@@ -158,7 +158,9 @@ class Store:
             metrics = from_json(values["metrics"]) | {"performance": performance}
             values["metrics"] = to_json(metrics).decode()
             new_digest = row_digest(list(values.values()))
-            self._amendments.append((values["metrics"], new_digest, row.id, old_digest))
+            self._amendments.append(
+                {"id": row.id, "metrics": values["metrics"], "old": old_digest, "new": new_digest}
+            )
             self.commit_if_due()
 
     def commit_if_due(self) -> None:

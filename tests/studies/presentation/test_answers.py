@@ -238,7 +238,7 @@ def test_a_stopped_run_is_shown_without_solving_baselines(ring, compared, tmp_pa
 
 def test_only_a_column_that_is_constant_in_every_row_becomes_a_line():
     columns = [Column("a", [1, 1, 1]), Column("b", [2, 2, 3]), Column("c", [4, 4, 4])]
-    folded = Sheet("cases", columns, range(3)).folded(["a"], range(3))
+    folded = Sheet("cases", columns, range(3)).with_constants_as_facts(["a"], range(3))
     assert (folded.facts, folded.text(2)[0]) == ([("c", "4")], ["a", "b"])
 
 

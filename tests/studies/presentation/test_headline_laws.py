@@ -54,7 +54,7 @@ def answer_of(axes, rows, incomparable=()):
         for x, row in zip(study.cases, rows, strict=True)
     ]
     table = CaseTable(study, entries, None, SimpleNamespace(was_stopped=False))
-    table.intact = {"loss": "none"} if "loss" in axes else {}
+    table.intact_labels = {"loss": "none"} if "loss" in axes else {}
     table.performances.incomparable = dict.fromkeys(incomparable, "")
     return Answer(table)
 
@@ -105,12 +105,12 @@ def test_bad_news_is_never_dropped_and_the_length_is_bounded(seed):
     answer = generated(seed)
     text = headline(answer).lower()
     assert ("no plan" in text) == ("infeasible" in answer.table.statuses)
-    assert ("is late" in text) == any(entry.shortfall for entry in answer.table)
+    assert ("is late" in text) == any(entry.missed_requirement for entry in answer.table)
     _, lines, _ = answer.sheet().for_people().text(100)
     late = [str(line) for line in lines if "is late" in str(line)]
     merged = sum(map(int, re.findall(r"and (\d+) more", str(late))))
     assert str(late).count("is late") + merged == sum(
-        bool(entry.shortfall) for entry in answer.table
+        bool(entry.missed_requirement) for entry in answer.table
     )
     assert text.count(": ") <= 3
     assert ("replanning" in text) == ("loss" in answer.table.axes)
@@ -127,17 +127,17 @@ def test_each_clause_holds_for_the_cases_that_it_names(seed):
         claim, _, names = re.sub(r"\d+ (others|values)", "", clause).partition(" with ")
         for label in by_label.keys() & set(re.findall(r"\w+", names)):
             entry = by_label[label]
-            assert ("no plan" in claim) != entry.holds
-            assert ("is late" in claim) == bool(entry.shortfall)
+            assert ("no plan" in claim) != entry.is_feasible
+            assert ("is late" in claim) == bool(entry.missed_requirement)
             if ends := scores_in(claim):
                 assert min(ends) <= round(entry.row.objective) <= max(ends)
                 assert min(ends) + 1 >= 0.98 * max(ends)
-    scores = [round(entry.row.objective) for entry in answer.table if entry.holds]
+    scores = [round(entry.row.objective) for entry in answer.table if entry.is_feasible]
     stated = scores_in(sentence)
     assert min(scores) in stated
     if sentence.rstrip(".").endswith("other failures are milder"):
         assert axis == "loss"
-        plain = [x for x in answer.table.entries[1:] if x.holds and not x.shortfall]
+        plain = [x for x in answer.table.entries[1:] if x.is_feasible and not x.missed_requirement]
         assert not plain or min(round(x.row.objective) for x in plain) in stated
     else:
         assert max(scores) in stated
@@ -396,7 +396,7 @@ def test_different_baselines_make_no_curve_and_are_named():
 
 def test_a_table_that_is_cut_short_keeps_the_cases_of_the_headline():
     answer = sweep(*map(row_of, [100] * 50 + [700, None, 300]))
-    assert answer.sheet().for_people().kept()[-3:] == [50, 51, 52]
+    assert answer.sheet().for_people().shown_rows()[-3:] == [50, 51, 52]
 
 
 def test_a_study_without_any_plan_has_a_table_and_a_reason():

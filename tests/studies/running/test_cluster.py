@@ -99,7 +99,7 @@ def test_dask_waits_for_workers_and_skips_a_mismatched_one(write, caplog, monkey
     script = [("waiting for workers", 1), ("has joined", 0), ("was lost", 1), ("without it", 2)]
     attend = cluster_tasks.attend
     monkeypatch.setattr(cluster_tasks, "attend", lambda *x, **y: () if script else attend(*x, **y))
-    monkeypatch.setattr(cluster, "TO_KEEP", 0.5)
+    monkeypatch.setattr(cluster, "SECONDS_TO_RETURN_PLAN", 0.5)
     with local_cluster(0) as dask:
 
         def follow(tally):

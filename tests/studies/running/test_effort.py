@@ -7,7 +7,7 @@ import pytest
 import planner as pl
 from planner.solvers.contract import Run
 from planner.studies.running import batch, solving
-from planner.studies.running.backlog import need_of
+from planner.studies.running.backlog import remaining_work
 from planner.studies.running.work import work
 from planner.studies.vary import varied
 
@@ -47,8 +47,12 @@ def test_a_named_method_is_cut_off_and_a_stated_limit_may_be_used(write, monkeyp
 
 def test_a_stated_limit_continues_a_case_that_ended_at_the_default_effort(write):
     default, stated = (pl.study(write([1], limits=x))._batch() for x in ({}, {"time": 300}))
-    row = replace(default, tasks=(batch.Task(id=""),)).blank("answered", stopped_by="time")
-    needs = [need_of(row, each.effort, retry_failed=False) for each in (default, stated)]
+    row = replace(default, tasks=(batch.Task(id=""),)).row_without_result(
+        "answered", stopped_by="time"
+    )
+    needs = [
+        remaining_work(row, each.search_seconds, retry_failed=False) for each in (default, stated)
+    ]
     assert needs == [None, "continue"]
 
 

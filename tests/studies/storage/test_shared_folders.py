@@ -32,7 +32,7 @@ def path(tmp_path, monkeypatch):
     path = tmp_path / "shared" / "store [1]?.db"
     put(path, "a")
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "copies"))
-    monkeypatch.setattr(reader, "TO_COMMIT", 0.02)
+    monkeypatch.setattr(reader, "SECONDS_TO_COMMIT", 0.02)
     return path
 
 
@@ -102,7 +102,7 @@ def test_a_crash_is_read_from_one_copy_and_recovered_by_the_next_run(path, tmp_p
 
 def test_a_reader_waits_for_a_commit_whose_lock_it_cannot_see(path, tmp_path, monkeypatch):
     path = crashed(path, with_log=False)
-    monkeypatch.setattr(reader, "TO_COMMIT", 600)
+    monkeypatch.setattr(reader, "SECONDS_TO_COMMIT", 600)
     monkeypatch.setattr(reader.time, "sleep", lambda seconds: put(path, "c"))
     monkeypatch.setattr(reader, "RecoveredCopy", None)
     assert identities(Store(path)) == ["a", "b", "c"]

@@ -4,8 +4,8 @@ Cases of one method with the same value, or without a plan for the same reason, 
 share a bar. Each method's bars run from the worst to the best. If there are too many, those just
 before the best are left out. The sizes of the layout are tuning values.
 
-An `Entry` is one case, which `holds` if it has a feasible plan. `metric.values` has the value of
-each case by its number, or NaN. A *scale* is the label and the unit of a plot's axis.
+`metric.values` has the value of each case by its number, or NaN. A *scale* is the label and the
+unit of a plot's axis.
 """
 
 import textwrap
@@ -40,7 +40,14 @@ def ranking(metric: PlottedMetric) -> Picture:
     shown_ties = _ties_with_bars(ties_by_method)
     tie_count = sum(map(len, ties_by_method.values()))
     if len(shown_ties) == tie_count:  # Every tie gets a bar.
-        return _bars("ranking", title, metric.caption("bar"), metric, metric.values, metric.scale)
+        return _bars(
+            metric,
+            metric.values,
+            metric.scale,
+            kind="ranking",
+            title=title,
+            caption=metric.caption("bar"),
+        )
 
     values_by_method = {
         method: metric.values[[entry.number for tie in ties for entry in tie]]
@@ -77,7 +84,8 @@ def difference(metric: PlottedMetric) -> Picture | None:
         f"{(loss == 0).sum():,} the same, {(loss < 0).sum():,} better{caveats(metric.table)}."
     )
     scale = (f"change of {label}", unit)
-    return _bars("difference", "Difference from the baseline", caption, metric, change, scale)
+    title = "Difference from the baseline"
+    return _bars(metric, change, scale, kind="difference", title=title, caption=caption)
 
 
 def _ties_by_method(metric: PlottedMetric, values: FloatArray) -> dict[str, list[Tie]]:
@@ -90,7 +98,7 @@ def _ties_by_method(metric: PlottedMetric, values: FloatArray) -> dict[str, list
     for (method,), entries in grouped(drawn, ["method"]).items():
         by_outcome: dict[str, Tie] = {}
         for entry in sorted(entries, key=lambda entry: -costs[entry.number]):
-            outcome = f"{values[entry.number]:.6g}" if entry.holds else entry.status
+            outcome = f"{values[entry.number]:.6g}" if entry.is_feasible else entry.status
             by_outcome.setdefault(outcome, []).append(entry)
         ties_by_method[method] = list(by_outcome.values())
     return ties_by_method
@@ -116,7 +124,7 @@ def _table_rows(
     rows = []
     for tie in ties:
         first = tie[0]
-        if not first.holds:
+        if not first.is_feasible:
             value = first.status.replace("_", " ")
         elif scale == metric.scale:
             value = metric.text(values[first.number])
@@ -128,12 +136,13 @@ def _table_rows(
 
 
 def _bars(
-    kind: str,
-    title: str,
-    caption: str,
     metric: PlottedMetric,
     values: FloatArray,
     scale: charts.Scale,
+    *,
+    kind: str,
+    title: str,
+    caption: str,
 ) -> Picture:
     """Draw `values` by case number, as a plot of the `kind` `ranking` or `difference`."""
     ties = _ties_with_bars(_ties_by_method(metric, values))

@@ -51,7 +51,7 @@ def heat_map(metric: PlottedMetric, side_axes: Sequence[str], top_axis: str) -> 
         for (label,), seeds in grouped(entries, [top_axis]).items():
             mean = metric.spread(seeds).mean
             means[row, column_of[label]] = mean
-            if np.isnan(mean) and not seeds[0].holds:
+            if np.isnan(mean) and not seeds[0].is_feasible:
                 empty_cells.append(EmptyCell(row, column_of[label], seeds[0]))
 
     # A plain number would be written with all its digits, but a prediction deserves only three.

@@ -4,8 +4,7 @@ A point is the mean over the seeds of a case, and a band shows their spread. A c
 marks a case without a plan. Dotted lines give the best baseline. The thresholds of the layout are
 tuning values.
 
-`x_axis` and `other_axes` name fields that the study varies, whereas `axes` is Matplotlib's panel. A
-*baseline* is current practice, such as ECMP.
+`x_axis` and `other_axes` name fields that the study varies.
 """
 
 from collections.abc import Sequence
@@ -57,26 +56,26 @@ def lines(metric: PlottedMetric, x_axis: str, other_axes: Sequence[str]) -> Pict
     if metric.series.sense == "min" and charts.is_wide(metric.values):
         log_scales += "y"
 
-    figure, (axes,) = canvas(width=NARROW)
+    figure, (panel,) = canvas(width=NARROW)
     means = {name: (curve.x, curve.mean) for name, curve in curves.items()}
     x_scale = (short(x_series.label, max_length=50), x_series.unit)
-    charts.lines(axes, means, x_scale, metric.scale, log=log_scales)
+    charts.lines(panel, means, x_scale, metric.scale, log=log_scales)
     if _has_space_for_ticks(np.log(x_values) if "x" in log_scales else x_values):
-        axes.set_xticks(x_values)
+        panel.set_xticks(x_values)
     for index, curve in enumerate(curves.values()):
-        _draw_band_and_crosses(axes, curve, colour(index))
+        _draw_band_and_crosses(panel, curve, colour(index))
 
     if baseline:
         for index, curve in enumerate(_curves(baseline, x_axis, other_axes).values()):
-            _draw_baseline(axes, curve, colour(index) if other_axes else GREY)
+            _draw_baseline(panel, curve, colour(index) if other_axes else GREY)
         # If the plan has a single line, that is unnamed, so the legend calls it `plan`. A line
         # without points gives all dotted lines one entry in the legend.
-        axes.lines[0].set_label(next(iter(curves)) or "plan")
-        axes.plot([], [], ":o", color=GREY, markerfacecolor="none", label=baseline.series.label)
+        panel.lines[0].set_label(next(iter(curves)) or "plan")
+        panel.plot([], [], ":o", color=GREY, markerfacecolor="none", label=baseline.series.label)
 
-    metric.mark_limit(axes.axhline)  # The 100 % line, if the metric is a utilisation.
+    metric.mark_limit(panel.axhline)  # The 100 % line, if the metric is a utilisation.
     if "y" not in log_scales:
-        charts.from_zero(axes)
+        charts.from_zero(panel)
     title = f"{capitalised(metric.series.label)} over {x_series.label}"
     return Picture("lines", title, metric.caption("point"), figure)
 
@@ -119,20 +118,22 @@ def _has_space_for_ticks(positions: FloatArray) -> bool:
     return bool(steps.min() > steps.sum() / MAX_WIDTH_PER_STEP)
 
 
-def _draw_band_and_crosses(axes: Axes, curve: Curve, paint: str) -> None:
+def _draw_band_and_crosses(panel: Axes, curve: Curve, paint: str) -> None:
     if (curve.low < curve.high).any():
         label = "5th to 95th percentile of seeds"
-        axes.fill_between(curve.x, curve.low, curve.high, color=paint, alpha=0.2, lw=0, label=label)
+        panel.fill_between(
+            curve.x, curve.low, curve.high, color=paint, alpha=0.2, lw=0, label=label
+        )
 
     without_plan = curve.x[np.isnan(curve.mean)]
     if len(without_plan):
         # Under this transform, a height of 0 is the bottom of the panel, whatever the y scale.
         bottom = np.zeros_like(without_plan)
-        (crosses,) = axes.plot(without_plan, bottom, "x", transform=axes.get_xaxis_transform())
+        (crosses,) = panel.plot(without_plan, bottom, "x", transform=panel.get_xaxis_transform())
         crosses.set(color=paint, markeredgewidth=2, label="no plan", clip_on=False)
 
 
-def _draw_baseline(axes: Axes, curve: Curve, paint: str) -> None:
-    axes.plot(
+def _draw_baseline(panel: Axes, curve: Curve, paint: str) -> None:
+    panel.plot(
         curve.x, curve.mean, ":o", color=paint, markerfacecolor="none", linewidth=1.2, markersize=7
     )

@@ -1,6 +1,6 @@
 """A metric of a study as an array to plot, and the captions that all plots share.
 
-Only cases with a feasible plan (`Entry.holds`) have a value. The others are NaN, and each plot
+Only cases with a feasible plan have a value. The others are NaN, and each plot
 marks them in its own way.
 """
 
@@ -53,7 +53,7 @@ class PlottedMetric:
         """Return the metric of a name, by default the objective."""
         series = table.series(name)
         values = [
-            value if entry.holds and isinstance(value, int | float) else None
+            value if entry.is_feasible and isinstance(value, int | float) else None
             for entry, value in zip(table, series.values, strict=True)
         ]
         return cls(table, series, np.array(values, float))
@@ -110,13 +110,10 @@ class PlottedMetric:
 
     def baseline(self) -> "PlottedMetric | None":
         """Return the same metric for each case's best baseline plan; `None` if there is none."""
-        # Baselines are computed on demand. `compare_if_few` does so, and returns true, only if the
-        # cases are few enough for one table.
-        performances = self.table.performances
-        if not (performances.has_baseline(self.series) and performances.compare_if_few()):
+        series = self.table.performances.baseline_if_few(self.series)
+        if series is None:
             return None
 
-        series = performances.baseline(self.series)
         baseline = replace(self, series=series, values=np.array(series.values, float))
         return baseline if baseline.has_values else None
 
@@ -131,7 +128,7 @@ def caveats(table: CaseTable) -> str:
     # `is_proved` means optimal by a verified proof. Any other optimal case rests on the solver.
     words = {"optimal": "optimal by a solver-reported bound", "feasible": "not proved optimal"}
     counts = Counter(
-        words[entry.status] if entry.holds else entry.status.replace("_", " ")
+        words[entry.status] if entry.is_feasible else entry.status.replace("_", " ")
         for entry in table
         if not is_proved(entry)
     )

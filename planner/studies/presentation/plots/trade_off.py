@@ -6,8 +6,7 @@ values, and `decision.chosen` is the winner, or `None`. A `Series` has a value f
 
 The limit is a dashed line, beyond which the panel is shaded. The winner has a ring, and error bars
 if it is a prediction. A *study axis* is a varied parameter; the one with the most values labels the
-points, and the others divide them into groups with a marker each. The variable `axes` is
-matplotlib's panel, whereas `decision.axes` and `table.axes` are study axes.
+points, and the others divide them into groups with a marker each.
 """
 
 from collections.abc import Mapping, Sequence
@@ -55,42 +54,50 @@ def trade_off(decision: Decision) -> Picture | None:
     caption += "."
 
     known_x, known_y = points[decision.known].T
-    log_axes = "x" if _is_logarithmic(x, known_x) else ""
+    log_scales = "x" if _is_logarithmic(x, known_x) else ""
     if _is_logarithmic(y, known_y):
-        log_axes += "y"
+        log_scales += "y"
 
-    figure, (axes,) = canvas(HEIGHT, width=NARROW)
+    figure, (panel,) = canvas(HEIGHT, width=NARROW)
     curves = {name: (points[cases, 0], points[cases, 1]) for name, cases in groups.items()}
-    charts.lines(axes, curves, (x.label, x.unit), (y.label, y.unit), log=log_axes)
-    for index, line in enumerate(axes.lines):
+    charts.lines(panel, curves, (x.label, x.unit), (y.label, y.unit), log=log_scales)
+    for index, line in enumerate(panel.lines):
         line.set(linestyle="", marker=charts.MARKERS[index % len(charts.MARKERS)])
     if baseline := _baseline(decision, x):
         baseline_x = np.array(baseline.values, float)[decision.known]
-        axes.plot(baseline_x, known_y, "D", color=GREY, fillstyle="none", label=baseline.label)
+        panel.plot(baseline_x, known_y, "D", color=GREY, fillstyle="none", label=baseline.label)
 
     if (chosen := decision.chosen) is not None:
-        name = f"chosen: {decision.name(chosen)}"
-        chosen_x, chosen_y = points[chosen]
-        axes.plot(chosen_x, chosen_y, "o", markersize=12, fillstyle="none", color=INK, label=name)
-
-        # Matplotlib takes the deviations below and above a point as a column.
-        x_error = np.reshape(x.deviations(chosen), (2, 1))
-        y_error = np.reshape(y.deviations(chosen), (2, 1))
-        if x_error.any() or y_error.any():
-            axes.errorbar(chosen_x, chosen_y, y_error, x_error, color=GREY, linewidth=1, zorder=1)
+        _draw_chosen(panel, decision, chosen, x)
+        if any(x.deviations(chosen)) or any(y.deviations(chosen)):
             caption += " The bars show the likely range of the chosen one."
 
-    axes.margins(0.08, 0.12)
+    panel.margins(0.08, 0.12)
     if limit is not None:
-        _draw_limit(axes, limit)
+        _draw_limit(panel, limit)
         caption += f" Those in the shaded area do not {limit.text}."
     # Only predictions have `errors`. Their error bar gives the scale, so they need no zero.
-    if "y" not in log_axes and not y.errors:
-        charts.from_zero(axes)
+    if "y" not in log_scales and not y.errors:
+        charts.from_zero(panel)
 
-    _label_points(axes, decision, points, groups, labels)
+    _label_points(panel, decision, points, groups, labels)
     title = f"{capitalised(y.label)} against {x.label}"
     return Picture(name="trade-off", title=title, caption=caption, figure=figure)
+
+
+def _draw_chosen(panel: Axes, decision: Decision, chosen: int, x: Series) -> None:
+    y = decision.goal
+    chosen_x, chosen_y = np.array([x.values[chosen], y.values[chosen]], float)
+    name = f"chosen: {decision.name(chosen)}"
+    panel.plot(chosen_x, chosen_y, "o", markersize=12, fillstyle="none", color=INK, label=name)
+
+    # Matplotlib takes the deviations below and above a point as a column.
+    x_error = np.reshape(x.deviations(chosen), (2, 1))
+    y_error = np.reshape(y.deviations(chosen), (2, 1))
+    if x_error.any() or y_error.any():
+        panel.errorbar(
+            chosen_x, chosen_y, xerr=x_error, yerr=y_error, color=GREY, linewidth=1, zorder=1
+        )
 
 
 def _is_logarithmic(series: Series, values: FloatArray) -> bool:
@@ -140,25 +147,20 @@ def _baseline(decision: Decision, series: Series) -> Series | None:
     if decision.goal.name not in table.axes or table.axes != decision.axes:
         return None
 
-    # `compare_if_few` runs the baselines, or returns false if the study has too many cases.
-    performances = table.performances
-    if not (performances.has_baseline(series) and performances.compare_if_few()):
-        return None
-
-    baseline = performances.baseline(series)
-    return baseline if any(baseline.values) else None
+    baseline = table.performances.baseline_if_few(series)
+    return baseline if baseline and any(baseline.values) else None
 
 
-def _draw_limit(axes: Axes, limit: Limit) -> None:
-    axes.axvline(limit.value, color=INK, linestyle="--", linewidth=1, label="limit")
-    left, right = axes.set_xlim(axes.get_xlim())  # Fix the range, or the shade would widen it.
+def _draw_limit(panel: Axes, limit: Limit) -> None:
+    panel.axvline(limit.value, color=INK, linestyle="--", linewidth=1, label="limit")
+    left, right = panel.set_xlim(panel.get_xlim())  # Fix the range, or the shade would widen it.
     # Where less is better (`min`), the limit is an upper one, so the right side violates it.
     edge = right if limit.series.sense == "min" else left
-    axes.axvspan(limit.value, edge, color=GREY, alpha=0.15, lw=0)
+    panel.axvspan(limit.value, edge, color=GREY, alpha=0.15, lw=0)
 
 
 def _label_points(
-    axes: Axes,
+    panel: Axes,
     decision: Decision,
     points: FloatArray,
     groups: Mapping[str, Sequence[int]],
@@ -169,15 +171,15 @@ def _label_points(
     focus = decision.closest if decision.chosen is None else decision.chosen
     focus_group = next(choices for choices in groups.values() if focus in choices)
 
-    axes.autoscale_view()
-    positions = (axes.transScale + axes.transLimits).transform(points)  # As shares of the panel.
+    panel.autoscale_view()
+    positions = (panel.transScale + panel.transLimits).transform(points)  # As shares of the panel.
     occupied = [] if decision.chosen is None else [decision.chosen]  # The legend names the winner.
     for choice in (*focus_group, *decision.known):
         distances = abs(positions[occupied] - positions[choice])  # [occupied, 2]
         overlaps = (distances < LABEL_SPACE).all(axis=1)
         if not overlaps.any():
             occupied.append(choice)
-            axes.annotate(
+            panel.annotate(
                 labels[choice],
                 points[choice],
                 xytext=(0, 6),
