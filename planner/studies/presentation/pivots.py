@@ -109,7 +109,12 @@ def pivot_sheet(
         column = _column(cells, series, export_name=series.name, heading=series.label)
         columns.append(replace(column, shown_unit=series.shown_unit))
 
-    if baseline is not None and any(value is not None for value in baseline.values):
+    # In a cell with several seeds, the brackets hold their spread instead.
+    cell_axes = [*side_axes, column_axis] if column_axis else side_axes
+    lone_cases = [
+        seeds[0].number for seeds in grouped(table, cell_axes).values() if len(seeds) == 1
+    ]
+    if baseline is not None and any(baseline.values[case] is not None for case in lone_cases):
         title += f"; in brackets: {baseline.label}"
     if "seed" in table.axes and "seed" not in (row_axis, column_axis):
         title += "; mean over seeds (5th to 95th percentile, seeds with a plan)"

@@ -42,13 +42,13 @@ def row_of(value, usual=None, planned=None, **fields):
     return replace(EMPTY, **solved | fields)
 
 
-def answer_of(axes, rows, incomparable=()):
+def answer_of(axes, rows, incomparable=(), **keys):
     """Return the answer for the labels of some axes; an axis `loss` lists failures."""
     changes = {
         name: {str(x): {f"activities[{at}].duration": step} for step, x in enumerate(labels)}
         for at, (name, labels) in enumerate(axes.items())
     }
-    study = pl.study(PROJECT, axes=changes)
+    study = pl.study(PROJECT, axes=changes, **keys)
     entries = [
         Entry(x.number, x.labels, replace(row, id=str(x.number)), x.variant, {"late": "is late"})
         for x, row in zip(study.cases, rows, strict=True)
@@ -447,3 +447,10 @@ def test_a_baseline_after_the_sentence_on_failures_says_which_cases_it_describes
     rows = [row_of(500, 300), row_of(200, 100), row_of(500, 400), row_of(200, 100)]
     answer = answer_of({"racks": [2, 3], "loss": ["none", "M"]}, rows)
     assert "under habit without a failure: 300" in headline(answer)
+
+
+@pytest.mark.parametrize("seeds", [1, 2])
+def test_a_pivot_promises_the_baseline_only_if_a_cell_has_it(seeds):
+    answer = answer_of({"racks": [2, 3]}, [row_of(500, usual=400)] * 2 * seeds, seeds=seeds)
+    sheet = answer.pivot("racks", None).for_people()
+    assert ("in brackets: habit" in sheet.title) == ("(400)" in str(sheet.text())) == (seeds == 1)
