@@ -227,12 +227,11 @@ class Conclusion:
 
             first = seeds[0]
             has_feasible_plan = any(entry.is_feasible for entry in seeds)
+            missed = [entry.missed_requirement for entry in seeds if entry.missed_requirement]
             if not has_feasible_plan:
                 by_reason.setdefault(why_no_value(first), []).append(first.number)
-            elif first.missed_requirement:
-                by_reason.setdefault(f"the plan {first.missed_requirement}", []).append(
-                    first.number
-                )
+            elif missed:
+                by_reason.setdefault(f"the plan {missed[0]}", []).append(first.number)
 
         for reason, cases in by_reason.items():
             yield f"{capitalised(reason)} with {named(self._table, cases, self.axes)}."

@@ -143,15 +143,17 @@ class Outline:
             return Point(first.number, value=None, note=why_no_value(first), is_intact=is_intact)
 
         notes = []
+        representative = usable[0]
         if _concerns_own_plan(series):
+            flawed = (case for case in usable if self._table[case].missed_requirement)
+            representative = next(flawed, representative)
             notes.append(self._table.caveat_of_seeds(usable))
         if len(usable) < len(seeds):
             notes.append(f"only {len(usable):,} of {len(seeds):,} runs")
 
         mean = fmean(series.values[case] for case in usable)
-        return Point(
-            usable[0], value=mean, note=", ".join(filter(None, notes)), is_intact=is_intact
-        )
+        note = ", ".join(filter(None, notes))
+        return Point(representative, value=mean, note=note, is_intact=is_intact)
 
 
 def _concerns_own_plan(series: Series) -> bool:

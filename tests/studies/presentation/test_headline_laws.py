@@ -454,3 +454,13 @@ def test_a_pivot_promises_the_baseline_only_if_a_cell_has_it(seeds):
     answer = answer_of({"racks": [2, 3]}, [row_of(500, usual=400)] * 2 * seeds, seeds=seeds)
     sheet = answer.pivot("racks", None).for_people()
     assert ("in brackets: habit" in sheet.title) == ("(400)" in str(sheet.text())) == (seeds == 1)
+
+
+def test_a_missed_requirement_counts_whichever_seed_has_it():
+    def text(*seeds_of_m):
+        rows = [row_of(500)] * 2 + [*seeds_of_m] + [row_of(300)] * 2 + [row_of(600)] * 6
+        return headline(answer_of({"racks": [2, 3], "loss": ["none", "M", "N"]}, rows, seeds=2))
+
+    late = row_of(400, warnings=(LATE,))
+    assert "is late" in text(row_of(400), late)
+    assert text(row_of(400), late) == text(late, row_of(400))
