@@ -126,9 +126,13 @@ def against(table: CaseTable, case: int | Mapping[str, Any] | None, value: str |
     reference_name, references = reference_cases(table, case)
     absolute, relative = difference_columns(table, series, references)
 
-    def loss(entry: Entry) -> float:
-        change = relative.values[entry.number] or absolute.values[entry.number] or 0.0
-        return float(ranking.rounded(series.sign * change))
+    def loss(entry: Entry) -> tuple[float, float]:
+        """Rank by the relative loss, but let any change from a reference of zero outweigh that."""
+        share = relative.values[entry.number]
+        if share is not None:
+            return 0.0, ranking.rounded(series.sign * share)
+        change_from_zero = absolute.values[entry.number] or 0.0
+        return ranking.rounded(series.sign * change_from_zero), 0.0
 
     rows: list[int] = []
     for entries in table.ordered_groups(["method"]).values():

@@ -464,3 +464,10 @@ def test_a_missed_requirement_counts_whichever_seed_has_it():
     late = row_of(400, warnings=(LATE,))
     assert "is late" in text(row_of(400), late)
     assert text(row_of(400), late) == text(late, row_of(400))
+
+
+@pytest.mark.parametrize("scale", [0.001, 1000])
+def test_a_change_from_zero_is_the_largest_in_any_unit(scale):
+    rows = [row_of(scale * score) for score in (0, 1, 2, 3)]
+    answer = answer_of({"racks": [2, 3], "kind": "AB"}, rows)
+    assert answer.against({"kind": "A"}).rows == [0, 2, 3, 1]
