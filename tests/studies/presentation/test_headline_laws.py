@@ -42,19 +42,19 @@ def row_of(value, usual=None, planned=None, **fields):
     return replace(EMPTY, **solved | fields)
 
 
-def answer_of(axes, rows, incomparable=()):
+def answer_of(axes, rows, incomparable=(), **keys):
     """Return the answer for the labels of some axes; an axis `loss` lists failures."""
     changes = {
         name: {str(x): {f"activities[{at}].duration": step} for step, x in enumerate(labels)}
         for at, (name, labels) in enumerate(axes.items())
     }
-    study = pl.study(PROJECT, axes=changes)
+    study = pl.study(PROJECT, axes=changes, **keys)
     entries = [
         Entry(x.number, x.labels, replace(row, id=str(x.number)), x.variant, {"late": "is late"})
         for x, row in zip(study.cases, rows, strict=True)
     ]
     table = CaseTable(study, entries, None, SimpleNamespace(was_stopped=False))
-    table.intact = {"loss": "none"} if "loss" in axes else {}
+    table.intact_labels = {"loss": "none"} if "loss" in axes else {}
     table.performances.incomparable = dict.fromkeys(incomparable, "")
     return Answer(table)
 
@@ -105,12 +105,12 @@ def test_bad_news_is_never_dropped_and_the_length_is_bounded(seed):
     answer = generated(seed)
     text = headline(answer).lower()
     assert ("no plan" in text) == ("infeasible" in answer.table.statuses)
-    assert ("is late" in text) == any(entry.shortfall for entry in answer.table)
+    assert ("is late" in text) == any(entry.missed_requirement for entry in answer.table)
     _, lines, _ = answer.sheet().for_people().text(100)
     late = [str(line) for line in lines if "is late" in str(line)]
     merged = sum(map(int, re.findall(r"and (\d+) more", str(late))))
     assert str(late).count("is late") + merged == sum(
-        bool(entry.shortfall) for entry in answer.table
+        bool(entry.missed_requirement) for entry in answer.table
     )
     assert text.count(": ") <= 3
     assert ("replanning" in text) == ("loss" in answer.table.axes)
@@ -127,17 +127,17 @@ def test_each_clause_holds_for_the_cases_that_it_names(seed):
         claim, _, names = re.sub(r"\d+ (others|values)", "", clause).partition(" with ")
         for label in by_label.keys() & set(re.findall(r"\w+", names)):
             entry = by_label[label]
-            assert ("no plan" in claim) != entry.holds
-            assert ("is late" in claim) == bool(entry.shortfall)
+            assert ("no plan" in claim) != entry.is_feasible
+            assert ("is late" in claim) == bool(entry.missed_requirement)
             if ends := scores_in(claim):
                 assert min(ends) <= round(entry.row.objective) <= max(ends)
                 assert min(ends) + 1 >= 0.98 * max(ends)
-    scores = [round(entry.row.objective) for entry in answer.table if entry.holds]
+    scores = [round(entry.row.objective) for entry in answer.table if entry.is_feasible]
     stated = scores_in(sentence)
     assert min(scores) in stated
     if sentence.rstrip(".").endswith("other failures are milder"):
         assert axis == "loss"
-        plain = [x for x in answer.table.entries[1:] if x.holds and not x.shortfall]
+        plain = [x for x in answer.table.entries[1:] if x.is_feasible and not x.missed_requirement]
         assert not plain or min(round(x.row.objective) for x in plain) in stated
     else:
         assert max(scores) in stated
@@ -396,7 +396,7 @@ def test_different_baselines_make_no_curve_and_are_named():
 
 def test_a_table_that_is_cut_short_keeps_the_cases_of_the_headline():
     answer = sweep(*map(row_of, [100] * 50 + [700, None, 300]))
-    assert answer.sheet().for_people().kept()[-3:] == [50, 51, 52]
+    assert answer.sheet().for_people().shown_rows()[-3:] == [50, 51, 52]
 
 
 def test_a_study_without_any_plan_has_a_table_and_a_reason():
@@ -447,3 +447,27 @@ def test_a_baseline_after_the_sentence_on_failures_says_which_cases_it_describes
     rows = [row_of(500, 300), row_of(200, 100), row_of(500, 400), row_of(200, 100)]
     answer = answer_of({"racks": [2, 3], "loss": ["none", "M"]}, rows)
     assert "under habit without a failure: 300" in headline(answer)
+
+
+@pytest.mark.parametrize("seeds", [1, 2])
+def test_a_pivot_promises_the_baseline_only_if_a_cell_has_it(seeds):
+    answer = answer_of({"racks": [2, 3]}, [row_of(500, usual=400)] * 2 * seeds, seeds=seeds)
+    sheet = answer.pivot("racks", None).for_people()
+    assert ("in brackets: habit" in sheet.title) == ("(400)" in str(sheet.text())) == (seeds == 1)
+
+
+def test_a_missed_requirement_counts_whichever_seed_has_it():
+    def text(*seeds_of_m):
+        rows = [row_of(500)] * 2 + [*seeds_of_m] + [row_of(300)] * 2 + [row_of(600)] * 6
+        return headline(answer_of({"racks": [2, 3], "loss": ["none", "M", "N"]}, rows, seeds=2))
+
+    late = row_of(400, warnings=(LATE,))
+    assert "is late" in text(row_of(400), late)
+    assert text(row_of(400), late) == text(late, row_of(400))
+
+
+@pytest.mark.parametrize("scale", [0.001, 1000])
+def test_a_change_from_zero_is_the_largest_in_any_unit(scale):
+    rows = [row_of(scale * score) for score in (0, 1, 2, 3)]
+    answer = answer_of({"racks": [2, 3], "kind": "AB"}, rows)
+    assert answer.against({"kind": "A"}).rows == [0, 2, 3, 1]
