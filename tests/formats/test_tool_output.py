@@ -70,6 +70,14 @@ def test_a_line_per_step(read):
     assert len(read("mapf-paths", "0:(0,0)\n1:(0,1)\n")["robots"]) == 1
 
 
+def test_a_late_first_step_is_named(read, caplog):
+    read("mapf-paths", HEADER + STEPS)
+    assert "begins at step" not in caplog.text
+    robots = read("mapf-paths", HEADER + STEPS[STEPS.index("2:") :])["robots"]
+    assert [visit["planned"] for visit in robots[1]["path"]] == ["0 s", "1 s"]
+    assert "begins at step 2" in caplog.text
+
+
 def test_incomplete_steps(read):
     for text, words in (
         (STEPS.removesuffix("(1,2),\n"), "1 of 2 robots"),

@@ -180,6 +180,12 @@ def _line_per_step(file: Source, lines: dict[int, str]) -> Paths:
         message = f"the solution ends at step {max(cells_at)}, and its makespan is {makespan}"
         file.stop("import-count", message, "Give the whole file.", line=max(solution))
 
+    if first_step := min(cells_at):
+        note(
+            f"The solution begins at step {first_step}, which is read as time 0. "
+            "Check that no earlier lines are missing."
+        )
+
     cells_by_robot = zip(*cells_at.values(), strict=True)
     return [
         (f"agent{robot}", [(cell, step) for step, cell in enumerate(path)])
