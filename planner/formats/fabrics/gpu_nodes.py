@@ -114,7 +114,8 @@ def pool_fields(
     groups = gpu_node_groups(fabric, options)
     if fabric.selected and len(groups) > MOST_POOLS:
         message = f"the servers have {len(groups)} combinations of port count and rate"
-        raise options.refuse("hosts", message, f"Select servers of at most {MOST_POOLS}.")
+        fix = f"Select servers with at most {MOST_POOLS} combinations."
+        raise options.refuse("hosts", message, fix)
     groups = groups[:MOST_POOLS]
 
     pools: list[dict[str, object]] = []
