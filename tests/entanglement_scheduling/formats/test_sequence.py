@@ -131,6 +131,24 @@ def test_a_second_route_is_named(export_of):
     assert any(note.endswith("not the planned one: demand0 (0-2).") for note in notes)
 
 
+@repeated("mode", ["reservations", "timetable"], quick=1, in_ci=ALL)
+def test_another_order_of_the_same_routers_is_named(export_of, mode):
+    """The plan takes 0-1-2-3. The links 0-2 and 1-3 are shorter, but too poor for that demand."""
+    poor = {"length": "1 km", "capabilities": [{"fidelity": 0.7, "rate": "1000 Hz"}]}
+    links = [{"a": a, "b": b, "length": f"{km} km"} for a, b, km in ("015", "121", "235")]
+    links += [{"a": a, "b": b, **poor} for a, b in ("02", "13")]
+    nodes = [{"name": name, "communication_qubits": 3} for name in "0123"]
+    fast = [{"from": a, "to": b, "min_fidelity": 0.6, "rate": "50 Hz"} for a, b in ("02", "13")]
+    overrides = {
+        "mode": mode,
+        "topology": {"kind": "graph", "nodes": nodes, "links": links, "storage_qubits": 0},
+        "protocols.routes": 4,
+        "workload.demands": [{**DEMAND, "to": "3", "min_fidelity": 0.75}, *fast],
+    }
+    notes = export_of(overrides)["notes"]
+    assert any(note.endswith("not the planned one: demand0 (0-2-1-3).") for note in notes)
+
+
 def test_names_that_sequence_confuses_are_refused(export_of):
     """It would call both stations `BSM.0.1.2`."""
     names = ["0", "1.2", "0.1", "2"]

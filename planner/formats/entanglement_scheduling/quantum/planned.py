@@ -56,12 +56,6 @@ class PlannedSchedule:
                 yield Repetition(row, demand, number, start, end)
                 position += 1
 
-    def nodes(self, row: int) -> list[int]:
-        """Return the nodes whose qubits a row holds, ascending."""
-        # A pool is a set of interchangeable qubits at one node.
-        pools = self.timetable.shapes[row].pool
-        return sorted(set(self.view.pool_node[pools].tolist()))
-
 
 def schedule_of(result: "Result", instance: "EntanglementScheduling") -> PlannedSchedule:
     """Return the schedule of a result; raises `CapabilityError` where there is none to read."""

@@ -18,13 +18,14 @@ import json
 import logging
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 from planner.formats.entanglement_scheduling.quantum import reservations
 from planner.formats.entanglement_scheduling.quantum.planned import PlannedSchedule, schedule_of
 from planner.formats.entanglement_scheduling.quantum.sequence_network import SimulatedNetwork
-from planner.formats.entanglement_scheduling.quantum.sequence_notes import deviations
+from planner.formats.entanglement_scheduling.quantum.sequence_notes import Hops, deviations
 from planner.formats.entanglement_scheduling.quantum.sequence_script import check_runnable, script
 from planner.formats.options import Options
 from planner.loading.output import write_file
@@ -54,8 +55,8 @@ class _Traffic:
     """Each demand with its number of parallel attempts (lanes)."""
     link_settings: list[tuple[int, int]] = field(default_factory=list)
     """Each link in use with the index of a setting (rate and fidelity) in which it is used."""
-    routes: list[tuple[str, list[int]]] = field(default_factory=list)
-    """The name of each demand with its planned nodes."""
+    routes: list[tuple[str, Hops]] = field(default_factory=list)
+    """The name of each demand with its planned hops."""
 
 
 def write(
@@ -145,7 +146,7 @@ def _traffic_of_reservations(view: View, plan: ReservationPlan) -> _Traffic:
         demand = replace(view.demands[reservation.demand], source=nodes[0], target=nodes[-1])
         traffic.demands.append((demand, reservation.memories))
         traffic.link_settings += zip(reservation.links, reservation.settings, strict=True)
-        traffic.routes.append((demand.name, nodes))
+        traffic.routes.append((demand.name, set(map(frozenset, pairwise(nodes)))))
     return traffic
 
 
@@ -154,9 +155,10 @@ def _traffic_of_schedule(schedule: PlannedSchedule) -> _Traffic:
     for row, lanes in enumerate(schedule.timetable.lanes.tolist()):
         traffic.demands.append((schedule.demand_of(row), lanes))
 
+    link_ends = schedule.view.network.ends.tolist()
     for row, protocol in enumerate(schedule.protocols):
-        for operation in protocol.operations:
-            if isinstance(operation, Link):
-                traffic.link_settings.append((operation.link, operation.setting))
-        traffic.routes.append((schedule.demand_of(row).name, schedule.nodes(row)))
+        generations = [step for step in protocol.operations if isinstance(step, Link)]
+        traffic.link_settings += [(step.link, step.setting) for step in generations]
+        hops = {frozenset(link_ends[step.link]) for step in generations}
+        traffic.routes.append((schedule.demand_of(row).name, hops))
     return traffic

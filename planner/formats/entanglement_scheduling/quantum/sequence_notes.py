@@ -13,6 +13,9 @@ from planner.formats.entanglement_scheduling.quantum.sequence_file import PICOSE
 from planner.formats.entanglement_scheduling.quantum.sequence_network import SimulatedNetwork
 from planner.models.entanglement_scheduling.protocols.physics import reaches
 
+Hops = set[frozenset[int]]
+"""The links of a route, each as its two routers: {0, 1} and {1, 2} for the route 0-1-2."""
+
 SAFE_MEAN = 3.0
 """A Poisson count with a lower mean is zero in more than 5 % of the cases."""
 MAX_LISTED = 5
@@ -33,12 +36,12 @@ def deviations(
     network: SimulatedNetwork,
     windows: Sequence[Window],
     qubits: Sequence[int],
-    routes: Sequence[tuple[str, list[int]]],
+    routes: Sequence[tuple[str, Hops]],
 ) -> Iterator[str]:
     """Yield a sentence per cause, with the first routers, links or demands that it affects.
 
     `windows` are the times for which routes are reserved, `qubits` has those of each router in the
-    instance, and `routes` has the name of each demand with its planned nodes.
+    instance, and `routes` has the name of each demand with its planned hops.
     """
     names = network.names
     affected: defaultdict[str, list[str]] = defaultdict(list)
@@ -67,7 +70,7 @@ def deviations(
 
 
 def _demand_deviations(
-    network: SimulatedNetwork, windows: Sequence[Window], routes: Sequence[tuple[str, list[int]]]
+    network: SimulatedNetwork, windows: Sequence[Window], routes: Sequence[tuple[str, Hops]]
 ) -> Iterator[tuple[str, str]]:
     """Yield causes, each with a demand that it affects; a demand's windows must be consecutive."""
     for demand, group in groupby(windows, key=lambda window: window.demand):
@@ -87,7 +90,8 @@ def _demand_deviations(
         if has_swap and slowest_rate * network.coherence < SAFE_MEAN:
             yield CUTOFF, demand.name
 
-        if any(name == demand.name and set(nodes) != set(route) for name, nodes in routes):
+        simulated_hops = set(map(frozenset, pairwise(route)))
+        if any(name == demand.name and hops != simulated_hops for name, hops in routes):
             yield ROUTE, f"{demand.name} ({'-'.join(network.names[node] for node in route)})"
 
         fidelity = network.fidelity(route)
