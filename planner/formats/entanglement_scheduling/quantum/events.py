@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from planner.models.entanglement_scheduling.compiled.network import Network
     from planner.models.entanglement_scheduling.protocols.validity import Half, ProtocolTrace, Step
 
-HalfQubits = dict[int, list[str]]
+QubitsOfHalf = dict[int, list[str]]
 """The qubits of each *half* of a pair, which is the pair's end at one of its two nodes.
 
-The key is the Python `id` of the half. The list has the communication qubit in which the half is
-generated, then the storage qubit to which it moves, if any.
+The key is the Python `id` of the half. With `["a-C0", "a-S1"]`, the half is generated in the
+communication qubit `a-C0`, and then moves to the storage qubit `a-S1`.
 """
 
 
@@ -45,7 +45,7 @@ class Event:
     qubits: tuple[str, ...] = ()
     demand: str
     repetition: int
-    """Number of the attempt: k m + l for lane l of repetition k, if the demand has m lanes."""
+    """Number of the attempt. With two lanes, the first period has 0 and 1, and the next 2 and 3."""
     offset: int
     """Slots from the start of the repetition."""
     delivery: int
@@ -171,13 +171,16 @@ def _operation_events(schedule: PlannedSchedule, qubit_names: list[str]) -> Iter
                 id(half): [qubit_of_segment[segment] for segment in segments]
                 for half, segments in zip(trace.halves, segments_of_half, strict=True)
             }
-            yield from _attempt_events(network, trace, qubits, demand.name, attempt, start)
+            yield from _attempt_events(
+                network, trace, qubits, demand=demand.name, attempt=attempt, start=start
+            )
 
 
 def _attempt_events(
     network: "Network",
     trace: "ProtocolTrace",
-    qubits: HalfQubits,
+    qubits: QubitsOfHalf,
+    *,
     demand: str,
     attempt: int,
     start: int,
@@ -188,7 +191,7 @@ def _attempt_events(
 
     for step in trace.steps:
         operation = step.operation
-        for node, details in _participants(network, trace, step, qubits):
+        for node, details in _details_by_node(network, trace, step, qubits).items():
             yield Event(
                 start=start + operation.start,
                 end=start + operation.start + operation.duration,
@@ -203,19 +206,19 @@ def _attempt_events(
             )
 
 
-def _participants(
-    network: "Network", trace: "ProtocolTrace", step: "Step", qubits: HalfQubits
-) -> Iterator[tuple[int, dict[str, Any]]]:
-    """Yield each node of an operation, with the fields of its event that depend on the kind."""
+def _details_by_node(
+    network: "Network", trace: "ProtocolTrace", step: "Step", qubits: QubitsOfHalf
+) -> dict[int, dict[str, Any]]:
+    """Return, for each node of an operation, the fields of its event that depend on the kind."""
     operation, output_pair = step.operation, step.pair
     qubits_at = _qubits_by_node(trace, step, qubits)
 
     # A swap acts only at the middle node, which is no end of its output pair.
     if operation.kind == "swap":
         (middle,) = qubits_at.keys() - {half.node for half in output_pair}
-        yield middle, {"qubits": tuple(sorted(qubits_at[middle]))}
-        return
+        return {middle: {"qubits": tuple(sorted(qubits_at[middle]))}}
 
+    details_at = {}
     for near, far in (output_pair, output_pair[::-1]):
         details: dict[str, Any] = {
             "partner": network.names[far.node],
@@ -227,14 +230,15 @@ def _participants(
             details["link"] = operation.link
             details["setting"] = network.settings[operation.link][operation.setting]
         else:
-            # A distillation keeps its first input pair, and measures the second.
+            _kept, measured = qubits_at[near.node]
             details["scheme"] = operation.scheme
-            details["measured"] = qubits_at[near.node][1]
-        yield near.node, details
+            details["measured"] = measured
+        details_at[near.node] = details
+    return details_at
 
 
 def _qubits_by_node(
-    trace: "ProtocolTrace", step: "Step", qubits: HalfQubits
+    trace: "ProtocolTrace", step: "Step", qubits: QubitsOfHalf
 ) -> dict[int, list[str]]:
     """Return the qubits that a generation fills, or else those of the input pairs, in order."""
     if step.operation.kind == "link":
@@ -247,6 +251,6 @@ def _qubits_by_node(
     return qubits_at
 
 
-def _final_qubit(qubits: HalfQubits, half: "Half") -> str:
+def _final_qubit(qubits: QubitsOfHalf, half: "Half") -> str:
     """Return the qubit in which a half stays after its generation."""
     return qubits[id(half)][-1]

@@ -53,7 +53,7 @@ class PlannedSchedule:
             demand = self.demand_of(row)
             for number in range(count):
                 start, end = int(timetable.start[position]), int(timetable.end[position])
-                yield Repetition(row, demand, number, start, end)
+                yield Repetition(row=row, demand=demand, number=number, start=start, end=end)
                 position += 1
 
 
@@ -73,7 +73,9 @@ def schedule_of(result: "Result", instance: "EntanglementScheduling") -> Planned
         timetable = parsed.rows
         if timetable is not None:
             view = with_allocation(instance.view, timetable)
-            return PlannedSchedule(view, result.plan, timetable, parsed.protocols)
+            return PlannedSchedule(
+                view=view, plan=result.plan, timetable=timetable, protocols=parsed.protocols
+            )
 
     message = f"the result of `{instance.name}` is {result.status} and has no schedule"
     raise CapabilityError(f"{message}; export one that schedules demands")

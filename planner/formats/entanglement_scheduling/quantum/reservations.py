@@ -61,7 +61,9 @@ def demand_windows(
         rate = lanes * network.rate(route)
         seconds = duration or min(max(1.0, MIN_PAIRS / rate), MAX_PAIRS / rate)
         end = math.ceil(seconds * PICOSECONDS)
-        yield Window(0, end, route, demand, repetition=0, lanes=lanes, rate=rate)
+        yield Window(
+            begin=0, end=end, route=route, demand=demand, repetition=0, lanes=lanes, rate=rate
+        )
 
 
 def timetable_windows(
@@ -81,30 +83,34 @@ def timetable_windows(
     if reserve == "links":
         link_spans_by_row = [_link_spans(schedule, row) for row in range(len(schedule.protocols))]
 
-    # Each run takes the slots [start, end), counted from the start of the cycle.
-    for row, demand, repetition, start, end in schedule.repetitions():
-        lanes = lanes_by_row[row]
+    for run in schedule.repetitions():
+        lanes = lanes_by_row[run.row]
         if link_spans_by_row:
-            spans = link_spans_by_row[row]
+            spans = link_spans_by_row[run.row]
         else:
-            spans = [_Span(*_ends(demand), begin=0, end=end - start)]
+            spans = [_Span(*_ends(run.demand), begin=0, end=run.end - run.start)]
 
         for span in spans:
             route = route_of(span.source, span.target)
             rate = lanes * rate_of(route)
             for cycle in range(hyperperiods):
-                first_slot = cycle * schedule.view.hyperperiod + start
-                begin_ps = int((first_slot + span.begin) * slot_ps)
-                end_ps = int((first_slot + span.end) * slot_ps)
-                yield Window(begin_ps, end_ps, route, demand, repetition, lanes, rate)
+                first_slot = cycle * schedule.view.hyperperiod + run.start
+                yield Window(
+                    begin=int((first_slot + span.begin) * slot_ps),
+                    end=int((first_slot + span.end) * slot_ps),
+                    route=route,
+                    demand=run.demand,
+                    repetition=run.number,
+                    lanes=lanes,
+                    rate=rate,
+                )
 
 
 def requests(network: SimulatedNetwork, windows: Sequence[Window]) -> list[dict[str, Any]]:
     """Return the requests in the order of their windows, each decided before the next is issued."""
-    # Requests are issued `gap` picoseconds apart. That exceeds a round trip over all links, whose
-    # delays `graph.size` adds up. The windows count from `time_zero`, after the last request.
-    gap = math.ceil(3 * network.graph.size(weight="delay") * PICOSECONDS)
-    time_zero = gap * (len(windows) + 1)
+    total_link_delay = network.graph.size(weight="delay")
+    issue_interval = math.ceil(3 * total_link_delay * PICOSECONDS)  # Longer than any round trip.
+    time_zero = issue_interval * (len(windows) + 1)  # The windows begin after the last request.
 
     copies: Counter[tuple[int, int, tuple[int, ...]]] = Counter()
     entries = []
@@ -114,24 +120,26 @@ def requests(network: SimulatedNetwork, windows: Sequence[Window]) -> list[dict[
         key = (window.begin, window.end, window.route)
         copies[key] += 1
 
-        # SeQUeNCe delivers no pair below the requested fidelity. The request is therefore the
-        # predicted fidelity less half a millionth, rounded down to six decimals.
-        target_fidelity = math.floor(network.fidelity(window.route) * 1e6 - 0.5) / 1e6
         entries.append(
             {
-                "issue_ps": gap * number,
+                "issue_ps": issue_interval * number,
                 "initiator": network.names[window.route[0]],
                 "responder": network.names[window.route[-1]],
                 "start_ps": time_zero + window.begin,
                 "end_ps": time_zero + window.end - copies[key],
                 "memory_size": window.lanes,
-                "fidelity": target_fidelity,
+                "fidelity": _target_fidelity(network.fidelity(window.route)),
                 "demand": window.demand.name,
                 "repetition": window.repetition,
                 "estimated_rate_hz": window.rate,
             }
         )
     return entries
+
+
+def _target_fidelity(predicted: float) -> float:
+    """Return a fidelity just below the predicted one, as SeQUeNCe withholds poorer pairs."""
+    return math.floor(predicted * 1e6 - 0.5) / 1e6  # 0.9 becomes 0.899999.
 
 
 def peak_memories(routers: int, windows: Sequence[Window]) -> list[int]:
@@ -171,5 +179,5 @@ def _link_spans(schedule: PlannedSchedule, row: int) -> list[_Span]:
     for a, b in zip(trace.halves[::2], trace.halves[1::2], strict=True):
         assert a.end is not None
         assert b.end is not None
-        spans.append(_Span(a.node, b.node, a.begin, min(a.end, b.end)))
+        spans.append(_Span(source=a.node, target=b.node, begin=a.begin, end=min(a.end, b.end)))
     return spans

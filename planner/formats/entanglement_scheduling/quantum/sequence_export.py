@@ -73,9 +73,8 @@ def write(
         message = "it is for `reserve=demands` without `hyperperiods`"
         raise options.refuse("duration", message, "Give `hyperperiods` instead.")
 
-    # `duration` is the seconds to simulate; with `None`, they are chosen later from the rates.
     hyperperiods = options.whole("hyperperiods", 1, least=1, most=1_000)
-    duration = None
+    duration = None  # The seconds to simulate; by default they follow from the rates.
     if "duration" in options:
         duration = options.quantity("duration", DURATION, "")
     elif "hyperperiods" in options:
@@ -97,7 +96,9 @@ def write(
         topology = SimulatedNetwork(view.network, used=()).topology(plan.memories.tolist())
         document: dict[str, Any] = {"notes": [], "topology": topology, "requests": []}
     else:
-        document = _document_with_requests(result, instance, reserve, hyperperiods, duration)
+        document = _document_with_requests(
+            result, instance, reserve=reserve, hyperperiods=hyperperiods, duration=duration
+        )
     return write_file(path, json.dumps(document, indent=1) + "\n")
 
 
@@ -128,7 +129,7 @@ def _document_with_requests(
     topology = network.topology(reservations.peak_memories(len(network.names), windows))
 
     qubits_per_node = (view.network.communication + view.network.storage).tolist()
-    notes = [SCOPE, *deviations(network, windows, qubits_per_node, traffic.routes)]
+    notes = [SCOPE, *deviations(network, windows, qubits=qubits_per_node, routes=traffic.routes)]
     for note in notes:
         log.warning("%s", note)
 

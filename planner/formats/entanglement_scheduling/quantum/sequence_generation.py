@@ -71,10 +71,6 @@ def estimate_link(
     # For each arm, the probability that its photon is emitted, arrives and is detected.
     efficiency = fmean(detector.efficiency for detector in detectors)
     detected = [memories[arm.source].efficiency * _transmission(arm) * efficiency for arm in arms]
-    if _dark_click_probability(detectors) > MAX_DARK_SHARE * min(detected):
-        message = f"dark counts cause over {MAX_DARK_SHARE:.0%} of the clicks of `{a}`-`{b}`"
-        fix = "Remove `dark_count`, and give its effect with the option `link_fidelity`."
-        file.stop("import-unsupported", message, fix, path="templates")
     success = measurement.success_rate * math.prod(detected)
 
     # Barrett-Kok has a second round only after exactly one click in the first. Each memory emits
@@ -99,16 +95,26 @@ def estimate_link(
     # began the pairing, it does so along with its reply, which saves one message per attempt.
     speedup = attempt_time / max(signalling_time - one_way, emission_time)
 
-    # A detector must be ready again by the next attempt. One that is at least as fast as SeQUeNCe's
-    # default is accepted in any case.
-    dead_time = max(1 / detector.count_rate for detector in detectors)
-    if dead_time > max(attempt_time, 1 / Detector().count_rate):
+    if _dark_click_probability(detectors) > MAX_DARK_SHARE * min(detected):
+        message = f"dark counts cause over {MAX_DARK_SHARE:.0%} of the clicks of `{a}`-`{b}`"
+        fix = "Remove `dark_count`, and give its effect with the option `link_fidelity`."
+        file.stop("import-unsupported", message, fix, path="templates")
+    if _recover_too_slowly(detectors, attempt_time):
         message = f"the detectors of `{a}`-`{b}` do not recover between attempts"
         fix = "Remove `count_rate`, and give its effect with the option `link_rate`."
         file.stop("import-unsupported", message, fix, path="templates")
 
     fidelity = min(memories[a].fidelity, memories[b].fidelity)
-    return RouterLink(a, b, length, fidelity, success / attempt_time, one_way, speedup)
+    rate = success / attempt_time
+    return RouterLink(
+        a, b, length=length, fidelity=fidelity, rate=rate, delay=one_way, speedup=speedup
+    )
+
+
+def _recover_too_slowly(detectors: Sequence[Detector], attempt_time: float) -> bool:
+    """Return whether a detector misses the next attempt, and is slower than SeQUeNCe's default."""
+    dead_time = max(1 / detector.count_rate for detector in detectors)
+    return dead_time > max(attempt_time, 1 / Detector().count_rate)
 
 
 def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, float]:

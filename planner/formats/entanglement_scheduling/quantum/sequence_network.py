@@ -73,8 +73,9 @@ class SimulatedNetwork:
         # Messages take the fastest path, even between neighbours.
         self.delays = dict(nx.all_pairs_dijkstra_path_length(self.graph, weight="delay"))
         for a, b, edge in self.graph.edges(data=True):
-            fitted = fit_detectors(edge["weight"], self.delays[a][b], edge["setting"].rate)
-            edge["efficiency"], edge["rate"] = fitted
+            edge["efficiency"], edge["rate"] = fit_detectors(
+                length=edge["weight"], delay=self.delays[a][b], rate=edge["setting"].rate
+            )
 
     def route(self, source: int, target: int) -> tuple[int, ...]:
         """Return the routers that a request passes; raises `CapabilityError` if there are none."""
@@ -146,9 +147,11 @@ class SimulatedNetwork:
 
     def _next_hop(self, node: int, target: int) -> int:
         """Return where a router forwards to; SeQUeNCe searches from the name that sorts first."""
-        first, last = sorted((node, target), key=lambda router: self.names[router])
-        path: list[int] = nx.dijkstra_path(self.graph, first, last)
-        return path[1] if first == node else path[-2]
+        if self.names[node] < self.names[target]:
+            path: list[int] = nx.dijkstra_path(self.graph, node, target)
+        else:
+            path = nx.dijkstra_path(self.graph, target, node)[::-1]
+        return path[1]
 
     def _memory_fidelity(self, node: int) -> float:
         """Return the lowest fidelity of a router's links; SeQUeNCe has one for all of them."""
@@ -197,8 +200,14 @@ def _chosen_settings(
         for link, offered in enumerate(settings):
             choices += [_Choice(link, setting) for setting in range(len(offered))]
 
-    # In ascending order of fidelity, the best choice for a pair of routers is stored last.
-    choices.sort(key=lambda choice: settings[choice.link][choice.setting].fidelity)
-    best = {tuple(sorted(ends[choice.link])): choice for choice in choices}
-    in_order_of_links = sorted(best, key=lambda routers: best[routers])
-    return {routers: best[routers] for routers in in_order_of_links}
+    def fidelity(choice: _Choice) -> float:
+        return settings[choice.link][choice.setting].fidelity
+
+    chosen: dict[tuple[int, ...], _Choice] = {}
+    for choice in choices:
+        routers = tuple(sorted(ends[choice.link]))
+        if routers not in chosen or fidelity(choice) >= fidelity(chosen[routers]):
+            chosen[routers] = choice
+
+    in_order_of_links = sorted(chosen, key=lambda routers: chosen[routers].link)
+    return {routers: chosen[routers] for routers in in_order_of_links}

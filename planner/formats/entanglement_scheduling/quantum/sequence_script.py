@@ -49,8 +49,8 @@ _HARDWARE = "slot", "swap", "swap_success", "swap_error", "distillation_error", 
 
 def check_runnable(result: Result, instance: EntanglementScheduling) -> None:
     """Raise `CapabilityError` for a plan that SeQUeNCe cannot carry out."""
-    # This metric lists the pairs per second of each admitted demand whose operations are known.
-    if not result.metrics.get("delivered_rate"):
+    has_demand_with_operations = bool(result.metrics.get("delivered_rate"))
+    if not has_demand_with_operations:
         raise CapabilityError(
             "the plan has no admitted demand with known operations to simulate; "
             "write a .json file for its topology and requests"
@@ -181,7 +181,7 @@ def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
             is_storage = qubit.startswith(f"{event.node}-S")
             lifetime = hardware.storage_time if is_storage else hardware.communication_time
             lifetimes.setdefault(event.node, {})[qubit] = lifetime
-        if event.setting:  # Only a generation has a link setting.
+        if event.operation == "link":
             links.add(tuple(sorted((event.node, str(event.partner)))))
 
         shift = _unwrapping_shift(event, view.hyperperiod)
@@ -222,17 +222,14 @@ def _add_operation(steps: _Steps, event: Event, slot: int) -> None:
     step = steps.setdefault(key, _new_step(event, event.operation, slot))
     step["slot"] = slot
 
-    # A generation or distillation leaves its pair in the qubit `kept`, and a distillation also
-    # consumes the qubit `measured`. The driver expects them in that order. A swap has neither.
-    if event.kept:
+    if event.operation == "link":
         step["qubits"].append(event.kept)
-        if event.measured:
-            step["qubits"].append(event.measured)
-    else:
-        step["qubits"].extend(event.qubits)
-
-    if event.scheme:
+    elif event.operation == "distil":
+        step["qubits"] += [event.kept, event.measured]
         step["scheme"] = event.scheme
+    else:
+        step["qubits"] += event.qubits
+
     if setting := event.setting:
         step.update(slots=event.end - event.start, rate=setting.rate, fidelity=setting.fidelity)
 
