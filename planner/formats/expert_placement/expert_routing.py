@@ -115,19 +115,22 @@ def read(source: Path, options: Options) -> InstanceData:
 
     if len(paths) > 1:
         names = [path.name for path in paths]
-        # `reading` turns a `ValueError` into an `InputError` that says what was expected.
-        with reading(source, "one file per time window, each with all ranks and layers"):
-            # Names such as `rank0.npy` and `rank1.npy` suggest parts of one window.
-            ranks_or_layers = re.findall(r"(?i)(?:rank|gpu|layer)[-_ ]?\d+", "/".join(names))
-            if len(set(ranks_or_layers)) > 1:
-                raise ValueError(f"{choices(names)} are named after ranks or layers")
-            if set(kinds) not in ({"loads"}, {"trace"}):
-                raise ValueError("several files must be all loads or all traces")
+        with reading(source, expected="one file per time window, each with all ranks and layers"):
+            _check_time_windows(names, set(kinds))
             array = joined(list(arrays), kind)
         note(f"Read as time windows, in this order: {choices(names, most=30)}.")
 
     with reading(source, _EXPECTED):
         return instance_of(source, options, kind, array)
+
+
+def _check_time_windows(file_names: list[str], kinds: set[str]) -> None:
+    """Refuse files that cannot be successive windows, such as `rank0.npy` and `rank1.npy`."""
+    ranks_or_layers = re.findall(r"(?i)(?:rank|gpu|layer)[-_ ]?\d+", "/".join(file_names))
+    if len(set(ranks_or_layers)) > 1:
+        raise ValueError(f"{choices(file_names)} are named after ranks or layers")
+    if kinds not in ({"loads"}, {"trace"}):
+        raise ValueError("several files must be all loads or all traces")
 
 
 def _read_file(path: Path, options: Options) -> tuple[str, NDArray[Any]]:

@@ -69,13 +69,18 @@ def placement_of(
             "the plan has empty slots, which this format cannot express; plan with as many slots "
             "as experts and replicas, or export `omniplacement` or `table`"
         )
-    # `holdings` marks each pair of GPU and expert once, however many slots the pair fills.
-    if distinct and holdings(placed, view.experts).sum() < (placed >= 0).sum():
+    if distinct and _repeats_expert_on_a_gpu(placed, view.experts):
         raise CapabilityError(
             "a GPU holds an expert twice, which this format cannot express; plan with "
             "`limits.distinct_gpus: true` and a method that respects it"
         )
     return placed
+
+
+def _repeats_expert_on_a_gpu(placed: IntArray, experts: int) -> bool:
+    filled_slots = (placed >= 0).sum()
+    distinct_gpu_expert_pairs = holdings(placed, experts).sum()
+    return bool(distinct_gpu_expert_pairs < filled_slots)
 
 
 def need_whole_model(view: View, *, may_have_more: bool = False) -> None:
@@ -200,12 +205,15 @@ def from_pattern(path: Path, slots: int | None = None) -> IntArray:
     if not np.isin(array, (0, 1)).all():
         raise ValueError("an array with three axes must be a pattern of 0 and 1")
 
-    # The sort puts the experts that a GPU holds first. Slots that get other experts are empty.
-    holds = array.swapaxes(0, 1) > 0  # [layers, GPUs, experts]
-    slots_per_gpu = slots or holds.sum(axis=2).max()
-    experts = np.argsort(~holds, axis=2, kind="stable")[:, :, :slots_per_gpu]
-    is_filled = np.take_along_axis(holds, experts, axis=2)
-    return np.where(is_filled, experts, -1).reshape(len(holds), -1)
+    gpus, layers, experts = array.shape
+    is_on_gpu = array > 0
+    slots_per_gpu = min(slots or is_on_gpu.sum(axis=2).max(), experts)
+    slot = is_on_gpu.cumsum(axis=2) - 1  # A GPU's experts fill its slots in ascending order.
+    gpu, layer, expert = np.nonzero(is_on_gpu & (slot < slots_per_gpu))
+
+    placed = np.full((layers, gpus, slots_per_gpu), -1)
+    placed[layer, gpu, slot[gpu, layer, expert]] = expert
+    return placed.reshape(layers, -1)
 
 
 def read_placement(path: Path) -> IntArray:

@@ -76,30 +76,30 @@ def instance_of(
     kind: str,
     array: NDArray[Any],
     *,
-    current: NDArray[Any] | None = None,
+    placement: NDArray[Any] | None = None,
     split: Split = "even",
 ) -> InstanceData:
     """Return the instance whose workload is the recording `array` of the given `kind`.
 
-    `current` is the placement under which the recording was made, and `split` the engine's rule for
+    `placement` is the one under which the recording was made, and `split` the engine's rule for
     dividing tokens among replicas; options override both. An unusable array raises an exception
     such as `ValueError`, which the caller must turn into an input error.
     """
     _check_recording(kind, array)
     if "placement" in options:
-        current = _given_placement(options, kind, array)
+        placement = _given_placement(options, kind, array)
 
-    model, model_comment = _model(options, kind, array, current)
+    model, model_comment = _model(options, kind, array, placement)
     experts = model["experts"]
     # `ids_of` checks the ids and converts them to 16 bits. A trace of single bytes stays as it is.
     if kind == "trace" and array.dtype.itemsize != 1:
         array = ids_of(array, kind, experts)
 
-    # Each size comes from its integer option, or else from the default in the second argument.
-    current_redundant = 0 if current is None else max(current.shape[1] - experts, 0)
-    redundant = options.whole("redundant_experts", current_redundant, least=0, most=MAX_SIZE)
-    # The default is the largest of 8, 4, 2 and 1 GPUs that divides the slots of a layer.
-    gpus = options.whole("gpus", math.gcd(experts + redundant, 8), least=1, most=MAX_SIZE)
+    placed_replicas = 0 if placement is None else max(placement.shape[1] - experts, 0)
+    redundant = options.whole("redundant_experts", default=placed_replicas, least=0, most=MAX_SIZE)
+    slots = experts + redundant
+    default_gpus = max(count for count in (1, 2, 4, 8) if slots % count == 0)
+    gpus = options.whole("gpus", default=default_gpus, least=1, most=MAX_SIZE)
 
     data: dict[str, Any] = {
         "problem": "expert_placement",
@@ -125,9 +125,9 @@ def instance_of(
     if "gpus" not in options:
         comments["topology"] = "The recording does not describe the GPUs: enter yours."
 
-    if current is not None and _keeps_placement(options, current, gpus):
+    if placement is not None and _keeps_placement(options, placement, gpus):
         # `relative_price` is the penalty for moving an expert away from this placement.
-        data["migration"] = {"placement": _inline_if_small(current), "relative_price": MOVE_PRICE}
+        data["migration"] = {"placement": _inline_if_small(placement), "relative_price": MOVE_PRICE}
         comments["migration"] = "The current placement; remove it if it ran on other GPUs."
     return InstanceData(data, comments=comments)
 
@@ -153,7 +153,7 @@ def joined(windows: list[NDArray[Any]], kind: str = "loads") -> NDArray[Any]:
     return np.concatenate(windows)
 
 
-def of_whole_decoder(data: InstanceData) -> InstanceData:
+def with_no_other_dense_layers(data: InstanceData) -> InstanceData:
     """Declare that the model has no dense layers, unless some were found in the recording.
 
     A *dense* layer has no experts. The recording must cover all layers of the model, so that each
@@ -192,36 +192,36 @@ def _objective(kind: str, array: NDArray[Any]) -> Goal:
 
 def _given_placement(options: Options, kind: str, array: NDArray[Any]) -> NDArray[Any]:
     """Return the placement in the file that the option `placement` names."""
-    current = read_placement(Path(options.text("placement", "")))
-    experts = int(current.max()) + 1
-    slots = current.shape[1]
+    placement = read_placement(Path(options.text("placement", "")))
+    experts = int(placement.max()) + 1
+    slots = placement.shape[1]
 
     # Loads must be counted per expert. Counts per slot are recognised only if the placement has
     # replicas and no empty slot.
     has_replicas = experts < slots
-    has_empty_slot = current.min() < 0
+    has_empty_slot = placement.min() < 0
     has_load_per_slot = kind == "loads" and array.shape[-1] == slots
     if has_load_per_slot and has_replicas and not has_empty_slot:
         message = f"it has {experts} experts, and the loads count its {slots} slots"
         raise options.refuse("placement", message, "Add up the replicas of each expert.")
-    return current
+    return placement
 
 
-def _keeps_placement(options: Options, current: NDArray[Any], gpus: int) -> bool:
-    """Return whether the instance should have `current` as the placement to start from."""
+def _keeps_placement(options: Options, placement: NDArray[Any], gpus: int) -> bool:
+    """Return whether the instance should start from this placement."""
     if "placement" in options:  # The user gave it.
         return True
 
     # A recorded placement whose slots do not divide among the GPUs must have run on other GPUs.
-    slots: int = current.shape[1]
+    slots: int = placement.shape[1]
     return slots % gpus == 0
 
 
-def _recorded_experts(kind: str, array: NDArray[Any], current: NDArray[Any] | None) -> int:
+def _recorded_experts(kind: str, array: NDArray[Any], placement: NDArray[Any] | None) -> int:
     """Return the number of experts per layer that a recording implies."""
-    # A trace has only the ids that tokens chose, so a placement is the better source of ids.
-    highest_id = int((array if current is None else current).max())
     if kind == "trace":
+        # A trace has only the ids that tokens chose, so a placement is the better source of ids.
+        highest_id = int((array if placement is None else placement).max())
         return min(highest_id + 1, MAX_SIZE)
 
     # Loads and transitions have an entry for each expert on their last axis.
@@ -230,11 +230,11 @@ def _recorded_experts(kind: str, array: NDArray[Any], current: NDArray[Any] | No
 
 
 def _model(
-    options: Options, kind: str, array: NDArray[Any], current: NDArray[Any] | None
+    options: Options, kind: str, array: NDArray[Any], placement: NDArray[Any] | None
 ) -> tuple[dict[str, Any], str]:
     """Return the instance's field `model`, and a comment on what was guessed."""
     named = named_model(options)
-    recorded_experts = _recorded_experts(kind, array, current)
+    recorded_experts = _recorded_experts(kind, array, placement)
     default_experts = named.experts or recorded_experts
     experts = options.whole("experts", default_experts, least=1, most=MAX_SIZE)
     if named.name is not None:
@@ -242,7 +242,7 @@ def _model(
 
     model: dict[str, Any] = {"experts": experts}
     guesses = []
-    if kind == "trace" and current is None and "experts" not in options:
+    if kind == "trace" and placement is None and "experts" not in options:
         guesses.append("`experts` follows from the highest id in the trace: check it.")
     if kind != "transitions" and (dense := _layers_without_tokens(kind, array)):
         model["dense_layers"] = dense

@@ -27,7 +27,7 @@ from planner.formats.expert_placement.recorded import (
     OPTIONS,
     instance_of,
     named_model,
-    of_whole_decoder,
+    with_no_other_dense_layers,
 )
 from planner.formats.format import Format
 from planner.formats.options import Options
@@ -78,10 +78,9 @@ def read(source: Path, options: Options) -> InstanceData:
     split: Split = "even"
 
     for path in sources(source, "*.json", "*.jsonl"):
-        # `reading` turns errors of parsing into an `InputError` for that file and line.
-        with reading(path, _EXPECTED):
+        with reading(path, expected=_EXPECTED):
             for line, response in _responses(pasted_text(read_bytes(path))):
-                with reading(path, _EXPECTED, line):
+                with reading(path, expected=_EXPECTED, line=line):
                     for value in _routed_experts(response, unused_keys):
                         if _is_from_sglang(value):
                             split = "nearest"  # SGLang's rule for choosing among replicas.
@@ -94,8 +93,7 @@ def read(source: Path, options: Options) -> InstanceData:
         note_unused_keys(sorted(unused_keys - {"routed_experts"}), is_warning=False)
         note(f"Responses with routed experts: {len(traces)}.", is_warning=False)
         data = instance_of(source, options, "trace", np.concatenate(traces), split=split)
-        # The responses cover every decoder layer, so the instance needs no further dense layers.
-        return of_whole_decoder(data)
+        return with_no_other_dense_layers(data)
 
 
 def _responses(text: str) -> Iterator[tuple[int, Any]]:
@@ -104,12 +102,12 @@ def _responses(text: str) -> Iterator[tuple[int, Any]]:
     line = 1
     start = end = 0  # The position of the latest response in the text.
     while True:
-        gap = _BETWEEN.match(text, end)
-        if gap is None or gap.end() >= len(text):
+        separator = _BETWEEN.match(text, end)
+        if separator is None or separator.end() >= len(text):
             return
 
-        line += text.count("\n", start, gap.end())
-        start = gap.end()
+        line += text.count("\n", start, separator.end())
+        start = separator.end()
         response, end = decoder.raw_decode(text, start)
         yield line, response
 

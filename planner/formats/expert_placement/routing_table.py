@@ -39,11 +39,7 @@ _HEADINGS_OF_KIND = {"trace": {"token", "tokenid"}, "loads": {"count", "load", "
 
 def read_table(text: str, kind: str | None, options: Options) -> tuple[str, NDArray[Any]]:
     """Return the kind of the recording and its array; without `kind`, the header must show it."""
-    # If no comma, semicolon or tab occurs outside comments, the spaces between cells become commas:
-    # `0  120 35` is read as `0,120,35`.
-    has_separator = re.search(r"^[^#\n]*[,;\t]", text, re.MULTILINE)
-    if not has_separator:
-        text = re.sub(r"(?<=[^\s#]) +(?=\S)", ",", text)
+    text = _with_separators(text)
     separator = find_separator(text)
 
     header, rows = _header_and_rows(text, separator, options)
@@ -61,8 +57,7 @@ def read_table(text: str, kind: str | None, options: Options) -> tuple[str, NDAr
     # The number of experts comes from its option, else from the option `model`; 0 means unknown.
     experts = options.whole("experts", named_model(options).experts or 0, least=1, most=MAX_SIZE)
 
-    # `from_table` takes a data file's content: a digest (left empty), columns and line numbers.
-    content = SidecarContent("", columns, [row.line for row in rows])
+    content = SidecarContent(sha256="", arrays=columns, lines=[row.line for row in rows])
     array = from_table(content, kind, experts or None)
 
     # Between semicolons or tabs, `6.100` may mean either 6.1 or 6100.
@@ -74,6 +69,13 @@ def read_table(text: str, kind: str | None, options: Options) -> tuple[str, NDAr
     # `columns` has recorded which of them were read. Tell the user about the others.
     note_unused(names, rows, {name for name in columns.unused() if name})
     return kind, array
+
+
+def _with_separators(text: str) -> str:
+    """Turn `0  120 35` into `0,120,35`, unless the table has commas, semicolons or tabs."""
+    if re.search(r"^[^#\n]*[,;\t]", text, re.MULTILINE):
+        return text
+    return re.sub(r"(?<=[^\s#]) +(?=\S)", ",", text)
 
 
 def _header_and_rows(text: str, separator: str, options: Options) -> tuple[list[str], list[Row]]:

@@ -34,7 +34,7 @@ from planner.formats.expert_placement.recorded import (
     instance_of,
     joined,
     named_model,
-    of_whole_decoder,
+    with_no_other_dense_layers,
 )
 from planner.formats.format import Format
 from planner.formats.options import Options
@@ -103,7 +103,7 @@ def read(source: Path, options: Options) -> InstanceData:
 
 
 class _Recording:
-    """The routing in the dumps read so far. Passes are kept by their number, to restore the order.
+    """The routing in the dumps read so far. Passes are kept by their ID, to restore the order.
 
     Only passes with one of the forward `modes` are read; `None` stands for all modes.
     """
@@ -139,19 +139,19 @@ class _Recording:
                 self._skip_pass(record)
                 continue
 
-            number = int(record["forward_pass_id"])
+            pass_id = int(record["forward_pass_id"])
             if "topk_ids_of_layer" in record:
-                self._add_trace(number, record, self.placement)
+                self._add_trace(pass_id, record, self.placement)
             else:
-                self._add_loads(number, record, self.placement)
+                self._add_loads(pass_id, record, self.placement)
 
     def _add_window(self, dump: Any) -> None:
         loads = np.array(np.asarray(dump["logical_count"]), ndmin=3)
-        key = hash(loads.astype(float).tobytes())
-        if key in self.windows:
+        window_hash = hash(loads.astype(float).tobytes())
+        if window_hash in self.windows:
             note("Dumps with equal counts, as of the ranks of one server, count once.")
-        self.windows[key] = loads
-        self.window_hashes_of_rank[str(dump.get("rank", 0))].add(key)
+        self.windows[window_hash] = loads
+        self.window_hashes_of_rank[str(dump.get("rank", 0))].add(window_hash)
 
     def _skip_pass(self, record: Any) -> None:
         """Remember a skipped pass if it has tokens, and no choice of phase would read it."""
@@ -162,31 +162,32 @@ class _Recording:
         if (slots >= 0).any():
             self.passes_without_phase[mode].add(int(record["forward_pass_id"]))
 
-    def _add_trace(self, number: int, record: Any, placement: NDArray[Any]) -> None:
+    def _add_trace(self, pass_id: int, record: Any, placement: NDArray[Any]) -> None:
         slots = np.asarray(record["topk_ids_of_layer"])  # [layers, tokens, k]
         if not slots.size:
             return
 
+        slot_count = placement.shape[1]
         if slots.dtype.kind not in "iu":
-            slots = ids_of(slots, f"pass {number}", placement.shape[1])
-        if slots.ndim != 3 or len(slots) != len(placement) or slots.max() >= placement.shape[1]:
-            raise ValueError(f"the ids of pass {number} do not fit the map of the dump")
+            slots = ids_of(slots, f"pass {pass_id}", slot_count)
+        if slots.ndim != 3 or len(slots) != len(placement) or slots.max() >= slot_count:
+            raise ValueError(f"the ids of pass {pass_id} do not fit the map of the dump")
 
         # Look up the expert [layers, tokens, k] in each slot. Negative ids (padding) give -1.
         layer = np.arange(len(placement))[:, None, None]
         experts = np.where(slots < 0, -1, placement[layer, np.maximum(slots, 0)])
-        self.pass_traces[number].append(experts.swapaxes(0, 1))
+        self.pass_traces[pass_id].append(experts.swapaxes(0, 1))
 
-    def _add_loads(self, number: int, record: Any, placement: NDArray[Any]) -> None:
+    def _add_loads(self, pass_id: int, record: Any, placement: NDArray[Any]) -> None:
         slot_loads = np.asarray(record["global_physical_count"])
         if slot_loads.shape != placement.shape:
-            raise ValueError(f"the counts of pass {number} do not fit the map of the dump")
+            raise ValueError(f"the counts of pass {pass_id} do not fit the map of the dump")
 
         # Add up the slots of each expert: [layers, slots] becomes [layers, experts].
         loads = by_expert(placement, int(placement.max()) + 1, slot_loads).astype(np.int64)
-        self.pass_loads[number] = self.pass_loads.get(number, 0) + loads
+        self.pass_loads[pass_id] = self.pass_loads.get(pass_id, 0) + loads
 
-    def left_out(self) -> str:
+    def skipped_passes_note(self) -> str:
         """Return a sentence on the passes that belong to neither phase; empty if there is none."""
         if not self.passes_without_phase:
             return ""
@@ -208,11 +209,16 @@ class _Recording:
             raise ValueError("the dumps come from different recorder modes")
 
         if self.pass_traces:
-            passes = [self.pass_traces[number] for number in sorted(self.pass_traces)]
-            trace = np.concatenate([of_rank for ranks in passes for of_rank in ranks])
-            is_choice_used = (trace >= 0).any(axis=(0, 1))  # Some of the k may be only padding.
-            return "trace", trace[:, :, is_choice_used]
+            return "trace", self._trace()
+        return "loads", self._loads()
 
+    def _trace(self) -> NDArray[Any]:
+        passes = [self.pass_traces[pass_id] for pass_id in sorted(self.pass_traces)]
+        trace = np.concatenate([rank_trace for ranks in passes for rank_trace in ranks])
+        is_choice_used = (trace >= 0).any(axis=(0, 1))  # Some of the k may be only padding.
+        return np.asarray(trace[:, :, is_choice_used])
+
+    def _loads(self) -> NDArray[Any]:
         if self.windows:
             # A `stat` dump counts all ranks, so every rank must have dumped the same windows.
             window_counts = [len(hashes) for hashes in self.window_hashes_of_rank.values()]
@@ -221,9 +227,9 @@ class _Recording:
                 raise ValueError(message)
             loads = joined(list(self.windows.values()))
         else:
-            loads = joined([self.pass_loads[number] for number in sorted(self.pass_loads)])
+            loads = joined([self.pass_loads[pass_id] for pass_id in sorted(self.pass_loads)])
         step_has_tokens = loads.any(axis=(1, 2))
-        return "loads", loads[step_has_tokens]
+        return np.asarray(loads[step_has_tokens])
 
 
 def _has_forward_modes(dump: Any) -> bool:
@@ -235,18 +241,18 @@ def _has_forward_modes(dump: Any) -> bool:
 
 def _instance(source: Path, options: Options, recording: _Recording) -> InstanceData:
     """Return the instance of a complete recording, and note what limits its validity."""
-    left_out = recording.left_out()
+    skipped_passes_note = recording.skipped_passes_note()
     if recording.modes and not (recording.pass_traces or recording.pass_loads):
-        fix = f"{left_out} Give another phase, or `all`.".strip()
+        fix = f"{skipped_passes_note} Give another phase, or `all`.".strip()
         raise options.refuse("phase", "no token was recorded in this phase", fix)
 
     kind, array = recording.workload()
     if recording.placement is not None:
         note("Valid only if no expert moved during the recording.", is_warning=False)
-    if left_out:
-        note(left_out)
+    if skipped_passes_note:
+        note(skipped_passes_note)
     # With `nearest`, a rank prefers an expert's replica on its own GPU, and then on its node.
-    data = instance_of(source, options, kind, array, current=recording.placement, split="nearest")
+    data = instance_of(source, options, kind, array, placement=recording.placement, split="nearest")
 
     # The tokens of a pass are its expert choices in one layer, divided by k. The busiest layer is
     # used, since dense layers route nothing. `stat` dumps give no such estimate.
@@ -258,12 +264,11 @@ def _instance(source: Path, options: Options, recording: _Recording) -> Instance
         choices = array.sum(axis=2)  # [passes, layers]
         add_pass_size(data, choices.max(axis=1), named_model(options).experts_per_token)
 
-    # The recording covers every layer, so the model has no dense layers beyond those found in it.
-    return of_whole_decoder(data)
+    return with_no_other_dense_layers(data)
 
 
 def _most_choices(traces_of_ranks: list[NDArray[Any]]) -> int:
-    """Return the number of expert choices in the busiest layer of one pass."""
+    """Return the count of expert choices in the busiest layer of one pass."""
     is_choice = np.concatenate(traces_of_ranks) >= 0  # [tokens, layers, k]; padding is negative.
     choices_by_layer = is_choice.sum(axis=(0, 2))
     return int(choices_by_layer.max())

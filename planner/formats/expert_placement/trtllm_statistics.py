@@ -30,7 +30,7 @@ from planner.formats.expert_placement.recorded import (
     add_pass_size,
     instance_of,
     named_model,
-    of_whole_decoder,
+    with_no_other_dense_layers,
 )
 from planner.formats.format import Format
 from planner.formats.options import Options
@@ -86,20 +86,21 @@ def read(source: Path, options: Options) -> InstanceData:
         # These arrays have one row per tensor. The recorded iterations become the steps 0, 1, ...
         iterations, layers = np.array(list(counts)).T
         _, steps = np.unique(iterations, return_inverse=True)
-        rows = _per_expert(np.array(list(counts.values())), layers, options)
+        tensors = np.array(list(counts.values()))
+        expert_tokens = _per_expert(tensors, layers, options)
 
-        # `loads` is [steps, decoder layers, experts]. Its layers include the dense ones, which
-        # `of_whole_decoder` records in the instance.
-        loads = np.zeros((steps.max() + 1, layers.max() + 1, rows.shape[1]), dtype=rows.dtype)
-        loads[steps, layers] = rows
-        data = of_whole_decoder(instance_of(source, options, "loads", loads))
+        # [steps, decoder layers, experts]. Dense layers have no tensor, and stay zero.
+        shape = (steps.max() + 1, layers.max() + 1, expert_tokens.shape[1])
+        loads = np.zeros(shape, dtype=expert_tokens.dtype)
+        loads[steps, layers] = expert_tokens
+        data = with_no_other_dense_layers(instance_of(source, options, "loads", loads))
 
-    # `model` has the sizes of the model that the options name, or `None` for unknown sizes.
     model = named_model(options)
-    # Each row is one forward pass of a layer, in which a token counts once for each of its experts.
-    add_pass_size(data, rows.sum(axis=1), model.experts_per_token)
+    add_pass_size(data, routed=expert_tokens.sum(axis=1), top_k=model.experts_per_token)
+
     layer_count = len(set(layers))
-    if layer_count - 1 == model.layers:  # The recording has one MoE layer more than the model.
+    has_extra_layer = model.layers is not None and layer_count == model.layers + 1
+    if has_extra_layer:
         data["model"]["layers"] = layer_count
         data.comments["model"] = "The last layer is assumed to be the multi-token prediction layer."
     return data
@@ -116,14 +117,14 @@ def _per_expert(counts: NDArray[Any], layers: IntArray, options: Options) -> NDA
     if "placement" in options:
         return _through_placement(counts, layers, options, must_be_slots=counted == "slots")
 
-    width = counts.shape[1]
-    default_experts = named_model(options).experts or width
+    columns = counts.shape[1]
+    default_experts = named_model(options).experts or columns
     experts = options.whole("experts", default_experts, least=1, most=MAX_SIZE)
-    if counted == "slots" or width > experts:
-        message = f"it is needed to map the counts of {width} slots to experts"
+    if counted == "slots" or columns > experts:
+        message = f"it is needed to map the counts of {columns} slots to experts"
         raise options.refuse("placement", message, _GIVE_PLACEMENT)
     note(
-        f"Assumed: no load balancer was on, so the {width} counts of a layer are of experts. "
+        f"Assumed: no load balancer was on, so the {columns} counts of a layer are of experts. "
         "Otherwise they are of slots: give its file as the option `placement`."
     )
     return counts
@@ -138,12 +139,12 @@ def _through_placement(
     slots = placement.shape[1]
     experts = int(placement.max()) + 1
 
-    width = counts.shape[1]
-    if width != slots:
-        if width == experts and not must_be_slots:
-            note(f"The {width} counts of a layer are of experts, not of the {slots} slots.")
+    columns = counts.shape[1]
+    if columns != slots:
+        if columns == experts and not must_be_slots:
+            note(f"The {columns} counts of a layer are of experts, not of the {slots} slots.")
             return counts
-        message = f"it has {slots} slots in a layer, and the recording has {width}"
+        message = f"it has {slots} slots in a layer, and the recording has {columns}"
         raise options.refuse("placement", message, _GIVE_PLACEMENT)
 
     recorded_layers = np.unique(layers).tolist()
