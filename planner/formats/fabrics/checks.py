@@ -54,9 +54,7 @@ def _slow_links(fabric: Inventory) -> list[Finding]:
     findings = []
     narrow = []
     for kind, title in (("adapter", "End ports"), ("switch", "Cables between switches")):
-        # Each cable has two records: `cable` has its rate and the numbers `a` and `b` of its
-        # devices, and `link` its speed and its ends `near` and `far` as written. A host is always
-        # the end `a`, or `near`.
+        # `cable` has the rate and the device numbers, and `link` the speed and ports as written.
         pairs = zip(fabric.wiring.cables, fabric.links, strict=True)
         cables = [(cable, link) for cable, link in pairs if link.near.kind == kind]
         if not cables:
@@ -90,7 +88,8 @@ def _usual_rate(count_by_speed: Counter[str], rate_by_speed: dict[str, Fraction]
     count_by_rate: Counter[Fraction] = Counter()
     for speed, count in count_by_speed.items():
         count_by_rate[rate_by_speed[speed]] += count
-    return max(sorted(count_by_rate), key=lambda rate: count_by_rate[rate])
+    highest_count = max(count_by_rate.values())
+    return min(rate for rate, count in count_by_rate.items() if count == highest_count)
 
 
 def _link_text(cable: Cable, link: Link, names: Sequence[str]) -> str:

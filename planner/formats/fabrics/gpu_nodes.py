@@ -11,7 +11,7 @@ the option. Its `unnamed` ones are single ports whose description names no serve
 import logging
 import re
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from fractions import Fraction
 from statistics import median_low
 from typing import NamedTuple
@@ -87,21 +87,21 @@ def report_guess(fabric: Inventory, gpu_nodes: Sequence[str]) -> str:
     accounted_for = {*gpu_nodes, *fabric.unnamed}
     other_servers = hostlist(name for name in fabric.wiring.servers if name not in accounted_for)
 
-    def sentence(show_list: Callable[[str], str]) -> str:
-        not_taken = []
-        if other_servers:
-            not_taken.append(show_list(other_servers))
+    count = counted(len(gpu_nodes), "server")
+    gpu_servers = hostlist(gpu_nodes)
+
+    def sentence(taken: str, others: str) -> str:
+        not_taken = [others] if other_servers else []
         if fabric.unnamed:
             not_taken.append("the unnamed ports")
 
-        count = counted(len(gpu_nodes), "server")
-        text = f"took {count} as GPU nodes ({show_list(hostlist(gpu_nodes))})"
+        text = f"took {count} as GPU nodes ({taken})"
         if not_taken:
             text += f", and not {' or '.join(not_taken)}"
         return f"{text}. The option `hosts` selects others."
 
-    log.warning("warning: %s", sentence(show_list=shorten))
-    return f"The import {sentence(show_list=str)}"
+    log.warning("warning: %s", sentence(shorten(gpu_servers), shorten(other_servers)))
+    return f"The import {sentence(gpu_servers, other_servers)}"
 
 
 def pool_fields(

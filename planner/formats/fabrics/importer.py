@@ -107,13 +107,7 @@ def fabric_data(
 
     shape = shape_of(fabric.wiring, has_detours=has_detours)
     topology = {**shape.topology, **routing, **_rail_fields(fabric, workload)}
-    if protocol == "ib":
-        topology["protocol"] = protocol
-    elif topology["kind"] == "leaf_spine":
-        # For Ethernet, keep the names of the switch ports: for each switch, by peer switch.
-        interfaces = fabric.interfaces()
-        if interfaces:
-            topology["interfaces"] = interfaces
+    topology |= _protocol_fields(fabric, shape, protocol)
 
     header = _report(fabric, shape, findings)
     if workload is None:
@@ -132,7 +126,7 @@ def fabric_data(
     else:
         traffic, comment = _collective(fabric, shape, options)
     values = {
-        "problem": options.choice("problem", PROBLEMS, PROBLEMS[0]),
+        "problem": options.choice("problem", PROBLEMS, default="flow_splitting"),
         "schema_version": 1,
         **origin,
         "topology": topology,
@@ -153,10 +147,9 @@ def _workload(options: Options) -> str | None:
 def _refuse_inapplicable_options(options: Options, workload: str | None) -> None:
     """Raise `InputError` if the user gave an option that belongs to another kind of output."""
     if workload != "training":
-        training_only = list(outputs.JOB_OPTIONS)
-        if options.text("problem", "") == "rank_placement":  # This problem needs a training job.
-            training_only.insert(0, "problem")
-        outputs.refuse_unused(options, training_only, "with `workload=training`")
+        if options.text("problem", "") == "rank_placement":
+            outputs.refuse_unused(options, ["problem"], "with `workload=training`")
+        outputs.refuse_unused(options, outputs.JOB_OPTIONS, "with `workload=training`")
     if workload not in COLLECTIVES:
         outputs.refuse_unused(options, ["size"], "with a collective as `workload`")
     if workload is not None:
@@ -180,6 +173,15 @@ def _report(fabric: Inventory, shape: Shape, findings: Sequence[Finding]) -> lis
             f"traffic. Leave it out with `--option exclude={shlex.quote(','.join(suspects))}`."
         )
     return header
+
+
+def _protocol_fields(fabric: Inventory, shape: Shape, protocol: str) -> dict[str, object]:
+    """Return `protocol` for InfiniBand, and the switch ports' names for leaf-spine Ethernet."""
+    if protocol == "ib":
+        return {"protocol": protocol}
+    if shape.topology["kind"] == "leaf_spine" and (interfaces := fabric.interfaces()):
+        return {"interfaces": interfaces}
+    return {}
 
 
 def _rail_fields(fabric: Inventory, workload: str | None) -> dict[str, object]:
@@ -262,8 +264,7 @@ def _collective_servers(fabric: Inventory, options: Options) -> tuple[list[str],
         return [], ""
 
     gpu_nodes = {name for group in gpu_node_groups(fabric, options) for name in group.servers}
-    # A collective needs two nodes, and a guess of all servers is no restriction.
-    if not 1 < len(gpu_nodes) < len(servers):
+    if len(gpu_nodes) < 2 or len(gpu_nodes) == len(servers):
         return [], ""
     guessed = [name for name in servers if name in gpu_nodes]
     return guessed, f" {report_guess(fabric, guessed)}"

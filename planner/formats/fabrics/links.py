@@ -124,17 +124,9 @@ def merge_ends(file: Source, links: Sequence[Link]) -> tuple[list[Link], list[Li
 
         # The cable was listed before: from its other end, or again from the same one.
         _check_agreement(file, link, earlier)
-        cable = cables[earlier.near]
-        if link.speed.endswith("FDR10"):  # The other end may show this speed as QDR.
-            cable = cable._replace(speed=link.speed)
+        cables[earlier.near] = _corrected(cables[earlier.near], first=earlier, repeat=link)
         if near == _port_key(earlier.far):
             listed_from_both_ends.add(earlier.near)
-            # Prefer the name that a device has as a line's far end: the tool's option
-            # `--node-name-map` renames an adapter only there.
-            if link.far.description != earlier.near.description:
-                renamed = earlier.near._replace(description=link.far.description)
-                cable = cable._replace(near=renamed)
-        cables[earlier.near] = cable
 
     if not cables:
         fix = "Check that the file is the complete output of the program."
@@ -142,6 +134,19 @@ def merge_ends(file: Source, links: Sequence[Link]) -> tuple[list[Link], list[Li
 
     one_ended = [link for end, link in cables.items() if end not in listed_from_both_ends]
     return list(cables.values()), one_ended
+
+
+def _corrected(cable: Link, *, first: Link, repeat: Link) -> Link:
+    """Return a cable with what a repeated listing says more exactly than the first."""
+    if repeat.speed.endswith("FDR10"):  # The other end may show this speed as QDR.
+        cable = cable._replace(speed=repeat.speed)
+
+    # The tool's option `--node-name-map` renames an adapter only where it is a line's far end.
+    is_from_other_end = _port_key(repeat.near) == _port_key(first.far)
+    if is_from_other_end and repeat.far.description != first.near.description:
+        renamed = first.near._replace(description=repeat.far.description)
+        cable = cable._replace(near=renamed)
+    return cable
 
 
 def _port_key(end: End) -> tuple[str, str]:

@@ -69,8 +69,13 @@ def take_inventory(
         names=(*switch_names.values(), *host_names.values()),
         servers={name: tuple(host_numbers[end] for end in ends) for name, ends in servers.items()},
     )
-    ordered_links = [link for _, _, link in numbered]
-    return Inventory(wiring, ordered_links, unnamed, list(user_spelling.values()), left_out)
+    return Inventory(
+        wiring=wiring,
+        links=[entry.link for entry in numbered],
+        unnamed=unnamed,
+        selected=list(user_spelling.values()),
+        left_out=left_out,
+    )
 
 
 def _usable_links(
@@ -125,8 +130,9 @@ def _in_canonical_order(
         else:
             numbered.append(_NumberedLink(near, far, link))
 
-    def order(entry: _NumberedLink) -> tuple[int, int, int, str]:
+    def by_devices_then_port(entry: _NumberedLink) -> tuple[tuple[int, int], tuple[int, str]]:
         port = entry.link.near.port
-        return entry.near, entry.far, len(port), port  # The length puts port 9 before port 10.
+        shorter_port_first = (len(port), port)  # Port 9 comes before port 10.
+        return (entry.near, entry.far), shorter_port_first
 
-    return sorted(numbered, key=order)
+    return sorted(numbered, key=by_devices_then_port)

@@ -72,14 +72,11 @@ class PackedSource(Source):
 class SwitchTable:
     """The forwarding table of one switch."""
 
-    switch: str
-    """The switch's GUID."""
+    guid: str
     line: int
     """The line of the table's header."""
-    ports: dict[int, int] = field(default_factory=dict)
-    """The output port by LID."""
-    lines: dict[int, int] = field(default_factory=dict)
-    """The line of each entry by LID."""
+    port_by_lid: dict[int, int] = field(default_factory=dict)
+    line_by_lid: dict[int, int] = field(default_factory=dict)
 
 
 class LidOwner(NamedTuple):
@@ -110,9 +107,9 @@ def parse_tables(file: Source, owners: dict[int, LidOwner]) -> Iterator[SwitchTa
         # Old versions of `ibroute` print an error in place of the footer. Their table is complete
         # if it reaches the highest LID that the header announces.
         highest_lid = int(header["highest_lid"], 0)
-        if not has_footer and highest_lid not in table.ports:
+        if not has_footer and highest_lid not in table.port_by_lid:
             message = f"the table that starts in line {table.line} ends before LID {highest_lid}"
-            last_line = max(table.lines.values(), default=table.line)
+            last_line = max(table.line_by_lid.values(), default=table.line)
             file.stop("import-count", message, AGAIN, line=last_line)
 
         yield table
@@ -129,8 +126,8 @@ def _read_body(file: Source, body: str, table: SwitchTable, owners: dict[int, Li
         elif footer := _FOOTER.fullmatch(line):
             has_footer = True
             # OpenSM's footer, without `valid`, gives the highest LID and not a count.
-            if footer["valid"] and int(footer["count"]) != len(table.ports):
-                message = f"the table has {len(table.ports)} entries, not {footer['count']}"
+            if footer["valid"] and int(footer["count"]) != len(table.port_by_lid):
+                message = f"the table has {len(table.port_by_lid)} entries, not {footer['count']}"
                 file.stop("import-count", message, AGAIN, line=number)
         elif not (is_noise(line) or _TITLES.fullmatch(line)):
             # Noise is a blank line, a comment, a shell prompt or a tool's message.
@@ -147,11 +144,11 @@ def _add_entry(
     lid = int(lid_digits, 16)
     port = int(port_digits)
 
-    earlier_port = table.ports.setdefault(lid, port)
+    earlier_port = table.port_by_lid.setdefault(lid, port)
     if earlier_port != port:
-        message = f"LID {lid} has another port in line {table.lines[lid]}"
+        message = f"LID {lid} has another port in line {table.line_by_lid[lid]}"
         file.stop("import-reference", message, AGAIN, line=line)
-    table.lines[lid] = line
+    table.line_by_lid[lid] = line
 
     if not port_guid:
         return

@@ -30,8 +30,6 @@ from planner.models.base.arrays import BoolArray, IntArray
 NO_PORT = 255
 """The port of an unused entry."""
 NO_ENTRY = -1
-_NO_CABLE = (NO_ENTRY, 0)
-"""The peer and lane that stand in for those of a port without a cable."""
 
 
 class Tables(NamedTuple):
@@ -81,10 +79,7 @@ def _read_matrices(
     """Return `next_hop`, `lane`, and the *owner* of each LID: the port that the tables name."""
     wiring = fabric.wiring
     adapters = [port.adapter for port in fabric.host_ports().values()]
-    for adapter in adapters:
-        if not adapter.lid:
-            fix = f"Check that a subnet manager runs, or use `exclude`. {SAME_TIME}"
-            file.stop("import-reference", f"the fabric dump gives {adapter} no LID", fix)
+    _require_lids(file, adapters)
 
     switch_by_guid, cable_at_port = _index_switches(fabric)
     switch_count = len(switch_by_guid)
@@ -93,35 +88,35 @@ def _read_matrices(
     header_lines: dict[int, int] = {}  # Of the tables read so far, by switch.
     owners: dict[int, LidOwner] = {}  # The parser adds to it as it reads.
     for table in parse_tables(file, owners):
-        # `table.switch` is a GUID. `table.ports` and `table.lines` are keyed by LID.
-        if table.switch not in switch_by_guid:
-            message = f"the fabric has no switch with the GUID 0x{table.switch}"
+        if table.guid not in switch_by_guid:
+            message = f"the fabric has no switch with the GUID 0x{table.guid}"
             file.stop("import-reference", message, SAME_TIME, line=table.line)
-        switch = switch_by_guid[table.switch]
+        switch = switch_by_guid[table.guid]
         if switch in header_lines:
             message = f"`{wiring.names[switch]}` already has a table in line {header_lines[switch]}"
             file.stop("import-reference", message, "Keep one dump only.", line=table.line)
         header_lines[switch] = table.line
 
         for column, adapter in enumerate(adapters):
-            port = table.ports.get(adapter.lid, NO_PORT)
-            peer, lane_to_peer = cable_at_port.get((switch, port), _NO_CABLE)
+            port = table.port_by_lid.get(adapter.lid, NO_PORT)
+            peer, lane_to_peer = cable_at_port.get((switch, port), (NO_ENTRY, 0))
             lane[switch, column] = lane_to_peer
 
             peer_is_target = peer == wiring.hosts[column]
             peer_is_switch = 0 <= peer < switch_count
             if peer_is_target:
                 next_hop[switch, column] = switch
-            elif peer_is_switch or port == NO_PORT:
-                next_hop[switch, column] = peer  # For an unused entry, this is `NO_ENTRY`.
-            else:
+            elif peer_is_switch:
+                next_hop[switch, column] = peer
+            elif port != NO_PORT:
                 # If the tables and the fabric dump disagree on LIDs, that is the more useful error.
                 _check_lids(file, owners, adapters)
                 message = (
                     f"`{wiring.names[switch]}` sends traffic for {quote(adapter.description)} to "
                     f"port {port}, which is cabled neither to it nor to another switch"
                 )
-                file.stop("import-reference", message, SAME_TIME, line=table.lines[adapter.lid])
+                line = table.line_by_lid[adapter.lid]
+                file.stop("import-reference", message, SAME_TIME, line=line)
 
     _check_lids(file, owners, adapters)
     missing = [wiring.names[switch] for switch in wiring.switches if switch not in header_lines]
@@ -154,6 +149,13 @@ def _index_switches(
     return switch_by_guid, cable_at_port
 
 
+def _require_lids(file: Source, adapters: list[End]) -> None:
+    for adapter in adapters:
+        if not adapter.lid:
+            fix = f"Check that a subnet manager runs, or use `exclude`. {SAME_TIME}"
+            file.stop("import-reference", f"the fabric dump gives {adapter} no LID", fix)
+
+
 def _check_lids(file: Source, owners: Mapping[int, LidOwner], adapters: list[End]) -> None:
     """Refuse tables that give an adapter's LID to another port, or the adapter another LID."""
     lowest_lid_by_guid: dict[str, int] = {}
@@ -165,10 +167,11 @@ def _check_lids(file: Source, owners: Mapping[int, LidOwner], adapters: list[End
         if adapter.device.startswith("lid"):
             continue
 
-        lid_in_tables: int | None = adapter.lid
-        if adapter.lid not in owners:  # The tables may have the adapter's GUID under another LID.
-            lid_in_tables = lowest_lid_by_guid.get(adapter.device)
-        if lid_in_tables is None:  # The tables do not name this adapter.
+        if adapter.lid in owners:
+            lid_in_tables = adapter.lid
+        elif adapter.device in lowest_lid_by_guid:
+            lid_in_tables = lowest_lid_by_guid[adapter.device]
+        else:
             continue
 
         owner = owners[lid_in_tables]

@@ -12,10 +12,11 @@ switches on the other: the leaves, which have the servers' ports, and any core s
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from statistics import multimode
 from typing import NamedTuple
 
 from planner.formats.fabrics.two_tiers import LEAST_LINKED
-from planner.formats.fabrics.wiring import Wiring, most_common
+from planner.formats.fabrics.wiring import Wiring
 
 MOST_MISPLACED = 0.05
 """The share of a Clos network's cables that may run within a tier; a tuning value."""
@@ -45,7 +46,7 @@ class Pattern(NamedTuple):
 
 def usual_count(counts: Iterable[int]) -> int:
     """Return the most frequent count; of several the highest, and 1 if there are none."""
-    return most_common(sorted(counts, reverse=True) or [1])  # A tie goes to the earliest value.
+    return max(multimode(counts), default=1)
 
 
 class Switches:
@@ -80,10 +81,11 @@ class Switches:
         misplugged = self._uncut_cables(side, component)
 
         # Step 2: which side holds the spines.
-        other_side = set(component) - side
-        spines, outer = sorted([other_side, side], key=self._count_end_ports)
+        spines, outer = set(component) - side, side
+        if self._count_end_ports(spines) > self._count_end_ports(outer):
+            spines, outer = outer, spines
         if misplugged and not self._is_nearly_clos(component, spines, len(misplugged)):
-            return Pattern([], [])
+            return Pattern(blocks=[], cables_within_tier=[])
 
         # Step 3: the blocks.
         blocks = list(self._blocks(outer, spines))
@@ -139,11 +141,10 @@ class Switches:
             pair_cables = [n for switch in block_outer for n in between_tiers[switch].values()]
             usual = usual_count(pair_cables)
 
-            # A block is regular if at least two pairs have the usual number of cables, and if it
-            # has more than the share `LEAST_LINKED` (a half) of the cables of a full block.
             is_recurring = pair_cables.count(usual) > 1
             cables_if_full = usual * len(block_outer) * len(block_spines)
-            if is_recurring and sum(pair_cables) > LEAST_LINKED * cables_if_full:
+            is_mostly_cabled = sum(pair_cables) > LEAST_LINKED * cables_if_full
+            if is_recurring and is_mostly_cabled:
                 yield Block(block_outer, block_spines, usual)
 
     def _block_members(

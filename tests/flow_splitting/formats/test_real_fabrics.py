@@ -134,7 +134,7 @@ def test_tables(name):
     assert len(topology.forwarding.switches) == expected["switches"]
     assert (flows * 1e9 / cabling.rate).max() == pytest.approx(expected["all_to_all_cables_ms"])
     read = parse_tables(PackedSource(FOLDER / tables), {})
-    assert sum(len(table.ports) for table in read) == expected["entries"]
+    assert sum(len(table.port_by_lid) for table in read) == expected["entries"]
 
 
 @pytest.mark.slow
