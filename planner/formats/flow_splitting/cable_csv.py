@@ -23,8 +23,8 @@ from pydantic_core import PydanticCustomError
 from planner.formats.accounting import note
 from planner.formats.fabrics.ethernet import ETHERNET_OPTIONS, ethernet_data, port_of
 from planner.formats.fabrics.importer import PROBLEMS
-from planner.formats.fabrics.inventory import UNNAMED_PORT, clean_name
-from planner.formats.fabrics.links import End, Link, merge_ends
+from planner.formats.fabrics.inventory import clean_name
+from planner.formats.fabrics.links import Link, merge_ends
 from planner.formats.fabrics.port_ranges import dashed_prefixes, may_be_range, ports_in
 from planner.formats.fabrics.report import Finding
 from planner.formats.fabrics.units import rate_text
@@ -90,8 +90,7 @@ def read(source: Path, options: Options) -> InstanceData:
     # Two rows that name the same two ports are one cable.
     cables, listed_once = merge_ends(file, links)
 
-    # Rows from A to B and from B to A whose ports do not match may be one cable too, so the user is
-    # warned of them. A link's `near` end is the one that its row names first.
+    # Unmerged rows from A to B and from B to A may be one cable too, so warn of them.
     pairs = {(link.near.device, link.far.device) for link in listed_once}
     both_ways = [f"{a} and {b}" for a, b in sorted(pairs) if a < b and (b, a) in pairs]
     title = "Devices listed in both directions without matching ports; each row counts as a cable"
@@ -130,7 +129,9 @@ def _read_links(
         elif reads_ranges and any(map(may_be_range, port_pairs[0])):
             lines_by_note["Read as one cable, not as a port range such as `swp[1-8]`"].append(line)
 
-        links += _links_of_row(file, line, cells, port_pairs, speed)
+        for column in DEVICE_COLUMNS:
+            _check_single_device(file, line, cells[column])
+        links += _links_of_row(line, cells, port_pairs, speed)
         if len(links) > len(rows) + MOST_ADDED:
             message = f"counts and ranges add more than {MOST_ADDED:,} cables"
             file.stop("import-size", message, "Check them, or import a part.", line=line)
@@ -161,20 +162,17 @@ def _port_pairs(
     """Return the two ports of each cable of a row; a port without a name is empty."""
     # Each filled port cell, and the count cell, states a number of cables.
     count_by_quoted_cell = {}
-    ports_by_end = []
+    ports_by_column = {}
     for column in PORT_COLUMNS:
-        # `NO_PORT` matches fillers such as `n/a` and `TBD`.
-        cell = "" if NO_PORT.fullmatch(cells[column]) else cells[column]
-        ports = split_ports(cell)
-        ports_by_end.append(ports)
-        if cell:
-            count_by_quoted_cell[quote(cell)] = len(ports)
+        cell = cells[column]
+        if not NO_PORT.fullmatch(cell):  # Neither empty nor a filler such as `TBD`.
+            ports_by_column[column] = split_ports(cell)
+            count_by_quoted_cell[quote(cell)] = len(ports_by_column[column])
     if count_cell := cells["count_column"]:
         count_by_quoted_cell[f"count {quote(count_cell)}"] = whole_cell(count_cell) or 0
     count = _agreed_count(file, line, count_by_quoted_cell)
 
-    # An end has either `count` ports or one empty name, which is then repeated for every cable.
-    near_ports, far_ports = (ports * (count // len(ports)) for ports in ports_by_end)
+    near_ports, far_ports = (ports_by_column.get(column, [""] * count) for column in PORT_COLUMNS)
     return list(zip(near_ports, far_ports, strict=True))
 
 
@@ -201,27 +199,25 @@ def _agreed_count(file: Source, line: int, count_by_quoted_cell: dict[str, int])
 
 
 def _links_of_row(
-    file: Source, line: int, cells: Cells, port_pairs: list[tuple[str, str]], speed: str
+    line: int, cells: Cells, port_pairs: list[tuple[str, str]], speed: str
 ) -> list[Link]:
     """Return a link for each pair of ports. Unnamed ports become `(line 7)`, `(line 7.1)`, ..."""
     links = []
     for index, (near_port, far_port) in enumerate(port_pairs):
-        suffix = f".{index}" if index else ""
-        stand_in = f"{UNNAMED_PORT} {line}{suffix})"  # The constant is `(line`.
-        near = _end(file, line, cells["from_column"], near_port or stand_in)
-        far = _end(file, line, cells["to_column"], far_port or stand_in)
-        links.append(Link(near, far, speed, line))
+        place = f"{line}.{index}" if index else line
+        near = port_of(cells["from_column"], near_port, place)
+        far = port_of(cells["to_column"], far_port, place)
+        links.append(Link(near, far, speed=speed, line=line))
     return links
 
 
-def _end(file: Source, line: int, device: str, port: str) -> End:
-    """Return one end of a cable; raises `InputError` unless the cell names a single device."""
+def _check_single_device(file: Source, line: int, device: str) -> None:
     if device.startswith("#"):
         problem = "a comment"
     elif re.search(r"\d,\S|\[\d+[-,]", device):  # Such as `gpu1,gpu2` or `gpu[1-4]`.
         problem = "several devices"
     else:
-        return port_of(device, port)
+        return
 
     message = f"{quote(device)} is {problem}"
     file.stop("import-syntax", message, "Name one device at each end.", line=line)

@@ -153,7 +153,8 @@ def _read_ports(file: Source) -> list[_Port]:
             peer = _peer_end(peer_match)
         ports.append(_Port(end, peer, state, line))
 
-    if heading is None:  # This is the output of `-l`, which does not state the kinds of devices.
+    states_device_kinds = heading is not None  # The output of `-l` has no headings.
+    if not states_device_kinds:
         return _with_switches_marked(ports)
     return ports
 
@@ -166,20 +167,25 @@ def _refuse_line(file: Source, line: int, text: str) -> NoReturn:
 def _local_end(file: Source, line: int, match: re.Match[str], heading: re.Match[str] | None) -> End:
     """Return the port that a line describes. Without `-l`, its device is in the last heading."""
     kind: Kind = "adapter"  # With `-l`, this stands until `_with_switches_marked` corrects it.
-    digits, description = match["guid"], match["description"]
+    guid_digits, description = match["guid"], match["description"]
     if description is None:  # Only a line of `-l` has one.
-        if heading is None or not (digits or heading["guid"]):
+        if heading is None or not (guid_digits or heading["guid"]):
             file.stop("import-syntax", "this port follows no heading with a GUID", AGAIN, line=line)
         kind = _KINDS[heading["kind"]]
-        digits = digits or heading["guid"]
+        guid_digits = guid_digits or heading["guid"]
         description = heading["description"]
-    return End(kind, guid(digits), match["port"], description.strip(), int(match["lid"]))
+    return _end(match, kind=kind, device=guid(guid_digits), description=description)
 
 
 def _peer_end(match: re.Match[str]) -> End:
     """Return the peer of a line, provisionally as an adapter; `device` is empty without a GUID."""
     device = guid(match["guid"]) if match["guid"] else ""
-    return End("adapter", device, match["port"], match["description"].strip(), int(match["lid"]))
+    return _end(match, kind="adapter", device=device, description=match["description"])
+
+
+def _end(match: re.Match[str], *, kind: Kind, device: str, description: str) -> End:
+    lid = int(match["lid"])
+    return End(kind, device, port=match["port"], description=description.strip(), lid=lid)
 
 
 def _with_switches_marked(ports: list[_Port]) -> list[_Port]:
@@ -227,7 +233,7 @@ def _links(file: Source, ports: list[_Port]) -> list[Link]:
         else:  # The peer has no lines of its own, so its kind is guessed.
             kind: Kind = "switch" if int(peer.port) > ADAPTER_PORTS else "adapter"
             far = peer._replace(kind=kind, device=peer.device or f"lid{peer.lid}")
-        links.append(check_speed(file, Link(end, far, _speed(state), line)))
+        links.append(check_speed(file, Link(end, far, speed=_speed(state), line=line)))
     return links
 
 

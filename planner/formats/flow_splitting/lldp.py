@@ -109,13 +109,16 @@ def _cables(neighbours_of: dict[str, list[Neighbour]]) -> Iterator[Link]:
         for neighbour in neighbours
     }
     for device, neighbours in neighbours_of.items():
-        # Entries that name an existing port of the peer come first (`False` sorts before `True`),
-        # so that no other cable takes that port.
-        neighbours.sort(key=lambda entry: (entry.peer, entry.peer_port) not in local_ports)
+        # Entries that name an existing port of the peer come first, so that no other takes it.
+        exact = [entry for entry in neighbours if (entry.peer, entry.peer_port) in local_ports]
+        aliased = [
+            entry for entry in neighbours if (entry.peer, entry.peer_port) not in local_ports
+        ]
+        neighbours[:] = exact + aliased
 
         while neighbours:
             entry = neighbours.pop(0)
-            port, peer, peer_port = entry
+            port, peer, peer_port = entry.port, entry.peer, entry.peer_port
             if peer in neighbours_of:
                 reverse = _reverse_entry(device, entry, neighbours_of[peer])
                 if reverse is None:

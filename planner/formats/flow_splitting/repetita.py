@@ -134,9 +134,9 @@ def _read_sections(file: Source, names: Sequence[str], fix: str) -> dict[str, li
     rows_of: dict[str, list[_Row]] = {name: [] for name in names}
     headings: dict[str, tuple[int, int]] = {}  # The line, and the announced number of rows.
     section = ""
-    # The position of each column that is read; empty until the line of column names has been seen.
     positions: dict[str, int] = {}
     column_count = 0
+    expects_column_names = False
     for line, text in enumerate(file.text.split("\n"), start=1):
         words = text.split()
         if not words:
@@ -149,8 +149,9 @@ def _read_sections(file: Source, names: Sequence[str], fix: str) -> dict[str, li
         if is_heading:
             section = words[0]
             headings[section] = line, int(words[1])
-            positions = {}
-        elif section and not positions:
+            expects_column_names = True
+        elif expects_column_names:
+            expects_column_names = False
             positions = _column_positions(section, words)
             column_count = max(len(words), len(positions))
         elif section and (len(words) == column_count or reads_only_label):

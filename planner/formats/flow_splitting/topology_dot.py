@@ -47,8 +47,9 @@ _STATEMENT = re.compile(
 )
 # A string, `// comment`, `# comment`, or `/* comment */`, which may be left open.
 _STRING_OR_COMMENT = re.compile(rf"(?P<string>{_QUOTED})|(?://|#).*|/\*(?s:.*?)(?:\*/|\Z)")
+_SWITCH_ROLES = ("leaf", "spine", "switch", "exit", "core")
 # A word in the value of `function` or `role`, such as `spine` in `"superspine"`.
-_ROLE = re.compile(r"(?P<switch>leaf|spine|switch|exit|core)|host|server|fake", re.IGNORECASE)
+_ROLE = re.compile("|".join((*_SWITCH_ROLES, "host", "server", "fake")), re.IGNORECASE)
 _FIX = 'Write each cable as `"leaf01":"swp51" -- "spine01":"swp1"`, within `graph { ... }`.'
 
 
@@ -62,18 +63,18 @@ def read(source: Path, options: Options) -> InstanceData:
     file = Source(source)
     links, roles = _read_graph(file)
 
-    placeholders = {device for device, role in roles.items() if role.group() == "fake"}
+    placeholders = {device for device, role in roles.items() if role == "fake"}
     note_unused_keys(sorted(placeholders), "Placeholders with the function `fake` are")
     links = [link for link in links if placeholders.isdisjoint((link.near.device, link.far.device))]
 
     # DOT gives no rates, so the option `rate` supplies the `speed` of every cable.
-    is_switch = {device: bool(role["switch"]) for device, role in roles.items()}
+    is_switch = {device: role.lower() in _SWITCH_ROLES for device, role in roles.items()}
     cables, _ = merge_ends(file, links)  # A cable that is listed from both ends counts once.
     return data_at_one_rate(file, cables, options, is_switch)
 
 
-def _read_graph(file: Source) -> tuple[list[Link], dict[str, re.Match[str]]]:
-    """Return the edges, and the match of `_ROLE` for each device that has a known role."""
+def _read_graph(file: Source) -> tuple[list[Link], dict[str, str]]:
+    """Return the edges, and the known roles of devices, such as `{"leaf01": "leaf"}`."""
     text = _without_comments(file.text)
     if not text.rstrip("; \t\n").endswith("}"):
         file.stop("import-syntax", "the graph does not end with `}`", _FIX, line=last_line(file))
@@ -96,7 +97,7 @@ def _read_graph(file: Source) -> tuple[list[Link], dict[str, re.Match[str]]]:
         elif len(ends) == 1:  # A node.
             role = _ROLE.search(attributes.pop("function", "") + attributes.pop("role", ""))
             if role:
-                roles[ends[0].device] = role
+                roles[ends[0].device] = role.group()
         unused_attributes.update(attributes)
 
     note_unused_keys(sorted(unused_attributes), "Attributes")

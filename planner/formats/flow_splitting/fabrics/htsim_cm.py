@@ -75,6 +75,10 @@ class _ConnectionLine:
     start: str
     """The start time as it is written; empty if there is none."""
 
+    def fired_triggers(self) -> list[int]:
+        """Return the IDs of the triggers that it fires when it ends."""
+        return [self.values[key] for key in _FIRING_KEYS if key in self.values]
+
 
 @dataclass(slots=True)
 class _Trigger:
@@ -82,8 +86,7 @@ class _Trigger:
 
     is_multishot: bool = False
     firings_needed: int = 0
-    """The firing at which all start: a barrier's count, or else the number of all its firings.
-    It is 0 until `_connect_triggers` has counted those."""
+    """A barrier's count. `_connect_triggers` replaces 0 by the number of all its firings."""
     waiting: list[int] = field(default_factory=list)
     """The indices of the connections that wait for it."""
     firings: int = 0
@@ -130,7 +133,7 @@ def read_connections(file: Source, hosts: int) -> Matrix:
 
     _connect_triggers(file, rows, triggers)
     connections = [
-        Connection(row.source, row.target, row.values["size"], start_round)
+        Connection(row.source, row.target, size=row.values["size"], round=start_round)
         for row, start_round in zip(rows, _start_rounds(file, rows, triggers), strict=True)
     ]
     start_times = {float(row.start) for row in rows if row.start}
@@ -159,7 +162,7 @@ def _read_connection(
     if not integers.get("size"):
         file.add_error("import-syntax", "the size is missing or zero", _LINE_FIX, line=line)
         return None
-    return _ConnectionLine(line, source, target, integers, start)
+    return _ConnectionLine(line=line, source=source, target=target, values=integers, start=start)
 
 
 def _values_by_key(words: list[str]) -> dict[str, str] | None:
@@ -218,7 +221,7 @@ def _connect_triggers(
     file: Source, rows: list[_ConnectionLine], triggers: dict[int, _Trigger]
 ) -> None:
     """Tell each trigger how many firings it needs, and which connections wait for it."""
-    firings = Counter(row.values[key] for row in rows for key in _FIRING_KEYS if key in row.values)
+    firings = Counter(trigger_id for row in rows for trigger_id in row.fired_triggers())
     for trigger_id, count in firings.items():
         trigger = triggers.setdefault(trigger_id, _Trigger())
         if not trigger.firings_needed:  # Without a count of its own, it waits for all firings.
@@ -247,10 +250,8 @@ def _start_rounds(
         started_next = []
         for index in running:
             rounds[index] = current_round
-            values = rows[index].values
-            for key in _FIRING_KEYS:
-                if key in values:
-                    started_next += triggers[values[key]].fire()
+            for trigger_id in rows[index].fired_triggers():
+                started_next += triggers[trigger_id].fire()
         running = started_next
         current_round += 1
 

@@ -109,7 +109,8 @@ def _fat_tree(sizes: _Sizes, tiers: list[_Settings]) -> FatTree:
     latencies = [Fraction(tier["latency"] + tier["switch_latency"], 10**9) for tier in tiers]
 
     def bundle(lower: int, upper: int, tier: int) -> list[Cable]:
-        return [Cable(lower, upper, rates[tier], latencies[tier])] * tiers[tier]["bundle"]
+        cable = Cable(lower, upper, rate=rates[tier], latency=latencies[tier])
+        return [cable] * tiers[tier]["bundle"]
 
     cables = []
     hosts_per_tor = tiers[0]["down"]
@@ -134,8 +135,10 @@ def _fat_tree(sizes: _Sizes, tiers: list[_Settings]) -> FatTree:
         return f"host{device}"
 
     switches = tuple(range(first_tor, first_core + sizes.cores))
-    wiring = Wiring(tuple(range(sizes.hosts)), switches, tuple(cables))
-    return FatTree(wiring, name, first_agg, first_core, sizes.aggs_per_pod)
+    wiring = Wiring(hosts=tuple(range(sizes.hosts)), switches=switches, cables=tuple(cables))
+    return FatTree(
+        wiring, name, first_agg=first_agg, first_core=first_core, aggs_per_pod=sizes.aggs_per_pod
+    )
 
 
 def _read_settings(file: Source) -> tuple[_Settings, list[_Settings]]:
@@ -228,4 +231,6 @@ def _sizes(file: Source, header: _Settings, tiers: list[_Settings]) -> _Sizes:
         require(core["down"] == core_downlinks, f"tier 2 needs Radix_Down {core_downlinks}")
     else:
         require(pods == 1, "a network of two tiers has one pod, so `Podsize` must equal `Nodes`")
-    return _Sizes(hosts, pods, tors_per_pod, aggs_per_pod, cores)
+    return _Sizes(
+        hosts=hosts, pods=pods, tors_per_pod=tors_per_pod, aggs_per_pod=aggs_per_pod, cores=cores
+    )

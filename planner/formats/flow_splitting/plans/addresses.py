@@ -57,7 +57,8 @@ def addressed_names(options: Options, ports: Naming, nics: Naming) -> Naming:
     has a port in each plane, and every port counts as a host. The result is `ports` if the file
     names any of them. Either way, host h has the address of `names[h % len(names)]`.
     """
-    if ports[:1] == nics[:1]:  # Equal first names mean no striping: the hosts are the NICs.
+    is_striped = ports[:1] != nics[:1]  # Only then do the ports have names of their own.
+    if not is_striped:
         return nics
     for _, words in Source(Path(options.text("addresses", ""))).lines():
         if any(ports.find(cell) is not None for cell in _cells(words)):
@@ -86,12 +87,9 @@ def read_prefixes(
         prefix_of_ip[ip] = ip_network(ip)
     prefixes = {host: prefix_of_ip[entries[host].ip] for host in needed}
 
-    names_by_reason = {
-        "share a subnet": [hosts[host] for host in prefixes if entries[host].ip in shared],
-        "are not given as IP/LENGTH": [
-            hosts[host] for host in prefixes if not entries[host].subnet
-        ],
-    }
+    sharing = [hosts[host] for host in prefixes if entries[host].ip in shared]
+    without_length = [hosts[host] for host in prefixes if not entries[host].subnet]
+    names_by_reason = {"share a subnet": sharing, "are not given as IP/LENGTH": without_length}
     risk = "stay on ECMP unless their leaves advertise host routes (/32 or /128)"
     warnings = []
     for reason, names in names_by_reason.items():
@@ -132,12 +130,13 @@ def _read_entries(
         if not line_hosts:
             _check_for_missing_ports(file, line, cells, hosts)
 
-        # Hosts and addresses must match one to one. `setdefault` records a new pair, or returns the
-        # partner from an earlier one.
+        # Hosts and addresses must match one to one.
         for ip, host in itertools.product(line_ips, line_hosts):
-            has_other_ip = ip_of_host.setdefault(host, ip) != ip
-            if has_other_ip or host_of_ip.setdefault(ip, host) != host:
-                other = host_of_ip.get(ip, host)
+            first_ip = ip_of_host.setdefault(host, ip)
+            other = host_of_ip.get(ip, host)
+            if first_ip == ip and other == host:
+                host_of_ip[ip] = host
+            else:
                 message = (
                     f"`{hosts[host]}` is given {ip}, but `{hosts[other]}` has {ip_of_host[other]}"
                 )
@@ -185,9 +184,9 @@ def _check_for_missing_ports(file: Source, line: int, cells: list[str], hosts: N
 
 def _widest_subnets(cells: list[str]) -> dict[Address, Prefix]:
     """Return, for each address in cells such as `10.0.0.1/24`, the widest subnet given for it."""
-    interfaces = sorted(map(ip_interface, cells), key=lambda each: each.network.num_addresses)
-    subnets = {}
-    for interface in interfaces:  # A wider subnet comes later, and replaces a narrower one.
-        length = interface.network.prefixlen
-        subnets[interface.ip] = ip_network((interface.ip, length), strict=False)
+    subnets: dict[Address, Prefix] = {}
+    for interface in map(ip_interface, cells):
+        ip, length = interface.ip, interface.network.prefixlen
+        if ip not in subnets or length < subnets[ip].prefixlen:
+            subnets[ip] = ip_network((ip, length), strict=False)
     return subnets

@@ -22,7 +22,6 @@ for a spine's choice among its parallel links to a leaf.
 #
 # FRR applies the first entry that matches a route, and BGP prefers the origin `igp`. Each switch
 # gets two files, or fragments: `remove` deletes any earlier plan, and `load` also adds this one.
-# A switch's `Pins` has `prefixes[neighbour]`, the prefixes that are pinned to each BGP neighbour.
 
 import itertools
 import logging
@@ -124,9 +123,9 @@ def _ip_versions(switches: Iterable[Pins]) -> list[int]:
     """Return the IP versions of the pinned prefixes; both for a plan that only clears routes."""
     versions: set[int] = set()
     for pins in switches:
-        for prefixes in pins.prefixes.values():
+        for prefixes in pins.prefixes_by_neighbour.values():
             versions.update(prefix.version for prefix in prefixes)
-    return sorted(versions or IP_KEYWORD)
+    return sorted(versions) if versions else [4, 6]
 
 
 def _called_map(pins: Pins) -> tuple[str, str]:
@@ -136,19 +135,21 @@ def _called_map(pins: Pins) -> tuple[str, str]:
     prefixes, and the second avoids everyone else's.
     """
     prefer, avoid = _actions(pins)
-    numbers = itertools.count(1)
+    entry_numbers = itertools.count(1)
     remove = EMPTY_POLICY
     load = ""
     for version, ip in IP_KEYWORD.items():
-        for neighbour, prefixes in pins.prefixes.items():
+        for neighbour, prefixes in pins.prefixes_by_neighbour.items():
             name = f"TOPOPLAN-VIA-V{version}-{neighbour}"
             remove += f"no {ip} prefix-list {name}\n"
 
             if prefix_list := _prefix_list(name, version, prefixes):
                 match = f"match {ip} address prefix-list {name}"
                 load += prefix_list
-                load += _entry("TOPOPLAN", next(numbers), match, f"match peer {neighbour}", prefer)
-                load += _entry("TOPOPLAN", next(numbers), match, avoid)
+                load += _entry(
+                    "TOPOPLAN", next(entry_numbers), match, f"match peer {neighbour}", prefer
+                )
+                load += _entry("TOPOPLAN", next(entry_numbers), match, avoid)
     return remove, load
 
 
@@ -164,10 +165,12 @@ def _attached_maps(pins: Pins, router_line: str, versions: Iterable[int]) -> tup
     for version in versions:
         ip = IP_KEYWORD[version]
         all_name = f"TOPOPLAN-ALL-V{version}-{vrf or 'default'}"
-        all_pinned = _prefix_list(all_name, version, itertools.chain(*pins.prefixes.values()))
+        all_pinned = _prefix_list(
+            all_name, version, itertools.chain(*pins.prefixes_by_neighbour.values())
+        )
         load += all_pinned
 
-        for neighbour, prefixes in pins.prefixes.items():
+        for neighbour, prefixes in pins.prefixes_by_neighbour.items():
             name = f"TOPOPLAN-V{version}-{neighbour}"
             attach = f"neighbor {neighbour} route-map {name} in"
             remove += IN_FAMILY.format(router=router_line, version=version, line=f"no {attach}")

@@ -51,8 +51,8 @@ NO_WEIGHTS = (
 class Pins(NamedTuple):
     """The routes that one switch prefers."""
 
-    prefixes: dict[str, list[Prefix]]
-    """By neighbour, including those that the plan does not use."""
+    prefixes_by_neighbour: dict[str, list[Prefix]]
+    """It includes the neighbours that the plan does not use."""
     among_parallel_links: bool
     """Whether all shortest routes to a prefix come from the same switch."""
 
@@ -98,9 +98,6 @@ def pins_by_switch(
     fabric = instance.view.fabric
     assert fabric is not None
     routes = Routes(fabric)  # This numbers the links.
-
-    # `sessions.links` maps (switch, neighbour) to a link. `sessions.missing_rows` has, by (switch,
-    # peer switch), a row for the user to fill in where a working link has no neighbour's name.
     sessions = find_sessions(instance, routes, options)
 
     # With the option `example`, missing tables are made up, and then read as if they were given.
@@ -111,28 +108,40 @@ def pins_by_switch(
         sessions = find_sessions(instance, routes, options)
     _require_tables(options, sessions)
 
-    # `addressed` names the ports or, if only these have addresses, the NICs. A target is a port;
-    # ports are numbered plane by plane, so in the second case the modulo gives the port's NIC.
-    ports = Labels(instance).hosts
-    addressed = addressed_names(options, ports, instance.topology.host_names())
-    target_of_hop = hops.target % len(addressed)
-    prefixes, warnings = read_prefixes(options, addressed, target_of_hop.tolist())
-    # Planes are `joined` if they share their spines.
-    if instance.planes and instance.planes.joined and len(addressed) < len(ports):
-        warnings.append(SHARED_ADDRESS.format(port=ports[0]))
-
+    prefixes_by_link, warnings = _prefixes_by_link(instance, hops, options)
     notes = _predicted_times(result, instance) + warnings
     notes += _caveats(routes, hops, sessions, example_tables)
 
     pins: dict[str, Pins] = {}
-    for (switch, neighbour), link in sessions.links.items():
+    for (switch, neighbour), link in sessions.link_by_session.items():
         if switch not in pins:
             # Without planes, all shortest routes of a spine come from the target's one leaf.
             among_parallel_links = is_downlink(routes, link) and not fabric.is_tiered
             pins[switch] = Pins({}, among_parallel_links)
-        distinct_targets = dict.fromkeys(target_of_hop[hops.link == link].tolist())
-        pins[switch].prefixes[neighbour] = [prefixes[target] for target in distinct_targets]
+        pins[switch].prefixes_by_neighbour[neighbour] = prefixes_by_link.get(link, [])
     return pins, notes, list(example_tables.values())
+
+
+def _prefixes_by_link(
+    instance: FlowSplitting, hops: NextHops, options: Options
+) -> tuple[dict[int, list[Prefix]], list[str]]:
+    """Return the prefixes that the plan sends over each link, and warnings on the addresses."""
+    # The user gives addresses to ports or to NICs. With 8 NICs, the ports 3 and 11 are on NIC 3.
+    ports = Labels(instance).hosts
+    addressed = addressed_names(options, ports, instance.topology.host_names())
+    targets = (hops.target % len(addressed)).tolist()
+    prefixes, warnings = read_prefixes(options, addressed, targets)
+
+    planes_share_spines = instance.planes and instance.planes.joined
+    ports_share_addresses = len(addressed) < len(ports)
+    if planes_share_spines and ports_share_addresses:
+        warnings.append(SHARED_ADDRESS.format(port=ports[0]))
+
+    by_link: dict[int, list[Prefix]] = {}
+    distinct_hops = dict.fromkeys(zip(hops.link.tolist(), targets, strict=True))
+    for link, target in distinct_hops:
+        by_link.setdefault(link, []).append(prefixes[target])
+    return by_link, warnings
 
 
 def _predicted_times(result: Result, instance: FlowSplitting) -> list[str]:
@@ -159,7 +168,11 @@ def _caveats(
     if routes.fabric.is_tiered:
         notes.append("Hosts need routes to choose the planes in `qp-table`.")
 
-    down = [" ".join(session) for session, link in sessions.links.items() if routes.rate[link] == 0]
+    down = [
+        " ".join(session)
+        for session, link in sessions.link_by_session.items()
+        if routes.rate[link] == 0
+    ]
     if down:
         notes.append(
             f"Taken as down: {choices(down)}. Of parallel links, list the failed ones last."
@@ -187,8 +200,8 @@ def _write_example_tables(
     if sessions.missing_rows and "neighbours" not in options:
         files["neighbours"] = path.with_suffix(".example-neighbours.csv")
         names: dict[tuple[str, str], list[str]] = {}
-        for link, (switch, peer, _) in leaf_spine_links(instance, routes).items():
-            names.setdefault((switch, peer), []).append(f"example{link}")
+        for link, ends in leaf_spine_links(instance, routes).items():
+            names.setdefault((ends.tail, ends.head), []).append(f"example{link}")
         rows = [
             (switch, peer, " ".join(names[switch, peer])) for switch, peer in sessions.missing_rows
         ]

@@ -35,7 +35,7 @@ the dynamic UDP ports. This tuning value only saves time."""
 class _Choice(NamedTuple):
     """Whether each next hop of a switch works, and the index of the one that the plan takes."""
 
-    is_up: BoolArray
+    works: BoolArray
     planned: int
 
 
@@ -64,20 +64,20 @@ def crc_ports(
     for subflow in subflows:
         routes = routes_of_step[subflow.step]
         choices = _choices(routes, subflow)
-        # `nics` are the sending and the receiving host.
-        addresses = b"".join(address[host].packed for host in subflow.nics)
+        sender, receiver = subflow.nics
+        addresses = address[sender].packed + address[receiver].packed
         hash_of_port_0 = crc(addresses + struct.pack("!BHH", UDP_PROTOCOL, 0, ROCE_PORT), seed)
 
-        for port_count in (FIRST_TRIES_PER_PATH * routes.count, len(PORTS)):
-            hashes = port_effect[:port_count] ^ hash_of_port_0
-            takes_path = _takes_path(hashes, choices, bits, rotate)
-            if takes_path.any():
-                ports.append(PORTS[int(takes_path.argmax())])
-                break
-        else:
+        hashes = port_effect[: FIRST_TRIES_PER_PATH * routes.count] ^ hash_of_port_0
+        takes_path = _takes_path(hashes, choices, bits=bits, rotate=rotate)
+        if not takes_path.any():
+            hashes = port_effect ^ hash_of_port_0
+            takes_path = _takes_path(hashes, choices, bits=bits, rotate=rotate)
+        if not takes_path.any():
             path = ">".join(subflow.path)
             message = f"under this hash no port leads from {subflow.source} along {path}"
             raise MissingOptionError(f"{message}; use the option `rotate` to hash other bits")
+        ports.append(PORTS[int(takes_path.argmax())])
     return ports
 
 
@@ -86,38 +86,38 @@ def _choices(routes: Routes, subflow: PartRow) -> list[_Choice]:
     if len(subflow.path) <= 1:  # `path` lists the switches.
         return []
 
-    # is_up[lane up, spine, core, lane down] says whether the subflow could take that path.
+    # works[lane up, spine, core, lane down] says whether the subflow could take that path.
     # A path's `width` is the rate of its slowest link, and 0 if it cannot be used.
     all_routes = np.arange(routes.count).reshape(routes.shape)
-    is_up = routes.width(np.array([subflow.flow]), all_routes) > 0
-    uplink_is_up = np.asarray(is_up.any(axis=(2, 3)))  # [lane up, spine]
+    works = routes.width(np.array([subflow.flow]), all_routes) > 0
+    uplink_works = np.asarray(works.any(axis=(2, 3)))  # [lane up, spine]
 
     # `path_number` is the leaf's uplink, numbered as spine * lanes + lane.
     spine, up_lane = divmod(subflow.path_number, routes.fabric.lanes)
     has_planes = routes.fabric.port is not None
     if not has_planes:  # The leaf chooses among all its links, spine by spine.
-        uplink = _Choice(uplink_is_up.T.ravel(), subflow.path_number)
+        uplink = _Choice(uplink_works.T.ravel(), subflow.path_number)
     else:  # The lanes are planes (copies of the fabric), of which the NIC has chosen one.
-        uplink = _Choice(uplink_is_up[up_lane], spine)
+        uplink = _Choice(uplink_works[up_lane], spine)
 
-    beyond_uplink = is_up[up_lane, spine]  # [core, lane down]
+    beyond_uplink = works[up_lane, spine]  # [core, lane down]
     core = _Choice(beyond_uplink.any(axis=1), subflow.core)
 
-    # Where a path must keep its lane, the axis `lane down` has length 1, and the modulo gives 0.
     _, down_lane = subflow.lanes
-    downlink_is_up = beyond_uplink[subflow.core]
-    downlink = _Choice(downlink_is_up, down_lane % len(downlink_is_up))
+    downlink_works = beyond_uplink[subflow.core]
+    has_choice_of_lane = len(downlink_works) > 1
+    downlink = _Choice(downlink_works, planned=down_lane if has_choice_of_lane else 0)
     return [uplink, core, downlink]
 
 
 def _takes_path(hashes: IntArray, choices: list[_Choice], bits: int, rotate: int) -> BoolArray:
     """Return, for each hash of so many `bits`, whether every switch makes the planned choice."""
     takes_path = np.ones(len(hashes), dtype=np.bool_)
-    for is_up, planned in choices:
+    for works, planned in choices:
         # A switch counts only its working next hops.
-        chosen_rank = hashes % max(1, is_up.sum())
-        planned_rank = is_up[:planned].sum()
-        takes_path &= is_up[planned] & (chosen_rank == planned_rank)
+        chosen_rank = hashes % max(1, works.sum())
+        planned_rank = works[:planned].sum()
+        takes_path &= works[planned] & (chosen_rank == planned_rank)
 
         # Rotate right for the next choice.
         low_bits = hashes % 2**rotate

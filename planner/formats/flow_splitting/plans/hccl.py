@@ -48,8 +48,11 @@ def write(result: Result, instance: FlowSplitting, path: Path, options: Options)
         ports_of[probes.address[source], probes.address[target]].append(str(port))
 
     # A direction without traffic needs as many ports as the other, but any will do.
-    mirrored = {(target, source): ports for (source, target), ports in ports_of.items()}
-    lines = [f"{a},{b}={','.join(ports)}\n" for (a, b), ports in (mirrored | ports_of).items()]
+    lines = []
+    reverse_pairs = [(target, source) for source, target in ports_of]
+    for a, b in dict.fromkeys([*reverse_pairs, *ports_of]):
+        ports = ports_of[a, b] if (a, b) in ports_of else ports_of[b, a]
+        lines.append(f"{a},{b}={','.join(ports)}\n")
 
     note("Set HCCL_RDMA_QP_PORT_CONFIG_PATH to the folder of this file, as `MultiQpSrcPort.cfg`.")
     note("HCCL uses fewer ports for transfers below HCCL_MULTI_QP_THRESHOLD (512 KB) per port.")
@@ -74,7 +77,8 @@ def _route_shares(subflows: Iterable[PartRow]) -> dict[Pair, dict[int, Fraction]
             route: Fraction(load / total).limit_denominator(MAX_DENOMINATOR)
             for route, load in load_of_route.items()
         }
-        if shares_of_pair.setdefault(pair, shares) != shares:
+        shares_in_first_step = shares_of_pair.setdefault(pair, shares)
+        if shares != shares_in_first_step:
             message = "HCCL keeps the ports of a pair in all steps, but this plan changes its paths"
             raise CapabilityError(f"{message}. Solve with `--set workload.routes=per_target`")
     return shares_of_pair

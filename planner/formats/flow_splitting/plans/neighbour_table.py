@@ -35,7 +35,7 @@ OTHER_HEADINGS = {"neighbour": ("neighbor", "interface"), "as": ("asn",)}
 class Sessions(NamedTuple):
     """The sessions among which the switches choose."""
 
-    links: dict[tuple[str, str], int]
+    link_by_session: dict[tuple[str, str], int]
     """The link's number by switch and neighbour. Failed links are included, as the switch may still
     prefer them from an earlier plan."""
     missing_rows: dict[tuple[str, str], str]
@@ -61,20 +61,21 @@ def find_sessions(instance: FlowSplitting, routes: Routes, options: Options) -> 
     neighbours = _neighbours(instance, link_ends, options)
     with_choice = _switches_with_choice_of_lane(routes, link_ends)
 
-    sessions = Sessions(links={}, missing_rows={})
-    for link, (switch, peer, lane) in link_ends.items():
+    sessions = Sessions(link_by_session={}, missing_rows={})
+    for link, ends in link_ends.items():
+        switch, peer = ends.tail, ends.head
         if is_downlink(routes, link) and switch not in with_choice:
             continue
 
-        position = _position_in_row(routes, lane)
+        position = _position_in_row(routes, ends.lane)
         names = neighbours[switch][peer]
         name = names[position] if position < len(names) else ""
 
         # A name identifies one session of a switch. If it is repeated, the first link keeps it,
         # and the user is asked to name the others.
-        is_repeated = (switch, name) in sessions.links
+        is_repeated = (switch, name) in sessions.link_by_session
         if NEIGHBOUR.fullmatch(name) and not is_repeated:
-            sessions.links[switch, name] = link
+            sessions.link_by_session[switch, name] = link
         elif routes.rate[link] > 0:
             placeholders = " ".join(["NAME"] * (position + 1))
             sessions.missing_rows[switch, peer] = f"{switch},{peer},{placeholders}"
@@ -85,11 +86,8 @@ def _switches_with_choice_of_lane(routes: Routes, link_ends: dict[int, LinkLabel
     """Return the leaves and spines that may send on a working link beyond the first lane."""
     if routes.fabric.keeps_lane:  # No switch joins the planes, so none can choose between them.
         return set()
-    return {
-        switch
-        for link, (switch, _, lane) in link_ends.items()
-        if lane > 0 and routes.rate[link] > 0
-    }
+    working = [ends for link, ends in link_ends.items() if routes.rate[link] > 0]
+    return {ends.tail for ends in working if ends.lane > 0}
 
 
 def _position_in_row(routes: Routes, lane: int) -> int:

@@ -82,9 +82,8 @@ class Probes:
 
     def select_ports(self) -> list[int]:
         """Return a distinct port for each subflow; raises `InputError` where none was observed."""
-        # The ports are listed in descending order, so that `pop` takes the lowest first.
         ports: defaultdict[tuple[Pair, int], list[int]] = defaultdict(list)
-        for (pair, port), route in sorted(self._observed_routes().items(), reverse=True):
+        for (pair, port), route in sorted(self._observed_routes().items()):
             ports[pair, route].append(port)
 
         missing = []
@@ -98,7 +97,7 @@ class Probes:
             raise self.options.refuse("observations", f"too few ports for {choices(missing)}", fix)
 
         note("Probe the ports again whenever an ECMP group changes, as when a link fails.")
-        return [ports[pair, route].pop() for pair, route in self.subflows]
+        return [ports[pair, route].pop(0) for pair, route in self.subflows]
 
     def _observed_routes(self) -> dict[tuple[Pair, int], int]:
         """Return route[pair, port]; raises `InputError` with each line that cannot be used."""
@@ -123,7 +122,10 @@ class Probes:
 
             pair = pair_of[addresses]
             route = _identify_route(file, line, row["path"], self.paths[pair])
-            if route is not None and observed.setdefault((pair, port), route) != route:
+            if route is None:
+                continue
+            first_route = observed.setdefault((pair, port), route)
+            if route != first_route:
                 message = "an earlier line gives this pair and port another path"
                 file.add_error("import-syntax", message, "Probe again.", line=line)
         file.stop_if_faulty()
@@ -145,22 +147,22 @@ def _working_paths(instance: FlowSplitting, pairs: list[Pair]) -> dict[Pair, dic
 
     # `Routes` numbers the paths of flows, so make one flow for each pair.
     sources, targets = np.array(pairs, dtype=np.int64).reshape(-1, 2).T
-    source_leaf, target_leaf = fabric.host_leaf[sources], fabric.host_leaf[targets]
-    routes = Routes(fabric, Flows(source_leaf, target_leaf, np.ones(len(pairs)), sources, targets))
+    flows = Flows(
+        source=fabric.host_leaf[sources],
+        target=fabric.host_leaf[targets],
+        size=np.ones(len(pairs)),
+        source_host=sources,
+        target_host=targets,
+    )
+    routes = Routes(fabric, flows)
     if len(pairs) * routes.count > MOST_PATHS:
         raise MissingOptionError(f"{len(pairs):,} pairs are too many to probe; use `frr-policy`")
 
-    # width[flow, route] is the rate of the path's slowest link, which is 0 if it is down. The
-    # arrays `flow` and `route` then have one entry per working path.
-    width = routes.width(np.arange(len(pairs))[:, None], np.arange(routes.count))
-    flow, route = width.nonzero()
+    bottleneck_rate = routes.width(np.arange(len(pairs))[:, None], np.arange(routes.count))
+    flow, route = bottleneck_rate.nonzero()  # One entry per working path.
 
-    # A route consists of an uplink lane, a spine, a core switch and a downlink lane. A *lane* is
-    # one of the parallel links between a leaf and a spine.
-    up_lane, _, _, down_lane = routes.choices(route)
-
-    # In a multi-plane fabric, the lane selects a plane with switches of its own, not a parallel
-    # link. The first interface between two switches then always applies.
+    # A *lane* is one of the parallel links between a leaf and a spine. Planes have only one.
+    up_lane, _spine, _core, down_lane = routes.choices(route)
     has_planes = fabric.port is not None
     if has_planes:
         up_lane = down_lane = np.zeros_like(route)

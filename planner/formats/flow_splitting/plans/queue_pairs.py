@@ -90,16 +90,15 @@ def write_source_routes(
         raise CapabilityError("a graph has no numbered ports; `qp-table` lists its paths")
     rows = queue_pairs(instance, result.plan)
     has_planes = fabric.port is not None
-    planes = fabric.lanes if has_planes else 1
     nic_count = len(instance.topology.host_names())
 
     def cells(row: PartRow) -> tuple[object, ...]:
-        # `path_number` is spine * lanes + lane. Without planes, that is the leaf's uplink. With
-        # planes, the spine is the uplink and the lane is the port of the NIC.
-        uplink, nic_port = divmod(row.path_number, planes)
+        if has_planes:
+            uplink, nic_port = divmod(row.path_number, fabric.lanes)
+        else:
+            uplink, nic_port = row.path_number, 0
         if instance.view.is_striped:
-            # Striping divides every flow equally among the planes. Each port of a NIC is then
-            # a host, with the number port * `nic_count` + NIC.
+            # Each port counts as a host: with 8 NICs, host 11 is port 1 of NIC 3.
             sender, _ = row.nics
             nic_port = max(sender, 0) // nic_count
 
@@ -172,8 +171,7 @@ def _given_or_assumed_addresses(
     if "addresses" not in options:
         return {host: FIRST_ASSUMED_ADDRESS + host for host in hosts}
 
-    # With striping, a host is one port of a NIC, with the number port * NICs + NIC. The user may
-    # give addresses to these ports or only to the NICs, in which case the modulo gives the NIC.
+    # The user gives addresses to ports or to NICs. With 8 NICs, the ports 3 and 11 are on NIC 3.
     names = addressed_names(options, Labels(instance).hosts, instance.topology.host_names())
     address_of_name = read_addresses(options, names, {host % len(names) for host in hosts})
     return {host: address_of_name[host % len(names)] for host in hosts}

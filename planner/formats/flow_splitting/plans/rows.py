@@ -145,9 +145,14 @@ def _fabric_rows(instance: FlowSplitting, step: int, subflows: ListedSubflows) -
     # of each subflow in turn. Any other path is simply a leaf, a spine and a leaf.
     tiered_paths = labels.paths(routes, subflows.flow, route_numbers) if fabric.is_tiered else None
 
-    columns = (subflows.flow, subflows.number_in_flow(), subflows.size, route_numbers)
-    lists = [column.tolist() for column in (*columns, *routes.choices(route_numbers))]
-    for flow, part, size, route, up_lane, spine, core, down_lane in zip(*lists, strict=True):
+    up_lanes, spines, cores, down_lanes = (
+        column.tolist() for column in routes.choices(route_numbers)
+    )
+    parts = subflows.number_in_flow().tolist()
+    senders, receivers = flows.nics
+
+    for index, flow in enumerate(subflows.flow.tolist()):
+        spine, up_lane = spines[index], up_lanes[index]
         leaf = int(flows.source[flow])
         source_leaf = labels.ends[leaf]
         target_leaf = labels.ends[int(flows.target[flow])]
@@ -156,20 +161,19 @@ def _fabric_rows(instance: FlowSplitting, step: int, subflows: ListedSubflows) -
         else:
             path = (source_leaf, labels.spine_above(leaf, spine), target_leaf)
 
-        senders, receivers = flows.nics
         yield PartRow(
             step=step,
             flow=flow,
             name=flows.names[flow] if flows.names else "",
-            part=part,
-            size=size,
+            part=parts[index],
+            size=subflows.size.item(index),
             source=_end_name(flows.source_host[flow], labels.hosts, source_leaf),
             target=_end_name(flows.target_host[flow], labels.hosts, target_leaf),
             path=path,
             path_number=spine * fabric.lanes + up_lane,
-            lanes=(up_lane, down_lane),
-            core=core,
-            route=route,
+            lanes=(up_lane, down_lanes[index]),
+            core=cores[index],
+            route=route_numbers.item(index),
             nics=(int(senders[flow]), int(receivers[flow])),
         )
 
@@ -183,17 +187,25 @@ def _ecmp_rows(instance: FlowSplitting, step: int, routing: Forwarding) -> Itera
     route = np.zeros(len(flows), dtype=np.int64)
     route[routing.pinned.flow] = routing.pinned.route
     up_lane, spine, _, down_lane = routing.routes.choices(route[listed])
-    unsplit = ListedSubflows(flows, listed, spine, flows.size[listed], up_lane, down_lane)
+    unsplit = ListedSubflows(
+        flows,
+        flow=listed,
+        spine=spine,
+        size=flows.size[listed],
+        up_lane=up_lane,
+        down_lane=down_lane,
+    )
 
     # Split each hashed flow equally over its queue pairs, whose spines are not known.
     # `routing.hashed` lists these flows, and `routing.subflows` the queue pairs of each.
     queue_pair_counts = dict(zip(routing.hashed.tolist(), routing.subflows.tolist(), strict=True))
     for row in _fabric_rows(instance, step, unsplit):
-        count = 1
-        path = row.path
-        if row.flow in queue_pair_counts:
-            count = queue_pair_counts[row.flow]
-            path = (row.path[0], HASHED_NAME, row.path[-1])
+        if row.flow not in queue_pair_counts:
+            yield row
+            continue
+
+        count = queue_pair_counts[row.flow]
+        path = (row.path[0], HASHED_NAME, row.path[-1])
         for part in range(count):
             yield row._replace(part=part, size=row.size / count, path=path)
 
