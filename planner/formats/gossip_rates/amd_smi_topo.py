@@ -72,12 +72,10 @@ def read(source: Path, options: Options) -> InstanceData:
     machine = read_machine(Source(source))
     component = _direct_components(machine)
 
-    # By ordered pair of GPUs, `machine.types` has the type of link. Where the driver reports it,
-    # `machine.rates` has the MB/s of `one_link`, and of `all_links` in parallel.
     rates: dict[tuple[str, str], float] = {}  # Bytes per second, by ordered pair of GPUs.
-    unknown, indirect, relayed = set(), set(), set()
+    unknown, via_listed, via_unlisted = set(), set(), set()
     uses_xgmi_rate = False
-    for pair, link_type in machine.types.items():
+    for pair, link_type in machine.link_types.items():
         if link_type == "PCIE":
             rates[pair] = pcie_rate
             continue
@@ -87,13 +85,11 @@ def read(source: Path, options: Options) -> InstanceData:
 
         one, other = pair
         hops = machine.hops(one, other)  # XGMI links on the way; 1 for a direct link.
-        reported = machine.rates.get(pair)
+        reported = machine.bandwidths.get(pair)
         if hops > 1 and component[one] == component[other]:
-            # Direct links of listed GPUs connect the two, so they need no edge of their own.
-            indirect.add(pair)
+            via_listed.add(pair)
         elif hops > 1:
-            # The GPUs between them are not listed.
-            relayed.add(pair)
+            via_unlisted.add(pair)
             rates[pair] = xgmi_rate / hops
             uses_xgmi_rate = True
         elif reported is None:
@@ -107,37 +103,41 @@ def read(source: Path, options: Options) -> InstanceData:
 
     if uses_xgmi_rate and "xgmi" not in options:
         note(f"An XGMI link counts {XGMI} in one direction; the option `xgmi` sets another.")
-    if "PCIE" in machine.types.values() and "pcie" not in options:
+    if "PCIE" in machine.link_types.values() and "pcie" not in options:
         note(f"PCIe counts {PCIE}; the option `pcie` sets another rate.", is_warning=False)
-    _note_gaps(machine, unknown, indirect, relayed)
+    _note_gaps(machine, unknown, via_listed, via_unlisted)
     return machine_instance(source, machine.tool, machine.names, rates, options)
 
 
-def _note_gaps(machine: "Machine", unknown: _Pairs, indirect: _Pairs, relayed: _Pairs) -> None:
+def _note_gaps(
+    machine: "Machine", unknown: _Pairs, via_listed: _Pairs, via_unlisted: _Pairs
+) -> None:
     """Name the pairs without a direct link, and what the output does not say."""
     for pairs, message in (
         (unknown, "Links of an unknown type are left out"),
-        (indirect, "Pairs that XGMI joins only through other GPUs are left out"),
-        (relayed, "Pairs joined through unlisted GPUs get a link's rate divided by their hops"),
+        (via_listed, "Pairs that XGMI joins only through other GPUs are left out"),
+        (
+            via_unlisted,
+            "Pairs joined through unlisted GPUs get a link's rate divided by their hops",
+        ),
     ):
         if pairs:
             note(f"{message}: {_listed(pairs)}.")
 
-    # The output may lack its table of bandwidths (`rates`), which alone shows parallel links.
-    if indirect and not machine.rates:
+    if via_listed and not machine.bandwidths:
         note("Parallel links count as one; `rocm-smi --showtopo --shownodesbw` shows them.")
 
     # Hops are inferred from the bandwidths or from the table of `weights`, which grow with the
     # hops. With only two GPUs, no listed GPU can lie between them.
-    has_fabric = len(machine.names) > 2 and "XGMI" in machine.types.values()
-    if has_fabric and not machine.weights and not machine.rates:
+    has_fabric = len(machine.names) > 2 and "XGMI" in machine.link_types.values()
+    if has_fabric and not machine.weights and not machine.bandwidths:
         note("Without the table of weights, every XGMI pair is assumed to be a direct link.")
 
 
 def _direct_components(machine: "Machine") -> dict[str, str]:
     """Return a label per GPU, the same for all that a path of direct XGMI links connects."""
     label = {name: name for name in machine.names}
-    for (one, other), link_type in machine.types.items():
+    for (one, other), link_type in machine.link_types.items():
         if link_type == "XGMI" and label[one] != label[other] and machine.hops(one, other) == 1:
             merged = [name for name in label if label[name] == label[other]]
             label.update(dict.fromkeys(merged, label[one]))

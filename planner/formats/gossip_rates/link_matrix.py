@@ -81,15 +81,16 @@ def read(source: Path, options: Options) -> InstanceData:
     file = Source(source)
     table = _table(file)
 
-    # The corner is the top left cell. `unit` is the bytes per second of an entry of 1.
     unit_in_corner = unit_in(table.corner, RATE)
     unit_text = options.text("unit", f"1 {unit_in_corner or 'Gbit/s'}")
-    unit = options.quantity("unit", RATE, unit_text)
+    bytes_per_second_of_unit = options.quantity("unit", RATE, unit_text)
     dimension = RATE if is_in_bytes(unit_text) else LINK_RATE  # Whether to write bytes or bits.
-    if bool(unit_in_corner) == ("unit" in options):  # Neither gives the unit, or both do.
+    is_assumed = not unit_in_corner and "unit" not in options
+    is_overridden = unit_in_corner and "unit" in options
+    if is_assumed or is_overridden:
         note(f"An entry of 1 is read as {unit_text}. The option `unit` overrides any in the file.")
 
-    bandwidths = _two_way_bandwidths(file, table, unit)
+    bandwidths = _two_way_bandwidths(file, table, unit=bytes_per_second_of_unit)
     if options.choice("problem", FORMAT.problems, "gossip_rates") == "wan_training":
         return _wan_training(source, table.names, bandwidths, options)
 

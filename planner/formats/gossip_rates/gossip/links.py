@@ -82,13 +82,12 @@ def network(
     costs = options.choice("costs", COSTS, "unit")
     objective = options.choice("objective", OBJECTIVES, "fewest_messages")
 
-    # The last argument of `quantity` is a default, which is never used for an option that is given.
     message_bytes = None
     if "message_size" in options:
-        message_bytes = options.quantity("message_size", SIZE, "1 B")
+        message_bytes = options.quantity("message_size", SIZE, default="")
     default_bandwidth = None
     if "bandwidth" in options:
-        default_bandwidth = options.quantity("bandwidth", LINK_RATE, "1 B/s")
+        default_bandwidth = options.quantity("bandwidth", LINK_RATE, default="")
     if costs == "time" and message_bytes is None:
         raise options.refuse("costs", "`time` needs the size of a message", "Give `message_size`.")
 
@@ -103,7 +102,14 @@ def network(
         # No link has a latency or a length, so the cost is the transfer time alone.
         links = [replace(link, latency=0.0) for link in links]
     edges = [
-        _edge_fields(link, names, options, costs, message_bytes, default_bandwidth)
+        _edge_fields(
+            link,
+            names,
+            options,
+            costs=costs,
+            message_bytes=message_bytes,
+            default_bandwidth=default_bandwidth,
+        )
         for link in links
     ]
 
@@ -168,21 +174,17 @@ def _edge_fields(
         fix = "Leave `costs` out: 1 for every message."
         raise _missing(f"the link {a} - {b} has no length", fix)
 
-    transfer_time = None
-    if message_bytes is not None:
-        if bandwidth is None:
-            raise _missing(f"the link {a} - {b} has no rate", "Give the option `bandwidth`.")
-        if costs == "time":
-            transfer_time = message_bytes / bandwidth
+    if message_bytes is not None and bandwidth is None:
+        raise _missing(f"the link {a} - {b} has no rate", "Give the option `bandwidth`.")
 
-    # A cost of 1 is the default, and is not written.
     fields: dict[str, object] = {"a": a, "b": b}
-    if costs == "unit" and link.cost not in (None, 1):
+    if costs != "unit":
+        seconds = latency or 0.0
+        if costs == "time" and message_bytes is not None and bandwidth is not None:
+            seconds += message_bytes / bandwidth
+        fields["cost"] = _rounded(seconds * 1e3)
+    elif link.cost not in (None, 1):  # A cost of 1 is the default.
         fields["cost"] = link.cost
-    elif costs == "latency" and latency is not None:
-        fields["cost"] = _rounded(latency * 1e3)
-    elif costs == "time" and latency is not None and transfer_time is not None:
-        fields["cost"] = _rounded((latency + transfer_time) * 1e3)
 
     if link.bandwidth is not None:
         fields["bandwidth"] = readable(link.bandwidth, link.dimension, DIGITS)

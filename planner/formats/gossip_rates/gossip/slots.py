@@ -24,13 +24,14 @@ def periodic(solution: PlannedRates, length: int | None) -> list[list[int]]:
         return slots_by_share(solution.plan, length)
 
     nodes, ends, rate = solution.view.nodes, solution.ends, solution.rate
-    rate_of_worker = np.bincount(ends.ravel(), np.repeat(rate, 2), nodes)
+    rate_of_worker = np.bincount(ends.ravel(), weights=np.repeat(rate, 2), minlength=nodes)
     rounded = np.rint(rate * (length or MIN_LENGTH) / float(rate_of_worker.max()))
     copies = np.maximum(1, rounded).astype(np.int64)  # Exchanges per period on each edge in use.
     matchings = colour_copies(nodes, ends, copies)
 
-    # The colouring puts copies of an edge next to each other; this order spreads them.
-    order = np.argsort((np.arange(len(matchings)) * GOLDEN) % 1, kind="stable")
+    # The colouring puts copies of an edge next to each other. Golden-ratio steps spread them.
+    phase_in_period = (np.arange(len(matchings)) * GOLDEN) % 1  # 0, 0.62, 0.24, 0.85, ...
+    order = np.argsort(phase_in_period, kind="stable")
     return [solution.used[matchings[index]].tolist() for index in order.tolist()]
 
 

@@ -38,9 +38,8 @@ _ROCM_WEIGHT = re.compile(r'Weight between DRM devices (\d{1,6}) and (\d{1,6})"\
 # The CSV headings bdf, link_type_gpu_1, numa_bandwidth_gpu_1 and weight_gpu_1.
 _USED_COLUMN = re.compile(r"bdf$|link_type_|numa_bandwidth_|weight_")
 _KEYS = ("gpu", "bdf", "links", "bandwidth")
-_BY_GPU = dict.fromkeys(("link_type", "numa_bandwidth", "weight"), 1)
-"""Before ROCm 6.2, `amd-smi` wrote `{"gpu": 0, "weight": {"gpu_1": 15, ...}, ...}` instead of
-`links`. These are the keys of that form; the 1 is their number of levels with keys like `gpu_1`."""
+_OLD_FORM_KEYS = ("link_type", "numa_bandwidth", "weight")
+"""Before ROCm 6.2, `amd-smi` wrote `{"gpu": 0, "weight": {"gpu_1": 15}}` instead of `links`."""
 _LINK_WEIGHT = 15
 """The weight of one XGMI hop. An MI300 can be split into *partitions*, which appear as GPUs; these
 have the weight 13 within a socket, and 41 across one link."""
@@ -60,11 +59,11 @@ class Machine:
     names: list[str]
     tool: str
     """The command that printed it."""
-    types: dict[tuple[str, str], str] = field(default_factory=dict)
+    link_types: dict[tuple[str, str], str] = field(default_factory=dict)
     """XGMI, PCIE, or something else where it is not known."""
-    rates: dict[tuple[str, str], Bandwidth] = field(default_factory=dict)
+    bandwidths: dict[tuple[str, str], Bandwidth] = field(default_factory=dict)
     """Only of the pairs whose bandwidth the driver knows."""
-    without_rate: set[tuple[str, str]] = field(default_factory=set)
+    without_bandwidth: set[tuple[str, str]] = field(default_factory=set)
     """Pairs whose bandwidth is `0-0`."""
     weights: dict[tuple[str, str], int] = field(default_factory=dict)
 
@@ -73,12 +72,11 @@ class Machine:
         pairs = {(one, other), (other, one)}
         weight = max(self.weights.get(pair, 0) for pair in pairs)
         if weight:
-            # Only partitions leave a remainder, and they count as directly linked.
-            hops, remainder = divmod(weight, _LINK_WEIGHT)
-            return 1 if remainder else hops
+            are_partitions = weight % _LINK_WEIGHT != 0
+            return 1 if are_partitions else weight // _LINK_WEIGHT
 
         # `0-0` shows that there is no direct link, unless the driver prints it for every pair.
-        is_indirect = bool(self.rates) and pairs <= self.without_rate
+        is_indirect = bool(self.bandwidths) and pairs <= self.without_bandwidth
         return 2 if is_indirect else 1
 
     def set_weight(self, one: str, other: str, text: object) -> None:
@@ -86,7 +84,7 @@ class Machine:
         if weight := whole(str(text)):
             self.weights[one, other] = weight
 
-    def set_rate(self, one: str, other: str, text: object) -> None:
+    def set_bandwidth(self, one: str, other: str, text: object) -> None:
         """Store a printed bandwidth, if it is valid or `0-0`."""
         match = _RATES.fullmatch(str(text))
         if match is None:
@@ -94,9 +92,9 @@ class Machine:
 
         one_link, all_links = map(int, match.groups())
         if 0 < one_link <= all_links:
-            self.rates[one, other] = Bandwidth(one_link, all_links)
+            self.bandwidths[one, other] = Bandwidth(one_link, all_links)
         elif text == "0-0":
-            self.without_rate.add((one, other))
+            self.without_bandwidth.add((one, other))
 
 
 def read_machine(source: Source) -> Machine:
@@ -126,15 +124,15 @@ def _from_rocm_json(source: Source) -> Machine:
     link_types = _ROCM_TYPE.findall(source.text)
     weights = _ROCM_WEIGHT.findall(source.text)
     for entries in (link_types, weights):
-        pairs = {(a, b) for a, b, _ in entries}
-        if len(pairs) < len(set(entries)):
+        value_of = {(a, b): value for a, b, value in entries}
+        if any(value != value_of[a, b] for a, b, value in entries):
             source.stop("duplicate-key", "a pair of GPUs has two link types or weights", _FIX)
     note("Only the link types and weights are used of the file's keys.", is_warning=False)
 
     numbers = sorted({int(number) for a, b, _ in link_types for number in (a, b)})
     machine = Machine([f"GPU{number}" for number in numbers], _ROCM_TOOL)
     for a, b, link_type in link_types:
-        machine.types[f"GPU{int(a)}", f"GPU{int(b)}"] = link_type
+        machine.link_types[f"GPU{int(a)}", f"GPU{int(b)}"] = link_type
     for a, b, weight in weights:
         machine.set_weight(f"GPU{int(a)}", f"GPU{int(b)}", weight)
     return machine
@@ -154,14 +152,14 @@ def _from_matrices(source: Source) -> Machine:
     machine = Machine(types.names, tool)
     for _, a, b, entry in read_entries(source, types, _FIX):
         if a != b:
-            machine.types[a, b] = entry.upper()
+            machine.link_types[a, b] = entry.upper()
 
     if rates is not None:
         for _, a, b, entry in read_entries(source, rates, _FIX):
-            machine.set_rate(a, b, entry)
+            machine.set_bandwidth(a, b, entry)
 
     # Weights only serve to count XGMI hops.
-    if "XGMI" in machine.types.values():
+    if "XGMI" in machine.link_types.values():
         weights = only_matrix(source, matrices, "weights")
         if weights is not None:
             for _, a, b, entry in read_entries(source, weights, _FIX):
@@ -188,7 +186,7 @@ def _json(source: Source) -> Any:
 def _unflatten(cells: Mapping[str, str]) -> dict[str, Any]:
     """Return a line of CSV in the form of the JSON before ROCm 6.2."""
     record: dict[str, Any] = {"gpu": cells["gpu"], "bdf": cells.get("bdf")}
-    for key in _BY_GPU:
+    for key in _OLD_FORM_KEYS:
         # The column `weight_gpu_1` becomes record["weight"]["gpu_1"].
         prefix = f"{key}_"
         columns = [column for column in cells if column.startswith(prefix)]
@@ -200,7 +198,8 @@ def _from_records(source: Source, records: Any) -> Machine:
     """Return the machine that a list with an entry per GPU describes."""
     if isinstance(records, Mapping):  # The list may be wrapped in an object.
         records = next((value for value in records.values() if isinstance(value, list)), records)
-    note_unused_keys(unknown_keys(records, _KEYS, _BY_GPU), is_warning=False)
+    levels_of_gpu_names = dict.fromkeys(_OLD_FORM_KEYS, 1)
+    note_unused_keys(unknown_keys(records, _KEYS, levels_of_gpu_names), is_warning=False)
 
     try:
         # A GPU is named by its PCI address (`bdf`) if that is given.
@@ -211,18 +210,18 @@ def _from_records(source: Source, records: Any) -> Machine:
         machine = Machine(list(names.values()), _AMD_TOOL)
         for record in records:
             gpu = int(record["gpu"])
-            for peer, link_type, rate, weight in _links(record):
+            for peer, link_type, rate, weight in _peer_links(record):
                 if peer in names and peer != gpu:
                     pair = (names[gpu], names[peer])
-                    machine.types[pair] = str(link_type).upper()
-                    machine.set_rate(*pair, rate)
+                    machine.link_types[pair] = str(link_type).upper()
+                    machine.set_bandwidth(*pair, rate)
                     machine.set_weight(*pair, weight)
     except (KeyError, TypeError, ValueError, OverflowError, AttributeError):
         source.stop("import-syntax", "an entry is not as `amd-smi topology` writes it", _FIX)
     return machine
 
 
-def _links(record: Mapping[str, Any]) -> Iterator[tuple[int, object, object, object]]:
+def _peer_links(record: Mapping[str, Any]) -> Iterator[tuple[int, object, object, object]]:
     """Yield the number, link type, bandwidth and weight of each peer in one GPU's record."""
     if "links" in record:
         for link in record["links"]:

@@ -72,7 +72,7 @@ class Matrix:
         """Whether every GPU has exactly one row, and every row an entry per GPU."""
         if self.surplus or set(self.names) != set(self.rows):
             return False
-        return {len(row.entries) for row in self.rows.values()} == {len(self.names)}
+        return all(len(row.entries) == len(self.names) for row in self.rows.values())
 
     def expects_row(self, name: str) -> bool:
         """Return whether a GPU has a column, but no row yet."""
@@ -178,31 +178,31 @@ def _unwrap(text: str) -> str:
 def _parse(lines: Iterable[Line]) -> list[Matrix]:
     """Return the tables in one host's lines."""
     matrices: list[Matrix] = []
+    current = Matrix(line=0, names=[])  # Collects stray rows before the first header.
     latest_row: MatrixRow | None = None
     for line in lines:
         words = line.text.translate(_MARKDOWN_TO_SPACES).split()
-        current = matrices[-1] if matrices else None
 
         # A line without a GPU's name can only be the rest of a wrapped row.
         begins_with_gpu = line.is_known
         if not begins_with_gpu:
-            if current is not None and latest_row is not None:
+            if latest_row is not None:
                 rest = _wrapped_entries(words, latest_row.entries, width=len(current.names))
                 latest_row.entries.extend(rest)
             continue
 
         gpu = words[0]
         names = [word for word in words if _NAME.fullmatch(word)]
-        if current is not None and _is_expected_row(words, current):
+        if _is_expected_row(words, current):
             latest_row = MatrixRow(line.number, words[1 : len(current.names) + 1])
             current.rows[gpu] = latest_row
         elif _is_certain_row(words):  # No table expects this row.
-            if current is not None:
-                current.surplus.append((line.number, gpu))
-        elif current is not None and _continues_header(names, current):
+            current.surplus.append((line.number, gpu))
+        elif matrices and _continues_header(names, current):
             current.names += names
         elif len(names) > 1:  # This is the header of a new table.
-            matrices.append(Matrix(line.number, names))
+            current = Matrix(line.number, names)
+            matrices.append(current)
             latest_row = None
     return matrices
 
