@@ -6,7 +6,6 @@ name says what it measures. The unit may be in the value (`10 Gbit/s`) or in the
 latencies as milliseconds.
 """
 
-import contextlib
 import functools
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -156,13 +155,12 @@ def _figure_from_bare_number(
     name: str, text: str, attribute: Meaning, *, is_strict: bool
 ) -> float | None:
     """Read a length, rate or latency in the unit of its name, or else in the default unit."""
+    may_assume_unit = attribute.kind == "length" or not is_strict
     if attribute.unit:
-        return _parse_quantity(name, f"{text} {attribute.unit}", attribute.kind)
-    if attribute.kind == "length" or not is_strict:
-        return _parse_quantity(name, f"{text} {_DEFAULT_UNIT[attribute.kind]}", attribute.kind)
-
-    # No unit may be assumed, so this raises the parser's error for a missing unit.
-    return _parse_quantity(name, text, attribute.kind)
+        text += f" {attribute.unit}"
+    elif may_assume_unit:
+        text += f" {_DEFAULT_UNIT[attribute.kind]}"
+    return _parse_quantity(name, text, attribute.kind)  # It refuses a text without a unit.
 
 
 def _parse_quantity(name: str, text: str, kind: Kind) -> float | None:
@@ -190,9 +188,11 @@ def measured(text: str) -> Kind | None:
 
     kinds: tuple[Kind, ...] = ("rate", "length", "latency")
     for kind in kinds:
-        with contextlib.suppress(PydanticCustomError):
+        try:
             parse(text, _DIMENSION[kind])
-            return kind
+        except PydanticCustomError:
+            continue
+        return kind
     return None
 
 
@@ -222,7 +222,10 @@ def figures(row: Mapping[str, object]) -> dict[Kind, float]:
         if attribute is None:
             continue
         is_outranked = attribute.kind in ranks and ranks[attribute.kind] < attribute.rank
-        number = None if is_outranked else figure(name, value)
+        if is_outranked:
+            continue
+
+        number = figure(name, value)
         if number is not None:
             values[attribute.kind] = number
             ranks[attribute.kind] = attribute.rank
