@@ -70,21 +70,13 @@ def read(source: Path, options: Options) -> InstanceData:
     log.caveats["Jobs without a finished task, left out"] = len(log.jobs) - len(spark_jobs)
     log.caveats["Jobs that have not ended, kept as far as they ran"] = len(log.running_jobs)
 
-    # Each job of the instance is a group of Spark jobs, and arrives with the first of them.
     if as_one_job:
         groups = {"application": list(spark_jobs.values())}
     else:
         groups = {f"job{job_id}": [job] for job_id, job in spark_jobs.items()}
-    first_arrival = min(group[0].submitted for group in groups.values())
-    jobs = []
-    total_completion = 0
-    for name, group in groups.items():
-        arrival = group[0].submitted
-        stages, end = _stage_entries(log, group, use_means)
-        jobs.append({"name": name, "arrival": f"{arrival - first_arrival} ms", "stages": stages})
-        total_completion += end - arrival
+    jobs, mean_completion_ms = _job_entries(log, groups, use_means)
 
-    sentences = [f"Mean completion in the log: {total_completion / len(jobs) / 1000:.6g} s."]
+    sentences = [f"Mean completion in the log: {mean_completion_ms / 1000:.6g} s."]
     sentences += [f"{caveat}: {count}." for caveat, count in log.caveats.items() if count]
     executors, cores, comment = _cluster_size(log, task_spans)
     data = {
@@ -100,6 +92,21 @@ def read(source: Path, options: Options) -> InstanceData:
     return InstanceData(data, header=header, comments={"executors": comment})
 
 
+def _job_entries(
+    log: Log, groups: dict[str, list[Job]], use_means: bool
+) -> tuple[list[dict[str, Any]], float]:
+    """Return a job of the instance per group of Spark jobs, and their mean logged completion."""
+    first_arrival = min(group[0].submitted for group in groups.values())
+    jobs = []
+    total_completion = 0
+    for name, group in groups.items():
+        arrival = group[0].submitted
+        stages, end = _stage_entries(log, group, use_means)
+        jobs.append({"name": name, "arrival": f"{arrival - first_arrival} ms", "stages": stages})
+        total_completion += end - arrival
+    return jobs, total_completion / len(jobs)
+
+
 def _stage_entries(log: Log, group: list[Job], use_means: bool) -> tuple[list[dict[str, Any]], int]:
     """Return the stages of a group of Spark jobs in the instance's format, and their logged end."""
     job_of = {stage_id: job for job in group for stage_id in job.executed_stages}
@@ -111,7 +118,8 @@ def _stage_entries(log: Log, group: list[Job], use_means: bool) -> tuple[list[di
         entry: dict[str, Any] = {"name": f"stage{stage_id}"}
 
         # Stages that were skipped, or are outside the group, have no end here and are dropped.
-        parents = sorted(other for other in stage.parents | job.earlier_stages if other in end_of)
+        predecessors = stage.parents | job.earlier_stages
+        parents = sorted(other for other in predecessors if other in end_of)
         if parents:
             entry["after"] = [f"stage{parent}" for parent in parents]
         ready = max((end_of[parent] for parent in parents), default=group[0].submitted)
@@ -135,8 +143,9 @@ def _stage_entries(log: Log, group: list[Job], use_means: bool) -> tuple[list[di
 
 def _cluster_size(log: Log, task_spans: list[Span]) -> tuple[int, int, str]:
     """Return the executors, the tasks that each runs at once, and a comment on their source."""
-    # `peak_cores` has the cores of each executor at the time when their sum was largest.
-    slots = [cores // log.task_cpus for cores in log.peak_cores if cores >= log.task_cpus]
+    slots = [
+        cores // log.task_cpus for cores in log.executor_cores_at_peak if cores >= log.task_cpus
+    ]
     if len(set(slots)) == 1:
         return len(slots), slots[0], "The peak number of executors of the application."
     if slots:

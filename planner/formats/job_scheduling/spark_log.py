@@ -71,8 +71,7 @@ class Log:
         last stage of B remains.
         """
         self.executor_cores: dict[str, int] = {}
-        self.peak_cores: list[int] = []
-        """The cores of each executor at the time when their sum was largest."""
+        self.executor_cores_at_peak: list[int] = []
         self.task_cpus = 1
         self.caveats: Counter[str] = Counter()
         """How often each irregularity occurred, by its wording in the instance's description."""
@@ -91,7 +90,8 @@ class Log:
             case "ExecutorAdded":
                 cores = int(event["Executor Info"]["Total Cores"])
                 self.executor_cores[event["Executor ID"]] = cores
-                self.peak_cores = max(self.peak_cores, list(self.executor_cores.values()), key=sum)
+                if sum(self.executor_cores.values()) > sum(self.executor_cores_at_peak):
+                    self.executor_cores_at_peak = list(self.executor_cores.values())
             case "ExecutorRemoved":
                 self.executor_cores.pop(event["Executor ID"], None)
             case "EnvironmentUpdate":
@@ -102,7 +102,11 @@ class Log:
         if job_id in self.jobs:
             raise ValueError(f"job {job_id} starts a second time")
 
-        job = Job(int(event["Submission Time"]), set(event["Stage IDs"]), self.frontier)
+        job = Job(
+            submitted=int(event["Submission Time"]),
+            listed_stages=set(event["Stage IDs"]),
+            earlier_stages=self.frontier,
+        )
         self.jobs[job_id] = self.running_jobs[job_id] = job
         for info in event.get("Stage Infos", ()):
             self._update_stage(info)
