@@ -38,6 +38,8 @@ class Server:
     node: Node
     resident: list[Model]
     on_demand: list[Model]
+    pinned: set[str]
+    """The models that may not be evicted."""
     load_time: dict[str, float]
     """Seconds, by model."""
     requests: list[str]
@@ -68,7 +70,7 @@ class Server:
                 free_memory -= model.size or 0
                 free_slots -= 1
                 staying.append(model)
-            elif model.pinned or model.replicas:  # A required number of replicas also pins it.
+            elif model.name in self.pinned:
                 message = f"`{loaded.name}` does not fit next to the pinned `{model.name}`"
                 raise CapabilityError(f"{message}; unpin that, or plan with `spare` room")
         return staying
@@ -124,21 +126,16 @@ def servers(result: Any, instance: Any, options: Options) -> list[Server]:
     if plan is None or result.violations or plan.policy != "static":
         raise CapabilityError("the result has no feasible plan with fixed resident models")
 
-    # A *copy* is one model on one node. The arrays `plan.model`, `plan.node` and `plan.resident`
-    # have an entry per copy. `view.pins[model, node]` says where the field `pin` requires a
-    # resident copy, and a model that it names counts as pinned on all nodes.
-    is_named_in_pin = view.pins.any(axis=1)
-    model_of_copy = []
-    for index in plan.model:
-        model = instance.models[index]
-        if is_named_in_pin[index]:
-            model = model.model_copy(update={"pinned": True})
-        model_of_copy.append(model)
+    # Each of the fields `pinned`, `replicas` and `pin` counts towards a model's required replicas.
+    is_pinned = view.replicas > 0
+    pinned = {instance.models[index].name for index in np.flatnonzero(is_pinned)}
 
-    # Sort the pinned copies first, and then by falling share of the requests. `view.replicas` has
-    # the number of resident copies that each model requires.
-    is_unpinned = view.replicas[plan.model] == 0
-    copy_order = np.lexsort((-plan.traffic(view), is_unpinned))
+    # A *copy* is one model on one node. The arrays of the plan have an entry per copy.
+    model_of_copy = [instance.models[index] for index in plan.model]
+    busiest_first = np.argsort(-plan.traffic(view), kind="stable")
+    goes_first = is_pinned[plan.model[busiest_first]]
+    copy_order = np.concatenate([busiest_first[goes_first], busiest_first[~goes_first]])
+
     load_times = plan.load_times(view)
     copy_of_request = route_requests(view, plan)
     node_of_request = plan.node[copy_of_request]
@@ -154,6 +151,7 @@ def servers(result: Any, instance: Any, options: Options) -> list[Server]:
             node=nodes[node],
             resident=[model_of_copy[copy] for copy in copies if plan.resident[copy]],
             on_demand=[model_of_copy[copy] for copy in copies if not plan.resident[copy]],
+            pinned=pinned,
             load_time={model_of_copy[copy].name: float(load_times[copy]) for copy in copies},
             requests=[model_of_copy[copy].name for copy in requested_copies],
             earlier_copies=int((plan.node < node).sum()),

@@ -144,13 +144,12 @@ def _sleep_flags(server: Server) -> Iterator[list[object] | str]:
     """Yield the flags of a server per model, then comments on which of them take turns."""
     memory_shares = _memory_shares(server)
 
-    # Sleep mode is needed by the on-demand models, and by the residents that these evict.
-    # `residents_beside` gives, for each on-demand model, the residents that stay while it runs.
     residents = {model.name for model in server.resident}
+    sleepers = {model.name for model in server.on_demand}
     evicted_by: dict[str, set[str]] = {}
     for name, staying in server.residents_beside.items():
         evicted_by[name] = residents - {model.name for model in staying}
-    sleepers = set(evicted_by).union(*evicted_by.values())
+        sleepers |= evicted_by[name]
 
     # On-demand servers come first, so that they can be asleep before the residents start.
     # The ports continue after those of the models on all earlier nodes.
@@ -186,11 +185,12 @@ def _memory_shares(server: Server) -> dict[str, float]:
     Servers that are awake together divide the free memory equally for their KV caches. The flag
     is fixed at start-up, so each model takes its smallest part over all such groups.
     """
-    # Sleep mode needs all sizes, so a missing one gets a value that fails the test below.
     memory = server.node.memory or 0
-    size = {model.name: model.size or math.inf for model in server.models}
-    if too_large := [name for name in size if size[name] > memory]:
-        raise CapabilityError(f"sleep mode needs `memory` that holds `{too_large[0]}`")
+    size = {}
+    for model in server.models:
+        if not model.size or model.size > memory:
+            raise CapabilityError(f"sleep mode needs `memory` that holds `{model.name}`")
+        size[model.name] = model.size
 
     # Either all residents are awake, or one on-demand model and the residents that fit beside it.
     groups = [server.resident] if server.resident else []
@@ -203,6 +203,13 @@ def _memory_shares(server: Server) -> dict[str, float]:
         for model in awake:
             cache[model.name] = min(cache[model.name], (free_memory - headroom) / len(awake))
 
+    _check_smallest_cache(server, cache)
+
+    # Round down to four decimals, so that the servers together still fit.
+    return {name: 10_000 * (size[name] + cache[name]) // memory / 10_000 for name in size}
+
+
+def _check_smallest_cache(server: Server, cache: dict[str, float]) -> None:
     smallest_cache, tightest = min((cache[name], name) for name in cache)
     shortage = (
         f"`{tightest}` gets {readable(smallest_cache, SIZE)} of `{server.name}` for its KV cache "
@@ -212,6 +219,3 @@ def _memory_shares(server: Server) -> dict[str, float]:
         raise CapabilityError(f"vLLM would not start: {shortage}")
     if smallest_cache < SMALL_CACHE:
         log.warning("vLLM may not start: %s.", shortage)
-
-    # Round down to four decimals, so that the servers together still fit.
-    return {name: 10_000 * (size[name] + cache[name]) // memory / 10_000 for name in size}
