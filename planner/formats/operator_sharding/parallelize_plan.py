@@ -10,9 +10,9 @@ operators work on the local shards that they receive.
 #         'up_0': [ColwiseParallel(input_layouts=Replicate(), output_layouts=Shard(2), ...)],
 #     }
 #
-# An operator is a `node` of the graph, and its operands are numbered by `slot`. Along one mesh
-# dimension, a tensor's placement is a symbol: `S<axis>` (sharded), `B` (replicated) or `P` (partial
-# sum). A tensor is *pinned* if the user has fixed its placement.
+# An operator is a `node` of the graph. Along one mesh dimension, a tensor's placement is a symbol:
+# `S2` (sharded on axis 2), `B` (replicated) or `P` (partial sum). A tensor is *pinned* if the user
+# has fixed its placement.
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -97,7 +97,7 @@ def write(
 
     plan = {node.name: _styles(sharding, node) for node in view.nodes if _is_module(node)}
     inputs = {
-        tensor.name: placement_code(_passed_as(sharding, tensor))
+        tensor.name: placement_code(_passed_symbol(sharding, tensor))
         for tensor in view.tensors.values()
         if tensor.role == "input"
     }
@@ -137,12 +137,12 @@ def _outer_dimensions_split_batch(sharding: "Sharding", node: "Node") -> bool:
     return all(symbol == "S0" or size == 1 for (symbol, _), size in outer)
 
 
-def _required_symbol(sharding: "Sharding", node: "Node", slot: int) -> str:
+def _required_symbol(sharding: "Sharding", node: "Node", position: int) -> str:
     """Return the placement in which the plan has an operator read an operand or write a result."""
-    return _last_symbol(sharding.placement(node, slot))
+    return _last_symbol(sharding.placement(node, position))
 
 
-def _passed_as(sharding: "Sharding", tensor: "Tensor") -> str:
+def _passed_symbol(sharding: "Sharding", tensor: "Tensor") -> str:
     """Return the placement in which a tensor is passed from one operator to the next."""
     original_layout = sharding.home(tensor)  # The layout in which it is produced or stored.
     if not _can_be_passed_in_any_placement(sharding, tensor):
@@ -151,9 +151,9 @@ def _passed_as(sharding: "Sharding", tensor: "Tensor") -> str:
     readers = sharding.readers(tensor)
     if readers:
         # A reader that is not a module cannot reshard its input, so it takes precedence.
-        non_modules = [(node, slot) for node, slot in readers if not _is_module(node)]
-        reader, slot = non_modules[0] if non_modules else readers[0]
-        wanted = _required_symbol(sharding, reader, slot)
+        non_modules = [(node, position) for node, position in readers if not _is_module(node)]
+        reader, position = non_modules[0] if non_modules else readers[0]
+        wanted = _required_symbol(sharding, reader, position)
     else:  # A final result stays as it is, unless it is pinned.
         wanted = _last_symbol(sharding.view.pins.get(tensor, original_layout))
 
@@ -181,13 +181,13 @@ def _runs_locally(sharding: "Sharding", node: "Node") -> bool:
     if sharding.view.pins.get(node.output, produced) != produced:
         return False
 
-    for slot, operand in enumerate(node.operands):
+    for position, operand in enumerate(node.operands):
         if operand.role == "parameter":  # The styles shard only the parameters of modules.
             return False
-        if _passed_as(sharding, operand) != _required_symbol(sharding, node, slot):
+        if _passed_symbol(sharding, operand) != _required_symbol(sharding, node, position):
             return False
         # A partial gradient would need an all-reduce, but inputs have no gradient.
-        if operand.role != "input" and _last_symbol(sharding.gradient(node, slot)) == "P":
+        if operand.role != "input" and _last_symbol(sharding.gradient(node, position)) == "P":
             return False
     return True
 
@@ -211,8 +211,7 @@ def _token_axes(node: "Node") -> str:
     form = node.form
     input_axes = form.letters[0]
     output_axes = form.letters[-1]
-    normalised_axis = form.axis  # It is empty unless the module is a norm.
-    feature_axes = normalised_axis or form.letters[1]
+    feature_axes = form.axis or form.letters[1]  # Of a norm, or else of the weight.
     token_axes = "".join(axis for axis in input_axes if axis not in feature_axes)
 
     # nn.Linear cannot do a batched product such as `bed,edf->bef`, which keeps the weight's axis e.
@@ -264,10 +263,10 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
     signature = _signature(sharding, node)
 
     # The input is resharded from `received` to `needed`, the output from `produced` to `passed`.
-    received = _passed_as(sharding, node.operands[0])
+    received = _passed_symbol(sharding, node.operands[0])
     needed = _required_symbol(sharding, node, 0)
     produced = _required_symbol(sharding, node, OUTPUT)
-    passed = _passed_as(sharding, node.output)
+    passed = _passed_symbol(sharding, node.output)
 
     splits_inner_feature = any(
         _splits_inner_feature(symbol, token_axes) for symbol in (received, needed, produced, passed)
@@ -282,7 +281,8 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
     output_option = f"use_local_output={not stays_dtensor}"
 
     # A split feature axis is tensor parallelism, whose styles reshard input and output themselves.
-    if signature != "B" and signature not in token_axes:
+    is_replicated = signature == "B"
+    if not is_replicated and signature not in token_axes:
         # A split of the output's features is column-wise; one of the contracted axis is row-wise.
         style = "ColwiseParallel" if signature in node.output.letters else "RowwiseParallel"
         return [
@@ -299,7 +299,7 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
             f"PrepareModuleInput(input_layouts={placement_code(received)}, "
             f"desired_input_layouts={placement_code(needed)}, use_local_output=True)"
         )
-    if signature != "B":
+    if not is_replicated:
         sequence_axis = token_axes.index(signature)
         styles.append(f"SequenceParallel(sequence_dim={sequence_axis}, use_local_output=True)")
     if produced != passed:
