@@ -22,7 +22,7 @@ from pydantic import AliasPath, BaseModel, Field
 from planner.formats.accounting import note, note_unused_keys
 from planner.formats.format import Format
 from planner.formats.options import Options
-from planner.formats.rank_placement.trees.cloud import CLOUD_OPTIONS, Node, cloud_data, only
+from planner.formats.rank_placement.trees.cloud import CLOUD_OPTIONS, Node, cloud_data, keep_nodes
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source, whole
 from planner.formats.yaml_writer import InstanceData
@@ -127,8 +127,9 @@ def read(source: Path, options: Options) -> InstanceData:
     domain_key = max(_DOMAINS, key=label_counts.__getitem__)
     level_keys = _level_keys(label_counts, domain_key, options)
 
-    # `only` keeps the nodes that pass a test, and names the others in a note with this reason.
-    items = only(items, lambda item: any(map(item.label, level_keys)), "have no topology labels")
+    items = keep_nodes(
+        items, lambda item: any(map(item.label, level_keys)), "have no topology labels"
+    )
 
     # Unless the user chose the labels, the zone is the top level. It is added only now, since a
     # node that has nothing but a zone is left out above.
@@ -159,11 +160,11 @@ def _usable_nodes(
     file: Source, listed: Sequence[_KubernetesNode], options: Options
 ) -> list[_KubernetesNode]:
     """Return the nodes that can run a GPU job, with notes on the others."""
-    items = only(listed, _KubernetesNode.is_usable, "are cordoned or not ready")
+    items = keep_nodes(listed, _KubernetesNode.is_usable, "are cordoned or not ready")
 
     # The option `hosts` selects the job's nodes by name. That job may tolerate their taints.
     if "hosts" not in options:
-        items = only(
+        items = keep_nodes(
             items, _KubernetesNode.keeps_pods, "have a NoExecute taint and are not in `hosts`"
         )
     elif tainted := [item.name for item in items if not item.keeps_pods()]:
@@ -171,7 +172,7 @@ def _usable_nodes(
 
     # If no node lists a GPU resource, the file does not tell which nodes have GPUs.
     if any(item.lists_gpus() for item in listed):
-        items = only(items, _KubernetesNode.gpus, "have no allocatable GPUs")
+        items = keep_nodes(items, _KubernetesNode.gpus, "have no allocatable GPUs")
 
     if not items:
         fix = f"{_FIX} The option `hosts` admits tainted nodes."

@@ -58,7 +58,8 @@ def read(source: Path, options: Options) -> InstanceData:
 
     names = _idle_nodes(tree, options) if "sinfo" in options else _listed_nodes(tree, options)
     levels = [tree.groups(level, list(names)) for level in range(max(tree.level.values()) + 1)]
-    if not tree.is_blocks and not any(names.keys() <= nodes for nodes in tree.below.values()):
+    has_common_switch = any(nodes.issuperset(names) for nodes in tree.below.values())
+    if not tree.is_blocks and not has_common_switch:
         note(
             "warning: no switch is above all selected nodes, so Slurm may not run one job on them; "
             "check that the file is complete, or select nodes with `hosts` or `sinfo`"
@@ -66,7 +67,7 @@ def read(source: Path, options: Options) -> InstanceData:
 
     blocks = levels[0] if tree.is_blocks else {}
     about = {"name": source.stem, "source": f"{source.name} (Slurm topology)"}
-    return tree_data(levels, blocks, names, about, options)
+    return tree_data(levels, blocks=blocks, names=names, about=about, options=options)
 
 
 def _listed_nodes(tree: Tree, options: Options) -> dict[str, str]:

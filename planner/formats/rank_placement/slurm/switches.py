@@ -121,7 +121,7 @@ def read_tree(source: Source, topology: str = "") -> Tree:
     Raises `InputError` with the first error and its line.
     """
     switches: dict[str, Switch] = {}
-    plugins = set()  # Which of Slurm's topology plug-ins, "tree" and "blocks", the file uses.
+    has_switches = has_blocks = False
     line_of_block_size: dict[str, int | None] = {}
     listed_names = 0
     for line, fields in _entries(source, topology):
@@ -129,8 +129,11 @@ def read_tree(source: Source, topology: str = "") -> Tree:
         kind, name = next(iter(fields.items()))
         _check_keys(source, line, kind, fields)
 
-        plugins.add("tree" if kind == "switchname" else "blocks")
-        if len(plugins) > 1:
+        if kind == "switchname":
+            has_switches = True
+        else:
+            has_blocks = True
+        if has_switches and has_blocks:
             message = "the file has both switches and blocks"
             source.stop("import-unsupported", message, "Keep one topology.", line=line)
 
@@ -161,7 +164,7 @@ def read_tree(source: Source, topology: str = "") -> Tree:
 
     if line_of_block_size:
         switches |= _aggregated_blocks(source, list(switches), line_of_block_size)
-    return _linked(source, switches, is_blocks="blocks" in plugins)
+    return _linked(source, switches, is_blocks=has_blocks)
 
 
 def _check_keys(source: Source, line: int | None, kind: str, fields: Mapping[str, str]) -> None:
@@ -260,14 +263,26 @@ def _aggregated_blocks(
 
         fanout = size // child_size  # It is 1 for the base blocks, which exist already.
         if fanout > 1:
-            parents = {
-                f"size{size}-{index}": Switch(line, (), children[start : start + fanout])
-                for index, start in enumerate(range(0, len(children), fanout))
-            }
+            parents = {}
+            for index, start in enumerate(range(0, len(children), fanout)):
+                joined = children[start : start + fanout]
+                parents[f"size{size}-{index}"] = Switch(line, nodes=(), switches=joined)
             aggregated |= parents
             children = list(parents)
         child_size = size
     return aggregated
+
+
+def _children_first(source: Source, switches: Mapping[str, Switch]) -> list[str]:
+    """Return the switches in topological order; raises `InputError` for a cycle."""
+    children = {name: switch.switches for name, switch in switches.items()}
+    try:
+        return list(graphlib.TopologicalSorter(children).static_order())
+    except graphlib.CycleError as error:
+        cycle = error.args[1][::-1]  # `graphlib` lists each child before its parent.
+        message = f"the switches form a cycle: {' lists '.join(map(quote, cycle[:12]))}"
+        fix = "List under `Switches` only the switches one level down."
+        source.stop("import-unsupported", message, fix, line=switches[cycle[0]].line)
 
 
 def _linked(source: Source, switches: Mapping[str, Switch], *, is_blocks: bool) -> Tree:
@@ -280,18 +295,9 @@ def _linked(source: Source, switches: Mapping[str, Switch], *, is_blocks: bool) 
         for child in switch.switches:
             parents[child].append(name)
 
-    children = {name: switch.switches for name, switch in switches.items()}
-    try:
-        children_first = list(graphlib.TopologicalSorter(children).static_order())
-    except graphlib.CycleError as error:
-        cycle = error.args[1][::-1]  # `graphlib` lists each child before its parent.
-        message = f"the switches form a cycle: {' lists '.join(map(quote, cycle[:12]))}"
-        fix = "List under `Switches` only the switches one level down."
-        source.stop("import-unsupported", message, fix, line=switches[cycle[0]].line)
-
     level: dict[str, int] = {}
     below: dict[str, frozenset[str]] = {}
-    for name in children_first:
+    for name in _children_first(source, switches):
         switch = switches[name]
         level[name] = max((level[child] + 1 for child in switch.switches), default=0)
         if level[name] > _MOST_LEVELS:
@@ -307,4 +313,4 @@ def _linked(source: Source, switches: Mapping[str, Switch], *, is_blocks: bool) 
         if stray := [node for node in switch.nodes if node not in below[name]]:
             message = f"{quote(name)} lists {quote(hostlist(stray))}, but none of its switches does"
             source.stop("import-reference", message, COPY_AGAIN, line=switch.line)
-    return Tree(is_blocks, level, below, parents)
+    return Tree(is_blocks=is_blocks, level=level, below=below, parents=parents)

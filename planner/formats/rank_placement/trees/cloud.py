@@ -68,8 +68,7 @@ def cloud_data(source: Source, nodes: Sequence[Node], options: Options) -> Insta
     }
     nodes = _of_one_type(nodes, cluster_of_machine, options)
 
-    # Sort into the order of the tree. `natural` puts `node2` before `node10`.
-    nodes.sort(key=lambda node: [natural(name) for name in (*node.path, node.domain, node.name)])
+    nodes.sort(key=_tree_order)
 
     # Keep the user's names and order, unless none of the remaining nodes was named.
     remaining = {node.name: node.name for node in nodes}
@@ -89,7 +88,13 @@ def cloud_data(source: Source, nodes: Sequence[Node], options: Options) -> Insta
         options = options.extended({name: hardware[name] for name in defaults})
 
     about = {"name": source.path.stem, "source": source.name}
-    return tree_data(levels, domains, names, about, options, hardware.get("nics", ()))
+    nics = hardware.get("nics", ())
+    return tree_data(levels, blocks=domains, names=names, about=about, options=options, nics=nics)
+
+
+def _tree_order(node: Node) -> list[list[str | int]]:
+    """Sort from the top switch down to the node's own name, with `node2` before `node10`."""
+    return [natural(name) for name in (*node.path, node.domain, node.name)]
 
 
 def _of_one_type(
@@ -97,13 +102,14 @@ def _of_one_type(
 ) -> list[Node]:
     """Return the nodes of the chosen instance type that have all their GPUs."""
     counts = Counter(node.machine for node in nodes)
-    default = max(counts, key=lambda machine: (machine in known_machines, counts[machine]))
+    known = [machine for machine in counts if machine in known_machines]
+    default = max(known or list(counts), key=lambda machine: counts[machine])
     machine = options.choice("instance_type", list(counts), default)
     reason = f"are not of the `instance_type` {machine}"
-    same_type = only(nodes, lambda node: node.machine == machine, reason)
+    same_type = keep_nodes(nodes, lambda node: node.machine == machine, reason)
 
     gpus = max(node.gpus for node in same_type)
-    return only(same_type, lambda node: node.gpus == gpus, f"have fewer than {gpus} GPUs")
+    return keep_nodes(same_type, lambda node: node.gpus == gpus, f"have fewer than {gpus} GPUs")
 
 
 def _hardware(node: Node, cluster_of_machine: Mapping[str, str]) -> dict[str, Any]:
@@ -121,7 +127,9 @@ def _hardware(node: Node, cluster_of_machine: Mapping[str, str]) -> dict[str, An
     return pool
 
 
-def only(nodes: Sequence[Named], is_kept: Callable[[Named], object], reason: str) -> list[Named]:
+def keep_nodes(
+    nodes: Sequence[Named], is_kept: Callable[[Named], object], reason: str
+) -> list[Named]:
     """Return the nodes that pass `is_kept`, and name the others in a note with this `reason`."""
     if others := [node.name for node in nodes if not is_kept(node)]:
         note(f"Left out, as they {reason}: {choices(others)}.")

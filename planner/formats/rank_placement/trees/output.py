@@ -91,12 +91,9 @@ def tree_data(
     # Without a workload, the result is a cluster description with one pool of identical nodes.
     refuse_unused(options, ["problem"], "with `workload=training`")
 
-    # The options `hosts` and `hostfile` (`HOST_OPTIONS`) give an order of the hosts. Without them,
-    # stable sorts from the leaves up put the hosts in tree order.
-    if not any(name in options for name in HOST_OPTIONS):
-        for level in levels:
-            position = {host: index for index, group in enumerate(level.values()) for host in group}
-            hosts.sort(key=position.__getitem__)
+    has_user_order = any(name in options for name in HOST_OPTIONS)
+    if not has_user_order:
+        hosts = _in_tree_order(hosts, levels)
 
     nodes = {"name": "nodes", "hosts": hostlist(hosts)}
     data = cluster_data(options, [nodes], {**about, **groups}, header=header)
@@ -107,18 +104,29 @@ def tree_data(
     return data
 
 
+def _in_tree_order(hosts: list[str], levels: Sequence[Level]) -> list[str]:
+    """Sort hosts by their path from the top, such as [1, 5] for pod 1 and leaf 5."""
+    path_of: dict[str, list[int]] = {}
+    for level in reversed(levels):
+        for index, group in enumerate(level.values()):
+            for host in group:
+                path_of.setdefault(host, []).append(index)
+    return sorted(hosts, key=lambda host: path_of[host])
+
+
 def _compared_levels(
     levels: Sequence[Level], blocks: Level, hosts: Collection[str], options: Options
 ) -> list[Level]:
     """Return the levels on which rank orders are compared, by priority; at least one."""
     top = options.whole("level", len(levels) - 1, least=0, most=len(levels) - 1)
 
-    # Levels are compared from the top down. Blocks may be NVLink domains, so they come first unless
-    # the user names a level. `dividing` drops the levels that have one group or repeat another. If
-    # none remains, the named level or else the leaves are used all the same.
+    top_down = levels[top::-1]
+
+    # `dividing` drops the levels that have one group or repeat another.
     if "level" in options:
-        return dividing([*levels[top::-1], blocks], hosts) or [levels[top]]
-    return dividing([blocks, *levels[::-1]], hosts) or [levels[0]]
+        return dividing([*top_down, blocks], hosts) or [levels[top]]
+    # By default, blocks have priority because they may be NVLink domains.
+    return dividing([blocks, *top_down], hosts) or [levels[0]]
 
 
 def _usual_nics(pool: Mapping[str, Any]) -> list[dict[str, object]]:
