@@ -43,17 +43,17 @@ def project(
     jobs: Sequence[Job],
     capacity: Sequence[int],
     lags: Sequence[dict[str, Any]] = (),
-    budgets: int = 0,
+    nonrenewable: int = 0,
 ) -> InstanceData:
     """Return the data of an instance.
 
-    The last `budgets` resources are non-renewable and named N1, N2, ...; the others are R1, R2, ...
+    The last `nonrenewable` resources are named N1, N2, ...; the others are R1, R2, ...
     `source` describes the file. `lags` limit the time between two jobs, and are copied unchanged to
     the instance's field `time_lags`.
     """
-    renewable_names = [f"R{number}" for number in range(1, len(capacity) - budgets + 1)]
-    budget_names = [f"N{number}" for number in range(1, budgets + 1)]
-    resource_names = renewable_names + budget_names
+    renewable_names = [f"R{number}" for number in range(1, len(capacity) - nonrenewable + 1)]
+    nonrenewable_names = [f"N{number}" for number in range(1, nonrenewable + 1)]
+    resource_names = renewable_names + nonrenewable_names
 
     resources = []
     for resource_name, units in zip(resource_names, capacity, strict=True):

@@ -96,7 +96,7 @@ def read(source: Path, options: Options) -> InstanceData:
 
     # The requests can be read only once the number of resources is known.
     modes_by_job = _read_requests(file, sections[_REQUESTS], len(capacity))
-    budgets = _count_budgets(file, len(capacity))  # The number of non-renewable resources.
+    nonrenewable = _count_nonrenewable(file, len(capacity))
     file.stop_if_faulty()
     if relations.keys() != modes_by_job.keys():
         message = "the precedence relations and the requests list different jobs"
@@ -115,7 +115,9 @@ def read(source: Path, options: Options) -> InstanceData:
         jobs.append(Job(f"job{job}", modes, [f"job{successor}" for successor in successors]))
 
     file.stop_if_faulty()
-    return project(source.stem, f"{source.name} (PSPLIB)", jobs, capacity, budgets=budgets)
+    return project(
+        source.stem, f"{source.name} (PSPLIB)", jobs, capacity, nonrenewable=nonrenewable
+    )
 
 
 def write(result: "Result", instance: "Rcpsp", path: Path, options: Options) -> list[Path]:
@@ -222,7 +224,7 @@ def _read_capacities(file: Source, rows: list[_Row]) -> list[int]:
     return _integers(file, first, at_least=1) or []
 
 
-def _count_budgets(file: Source, resources: int) -> int:
+def _count_nonrenewable(file: Source, resources: int) -> int:
     """Return how many resources are non-renewable, and check that they are the last columns."""
     # The file's header may declare counts, as in `- nonrenewable : 2 N`.
     declared = dict(re.findall(r"-\s*(nonrenewable|doubly) ?\w*\s*:\s*(\d{1,9})", file.text))
@@ -231,14 +233,17 @@ def _count_budgets(file: Source, resources: int) -> int:
     _, _, capacity_text = file.text.rpartition("AVAILABILITIES")
     labels = "".join(re.findall(r"\b([RND]) *\d", capacity_text))
 
-    budgets = int(declared.get("nonrenewable", labels.count("N")))
+    nonrenewable = int(declared.get("nonrenewable", labels.count("N")))
+    renewable = resources - nonrenewable
     if int(declared.get("doubly", 0)) or "D" in labels:
         fix = "Write each as a renewable and a nonrenewable resource."
         file.add_error("import-unsupported", "the project has doubly constrained resources", fix)
-    elif budgets > resources or labels not in {"", "R" * (resources - budgets) + "N" * budgets}:
-        message = f"the columns are not {resources} resources with {budgets} nonrenewable ones last"
+    elif renewable < 0 or (labels and labels != "R" * renewable + "N" * nonrenewable):
+        message = (
+            f"the columns are not {resources} resources with {nonrenewable} nonrenewable ones last"
+        )
         file.add_error("import-count", message, _FIX)
-    return budgets
+    return nonrenewable
 
 
 def _integers(file: Source, row: _Row, at_least: int) -> list[int] | None:
