@@ -53,14 +53,8 @@ class PlannedSchedule:
             demand = self.demand_of(row)
             for number in range(count):
                 start, end = int(timetable.start[position]), int(timetable.end[position])
-                yield Repetition(row, demand, number, start, end)
+                yield Repetition(row=row, demand=demand, number=number, start=start, end=end)
                 position += 1
-
-    def nodes(self, row: int) -> list[int]:
-        """Return the nodes whose qubits a row holds, ascending."""
-        # A pool is a set of interchangeable qubits at one node.
-        pools = self.timetable.shapes[row].pool
-        return sorted(set(self.view.pool_node[pools].tolist()))
 
 
 def schedule_of(result: "Result", instance: "EntanglementScheduling") -> PlannedSchedule:
@@ -79,7 +73,9 @@ def schedule_of(result: "Result", instance: "EntanglementScheduling") -> Planned
         timetable = parsed.rows
         if timetable is not None:
             view = with_allocation(instance.view, timetable)
-            return PlannedSchedule(view, result.plan, timetable, parsed.protocols)
+            return PlannedSchedule(
+                view=view, plan=result.plan, timetable=timetable, protocols=parsed.protocols
+            )
 
     message = f"the result of `{instance.name}` is {result.status} and has no schedule"
     raise CapabilityError(f"{message}; export one that schedules demands")
