@@ -93,12 +93,12 @@ class Answer:
 
         baseline = self._common_baseline(series)
         compares_methods = "method" in self.table.axes  # Such a study needs no further baseline.
-        if baseline is not None and conclusion.follows_one_axis and not compares_methods:
+        if baseline is not None and conclusion.is_sweep and not compares_methods:
             yield replace(baseline, label=f"{series.label} under {baseline.label}")
 
         if "cost" in run_totals(self.table):
             yield self.table.series("cost")
-        elif conclusion.follows_one_axis:
+        elif conclusion.is_sweep:
             yield from self._rates_per_gpu(series)
 
     def _common_baseline(self, series: Series) -> Series | None:

@@ -58,7 +58,7 @@ class Conclusion:
         has_design_axes = bool(outline.design_axes)
         self._ranks_failures = bool(outline.failure_axes) and not has_design_axes
         self.gives_only_extremes = has_design_axes and len(outline.point_axes) > 1
-        self.follows_one_axis = has_design_axes and len(outline.point_axes) == 1
+        self.is_sweep = has_design_axes and len(outline.point_axes) == 1
         self.case = _example_case(table, series, outline)
 
         all_sweeps = outline.sweeps()
@@ -117,7 +117,7 @@ class Conclusion:
             return extremes(levels_of(points), series)
         if max_levels is None:
             is_only_sentence = len(self._sweeps) == 1
-            max_levels = MANY_LEVELS if self.follows_one_axis and is_only_sentence else FEW_LEVELS
+            max_levels = MANY_LEVELS if self.is_sweep and is_only_sentence else FEW_LEVELS
         return abridged(levels_of(points), max_levels, is_ranked=not self._outline.is_numeric)
 
     def _main_sentence(self, sweep: Sweep, levels: Sequence[Level | None]) -> str:

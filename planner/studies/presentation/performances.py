@@ -290,6 +290,12 @@ class Performances:
                 if condition.value != first_value:
                     yield condition.reason
 
+    # Released names, which users' programs may call on `StudyRun.performances`.
+    compare = run_baselines
+    compare_if_few = run_baselines_if_few
+    practice = best_baseline
+    value_under_practice = baseline_value
+
 
 def _figures_by_name(performance: Performance | None) -> dict[str, Figure]:
     if performance is None:
