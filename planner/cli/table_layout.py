@@ -125,7 +125,7 @@ class TableLayout(NamedTuple):
         for index, width in self.widths.items():
             cell = wrap(headings[index], width)
             if units and units[index]:
-                cell.append(units[index])
+                cell += wrap(units[index], width)
             cells.append(cell)
         return self._side_by_side(cells, aligns_bottom=True)
 

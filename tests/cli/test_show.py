@@ -49,3 +49,13 @@ def test_tables_in_a_pipe_keep_rows_whole(capsys: pytest.CaptureFixture[str]) ->
     assert len(lines) == 4
     assert "[not markup]" in lines[3]
     assert all(line == line.rstrip() for line in lines)
+
+
+def test_units_wrap_within_their_columns(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A unit of several words does not push the next heading out of its column."""
+    monkeypatch.setenv("COLUMNS", "14")
+    show.table(("rate", "time"), [("1", "2")], drop=(), units=("tokens/s per GPU", "ms"))
+    headings = capsys.readouterr().out.splitlines()[:3]
+    assert headings == ["rate", "tokens/s  time", "per GPU   ms"]
