@@ -11,11 +11,11 @@ TOML_BYTES = 16 * MEBIBYTE
 """Size of a TOML file; its reader is the slowest."""
 VALUES = 2_000_000
 """Values in a document, after expanding YAML aliases."""
-DEPTH = 100
+MAX_DEPTH = 100
 """Levels of lists and mappings."""
-DIGITS = 400
+MAX_DIGITS = 400
 """Digits of an integer."""
-FINDINGS = 200
+MAX_FINDINGS = 200
 """Errors that are reported one by one."""
 
 SIDECAR_BYTES = 256 * MEBIBYTE
@@ -26,11 +26,11 @@ ARRAY_BYTES = 512 * MEBIBYTE
 """Size of all arrays of a side-car, unpacked."""
 ARRAYS = 100
 """Arrays in one `.npz` side-car."""
-ROWS = 100_000
+MAX_ROWS = 100_000
 """Rows of a file that stands for a list of records."""
-ROW_CELLS = VALUES // 4
+MAX_ROW_CELLS = VALUES // 4
 """Cells of such a file; they are stored in the result, which must stay readable."""
-COLUMNS = 5_000
+MAX_COLUMNS = 5_000
 """Columns of a table; a wide one has a column per expert."""
 CELL = 1_000
 """Characters in a cell of a table."""

@@ -28,7 +28,7 @@ from planner.loading.validation.versions import (
     migrate,
     problem_of,
 )
-from planner.loading.words import same_word
+from planner.loading.words import match_spelling
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance, Origin
 from planner.models.base.sidecar import SidecarReader
@@ -157,13 +157,14 @@ def _without_contradicted_choices(
     """
     overridden_keys = {path[0] for path, _ in changes}
     for first_key, second_key, allowed_with in problem.model.instance._compatible:
-        unchanged_keys = {first_key, second_key} - overridden_keys
+        if (first_key in overridden_keys) == (second_key in overridden_keys):
+            continue
         data = dict(document.data)
         first_value = str(data.get(first_key))
         second_value = str(data.get(second_key) or "")
 
-        if len(unchanged_keys) == 1 and _contradict(first_value, second_value, allowed_with):
-            key = unchanged_keys.pop()
+        if _contradict(first_value, second_value, allowed_with):
+            key = second_key if first_key in overridden_keys else first_key
             ignored_value = data.pop(key)
             note = f"Ignored `{key}: {ignored_value}`, which contradicts the override."
             document = document.changed(data, notes=(note,))
@@ -175,8 +176,7 @@ def _contradict(first: str, second: str, allowed_with: Mapping[str, tuple[str, .
 
     `allowed_with` maps each value of the first field to the values that the second may have.
     """
-    # `same_word` returns the entry that matches regardless of spelling, or `None`.
-    known_first = same_word(first, allowed_with)
+    known_first = match_spelling(first, allowed_with)
     if not known_first or not second:
         return False
-    return not same_word(second, allowed_with[known_first])
+    return not match_spelling(second, allowed_with[known_first])

@@ -5,7 +5,7 @@ import re
 import unicodedata
 from collections.abc import Iterable, Sequence
 
-from planner.loading.limits import DIGITS
+from planner.loading.limits import MAX_DIGITS
 
 LINKS = ("links", "edges")
 """Names for the list of a graph's links."""
@@ -37,7 +37,7 @@ def show(value: object) -> str:
         return f"`{str(value).lower()}`"
     if isinstance(value, str):
         return f"the text `{shorten(value)}`" if value else "an empty text"
-    if isinstance(value, int) and abs(value) >= 10**DIGITS:  # More digits than input may have.
+    if isinstance(value, int) and abs(value) >= 10**MAX_DIGITS:
         return "an extremely large number"
     if isinstance(value, int | float):
         return f"`{shorten(str(value))}`"
@@ -95,6 +95,11 @@ def suggest(word: str, options: Iterable[str], what: str) -> str:
     meant = nearest(word, names)
     if meant is not None:
         return f"Did you mean `{meant}`?"
+    return list_options(names, what)
+
+
+def list_options(names: Sequence[str], what: str) -> str:
+    """Return a sentence such as "The fields are `a`, `b`."."""
     return f"The {what} are {choices(names)}." if names else f"There are no {what} here."
 
 
@@ -106,7 +111,7 @@ def fold(word: str) -> str:
     return _NOT_ALPHANUMERIC.sub("", unicodedata.normalize("NFKC", word).casefold()) or word
 
 
-def same_word(word: str, options: Iterable[str]) -> str | None:
+def match_spelling(word: str, options: Iterable[str]) -> str | None:
     """Return the only option that equals `word` after `fold`, or `None`."""
     matches = [option for option in options if fold(option) == fold(word)]
     return matches[0] if len(matches) == 1 else None
@@ -118,7 +123,7 @@ def synonym(word: str, options: Iterable[str]) -> str | None:
     Two words are synonyms if both are in `LINKS`, or both in `RATES`.
     """
     for names in (LINKS, RATES):
-        if same_word(word, names):
-            matches = [option for option in options if same_word(option, names)]
+        if match_spelling(word, names):
+            matches = [option for option in options if match_spelling(option, names)]
             return matches[0] if len(matches) == 1 else None
     return None

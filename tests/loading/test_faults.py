@@ -8,7 +8,7 @@ import pytest
 from repeats import ALL, repeated
 
 from planner.loading import load_instance, validate
-from planner.loading.limits import FINDINGS
+from planner.loading.limits import MAX_FINDINGS
 from planner.models.base.errors import Finding, InputError
 
 Faults = Callable[..., list[tuple[str, str, int | None]]]
@@ -130,7 +130,7 @@ def test_shared_alias_is_judged_at_each_use(faults: Faults) -> None:
 def test_long_lists_of_faults_are_cut(row: str, faults: Faults) -> None:
     """Thousands of faults end in one finding that says there are more."""
     found = faults("van:\n  visits:\n" + f"  - {row}\n" * 3000)
-    assert len(found) == FINDINGS + 1
+    assert len(found) == MAX_FINDINGS + 1
     assert found[-1][0] == "more-faults"
 
 

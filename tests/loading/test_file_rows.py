@@ -204,7 +204,7 @@ def test_data_without_a_folder_read_no_file(tmp_path, monkeypatch):
     assert found.code == "sidecar-folder"
 
 
-@pytest.mark.parametrize(("limit", "most"), [("ROWS", 3), ("ROW_CELLS", 9)])
+@pytest.mark.parametrize(("limit", "most"), [("MAX_ROWS", 3), ("MAX_ROW_CELLS", 9)])
 def test_a_long_file_is_refused(load, monkeypatch, limit, most):
     monkeypatch.setattr(file_rows, limit, most)
     assert len(load(WAN, links=LINKS).topology.links) == 3

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from planner.loading import load_document
 from planner.loading.documents.yaml_reader import read_yaml
-from planner.loading.limits import DEPTH
+from planner.loading.limits import MAX_DEPTH
 from planner.models.base.errors import InputError
 
 
@@ -85,7 +85,7 @@ def codes(text: str) -> list[tuple[str, int | None]]:
         ("a: @x\n", [("yaml-syntax", 1)]),
         ("a: 'x\n", [("yaml-syntax", 2)]),
         ("a: 1\nb: \x07\n", [("yaml-syntax", 2)]),
-        ("a: [" + "[" * DEPTH + "]" * DEPTH + "]", [("too-deep", 1)]),
+        ("a: [" + "[" * MAX_DEPTH + "]" * MAX_DEPTH + "]", [("too-deep", 1)]),
         ("? " * 300 + "a", [("too-deep", 1)]),
         ("- " * 300 + "a", [("too-deep", 1)]),
         ("a: 1\na: 2\nb: [\n", [("duplicate-key", 2), ("yaml-syntax", 4)]),

@@ -13,7 +13,7 @@ import contextlib
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from planner.loading.data_files.edge_columns import same_end
+from planner.loading.data_files.edge_columns import key_for_end
 from planner.loading.documents.paths import Path, Selector, format_path
 from planner.loading.documents.tree import at, inside
 from planner.loading.words import quote, show, suggest
@@ -125,11 +125,11 @@ def _names(entry: Any) -> list[str]:
     """Return the names that select an entry: its own, and its two ends as `a,b`."""
     if not isinstance(entry, dict):
         return []
-    names = [str(entry[key]) for key in _NAME_KEYS if entry.get(key) is not None][:1]
+    own_name = next((entry[key] for key in _NAME_KEYS if entry.get(key) is not None), None)
+    names = [] if own_name is None else [str(own_name)]
 
-    # `same_end` finds the entry's key for an end: `from` or `to`, or a synonym such as `source`.
-    from_key = same_end("from", entry)
-    to_key = same_end("to", entry)
+    from_key = key_for_end("from", entry)
+    to_key = key_for_end("to", entry)
     if from_key is not None and to_key is not None:
         names.append(f"{entry[from_key]},{entry[to_key]}")
         if from_key == "a":  # `a` and `b` are the ends of an undirected link.

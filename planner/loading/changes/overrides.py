@@ -8,7 +8,7 @@ one type that the schema allows at some path; a union has several. A wrong path 
 
 import functools
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from pydantic import BaseModel
 
@@ -20,11 +20,11 @@ from planner.loading.documents.tree import at, exists, has, inside, put_all
 from planner.loading.documents.values import check_values, plain
 from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.validation.forms import Form, form_of
-from planner.loading.validation.schema import Kind, fitting, kinds_at, offered_names
+from planner.loading.validation.schema import Kind, kinds_at, kinds_matching, offered_names
 from planner.loading.validation.spelling import respelled, respelled_path
 from planner.loading.validation.synonyms import meant_field
 from planner.loading.validation.wording import misplaced_field
-from planner.loading.words import printable, shorten, show, suggest
+from planner.loading.words import list_options, printable, shorten, show
 from planner.models.base.errors import Finding, InputError
 
 INPUT_ERRORS = {
@@ -51,13 +51,6 @@ Overrides = Mapping[str, Any] | Sequence[str | tuple[str, Any]]
 
 _MAX_HINT_DEPTH = 4
 """Levels below the top in which a field is sought for a hint. A tuning value."""
-
-
-class _PathError(NamedTuple):
-    """Why nothing can be set at a path."""
-
-    message: str
-    fix: str
 
 
 def parse_overrides(overrides: Overrides | None, label: str = "--set") -> list[Override]:
@@ -143,19 +136,17 @@ def apply_overrides(
 
         try:
             data, targets = _resolve_targets(document.data, path, model)
-            path_error = _first_path_error(data, targets, model)
+            _check_targets(data, targets, model)
         except NoEntryError as error:
-            path_error = _PathError(error.message, error.fix)
-        if path_error is not None:
-            message, fix = path_error
-            found = Finding(code="override-path", message=message, fix=fix, path=format_path(path))
+            found = Finding(
+                code="override-path", message=error.message, fix=error.fix, path=format_path(path)
+            )
             document = document.changed(document.data, findings=(_labelled(found, label),))
             continue
 
-        # The document records the paths that overrides have set, as `touched`.
-        touched = tuple(_first_change(document.data, target) for target in targets)
+        overridden_paths = tuple(_outermost_new_path(document.data, target) for target in targets)
         data = put_all(data, targets, value)
-        document = document.changed(data, touched=touched, touched_by=label)
+        document = document.changed(data, touched=overridden_paths, touched_by=label)
     return document
 
 
@@ -176,15 +167,13 @@ def _resolve_targets(data: Any, path: Path, model: type[BaseModel]) -> tuple[Any
     return data, targets
 
 
-def _first_path_error(data: Any, targets: list[Path], model: type[BaseModel]) -> _PathError | None:
-    """Return why one of the targets cannot be set, or `None` if all can."""
+def _check_targets(data: Any, targets: list[Path], model: type[BaseModel]) -> None:
+    """Raise `NoEntryError` if one of the targets cannot be set."""
     # Targets of one shape allow the same fields, so only the first of each shape is checked. The
     # list is reversed, because a later entry of a dictionary replaces an earlier one.
     first_by_shape = {_shape(data, target): target for target in reversed(targets)}
     for target in first_by_shape.values():
-        if path_error := _path_error(data, target, model):
-            return path_error
-    return None
+        _check_path(data, target, model)
 
 
 def _leads_into_change(document: Document, path: Path) -> bool:
@@ -198,7 +187,7 @@ def _leads_into_change(document: Document, path: Path) -> bool:
 
 
 def _shape(data: Any, path: Path) -> tuple[object, ...]:
-    """Return a key that is equal for paths which `_path_error` would judge alike.
+    """Return a key that is equal for paths which `_check_path` would judge alike.
 
     For each value along the path, it has the type, the field `kind` that selects the member of a
     union, and the step that is taken.
@@ -213,7 +202,7 @@ def _shape(data: Any, path: Path) -> tuple[object, ...]:
     return tuple(shape)
 
 
-def _first_change(data: Any, path: Path) -> Path:
+def _outermost_new_path(data: Any, path: Path) -> Path:
     """Return the shortest prefix of `path` that does not exist in `data`, or else all of it."""
     for length in range(1, len(path)):
         if not exists(data, path[:length]):
@@ -221,31 +210,30 @@ def _first_change(data: Any, path: Path) -> Path:
     return path
 
 
-def _path_error(data: Any, path: Path, model: type[BaseModel]) -> _PathError | None:
-    """Walk down the data and the schema together, and return the error of the first wrong step."""
+def _check_path(data: Any, path: Path, model: type[BaseModel]) -> None:
+    """Walk down the data and the schema together, and raise `NoEntryError` at a wrong step."""
     kinds: tuple[Kind, ...] = (Kind(model),)
     value = data  # It becomes `None` where the file leaves a field out, which may still be set.
     for depth, step in enumerate(path):
-        kinds = fitting(kinds, value)  # The members of a union that match the data.
+        kinds = kinds_matching(kinds, value)
         where = format_path(path[:depth]) or "the instance"
         set_whole = f"Set `{where}` as a whole."
 
         if isinstance(step, int):
             if not isinstance(value, list | None) or not _schema_allows(kinds, step):
-                return _PathError(f"`{where}` is {show(value)}, not a list", set_whole)
+                raise NoEntryError(f"`{where}` is {show(value)}, not a list", set_whole)
             length = len(value or ())
             if step > length:
                 fix = f"Use an index from 0 to {length}; the last of these appends an entry."
-                return _PathError(f"`{where}` has no entry {step}", fix)
+                raise NoEntryError(f"`{where}` has no entry {step}", fix)
         elif not isinstance(value, dict | None):
-            return _PathError(f"`{where}` is {show(value)} and has no fields", set_whole)
+            raise NoEntryError(f"`{where}` is {show(value)} and has no fields", set_whole)
         elif not _schema_allows(kinds, step):
             message = f"there is no field `{shorten(format_path(path[: depth + 1]), 200)}`"
-            return _PathError(message, _hint(path, depth, model, data))
+            raise NoEntryError(message, _fix_for_unknown_field(path, depth, model, data))
 
         kinds = tuple(child for kind in kinds for child in kind.child(step))
         value = inside(value, step)
-    return None
 
 
 def _schema_allows(kinds: Sequence[Kind], step: str | int) -> bool:
@@ -259,7 +247,7 @@ def _schema_allows(kinds: Sequence[Kind], step: str | int) -> bool:
     return any(step in kind.fields or kind.is_mapping or kind.has_extras for kind in kinds)
 
 
-def _hint(path: Path, depth: int, model: type[BaseModel], data: Any) -> str:
+def _fix_for_unknown_field(path: Path, depth: int, model: type[BaseModel], data: Any) -> str:
     """Return a fix for the unknown field `path[depth]`, from the first guess that succeeds."""
     parent = path[:depth]
     name = str(path[depth])
@@ -285,8 +273,7 @@ def _hint(path: Path, depth: int, model: type[BaseModel], data: Any) -> str:
         if match:
             return f"Did you mean `{format_path(path_by_name[match])}`?"
 
-    # `suggest` lists the candidates if none resembles the word, and none resembles the empty word.
-    return suggest("", siblings, "fields")
+    return list_options(siblings, "fields")
 
 
 def _nested_keys(name: str, data: Any, path: Path) -> Iterator[Path]:
@@ -303,7 +290,7 @@ def _nested_keys(name: str, data: Any, path: Path) -> Iterator[Path]:
 def _all_fields(kinds: Sequence[Kind], data: Any, path: Path) -> list[Path]:
     """Return the paths of the schema's fields below `path`, each after the fields inside it."""
     fields: list[Path] = []
-    for kind in fitting(kinds, data):
+    for kind in kinds_matching(kinds, data):
         for name in offered_names([kind]):
             if len(path) < _MAX_HINT_DEPTH:
                 fields += _all_fields(kind.child(name), inside(data, name), (*path, name))

@@ -5,8 +5,8 @@ from typing import Any
 
 from numpy.typing import NDArray
 
-from planner.loading.data_files.edge_columns import same_end
-from planner.loading.words import same_word
+from planner.loading.data_files.edge_columns import key_for_end
+from planner.loading.words import match_spelling
 
 
 class Columns(Mapping[str, NDArray[Any]]):
@@ -20,9 +20,9 @@ class Columns(Mapping[str, NDArray[Any]]):
         self._asked: set[str] = set()
 
     def __getitem__(self, name: str) -> NDArray[Any]:
-        written = name if name in self._arrays else same_word(name, self._arrays)
+        written = name if name in self._arrays else match_spelling(name, self._arrays)
         if written is None:
-            written = same_end(name, self._arrays)
+            written = key_for_end(name, self._arrays)
         if written is None:
             raise KeyError(name)
         self._asked.add(written)

@@ -25,8 +25,8 @@ from planner.loading.data_files.headings import no_header
 from planner.loading.data_files.rows import find_separator
 from planner.loading.data_files.tables import Table, read_table
 from planner.loading.documents.text import TextError, decode, tidy
-from planner.loading.limits import CELL, COLUMNS
-from planner.loading.words import fold, quote, same_word
+from planner.loading.limits import CELL, MAX_COLUMNS
+from planner.loading.words import fold, match_spelling, quote
 from planner.models.base.field_errors import field_error
 from planner.models.base.sidecar import AmbiguousPoints
 
@@ -114,13 +114,14 @@ def read_cells(raw: bytes, name: str) -> Sequence[str]:
     text = tidy(decode(raw))
     simple = _split_simple_list(text)
     if simple is not None:
-        names, columns, _ = simple
+        names = simple.names
+        columns = simple.columns
     else:
         table = read_table(text)
         names = table.columns
         columns = _columns(table)
 
-    heading = name if name in names else same_word(name, names)
+    heading = name if name in names else match_spelling(name, names)
     return columns[names.index(heading)]
 
 
@@ -148,9 +149,9 @@ def _split_simple_list(text: str) -> _Cells | None:
     has_valid_names = len(set(names)) == width and not any(map(FLOAT.fullmatch, names))
     if not has_valid_names or any("" in column for column in (names, *columns)):
         return None
-    if width > COLUMNS or max(map(len, cells)) > CELL:  # The limits on columns and characters.
+    if width > MAX_COLUMNS or max(map(len, cells)) > CELL:  # The limits on columns and characters.
         return None
-    ends = _ends(names)
+    ends = _from_and_to_columns(names)
     if ends and may_be_entry(names, ends, columns):  # The first line may be an edge, not a header.
         return None
 
@@ -163,7 +164,7 @@ def _parse_list(text: str) -> _Cells:
     table = read_table(text)
     _check(table)
 
-    ends = _ends(table.columns)
+    ends = _from_and_to_columns(table.columns)
     numeric_columns = []
     for position, cells in enumerate(_columns(table)):
         # Among the names of nodes, `1,5a` is not a number with a unit.
@@ -175,7 +176,7 @@ def _parse_list(text: str) -> _Cells:
     return _Cells(table.columns, _columns(table), lines=[row.line for row in table.rows])
 
 
-def _ends(names: Sequence[str]) -> list[int]:
+def _from_and_to_columns(names: Sequence[str]) -> list[int]:
     """Return the positions of the `from` and `to` columns; empty unless there are both."""
     sources = [position for position, name in enumerate(names) if fold(name) in FIRST_END]
     targets = [position for position, name in enumerate(names) if fold(name) in SECOND_END]
@@ -192,14 +193,14 @@ def _check(table: Table) -> None:
     """Raise `TableError` for a table that lacks a header or exceeds a limit."""
     names = table.columns
     line = table.header.line
-    if len(names) > COLUMNS:
-        raise TableError(f"there are more than {COLUMNS} columns", "Use an `.npz` file.", line)
+    if len(names) > MAX_COLUMNS:
+        raise TableError(f"there are more than {MAX_COLUMNS} columns", "Use an `.npz` file.", line)
 
     # Behind an unnamed index column, numbers are accepted as headings, as pandas writes them.
     if not table.has_index and all(FLOAT.fullmatch(name) for name in names):
         fix = "Give each column a unique name in the first line."
         raise TableError("the first line contains numbers instead of column names", fix, line)
-    ends = _ends(names)
+    ends = _from_and_to_columns(names)
     if ends and may_be_entry(names, ends, _columns(table)):
         raise no_header(table.header, ("from", "to"), ("from", "to"))
 

@@ -94,12 +94,15 @@ def write_points(rows: Sequence[Row], columns: Collection[int], separator: str) 
     for row, column, sign, digits, suffix in numbers:
         decimal, thousands = _marks_of(digits)
         if ambiguous := _AMBIGUOUS.fullmatch(digits):
-            decimal, thousands = _resolve(ambiguous, table_marks, row.cells[column], row.line)
+            decimal, thousands = _resolve(
+                ambiguous, table_marks, cell=row.cells[column], line=row.line
+            )
 
         # Digits whose marks have no role, such as `1.2.3`, are no number and stay as they are.
         if decimal or thousands or digits.isdigit():
-            # For a mark that the number lacks, the replacement changes nothing.
-            normalised = digits.replace(thousands, "").replace(decimal or ".", ".")
+            normalised = digits.replace(thousands, "") if thousands else digits
+            if decimal == ",":
+                normalised = normalised.replace(",", ".")
             row.cells[column] = f"{sign}{normalised}{suffix}"
 
 
@@ -170,7 +173,8 @@ def _marks_of(digits: str) -> _Marks:
     grouped = _GROUPED.fullmatch(digits)
     if grouped is not None and digits[0] != "0":  # The mark in `0,125` must be decimal.
         thousands, decimal = grouped.groups()
-        return _Marks(decimal or "", thousands)
+        return _Marks(decimal=decimal or "", thousands=thousands)
 
     # A single mark that cannot separate thousands is decimal.
-    return _DECIMAL_ONLY.get(re.sub(r"\d", "", digits), _UNKNOWN)
+    marks = re.sub(r"\d", "", digits)
+    return _DECIMAL_ONLY.get(marks, _UNKNOWN)

@@ -14,7 +14,7 @@ SECOND_END = ("to", "target", "dst", "b", "dest", "destination", "receiver", "no
 """What programs call the column with its second end."""
 
 
-def same_end(name: str, options: Iterable[str]) -> str | None:
+def key_for_end(name: str, options: Iterable[str]) -> str | None:
     """Return the only option that names the same end of an edge or a flow, or `None`."""
     for ends in (FIRST_END, SECOND_END):
         if fold(name) in ends:

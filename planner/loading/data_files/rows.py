@@ -8,6 +8,7 @@ import csv
 import io
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
+from typing import NamedTuple
 
 from planner.loading.data_files.cells import NUMBER, NUMBER_START, from_text_cell
 from planner.loading.data_files.decimal_signs import Row, TableError
@@ -78,13 +79,20 @@ def trimmed(rows: list[Row]) -> list[Row]:
     return [Row(row.line, row.cells[:grid_width]) for row in rows[start:]]
 
 
+class _SeparatorFit(NamedTuple):
+    """How well a separator splits a text, the most important criterion first."""
+
+    reveals_header: bool
+    equally_wide_rows: int
+    width: int
+
+
 def find_separator(
     text: str, columns: Mapping[str, Collection[str]] | None = None, needed: Collection[str] = ()
 ) -> str:
     """Return the character that separates the cells of a text.
 
-    A first line such as `sep=;` decides, as in Excel. Otherwise the best separator is the one that
-    reveals the needed columns, then gives the most rows of equal width, then the widest such rows.
+    A first line such as `sep=;` decides, as in Excel. Otherwise the first best fit does.
     `columns` maps the name of each `needed` column to its other names.
     """
     if text[:4].lower() == "sep=" and text[4:5] in SEPARATORS:
@@ -92,22 +100,18 @@ def find_separator(
 
     first_lines = text[:_SAMPLE_CHARACTERS].split("\n", SAMPLE_LINES)[:SAMPLE_LINES]
     lines = [line for line in first_lines if line.strip()]
-    best_separator = ","
-    best_score = (False, 0, 0)
-    for separator in SEPARATORS:
+
+    def fit(separator: str) -> _SeparatorFit:
         try:
             sample = [list(map(str.strip, row)) for row in csv.reader(lines, delimiter=separator)]
         except csv.Error:
-            continue
+            return _SeparatorFit(reveals_header=False, equally_wide_rows=0, width=0)
         rows = [row for row in sample if any(row) and not _is_comment(row)]
         width, row_count = commonest_width(len(row) for row in rows if len(row) > 1)
         has_header = bool(needed) and any(names_all(row, columns or {}, needed) for row in rows)
+        return _SeparatorFit(reveals_header=has_header, equally_wide_rows=row_count, width=width)
 
-        score = (has_header, row_count, width)
-        if score > best_score:
-            best_separator = separator
-            best_score = score
-    return best_separator
+    return max(SEPARATORS, key=fit)
 
 
 def commonest_width(widths: Iterable[int]) -> tuple[int, int]:

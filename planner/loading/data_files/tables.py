@@ -104,12 +104,10 @@ def read_table(
     titles = rows[:header_index]
     header, *body = rows[header_index:]
 
-    # Drop unnamed columns: empty ones at the end, and an index at the start.
-    if not header.cells[-1]:
-        width = max(filled_width(row.cells) for row in (header, *body))
-        header = Row(header.line, header.cells[:width])
+    header = _without_empty_last_columns(header, body)
     has_index = not header.cells[0] and _are_numbered(body)
     if has_index:
+        titles = list(map(_without_first_cell, titles))
         header = _without_first_cell(header)
         body = list(map(_without_first_cell, body))
 
@@ -123,8 +121,22 @@ def read_table(
     numeric_positions = [names.index(name) for name in numbers if name in names]
     write_points(body, numeric_positions, separator)
 
-    above = _lines_like_entries(titles, len(names), needed_positions, has_index)
-    return Table(names, header, body, separator, has_index, units, above)
+    return Table(
+        columns=names,
+        header=header,
+        rows=body,
+        separator=separator,
+        has_index=has_index,
+        units=units,
+        above=_lines_like_entries(titles, len(names), needed_positions),
+    )
+
+
+def _without_empty_last_columns(header: Row, body: list[Row]) -> Row:
+    if header.cells[-1]:
+        return header
+    width = max(filled_width(row.cells) for row in (header, *body))
+    return Row(header.line, header.cells[:width])
 
 
 def _without_first_cell(row: Row) -> Row:
@@ -177,18 +189,12 @@ def _check_header_is_no_entry(
         raise no_header(header, needed, suggested)
 
 
-def _lines_like_entries(
-    titles: list[Row], width: int, needed_positions: list[int], has_index: bool
-) -> list[int]:
+def _lines_like_entries(titles: list[Row], width: int, needed_positions: list[int]) -> list[int]:
     """Return the lines of the titles that are as wide as the table and fill all needed columns."""
     if not needed_positions:
         return []
-    lines = []
-    for row in titles:
-        cells = row.cells[1:] if has_index else row.cells
-        if len(cells) >= width and all(cells[position] for position in needed_positions):
-            lines.append(row.line)
-    return lines
+    wide_titles = (row for row in titles if len(row.cells) >= width)
+    return [row.line for row in wide_titles if all(row.cells[i] for i in needed_positions)]
 
 
 def _find_header(

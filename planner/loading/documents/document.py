@@ -7,6 +7,7 @@ file, an override, another document or a row of a CSV file.
 """
 
 import functools
+import math
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path as FilePath
@@ -18,10 +19,10 @@ from planner.loading.documents.paths import Path, format_path, parse_path
 from planner.loading.documents.places import Place, Reading, Spot
 from planner.loading.documents.tree import at, put, remove
 from planner.loading.documents.values import check_values, plain
-from planner.loading.limits import DOCUMENT_BYTES, FINDINGS, TOML_BYTES
+from planner.loading.limits import DOCUMENT_BYTES, MAX_FINDINGS, TOML_BYTES
 from planner.loading.words import printable, shorten
 from planner.models.base.derivation import Derivation, RowFile
-from planner.models.base.errors import Finding, InputError
+from planner.models.base.errors import Finding, InputError, Issue
 
 INPUT_ERRORS = {
     "document-empty": (
@@ -79,13 +80,15 @@ class Document:
     """The user's key for a field of a list's entries: `capacity` for `(topology, links, rate)`."""
 
     @functools.cached_property
-    def _root(self) -> Spot | None:
+    def _root_spot(self) -> Spot | None:
         return self.scan() if self.scan is not None else None
 
     @property
     def derivation(self) -> Derivation:
         """Where the values come from; a list with an overridden entry is no longer its file's."""
-        unchanged = tuple(rows for rows in self.row_files if not self._has_override_in(rows.path))
+        unchanged = tuple(
+            row_file for row_file in self.row_files if not self._has_override_in(row_file.path)
+        )
         return Derivation(
             sources=self.sources,
             efficiencies=self.efficiencies,
@@ -103,13 +106,13 @@ class Document:
         A value that begins on a later line than its key is looked for at its key, and a path that
         is not in the file at the nearest value around it. Returns `None` for data without a file.
         """
-        if self._root is None:
+        if self._root_spot is None:
             return None
 
         # `find` follows the path as far as the file has it. The spot that it reaches has the
         # `place` of a value and that of its `key`, which a list's entry lacks.
         path = self._path_before_moves(path)
-        spot, steps_found = self._root.find(path)
+        spot, steps_found = self._root_spot.find(path)
         if spot.key is None:
             return spot.place
         is_missing = steps_found < len(path)
@@ -151,6 +154,10 @@ class Document:
             return replace(found, file=printable(file), line=line, column=None)
         return found
 
+    def located(self, issue: Issue, *, at_key: bool = False) -> Finding:
+        """Return an issue as a finding, with its file and line."""
+        return self.finding(issue.code, issue.loc, issue.message, issue.fix, at_key=at_key)
+
     def _inlined_origin(self, path: Path) -> "tuple[Document, Path] | None":
         """Return the other document that a value came from, if any, and its path there.
 
@@ -164,10 +171,10 @@ class Document:
 
     def _csv_row_of(self, path: Path) -> tuple[str, int] | None:
         """Return the CSV file and the line that hold a value, unless it was overridden."""
-        for rows in self.row_files:
+        for row_file in self.row_files:
             # If the list is `topology.links`, then `topology.links[3].rate` lies in its row 3.
-            list_depth = len(rows.path)
-            is_inside_list = _starts_with(path, rows.path) and len(path) > list_depth
+            list_depth = len(row_file.path)
+            is_inside_list = _starts_with(path, row_file.path) and len(path) > list_depth
             if not is_inside_list:
                 continue
             row = path[list_depth]
@@ -175,8 +182,8 @@ class Document:
             # Only overrides of single rows or cells count: the list itself came from the file.
             deeper_overrides = (override for override in self.touched if len(override) > list_depth)
             is_overridden = _is_within_any(path, deeper_overrides)
-            if isinstance(row, int) and row < len(rows.lines) and not is_overridden:
-                return rows.file, rows.lines[row]
+            if isinstance(row, int) and row < len(row_file.lines) and not is_overridden:
+                return row_file.file, row_file.lines[row]
         return None
 
     def path_of(self, finding: Finding) -> Path:
@@ -195,7 +202,7 @@ class Document:
 
     def part(self, path: Path) -> "Document":
         """Return what stands at `path` as a document of its own, with the lines of this file."""
-        root = self._root
+        root = self._root_spot
         data = at(self.data, path)
         if root is None:
             return Document(data=data, file=self.file)
@@ -207,23 +214,20 @@ class Document:
         return Document(data=data, file=self.file, scan=scan)
 
     def report(self, findings: Iterable[Finding]) -> list[Finding]:
-        """Return the document's own and further findings by line, cut after `FINDINGS`."""
+        """Return the document's own and further findings by line, cut after `MAX_FINDINGS`."""
         # An unreadable value, such as NaN, fails validation too, and is reported only once. A
         # repeated key says nothing about its value, so it hides no other finding.
         reported_paths = {found.path for found in self.findings if found.code != "duplicate-key"}
         others = (found for found in findings if found.path not in reported_paths)
 
-        # Drop duplicates, and put findings without a line last.
-        ordered = sorted(
-            dict.fromkeys((*self.findings, *others)),
-            key=lambda found: (found.line is None, found.line or 0, found.column or 0),
-        )
-        if len(ordered) > FINDINGS:
+        distinct = dict.fromkeys((*self.findings, *others))
+        ordered = sorted(distinct, key=_position_in_file)
+        if len(ordered) > MAX_FINDINGS:
             more = "further errors are not shown"
             last = Finding(
                 code="more-faults", message=more, fix="Fix the errors above first.", file=self.file
             )
-            ordered[FINDINGS:] = [last]
+            ordered[MAX_FINDINGS:] = [last]
         return ordered
 
     def moved(self, old: Path, new: Path) -> "Document":
@@ -257,7 +261,9 @@ class Document:
     ) -> "Document":
         """Return the document with other data; the given tuples are appended to its own."""
         # A list that an override replaces no longer comes from its file.
-        row_files = tuple(rows for rows in self.row_files if not _is_within_any(rows.path, touched))
+        row_files = tuple(
+            row_file for row_file in self.row_files if not _is_within_any(row_file.path, touched)
+        )
         return replace(
             self,
             data=data,
@@ -304,7 +310,7 @@ def from_data(data: Mapping[str, Any]) -> Document:
     """
     copied = plain(data)
     document = Document(data=copied)
-    return document.changed(copied, findings=_check(document))
+    return document.changed(copied, findings=_invalid_values(document))
 
 
 def _document(reading: Reading, name: str) -> Document:
@@ -316,16 +322,18 @@ def _document(reading: Reading, name: str) -> Document:
         scan=functools.cache(reading.scan),
     )
     try:
-        return document.changed(document.data, findings=_check(document))
+        return document.changed(document.data, findings=_invalid_values(document))
     except InputError as error:
         raise InputError([*document.findings, *_in_file(error.findings, name)]) from None
 
 
-def _check(document: Document) -> tuple[Finding, ...]:
-    return tuple(
-        document.finding(issue.code, issue.loc, issue.message, issue.fix)
-        for issue in check_values(document.data)
-    )
+def _invalid_values(document: Document) -> tuple[Finding, ...]:
+    return tuple(document.located(issue) for issue in check_values(document.data))
+
+
+def _position_in_file(finding: Finding) -> tuple[float, int]:
+    """Return the line and the column; a finding without a line comes after the end."""
+    return (math.inf if finding.line is None else finding.line), finding.column or 0
 
 
 def _starts_with(path: Path, prefix: Path) -> bool:

@@ -21,7 +21,7 @@ from pydantic_core import PydanticCustomError
 
 from planner.loading.documents.paths import format_path
 from planner.loading.documents.places import Lines, Reading, Spot
-from planner.loading.limits import DEPTH, DIGITS, VALUES
+from planner.loading.limits import MAX_DEPTH, MAX_DIGITS, VALUES
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.field_errors import field_error
 
@@ -71,7 +71,7 @@ def read_json(text: str) -> Reading:
     except json.JSONDecodeError as error:
         raise InputError([_syntax_error(error, text)]) from None
     except RecursionError:
-        message = f"the lists and mappings are more than {DEPTH} levels deep"
+        message = f"the lists and mappings are more than {MAX_DEPTH} levels deep"
         fix = "Write the instance with fewer levels."
         raise InputError([Finding(code="too-deep", message=message, fix=fix)]) from None
 
@@ -127,7 +127,7 @@ def _first_values(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 def _integer(text: str) -> int | float:
     """Parse an integer; an overlong one becomes infinite, and is later refused as such."""
-    return int(text) if len(text) <= DIGITS else math.inf
+    return int(text) if len(text) <= MAX_DIGITS else math.inf
 
 
 @dataclass(slots=True)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from planner.loading.documents.paths import Path
-from planner.loading.words import same_word, synonym
+from planner.loading.words import match_spelling, synonym
 from planner.models.base.errors import Finding
 
 
@@ -82,7 +82,7 @@ class Spot:
             return self
 
         # The text may spell the key differently (`Link Rate`) or use a synonym (`edges`).
-        written = same_word(step, keys) or synonym(step, keys)
+        written = match_spelling(step, keys) or synonym(step, keys)
         return self.inside.get(written) if written is not None else None
 
 

@@ -11,7 +11,7 @@ import tomllib
 
 from planner.loading.documents.places import Reading
 from planner.loading.documents.toml_places import scan
-from planner.loading.limits import DEPTH, VALUES
+from planner.loading.limits import MAX_DEPTH, VALUES
 from planner.models.base.errors import Finding, InputError
 
 INPUT_ERRORS = {
@@ -42,7 +42,7 @@ def read_toml(text: str) -> Reading:
     try:
         data = tomllib.loads(text)
     except RecursionError:
-        message = f"the lists and mappings are more than {DEPTH} levels deep"
+        message = f"the lists and mappings are more than {MAX_DEPTH} levels deep"
         fix = "Write the instance with fewer levels."
         raise InputError([Finding(code="too-deep", message=message, fix=fix)]) from None
     except ValueError as error:  # A `TOMLDecodeError`, or an integer of thousands of digits.

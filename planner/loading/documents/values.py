@@ -4,7 +4,7 @@
 text. `plain` copies objects into this form, and `check_values` reports whatever violates it.
 
 A `Path` is the tuple of keys and list indices that leads to a value, so its length is the nesting
-depth. The limits are `DEPTH` levels, `VALUES` values in all, and `DIGITS` digits of an integer.
+depth.
 """
 
 import itertools
@@ -17,7 +17,7 @@ import numpy as np
 
 from planner.loading.documents.objects import as_data, as_list
 from planner.loading.documents.paths import Path, format_path
-from planner.loading.limits import DEPTH, DIGITS, VALUES
+from planner.loading.limits import MAX_DEPTH, MAX_DIGITS, VALUES
 from planner.loading.words import show
 from planner.models.base.errors import InputError, Issue, refuse
 
@@ -36,14 +36,14 @@ INPUT_ERRORS = {
     "value-type": ("A value has an unsupported type.", "a TOML date", "Put it in quotes."),
 }
 
-_TOO_LARGE = 10**DIGITS
+_TOO_LARGE = 10**MAX_DIGITS
 
 
 def check_values(data: object) -> list[Issue]:
     """Return an issue per value that no field can hold.
 
     The codes are `not-finite`, `text-invalid` and `value-type`. Raises `InputError` (`too-deep`)
-    where lists and mappings are nested more than `DEPTH` deep.
+    where lists and mappings are nested more than `MAX_DEPTH` deep.
     """
     issues: list[Issue] = []
     _check(data, (), issues)
@@ -57,7 +57,7 @@ def _check(value: object, path: Path, issues: list[Issue]) -> None:
             issues.append(issue)
         return
 
-    if len(path) >= DEPTH:
+    if len(path) >= MAX_DEPTH:
         raise too_deep(path)
     if isinstance(value, list) and _is_surely_valid(value, len(path)):
         return
@@ -78,7 +78,7 @@ def _is_surely_valid(values: list[Any], depth: int) -> bool:
     """
     # A list of mappings is flattened into its keys and values, unless the mappings are too deep.
     types = set(map(type, values))
-    if types == {dict} and depth + 1 < DEPTH:
+    if types == {dict} and depth + 1 < MAX_DEPTH:
         keys = set(itertools.chain.from_iterable(values))
         values = [*keys, *itertools.chain.from_iterable(map(dict.values, values))]
         types = set(map(type, values))
@@ -163,7 +163,7 @@ class _Copier:
     def _copy_collection(
         self, value: Mapping[Any, Any] | list[Any] | tuple[Any, ...] | range, path: Path
     ) -> Any:
-        if len(path) >= DEPTH:
+        if len(path) >= MAX_DEPTH:
             raise too_deep(path)
         if not isinstance(value, Mapping):
             return [self.copy(item, (*path, index)) for index, item in enumerate(value)]
@@ -189,7 +189,7 @@ def _is_index_key(key: object, mapping: Mapping[Any, Any]) -> bool:
 
 def too_deep(path: Path) -> InputError:
     """Return the error for data nested too deep at `path`."""
-    message = f"the lists and mappings are more than {DEPTH} levels deep"
+    message = f"the lists and mappings are more than {MAX_DEPTH} levels deep"
     fix = "Write the instance with fewer levels."
     return refuse("too-deep", message, fix, path=format_path(path[:8]))
 

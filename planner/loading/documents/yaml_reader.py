@@ -7,7 +7,7 @@
 The parser emits one event per scalar and alias, and per start and end of a list or mapping.
 `_Composer` builds the data from them. If an error has to be located, it runs again and also builds
 a tree of `Spot`s, which hold the line and column of each key and value. `spot.inside` has the spots
-of a collection's entries, by index or key. `VALUES` and `DEPTH` limit the size of a document.
+of a collection's entries, by index or key.
 """
 
 import functools
@@ -20,7 +20,7 @@ import yaml
 from planner.loading.documents import yaml_scalars, yaml_syntax
 from planner.loading.documents.paths import format_path
 from planner.loading.documents.places import Place, Reading, Spot
-from planner.loading.limits import DEPTH, VALUES
+from planner.loading.limits import MAX_DEPTH, VALUES
 from planner.models.base.errors import Finding, InputError
 
 INPUT_ERRORS = {
@@ -74,7 +74,7 @@ def read_yaml(text: str) -> Reading:
     data, _ = composer.compose()
 
     def scan() -> Spot:
-        _, root = _Composer(text, track=True).compose()
+        _, root = _Composer(text, builds_spots=True).compose()
         return root
 
     return Reading(data, scan, tuple(composer.findings))
@@ -105,17 +105,17 @@ class _Anchor:
 
 
 class _Composer:
-    """Turns events into values and, if asked to `track`, into spots."""
+    """Turns events into values and, if it `builds_spots`, into spots."""
 
-    def __init__(self, text: str, *, track: bool = False) -> None:
+    def __init__(self, text: str, *, builds_spots: bool = False) -> None:
         self.findings: list[Finding] = []
         self._text = text
-        self._track = track
+        self._builds_spots = builds_spots
         self._parser = _Parser(text)
         self._anchors: dict[str, _Anchor] = {}
         self._path: list[str | int] = []  # Keys and indices down to here; "?" for an invalid key.
         self._value_count = 0
-        self._dummy_spot = Spot(_START)  # Stands for every value unless `track` is set.
+        self._dummy_spot = Spot(_START)  # Stands for every value if no spots are built.
 
     def compose(self) -> tuple[Any, Spot]:
         """Return the value and the spot of the only document; `None` for an empty text."""
@@ -138,7 +138,7 @@ class _Composer:
         if not isinstance(after, yaml.StreamEndEvent):
             message = "a second document begins here"
             fix = "Keep one instance per file: remove the `---` line or move the rest away."
-            self._stop("yaml-documents", message, fix, after)
+            self._abort("yaml-documents", message, fix, after)
         return value, spot
 
     def _node(self, event: Any) -> tuple[Any, Spot]:
@@ -153,11 +153,11 @@ class _Composer:
         if event.tag is not None:
             tag = event.tag.replace("tag:yaml.org,2002:", "!!")
             message = f"the tag `{tag[:60]}` is not allowed"
-            self._note("yaml-tag", message, "Remove the tag; write the plain value.", event)
+            self._add_error("yaml-tag", message, "Remove the tag; write the plain value.", event)
 
         is_scalar = kind is yaml.ScalarEvent
         spot = self._dummy_spot
-        if self._track:
+        if self._builds_spots:
             spot = Spot(_place(event), inside=_NO_CHILDREN if is_scalar else {})
         if not is_scalar:
             return self._collection(event, spot), spot
@@ -170,9 +170,9 @@ class _Composer:
         return value, spot
 
     def _collection(self, event: Any, spot: Spot) -> Any:
-        if len(self._path) >= DEPTH:
-            message = f"the lists and mappings are more than {DEPTH} levels deep"
-            self._stop("too-deep", message, "Write the instance with fewer levels.", event)
+        if len(self._path) >= MAX_DEPTH:
+            message = f"the lists and mappings are more than {MAX_DEPTH} levels deep"
+            self._abort("too-deep", message, "Write the instance with fewer levels.", event)
 
         is_list = type(event) is yaml.SequenceStartEvent
         value: Any = [] if is_list else {}
@@ -182,39 +182,39 @@ class _Composer:
             self._anchors[event.anchor] = anchor
 
         if is_list:
-            self._items(value, spot)
+            self._read_list(value, spot)
         else:
-            self._pairs(value, spot)
+            self._read_mapping(value, spot)
         anchor.size = self._value_count - count_before
         anchor.is_open = False
         return value
 
-    def _items(self, values: list[Any], spot: Spot) -> None:
+    def _read_list(self, values: list[Any], spot: Spot) -> None:
         while type(event := self._parser.get_event()) is not yaml.SequenceEndEvent:
             self._path.append(len(values))
-            value, inner = self._node(event)
+            value, value_spot = self._node(event)
             self._path.pop()
-            if self._track:
-                spot.inside[len(values)] = inner
+            if self._builds_spots:
+                spot.inside[len(values)] = value_spot
             values.append(value)
 
-    def _pairs(self, values: dict[str, Any], spot: Spot) -> None:
+    def _read_mapping(self, values: dict[str, Any], spot: Spot) -> None:
         while type(event := self._parser.get_event()) is not yaml.MappingEndEvent:
             key = self._key(event)
             self._path.append("?" if key is None else key)
             if key is not None and key in values:
                 message = f"the key `{key[:60]}` occurs twice"
-                self._note("duplicate-key", message, "Keep one of the two.", event)
+                self._add_error("duplicate-key", message, "Keep one of the two.", event)
                 key = None
 
             # The value of a skipped pair is read too, to get past its events.
-            value, inner = self._node(self._parser.get_event())
+            value, value_spot = self._node(self._parser.get_event())
             self._path.pop()
             if key is not None:
                 values[key] = value
-                if self._track:
-                    inner.key = _place(event)
-                    spot.inside[key] = inner
+                if self._builds_spots:
+                    value_spot.key = _place(event)
+                    spot.inside[key] = value_spot
 
     def _key(self, event: Any) -> str | None:
         """Return the key that the event stands for, or `None` where the pair has to be skipped."""
@@ -224,7 +224,7 @@ class _Composer:
             self._path.pop()
             if not isinstance(value, str):
                 message = "a key is a list, a mapping or an alias"
-                self._note("key-not-text", message, "Write the key as text.", event)
+                self._add_error("key-not-text", message, "Write the key as text.", event)
                 return None
             return value
 
@@ -232,16 +232,18 @@ class _Composer:
         is_plain, _ = event.implicit
         if is_plain and key == "<<":
             fix = "Write the keys out; an alias `*name` is still allowed for a whole value."
-            self._note("yaml-merge", "merge keys (`<<`) are not supported", fix, event)
+            self._add_error("yaml-merge", "merge keys (`<<`) are not supported", fix, event)
             return None
         if key.isdigit() and self._report_split_number(event):  # The `000` in `{size: 2,000}`.
             return None
 
         if event.tag is not None:
-            self._note("yaml-tag", "a key has a tag", "Remove the tag.", event, key)
+            self._add_error("yaml-tag", "a key has a tag", "Remove the tag.", event, key=key)
         elif is_plain and not _is_text(key):
             message = f"the key `{key[:60]}` is not text"
-            self._note("key-not-text", message, f'Put it in quotes: `"{key[:60]}"`.', event, key)
+            self._add_error(
+                "key-not-text", message, f'Put it in quotes: `"{key[:60]}"`.', event, key=key
+            )
         if event.anchor is not None:
             self._anchors[event.anchor] = _Anchor(key, Spot(_place(event)), size=1, is_open=False)
         return key
@@ -268,7 +270,7 @@ class _Composer:
         if not follows_group:
             message = "commas split this number into several values"
             fix = "Write the number without commas: `1.5`, `2000000` or `2_000_000`."
-            self._note("number-ambiguous", message, fix, event)
+            self._add_error("number-ambiguous", message, fix, event)
         return True
 
     def _alias(self, event: Any) -> tuple[Any, Spot]:
@@ -277,7 +279,7 @@ class _Composer:
             what = "is not defined above" if anchor is None else "refers to itself"
             message = f"the alias `*{event.anchor[:60]}` {what}"
             fix = "Write the value out, or define it with `&name` before its first use."
-            self._note("yaml-alias", message, fix, event)
+            self._add_error("yaml-alias", message, fix, event)
             return None, Spot(_place(event))
 
         self._value_count += anchor.size
@@ -287,11 +289,14 @@ class _Composer:
         return anchor.value, Spot(_place(event), inside=anchor.spot.inside)
 
     def _too_many(self, event: Any) -> None:
-        self._stop("too-many-values", _TOO_MANY_MESSAGE, _TOO_MANY_FIX, event)
+        self._abort("too-many-values", _TOO_MANY_MESSAGE, _TOO_MANY_FIX, event)
 
-    def _note(self, code: str, message: str, fix: str, event: Any, *key: str) -> None:
+    def _add_error(
+        self, code: str, message: str, fix: str, event: Any, key: str | None = None
+    ) -> None:
         """Record an error at the current path, or at a `key` inside it, and carry on."""
-        path = format_path((*self._path, *key)[:12])  # A very deep path is cut short.
+        steps = self._path if key is None else [*self._path, key]
+        path = format_path(tuple(steps[:12]))  # A very deep path is cut short.
         place = _place(event)
         self.findings.append(
             Finding(
@@ -299,9 +304,9 @@ class _Composer:
             )
         )
 
-    def _stop(self, code: str, message: str, fix: str, event: Any) -> None:
+    def _abort(self, code: str, message: str, fix: str, event: Any) -> None:
         """Record an error, and raise `InputError` with all errors so far."""
-        self._note(code, message, fix, event)
+        self._add_error(code, message, fix, event)
         raise InputError(self.findings)
 
 

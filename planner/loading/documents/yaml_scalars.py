@@ -8,7 +8,7 @@ converts them later.
 import math
 import re
 
-from planner.loading.limits import DIGITS
+from planner.loading.limits import MAX_DIGITS
 
 _WORDS = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL")),
@@ -27,14 +27,14 @@ _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
 def resolve(text: str) -> str | int | float | bool | None:
     """Return the value of a plain scalar.
 
-    An integer with more than `DIGITS` digits becomes infinite, and is refused as such.
+    An integer with more than `MAX_DIGITS` digits becomes infinite, and is refused as such.
     """
     if text in _WORDS:
         return _WORDS[text]
     if text[0] not in _NUMBER_STARTS:
         return text
     if _INTEGER.fullmatch(text):
-        return int(text) if len(text) <= DIGITS else math.inf
+        return int(text) if len(text) <= MAX_DIGITS else math.inf
     if _FLOAT.fullmatch(text) and not _ZERO_PADDED.fullmatch(text):
         return float(text)
     return text

@@ -15,7 +15,7 @@ from planner.loading.shared.fabrics import (
 )
 from planner.loading.validation.schema import field_names, kinds_at
 from planner.loading.validation.synonyms import meant_field
-from planner.loading.words import quote, suggest
+from planner.loading.words import list_options, quote
 from planner.models.base.errors import Finding, InputError, Issue
 from planner.models.base.sidecar import SidecarReader
 from planner.models.descriptions.cluster import Cluster
@@ -62,5 +62,5 @@ def _unknown_fabric_fields(cluster: Cluster) -> Iterator[Issue]:
         for key in sorted(extra_keys.difference(known)):
             message = f"a `{fabric.kind}` has no field {quote(key)}"
             meant = meant_field((key,), known)
-            fix = f"Did you mean `{meant}`?" if meant else suggest("", known, "fields")
+            fix = f"Did you mean `{meant}`?" if meant else list_options(known, "fields")
             yield Issue(code="unknown-key", loc=("fabrics", name, key), message=message, fix=fix)

@@ -7,7 +7,7 @@ instance that names it, where further fields override the file's:
 
 A `Document` is plain data with the line of each value, and `record` is the class to validate it as.
 A cluster may name further files, which `sidecars` reads. `with_cluster_rows` replaces the names of
-CSV files by their rows, and `with_tables_in` puts a folder before the names of forwarding tables.
+CSV files by their rows.
 """
 
 import dataclasses
@@ -27,7 +27,7 @@ from planner.loading.shared.cluster_checks import check_cluster
 from planner.loading.shared.fabrics import (
     with_cluster_rows,
     with_fabrics_respelled,
-    with_tables_in,
+    with_forwarding_folder,
 )
 from planner.loading.shared.sources import input_error, overridden
 from planner.loading.validation.records import log, validate_record
@@ -73,7 +73,7 @@ def read_cluster_file(
     if not folder.is_relative_to(pathlib.Path.cwd()):
         return document, cluster
 
-    data = with_tables_in(folder.relative_to(pathlib.Path.cwd()), document.data)
+    data = with_forwarding_folder(folder.relative_to(pathlib.Path.cwd()), document.data)
     if data is document.data:  # No file name has changed.
         return document, cluster
     return _validate_fields(Document(data=data), record)
@@ -161,7 +161,7 @@ def _included_cluster(
     cluster = with_cluster_rows(cluster, (), lambda file: read((folder / file).as_posix()))
     # The fields are checked against each other only after the overrides are applied.
     cluster, _ = _validate_fields(cluster, Cluster)
-    return cluster.changed(with_tables_in(folder, cluster.data))
+    return cluster.changed(with_forwarding_folder(folder, cluster.data))
 
 
 def _read(file: str, sidecars: SidecarReader | None) -> Document:

@@ -75,7 +75,7 @@ class Gpus(NamedTuple):
     @property
     def usual(self) -> Node:
         """The server that they usually come in."""
-        return _usual(self.name)
+        return _usual_node(self.name)
 
     def __str__(self) -> str:
         if self.per_node == self.usual.gpus:
@@ -83,7 +83,7 @@ class Gpus(NamedTuple):
         return f"{self.name}:{self.number // self.per_node}x{self.per_node}"
 
 
-def _usual(name: str) -> Node:
+def _usual_node(name: str) -> Node:
     return Node(**catalog("gpus")[name]["node"])
 
 
@@ -96,18 +96,18 @@ def read_gpus(given: str | Mapping[str, int]) -> list[Gpus]:
     if not entries:
         raise _invalid("no GPUs are given", _SYNTAX_FIX)
 
-    numbers = Counter[tuple[str, int]]()
+    gpu_counts = Counter[tuple[str, int]]()
     for entry in map(_read_entry, entries):
-        numbers[entry.name, entry.per_node] += entry.number
+        gpu_counts[entry.name, entry.per_node] += entry.number
 
-    if numbers.total() > MAX_GPUS:
-        raise _invalid(f"there are {numbers.total():,} GPUs", f"Give at most {MAX_GPUS:,}.")
-    if mixes_vendors([name for name, _ in numbers]):
+    if gpu_counts.total() > MAX_GPUS:
+        raise _invalid(f"there are {gpu_counts.total():,} GPUs", f"Give at most {MAX_GPUS:,}.")
+    if mixes_vendors([name for name, _ in gpu_counts]):
         raise _invalid(
             "AMD and NVIDIA GPUs cannot run one job, as RCCL and NCCL do not talk to each other",
             "Plan for each vendor separately; if your software joins them, use --cluster.",
         )
-    return [Gpus(name, number, per_node) for (name, per_node), number in numbers.items()]
+    return [Gpus(name, number, per_node) for (name, per_node), number in gpu_counts.items()]
 
 
 def _read_entry(entry: str) -> Gpus:
@@ -119,15 +119,14 @@ def _read_entry(entry: str) -> Gpus:
     if match is None:
         raise _invalid(f"{quote(entry)} is not a GPU with a count", _SYNTAX_FIX)
 
-    # `count` is the number of nodes if `per_node` is given, and else the number of GPUs.
-    written_name, count, per_node = match.groups()
+    written_name, nodes_or_gpus, per_node = match.groups()
     name = _catalog_name(written_name)
-    number = int(count) * int(per_node or 1)
+    number = int(nodes_or_gpus) * int(per_node or 1)
     if not number:
         raise _invalid(f"{quote(entry)} has no GPUs", "Give at least one, or leave it out.")
     if per_node and int(per_node) > RACK_GPUS:
         raise _invalid(f"{quote(entry)} has {per_node} GPUs in a node", _SYNTAX_FIX)
-    return Gpus(name, number, int(per_node or _usual(name).gpus))
+    return Gpus(name, number, int(per_node or _usual_node(name).gpus))
 
 
 def _catalog_name(written: str) -> str:
@@ -221,8 +220,7 @@ def resized(site: Mapping[str, Any], kinds: Sequence[Gpus]) -> dict[str, Any]:
 
     # `pool.hosts` has the names of the nodes, if the user gave any.
     if pool.hosts and nodes > len(pool.hosts):
-        # A fabric that lists where each host is cabled has no place for further nodes.
-        if any(site.get("fabrics", {}).get(nic.fabric, {}).get("hosts") for nic in pool.nics):
+        if _is_cabled_by_host(site, pool):
             max_gpus = len(pool.hosts) * pool.gpus_per_node
             message = f"the fabric holds {max_gpus:,} GPUs of `{pool.name}`, not {kind.number:,}"
             raise _invalid(message, f"Give at most {max_gpus:,}, or describe a larger fabric.")
@@ -232,6 +230,12 @@ def resized(site: Mapping[str, Any], kinds: Sequence[Gpus]) -> dict[str, Any]:
         unnamed_pool = pool.model_dump(mode="json", exclude_unset=True, exclude={"hosts"})
         site = {**site, "pools": [unnamed_pool | {"nodes": nodes}], "links": [], "groups": {}}
     return {**site, "pool": pool.name, "nodes": nodes}
+
+
+def _is_cabled_by_host(site: Mapping[str, Any], pool: Pool) -> bool:
+    """Return whether a fabric of the pool lists its hosts, and so has no place for more."""
+    fabrics = site.get("fabrics", {})
+    return any(fabrics.get(nic.fabric, {}).get("hosts") for nic in pool.nics)
 
 
 def _pool(kind: Gpus, nodes: int, per_node: int) -> dict[str, Any]:

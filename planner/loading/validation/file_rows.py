@@ -17,7 +17,7 @@ or `None`. A file's `SidecarContent` has its columns as `arrays`, by heading.
 import contextlib
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any, TypeGuard
+from typing import Any, NamedTuple, TypeGuard
 
 from pydantic_core import PydanticCustomError
 
@@ -26,7 +26,7 @@ from planner.loading.data_files.sidecars import KnownReader
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, put
-from planner.loading.limits import ROW_CELLS, ROWS
+from planner.loading.limits import MAX_ROW_CELLS, MAX_ROWS
 from planner.loading.validation.file_table import rate_table_of, table_of, takes_unit
 from planner.loading.validation.forms import Form, Key
 from planner.loading.words import choices, quote
@@ -67,41 +67,46 @@ def with_file_rows(
     `InputError` for a file that cannot be read.
     """
     inliner = _FileInliner(document, KnownReader({}, sidecars))
-    inliner.visit(at(document.data, path), form, path, path)
+    inliner.visit(at(document.data, path), form, _Location(written=path, standard=path))
     return inliner.document
 
 
-class _FileInliner:
-    """Walks through a document along the types of an instance, and reads the files of rows.
+class _Location(NamedTuple):
+    """The path of a value as it is written (`Topology.Links`), and as read (`topology.links`)."""
 
-    The keys are not yet in their standard spelling, so each place has two paths. `path` has the
-    keys as they are written (`Topology.Links`), and `standard_path` the fields (`topology.links`).
-    """
+    written: Path
+    standard: Path
+
+    def child(self, step: str | int, *, read_as: str | None = None) -> "_Location":
+        """Return the location of the value under a key, or at a position."""
+        return _Location(written=(*self.written, step), standard=(*self.standard, read_as or step))
+
+
+class _FileInliner:
+    """Walks through a document along the types of an instance, and reads the files of rows."""
 
     def __init__(self, document: Document, sidecars: SidecarReader) -> None:
         self.document = document
         self._sidecars = sidecars
 
-    def visit(self, data: Any, form: Form, path: Path, standard_path: Path) -> None:
+    def visit(self, data: Any, form: Form, where: _Location) -> None:
         """Inline the files in a value, whose type `form` describes."""
         if isinstance(data, list):
             if _may_name_files(form.entry):
                 for position, entry in enumerate(data):
-                    self.visit(entry, form.entry, (*path, position), (*standard_path, position))
+                    self.visit(entry, form.entry, where.child(position))
             return
         if not isinstance(data, dict):
             return
 
         if names_file(data) and _file_stands_for_list(form):
-            self._inline_list(data, form.entry, path, standard_path)
+            self._inline_list(data, form.entry, where)
         elif form.is_demands:  # Traffic between nodes.
-            self._visit_demands(data, form, path, standard_path)
+            self._visit_demands(data, form, where)
         else:
-            self._visit_record(data, form, path, standard_path)
+            self._visit_record(data, form, where)
 
-    def _visit_record(
-        self, data: dict[str, Any], form: Form, path: Path, standard_path: Path
-    ) -> None:
+    def _visit_record(self, data: dict[str, Any], form: Form, where: _Location) -> None:
         for key, value in data.items():
             if not isinstance(value, list | dict):
                 continue
@@ -111,23 +116,22 @@ class _FileInliner:
 
             is_edge_table = meant is not None and name == "edge_table"
             if is_edge_table and names_file(value) and "edges" not in data:
-                self._visit_edge_table(data, key, form.at("edges").entry, path, standard_path)
+                self._visit_edge_table(data, key, form.at("edges").entry, where)
             else:
-                self.visit(value, form.at(name), (*path, key), (*standard_path, name))
+                self.visit(value, form.at(name), where.child(key, read_as=name))
 
-    def _inline_list(
-        self, reference: dict[str, Any], record: Form, path: Path, standard_path: Path
-    ) -> None:
-        """Put the table of the file that `reference` names at `path`; each row is a `record`."""
+    def _inline_list(self, reference: dict[str, Any], record: Form, where: _Location) -> None:
+        """Put the table of the file that `reference` names in place; each row is a `record`."""
         file = reference["file"]
         unit = reference.get("unit")
+        path = where.written
         content = self._read_csv(file, path)
         if _is_matrix(content):
             fix = "Give a row per entry, or a traffic matrix as `demands: {file: NAME}`."
             raise self.document.error("sidecar-array", path, f"{quote(file)} is a matrix", fix)
         if not _can_inline(len(content.lines), len(content.arrays)):
-            message = f"{quote(file)} has more than {ROWS:,} rows or {ROW_CELLS:,} cells"
-            fix = _FOR_LONG_FILES.get(str(standard_path[-1]), "Reduce the data.")
+            message = f"{quote(file)} has more than {MAX_ROWS:,} rows or {MAX_ROW_CELLS:,} cells"
+            fix = _FOR_LONG_FILES.get(str(where.standard[-1]), "Reduce the data.")
             raise self.document.error("sidecar-too-large", path, message, fix)
 
         with self._placing_errors(file, path):
@@ -135,11 +139,9 @@ class _FileInliner:
         headings = table["columns"]
         if unit is not None and not any(takes_unit(name, record, unit) for name in headings):
             self._note(f"`unit: {unit}` applies to no column of {quote(file)}.")
-        self._put_table(table, record, file, path, standard_path)
+        self._put_table(table, record, file, where)
 
-    def _visit_demands(
-        self, data: dict[str, Any], form: Form, path: Path, standard_path: Path
-    ) -> None:
+    def _visit_demands(self, data: dict[str, Any], form: Form, where: _Location) -> None:
         """Read traffic given as `{file: F}`, `{matrix: {file: F}}` or `{table: {file: F}}`.
 
         The file either becomes the list `pairs`, or ends up in the array field `table`.
@@ -150,37 +152,35 @@ class _FileInliner:
         is_nested = is_under_table or is_under_matrix
         reference = next(iter(data.values())) if is_nested else data
         if not names_file(reference):
-            self._visit_record(data, form, path, standard_path)
+            self._visit_record(data, form, where)
             return
 
         file = reference["file"]
         unit = reference.get("unit")
         content = self._try_csv(file)
         pair_form = form.at("pairs").entry
-        pairs_path = (*path, "pairs")
-        standard_pairs_path = (*standard_path, "pairs")
 
         # A file of rates becomes `pairs`, in whichever of the three ways it is given.
         rate_heading = _inlinable_rate_heading(content, unit) if content else None
         if content and rate_heading:
-            with self._placing_errors(file, path):
+            with self._placing_errors(file, where.written):
                 table = rate_table_of(content, rate_heading, pair_form, unit)
-            self._set(path, {})
-            self._put_table(table, pair_form, file, pairs_path, standard_pairs_path)
+            self._set(where.written, {})
+            self._put_table(table, pair_form, file, where.child("pairs"))
             return
 
         # A file of sizes becomes `pairs` only if it is given as a bare `{file: F}`.
         if content and not is_nested and _lists_sizes(content, unit):
-            self._set(path, {})
-            self._inline_list(reference, pair_form, pairs_path, standard_pairs_path)
+            self._set(where.written, {})
+            self._inline_list(reference, pair_form, where.child("pairs"))
             return
 
         # Any other file is left to the array field `table`.
         if not is_under_table:
-            self._set(path, {"table": reference})
+            self._set(where.written, {"table": reference})
 
     def _visit_edge_table(
-        self, graph: dict[str, Any], key: str, edge: Form, path: Path, standard_path: Path
+        self, graph: dict[str, Any], key: str, edge: Form, where: _Location
     ) -> None:
         """Turn the `edge_table` under `key` into the list `edges` if arrays would not suffice.
 
@@ -205,11 +205,11 @@ class _FileInliner:
             self._note(f"To use {choices(sorted(list_only_columns))}, {fix}.")
             return
 
-        edges_path = (*path, "edges")
-        self.document = self.document.moved((*path, key), edges_path)
-        self._inline_list(reference, edge, edges_path, (*standard_path, "edges"))
-        table = at(self.document.data, edges_path)
-        self._set(edges_path, _with_named_ends(table, edge, graph.get("nodes")))
+        edges = where.child("edges")
+        self.document = self.document.moved(where.child(key).written, edges.written)
+        self._inline_list(reference, edge, edges)
+        table = at(self.document.data, edges.written)
+        self._set(edges.written, _with_named_ends(table, edge, graph.get("nodes")))
 
     def _read_csv(self, file: str, path: Path) -> SidecarContent:
         if not file.lower().endswith(".csv"):
@@ -235,15 +235,15 @@ class _FileInliner:
             message = f"line {error.line} of {quote(file)}: {error.message}"
             raise self.document.error("sidecar-table", path, message, error.fix) from None
 
-    def _put_table(
-        self, table: dict[str, Any], record: Form, file: str, path: Path, standard_path: Path
-    ) -> None:
-        """Store a table at `path`, and record its origin so that errors name lines of `file`."""
-        self._set(path, table)
+    def _put_table(self, table: dict[str, Any], record: Form, file: str, where: _Location) -> None:
+        """Store a table, and record its origin so that errors name lines of `file`."""
+        self._set(where.written, table)
 
         keys = {heading: record.field_for(heading) for heading in table["columns"]}
         heading_of_field = {key.name: heading for heading, key in keys.items() if key}
-        row_file = RowFile(standard_path, file, table["lines"], heading_of_field)
+        row_file = RowFile(
+            path=where.standard, file=file, lines=table["lines"], columns=heading_of_field
+        )
         self.document = replace(self.document, row_files=(*self.document.row_files, row_file))
 
     def _set(self, path: Path, value: Any) -> None:
@@ -276,7 +276,7 @@ def _field_meant_by(key: str, form: Form) -> Key | None:
 
 
 def _can_inline(rows: int, columns: int) -> bool:
-    return rows <= ROWS and rows * columns <= ROW_CELLS
+    return rows <= MAX_ROWS and rows * columns <= MAX_ROW_CELLS
 
 
 def _is_matrix(content: SidecarContent) -> bool:
@@ -310,9 +310,9 @@ def _inlinable_rate_heading(content: SidecarContent, unit: str | None) -> str | 
         return None  # Nodes that are given by position are left to the array field.
 
     unit_in_heading = unit_in(content.title(heading), RATE)
-    stated_units = {unit, unit_in_heading} - {None}
-    if len(stated_units) > 1:
-        return None  # The two units contradict each other.
+    has_two_units = unit is not None and unit_in_heading is not None
+    if has_two_units and unit != unit_in_heading:
+        return None
     return heading if _can_inline(arrays[heading].size, len(arrays)) else None
 
 

@@ -18,9 +18,9 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 from pydantic import BaseModel
 from pydantic_core import PydanticCustomError
 
-from planner.loading.data_files.edge_columns import same_end
-from planner.loading.validation.schema import ANY_KEY, Kind, field_names, fitting
-from planner.loading.words import LINKS, RATES, nearest, quote, same_word, synonym
+from planner.loading.data_files.edge_columns import key_for_end
+from planner.loading.validation.schema import ANY_KEY, Kind, field_names, kinds_matching
+from planner.loading.words import LINKS, RATES, match_spelling, nearest, quote, synonym
 from planner.models.base.errors import PicklableError
 from planner.models.base.quantities import Dimension, factor_of
 
@@ -94,7 +94,7 @@ class Form:
         if len(self._kinds) < 2:
             return self
 
-        kinds = fitting(self._kinds, data)
+        kinds = kinds_matching(self._kinds, data)
         cache_key = tuple(map(id, kinds))
         if cache_key not in self._fitted:
             self._fitted[cache_key] = self if len(kinds) == len(self._kinds) else Form(kinds)
@@ -120,9 +120,8 @@ class Form:
     @functools.cached_property
     def ends(self) -> tuple[str, ...]:
         """The two fields that are the ends of an edge or a flow; empty where there are none."""
-        # `same_end` finds the field with any usual name for that end, such as `a` for `from`.
-        first = same_end("from", self.fields)
-        second = same_end("to", self.fields)
+        first = key_for_end("from", self.fields)
+        second = key_for_end("to", self.fields)
         return (first, second) if first and second else ()
 
     @functools.cached_property
@@ -142,14 +141,7 @@ class Form:
     @functools.cached_property
     def graph(self) -> "Form | None":
         """The form of those candidate types that are graphs; `None` if there are none."""
-        # A graph is a record with the fields `kind`, `nodes`, and `links` or `edges`.
-        graphs = [
-            kind
-            for kind in self._kinds
-            if {"kind", "nodes"} <= kind.fields.keys()
-            and kind.fields.keys() & set(LINKS)
-            and "pools" not in kind.fields  # A cluster has these three fields too.
-        ]
+        graphs = [kind for kind in self._kinds if _is_graph(kind)]
         if not graphs:
             return None
         return self if len(graphs) == len(self._kinds) else Form(graphs)
@@ -187,15 +179,15 @@ class Form:
             return Key("min_fidelity")
 
         # The name may differ in case and punctuation, or be another name of an end, such as `src`.
-        field = same_word(name, self.fields)
+        field = match_spelling(name, self.fields)
         if not field and self.ends:
-            field = same_end(name, self.fields)
+            field = key_for_end(name, self.fields)
         if field:
             return Key(field, is_standard=False)
 
-        # `graph` is this very form if all its candidate types are graphs.
-        is_link_or_graph = bool(self.ends) or self.graph is self
-        return self._field_by_synonym(name) if is_link_or_graph else None
+        is_link = bool(self.ends)
+        allows_only_graphs = self.graph is self
+        return self._field_by_synonym(name) if is_link or allows_only_graphs else None
 
     def _field_by_synonym(self, name: str) -> Key | None:
         """Return `links` for `edges`, `rate` for `bandwidth` or `capacity`, and so on."""
@@ -221,6 +213,13 @@ class Form:
         """Whether the value may be written in other ways: it is a choice, a list or a mapping."""
         is_mapping = any(kind.is_mapping for kind in self._kinds)
         return bool(self.fields or self.options or self.entries or is_mapping)
+
+
+def _is_graph(kind: Kind) -> bool:
+    fields = kind.fields.keys()
+    has_graph_fields = {"kind", "nodes"} <= fields and not fields.isdisjoint(LINKS)
+    is_cluster = "pools" in fields
+    return has_graph_fields and not is_cluster
 
 
 def _options(kinds: Sequence[Kind]) -> list[str]:
@@ -255,6 +254,14 @@ class Reading:
         """Names of a project's resources, which the columns of its activities may be."""
         self.renamed: dict[tuple[str, str], None] = {}
         """Columns that were read as another field, and that field."""
+
+    def note_unused(self, what: str) -> None:
+        """Tell the user, once, that a part of the input was left out."""
+        self.unused[what] = None
+
+    def note_renamed(self, column: str, read_as: str) -> None:
+        """Tell the user, once, that a column was read as another field."""
+        self.renamed[column, read_as] = None
 
     def used_keys(self, keys: Iterable[str], form: Form, what: str) -> set[str]:
         """Return the columns or attributes to keep, and record the others in `unused`.

@@ -10,12 +10,12 @@ the links. `graph` is the topology as plain data, such as `{"nodes": 3, "links":
 
 from typing import Any
 
-from planner.loading.data_files.edge_columns import same_end
+from planner.loading.data_files.edge_columns import key_for_end
 from planner.loading.validation.forms import Form, Reading, ShapeError
 from planner.loading.validation.node_link import ENDS, field_attributes
 from planner.loading.validation.table_records import read_nodes
 from planner.loading.validation.tables import is_table
-from planner.loading.words import LINKS, same_word
+from planner.loading.words import LINKS, match_spelling
 from planner.models.base.record import is_coordinates, node_name
 
 _MAX_GENERATED_NODES = 100_000
@@ -28,11 +28,10 @@ def implied_nodes(graph: dict[str, Any]) -> list[Any]:
     """Return the ends of all links: numbers in rising order, names in order of appearance."""
     ends = []
     for key, links in graph.items():
-        if same_word(key, (*LINKS, "arcs")) and isinstance(links, list):
+        if match_spelling(key, (*LINKS, "arcs")) and isinstance(links, list):
             for link in links:
                 if isinstance(link, dict):
-                    # `same_end` finds the link's own key for an end, such as `from` or `a`.
-                    ends += [link.get(same_end(end, link)) for end in ENDS]
+                    ends += [link.get(key_for_end(end, link)) for end in ENDS]
                 elif isinstance(link, list):
                     ends += link[:2]
 
@@ -44,7 +43,9 @@ def implied_nodes(graph: dict[str, Any]) -> list[Any]:
 
 def network_nodes(network: dict[str, Any], form: Form, reading: Reading) -> list[dict[str, Any]]:
     """Return a record for each node of a networkx graph in the node-link layout."""
-    rows = field_attributes(network["nodes"], _node_form(form), reading, "node attribute", ("id",))
+    rows = field_attributes(
+        network["nodes"], _node_form(form), reading, what="node attribute", skipped=("id",)
+    )
     return [{**row, "name": node["id"]} for row, node in zip(rows, network["nodes"], strict=True)]
 
 

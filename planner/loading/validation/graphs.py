@@ -23,7 +23,7 @@ from planner.loading.validation.graph_nodes import (
 )
 from planner.loading.validation.node_link import ENDS, edges_of, precedence_nodes, read_links
 from planner.loading.validation.tables import is_table, read_table
-from planner.loading.words import LINKS, quote, same_word
+from planner.loading.words import LINKS, match_spelling, quote
 from planner.models.base.record import node_name
 
 
@@ -132,16 +132,11 @@ def read_adjacency(data: Any, reading: Reading) -> Any:
         raise ShapeError("the adjacency matrix is not symmetric", "Give each edge in both halves.")
     has_weights = (matrix[is_edge] != 1).any()
     if has_weights:
-        _report_unused("the values of the adjacency matrix (any but 0 is an edge)", reading)
+        reading.note_unused("the values of the adjacency matrix (any but 0 is an edge)")
 
     # Each edge appears once above the diagonal.
     edges = [[names[a], names[b]] for a, b in np.argwhere(np.triu(is_edge, 1))]
     return {"nodes": names, "edges": edges}
-
-
-def _report_unused(what: str, reading: Reading) -> None:
-    """Add to the note that tells the user which parts of the input were left out."""
-    reading.unused[what] = None  # The dictionary serves as an ordered set.
 
 
 def read_topology(data: dict[str, Any], form: Form, reading: Reading) -> dict[str, Any]:
@@ -154,10 +149,9 @@ def read_topology(data: dict[str, Any], form: Form, reading: Reading) -> dict[st
         # `topology: G` is short for `topology: {links: G}`, so both take the same path below.
         data = _as_topology(data, form, reading)
 
-    # `same_word` returns the matching word regardless of case and punctuation, or `None`.
-    link_keys = [key for key in data if same_word(key, (*LINKS, "arcs", "edge_table"))]
+    link_keys = [key for key in data if match_spelling(key, (*LINKS, "arcs", "edge_table"))]
     if "kind" in data:
-        is_graph = same_word(str(data["kind"]), ["graph"]) is not None
+        is_graph = match_spelling(str(data["kind"]), ["graph"]) is not None
     else:
         is_graph = bool(link_keys)
     if not is_graph:

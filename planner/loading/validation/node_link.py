@@ -6,8 +6,7 @@ The graph, called `network` here, arrives in networkx's node-link layout:
      "edges": [{"source": "A", "target": "B", "rate": "100 Gbit/s"}]}
 
 `entry` is the `Form` of one entry of the list. `entry.fields` are its fields, and `entry.ends` are
-the two that name the ends of a link, if it is one. The keys of `reading.unused` tell the user which
-attributes are left out. Readers raise `ShapeError`.
+the two that name the ends of a link, if it is one. Readers raise `ShapeError`.
 """
 
 import graphlib
@@ -38,7 +37,7 @@ def read_links(network: dict[str, Any], entry: Form, reading: Reading) -> list[d
         raise ShapeError("the graph is undirected, but these entries have a direction", fix)
 
     edges = edges_of(network)
-    rows = field_attributes(edges, entry, reading, "edge attribute", ENDS)
+    rows = field_attributes(edges, entry, reading, what="edge attribute", skipped=ENDS)
     first, second = entry.ends
     return [
         {**row, first: edge["source"], second: edge["target"]}
@@ -66,7 +65,9 @@ def precedence_nodes(
     That field is `successors`, `after` (a list of predecessors), or `inputs` (a mapping from each
     predecessor to the size of the data that it sends).
     """
-    rows = field_attributes(network["nodes"], entry, reading, "node attribute", ("id",))
+    rows = field_attributes(
+        network["nodes"], entry, reading, what="node attribute", skipped=("id",)
+    )
     names = [str(node["id"]) for node in network["nodes"]]
     if len(set(names)) < len(names):
         [(repeated, _)] = Counter(names).most_common(1)
@@ -78,9 +79,9 @@ def precedence_nodes(
     name_field = "name" if "name" in entry.fields else "layer"
     for attribute in (name_field, field):
         if any(attribute in row for row in rows):
-            reading.unused[f"node attribute `{attribute}`"] = None
+            reading.note_unused(f"node attribute `{attribute}`")
 
-    predecessors, successors = _neighbours(network, names, field == "inputs", reading)
+    predecessors, successors = _neighbours(network, names, reading, uses_sizes=field == "inputs")
     records = {}
     for name, row in zip(names, rows, strict=True):
         neighbours_by_field = {
@@ -96,7 +97,7 @@ def precedence_nodes(
 
 
 def _neighbours(
-    network: dict[str, Any], names: list[str], uses_sizes: bool, reading: Reading
+    network: dict[str, Any], names: list[str], reading: Reading, *, uses_sizes: bool
 ) -> tuple[dict[str, dict[str, Any]], dict[str, list[str]]]:
     """Return each node's predecessors, each with its edge's `size`, and the node's successors.
 
@@ -115,7 +116,7 @@ def _neighbours(
         predecessors.setdefault(target, {})[source] = edge.get("size")
         successors.setdefault(source, []).append(target)
         for unused in sorted(edge.keys() - used_attributes, key=str):
-            reading.unused[f"edge attribute `{unused}`"] = None
+            reading.note_unused(f"edge attribute `{unused}`")
     return predecessors, successors
 
 

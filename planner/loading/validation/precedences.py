@@ -14,7 +14,7 @@ import re
 from typing import Any
 
 from planner.loading.validation.forms import Form, Reading, ShapeError
-from planner.loading.words import quote, same_word, suggest
+from planner.loading.words import match_spelling, quote, suggest
 
 _HEADINGS = ("predecessors", "predecessor", "depends_on", "dependencies", "after")
 _FIELDS = ("successors", "after")
@@ -25,7 +25,7 @@ def predecessor_column(columns: list[str], form: Form) -> str | None:
     if "name" not in form.fields or form.fields.keys().isdisjoint(_FIELDS):
         return None
     others = (name for name in columns if not form.field_for(name))
-    return next((name for name in others if same_word(name, _HEADINGS)), None)
+    return next((name for name in others if match_spelling(name, _HEADINGS)), None)
 
 
 def add_precedences(
@@ -57,9 +57,8 @@ def add_precedences(
             else:
                 add_neighbour(by_name[name], predecessor)
 
-    # A note tells the user how the column was read.
     read_as = "successors, reversed" if is_reversed else field
-    reading.renamed[column, read_as] = None
+    reading.note_renamed(column, read_as)
 
 
 def _written_key(record: dict[str, Any], field: str, form: Form) -> str:

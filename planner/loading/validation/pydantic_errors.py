@@ -15,12 +15,12 @@ from pydantic import BaseModel, ValidationError
 
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, has, inside
-from planner.loading.limits import FINDINGS
-from planner.loading.validation.schema import Kind, fitting
+from planner.loading.limits import MAX_FINDINGS
+from planner.loading.validation.schema import Kind, kinds_matching
 from planner.loading.validation.synonyms import meant_field
 
-_MAX_RAW_ERRORS = 10 * FINDINGS
-"""The most errors that are read. It exceeds the `FINDINGS` that are shown, as many are dropped."""
+_MAX_RAW_ERRORS = 10 * MAX_FINDINGS
+"""The most errors that are read. Fewer are shown, as many are dropped."""
 _KEY_MARKER = "[key]"
 """The last step of pydantic's location if a mapping's key is invalid, rather than its value."""
 
@@ -80,8 +80,8 @@ def _failure_of(entry: Any, model: type[BaseModel], data: object) -> FieldFailur
             kinds = labelled_members
             branches.append(Branch(path, str(step)))
         elif has(value, step) or is_missing_key:
-            # The step is a key or position. Descend into the types that match the data (`fitting`).
-            kinds = [child for kind in fitting(kinds, value) for child in kind.child(step)]
+            # The step is a key or position.
+            kinds = [child for kind in kinds_matching(kinds, value) for child in kind.child(step)]
             path = (*path, step)
             value = inside(value, step)
         elif step != _KEY_MARKER:

@@ -3,7 +3,7 @@
 A `FieldFailure` is one such error. It has pydantic's `type` and `context`, and the `path` in the
 user's data; `at_key` says that the key at that path is wrong, rather than its value.
 
-`word` selects a handler by the error's type, through the tables `_EXPECTED`, `_BOUNDS` and
+`issue_of` selects a handler by the error's type, through the tables `_EXPECTED`, `_BOUNDS` and
 `_HANDLERS`. A handler also gets the record type `model` and the whole `data`. From these,
 `kinds_at` finds the types (`Kind`) that are allowed at a path: one for each member of a union.
 """
@@ -28,7 +28,7 @@ from planner.loading.validation.schema import (
 )
 from planner.loading.validation.synonyms import meant_field
 from planner.loading.validation.wording import misplaced_field, missing_key, not_one_of, wrong_type
-from planner.loading.words import choices, quote, suggest
+from planner.loading.words import choices, list_options, quote
 from planner.models.base.errors import Issue
 from planner.models.base.quantities import dimension_of
 from planner.models.base.readable import limit
@@ -64,9 +64,9 @@ _NAME_PATTERN = r"^[^\s,;]+$"
 """The pattern of a name, such as `host_0`. `NODE_PATTERN` also allows single spaces."""
 
 
-def word(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
+def issue_of(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
     """Return what to tell the user about an error of an instance of `model`."""
-    issue = _issue(failure, model, data)
+    issue = _issue_by_error_type(failure, model, data)
 
     value = at(data, failure.path)
     is_mismatch = issue.code in ("wrong-type", "quantity-dimension")
@@ -82,7 +82,7 @@ def word(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
     return dataclasses.replace(issue, message=f"{issue.message}. The field means: {meaning}")
 
 
-def _issue(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
+def _issue_by_error_type(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
     if "fix" in failure.context:  # Our own validators word their errors themselves.
         message, fix = str(failure.context["message"]), str(failure.context["fix"])
         return Issue(code=failure.type, loc=failure.path, message=message, fix=fix)
@@ -101,16 +101,16 @@ def _offending_value(failure: FieldFailure, data: object) -> Any:
 def _wrong_type(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
     # pydantic names one type. If the field is a union, the message lists the other members too.
     kinds = () if failure.at_key else kinds_at(model, failure.path, data)
-    phrases = [_EXPECTED[failure.type], *filter(None, map(_phrase, kinds))]
+    phrases = [_EXPECTED[failure.type], *filter(None, map(_type_in_words, kinds))]
     expected = " or ".join(dict.fromkeys(phrases))
 
     # A number or a text needs no example.
-    containers = [kind for kind in kinds if _phrase(kind) in ("a mapping", "a list")]
+    containers = [kind for kind in kinds if _type_in_words(kind) in ("a mapping", "a list")]
     sample = example(containers) if containers else ""
     return wrong_type(failure.path, _offending_value(failure, data), expected, sample)
 
 
-def _phrase(kind: Kind) -> str | None:
+def _type_in_words(kind: Kind) -> str | None:
     """Return what a kind is called in the message on a wrong type."""
     if kind.model is not None or kind.is_mapping:
         return "a mapping"
@@ -122,7 +122,7 @@ def _phrase(kind: Kind) -> str | None:
 def _out_of_range(failure: FieldFailure, data: object) -> Issue:
     key, message, fix = _BOUNDS[failure.type]
     value = _offending_value(failure, data)
-    bound = _bound(failure.context.get(key, ""), value, upper=key in _UPPER_BOUND_KEYS)
+    bound = _bound_as_written(failure.context.get(key, ""), value, upper=key in _UPPER_BOUND_KEYS)
     return Issue(
         code="out-of-range",
         loc=failure.path,
@@ -131,7 +131,7 @@ def _out_of_range(failure: FieldFailure, data: object) -> Issue:
     )
 
 
-def _bound(bound: Any, value: object, *, upper: bool) -> Any:
+def _bound_as_written(bound: Any, value: object, *, upper: bool) -> Any:
     """Return a bound as the user would write it: with a unit if `value` has one, unless it is 0."""
     dimension = dimension_of(value) if bound and isinstance(value, str) else None
     if dimension is not None:
@@ -156,7 +156,7 @@ def _unknown_key(failure: FieldFailure, model: type[BaseModel], data: object) ->
         code="unknown-key",
         loc=failure.path,
         message=f"there is no field {quote(key)} here",
-        fix=f"Did you mean `{meant}`?" if meant else suggest("", fields, "fields"),
+        fix=f"Did you mean `{meant}`?" if meant else list_options(fields, "fields"),
     )
 
 
@@ -210,7 +210,7 @@ def _missing_tag(failure: FieldFailure, model: type[BaseModel], data: object) ->
     return missing_key((*failure.path, key), data, what)
 
 
-def _pattern(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
+def _pattern_mismatch(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
     value = _offending_value(failure, data)
     pattern = str(failure.context.get("pattern", ""))
     if pattern == _NAME_PATTERN:
@@ -258,6 +258,6 @@ _HANDLERS: dict[str, _Wording] = {
     "enum": _not_one_of,
     "union_tag_invalid": _unknown_tag,
     "union_tag_not_found": _missing_tag,
-    "string_pattern_mismatch": _pattern,
+    "string_pattern_mismatch": _pattern_mismatch,
     "finite_number": _not_finite,
 }

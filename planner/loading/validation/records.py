@@ -16,9 +16,9 @@ from pydantic import BaseModel, ValidationError
 
 from planner.loading.documents.document import Document
 from planner.loading.documents.tree import put, remove
-from planner.loading.limits import FINDINGS
+from planner.loading.limits import MAX_FINDINGS
 from planner.loading.validation import pydantic_errors
-from planner.loading.validation.pydantic_wording import word
+from planner.loading.validation.pydantic_wording import issue_of
 from planner.loading.validation.schema import implied_kind
 from planner.loading.validation.spelling import respelled, spelling_note
 from planner.models.base.errors import Finding, InputError
@@ -63,28 +63,28 @@ def build_record(
     The record is `None` if it cannot be built. `sidecars` reads the data files that fields name,
     and `is_normalised` allows sizes and rates without units.
     """
-    record, failures = _attempt(document.data, model, sidecars, is_normalised)
+    record, failures = _validate_once(document.data, model, sidecars, is_normalised)
 
     if failures:
         respelled_document = respelled(document, model)
         if respelled_document is not document:
             document = respelled_document
-            record, failures = _attempt(document.data, model, sidecars, is_normalised)
+            record, failures = _validate_once(document.data, model, sidecars, is_normalised)
 
     if data_with_kinds := _with_implied_kinds(failures, document.data, model):
         document = respelled(document.changed(data_with_kinds), model)
-        record, failures = _attempt(document.data, model, sidecars, is_normalised)
+        record, failures = _validate_once(document.data, model, sidecars, is_normalised)
     findings = _findings(failures, document, model)
 
     # If unknown keys are the only errors, build the record without them. They are still reported,
     # but the checks that need a whole record can then report their errors in the same run.
     unknown_keys = [failure.path for failure in failures if failure.type == "extra_forbidden"]
     has_only_unknown_keys = bool(failures) and len(unknown_keys) == len(failures)
-    if has_only_unknown_keys and len(failures) <= FINDINGS:  # The most errors that a report shows.
+    if has_only_unknown_keys and len(failures) <= MAX_FINDINGS:
         data = document.data
         for path in unknown_keys:
             data = remove(data, path)
-        record, failures = _attempt(data, model, sidecars, is_normalised)
+        record, failures = _validate_once(data, model, sidecars, is_normalised)
         findings += _findings(failures, document.changed(data), model)
     return document, record, findings
 
@@ -94,7 +94,7 @@ def _with_implied_kinds(
 ) -> Any:
     """Return the data with each missing `kind` that its other keys imply; `None` if none is."""
     completed = data
-    for failure in failures[:FINDINGS]:
+    for failure in failures[:MAX_FINDINGS]:
         if failure.type != "union_tag_not_found":  # This is pydantic's error for a missing `kind`.
             continue
         if kind := implied_kind(model, failure.path, data):
@@ -102,7 +102,7 @@ def _with_implied_kinds(
     return None if completed is data else completed
 
 
-def _attempt(
+def _validate_once(
     data: Any, model: type[Model], sidecars: SidecarReader | None, is_normalised: bool
 ) -> tuple[Model | None, list[pydantic_errors.FieldFailure]]:
     """Validate once, and return either the record or the failures."""
@@ -120,11 +120,9 @@ def _findings(
     """Return the failures in the user's words, except those that only follow from another."""
     distinct = pydantic_errors.without_follow_ups(failures, document.data)
 
-    # A report shows `FINDINGS` errors. One more makes it say that there are further ones.
+    # One error beyond the limit makes the report say that there are further ones.
     findings = []
-    for failure in distinct[: FINDINGS + 1]:
-        issue = word(failure, model, document.data)
-        findings.append(
-            document.finding(issue.code, issue.loc, issue.message, issue.fix, at_key=failure.at_key)
-        )
+    for failure in distinct[: MAX_FINDINGS + 1]:
+        issue = issue_of(failure, model, document.data)
+        findings.append(document.located(issue, at_key=failure.at_key))
     return findings

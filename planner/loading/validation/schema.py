@@ -1,8 +1,8 @@
 """Introspection of the pydantic types of an instance: which types may stand at a given path.
 
 A field's annotation may be a union, so a place has several candidate types, each a `Kind`. `kinds`
-takes an annotation apart, `Kind.child` steps into a field or an entry, and `fitting` narrows the
-candidates to those that match the data. `kinds_at` repeats the last two steps along a path.
+takes an annotation apart, `Kind.child` steps into a field or an entry, and `kinds_matching`
+keeps the candidates that suit the data. `kinds_at` repeats the last two steps along a path.
 
 The class `Kind` is distinct from the field `kind`, the tag by which a user selects one record of a
 union, as in `kind: leaf_spine`.
@@ -149,7 +149,7 @@ def _literals(info: FieldInfo) -> tuple[str, ...]:
     return tuple(str(value) for value in typing.get_args(info.annotation))
 
 
-def fitting(candidates: Sequence[Kind], data: object) -> tuple[Kind, ...]:
+def kinds_matching(candidates: Sequence[Kind], data: object) -> tuple[Kind, ...]:
     """Return the candidates that match `data` in shape and tags; all of them if none matches."""
     if isinstance(data, dict):
         mappings = [kind for kind in candidates if kind.model is not None or kind.is_mapping]
@@ -176,10 +176,10 @@ def kinds_at(model: type[BaseModel], path: Path, data: object) -> tuple[Kind, ..
     """
     candidates: tuple[Kind, ...] = (Kind(model),)
     for step in path:
-        parents = fitting(candidates, data)
+        parents = kinds_matching(candidates, data)
         candidates = tuple(child for kind in parents for child in kind.child(step))
         data = inside(data, step)  # `None` if the data has nothing there.
-    return fitting(candidates, data)
+    return kinds_matching(candidates, data)
 
 
 def implied_kind(model: type[BaseModel], path: Path, data: object) -> str | None:

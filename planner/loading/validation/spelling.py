@@ -23,7 +23,7 @@ from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, Selector
 from planner.loading.documents.tree import inside
 from planner.loading.validation.forms import Form, Reading, ShapeError, form_of, with_unit
-from planner.loading.words import quote, same_word
+from planner.loading.words import match_spelling, quote
 from planner.models.base.errors import Finding
 from planner.models.base.instance import Instance
 
@@ -38,7 +38,7 @@ def respelled(document: Document, model: type[BaseModel]) -> Document:
     spellings of the same key, are added to its findings and not raised.
     """
     speller = _Speller(document)
-    data = speller.value(document.data, form_of(model), ())
+    data = speller.respell(document.data, form_of(model), ())
     if data is document.data:
         return document
 
@@ -87,7 +87,7 @@ def respelled_head(document: Document) -> Document:
     if not isinstance(name, str) or name in names():  # These are the names of all problems.
         return document
 
-    meant = same_word(name, names())
+    meant = match_spelling(name, names())
     if meant is None:
         return document
     return document.changed({**document.data, "problem": meant}, spellings=((name, meant),))
@@ -120,6 +120,11 @@ def _is_networkx_graph(data: dict[str, Any]) -> bool:
     return "directed" in data
 
 
+def _reading_order(key: str) -> int:
+    """Put nodes and resources first, since their names may label the tables of other fields."""
+    return 0 if key in ("topology", "resources") else 1
+
+
 def _has_keys_to_respell(data: dict[str, Any], form: Form) -> bool:
     """Return whether a mapping has a key that should be a field, but is not spelt as one."""
     if form.takes_any_key:
@@ -143,12 +148,12 @@ class _Speller:
         """What the converters of tables and graphs share, such as unused and renamed columns."""
         self._document = document
 
-    def value(self, data: Any, form: Form, path: Path) -> Any:
+    def respell(self, data: Any, form: Form, path: Path) -> Any:
         """Return the value at `path` in the standard spelling; `None` if it cannot be converted."""
         if not form.is_respellable:  # It is neither a choice, nor a list, nor a mapping.
             return data
         if isinstance(data, str):
-            return self._choice(data, form)
+            return self._respell_choice(data, form)
 
         try:
             data = self._reshaped(data, form, path)
@@ -158,9 +163,9 @@ class _Speller:
             return None
 
         if isinstance(data, dict):
-            return self._mapping(data, form, path)
+            return self._respell_mapping(data, form, path)
         if isinstance(data, list) and any(entry.is_respellable for entry in form.entries):
-            return self._list(data, form, path)
+            return self._respell_list(data, form, path)
         return data
 
     def _reshaped(self, data: Any, form: Form, path: Path) -> Any:
@@ -176,57 +181,56 @@ class _Speller:
         # Converting a topology needs standard keys, but a networkx graph must keep its own.
         may_be_topology = form.graph is not None
         if may_be_topology and isinstance(data, dict) and not _is_networkx_graph(data):
-            data = self._keys(data, form, path)
+            data = self._respell_keys(data, form, path)
         return reshaped(data, form, self.reading)
 
-    def _choice(self, word: str, form: Form) -> str:
+    def _respell_choice(self, word: str, form: Form) -> str:
         """Return the option of `form` that a word spells, or else the word."""
         if word in form.options:
             return word
-        option = same_word(word, form.options)
+        option = match_spelling(word, form.options)
         if option is None:
             return word
         self.spellings[word, option] = None
         return option
 
-    def _list(self, data: list[Any], form: Form, path: Path) -> list[Any]:
+    def _respell_list(self, data: list[Any], form: Form, path: Path) -> list[Any]:
         # A tuple type has a form per position. The last form holds for all further entries.
         last = len(form.entries) - 1
         entries = [
-            self.value(entry, form.entries[min(position, last)], (*path, position))
+            self.respell(entry, form.entries[min(position, last)], (*path, position))
             for position, entry in enumerate(data)
         ]
         is_changed = any(new is not old for new, old in zip(entries, data, strict=True))
         return entries if is_changed else data
 
-    def _mapping(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
+    def _respell_mapping(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
         """Return a mapping with its keys, then its choices, and then its other values respelled."""
         if _has_keys_to_respell(data, form):
-            data = self._keys(data, form, path)
+            data = self._respell_keys(data, form, path)
 
         # A choice such as `kind` selects the member of a union, and so the types of the rest.
-        data = self._choices(data, form)
-        return self._inner_values(data, form.fitted(data), path)
+        data = self._respell_choices(data, form)
+        return self._respell_values(data, form.fitted(data), path)
 
-    def _choices(self, data: dict[str, Any], form: Form) -> dict[str, Any]:
+    def _respell_choices(self, data: dict[str, Any], form: Form) -> dict[str, Any]:
         """Return a mapping with those of its values respelled that are choices."""
         choices = {
-            key: self._choice(data[key], form.at(key))
+            key: self._respell_choice(data[key], form.at(key))
             for key in data
             if key in form.respellable_fields and isinstance(data[key], str)
         }
         is_changed = any(data[key] is not choice for key, choice in choices.items())
         return {**data, **choices} if is_changed else data
 
-    def _inner_values(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
+    def _respell_values(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
         """Return a mapping with each of its values respelled recursively."""
         keys = [key for key in data if form.takes_any_key or key in form.respellable_fields]
-        # Tables may be labelled by the names of nodes or resources, so these are read first.
-        keys.sort(key=lambda key: key not in ("topology", "resources"))
+        keys.sort(key=_reading_order)
 
         changed = {}
         for key in keys:
-            value = self.value(data[key], form.at(key), (*path, key))
+            value = self.respell(data[key], form.at(key), (*path, key))
             if key == "resources" and isinstance(value, list):
                 self._remember_resources(value)
             if value is not data[key]:
@@ -238,7 +242,7 @@ class _Speller:
         resources = (entry for entry in entries if isinstance(entry, dict))
         self.reading.resources = [str(resource.get("name")) for resource in resources]
 
-    def _keys(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
+    def _respell_keys(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
         """Return a mapping with its keys respelled; a second key for the same field is an error."""
         is_list_entry = bool(path) and isinstance(path[-1], int)
         fitted = form.fitted(data)

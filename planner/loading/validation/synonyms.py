@@ -84,7 +84,7 @@ SYNONYMS = {
 """Other names of a field, separated by spaces. The key `layers` applies to that field anywhere,
 `model.base` only inside `model`, and `.cluster` only at the top of the file."""
 
-_TRANSLATIONS = {
+_ADVICE = {
     ("pools", _GPUS): (
         "A pool has `nodes` times `gpus_per_node` GPUs. For just four, write `cluster: H100:4`."
     ),
@@ -157,9 +157,9 @@ def is_synonym(key: str, path: tuple[str | int, ...]) -> bool:
     return _is_one_of(key, names)
 
 
-def translation(key: str, context: Container[str]) -> str:
+def advice_on_key(key: str, context: Container[str]) -> str:
     """Return advice on an unknown key, given the names of the fields around it; "" if none."""
-    for (field, names), advice in _TRANSLATIONS.items():
+    for (field, names), advice in _ADVICE.items():
         if field in context and _is_one_of(key, names.split()):
             return advice
     return ""

@@ -6,15 +6,14 @@ index's levels, and `lines`, the line of each row in a CSV file. An empty cell i
     {"index": [0, 1], "columns": ["name", "size [MB]"], "data": [["a", 4], ["b", 8]]}
 
 `form` describes one record: `form.fields` are its fields, and `form.field_for(heading)` is the one
-that a heading means, or `None`. `reading` collects what is left out or renamed, for a note to the
-user. Its `unused` and `renamed` are ordered sets, stored as dictionaries whose values are `None`.
+that a heading means, or `None`.
 """
 
 from typing import Any
 
 from planner.loading.validation.forms import UNIT_IN_BRACKETS, Form, Reading, ShapeError, with_unit
 from planner.loading.validation.precedences import add_precedences, predecessor_column
-from planner.loading.words import choices, in_lines, same_word
+from planner.loading.words import choices, in_lines, match_spelling
 
 _NAME_COLUMNS = ("name", "node", "layer")
 """Columns that can hold the name of a row, in order of preference."""
@@ -50,10 +49,8 @@ def read_records(
     records = [_record(columns, row, used) for row in rows]
 
     for position, name in enumerate(columns):
-        empty_rows = [number for number, row in enumerate(rows) if row[position] is None]
-        if empty_rows and _outer_key(name) in used:
-            where = _rows_named(table, empty_rows)
-            reading.unused[f"Empty cells of `{name}` in {where} take the default."] = None
+        if _outer_key(name) in used:
+            _note_empty_cells(name, [row[position] for row in rows], table, reading)
 
     if precedence_column is not None:
         cells = [row[columns.index(precedence_column)] for row in rows]
@@ -121,11 +118,10 @@ def _demand_column(name: str, columns: list[str], form: Form, reading: Reading) 
     if "demand" not in form.fields or form.field_for(name):
         return name
 
-    # `reading.resources` are the project's resources; `same_word` ignores case and punctuation.
-    resource = name if name in reading.resources else same_word(name, reading.resources)
+    resource = name if name in reading.resources else match_spelling(name, reading.resources)
     if resource is None or f"demand.{resource}" in columns:
         return name
-    reading.renamed[name, f"demand.{resource}"] = None
+    reading.note_renamed(name, f"demand.{resource}")
     return f"demand.{resource}"
 
 
@@ -154,9 +150,17 @@ def _record(columns: list[str], row: list[Any], used: set[str]) -> dict[str, Any
     return record
 
 
-def _rows_named(table: dict[str, Any], rows: list[int]) -> str:
-    """Return some rows in prose: by their lines if the table is from a file."""
+def _note_empty_cells(
+    column: str, cells: list[Any], table: dict[str, Any], reading: Reading
+) -> None:
+    empty_rows = [row for row, cell in enumerate(cells) if cell is None]
+    if not empty_rows:
+        return
+
     lines = table.get("lines", ())
-    if len(lines) == len(table["data"]):
-        return in_lines([lines[row] for row in rows])
-    return f"{in_lines(rows).replace('line', 'row')} (counted from 0)"
+    is_from_file = len(lines) == len(table["data"])
+    if is_from_file:
+        where = in_lines([lines[row] for row in empty_rows])
+    else:
+        where = f"{in_lines(empty_rows).replace('line', 'row')} (counted from 0)"
+    reading.note_unused(f"Empty cells of `{column}` in {where} take the default.")

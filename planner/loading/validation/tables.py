@@ -7,8 +7,7 @@ rows. An *array with one unit* wraps a list, a mapping or a table.
     {"values": [4, 8], "unit": "MB"}
 
 A `Form` tells what a field's type allows: `form.fields` are its keys, `form.at(key)` is the form of
-one of them, and `form.entry` that of a list's entries. The keys of `reading.unused` tell the user
-what is left out. Readers raise `ShapeError`.
+one of them, and `form.entry` that of a list's entries. Readers raise `ShapeError`.
 """
 
 import re
@@ -71,7 +70,7 @@ def read_table(table: dict[str, Any], form: Form, reading: Reading) -> Any:
     if form.entry.fields:  # The field is a list of records.
         return read_records(table, form.entry, reading)
     if form.entries:  # It is any other list.
-        return _matrix(table, reading)
+        return _ordered_rows(table, reading)
 
     if form.takes_any_key and form.at(ANY_KEY).fields:  # It maps names to records.
         names = list(map(str, table["index"]))
@@ -108,25 +107,23 @@ def read_demands(data: Any, form: Form, reading: Reading) -> Any:
 
     is_matrix_table = is_table(values) and not _lists_pairs(values, form.at("pairs").entry)
     if is_matrix_table and _labels_name_nodes(values, reading.nodes):
-        return {"pairs": _pairs(values, reading)}
+        return {"pairs": _pairs_of_matrix(values, reading)}
 
     # A matrix without labels whose unit is a rate gets the topology's nodes as its labels.
     rows = values["data"] if is_matrix_table else values
     has_rates = has_unit(given) and dimension_of(f"1 {given['unit']}") is RATE
     if has_rates and _is_matrix(rows) and len(rows) == len(reading.nodes):
         table = {"index": reading.nodes, "columns": reading.nodes, "data": rows}
-        reading.unused[f"Rates follow the order of the nodes: {choices(reading.nodes, 3)}."] = None
-        return {"pairs": _pairs(table, reading)}
+        reading.note_unused(f"Rates follow the order of the nodes: {choices(reading.nodes, 3)}.")
+        return {"pairs": _pairs_of_matrix(table, reading)}
 
-    # In the remaining cases the value stays as it is, and at most needs its key.
-    if is_matrix_table:
-        return {"matrix": given}
-    if has_matrix_key:
+    if has_matrix_key and not is_matrix_table:
         return data
-    if isinstance(values, list):
-        return {"matrix": given} if _is_matrix(values) else {"pairs": given}
+    if is_matrix_table or (isinstance(values, list) and _is_matrix(values)):
+        return {"matrix": given}
     is_networkx_graph = isinstance(values, dict) and "directed" in values
-    return {"pairs": given} if is_table(values) or is_networkx_graph else data
+    lists_pairs = isinstance(values, list) or is_table(values) or is_networkx_graph
+    return {"pairs": given} if lists_pairs else data
 
 
 def _is_matrix(rows: Any) -> bool:
@@ -167,7 +164,7 @@ def _labels_name_nodes(table: dict[str, Any], nodes: list[str]) -> bool:
     return labels != nodes and set(labels) == set(nodes)
 
 
-def _pairs(table: dict[str, Any], reading: Reading) -> list[dict[str, Any]]:
+def _pairs_of_matrix(table: dict[str, Any], reading: Reading) -> list[dict[str, Any]]:
     """Return a demand for each cell of a labelled matrix that is off the diagonal and not zero."""
     pairs = []
     targets = list(map(node_name, table["columns"]))
@@ -176,7 +173,7 @@ def _pairs(table: dict[str, Any], reading: Reading) -> list[dict[str, Any]]:
             if source == target:
                 continue
             if cell is None:
-                reading.unused[f"the empty cells of row `{source}` (read as no demand)"] = None
+                reading.note_unused(f"the empty cells of row `{source}` (read as no demand)")
                 continue
 
             # A cell is a bare number, which is a size, or a text such as `4 Gbit/s`.
@@ -188,7 +185,7 @@ def _pairs(table: dict[str, Any], reading: Reading) -> list[dict[str, Any]]:
     return pairs
 
 
-def _matrix(table: dict[str, Any], reading: Reading) -> list[Any]:
+def _ordered_rows(table: dict[str, Any], reading: Reading) -> list[Any]:
     """Return a table as a list of rows.
 
     An axis whose labels are 0, 1, ... in any order is sorted by them. Other labels are ignored,
@@ -200,7 +197,7 @@ def _matrix(table: dict[str, Any], reading: Reading) -> list[Any]:
     column_order = _order_by_number(column_labels)
     if row_order is None or column_order is None:
         ignored = choices(row_labels if row_order is None else column_labels, 3)
-        reading.unused[f"the labels of a matrix ({ignored}); its order counts"] = None
+        reading.note_unused(f"the labels of a matrix ({ignored}); its order counts")
 
     has_distinct_rows = len(set(row_labels)) == len(row_labels)
     if column_order is None and has_distinct_rows and sorted(row_labels) == sorted(column_labels):

@@ -5,8 +5,7 @@ The *template* is the example file that `planner new PROBLEM` writes. It often h
 then *derives* from them. The instance's record type knows nothing of descriptions, so `Template`
 combines both to say which fields a user may write at a path, and which one an unknown key means.
 
-Throughout, `written` is the data of the user's file. A `Path` is a tuple of keys and list indices,
-and `at(written, path)` gives the value there, or `None`.
+A `Path` is a tuple of keys and list indices; `at(data, path)` gives the value there, or `None`.
 """
 
 import functools
@@ -64,11 +63,13 @@ topology: {kind: family, family: torus, size: [4, 4]}  # or `family: cycle, size
 """
 
 
-def _alternative_template(problem: Problem, written: Any) -> str:
+def _alternative_template(problem: Problem, user_data: Any) -> str:
     """Return a template that suits a file's network better than the problem's usual one, or ""."""
     # The file may be far from valid, so its network is looked for under several names.
-    networks = [at(written, (key,)) for key in ("topology", "network", "graph", "wan")]
-    keys = {key for mapping in (written, *networks) if isinstance(mapping, dict) for key in mapping}
+    networks = [at(user_data, (key,)) for key in ("topology", "network", "graph", "wan")]
+    keys = {
+        key for mapping in (user_data, *networks) if isinstance(mapping, dict) for key in mapping
+    }
     if keys & {"cluster", "leaves", "spines"}:  # A cluster or a leaf-spine fabric, not a graph.
         return ""
 
@@ -79,14 +80,14 @@ def _alternative_template(problem: Problem, written: Any) -> str:
     # A family of graphs is given by name, as in `topology: ring` or `topology: {type: torus}`.
     has_bare_name = any(isinstance(network, str) for network in networks)
     names_family = has_bare_name or bool(keys & {"family", "type", "kind"})
-    is_explicit_graph = lists_links or at(written, ("topology", "kind")) == "graph"
+    is_explicit_graph = lists_links or at(user_data, ("topology", "kind")) == "graph"
     if problem.name == "gossip_rates" and names_family and not is_explicit_graph:
         return _GOSSIP_ON_FAMILY
     return ""
 
 
 class Template:
-    """The template of a problem that best suits the file `written`.
+    """The template of a problem that best suits the user's file.
 
     Attributes
     ----------
@@ -98,9 +99,9 @@ class Template:
         The sections that the template leaves out because they follow from its descriptions.
     """
 
-    def __init__(self, problem: Problem, written: Any = None) -> None:
+    def __init__(self, problem: Problem, user_data: Any = None) -> None:
         self.problem = problem
-        self._alternative = _alternative_template(problem, written)
+        self._alternative = _alternative_template(problem, user_data)
         try:
             self._text = self._alternative or problem.template()
         except (OSError, TypeError, AttributeError):  # A plug-in may have no template or package.
@@ -149,20 +150,20 @@ class Template:
         value = self.value_at(path)
         if value is None:
             return ""
-        return _flow_style(value) if isinstance(path[-1], int) else _pair(path[-1], value)
+        return _flow_style(value) if isinstance(path[-1], int) else _key_and_value(path[-1], value)
 
-    def kinds(self, path: Path, written: Any) -> tuple[Kind, ...]:
+    def kinds(self, path: Path, user_data: Any) -> tuple[Kind, ...]:
         """Return the types that the value at `path` of a file may have."""
         own_model = self.problem.model.instance
         if _is_in_fabric(path):
-            return _kinds_in_fabric(path, written)
-        if path and is_shared(str(path[0]), written.get(path[0]), self.problem):
-            return _kinds_with_tag_inferred(Descriptions, path, written)
-        return _kinds_with_tag_inferred(own_model, path, written)
+            return _kinds_in_fabric(path, user_data)
+        if path and is_shared(str(path[0]), user_data.get(path[0]), self.problem):
+            return _kinds_with_tag_inferred(Descriptions, path, user_data)
+        return _kinds_with_tag_inferred(own_model, path, user_data)
 
-    def fields(self, path: Path, written: Any) -> list[str]:
+    def fields(self, path: Path, user_data: Any) -> list[str]:
         """Return the fields to suggest for the mapping at `path`, those of the template first."""
-        names = offered_names(self.kinds(path, written))
+        names = offered_names(self.kinds(path, user_data))
         is_top = not path
         if is_top and self.problem.expand is not None:  # The problem takes descriptions.
             names += ["cluster", *self.descriptions]
@@ -174,32 +175,35 @@ class Template:
             names = [name for name in in_template if name in names] + names
         names = list(dict.fromkeys(names))
 
-        if is_top:
-            # The fields that every problem has, such as `name`, come last.
-            names.sort(key=lambda name: name in Instance.model_fields)
-        return names
+        if not is_top:
+            return names
+        specific = [name for name in names if name not in Instance.model_fields]
+        common_to_all_problems = [name for name in names if name in Instance.model_fields]
+        return specific + common_to_all_problems
 
-    def meant(self, path: Path, written: Any) -> Path | None:
+    def meant(self, path: Path, user_data: Any) -> Path | None:
         """Return the path of the field that the unknown key at `path` means, or `None`."""
-        sibling = meant_field(path, self._vacant_siblings(path, written))
+        sibling = meant_field(path, self._vacant_siblings(path, user_data))
         if sibling:
             return (*path[:-1], sibling)
-        return self._meant_elsewhere(path, written)
+        return self._meant_elsewhere(path, user_data)
 
-    def _vacant_siblings(self, path: Path, written: Any) -> list[str]:
+    def _vacant_siblings(self, path: Path, user_data: Any) -> list[str]:
         """Return the fields beside the unknown key at `path` that the user has not given."""
         parent = path[:-1]
         key = str(path[-1])
         vacant = [
-            name for name in self.fields(parent, written) if not exists(written, (*parent, name))
+            name
+            for name in self.fields(parent, user_data)
+            if not exists(user_data, (*parent, name))
         ]
         if not parent:
             # The user should write a description, so a derived section is offered only for a typo.
             vacant = [name for name in vacant if name not in self.derived or is_typo(key, name)]
-        return vacant + _fields_filled_by_loader(parent, written)
+        return vacant + _fields_filled_by_loader(parent, user_data)
 
-    def _meant_elsewhere(self, path: Path, written: Any) -> Path | None:
-        """Return the field of another section that an unknown key means, if exactly one is best."""
+    def _meant_elsewhere(self, path: Path, user_data: Any) -> Path | None:
+        """Return the field of another section that an unknown key means, if only one is likely."""
         if str(path[-1]) in _GENERIC_NAMES:
             return None
 
@@ -207,7 +211,7 @@ class Template:
         parent = path[:-1]
         matches = [
             field
-            for field in self._reachable_fields((), written)
+            for field in self._reachable_fields((), user_data)
             if field[:-1] != parent and field[-1] not in _GENERIC_NAMES and is_synonym(key, field)
         ]
 
@@ -218,11 +222,13 @@ class Template:
             matches = [field for field in matches if field[0] == "hardware"]
 
         # A mapping can only move to a field of the same name, or to one that holds a record.
-        if isinstance(at(written, path), dict):
+        if isinstance(at(user_data, path), dict):
             matches = [
-                field for field in matches if field[-1] == key or self._holds_record(field, written)
+                field
+                for field in matches
+                if field[-1] == key or self._holds_record(field, user_data)
             ]
-        return self._single_best(matches)
+        return self._only_likely_field(matches)
 
     def _means_trunk(self, path: Path) -> bool:
         """Return whether a key such as `wan.bandwidth` means the `trunk` between a job's pools."""
@@ -231,53 +237,55 @@ class Template:
             return False
         return is_synonym(str(path[-1]), ("bandwidth",)) and "job" in self.descriptions
 
-    def _holds_record(self, path: Path, written: Any) -> bool:
-        return bool(self.fields(path, written))
+    def _holds_record(self, path: Path, user_data: Any) -> bool:
+        return bool(self.fields(path, user_data))
 
-    def _single_best(self, candidates: list[Path]) -> Path | None:
+    def _only_likely_field(self, candidates: list[Path]) -> Path | None:
         """Return the field that the template shows, or else the least nested; `None` on a tie."""
         if not candidates:
             return None
 
         min_depth = min(map(len, candidates))
         in_template = [field for field in candidates if exists(self.data, field)]
-        best = in_template or [field for field in candidates if len(field) == min_depth]
-        return best[0] if len(best) == 1 else None
+        likely = in_template or [field for field in candidates if len(field) == min_depth]
+        return likely[0] if len(likely) == 1 else None
 
-    def _reachable_fields(self, parent: Path, written: Any) -> Iterator[Path]:
+    def _reachable_fields(self, parent: Path, user_data: Any) -> Iterator[Path]:
         """Yield the paths of all fields below `parent` to which a misplaced key may move."""
-        names = self.fields(parent, written)
+        names = self.fields(parent, user_data)
         if parent in (("cluster", "pools"), ("cluster", "links")):
             # These are lists, in which a key may move only to the first entry.
-            yield from self._reachable_fields((*parent, 0), written)
+            yield from self._reachable_fields((*parent, 0), user_data)
         elif parent == ("cluster", "fabrics"):
             # The user chooses the names of fabrics, so only the template's own is offered.
             names = list(at(self.data, parent) or ())
 
         for name in names:
-            if not parent and self._is_discouraged(name, written):
+            if not parent and self._is_discouraged(name, user_data):
                 continue
             path = (*parent, name)
             yield path
-            if self._can_enter(path, written):
-                yield from self._reachable_fields(path, written)
+            if self._can_enter(path, user_data):
+                yield from self._reachable_fields(path, user_data)
 
-    def _is_discouraged(self, section: str, written: Any) -> bool:
+    def _is_discouraged(self, section: str, user_data: Any) -> bool:
         """Return whether no key should be moved to a top-level section."""
         if section not in self.derived:
             # A `cluster` is not suggested where neither the template nor the file has one.
-            return section == "cluster" and self._is_new((section,), written)
+            return section == "cluster" and self._is_in_neither_file((section,), user_data)
         if DERIVED_FROM[section] == "job":
             return True  # Training settings belong in `job`.
 
         # A section such as `topology` is a valid target only if the user has chosen to write it.
-        return section not in written
+        return section not in user_data
 
-    def _can_enter(self, path: Path, written: Any) -> bool:
+    def _can_enter(self, path: Path, user_data: Any) -> bool:
         """Return whether a key may be moved into the section at `path`."""
         # One key cannot start a new section that has required fields.
-        if self._is_new(path, written):
-            fields = (field for kind in self.kinds(path, written) for field in kind.fields.values())
+        if self._is_in_neither_file(path, user_data):
+            fields = (
+                field for kind in self.kinds(path, user_data) for field in kind.fields.values()
+            )
             if any(field.is_required() for field in fields):
                 return False
 
@@ -286,16 +294,16 @@ class Template:
         is_section = path[:-1] in ((), ("cluster",))
         return is_section or isinstance(at(self.data, path), dict)
 
-    def _is_new(self, path: Path, written: Any) -> bool:
+    def _is_in_neither_file(self, path: Path, user_data: Any) -> bool:
         """Return whether neither the template nor the file has anything at `path`."""
-        return not exists(self.data, path) and not exists(written, path)
+        return not exists(self.data, path) and not exists(user_data, path)
 
 
-def _fields_filled_by_loader(path: Path, written: Any) -> list[str]:
+def _fields_filled_by_loader(path: Path, user_data: Any) -> list[str]:
     """Return the fields of the mapping at `path` that the loader may have added itself."""
     if not path:
         return ["schema_version", "name"]
-    if at(written, (*path, "kind")) == "graph":
+    if at(user_data, (*path, "kind")) == "graph":
         return ["kind"]  # The loader may have inferred it from the links.
     return []
 
@@ -305,29 +313,31 @@ def _is_in_fabric(path: Path) -> bool:
     return len(path) > 2 and path[:2] == ("cluster", "fabrics")
 
 
-def _kinds_in_fabric(path: Path, written: Any) -> tuple[Kind, ...]:
+def _kinds_in_fabric(path: Path, user_data: Any) -> tuple[Kind, ...]:
     """Return the types at a path in a fabric, which has the fields of a `flow_splitting` topology.
 
     For example, `cluster.fabrics.eth.spines` is looked up as `topology.spines`.
     """
     model = get("flow_splitting").model.instance
     fabric_path, path_in_fabric = path[:3], path[3:]
-    as_instance = {"topology": at(written, fabric_path)}
+    as_instance = {"topology": at(user_data, fabric_path)}
     return _kinds_with_tag_inferred(model, ("topology", *path_in_fabric), as_instance)
 
 
-def _kinds_with_tag_inferred(model: type[BaseModel], path: Path, written: Any) -> tuple[Kind, ...]:
+def _kinds_with_tag_inferred(
+    model: type[BaseModel], path: Path, user_data: Any
+) -> tuple[Kind, ...]:
     """Return the types at `path` in a record of type `model`.
 
     The key `kind` is the tag that selects a member of a union of records. If it is absent, it is
     inferred from the other keys, since every member would otherwise be possible.
     """
     tag_path = (*path, "kind")
-    if not exists(written, tag_path):
-        tag = implied_kind(model, path, written)
+    if not exists(user_data, tag_path):
+        tag = implied_kind(model, path, user_data)
         if tag:
-            written = put(written, tag_path, tag)
-    return kinds_at(model, path, written)
+            user_data = put(user_data, tag_path, tag)
+    return kinds_at(model, path, user_data)
 
 
 @functools.cache
@@ -335,14 +345,14 @@ def _parsed(text: str) -> dict[str, Any]:
     return dict(from_text(text, "template.yaml").data)
 
 
-def _pair(key: str, value: Any) -> str:
+def _key_and_value(key: str, value: Any) -> str:
     return f"{key}: {_flow_style(value)}"
 
 
 def _flow_style(value: Any) -> str:
     """Return a value in YAML's flow style, with only the first of a list of mappings."""
     if isinstance(value, dict):
-        return "{" + ", ".join(_pair(key, inner) for key, inner in value.items()) + "}"
+        return "{" + ", ".join(_key_and_value(key, inner) for key, inner in value.items()) + "}"
     if not isinstance(value, list):
         return str(value).lower() if isinstance(value, bool) else str(value)
     if len(value) > 1 and isinstance(value[0], dict):

@@ -16,8 +16,8 @@ from planner.catalog import Problem
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path
 from planner.loading.documents.tree import at, exists, put
-from planner.loading.limits import FINDINGS
-from planner.loading.shared.expand import in_our_spelling
+from planner.loading.limits import MAX_FINDINGS
+from planner.loading.shared.expand import in_standard_spelling
 from planner.loading.validation.guidance.samples import asking_for_descriptions, with_sample
 from planner.loading.validation.guidance.unknown_keys import correct_unknown_key, moved_or_dropped
 from planner.loading.validation.notes import without_notes
@@ -60,15 +60,14 @@ def guided(
     sidecars: SidecarReader | None,
 ) -> list[Finding]:
     """Return the errors of a document, given the `findings` of its first validation."""
-    if len(findings) > FINDINGS:  # `FINDINGS` is the most errors that a report shows.
+    if len(findings) > MAX_FINDINGS:
         return list(findings)  # The report is already cut short.
     template = Template(problem, document.data)
 
     corrected_errors: list[Finding] = []
     remaining_errors = findings
     for _ in range(_MAX_ROUNDS):
-        # Keys get their standard spelling first: `link_rate` for `Link Rate`.
-        document = in_our_spelling(document, problem)
+        document = in_standard_spelling(document, problem)
         document, round_errors = _correct_layout(document, remaining_errors, template)
         if not round_errors:
             break
@@ -97,14 +96,14 @@ def _correct_layout(
     Returns the corrected document, and an error for each correction.
     """
     unknown_keys = list(_unknown_keys(findings, document, template))
-    if len(unknown_keys) > FINDINGS:
+    if len(unknown_keys) > MAX_FINDINGS:
         return document, []
 
     errors = []
-    for path, target, message in _misnamed_sections(document.data, unknown_keys, template):
-        fix = f"Did you mean `{format_path(target)}`?"
-        errors.append(document.finding("unknown-layout", path, message, fix))
-        document = moved_or_dropped(document, path, target)
+    for move in _misnamed_sections(document.data, unknown_keys, template):
+        fix = f"Did you mean `{format_path(move.target)}`?"
+        errors.append(document.finding("unknown-layout", move.path, move.message, fix))
+        document = moved_or_dropped(document, move.path, move.target)
 
     for path in unknown_keys:
         if exists(document.data, path):  # An earlier correction may have moved it.

@@ -16,7 +16,7 @@ from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path
 from planner.loading.documents.tree import at, exists, put, remove
 from planner.loading.shared.keys import shared_paths
-from planner.loading.validation.synonyms import translation, unit_in
+from planner.loading.validation.synonyms import advice_on_key, unit_in
 from planner.loading.validation.template import DERIVED_FROM, Template
 from planner.loading.words import choices, quote
 from planner.models.base.errors import Finding
@@ -70,7 +70,9 @@ def _without_unknown_key(
                 document, suggestion = _renamed(document, (*path, key), target, template)
                 moves.append(f"{quote(key)} as `{suggestion}`")
 
-    fix = _advice_on_quantity(path, data, template) or _alternatives(path[:-1], data, template)
+    fix = _advice_on_quantity(path, data, template) or _allowed_fields_text(
+        path[:-1], data, template
+    )
     if moves:
         fix = f"Write its {', '.join(moves)}. {fix}"
     return document.changed(remove(document.data, path)), fix
@@ -120,13 +122,12 @@ def _model_lacks_layers(data: Any, template: Template) -> bool:
 
 def _advice_on_quantity(path: Path, data: Any, template: Template) -> str:
     """Return how to state a known quantity that has no field of its own, or ""."""
-    # `translation` looks the advice up by the key's name and by the fields around it.
     # Advice about `pools` also applies to a key inside a pool, and to a top-level key if the
     # template has a cluster.
     context = [*template.data, *template.fields(path[:-1], data)]
     if is_key_of_pool(path) or (len(path) == 1 and "cluster" in template.data):
         context.append("pools")
-    return translation(str(path[-1]), context)
+    return advice_on_key(str(path[-1]), context)
 
 
 def is_key_of_pool(path: Path) -> bool:
@@ -134,7 +135,7 @@ def is_key_of_pool(path: Path) -> bool:
     return path[:-2] == ("cluster", "pools")
 
 
-def _alternatives(parent: Path, data: Any, template: Template) -> str:
+def _allowed_fields_text(parent: Path, data: Any, template: Template) -> str:
     """Return the fix that says what the mapping at `parent` may hold."""
     is_derived = len(parent) == 1 and parent[0] in template.derived
     if is_derived and shared_paths(data, template.problem):  # The file has descriptions.

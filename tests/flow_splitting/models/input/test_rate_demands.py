@@ -53,7 +53,7 @@ def refusal(*arguments, **options):
 def reader(request, monkeypatch):
     """Run a test with the reader of short tables, and with that of long ones."""
     if request.param == "arrays":
-        monkeypatch.setattr(file_rows, "ROWS", 0)
+        monkeypatch.setattr(file_rows, "MAX_ROWS", 0)
 
 
 @pytest.mark.parametrize(("text", "unit"), FILES)
