@@ -122,25 +122,27 @@ def _objective_text(objective: "Objective", metrics: Mapping[str, Any], problem:
     return f"{text} [{p5} to {p95}]"
 
 
-def _method_name(row: "Row") -> str:
+def _result_key(row: "Row") -> str:
     """Return a row's key in `Comparison.results`: `auto` for the row `auto (chosen method)`."""
     return row.method.partition(" ")[0]
 
 
 def _show_differences(compared: "Comparison") -> None:
     """Write a table of the values in which the plans differ, with one row per method."""
-    values_by_method = {row.method: _values(row, compared) for row in compared.rows if row.metrics}
+    values_by_method = {
+        row.method: _metric_cells(row, compared) for row in compared.rows if row.metrics
+    }
     all_values = values_by_method.values()
     labels = dict.fromkeys(label for values in all_values for label in values)
 
     # Values that are the same for all methods are left out, except for these.
     always_shown = {
-        label for result in compared.results.values() for label in _headline_values(result)
+        label for result in compared.results.values() for label in _headline_cells(result)
     }
     columns = []
     for label in labels:
-        distinct_texts = {values.get(label) for values in all_values}
-        if label in always_shown or len(distinct_texts) > 1:
+        first_text, *other_texts = (values.get(label) for values in all_values)
+        if label in always_shown or any(text != first_text for text in other_texts):
             columns.append(label)
     if not columns:
         return
@@ -154,11 +156,11 @@ def _show_differences(compared: "Comparison") -> None:
     show.table(headings, rows, right=range(1, len(headings)))
 
 
-def _values(row: "Row", compared: "Comparison") -> dict[str, str]:
+def _metric_cells(row: "Row", compared: "Comparison") -> dict[str, str]:
     """Return a method's headline values, secondary objectives and main metrics, by label."""
     measures = shown.measures_of(compared.problem)
-    result = compared.results[_method_name(row)]
-    values = _headline_values(result)
+    result = compared.results[_result_key(row)]
+    values = _headline_cells(result)
 
     for objective in result.objectives[1:]:
         unit = shown.objective_unit(compared.problem, objective)
@@ -191,7 +193,7 @@ def _metric_text(name: str, row: "Row", measure: "Measure | None", result: "Resu
     return f"{text} [{p5} to {p95}]"
 
 
-def _headline_values(result: "Result") -> dict[str, str]:
+def _headline_cells(result: "Result") -> dict[str, str]:
     """Return the values that head a result's summary, by label, unless the objective suffices.
 
     The objective does not suffice if one of these values adds overheads to it. For example, routing
@@ -231,15 +233,9 @@ def _remarks(compared: "Comparison") -> Iterator[str]:
     yield from _other_bounds(compared)
 
     for row in compared.rows:
-        result = compared.results.get(_method_name(row))
-        # `solver_bound` is reported by a solver, and is tighter than the verified bound.
-        if result is not None and result.solver_bound is not None:
-            value = shown.judged(result.solver_bound, compared.problem, result.objective)
-            yield f"{row.method}: tighter bound {value} ({reported_by(result.solver_bound_by)})"
-        if result is not None and result.violations:
-            violation = violations_of(result)[0]
-            cause = violation.code.replace("-", " ")
-            yield f"{row.method} violates `{violation.constraint}`: {cause} ({violation.where})"
+        result = compared.results.get(_result_key(row))
+        if result is not None:
+            yield from _result_remarks(row.method, result, compared.problem)
         if row.message is not None:
             yield f"{row.method} did not run: {show.plain(row.message)}"
 
@@ -250,6 +246,17 @@ def _remarks(compared: "Comparison") -> Iterator[str]:
         methods = ", ".join(randomised)
         legend = "mean [5th to 95th percentile] over random samples"
         yield f"{methods}: {legend}; values without brackets may be those of one sample"
+
+
+def _result_remarks(method: str, result: "Result", problem: str) -> Iterator[str]:
+    """Yield a solver-reported bound that beats the verified one, and the first violation."""
+    if result.solver_bound is not None:
+        bound = shown.judged(result.solver_bound, problem, result.objective)
+        yield f"{method}: tighter bound {bound} ({reported_by(result.solver_bound_by)})"
+    if result.violations:
+        violation = violations_of(result)[0]
+        cause = violation.code.replace("-", " ")
+        yield f"{method} violates `{violation.constraint}`: {cause} ({violation.where})"
 
 
 def _other_bounds(compared: "Comparison") -> Iterator[str]:

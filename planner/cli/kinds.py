@@ -1,7 +1,7 @@
 """Detects a file of the wrong kind, such as an instance where a result is expected.
 
-Loading such a file gives a long list of missing and unknown fields. `noticed` replaces that list by
-one error. It tells instances, results and studies apart by a key near the start of the file.
+Loading such a file gives a long list of missing and unknown fields. `explaining_wrong_files`
+replaces it by one error. A key near the start of a file tells instances, results and studies apart.
 """
 
 import re
@@ -32,12 +32,12 @@ _STUDY = re.compile(rb'(^|[{,]\s*)"?study"?\s*[:=]\s*\d', re.MULTILINE)
 
 
 @contextmanager
-def noticed(
+def explaining_wrong_files(
     *,
     instances: Sequence[Path] = (),
-    questions: Sequence[Path] = (),
+    instances_or_results: Sequence[Path] = (),
     results: Sequence[Path | None] = (),
-    with_data: bool = False,
+    has_data_option: bool = False,
 ) -> Iterator[None]:
     """Replace an `InputError` of the block by `file-kind` if a file is of the wrong kind.
 
@@ -47,17 +47,17 @@ def noticed(
     ----------
     instances
         Files that must be instances.
-    questions
+    instances_or_results
         Files that may be instances or results, but not studies.
     results
         Files that must not be instances; `None` stands for an option that was not given.
-    with_data
+    has_data_option
         Whether the command has `--data`, which is then suggested for missing data files.
     """
     try:
         yield
     except InputError as error:
-        for path in (*instances, *questions):
+        for path in (*instances, *instances_or_results):
             head = _head(path)
             if _STUDY.search(head):
                 fix = f"Pass an instance; `{show.command('study', 'run', path)}` takes a study."
@@ -74,7 +74,7 @@ def noticed(
                 fix = f"Pass a result; `{show.command('solve', path)}` writes one."
                 raise refuse("file-kind", f"`{path}` is an instance", fix) from None
 
-        if with_data:
+        if has_data_option:
             raise InputError(map(_suggest_data_option, error.findings)) from None
         raise
 

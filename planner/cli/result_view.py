@@ -30,12 +30,9 @@ if TYPE_CHECKING:
 MOST_ROWS = 20
 """The maximum number of violations or reasons that are shown; `--json` gives them all."""
 
-_CLUSTER = re.compile(r"(?<=node of )(`[^`]+`)|\[\d+\](?=\.gpu\.link_bandwidth)")
-"""The parts that identify the cluster in a warning about GPU links.
-
-In "GPUs in a node of `east` ... Set `clusters[0].gpu.link_bandwidth`", these are `east`, which is
-the pattern's only group, and `[0]`.
-"""
+# These match `east` and `[0]` in "GPUs in a node of `east` ... `clusters[0].gpu.link_bandwidth`".
+_CLUSTER_NAME = re.compile(r"(?<=node of )`[^`]+`")
+_CLUSTER_INDEX = re.compile(r"\[\d+\](?=\.gpu\.link_bandwidth)")
 _COLOURS = {"optimal": "green", "feasible": "green", "unknown": "yellow"}
 
 
@@ -67,12 +64,13 @@ def result(solved: "Result", *, all_metrics: bool = False, is_new: bool = False)
 
     # The output ends in labelled rows, the `closing_rows`. They have the main metrics, and the
     # summary of a plan that is too long for a table.
+    plan_fits_table = bool(answer.plan.head)
     if all_metrics:
         main_labels = {label for label, _ in answer.metrics}
         all_rows = metric_rows(solved, every=True)
         facts([(label, text) for label, text in all_rows if label not in main_labels])
         answer = replace(answer, plan=Section(""))  # An empty section hides the plan.
-    elif answer.plan.head:  # Only a short plan has column headings.
+    elif plan_fits_table:
         _table(answer.plan, may_hide_columns=True)
     facts(closing_rows(answer))
 
@@ -93,12 +91,11 @@ def warnings(messages: Sequence[object]) -> None:
     """Write warnings, one paragraph each; those that differ only in their cluster are merged."""
     groups: dict[str, list[str]] = {}
     for text in map(str, messages):
-        without_cluster = _CLUSTER.sub("", text)
+        without_cluster = _CLUSTER_INDEX.sub("", _CLUSTER_NAME.sub("", text))
         groups.setdefault(without_cluster, []).append(text)
 
     for paragraph, *repeats in groups.values():
-        # `findall` gives an empty text for the index, which is outside the pattern's group.
-        other_clusters = [name for text in repeats for name in _CLUSTER.findall(text) if name]
+        other_clusters = [name for text in repeats for name in _CLUSTER_NAME.findall(text)]
         if other_clusters:
             paragraph += f" The same holds for {', '.join(other_clusters)}."
         show.wrapped(paragraph, "warning: ", indent=2)

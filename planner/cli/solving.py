@@ -35,11 +35,7 @@ if TYPE_CHECKING:
     from planner.results.result import Result
 
 FOR_BASELINES = 0.3
-"""Extra seconds for the baselines under a time limit.
-
-A command promises to end within 110 % of its time limit plus one second. The baselines get the time
-that remains of the 110 %, and this part of the extra second.
-"""
+"""Extra seconds for the baselines under a time limit."""
 
 
 class Solved(NamedTuple):
@@ -55,17 +51,14 @@ class Solved(NamedTuple):
 
 
 class EarlyPlan:
-    """Saves and prints a plan at once, while its subcommand still looks for advice.
-
-    `written` has the files that were saved early, and `printed` the text that was printed early.
-    """
+    """Saves and prints a plan at once, while its subcommand still looks for advice."""
 
     def __init__(self, display: "Display", path: Path | None, *, as_json: bool) -> None:
         self._display = display
         self._path = path
         self._as_json = as_json
-        self.written: list[Path] = []
-        self.printed = ""
+        self.saved_files: list[Path] = []
+        self.printed_text = ""
 
     def deliver(self, result: "Result", make_text: Callable[[], str]) -> None:
         """Save the result, then print the text from `make_text`, which may run baselines."""
@@ -74,21 +67,21 @@ class EarlyPlan:
         # A pipe cannot be rewritten, so it gets only the final result.
         if self._path is not None and not is_stream(self._path):
             with suppress(InputError):  # The final save reports it, after showing the answer.
-                self.written = result.save(self._path)
+                self.saved_files = result.save(self._path)
 
         # `resume` shows the progress display again, with the name of the step that now runs.
         if not self._as_json:
             self._display.resume("baselines", result)
-            self.printed = make_text()
+            self.printed_text = make_text()
             self._display.close()
             with suppress(OSError):  # A closed pipe must not keep the advice from being saved.
-                show.line(self.printed.removesuffix("\n"))
+                show.line(self.printed_text.removesuffix("\n"))
 
         self._display.resume("advice", result)
 
     def show_rest(self, answer: object) -> None:
         """Print the part of the full answer that `deliver` has not printed."""
-        if rest := f"{answer}\n".removeprefix(self.printed):
+        if rest := f"{answer}\n".removeprefix(self.printed_text):
             show.line(rest.removesuffix("\n"))
 
 
@@ -177,7 +170,7 @@ def run(
                 options=method_options, previous=previous, progress=display.open(), **arguments
             )
         except KeyboardInterrupt:
-            if early.written:
+            if early.saved_files:
                 raise KeyboardInterrupt(f"Interrupted; the plan is saved in {path}.") from None
             raise
 
@@ -187,11 +180,10 @@ def run(
             if result.stopped_by == "interrupt":
                 # An interrupted run saves its plan even with `--json`, and nothing without a plan.
                 path = (output or default_output) if result.has_plan else None
-            time_limit = arguments.get("time_limit")
-            deadline = None if time_limit is None else display.start + 1.1 * time_limit
-            if result.has_plan and not early.printed:
+            if result.has_plan and not early.printed_text:
                 display.resume("baselines", result)
-            compared = _compare_with_baselines(result, path, deadline, display)
+            seconds = _seconds_for_baselines(arguments.get("time_limit"), display.start)
+            compared = _compare_with_baselines(result, display, seconds=seconds, path=path)
             _save_and_print(solved, compared, path, as_json=as_json)
 
         code = Exit.INTERRUPTED if ctrl_c_presses else exit_code(result)
@@ -219,18 +211,19 @@ def _advise(result: "Result", display: "Display") -> None:
     result_view.faster(faster)
 
 
+def _seconds_for_baselines(time_limit: float | None, start: float) -> float | None:
+    """Return the time left, given that a command ends within 110 % of its limit plus one second."""
+    if time_limit is None:
+        return None
+    deadline = start + 1.1 * time_limit
+    return max(deadline - time.monotonic(), 0.0) + FOR_BASELINES
+
+
 def _compare_with_baselines(
-    result: "Result", path: Path | None, deadline: float | None, display: "Display"
+    result: "Result", display: "Display", *, seconds: float | None, path: Path | None
 ) -> "Result":
-    """Return the result with its comparison; if that fails, save the result to `path` without it.
-
-    `deadline` is the value of `time.monotonic` at 110 % of the time limit, if there is a limit.
-    """
+    """Return the result with its comparison; if that fails, save it to `path` without one."""
     from planner.results.performance import with_performance
-
-    seconds = None
-    if deadline is not None:
-        seconds = max(deadline - time.monotonic(), 0.0) + FOR_BASELINES
 
     try:
         with closing(display):

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import click
 
 from planner.cli import show
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, set_option, verb
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ def command(*, file: Path, overrides: tuple[str, ...], expanded: bool, as_json: 
     from planner.api.check import checked
     from planner.models.base.instance import Instance
 
-    with noticed(instances=[file]):
+    with explaining_wrong_files(instances=[file]):
         loaded = checked(file, overrides)
 
     if expanded:

@@ -7,7 +7,7 @@ import click
 
 from planner.cli import complete, show
 from planner.cli.failures import Exit
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import (
     FILE,
     budget_options,
@@ -63,8 +63,7 @@ def command(
         fix = "List some, as in `--methods auto,ecmp`, or omit the option to run all."
         raise click.UsageError(f"`--methods` names no method. {fix}")
 
-    # If loading fails because the file is no instance, but a result for example, `noticed` says so.
-    with noticed(instances=[file]), reporting(progress) as listener:
+    with explaining_wrong_files(instances=[file]), reporting(progress) as listener:
         comparison = pl.compare(
             file,
             None if methods is None else names(methods),  # `A,B,C` is split into its names.

@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 
 from planner.cli import show
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, set_option, verb
 
 
@@ -28,7 +28,7 @@ def command(*, file: Path, plan: Path, overrides: tuple[str, ...], as_json: bool
     from planner.cli import result_view
     from planner.cli.outcome import exit_code
 
-    with noticed(instances=[file], results=[plan]):
+    with explaining_wrong_files(instances=[file], results=[plan]):
         result = pl.evaluate(file, plan, overrides=overrides)
 
     if as_json:

@@ -7,7 +7,7 @@ import click
 
 from planner.cli import show
 from planner.cli.failures import Exit
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, Limit, data_option, set_option, verb
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ def command(
     from planner.api.sources import result_of
 
     source = _solve_if_instance(file, overrides, time_limit)
-    with noticed(with_data=True):
+    with explaining_wrong_files(has_data_option=True):
         result = result_of(source)
         explanation = pl.explain(result, data_dir=data)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from planner.cli import complete, files, show
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, data_option, extra_options, output_option, verb
 from planner.cli.values import named_values
 
@@ -55,15 +55,12 @@ def command(
 
     files.check_output(output, [result])
     format_options = named_values(options)
-
-    # If its block fails, `noticed` checks whether one of these files is an instance instead of a
-    # result, and says so. `with_data` lets it suggest `--data` for missing data files.
     must_be_results = [] if takes_instance(format) else [result]
 
     if files.is_stdout(output):
         # Formats write only to files, so export to a temporary file and print that.
         with (
-            noticed(results=must_be_results, with_data=True),
+            explaining_wrong_files(results=must_be_results, has_data_option=True),
             tempfile.TemporaryDirectory(prefix="planner-") as folder,
         ):
             temporary_file = Path(folder, "export")
@@ -76,7 +73,7 @@ def command(
         return
 
     try:
-        with noticed(results=must_be_results, with_data=True):
+        with explaining_wrong_files(results=must_be_results, has_data_option=True):
             written = pl.export(result, format, output, data_dir=data, options=format_options)
     except OSError as error:
         raise files.unwritable(output, error) from None
@@ -120,7 +117,7 @@ def _list_applicable(result: Path, data: Path | None, *, as_json: bool) -> None:
     import planner as pl
     from planner.cli.format_list import show_formats
 
-    with noticed(results=[result], with_data=True):
+    with explaining_wrong_files(results=[result], has_data_option=True):
         applicable = pl.applicable_exports(result, data_dir=data)
     if as_json:
         show_formats(applicable, as_json=True)

@@ -65,7 +65,7 @@ def command(
     if output is not None:
         _check_writable(output, Path(source), force=force)
 
-    text, data, arrays = _read(format, source, options, overrides, output)
+    text, data, arrays = _read(format, source, options=options, overrides=overrides, output=output)
     extra_files: dict[Path, Content] = {}
     if arrays:
         extra_files |= _arrays_output(arrays, output, Path(source), force=force)

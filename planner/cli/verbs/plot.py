@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 
 from planner.cli import files, show
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, data_option, output_option, verb
 from planner.cli.verbs.study import store_option
 
@@ -32,7 +32,7 @@ def command(
     from planner.studies.present import drawn, opened, plot
 
     files.check_output(output, [file])
-    with noticed(results=[file], with_data=True):
+    with explaining_wrong_files(results=[file], has_data_option=True):
         result_or_study = opened(file, output, data, store)
 
     if output is None:

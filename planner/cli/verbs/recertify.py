@@ -8,7 +8,7 @@ import click
 
 from planner.cli import show
 from planner.cli.failures import Exit
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, set_option, verb
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ def command(*, file: Path, result: Path, overrides: tuple[str, ...], as_json: bo
     """
     import planner as pl
 
-    with noticed(instances=[file], results=[result]):
+    with explaining_wrong_files(instances=[file], results=[result]):
         outcome = pl.recertify(file, result, overrides=overrides)
 
     if as_json:

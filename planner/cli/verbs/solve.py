@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from planner.cli import files, show, solving
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, verb
 from planner.models.base.errors import Finding, InputError
 
@@ -34,7 +34,7 @@ def command(*, file: Path, **options: Any) -> int:
         from planner.cli import result_view
 
         try:
-            with noticed(questions=[file], results=[options["previous"]]):
+            with explaining_wrong_files(instances_or_results=[file], results=[options["previous"]]):
                 result = pl.solve(file, **arguments)
         except InputError as error:
             hinted = (_suggest_study(each, file, options["overrides"]) for each in error.findings)

@@ -108,7 +108,15 @@ def check(*, file: Path, estimates_time: bool, as_json: bool) -> None:
 @click.option("--retry-failed", is_flag=True, help="Run the failed cases again.")
 @progress_option
 def run(
-    *, file: Path, jobs: int | None, no_offers: bool, progress: str, as_json: bool, **options: Any
+    *,
+    file: Path,
+    vary: tuple[str, ...],
+    fixed: tuple[str, ...],
+    jobs: int | None,
+    no_offers: bool,
+    progress: str,
+    as_json: bool,
+    **options: Any,
 ) -> int:
     """Solve the cases that are not stored yet, and show the table.
 
@@ -122,8 +130,6 @@ def run(
         raise click.UsageError("A cluster has its own number of workers; leave out -j.")
 
     # `--vary` and `--set` write a new study file, to which later commands must refer.
-    vary = options.pop("vary")
-    fixed = options.pop("fixed")
     study = varied(file, vary, fixed) if vary or fixed else pl.study(file)
     study_file = study.path or file
     study_arguments: list[object] = [study_file]
@@ -181,7 +187,9 @@ def show_(
     from planner.studies.presentation.answer import Answer
 
     # Each option selects a view, except that `--rows` and `--columns` both select the pivot table.
-    selected = {"rows" if name == "columns" else name for name, given in options.items() if given}
+    selected = {name for name, given in options.items() if given and name != "columns"}
+    if options["columns"]:
+        selected.add("rows")
     if len(selected) > 1:
         raise click.UsageError(f"Give only one of --{' and --'.join(sorted(selected))}.")
     x_metric, _, y_metric = (name.strip() for name in (options["pareto"] or "").partition(","))

@@ -12,7 +12,7 @@ from typing import Any, get_args
 import click
 
 from planner.cli import files, solving
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, OUTPUT, force_option, verb
 from planner.models.descriptions.job import Framework, Optimizer, Precision
 
@@ -177,12 +177,7 @@ def command(
         result_file = options["output"] or default_output
         _check_instance_file(save_instance, result_file, inputs, force=force)
 
-    # The options on the data set are short for `--set job.NAME=VALUE`.
-    job_overrides = []
-    for name in ("mean_sequence", "samples", "epochs"):
-        value = options.pop(name)
-        if value is not None:
-            job_overrides.append(f"job.{name}={value}")
+    job_overrides = _pop_data_set_options(options)
     options |= {
         "overrides": (*job_overrides, *options["overrides"]),
         "cluster": cluster,
@@ -200,6 +195,12 @@ def command(
         return purchase.run(model, gpu_list, inputs, deadline=deadline, **options)
     solve = partial(_train, model, gpu_list or None)
     return solving.run(solve, default_output, inputs, delivers_early=True, **options)
+
+
+def _pop_data_set_options(options: dict[str, Any]) -> list[str]:
+    """Take out the options that are short for overrides: `--epochs 3` is `job.epochs=3.0`."""
+    values = {name: options.pop(name) for name in ("mean_sequence", "samples", "epochs")}
+    return [f"job.{name}={value}" for name, value in values.items() if value is not None]
 
 
 def _possible_inputs(model: str, cluster: str | None, source: Path | None) -> list[Path]:
@@ -238,8 +239,7 @@ def _train(
     def deliver(summary: pl.TrainingSummary) -> None:
         early.deliver(summary.result, partial(plan_text, summary))
 
-    # `noticed` gives a clearer error if the file of `--previous` is not a result.
-    with noticed(results=[arguments["previous"]]):
+    with explaining_wrong_files(results=[arguments["previous"]]):
         summary = pl.train(model, gpus, on_plan=deliver, **arguments)
     return solving.Solved(summary.result, partial(early.show_rest, summary))
 
@@ -280,7 +280,7 @@ def _diagnose(
     if origin is click.core.ParameterSource.DEFAULT:
         del arguments["precision"]
 
-    with noticed(results=[arguments["previous"]]):
+    with explaining_wrong_files(results=[arguments["previous"]]):
         diagnosis = pl.diagnose(source, gpus, on_verdict=deliver, **arguments)
     # The user has a launch file, which an export could overwrite.
     return solving.Solved(

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, cast
 import click
 
 from planner.cli import show
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, extra_options, verb
 from planner.cli.values import named_values
 
@@ -43,7 +43,7 @@ def command(
     import planner as pl
     from planner.api.training.diagnosis_text import training_instance
 
-    with noticed(results=[result]):
+    with explaining_wrong_files(results=[result]):
         trials_by_script = pl.trials(result, output, slurm=slurm, options=named_values(options))
 
     if as_json:

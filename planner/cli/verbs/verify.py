@@ -8,7 +8,7 @@ import click
 
 from planner.cli import show
 from planner.cli.failures import Exit
-from planner.cli.kinds import noticed
+from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, data_option, verb
 from planner.models.base.errors import Finding, InputError
 from planner.results.outline import under
@@ -36,8 +36,7 @@ def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> 
     import planner as pl
     from planner.results.verification import PERFORMANCE, UNDIGESTED_INPUT
 
-    # `noticed` improves errors: it says if the file is an instance, and may suggest `--data`.
-    with noticed(results=[result], with_data=True):
+    with explaining_wrong_files(results=[result], has_data_option=True):
         verification = pl.verify(result, data)
         _require_data_files(verification)
 
