@@ -61,9 +61,9 @@ def bars(
         paint: str | Sequence[str]
         if colours is None:
             paint = colour(index)
-        elif label:
+        elif isinstance(values, Mapping):
             paint = colours[index]
-        else:  # A single series has no label, and a colour for each bar.
+        else:
             paint = colours
 
         # Name i is at height i, and its bars lie side by side around that height.
@@ -187,8 +187,8 @@ def _descending_steps(values: ArrayLike) -> tuple[ArrayLike, FloatArray]:
 
     For example, 2, 5, 5 give xs = 0, 2, 3 and ys = 5, 2, 2. The last y is repeated to end its step.
     """
-    # `np.unique` sorts upwards, hence the negation.
-    negated, counts = np.unique(-np.ma.masked_invalid(values).compressed(), return_counts=True)
+    finite = np.ma.masked_invalid(values).compressed()
+    negated, counts = np.unique(-finite, return_counts=True)  # `np.unique` sorts upwards.
     xs = np.r_[0, np.cumsum(counts)]
     negated_ys = np.r_[negated, negated[-1]] if len(negated) else np.zeros(1)
     return xs, -negated_ys
@@ -232,6 +232,10 @@ def heat_map(
     cells, (block_height, block_width) = grids.binned(matrix)
     low, high = span or (np.nanmin(matrix, initial=0), np.nanmax(matrix, initial=0))
 
+    # Entry [i, j] of the matrix lies at x = j, y = i.
+    left = top = -0.5
+    right = block_width * cells.shape[1] - 0.5
+    bottom = block_height * cells.shape[0] - 0.5
     image = axes.imshow(
         cells,
         cmap=colours,
@@ -239,8 +243,7 @@ def heat_map(
         vmax=high if high > low else low + (abs(low) or 1),  # The scale must not be empty.
         aspect="auto",
         interpolation="nearest",
-        # (left, right, bottom, top), so that entry [i, j] of the matrix lies at x = j, y = i.
-        extent=(-0.5, block_width * cells.shape[1] - 0.5, block_height * len(cells) - 0.5, -0.5),
+        extent=(left, right, bottom, top),
     )
     axes.spines[:].set_visible(False)
     grids.draw_borders(axes, height, width)

@@ -54,21 +54,21 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     instance = cast("EntanglementScheduling", instance_of(result))
     view = instance.view
     plan = cast("EntanglementPlan", result.plan)
-    plots = [_demands(view, plan)] if view.demands else []
+    demand_plots = [_demands(view, plan)] if view.demands else []
+
+    # A rigid workload is a list of tasks, which has no routes to show.
+    has_map = not view.is_rigid and network.has_map(len(view.network.names), len(view.network.ends))
+    maps = [_map(view, plan)] if has_map else []
 
     # Despite the cast, the plan may be of another kind, which only reserves or allocates memories.
     has_timetable = isinstance(plan, EntanglementPlan)
-    if has_timetable:
-        timetable = parse_plan(view, plan).rows  # `None` if the plan is malformed.
-        # `held.pool` has an entry for each reservation of qubits, so this skips an empty plot.
-        if timetable is not None and len(timetable.held.pool):
-            plots.insert(0, schedule(instance, plan, timetable))
+    if not has_timetable:
+        return (*maps, *demand_plots)
 
-    # A rigid workload is a list of tasks, which has no routes to show.
-    if not view.is_rigid and network.has_map(len(view.network.names), len(view.network.ends)):
-        position = len(plots) if has_timetable else 0
-        plots.insert(position, _map(view, plan))
-    return tuple(plots)
+    timetable = parse_plan(view, plan).rows
+    if timetable is None or not len(timetable.held.pool):  # It is malformed, or reserves no qubits.
+        return (*demand_plots, *maps)
+    return (schedule(instance, plan, timetable), *demand_plots, *maps)
 
 
 @guarded
@@ -84,11 +84,13 @@ def _map(view: View, plan: Plan) -> Picture:
     if len(used.routes) <= network.MAX_ROUTES:
         network.routes(axes, positions, ends, [(route.name, route.links) for route in used.routes])
     else:
-        network.links(axes, positions[ends], link_rate, link_rate, (rate_label, "1"))
+        network.links(
+            axes, positions[ends], value=link_rate, width=link_rate, amount=(rate_label, "1")
+        )
 
     # Nodes with more memories are labelled first, and end nodes win ties.
     priority = np.where(view.network.is_end, 0.5, 0.0) + used.memories
-    network.nodes(axes, positions, names, priority.astype(float), used.memories)
+    network.nodes(axes, positions, names, priority=priority.astype(float), counts=used.memories)
 
     busiest = np.argsort(-link_rate, kind="stable")[:MOST_ROWS]
     table = [{"link": link_name(view, link), rate_label: text(link_rate[link])} for link in busiest]
@@ -108,9 +110,15 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
     def column(key: str) -> FloatArray:
         return np.array([record[key] for record in records], float)
 
-    rates = _Comparison(column("rate"), column("scheduled_rate"), column("delivered_rate"))
+    rates = _Comparison(
+        requested=column("rate"),
+        planned=column("scheduled_rate"),
+        predicted=column("delivered_rate"),
+    )
     fidelities = _Comparison(
-        column("min_fidelity"), column("fidelity"), column("fidelity_decohered")
+        requested=column("min_fidelity"),
+        planned=column("fidelity"),
+        predicted=column("fidelity_decohered"),
     )
     has_predictions = bool(np.isfinite(rates.predicted).any())
 
@@ -130,6 +138,14 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
         rate_panel.plot(rates.requested[rejected], rejected, "X", c=RED, ms=size, label="rejected")
     _set_rate_axes(rate_panel, rates, [_demand_name(record) for record in records])
 
+    caption = _caption(rates, fidelities, has_predictions=has_predictions)
+    table = _table(records, has_attempts=_has_attempts(rates), has_predictions=has_predictions)
+    return Picture("demands", "Rate and fidelity of each demand", caption, figure, table)
+
+
+def _table(
+    records: list[dict[str, Any]], *, has_attempts: bool, has_predictions: bool
+) -> list[dict[str, str]]:
     table = []
     for record in records[:MOST_ROWS]:
         row = {
@@ -137,15 +153,13 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
             "admitted": "yes" if record["admitted"] else "no",
             "requested pairs/s": text(record["rate"]),
         }
-        if _has_attempts(rates):
+        if has_attempts:
             row["attempts/s"] = text(record["scheduled_rate"])
         if has_predictions:
             row["predicted pairs/s"] = text(record["delivered_rate"])
             row["fidelity"] = text(record["fidelity_decohered"])
         table.append(row)
-
-    caption = _caption(rates, fidelities, has_predictions=has_predictions)
-    return Picture("demands", "Rate and fidelity of each demand", caption, figure, table)
+    return table
 
 
 def _sorted_records(view: View, plan: EntanglementPlan) -> list[dict[str, Any]]:

@@ -100,9 +100,10 @@ def _placement(view: View, placed: IntArray, copies: IntArray) -> Picture:
     return Picture("placement", "The expert in each slot of each GPU", f"{caption}.", figure, table)
 
 
-@guarded
-def _load(result: Result, view: View, plan: Placement) -> Picture:
-    """Draw each GPU's load in each layer, relative to the layer's mean."""
+def _relative_loads(
+    result: Result, view: View, plan: Placement
+) -> tuple[dict[str, FloatArray], bool]:
+    """Return load / mean [layers, GPUs] of baseline and plan, and whether tokens were held out."""
     # Compare on held-out tokens if there are any: `test_view.evaluation` is their routing, and
     # `placed` was planned without them. `shares` is each slot's share of its expert's tokens, or
     # `None` for equal shares.
@@ -126,12 +127,22 @@ def _load(result: Result, view: View, plan: Placement) -> Picture:
     # A GPU's load is its tokens divided by its relative `speed` [GPUs]. The mean is [layers, 1].
     mean_load = np.maximum(routing.loads.sum(axis=1, keepdims=True) / view.speed.sum(), _TINY)
     ratios = {name: counts / view.speed / mean_load for name, counts in tokens.items()}
+    return ratios, bool(test_view.evaluation)
+
+
+@guarded
+def _load(result: Result, view: View, plan: Placement) -> Picture:
+    """Draw each GPU's load in each layer, relative to the layer's mean."""
+    ratios, is_held_out = _relative_loads(result, view, plan)
     matrices = {name: ratio.T for name, ratio in ratios.items()}
     figure = _side_by_side(
-        matrices, ("GPU", _gpu_names(view)), ("MoE layer", None), "summed load / mean"
+        matrices,
+        rows=("GPU", _gpu_names(view)),
+        columns=("MoE layer", None),
+        key_label="summed load / mean",
     )
 
-    which_tokens = "held-out" if test_view.evaluation else "planned"
+    which_tokens = "held-out" if is_held_out else "planned"
     caption = (
         f"Each cell is a GPU's load in one layer, summed over the {which_tokens} tokens and "
         "divided by the mean."
@@ -152,15 +163,17 @@ def _copies(view: View, copies: IntArray) -> Picture:
     """Draw the replicas of each layer's experts, from the busiest expert down."""
     loads = view.profile.loads
     replicas = copies - 1  # An expert's first copy is not a replica.
-    # `by_load` is [layers, rank]: column 0 has the replicas of each layer's busiest expert.
-    by_load = np.take_along_axis(replicas, np.argsort(-loads, axis=1, kind="stable"), axis=1)
+    busiest_first = np.argsort(-loads, axis=1, kind="stable")
+    by_load = np.take_along_axis(replicas, busiest_first, axis=1)  # [layers, rank]
     last_replicated = np.flatnonzero(by_load.max(axis=0) > 0)[-1]
     cells = by_load[:, : last_replicated + 1 + UNREPLICATED_COLUMNS]
 
     figure, (axes,) = canvas()
     columns = ("experts, busiest first", None)
     span = (0, int(replicas.max()))
-    charts.heat_map(axes, cells, ("MoE layer", None), columns, ("replicas", "1"), span=span)
+    charts.heat_map(
+        axes, cells, rows=("MoE layer", None), columns=columns, amount=("replicas", "1"), span=span
+    )
 
     # The table lists replicated experts by their number of replicas, and then by their load.
     row_count = min(MOST_ROWS, (replicas > 0).sum())
@@ -190,7 +203,9 @@ def _traffic(result: Result, view: View, placed: IntArray) -> Picture:
     matrices["plan"] = planned
 
     gpu_names = _gpu_names(view)
-    figure = _side_by_side(matrices, ("from GPU", gpu_names), ("to GPU", gpu_names), "tokens")
+    figure = _side_by_side(
+        matrices, rows=("from GPU", gpu_names), columns=("to GPU", gpu_names), key_label="tokens"
+    )
 
     busiest = np.argsort(-planned, axis=None, kind="stable")[:MOST_ROWS]
     table = [

@@ -45,11 +45,7 @@ def wiring(compared: Comparison) -> Picture:
     _, leaves, spines = lateness.shape
     scale_end = max(np.nanmax(lateness), MIN_SCALE_END)
 
-    # One segment for each pair, from its leaf at the height 0 to its spine at the height 1.
-    leaf, spine = np.indices((leaves, spines)).reshape(2, -1)
-    leaf_points = np.c_[(leaf + 0.5) / leaves, np.zeros(len(leaf))]
-    spine_points = np.c_[(spine + 0.5) / spines, np.ones(len(leaf))]
-    segments = np.stack([leaf_points, spine_points], axis=1)  # [pair, end, (x, y)]
+    segments = _leaf_to_spine_segments(leaves, spines)
 
     figure, panels = _panels(compared, 2.5)
     for axes, ratio in zip(panels, lateness.reshape(len(panels), -1), strict=True):
@@ -65,6 +61,14 @@ def wiring(compared: Comparison) -> Picture:
         axes.set(xlim=(-0.15, 1.04), ylim=(-space_below, 1 + space_above))
         axes.set_axis_off()
     return _late_links(compared, lateness, figure)
+
+
+def _leaf_to_spine_segments(leaves: int, spines: int) -> FloatArray:
+    """Return the lines [pair, end, (x, y)] from each leaf at y = 0 to each spine at y = 1."""
+    leaf, spine = np.indices((leaves, spines)).reshape(2, -1)
+    leaf_points = np.c_[(leaf + 0.5) / leaves, np.zeros(len(leaf))]
+    spine_points = np.c_[(spine + 0.5) / spines, np.ones(len(leaf))]
+    return np.asarray(np.stack([leaf_points, spine_points], axis=1))
 
 
 def _draw_switches(axes: Axes, names: Sequence[str], tier: str, *, is_above: bool) -> float:
@@ -103,9 +107,9 @@ def matrices(compared: Comparison) -> Picture:
         charts.heat_map(
             axes,
             np.floor((100 * ratio).round(6)) / 100,  # Rounding up could make a link look late.
-            ("", labels.ends),
-            ("spine", [name.removeprefix("spine") for name in labels.spines]),
-            ("late: busy time / lower bound", "1"),
+            rows=("", labels.ends),
+            columns=("spine", [name.removeprefix("spine") for name in labels.spines]),
+            amount=("late: busy time / lower bound", "1"),
             span=span,
             key=panels if axes is panels[-1] else False,  # One colour bar serves all panels.
             colours=AMOUNTS.with_extremes(under=in_time_colour),
@@ -185,6 +189,12 @@ def _panels(compared: Comparison, height: float, **shared: Any) -> tuple[Figure,
         title = f"{routing.name}: {total}" if total else routing.name
         axes.set_title(title, weight="bold", size=11, pad=20)
 
-        subtitle = axes.annotate(routing.setting, (0, 1), (0, 7), "axes fraction", "offset points")
+        subtitle = axes.annotate(
+            routing.setting,
+            xy=(0, 1),
+            xycoords="axes fraction",
+            xytext=(0, 7),
+            textcoords="offset points",
+        )
         subtitle.set_in_layout(False)  # A long subtitle must not change the width of its panel.
     return figure, panels

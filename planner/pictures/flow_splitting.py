@@ -61,9 +61,9 @@ def _map(compared: Comparison) -> Picture:
     # A host has a sending and a receiving vertex with one name, which are drawn as one node.
     names = list(dict.fromkeys(links.labels.ends))
 
-    # Arcs between the same two nodes become one link, which takes their maximum. Sorting the two
-    # nodes of each arc makes both directions equal. `ends` is [link, 2].
-    ends, link_of_arc = np.unique(np.sort(links.view.arc_ends()), axis=0, return_inverse=True)
+    # Arcs between the same two nodes become one link, which takes their maximum.
+    undirected_arcs = np.sort(links.view.arc_ends())  # [arc, 2]
+    ends, link_of_arc = np.unique(undirected_arcs, axis=0, return_inverse=True)
     time = np.zeros(len(ends))
     np.maximum.at(time, link_of_arc.ravel(), links.time)
     load = np.zeros(len(ends))
@@ -72,7 +72,7 @@ def _map(compared: Comparison) -> Picture:
     positions = network.layout(len(names), ends)
     figure, (axes,) = canvas(3.8)
     scale = (f"{links.quantity}, busier direction", links.unit)
-    network.links(axes, positions[ends], time, load, scale)
+    network.links(axes, positions[ends], value=time, width=load, amount=scale)
     if links.unit == SHARE:
         overloaded = positions[ends[time > FULL_UTILISATION]]
         network.mark(axes, overloaded, color=SKY, linestyle=":", linewidth=2, label="above 100 %")
@@ -80,7 +80,7 @@ def _map(compared: Comparison) -> Picture:
     # The nodes at the busiest links are labelled first. Each link counts at both of its ends.
     busiest_at_node = np.zeros(len(names))
     np.maximum.at(busiest_at_node, ends, time[:, None])
-    network.nodes(axes, positions, names, busiest_at_node)
+    network.nodes(axes, positions, names, priority=busiest_at_node)
 
     # `scope` has sentences on which step is drawn. Those about the baseline do not apply here.
     plan_only = replace(compared, baseline=None)

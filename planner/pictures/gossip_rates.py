@@ -57,9 +57,9 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     scale = ("weight", "1") if view.objective in SYNCHRONOUS else ("rate", view.unit)
     plots = [_rates(result, view, rate, is_dropped, scale)]
     if network.has_map(view.nodes, view.edges):
-        # A map comes first only if it is small enough to name its nodes.
-        position = 0 if view.nodes <= network.MAX_NAMED_NODES else 1
-        plots.insert(position, _map(instance, rate, is_dropped, scale))
+        map_plot = _map(instance, rate, is_dropped, scale)
+        map_names_nodes = view.nodes <= network.MAX_NAMED_NODES
+        plots = [map_plot, *plots] if map_names_nodes else [*plots, map_plot]
     if error := _error(instance, result):
         plots.append(error)
     return tuple(plots)
@@ -82,14 +82,15 @@ def _map(
 
     figure, (axes,) = canvas(3.8 if view.nodes > 10 else 2.7)
     is_solid = is_shown & ~is_dropped
-    # Each segment gets a colour from its rate, and a width from the absolute value.
-    network.links(axes, positions[view.ends[is_solid]], rate[is_solid], abs(rate[is_solid]), scale)
+    segments = positions[view.ends[is_solid]]
+    network.links(axes, segments, value=rate[is_solid], width=abs(rate[is_solid]), amount=scale)
     dropped_segments = positions[view.ends[is_shown & is_dropped]]
     network.mark(axes, dropped_segments, color=BLUE, ls="--", lw=1, label="dropped")
 
     # The nodes with the highest total rate on their links are labelled first.
-    node_rate = np.bincount(view.ends.ravel(), np.repeat(rate, 2), view.nodes).astype(float)
-    network.nodes(axes, positions, names, node_rate)
+    rate_at_each_end = np.repeat(rate, 2)
+    node_rate = np.bincount(view.ends.ravel(), weights=rate_at_each_end, minlength=view.nodes)
+    network.nodes(axes, positions, names, priority=node_rate.astype(float))
 
     quantity, unit = scale
     table = [

@@ -4,8 +4,8 @@ The levels are nested frames, each of which reaches one column further to the ri
 (parameters, gradients or optimizer states) is a row. In a level's column, a bar shows over how many
 of the level's members, its *fanout*, the state is sharded.
 
-Coordinates are inches from the top left corner, and `edges` are the right sides of the frames. The
-first frame is one device, so the column of level k lies between `edges[k]` and `edges[k + 1]`.
+Coordinates are inches from the top left corner. The first frame is one device, so the column of
+level k lies between `frame_rights[k]` and `frame_rights[k + 1]`.
 `LINE` is the height of a line of text, and `PAD` the space between a frame and its content.
 """
 
@@ -51,9 +51,10 @@ def levels(result: Result, view: View) -> Picture:
     level_count = len(machine.names)  # The levels are listed from the innermost outwards.
     margin = INSET * (level_count + 1)  # From the figure's edge to the innermost frame.
     diagram = Diagram(max(WIDTH, margin + DEVICE_WIDTH + level_count * LEVEL_WIDTH))
-    edges = np.linspace(margin + DEVICE_WIDTH, diagram.width - INSET, level_count + 1).tolist()
+    device_right = margin + DEVICE_WIDTH
+    frame_rights = np.linspace(device_right, diagram.width - INSET, level_count + 1).tolist()
     left = margin + PAD
-    top = _write_headings(diagram, view, edges, left)
+    top = _write_headings(diagram, view, frame_rights, left)
 
     # The plan's table has one row per state. Its columns are `state`, the number of shards
     # (`pieces`), the bytes `per device`, and the sharding degree `over LEVEL` for each level. Some
@@ -66,10 +67,10 @@ def levels(result: Result, view: View) -> Picture:
         if "layers" in row and row["state"] == "parameters":
             diagram.write(left, top, row["layers"], DEVICE_WIDTH - PAD, style="italic")
             top += LINE
-        top = _draw_state(diagram, view, row, edges, left, top)
+        top = _draw_state(diagram, view, row, frame_rights, left=left, top=top)
 
     # The frames come last, because the rows determine their height.
-    for level, right in enumerate(edges):
+    for level, right in enumerate(frame_rights):
         corner = margin - level * INSET
         diagram.frame(corner, corner, right, top + level * INSET)
 
@@ -92,7 +93,9 @@ def levels(result: Result, view: View) -> Picture:
     return Picture("levels", title, caption, diagram.finished(top + margin), table)
 
 
-def _write_headings(diagram: Diagram, view: View, edges: Sequence[float], corner: float) -> float:
+def _write_headings(
+    diagram: Diagram, view: View, frame_rights: Sequence[float], corner: float
+) -> float:
     """Write each frame's name, members and link rate; return the position below them.
 
     The text begins at the point (`corner`, `corner`).
@@ -109,23 +112,33 @@ def _write_headings(diagram: Diagram, view: View, edges: Sequence[float], corner
     if view.memory is not None:  # The memory limit of a device.
         diagram.write(corner, corner + LINE, f"{text(view.memory, MEMORY)} usable")
 
-    column_width = edges[1] - edges[0]
+    column_width = frame_rights[1] - frame_rights[0]
     for level, rate in enumerate(machine.unit_bandwidth):
-        centre = edges[level] + column_width / 2
+        centre = frame_rights[level] + column_width / 2
         diagram.write(centre, corner, names[level + 1], column_width, ha="center", weight="bold")
         diagram.write(centre, corner + LINE, contents[level], column_width, ha="center")
         diagram.write(centre, corner + 2 * LINE, text(rate, RATE), ha="center")
 
     separator = corner + 3 * LINE + PAD
-    diagram.axes.hlines(separator, corner - PAD, edges[-1], color=GREY, linewidth=0.5)
+    diagram.axes.hlines(separator, corner - PAD, frame_rights[-1], color=GREY, linewidth=0.5)
     return separator + PAD
+
+
+def _members_with_same_weights(view: View, layers: str) -> tuple[int, ...]:
+    """Return their number on each level, which is 1 where each member has other experts.
+
+    `layers` reads like `32 x block`. If it is empty, the first kind of layer is used.
+    """
+    _, _, layer_name = layers.partition(" x ")
+    layer = next((layer for layer in view.layers if layer.name == layer_name), view.layers[0])
+    return layer.fanout
 
 
 def _draw_state(
     diagram: Diagram,
     view: View,
     row: dict[str, Any],
-    edges: Sequence[float],
+    frame_rights: Sequence[float],
     left: float,
     top: float,
 ) -> float:
@@ -138,23 +151,21 @@ def _draw_state(
     diagram.write(left, top, label, weight="bold")
     diagram.write(left, top + LINE, shards)
 
-    # The column `layers` reads like `32 x block`. Without it, the first kind of layer is used.
-    _, _, layer_name = row.get("layers", "").partition(" x ")
-    layer = next((layer for layer in view.layers if layer.name == layer_name), view.layers[0])
+    weight_holders = _members_with_same_weights(view, row.get("layers", ""))
 
-    column_width = edges[1] - edges[0]
-    for level, column_left in enumerate(edges[:-1]):
+    column_width = frame_rights[1] - frame_rights[0]
+    for level, column_left in enumerate(frame_rights[:-1]):
         fanout = view.machine.fanout[level]
         degree = row[f"over {view.machine.names[level]}"]
         centre = column_left + column_width / 2
         if degree > 1:
             # Degrees multiply, so lengths are logarithmic.
             length = column_width * math.log(degree, fanout)
-            diagram.axes.barh(top + 1.5 * LINE, length, 0.7 * LINE, column_left, color=paint)
+            diagram.axes.barh(
+                y=top + 1.5 * LINE, width=length, height=0.7 * LINE, left=column_left, color=paint
+            )
             diagram.write(centre, top, f"{degree:,} of {fanout:,}", ha="center")
         elif fanout > 1:
-            # The state is not sharded on this level. `layer.fanout` counts the members that hold
-            # the same weights; it is 1 if expert parallelism gives each member other experts.
-            words = "replicated" if layer.fanout[level] > 1 else "by expert"
+            words = "replicated" if weight_holders[level] > 1 else "by expert"
             diagram.write(centre, top + LINE, words, ha="center", alpha=0.65)
     return top + 2 * LINE + 1.5 * PAD

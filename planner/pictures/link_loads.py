@@ -121,14 +121,14 @@ def compared_loads(result: Result) -> Comparison | None:
         step_forwarding = next(islice(forwarding(instance.view, plan), step_index, None))
         links = _typical_under_plan(context, step_index, step_forwarding)
 
-    practice = baseline_of(result)  # A `Practice` has the baseline's name, method and time.
-    baseline = _baseline(instance, step_index, practice) if practice else None
+    stored_baseline = baseline_of(result)
+    baseline = _route_baseline(instance, step_index, stored_baseline) if stored_baseline else None
     return Comparison(
-        plan=Routing("plan", links, _setting(result), is_sample=uses_ecmp(plan)),
+        plan=Routing("plan", links, setting=_setting(result), is_sample=uses_ecmp(plan)),
         baseline=baseline,
         bound=_step_bound(result, links, step_index),
-        totals=_totals(result, instance),
-        undrawn=practice.name if practice and baseline is None else "",
+        totals=_workload_times(result, instance),
+        undrawn=stored_baseline.name if stored_baseline and baseline is None else "",
     )
 
 
@@ -141,7 +141,7 @@ def _typical_under_plan(
         loads = step_forwarding.routes.loads(step_forwarding.sample(seed))
         return Links(context, step_index, loads)
 
-    return _typical(sample, int(step_forwarding.subflows.sum()))
+    return _typical_sample(sample, int(step_forwarding.subflows.sum()))
 
 
 def _setting(result: Result) -> str:
@@ -177,7 +177,7 @@ def _has_single_flows(instance: FlowSplitting) -> bool:
     return ecmp.is_hashed(instance.view)
 
 
-def _totals(result: Result, instance: FlowSplitting) -> dict[str, str]:
+def _workload_times(result: Result, instance: FlowSplitting) -> dict[str, str]:
     """Return the times of plan and baseline with their start-up, for the titles of panels."""
     if result.performance is None or result.value is None or not _has_single_flows(instance):
         return {}
@@ -185,30 +185,34 @@ def _totals(result: Result, instance: FlowSplitting) -> dict[str, str]:
     # The objective is the transfer time alone. The start-up time is 0 where it is negligible.
     startup = stated_startup(instance, {**result.metrics, "completion_time": result.value})
     totals = {"plan": format_time(instance, result.value + startup)}
-    practice = baseline_of(result)
-    if practice and practice.objective is not None:
-        totals[practice.name] = format_time(instance, practice.objective + startup)
+    stored_baseline = baseline_of(result)
+    if stored_baseline and stored_baseline.objective is not None:
+        totals[stored_baseline.name] = format_time(instance, stored_baseline.objective + startup)
     return totals
 
 
-def _baseline(instance: FlowSplitting, step_index: int, practice: Practice) -> Routing | None:
-    """Route the step by the baseline `practice`; `None` if its loads cannot be computed."""
+def _route_baseline(
+    instance: FlowSplitting, step_index: int, stored_baseline: Practice
+) -> Routing | None:
+    """Route the step as the baseline does; `None` if its loads cannot be computed."""
     # Single flows are compared with ECMP, unless the fabric's forwarding tables are the baseline.
-    if _has_single_flows(instance) and practice.method != "tables":
-        return _tuned_ecmp(instance, step_index, practice.name)
+    if _has_single_flows(instance) and stored_baseline.method != "tables":
+        return _tuned_ecmp(instance, step_index, stored_baseline.name)
 
     context = EvaluationContext(instance)
     loads: Loads | FloatArray | None
-    if practice.method is None:
+    if stored_baseline.method is None:
         # Here, a baseline without a solver method is routing on single shortest paths. `best_igp`
         # takes the better of two link costs: hop counts, and those of OSPF.
         loads = best_igp(context.network, context.steps[step_index].flows, single_path_loads).load
     else:
         # Run the baseline's method again; `entry` names its function.
-        method = next(method for method in METHODS if method.name == practice.method)
+        method = next(method for method in METHODS if method.name == stored_baseline.method)
         answer = resolve(method.entry)(instance, Run())
         loads = busiest_in_step(instance, answer.plan, step_index).all_loads
-    return None if loads is None else Routing(practice.name, Links(context, step_index, loads))
+    return (
+        None if loads is None else Routing(stored_baseline.name, Links(context, step_index, loads))
+    )
 
 
 def _tuned_ecmp(instance: FlowSplitting, step_index: int, name: str) -> Routing | None:
@@ -229,8 +233,8 @@ def _tuned_ecmp(instance: FlowSplitting, step_index: int, name: str) -> Routing 
     connections_per_flow = ecmp.nccl_connections(instance.under_nccl)[step_index]
     queue_pairs = tuning.count
     subflows_per_flow = queue_pairs * connections_per_flow
-    subflow_bound = len(step.traffic) * int(np.max(subflows_per_flow))
-    if subflow_bound > MAX_SUBFLOWS:
+    most_subflows = len(step.traffic) * int(np.max(subflows_per_flow))
+    if most_subflows > MAX_SUBFLOWS:
         return None
 
     flows = step.flows
@@ -253,10 +257,10 @@ def _tuned_ecmp(instance: FlowSplitting, step_index: int, name: str) -> Routing 
 
     # On InfiniBand, all queue pairs to one target take the same route, so their count is not shown.
     setting = "random" if instance.is_infiniband else counted(queue_pairs, "queue pair")
-    return Routing(name, _typical(sample, subflow_bound), setting, is_sample=True)
+    return Routing(name, _typical_sample(sample, most_subflows), setting, is_sample=True)
 
 
-def _typical(sample: Callable[[int], Links], subflows_per_sample: int) -> Links:
+def _typical_sample(sample: Callable[[int], Links], subflows_per_sample: int) -> Links:
     """Return the `sample(seed)` whose busiest link is nearest to the mean over several seeds."""
     count = np.clip(SUBFLOW_BUDGET // max(subflows_per_sample, 1), 1, MAX_SAMPLES)
     samples = [sample(seed) for seed in range(count)]

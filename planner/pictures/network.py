@@ -41,9 +41,8 @@ def layout(nodes: int, ends: IntArray) -> FloatArray:
 
     This is stress majorisation (Gansner, Koren and North 2004), started from classical scaling.
     """
-    adjacency = coo_array(
-        (np.ones(len(ends)), tuple(ends.T.astype(np.int32))), shape=(nodes, nodes)
-    )
+    tails, heads = ends.T.astype(np.int32)
+    adjacency = coo_array((np.ones(len(ends)), (tails, heads)), shape=(nodes, nodes))
     hops = shortest_path(adjacency.tocsr(), directed=False, unweighted=True)
     # Unconnected nodes count as one hop further apart than any connected ones.
     hops[np.isinf(hops)] = hops[np.isfinite(hops)].max() + 1
@@ -96,7 +95,8 @@ def links(
     mark(axes, segments[is_unused], **UNUSED)
 
     # The largest values are drawn last, and so lie on top. The more links, the thinner they are.
-    order = np.flatnonzero(~is_unused)[np.argsort(value[~is_unused], kind="stable")]
+    used_links = np.flatnonzero(~is_unused)
+    order = used_links[np.argsort(value[used_links], kind="stable")]
     max_width = np.clip(30 / np.sqrt(len(value)), 1, 5)
     widths = max_width * (0.25 + 0.75 * width[order] / (width.max() or 1))
 
@@ -114,16 +114,8 @@ def routes(
     strand_count = np.bincount([link for _, route in named for link in route], minlength=len(ends))
     mark(axes, segments[strand_count == 0], **UNUSED)
 
-    # The step [links, 2] between strands must be at a right angle to the link on paper. The figure
-    # need not be square, so the step is computed in inches and converted back.
-    inches = np.array(axes.figure.bbox.size) / axes.figure.dpi  # The width and the height.
-    link_vectors = (segments[:, 1] - segments[:, 0]) * inches
-    # With (x, y) written as x + iy, `np.sign` gives the unit vector, and 1j turns it by 90 degrees.
-    direction = np.sign(link_vectors @ [1, 1j])
-    normal = 1j * direction
-    step = STRAND_SPACING * np.c_[normal.real, normal.imag] / inches
-
-    distinct_names = list(dict(named))
+    step = _step_between_strands(axes, segments)
+    distinct_names = list(dict.fromkeys(name for name, _ in named))
     strands_drawn = np.zeros(len(ends))
     for name, route in named:
         steps_from_centre = strands_drawn - (strand_count - 1) / 2
@@ -134,6 +126,16 @@ def routes(
         style = "-" if index < len(COLOURS) else "--"
         mark(axes, shifted[route], color=colour(index), lw=2, linestyle=style, label=name)
         strands_drawn[route] += 1
+
+
+def _step_between_strands(axes: Axes, segments: FloatArray) -> FloatArray:
+    """Return a vector [links, 2] at a right angle to each link, even in an oblong figure."""
+    figure_inches = np.array(axes.figure.bbox.size) / axes.figure.dpi
+    link_vectors = (segments[:, 1] - segments[:, 0]) * figure_inches
+    # With (x, y) written as x + iy, `np.sign` gives the unit vector, and 1j turns it by 90 degrees.
+    direction = np.sign(link_vectors @ [1, 1j])
+    normal = 1j * direction
+    return np.asarray(STRAND_SPACING * np.c_[normal.real, normal.imag] / figure_inches)
 
 
 def mark(axes: Axes, segments: FloatArray, **look: Any) -> None:

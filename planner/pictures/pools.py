@@ -56,7 +56,6 @@ def layers(result: Result, iteration: Iteration) -> Picture:
     used_pools = clusters_of(iteration.places)
     pools_with_nodes = view.alive
     pool_order = list(dict.fromkeys([*used_pools, *pools_with_nodes]))
-    communicating = _communicating_pools(iteration)
 
     diagram = Diagram()
     plan_in_words = result.performance.plan if result.performance else "Infeasible plan"
@@ -67,10 +66,10 @@ def layers(result: Result, iteration: Iteration) -> Picture:
         top += LINE
     top = _write_stage_numbers(diagram, len(plan.stages), top + PAD)
 
-    bottoms: dict[int, float] = {}  # The lower edge of each pool drawn so far, from the top down.
-    for pool in pool_order:
-        if bottoms:
-            top = _draw_links(diagram, view, pool, bottoms, communicating)
+    bottoms: dict[int, float] = {}
+    for position, pool in enumerate(pool_order):
+        if pools_above := pool_order[:position]:
+            top = _draw_links(diagram, iteration, pool, pools_above=pools_above, bottoms=bottoms)
         bottoms[pool] = _draw_pool(diagram, iteration, pool, top)
 
     figure = diagram.finished(bottoms[pool_order[-1]] + PAD)
@@ -154,7 +153,13 @@ def _draw_pool(diagram: Diagram, iteration: Iteration, pool: int, top: float) ->
     if replicas.any():
         # A stage has one replica for each data-parallel and context-parallel rank.
         all_replicas = iteration.plan.data * iteration.plan.context
-        _draw_bars(diagram, iteration, replicas / all_replicas, bottom - PAD, colour(pool))
+        _draw_bars(
+            diagram,
+            iteration,
+            shares=replicas / all_replicas,
+            base=bottom - PAD,
+            paint=colour(pool),
+        )
     else:
         centre = (COLUMNS_LEFT + RIGHT) / 2
         diagram.write(centre, (top + bottom - LINE) / 2, "not used", ha="center")
@@ -201,7 +206,7 @@ def _draw_bars(
 
     drawn = np.flatnonzero(layer_counts)
     heights = -layer_height * layer_counts[drawn]  # Negative, since y grows downwards.
-    diagram.axes.bar(centres[drawn], heights, widths[drawn], base, color=paint)
+    diagram.axes.bar(centres[drawn], heights, width=widths[drawn], bottom=base, color=paint)
 
     # Under interleaving, lines divide each bar into the stage's chunks.
     if iteration.plan.interleave > 1:
@@ -252,13 +257,16 @@ def _label_bars(diagram: Diagram, layer_counts: IntArray, base: float, layer_hei
 
 def _draw_links(
     diagram: Diagram,
-    view: View,
+    iteration: Iteration,
     pool: int,
+    *,
+    pools_above: list[int],
     bottoms: dict[int, float],
-    communicating: list[set[int]],
 ) -> float:
-    """Draw the links from the pools drawn so far to the next `pool`, and return its upper edge."""
-    *higher_pools, previous = bottoms.keys()
+    """Draw the links from the frames above to the next `pool`, and return its upper edge."""
+    view = iteration.view
+    communicating = _communicating_pools(iteration)
+    *higher_pools, previous = pools_above
     distant = [other for other in higher_pools if {other, pool} in communicating]
 
     # The gap between the two frames has a line of text for each link.

@@ -121,29 +121,29 @@ def _qubit_bars(
 
     # A bar's `group` is the index of its demand in `groups`, which holds the legend's texts.
     bars = replace(bars, groups=[view.described(demand) for demand in timetable.demand])
-    return _wrapped(bars, view.hyperperiod)
+    return _wrapped_around_hyperperiod(bars, view.hyperperiod)
 
 
-def _wrapped(bars: Timeline, hyperperiod: int) -> Timeline:
+def _wrapped_around_hyperperiod(bars: Timeline, hyperperiod: int) -> Timeline:
     """Return the bars, with a copy one hyperperiod earlier of each that overruns it."""
     overrunning = np.flatnonzero(bars.end > hyperperiod)
-    original = np.r_[np.arange(len(bars)), overrunning]  # The index in `bars` of each new bar.
-    is_copy = np.arange(len(original)) >= len(bars)
+    source_bar = np.r_[np.arange(len(bars)), overrunning]
+    is_copy = np.arange(len(source_bar)) >= len(bars)
     shift = np.where(is_copy, hyperperiod, 0)
-    group = bars.group[original]
+    group = bars.group[source_bar]
 
     # The detail `lane` numbers a demand's parallel attempts, whereas `bars.lane` is a chart's row.
     labels = None
     if "lane" in bars.details and bars.details["lane"].any():
-        attempts = zip(group, bars.details["lane"][original], strict=True)
+        attempts = zip(group, bars.details["lane"][source_bar], strict=True)
         labels = [f"{bars.groups[demand]}, lane {attempt}" for demand, attempt in attempts]
 
     return replace(
         bars,
-        lane=bars.lane[original],
+        lane=bars.lane[source_bar],
         group=group,
-        start=bars.start[original] - shift,
-        end=bars.end[original] - shift,
+        start=bars.start[source_bar] - shift,
+        end=bars.end[source_bar] - shift,
         labels=labels,
         details={},
     )
@@ -171,8 +171,9 @@ def _draw_overview(axes: Axes, total_in_use: IntArray, window: range) -> None:
     """Draw the qubits in use over the whole hyperperiod, with a frame around the window."""
     slots = len(total_in_use)
     one_row = total_in_use[None].astype(float)
-    # `binned` returns the maxima of a matrix's blocks, and the (rows, columns) of a block.
-    (peaks,), (_, slots_per_step) = grids.binned(one_row, OVERVIEW_STEPS)
+    block_maxima, block_shape = grids.binned(one_row, max_cells=OVERVIEW_STEPS)
+    peaks = block_maxima[0]
+    slots_per_step = block_shape[1]
     axes.stairs(peaks, np.arange(len(peaks) + 1) * slots_per_step, fill=True, color=GREY)
     axes.axvspan(window.start, window.stop, fill=False, edgecolor=INK, clip_on=False)
 

@@ -10,7 +10,7 @@ interrupt it. Its *mode* is the way in which the plan runs it, if there is a cho
 """
 
 from dataclasses import replace
-from typing import cast
+from typing import Any, cast
 
 import numpy as np
 from matplotlib.axes import Axes
@@ -51,9 +51,10 @@ def _schedule(instance: Rcpsp, plan: RcpspPlan, bound: float | None) -> Picture:
     """Draw the Gantt chart, with the result's lower `bound`, and list the critical path."""
     project = instance.project
     bars = timeline(instance, plan)  # A lane for each activity.
-    # The plan's table, as name -> values [activities]. If two columns have the same name, reversing
-    # makes the first one count.
-    columns = {column.name: column.values for column in reversed(table(instance, plan).columns)}
+    columns: dict[str, Any] = {}  # Each has a value per activity.
+    for column in table(instance, plan).columns:
+        if column.name not in columns:
+            columns[column.name] = column.values
     critical_lanes = bars.lane[bars.group == bars.groups.index("critical path")]
     is_critical = np.isin(np.arange(len(bars.lanes)), critical_lanes)
 
@@ -130,18 +131,10 @@ def _resources(instance: Rcpsp, plan: RcpspPlan) -> Picture:
     order = np.argsort(-utilisation, kind="stable")
 
     figure, panels = canvas(*[1.1] * min(view.resources, MAX_RESOURCES), sharex=True)
-    for axes, resource in zip(panels, order, strict=False):
+    for axes, resource in zip(panels, order.tolist(), strict=False):
         capacity = view.capacity[resource]
         axes.fill_between(times, in_use[:, resource], step="post", color=BLUE, lw=0, label="in use")
-        # A shift says when the resource works; it is `None` for a resource without breaks.
-        if (shift := instance.project.resource_shifts[resource]) is not None:
-            # `worked(t)` counts the working periods before t, so it stands still during a break.
-            periods = np.unique(np.linspace(0, times[-1], BREAK_SAMPLES).astype(np.int64))
-            is_break = shift.worked(periods + 1) == shift.worked(periods)
-            heights = np.where(is_break, capacity, 0)
-            axes.fill_between(
-                periods, heights, step="post", color="grey", alpha=0.5, lw=0, label="break"
-            )
+        _shade_breaks(axes, instance, resource, makespan=times[-1], capacity=capacity)
 
         name = short(view.resource_names[resource])
         axes.set_title(f"{name}: {text(utilisation[resource], SHARE)}")
@@ -168,6 +161,20 @@ def _resources(instance: Rcpsp, plan: RcpspPlan) -> Picture:
         for resource in order[:MOST_ROWS]
     ]
     return Picture("resources", "Resource usage", caption, figure, rows)
+
+
+def _shade_breaks(
+    axes: Axes, instance: Rcpsp, resource: int, *, makespan: int, capacity: int
+) -> None:
+    shift = instance.project.resource_shifts[resource]
+    if shift is None:
+        return
+
+    # `worked(t)` counts the working periods before t, so it stands still during a break.
+    periods = np.unique(np.linspace(0, makespan, BREAK_SAMPLES).astype(np.int64))
+    is_break = shift.worked(periods + 1) == shift.worked(periods)
+    heights = np.where(is_break, capacity, 0)
+    axes.fill_between(periods, heights, step="post", color="grey", alpha=0.5, lw=0, label="break")
 
 
 def _usage(instance: Rcpsp, plan: RcpspPlan) -> tuple[IntArray, IntArray, FloatArray]:
