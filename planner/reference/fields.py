@@ -138,13 +138,8 @@ def _section(record: type[BaseModel], index: Index, new_defaults: dict[str, str]
         if is_common or is_former(info):
             continue
 
-        default = _default(info)
         path = f"{section.title}.{name}".removeprefix(f"{TOP}.")
-        if new_default := new_defaults.get(path):
-            # The default that the field itself declares is that of version 1.
-            old_default = default.removeprefix("default ") or "none"
-            default = f"default: {new_default}; in version 1 {old_default}"
-
+        default = _defaults_by_version(info, new_defaults.get(path))
         key = info.alias or name
         # `words` describes the field's type, and calls `link` for each record in it.
         details = "; ".join(filter(None, (words(info, link), default)))
@@ -153,6 +148,14 @@ def _section(record: type[BaseModel], index: Index, new_defaults: dict[str, str]
 
     # Entries that an earlier section has word for word may become a link to that section.
     yield from index.listed(section, entries)
+
+
+def _defaults_by_version(info: FieldInfo, version_2_default: str | None) -> str:
+    """Return a text such as "default `2`" or "default: `4`; in version 1 `2`"."""
+    if not version_2_default:
+        return _default(info)
+    version_1_default = _default(info).removeprefix("default ") or "none"
+    return f"default: {version_2_default}; in version 1 {version_1_default}"
 
 
 def _default(info: FieldInfo) -> str:
