@@ -24,7 +24,7 @@ SAME_BALANCE = 0.003
 
 
 @dataclass
-class _Finished:
+class _FinishedSearch:
     """A search that left nothing to do. Repeating it would only move experts to fit noise."""
 
     placed: IntArray
@@ -36,9 +36,8 @@ class _Finished:
     calls_left: int
     """Calls until this expires. Which experts are busy together can change while `mix` does not."""
 
-    def covers(self, placed: IntArray, mix: FloatArray, drift: float) -> bool:
-        """Count a call, and return whether this result still holds, so that no search is needed."""
-        self.calls_left -= 1
+    def still_holds(self, placed: IntArray, mix: FloatArray, drift: float) -> bool:
+        """Return whether a new search is unnecessary."""
         if self.calls_left <= 0:
             return False
 
@@ -70,7 +69,7 @@ class Balancer:
     # model a call is for, so the key is the shape (L, E).
     history: dict[tuple[int, ...], list[FloatArray]] = field(default_factory=dict)
     """The recent windows, latest first."""
-    finished: dict[tuple[int, ...], _Finished] = field(default_factory=dict)
+    finished: dict[tuple[int, ...], _FinishedSearch] = field(default_factory=dict)
 
     def place(self, loads: IntArray, old: IntArray, gpus: int, nodes: int, groups: int) -> IntArray:
         """Return the next map for the window `loads`, or the current map `old` after an error.
@@ -100,13 +99,17 @@ class Balancer:
             new = placed  # The placement stays, unless a search runs.
             moves = 0
             last_search = self.finished.get(model)
-            if last_search is None or not last_search.covers(placed, mix, drift):
+            if last_search is not None:
+                last_search.calls_left -= 1
+            if last_search is None or not last_search.still_holds(placed, mix, drift):
                 limits = self.max_moves, self.max_moves_per_gpu
                 new = next_map(steps, old, gpus, nodes, groups, *limits, drift).reshape(new.shape)
                 moves = move_counts(placed, new).sum()
-                # Under a limit, a search that made moves may have left others for the next call.
-                if not moves or limits == (None, None):
-                    self.finished[model] = _Finished(new.copy(), mix, drift, self.windows)
+                may_have_postponed_moves = moves > 0 and limits != (None, None)
+                if not may_have_postponed_moves:
+                    self.finished[model] = _FinishedSearch(
+                        placed=new.copy(), mix=mix, drift=drift, calls_left=self.windows
+                    )
             self.history[model] = windows
 
             before = _imbalance(steps, placed)
