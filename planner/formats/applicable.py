@@ -2,8 +2,6 @@
 
 `applicable` lists all of them. `main_export` chooses the one to recommend, from the problem's
 *main exports*: a mapping from format to file name, in order of preference.
-
-A variable `kind` is a `Format`. Its `write` and `check` name functions, which `resolve` imports.
 """
 
 import logging
@@ -11,7 +9,7 @@ import tempfile
 import threading
 import weakref
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -65,11 +63,11 @@ Copies of a result share their plan, and thus their entries."""
 def applicable(result: "Result", instance: "Instance") -> list[Format]:
     """Return the formats whose exporter accepts the result, or only asks for an option."""
     usable = []
-    for kind in formats():
-        if kind.serves(instance.problem) and kind.writes:
-            refusal = _trial(kind, result, instance)
+    for format_ in formats():
+        if format_.serves(instance.problem) and format_.writes:
+            refusal = _trial(format_, result, instance)
             if refusal is None or refusal.needs_option:
-                usable.append(kind)
+                usable.append(format_)
     return usable
 
 
@@ -82,22 +80,25 @@ def main_export(result: "Result") -> MainExport | None:
     if result.value is None or result.violations or is_outdated(warnings_of(result)):
         return None
 
-    # Without the instance's data files, or a folder for the trial run, no export can be tried.
-    with suppress(InputError, OSError):
-        file_names = get(result.problem).main_exports
-        # The problem may advise on this plan: whether it can run, and which exports suit it.
-        advice = headline_parts(result)
-        if advice and not advice.can_run:
-            return None
+    try:
+        return _first_accepted_export(result)
+    except (InputError, OSError):
+        return None  # A trial run needs the instance's data files, and a temporary folder.
 
-        for name in file_names:
-            export = _accepted_export(result, name, file_names, advice)
-            if export is not None:
-                return export
 
-        if 0 < len(plan_table(result)) <= LONGEST:  # The most rows that are written out.
-            return MainExport("table", "plan.csv")
-    return None
+def _first_accepted_export(result: "Result") -> MainExport | None:
+    file_names = get(result.problem).main_exports
+    advice = headline_parts(result)
+    if advice and not advice.can_run:
+        return None
+
+    for name in file_names:
+        export = _accepted_export(result, name, file_names=file_names, advice=advice)
+        if export is not None:
+            return export
+
+    fits_table = 0 < len(plan_table(result)) <= LONGEST
+    return MainExport("table", "plan.csv") if fits_table else None
 
 
 def _accepted_export(
@@ -111,28 +112,34 @@ def _accepted_export(
     if file_name.endswith(".csv") and len(plan_table(result)) > MAX_TRIED_ROWS:
         return None
 
-    kind = format_for(result.problem, name)
-    if refusal_of(kind, result) is None:
+    format_ = format_for(result.problem, name)
+    if refusal_of(format_, result) is None:
         options = advice.export_options if advice else {}
         also_needed = advice.needed_exports if advice else ()
         companions = {other: file_names[other] for other in also_needed if other != name}
-        return MainExport(name, file_name, "example" in kind.options, options, companions)
+        return MainExport(
+            name,
+            file_name,
+            is_example="example" in format_.options,
+            options=options,
+            companions=companions,
+        )
 
     # A file's suffix can select a variant of its format. An advised format gets a second trial in
     # its default variant, which has the first suffix.
-    if advised_formats and kind.suffixes and not file_name.endswith(kind.suffixes[0]):
-        default_name = f"export{kind.suffixes[0]}"
-        if _trial(kind, result, instance_of(result), default_name) is None:
+    if advised_formats and format_.suffixes and not file_name.endswith(format_.suffixes[0]):
+        default_name = f"export{format_.suffixes[0]}"
+        if _trial(format_, result, instance_of(result), file_name=default_name) is None:
             return MainExport(name, default_name)
     return None
 
 
-def refusal_of(kind: Format, result: "Result") -> Refusal | None:
+def refusal_of(format_: Format, result: "Result") -> Refusal | None:
     """Return why a main export refuses the plan, or `None`; each plan is tried only once."""
-    key = id(result.plan), result.instance.sha256, kind.name
+    key = id(result.plan), result.instance.sha256, format_.name
     if key not in _TRIED:
-        file_name = get(result.problem).main_exports[kind.name]
-        _TRIED[key] = _trial(kind, result, instance_of(result), file_name)
+        file_name = get(result.problem).main_exports[format_.name]
+        _TRIED[key] = _trial(format_, result, instance_of(result), file_name)
 
         # Once the plan is garbage-collected, another object may get its `id`.
         weakref.finalize(result.plan, _TRIED.pop, key, None)
@@ -140,12 +147,12 @@ def refusal_of(kind: Format, result: "Result") -> Refusal | None:
 
 
 def _trial(
-    kind: Format, result: "Result", instance: "Instance", file_name: str = ""
+    format_: Format, result: "Result", instance: "Instance", file_name: str = ""
 ) -> Refusal | None:
     """Run an exporter, or only its check if it has one, and keep no file; `None` is success."""
-    assert kind.write is not None
+    assert format_.write is not None
     if not file_name:
-        suffix = kind.suffixes[0] if kind.suffixes else ""
+        suffix = format_.suffixes[0] if format_.suffixes else ""
         file_name = f"export{suffix}"
 
     try:
@@ -155,11 +162,11 @@ def _trial(
             without_logging(),
         ):
             # This refuses a format that would ignore constraints that the user has added.
-            kind.check_extended(result)
-            if kind.check is not None:
-                resolve(kind.check)(result, instance)
+            format_.check_extended(result)
+            if format_.check is not None:
+                resolve(format_.check)(result, instance)
             else:
-                resolve(kind.write)(result, instance, Path(folder, file_name), Options(kind))
+                resolve(format_.write)(result, instance, Path(folder, file_name), Options(format_))
     except CapabilityError as error:
         return Refusal(str(error), needs_option=isinstance(error, MissingOptionError))
     except InputError as error:

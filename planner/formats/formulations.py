@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from planner.models.base.instance import Instance
     from planner.results.result import Result
     from planner.solvers.engines.linear import Linear
-    from planner.solvers.formulation import Builder
+    from planner.solvers.formulation import Builder, Formulation
 
 INPUT_ERRORS = {
     "formulation-unknown": (
@@ -110,7 +110,7 @@ def check(result: "Result | None", instance: "Instance") -> None:
 def named_program(result: "Result | None", instance: "Instance", options: Options) -> NamedProgram:
     """Return the linear model as arrays with names, and log what its reader has to know."""
     from planner.solvers.engines.names import legal
-    from planner.solvers.engines.pulp_arrays import sense_of, to_linear
+    from planner.solvers.engines.pulp_arrays import to_linear
     from planner.solvers.engines.solutions import ONE
 
     user_scale = options.positive("scale", 1.0)
@@ -127,15 +127,10 @@ def named_program(result: "Result | None", instance: "Instance", options: Option
     cost_scale = formulation.scale * user_scale
     largest_cost = cost_scale * max(map(abs, model.objective.values()), default=0.0)
 
-    # Readers disagree on how a file asks for a maximum.
-    is_minimisation = sense_of(model) > 0
-    goal = "minimise" if is_minimisation else "minimise the negative of"
-    title = f"{instance.problem}: {goal} {formulation.objective} [{formulation.unit}]"
-    if user_scale != 1:
-        title += f", times {user_scale:g}"
-
-    # `accuracy` is a word such as `exact` or `relaxation`, and `scope` names the plans covered.
-    comments = [title, f"{formulation.accuracy}: {formulation.scope}"]
+    comments = [
+        _title(instance, formulation, user_scale),
+        f"{formulation.accuracy}: {formulation.scope}",
+    ]
     if formulation.accuracy != "exact":
         log.warning("The model is not exact (%s): %s.", formulation.accuracy, formulation.scope)
 
@@ -165,6 +160,19 @@ def named_program(result: "Result | None", instance: "Instance", options: Option
         rows=[row.name or f"row{index}" for index, row in enumerate(model.constraints())],
         comments=[_ascii_line(comment) for comment in comments],
     )
+
+
+def _title(instance: "Instance", formulation: "Formulation", user_scale: float) -> str:
+    """Return a line such as "rcpsp: minimise makespan [s], times 1000"."""
+    from planner.solvers.engines.pulp_arrays import sense_of
+
+    # Readers disagree on how a file asks for a maximum.
+    is_minimisation = sense_of(formulation.model) > 0
+    goal = "minimise" if is_minimisation else "minimise the negative of"
+    title = f"{instance.problem}: {goal} {formulation.objective} [{formulation.unit}]"
+    if user_scale != 1:
+        title += f", times {user_scale:g}"
+    return title
 
 
 def _warn_of_small_objective(

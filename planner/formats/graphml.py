@@ -48,7 +48,7 @@ FORMAT = Format(
     signature="planner.formats.graphml:signature",
     options=OPTIONS,
 )
-_FORM = "Write GraphML: `graph` with `node id` and `edge source target`, without entities."
+_SYNTAX_FIX = "Write GraphML: `graph` with `node id` and `edge source target`, without entities."
 
 
 class _Edge(NamedTuple):
@@ -78,16 +78,16 @@ def read(source: Path, options: Options) -> InstanceData:
     from planner.formats.graphs.xml_text import children, descendants, parse
 
     file = Source(source)
-    root = parse(file, _FORM)
+    root = parse(file, _SYNTAX_FIX)
     graphs = children(root, "graph")
     if len(graphs) != 1:
-        file.stop("import-syntax", "the file must have exactly one `graph`", _FORM)
+        file.stop("import-syntax", "the file must have exactly one `graph`", _SYNTAX_FIX)
 
     # A node with a graph of its own is a group drawn in the editor yEd, and no real node.
     nodes = [node for node in descendants(root, "node") if not children(node, "graph")]
     index_by_id = {node.get("id"): index for index, node in enumerate(nodes)}
     if len(index_by_id) < len(nodes) or not nodes or None in index_by_id:
-        file.add_error("import-syntax", "every node needs a unique `id`", _FORM)
+        file.add_error("import-syntax", "every node needs a unique `id`", _SYNTAX_FIX)
 
     is_directed_by_default = graphs[0].get("edgedefault") == "directed"
     edges, ignored_labels = _read_edges(file, root, index_by_id, is_directed_by_default)
@@ -110,8 +110,14 @@ def read(source: Path, options: Options) -> InstanceData:
             if not edge.is_directed:
                 links.append((edge.target, edge.source, edge.attributes))
 
-    origin = f"{source.name} (GraphML)"
-    graph = GraphFile(source.stem, origin, names, node_attributes, links, is_directed=is_directed)
+    graph = GraphFile(
+        name=source.stem,
+        origin=f"{source.name} (GraphML)",
+        labels=names,
+        nodes=node_attributes,
+        edges=links,
+        is_directed=is_directed,
+    )
     return instance_data(graph, options)
 
 
@@ -129,7 +135,7 @@ def _read_edges(
         target = index_by_id.get(element.get("target"))
         if source is None or target is None:
             message = f"an edge from {element.get('source')!r} to {element.get('target')!r}"
-            file.add_error("import-reference", message, _FORM, path=f"edge[{index}]")
+            file.add_error("import-reference", message, _SYNTAX_FIX, path=f"edge[{index}]")
             continue
 
         quantities, other_labels = _edge_labels(element)
@@ -169,11 +175,11 @@ def _edge_labels(edge: "Element") -> "tuple[Row, list[str]]":
             text = line.strip()
             if not text:
                 continue
-            quantity = measured(text)  # The attribute's name; `None` if it is no known quantity.
-            if quantity is None:
+            attribute_name = measured(text)
+            if attribute_name is None:
                 other_lines.append(text)
             else:
-                quantities[quantity] = (text,)
+                quantities[attribute_name] = (text,)
     return quantities, other_lines
 
 

@@ -32,14 +32,13 @@ class Options:
     `InputError` (`option-value`) for a value it cannot use.
     """
 
-    def __init__(self, kind: Format, given: Mapping[str, Any] | None = None) -> None:
-        # `kind` is the file format, and `given` has the user's values; `None` counts as not given.
-        self._format = kind.name
+    def __init__(self, format_: Format, given: Mapping[str, Any] | None = None) -> None:
+        self._format_name = format_.name
         self._given = {name: value for name, value in (given or {}).items() if value is not None}
         for name in self._given:
-            if name not in kind.options:
-                known = ", ".join(f"`{option}`" for option in kind.options) or "none"
-                message = f"the format `{kind.name}` has no option `{name}`"
+            if name not in format_.options:
+                known = ", ".join(f"`{option}`" for option in format_.options) or "none"
+                message = f"the format `{format_.name}` has no option `{name}`"
                 raise refuse("option-unknown", message, f"Its options: {known}.", path=name)
 
     def __contains__(self, name: object) -> bool:
@@ -123,5 +122,5 @@ class Options:
 
     def refuse(self, name: str, message: str, fix: str) -> InputError:
         """Return the error for a value that cannot be used."""
-        full_message = f"option `{name}` of `{self._format}`: {message}"
+        full_message = f"option `{name}` of `{self._format_name}`: {message}"
         return refuse("option-value", full_message, fix, path=name)

@@ -104,12 +104,15 @@ def split_sources(text: str, find: Callable[[str], int | None]) -> list[list[Lin
         stripped = Line(number, line[len(prefix) :], is_known=start is not None)
         lines_by_source.setdefault(source, []).append(stripped)
 
-    # If the sources have fewer than two recognised lines on average, the prefixes are probably
-    # line numbers, which differ in every line. All lines then form one output.
-    if len(sources_of_known_lines) < 2 * len(set(sources_of_known_lines)):
+    if _are_line_numbers(sources_of_known_lines):
         all_lines = itertools.chain.from_iterable(lines_by_source.values())
         return [sorted(all_lines, key=lambda line: line.number)]
     return list(lines_by_source.values())
+
+
+def _are_line_numbers(prefixes: list[str]) -> bool:
+    """Return whether prefixes repeat too rarely to name sources: less than twice on average."""
+    return len(prefixes) < 2 * len(set(prefixes))
 
 
 class _PrefixPatterns:

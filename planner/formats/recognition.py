@@ -61,7 +61,9 @@ def recognise(path: str | Path) -> list[Format]:
         return []
 
     candidates = [format_ for format_, match in matches if match == best_match]
-    return sorted(candidates, key=lambda format_: sample.suffix not in format_.suffixes)
+    with_suffix = [format_ for format_ in candidates if sample.suffix in format_.suffixes]
+    others = [format_ for format_ in candidates if sample.suffix not in format_.suffixes]
+    return with_suffix + others
 
 
 def own_kind(path: str | Path) -> OwnKind | None:
@@ -96,10 +98,9 @@ def import_command(format_: Format, path: str | Path) -> str:
 
 def _match(format_: Format, sample: Sample) -> Match:
     """Grade a file by the format's signature, or without one by the file name extension."""
-    # The signature is given as `module:function`, which `resolve` imports. `sample.head` is empty
-    # for a folder, and for an empty or unreadable file.
     if format_.signature is None:
-        return Match.of(possible=sample.head and sample.suffix in format_.suffixes)
+        has_content = bool(sample.head)
+        return Match.of(possible=has_content and sample.suffix in format_.suffixes)
     try:
         return Match(resolve(format_.signature)(sample))
     except Exception as error:  # A broken plug-in must not prevent the import of other formats.

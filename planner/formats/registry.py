@@ -2,9 +2,6 @@
 
 A built-in format is the constant `FORMAT` of a module in this folder, or in a subfolder that is
 named after a problem. Plug-ins add formats through the entry-point group `planner.formats`.
-
-A variable `kind` is a `Format`. Its `read` and `write` name functions, which `resolve` imports;
-they are `None` if the format cannot be imported or exported.
 """
 
 import functools
@@ -74,14 +71,14 @@ def get_format(name: str) -> Format:
     Raises `InputError`: `file-format-unknown` with the known names, and `file-format-entry` for a
     format whose entry point is broken.
     """
-    for kind in formats():
-        if kind.name == name:
-            return kind
+    for format_ in formats():
+        if format_.name == name:
+            return format_
 
     _, failures = _registered()
     if name in failures:
         raise refuse("file-format-entry", failures[name], "Fix or uninstall the package.", "format")
-    known = ", ".join(kind.name for kind in formats())
+    known = ", ".join(format_.name for format_ in formats())
     message = f"there is no format `{name}`"
     raise refuse("file-format-unknown", message, f"Known formats: {known}.", "format")
 
@@ -91,8 +88,8 @@ def format_for(problem: str, name: str) -> Format:
     module_name = name.replace("-", "_")
     for package in (f"planner.formats.{problem}", "planner.formats"):
         with suppress(ImportError, AttributeError):
-            kind: Format = importlib.import_module(f"{package}.{module_name}").FORMAT
-            return kind
+            format_: Format = importlib.import_module(f"{package}.{module_name}").FORMAT
+            return format_
     return get_format(name)
 
 
@@ -105,14 +102,14 @@ def import_file(
     format (`file-format-unknown`, `file-format-import`) or option (`option-unknown`,
     `option-value`) and, with file and line, for everything wrong in the source.
     """
-    kind = get_format(format)
-    if kind.read is None:
+    format_ = get_format(format)
+    if format_.read is None:
         known = ", ".join(other.name for other in formats() if other.reads)
         message = f"the format `{format}` can be exported, not imported"
         raise refuse("file-format-import", message, f"Formats to import: {known}.", "format")
 
     with collected_notes() as notes:
-        data = resolve(kind.read)(Path(source), Options(kind, options))
+        data = resolve(format_.read)(Path(source), Options(format_, options))
     if not isinstance(data, InstanceData):
         data = InstanceData(data)
     # The importer's notes on what it left out or assumed become comments at the top of the file.
@@ -133,22 +130,24 @@ def export_file(
     Raises `InputError` for an unusable format (`file-format-unknown`, `file-format-export`) or
     option, and `CapabilityError` when the format cannot hold this plan.
     """
-    kind = get_format(format)
-    if kind.write is None or not kind.serves(instance.problem):
+    format_ = get_format(format)
+    if format_.write is None or not format_.serves(instance.problem):
         served = [each.name for each in formats() if each.writes and each.serves(instance.problem)]
         message = f"results of `{instance.problem}` cannot be exported as `{format}`"
         fix = f"Formats to export: {', '.join(served)}."
         raise refuse("file-format-export", message, fix, "format")
 
     # This refuses a format that would ignore constraints that the user has added to the model.
-    kind.check_extended(result)
-    written: list[Path] = resolve(kind.write)(result, instance, Path(path), Options(kind, options))
+    format_.check_extended(result)
+    written: list[Path] = resolve(format_.write)(
+        result, instance, Path(path), Options(format_, options)
+    )
     return written
 
 
 def _registered() -> tuple[tuple[Format, ...], dict[str, str]]:
     """Return the formats, and what is wrong with each broken entry point, by its name."""
-    by_name = {kind.name: kind for kind in _built_in_formats()}
+    by_name = {format_.name: format_ for format_ in _built_in_formats()}
     # This adds the formats of plug-ins to `by_name`.
     failures = add_entries(entry_points(group=GROUP), Format, by_name)
     return tuple(by_name.values()), failures
@@ -168,7 +167,7 @@ def _built_in_formats() -> list[Format]:
             if entry.ispkg:
                 continue
             module = importlib.import_module(f"{package.__name__}.{entry.name}")
-            kind = vars(module).get("FORMAT")
-            if isinstance(kind, Format):
-                built_in.append(kind)
-    return sorted(built_in, key=lambda kind: kind.name)
+            format_ = vars(module).get("FORMAT")
+            if isinstance(format_, Format):
+                built_in.append(format_)
+    return sorted(built_in, key=lambda format_: format_.name)

@@ -58,20 +58,20 @@ def _mapping_entry(key: object, value: object, width: int) -> str:
     # PyYAML writes `key: []`, of which the key and its colon are kept.
     head = _serialised(_pair_node(key, []), width).removesuffix(" []\n")
 
-    # A fabric's `interfaces` are written with one entry per switch, since block style would take a
-    # line per link:
-    #
-    #     leaf0: {spine0: [swp1, swp2], spine1: [swp3]}
     if key == "interfaces" and isinstance(value, Mapping):
-        entries = []
-        for switch, ports in value.items():
-            start_column = _INDENT + len(switch) + len(": ")
-            entries.append(f"{_flow_scalar(switch)}: {_flow_text(ports, width, start_column)}")
-        return f"{head}\n{_indented(''.join(entries))}"
-
+        return f"{head}\n{_indented(_interfaces_text(value, width))}"
     if isinstance(value, list | tuple) and _is_flat(value):
         return f"{head} {_flow_text(value, width, start_column=len(head) + 1)}"
     return f"{head}\n{_indented(block_text(value, width - _INDENT))}"
+
+
+def _interfaces_text(ports_by_switch: Mapping[str, object], width: int) -> str:
+    """Return entries like `leaf0: {spine0: [swp1, swp2]}`; block style takes a line per link."""
+    entries = []
+    for switch, ports in ports_by_switch.items():
+        start_column = _INDENT + len(switch) + len(": ")
+        entries.append(f"{_flow_scalar(switch)}: {_flow_text(ports, width, start_column)}")
+    return "".join(entries)
 
 
 def _is_collection(value: object) -> bool:
