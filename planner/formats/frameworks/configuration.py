@@ -76,7 +76,7 @@ class Remark(Record):
     """Whether it says which job is judged; the verdict starts with these too."""
 
     def __str__(self) -> str:
-        return self.text + _place(self.file, self.line)
+        return self.text + _location_suffix(self.file, self.line)
 
 
 class Change(Record):
@@ -112,7 +112,7 @@ class Change(Record):
         return text
 
     def _instruction(self) -> str:
-        place = _place(self.file, self.line)
+        place = _location_suffix(self.file, self.line)
         if self.new is None:
             return f"remove {self.name}{place}"
         if self.old is not None:
@@ -124,7 +124,7 @@ class Change(Record):
         return text
 
 
-def _place(file: str | None, line: int | None) -> str:
+def _location_suffix(file: str | None, line: int | None) -> str:
     """Return a suffix such as " (train.sh, line 7)", or nothing if the place is unknown."""
     parts = []
     if file:
@@ -274,14 +274,21 @@ class Configuration:
         before = self.spell(current)
         after = self.spell(wanted)
 
-        # A setting may need an edit for four reasons: it differs between the two setups, it is in
-        # a group with one that differs, the prediction requires it, or it is harmful.
         differing = [name for name in {**after, **before} if before.get(name) != after.get(name)]
-        related = [name for group in self.groups if set(group) & set(differing) for name in group]
+        affected_groups = [group for group in self.groups if set(group) & set(differing)]
+        related = [name for group in affected_groups for name in group]
         required = [name for name in self.required if name in after]
         candidates = dict.fromkeys([*differing, *related, *required, *self.harmful])
 
-        changing_training = self._changing_training(current, wanted, after, differing, required)
+        # A differing setting changes the training if the new layout alone does not explain it.
+        layout_only = self.spell(_with_same_training(wanted, current))
+        changing_training = {name for name in differing if layout_only.get(name) != after.get(name)}
+        if wanted.layout.recipe.master_weights and not current.layout.recipe.master_weights:
+            changing_training.add("fsdp")  # With mixed precision, FSDP adds the master weights.
+
+        # A setting on which both setups agree can only be judged by its name.
+        only_required = set(required) - set(differing)
+        changing_training.update(filter(_TRAINING_SETTINGS.search, only_required))
 
         # Several settings may share one argument of a script, so keep one change per text.
         changes_by_text = {}
@@ -292,36 +299,13 @@ class Configuration:
                 changes_by_text[str(restyled)] = restyled
         return tuple(changes_by_text.values())
 
-    def _changing_training(
-        self,
-        current: Setup,
-        wanted: Setup,
-        wanted_settings: Mapping[str, str],
-        differing: Sequence[str],
-        required: Sequence[str],
-    ) -> set[str]:
-        """Return those settings whose edit changes the trained model, not only time or memory."""
-        # A differing setting does so if the new layout alone would not give it its wanted value.
-        layout_only = self.spell(_with_same_training(wanted, current))
-        names = {name for name in differing if layout_only.get(name) != wanted_settings.get(name)}
-
-        # With mixed precision, switching on FSDP also adds master weights.
-        if wanted.layout.recipe.master_weights and not current.layout.recipe.master_weights:
-            names.add("fsdp")
-
-        # A required setting may differ from the file although both setups agree on it. Comparing
-        # the setups then reveals nothing, so the setting is judged by its name.
-        for name in required:
-            if name not in differing and _TRAINING_SETTINGS.search(name):
-                names.add(name)
-        return names
-
     def _change(self, name: str, new: str | None, *, changes_training: bool) -> Change:
         """Return the change of a setting to `new`, at the place where it stands or belongs."""
         old: str | None = None
         line: int | None = None
         if name in self.written:
-            old, line, file = self.written[name]
+            setting = self.written[name]
+            old, line, file = setting.value, setting.line, setting.file
         else:
             prefix = name.split(".")[0]
             file = self.files.get(prefix)

@@ -12,7 +12,6 @@ The first steps of a run are slow, so only the later half counts towards the ste
 
 import re
 from collections.abc import Sequence
-from contextlib import suppress
 from itertools import pairwise
 from statistics import median, median_low
 from typing import NamedTuple
@@ -69,8 +68,7 @@ _HEAD_LINES = 10_000
 _SHORTEST_BAR = 20
 """Seconds that a progress bar must span, since it shows no fractions."""
 
-# An interval of n steps, which usually take t seconds each, includes a pause if it lasts longer
-# than _PAUSE_FACTOR * n * t + _PAUSE_SECONDS. Both are tuning values.
+# Tuning values: how much longer than usual some steps may take without counting as paused.
 _PAUSE_FACTOR = 1.25
 _PAUSE_SECONDS = 2
 
@@ -81,17 +79,21 @@ class _Interval(NamedTuple):
     steps: int
     seconds: int
 
+    def has_pause(self, usual_step_seconds: float) -> bool:
+        longest_step_seconds = _PAUSE_FACTOR * usual_step_seconds
+        return self.seconds > self.steps * longest_step_seconds + _PAUSE_SECONDS
+
 
 class Log(Source):
     """A file that may be a log. Unlike other files, it may have any size and invalid bytes."""
 
     def _content(self) -> bytes:
-        with suppress(InputError, TextError):
+        try:
             return decode(super()._content()).encode()
+        except (InputError, TextError):  # The file is too large, or is no valid text.
+            self.findings.clear()
 
-        # The file is too large, or is no valid text. Read it leniently, and blank the irrelevant
-        # lines, which keeps the line numbers.
-        self.findings.clear()  # Withdraw any error that the first attempt has recorded.
+        # Read it leniently, and blank the irrelevant lines, which keeps the line numbers.
         with self.path.open(encoding="utf-8", errors="replace", newline="\n") as file:
             text = "".join(
                 line if number < _HEAD_LINES or _RELEVANT.search(line) else "\n"
@@ -209,8 +211,8 @@ def _bar_time(text: str) -> float | None:
     if not later or max(seconds_at) < _steps_needed(text):
         return None
 
-    step_limit = _PAUSE_FACTOR * median_low(each.seconds / each.steps for each in later)
-    unpaused = [each for each in later if each.seconds <= each.steps * step_limit + _PAUSE_SECONDS]
+    usual_step_seconds = median_low(interval.seconds / interval.steps for interval in later)
+    unpaused = [interval for interval in later if not interval.has_pause(usual_step_seconds)]
 
     total_seconds = sum(each.seconds for each in unpaused)
     if total_seconds < _SHORTEST_BAR:

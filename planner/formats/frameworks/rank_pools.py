@@ -4,8 +4,7 @@ A *pool* is a named group of identical GPUs. `pools` gives the number of GPUs in
 `rank_pools[rank]` is the pool of a rank. A `Host` is a run of a stage's data-parallel replicas in
 one pool, which it calls `cluster`. TP, CP and PP are the tensor, context and pipeline degrees.
 
-Only a launch script that this project exported lists its `nodes`. A node's `ranks` are empty unless
-that script renumbers them.
+Only a launch script that this project exported lists its `nodes`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -45,11 +44,7 @@ def pipeline_stages(
 
 def pool_of_each_rank(configuration: Configuration, pools: Mapping[str, int]) -> list[str]:
     """Return the pool of each rank that the job uses."""
-    # A script that this project exported names the pool of each node, and may renumber the ranks.
-    exported = [node.pool for node in configuration.nodes for _ in range(node.gpus)]
-    for node in configuration.nodes:
-        for rank in node.ranks:
-            exported[rank] = node.pool
+    exported = _exported_rank_pools(configuration.nodes)
     fits_pools = all(exported.count(pool) <= pools.get(pool, 0) for pool in set(exported))
     if exported and fits_pools:
         return exported
@@ -57,14 +52,28 @@ def pool_of_each_rank(configuration: Configuration, pools: Mapping[str, int]) ->
     # Otherwise, the ranks fill the pools in order.
     rank_pools = [pool for pool, gpus in pools.items() for _ in range(gpus)]
 
-    # A script's GPU count is often a default that the launcher replaces, so all GPUs are used. The
-    # file's count holds if its run was measured, or if its layout or batch cannot use all GPUs.
-    layout = configuration.layout
-    data, spare_gpus = divmod(len(rank_pools), layout.stage_gpus * layout.pipeline)
-    batch = configuration.job.get("global_batch", 0)
-    if configuration.step_time or spare_gpus or batch % (data * layout.micro_batch):
-        return rank_pools[: configuration.gpus]
+    # A script's GPU count is often a default that the launcher replaces, so all GPUs are preferred.
+    is_measured_run = bool(configuration.step_time)
+    if not is_measured_run and _can_use_all(configuration, len(rank_pools)):
+        return rank_pools
+    return rank_pools[: configuration.gpus]
+
+
+def _exported_rank_pools(nodes: Sequence[Node]) -> list[str]:
+    """Return the pool of each rank: node by node, except where a node lists its own ranks."""
+    rank_pools = [node.pool for node in nodes for _ in range(node.gpus)]
+    for node in nodes:
+        for rank in node.ranks:
+            rank_pools[rank] = node.pool
     return rank_pools
+
+
+def _can_use_all(configuration: Configuration, gpus: int) -> bool:
+    """Return whether the GPUs form whole replicas, among which the batch divides evenly."""
+    layout = configuration.layout
+    replicas, spare_gpus = divmod(gpus, layout.stage_gpus * layout.pipeline)
+    batch = configuration.job.get("global_batch", 0)
+    return spare_gpus == 0 and batch % (replicas * layout.micro_batch) == 0
 
 
 def spread_pools(nodes: Sequence[Node], stages: Sequence[Stage]) -> tuple[str, ...]:

@@ -44,7 +44,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     """Write both files; raises `CapabilityError` for a plan that this pipeline cannot run."""
     launch = Launch(result, instance, "DeepSpeed's pipeline")
     layout = launch.layout()
-    layers = launch.layers(options)
+    layers = launch.layers_per_chunk(options)
     model_arguments, model_obstacles = MEGATRON_DEEPSPEED.model_arguments(
         launch.model, launch.sequence, layout.tensor
     )
@@ -54,7 +54,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     # Only 2-byte gradients run as planned: DeepSpeed keeps a 16-bit copy of float32 gradients, and
     # all-reduces them instead of reduce-scattering.
     obstacles = [*launch.byte_obstacles(gradient_bytes=(2,)), *model_obstacles]
-    launch.allow_only("mixed", obstacles=obstacles, own=limits)
+    launch.allow_only("multi_cluster_stage", obstacles=obstacles, own_limits=limits)
 
     # ZeRO stage 0 would shard the optimizer anyway. The plan's matrix products have 16 bits,
     # however wide its weights are, and `parameter_bytes=2` turns on bf16.
@@ -86,7 +86,7 @@ def _limits(launch: Launch, layout: "Layout", layers: list[int]) -> list[feature
     splits_sequence = layout.recipe.sequence_parallel
     limits = [
         features.limit(len(set(layers)) > 1, "uneven layers", "--method uniform"),
-        features.dividing("pipeline", launch.stages, sum(layers), "layers"),
+        features.dividing("pipeline", launch.stage_count, count=sum(layers), what="layers"),
         *features.head_limit(launch, layout.tensor),
         # The engine assumes that all tensor ranks hold the same activations. Even without
         # `pipe_partitioned`, it does not sum the gradients of the norms over these ranks.
@@ -100,7 +100,7 @@ def _limits(launch: Launch, layout: "Layout", layers: list[int]) -> list[feature
     view = launch.view
     if features.lacks_common_rdma(launch, view.alive):
         _, *smaller = sorted(view.alive, key=lambda index: -view.clusters[index].gpus)
-        affects_plan = features.lacks_common_rdma(launch, launch.members)
+        affects_plan = features.lacks_common_rdma(launch, launch.used_clusters)
         changes = (f"clusters[{index}].nodes=0" for index in smaller)
         what = "clusters without a common RDMA fabric"
         limits.append(features.limit(affects_plan, what, *changes))

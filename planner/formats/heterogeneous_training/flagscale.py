@@ -10,9 +10,7 @@
 #
 # Each mesh is five numbers: its tensor, context, expert, data and pipeline degrees.
 #
-# `Launch` is the plan as ranks on hosts; `launch.members` has the indices of the clusters that it
-# uses. A stage's `tensor` is its tensor-parallel (TP) degree. A stage in several clusters is
-# refused, so `stage.hosts[0].cluster` is the cluster of the whole stage.
+# A stage in several clusters is refused, so `stage.hosts[0].cluster` is that of the whole stage.
 
 import math
 from collections.abc import Iterable
@@ -63,7 +61,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     """Write both files; raises `CapabilityError` for a plan that FlagScale cannot run."""
     launch = Launch(result, instance, "The export for FlagScale", options)
     stages = launch.plan.stages
-    layers = launch.layers(options)  # The number of layers of each stage.
+    layers = launch.layers_per_chunk(options)
 
     # The model's sizes must be divisible by the TP degree of every stage, and so by their least
     # common multiple. An obstacle is something in the model or plan that FlagScale cannot express.
@@ -81,17 +79,20 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
     # NCCL cannot join GPUs of different vendors, and would choose RDMA even between clusters that
     # only TCP connects. The meshes then communicate through gloo.
-    uses_gloo = launch.costs.transports.mixes_vendors or lacks_common_rdma(launch, launch.members)
+    uses_gloo = launch.costs.transports.mixes_vendors or lacks_common_rdma(
+        launch, launch.used_clusters
+    )
     system["hetero"] = _hetero_settings(launch, layers, uses_gloo=uses_gloo)
     config = {"system": system, "model": model}
     text = yaml.safe_dump(config, sort_keys=False, default_flow_style=None)
 
     hostfile = "".join(
-        f"{ranks[0].host} slots={len(ranks)} type={ranks[0].cluster}\n" for ranks in launch.nodes()
+        f"{ranks[0].host} slots={len(ranks)} type={ranks[0].cluster}\n"
+        for ranks in launch.ranks_by_node()
     )
 
     notes = []
-    if "<" in hostfile:  # A host without a name is written as <POOL:NODE>.
+    if not all(launch.pools[rank.cluster].hosts for rank in launch.ranks()):
         notes.append(PLACEHOLDERS)
     if uses_gloo:
         notes.append("All meshes are joined by gloo over TCP, which may be slower than predicted.")
@@ -115,10 +116,10 @@ def _check_plan(launch: Launch, common_tensor: int, model_obstacles: Iterable[Ob
         what = "several TP degrees with tied embeddings or without sequence parallelism"
         limits.append(limit(has_several_degrees, what, "search.per_stage=[]"))
 
-    # Of the optional features of a plan, FlagScale has a TP degree per stage (`tensor`) and
-    # selective recomputation. Any other is refused, as are bytes other than of mixed precision.
     obstacles = [*launch.byte_obstacles(), *model_obstacles]
-    launch.allow_only("tensor", "selective", obstacles=obstacles, own=limits)
+    launch.allow_only(
+        "tensor_per_stage", "selective_recompute", obstacles=obstacles, own_limits=limits
+    )
 
     launch.check_cluster_names()
     # Refuse networks that cannot connect the process groups. GPUs of different vendors are no
@@ -127,7 +128,7 @@ def _check_plan(launch: Launch, common_tensor: int, model_obstacles: Iterable[Ob
         raise launch.refusal(what, fix)
 
     visited_clusters = [name for name, _ in groupby(stage.hosts[0].cluster for stage in stages)]
-    if len(visited_clusters) > len(launch.members):
+    if len(visited_clusters) > len(launch.used_clusters):
         raise launch.refusal("a cluster that the pipeline enters twice", "export `megatron`")
 
 

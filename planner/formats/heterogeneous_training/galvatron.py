@@ -38,11 +38,13 @@ log = logging.getLogger(__name__)
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write the strategy; raises `CapabilityError` for a plan that Galvatron cannot run."""
     launch = Launch(result, instance, "The export for Galvatron")
-    launch.allow_only("recompute", "mixed", obstacles=launch.byte_obstacles())
+    launch.allow_only(
+        "recompute_per_stage", "multi_cluster_stage", obstacles=launch.byte_obstacles()
+    )
     launch.check_networks()
     plan = launch.plan
-    layers = launch.layers(options)
-    tensor = launch.first.tensor
+    layers = launch.layers_per_chunk(options)
+    tensor = launch.first_stage.tensor
 
     same_in_all_layers = {
         "tp_sizes_enc": tensor,
@@ -57,7 +59,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         checkpoint_flags += [flag] * count
 
     strategy = {
-        "pp_deg": launch.stages,
+        "pp_deg": launch.stage_count,
         **{name: _joined([value] * sum(layers)) for name, value in same_in_all_layers.items()},
         "checkpoint": _joined(checkpoint_flags),
         "global_bsz": launch.batch,

@@ -7,9 +7,8 @@
 #      {"CLUSTER_NAME": "h100", "NCCL_NET": "IB"},
 #      {"CLUSTER_NAME": "heter", "NCCL_NET": "Socket"}]
 #
-# `Launch` is the plan as ranks on hosts; `launch.members` has the indices of the clusters that it
-# uses. A *limit* is something that Holmes lacks, with whether the plan uses it and the setting that
-# avoids it. An *obstacle* is something in this model or plan that Holmes cannot express.
+# A *limit* is something that Holmes lacks, such as an overlapped gather, with whether the plan uses
+# it and the setting that avoids it. An *obstacle* is something that it lacks and this plan needs.
 
 from itertools import groupby
 from pathlib import Path
@@ -65,7 +64,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
     # Gradients have 4 bytes, because Holmes' Megatron-LM predates `--grad-reduce-in-bf16`.
     layout = launch.layout().with_recipe(gradient_bytes=4)
-    layers = launch.layers(options)  # The number of layers of each stage.
+    layers = launch.layers_per_chunk(options)
     model_arguments, model_obstacles = HOLMES.model_arguments(
         launch.model, launch.sequence, layout.tensor
     )
@@ -77,8 +76,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         fix = f"search.tensor={query_groups}"
         limits.append(features.limit(layout.tensor != query_groups, what, fix))
     obstacles = [*launch.byte_obstacles(gradient_bytes=(4,)), *model_obstacles]
-    # Selective recomputation is the only optional feature of a plan that Holmes has.
-    launch.allow_only("selective", obstacles=obstacles, own=limits)
+    launch.allow_only("selective_recompute", obstacles=obstacles, own_limits=limits)
 
     layer_split = _layer_split(launch, layers)
     settings = launch.megatron_settings(sum(layers), layout) | {
@@ -88,7 +86,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         "use_flash_attn": layout.recipe.flash_attention,
         "use_hetnet": True,
         "hetero_mode": "pp",
-        "hetero_device_types": [launch.view.clusters[index].name for index in launch.members],
+        "hetero_device_types": [launch.view.clusters[index].name for index in launch.used_clusters],
         "hetero_pipeline_stages": layer_split,
     }
 
@@ -102,28 +100,19 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
 def _network_entries(launch: Launch, options: Options) -> list[dict[str, str]]:
     """Return the entries of the JSON file: the NCCL variables in each cluster, then between all."""
-    used_clusters = launch.members
-    clusters_of_entry: dict[str, tuple[int, ...]] = {
+    used_clusters = launch.used_clusters
+    joined_by_name: dict[str, tuple[int, ...]] = {
         launch.view.clusters[index].name: (index,) for index in used_clusters
     }
-    clusters_of_entry[_BETWEEN_CLUSTERS] = used_clusters
-
-    entries = []
-    for name, clusters in clusters_of_entry.items():
-        # The first cluster's NICs on the fabric that joins `clusters`, or `None` if no fabric does.
-        # `nccl_network` is the value of NCCL_NET for their protocol, if there is one.
-        nic = launch.nic(clusters[0], clusters)
-        network = "Socket"
-        if nic:
-            if not nic.nccl_network:
-                raise launch.refusal(f"NICs with `protocol: {nic.protocol}`", "export `megatron`")
-            network = nic.nccl_network
-        entries.append({"CLUSTER_NAME": name, "NCCL_NET": network, **nccl_variables(nic, options)})
-    *within, between = entries
+    joined_by_name[_BETWEEN_CLUSTERS] = used_clusters
+    *within, between = [
+        {"CLUSTER_NAME": name, **_variables_joining(launch, clusters, options)}
+        for name, clusters in joined_by_name.items()
+    ]
 
     # The nodes of all clusters read the last entry, so it must list the interfaces of them all.
     if "NCCL_SOCKET_IFNAME" in between:
-        nics = [nic for index in used_clusters if (nic := launch.nic(index, used_clusters))]
+        nics = [nic for index in used_clusters if (nic := launch.nic(index, joining=used_clusters))]
         devices = tuple(dict.fromkeys(device for nic in nics for device in nic.devices))
         between.update(nccl_variables(nics[0].model_copy(update={"devices": devices}), options))
 
@@ -134,6 +123,19 @@ def _network_entries(launch: Launch, options: Options) -> list[dict[str, str]]:
     return [*within, between]
 
 
+def _variables_joining(
+    launch: Launch, clusters: tuple[int, ...], options: Options
+) -> dict[str, str]:
+    """Return NCCL's variables for the fabric that joins some clusters, or else for sockets."""
+    nic = launch.nic(clusters[0], joining=clusters)
+    network = "Socket"
+    if nic:
+        if not nic.nccl_network:
+            raise launch.refusal(f"NICs with `protocol: {nic.protocol}`", "export `megatron`")
+        network = nic.nccl_network
+    return {"NCCL_NET": network, **nccl_variables(nic, options)}
+
+
 def _pipeline_limits(
     launch: Launch, layout: "Layout", layer_count: int, network_between: str
 ) -> list[features.Feature]:
@@ -142,7 +144,9 @@ def _pipeline_limits(
     # a single network, so RDMA clusters that only TCP joins should have one stage each; the fix
     # then lists at most two stages. It considers all clusters that have nodes (`alive`).
     max_stages = 2 if features.lacks_common_rdma(launch, launch.view.alive) else None
-    stage_limit = features.dividing("pipeline", launch.stages, layer_count, "layers", max_stages)
+    stage_limit = features.dividing(
+        "pipeline", launch.stage_count, count=layer_count, what="layers", most=max_stages
+    )
 
     # A boundary joins two consecutive stages; its fabric is `INSIDE` within an NVLink domain.
     fabrics_between_nodes = {boundary.fabric for boundary in launch.costs.boundaries} - {INSIDE}
@@ -170,9 +174,9 @@ def _layer_split(launch: Launch, layers: list[int]) -> list[int]:
     cluster_of_stage = [stage.hosts[0].cluster for stage in launch.plan.stages]
     layers_by_visit = [
         [layers[stage] for stage in stages]
-        for _, stages in groupby(range(launch.stages), lambda stage: cluster_of_stage[stage])
+        for _, stages in groupby(range(launch.stage_count), lambda stage: cluster_of_stage[stage])
     ]
-    if len(layers_by_visit) > len(launch.members) or _BETWEEN_CLUSTERS in cluster_of_stage:
+    if len(layers_by_visit) > len(launch.used_clusters) or _BETWEEN_CLUSTERS in cluster_of_stage:
         what = "a cluster that the pipeline enters twice, or one named `heter`"
         raise launch.refusal(what, "export `megatron`")
 

@@ -56,15 +56,15 @@ FORMAT = Format(
 log = logging.getLogger(__name__)
 
 _FEATURES: tuple[FeatureName, ...] = (
-    "selective",  # Selective recomputation.
+    "selective_recompute",
     "interleave",
-    "mixed",  # A stage in several clusters.
+    "multi_cluster_stage",
     "context",
     "fsdp",
     "experts",
     "software",  # Settings such as FP8, CUDA graphs and overlapped TP communication.
     "muon",
-    "spread",  # Stages spread over nodes.
+    "spread_stages",
 )
 """The features of a plan that Megatron-LM can run; a plan with any other is refused."""
 
@@ -108,7 +108,11 @@ def command_of(launch: Launch, options: Options) -> Command:
     # framework's kernels (`prices_layouts`) takes this into account.
     in_fp16 = launch.view.costs.prices_layouts and trains_in_fp16(launch.view, launch.costs)
     job = MegatronJob(
-        launch.layout(), launch.layers(options), launch.model, launch.sequence, in_fp16
+        layout=launch.layout(),
+        chunks=launch.layers_per_chunk(options),
+        model=launch.model,
+        sequence=launch.sequence,
+        in_fp16=in_fp16,
     )
 
     # Refuse the plan if its layout or its model has anything that Megatron-LM cannot express.
@@ -116,8 +120,6 @@ def command_of(launch: Launch, options: Options) -> Command:
     launch.allow_only(*_FEATURES, obstacles=obstacles)
 
     # Each patch is Python source that runs before Megatron-LM, and is empty if it is not needed.
-    # Where pools use different networks, `group_patch` chooses one for each process group, and
-    # `send_patch` keeps sends inside a pool on RDMA. `renumbering` gives processes their ranks.
     notes = [*_notes(job), *launch.framework_notes("megatron")]
     group_patch = transports.group_patch(launch, options, notes)  # It may add to the notes.
     send_patch = transports.send_patch(launch)
@@ -126,7 +128,12 @@ def command_of(launch: Launch, options: Options) -> Command:
 
     pool_environment = transports.pool_variables(launch, options)
     return Command(
-        program(job.model), job.settings(), job.environment(), notes, patches, pool_environment
+        program=program(job.model),
+        settings=job.settings(),
+        environment=job.environment(),
+        notes=notes,
+        patches=patches,
+        pool_environment=pool_environment,
     )
 
 

@@ -35,7 +35,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     Context and expert ranks are listed only if the plan has several.
     """
     launch = Launch(result, instance, "A rank table", options)
-    nodes = launch.nodes(may_renumber=True)
+    nodes = launch.ranks_by_node(allow_scattered=True)
     node_rank_of_host = {ranks[0].host: number for number, ranks in enumerate(nodes)}
     degree_of_field = {
         "context_rank": launch.plan.context,
@@ -69,7 +69,7 @@ def _fabrics(launch: Launch, rank: Rank) -> dict[str, Any]:
     tensor_nic = None
     domain_gpus = launch.view.network.width[cluster]
     if placement.tensor > domain_gpus:
-        tensor_nic = launch.nic(cluster, (cluster,))
+        tensor_nic = launch.nic(cluster, joining=(cluster,))
 
     sends_onwards = rank.stage < len(costs.boundaries)
     return {

@@ -176,7 +176,9 @@ def _plan(row: Mapping[str, Any], instance: "Instance") -> "PipelinePlan":
     stages = row["pipeline"]
     chunks = row.get("interleave", 1)  # Model chunks (virtual stages) per pipeline stage.
     # The degrees must divide the global batch, and leave enough layers for the chunks.
-    if reason := instance.view.indivisible(row["data"], row["micro_batch"], chunks, stages):
+    if reason := instance.view.indivisible(
+        row["data"], row["micro_batch"], interleave=chunks, stages=stages
+    ):
         raise RowError(reason, "Correct the row.")
     if stages > _MAX_STAGES:
         raise RowError(f"`pipeline` is {stages}, more than {_MAX_STAGES}", "Correct the row.")
@@ -206,7 +208,8 @@ def _even_split(layers: int, stages: int, chunks: int) -> list[int]:
     if layers == stages * chunks - 2:
         middle_stages = [chunks] * (stages - 2)
         return [chunks - 1, *middle_stages, chunks - 1]
-    return [(layers + stages - 1 - stage) // stages for stage in range(stages)]
+    base, extra = divmod(layers, stages)
+    return [base + 1] * extra + [base] * (stages - extra)
 
 
 def _nanotron_split(model: "Transformer", stages: int) -> list[int]:

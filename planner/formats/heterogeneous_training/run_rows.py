@@ -8,7 +8,6 @@ A note lists the defaults that were assumed, since a wrong one would distort the
 `run_columns` lists and parses the columns, and `run_measurement` converts a parsed row.
 """
 
-import contextlib
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -64,7 +63,7 @@ def read_runs(source: Path, options: Options, *, keep_untimed: bool = False) -> 
     """
     file = Source(source)
     readable, required = _expected_columns(file)
-    table = _read_table(file, options, readable, required)
+    table = _read_table(file, options, readable=readable, required=required)
 
     defaults = _defaults(options, table.columns)
     for name in _implied_settings(readable):
@@ -132,20 +131,19 @@ def _expected_columns(file: Source) -> tuple[Columns, Columns]:
 
     Both map the name of a column to its other accepted headings.
     """
-    # The table is not parsed yet, so the text is split at every possible separator, and any cell
-    # may be a heading. `fold` drops case and punctuation.
-    headings = {fold(cell) for cell in re.split(r"[,;|\t\n]", file.text)}
+    # The table is not parsed yet, so any cell between any separators may be a heading.
+    folded_cells = {fold(cell) for cell in re.split(r"[,;|\t\n]", file.text)}
+
+    def has_heading(*spellings: str) -> bool:
+        return any(fold(spelling) in folded_cells for spelling in spellings)
 
     basic_columns = dict(COLUMNS)
-    has_times = not headings.isdisjoint(map(fold, SECONDS_PER_UNIT))
-    if has_times:  # A time takes precedence over a throughput.
+    if has_heading(*SECONDS_PER_UNIT):  # A time takes precedence over a throughput.
         del basic_columns[THROUGHPUT]
     with_fine_tuning = {**basic_columns, **fine_tuning.COLUMNS}
 
     # A table that names its models need not give their shape.
-    layer_headings = ("layers", *NEEDED["layers"])
-    has_layers = not headings.isdisjoint(map(fold, layer_headings))
-    if "model" in headings and not has_layers:
+    if has_heading("model") and not has_heading("layers", *NEEDED["layers"]):
         return {**with_fine_tuning, **NEEDED_WITH_NAME}, NEEDED_WITH_NAME
 
     if _is_fine_tuning_table(file, with_fine_tuning):
@@ -155,9 +153,10 @@ def _expected_columns(file: Source) -> tuple[Columns, Columns]:
 
 def _is_fine_tuning_table(file: Source, columns: Columns) -> bool:
     """Return whether a table that gives its models by shape lists fine-tuning runs."""
-    with contextlib.suppress(TableError):  # `_read_table` reports it.
+    try:
         return fine_tuning.describes_fine_tuning(read_table(file.text, columns, needed=NEEDED))
-    return False
+    except TableError:  # `_read_table` reports it.
+        return False
 
 
 def _read_table(file: Source, options: Options, readable: Columns, required: Columns) -> Table:

@@ -115,9 +115,7 @@ def write_job(launch: Launch, command: Command, path: Path, options: Options) ->
     # The user's `partition` and `constraint`, each as a map from the name of a pool to its value.
     selectors = {name: by_pool(options, name, list(launch.pools)) for name in _SELECTORS}
 
-    # `nodes` lists the ranks of each node; `may_renumber` accepts ranks that are not consecutive.
-    # A node's first rank gives its host and its pool (`cluster`).
-    first_ranks = (ranks[0] for ranks in launch.nodes(may_renumber=True))
+    first_ranks = (ranks[0] for ranks in launch.ranks_by_node(allow_scattered=True))
     hosts_by_component = [
         (launch.pools[pool_name], [rank.host for rank in ranks])
         for pool_name, ranks in groupby(first_ranks, lambda rank: rank.cluster)
@@ -127,7 +125,7 @@ def write_job(launch: Launch, command: Command, path: Path, options: Options) ->
     notes = [_USAGE]
     headers = []
     node_lists = []
-    for number, (pool, hosts) in enumerate(hosts_by_component):
+    for component, (pool, hosts) in enumerate(hosts_by_component):
         flags = {name: given[pool.name] for name, given in selectors.items() if pool.name in given}
         if pool.hosts:  # The instance names the pool's hosts; `hostlist` writes `gpu[01-04]`.
             flags["nodelist"] = hostlist(hosts)
@@ -141,7 +139,7 @@ def write_job(launch: Launch, command: Command, path: Path, options: Options) ->
         # Without host names, the script reads the nodes that Slurm has allocated.
         allocated = "$SLURM_JOB_NODELIST"
         if is_heterogeneous:
-            allocated += f"_HET_GROUP_{number}"
+            allocated += f"_HET_GROUP_{component}"
         node_lists.append(flags.get("nodelist", allocated))
 
     start = _START.format(
@@ -149,7 +147,7 @@ def write_job(launch: Launch, command: Command, path: Path, options: Options) ->
         hosts=",".join(node_lists),
         groups=f" --het-group=0-{len(headers) - 1}" if is_heterogeneous else "",
     )
-    written = save(path, launch_script(launch, command, " ".join(notes), start))
+    written = save(path, launch_script(launch, command, usage=" ".join(notes), start=start))
     for note in (*notes, *command.notes):
         log.warning("%s", note)
     return written

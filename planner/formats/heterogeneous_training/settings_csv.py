@@ -88,18 +88,18 @@ def _basic_rows(instance: "Instance", plan: Any, plan_time: float | None) -> lis
     times = runners_up(instance, _ALTERNATIVE_RATIO * plan_time) if plan_time else {}
 
     rows: list[Row] = []
-    # `rejection` says why a configuration cannot run, and `shortfall` how many bytes a GPU lacks.
-    for config, rejection, shortfall, bound in verdicts(instance.view):
+    for screened in verdicts(instance.view):
+        config = screened.config
         time = times.get(config)
         if plan_time and _is_config_of(config, plan):
             verdict = "chosen"
             time = plan_time
-        elif rejection is not None:
-            verdict = rejection
+        elif screened.reason is not None:
+            verdict = screened.reason
         elif time:
             verdict = "alternative"
         else:
-            verdict = _why_no_plan(bound, plan_time)
+            verdict = _why_no_plan(screened.bound, plan_time)
 
         rows.append(
             {
@@ -111,8 +111,8 @@ def _basic_rows(instance: "Instance", plan: Any, plan_time: float | None) -> lis
                 "recompute": "/".join(config.recomputes),
                 "sharded_optimizer": config.sharded,
                 "verdict": verdict,
-                "bytes_lacking": shortfall,
-                "bound": bound,
+                "bytes_lacking": screened.shortfall,
+                "bound": screened.bound,
                 "iteration_time": time,
             }
         )
@@ -176,9 +176,9 @@ def _layout_rows(instance: "Instance", plan: Any, plan_time: float | None) -> li
         return _why_no_plan(bounds[degrees], plan_time)
 
     by_time = sorted(times, key=times.__getitem__)
-    by_bound = sorted(bounds, key=bounds.__getitem__)
+    without_time = [degrees for degrees in bounds if degrees not in times]
     rows: list[Row] = []
-    for degrees in dict.fromkeys([*by_time, *by_bound]):
+    for degrees in by_time + sorted(without_time, key=bounds.__getitem__):
         shortfall = shortfalls.get(degrees, 0)
         rows.append(
             {
@@ -203,9 +203,8 @@ def _layout_rows(instance: "Instance", plan: Any, plan_time: float | None) -> li
 
     # Last come the pairs of DP degree and micro-batch size that do not divide the batch. They are
     # tested without a pipeline, so that the number of layers cannot be the reason.
-    chunks = stages = 1
     for data, micro_batch in product(view.datas, view.micro_batches):
-        if reason := view.indivisible(data, micro_batch, chunks, stages):
+        if reason := view.indivisible(data, micro_batch, interleave=1, stages=1):
             rows.append({"data": data, "micro_batch": micro_batch, "verdict": reason})
     return rows
 
@@ -224,8 +223,10 @@ def _bounds_and_shortfalls(view: "View") -> "tuple[dict[Degrees, float], dict[De
     # The table bounds the time of each family: the configurations that differ only in their stages
     # and chunks. The bound is infinite for a family that cannot run.
     table = table_of(view)
-    runnable = table.configurations(np.flatnonzero(np.isfinite(table.bounds)))
-    best = runnable.take(np.argsort(runnable.bound, kind="stable")[:_MAX_ROWS])
+    runnable_families = np.flatnonzero(np.isfinite(table.bounds))
+    runnable = table.configurations(runnable_families)
+    by_bound = np.argsort(runnable.bound, kind="stable")
+    best = runnable.take(by_bound[:_MAX_ROWS])
 
     # `shortfalls` returns the configurations in a new order, which `lacking_bytes` follows.
     reordered, lacking_bytes = shortfalls(table, best, precision=1e-8)

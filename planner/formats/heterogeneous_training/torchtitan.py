@@ -46,10 +46,10 @@ FORMAT = Format(
 log = logging.getLogger(__name__)
 
 _FEATURES: tuple[FeatureName, ...] = (
-    "selective",  # Selective recomputation.
+    "selective_recompute",
     "interleave",
-    "mixed",  # A stage on several pools of GPUs.
-    "spread",  # Stages that are spread over nodes.
+    "multi_cluster_stage",
+    "spread_stages",
     "context",
     "fsdp",
     "experts",
@@ -80,7 +80,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
             "storing them."
         )
 
-    layers_per_chunk = launch.layers(options) if launch.stages > 1 else ()
+    layers_per_chunk = launch.layers_per_chunk(options) if launch.stage_count > 1 else ()
     job = TorchTitanJob(layout, layers_per_chunk)
 
     # Some plans need Python code to renumber ranks or choose networks, which flags cannot hold.

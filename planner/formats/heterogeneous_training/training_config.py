@@ -88,10 +88,9 @@ def read(source: Path, options: Options) -> InstanceData:
     # Some defaults of a trainer depend on the GPU count, so the file may have to be read again.
     configuration = reading.for_gpus(configuration, source, supplied, sum(gpus_by_pool.values()))
 
-    # Placing the file's layout (its degrees of parallelism) on the pools gives the fields of the
-    # section `job`, a plan, and remarks such as the assumptions that were made.
-    job, plan, remarks = reading.place(configuration, model, gpus_by_pool)
-    for remark in remarks:
+    placed = reading.place(configuration, model, gpus_by_pool)
+    job, plan = placed.job, placed.plan
+    for remark in placed.remarks:
         note(_as_options(f"{remark.kind.capitalize()}: {printable(str(remark))}."))
 
     # Few measurements support the predictions for Megatron-FSDP, so a share is added to its time.

@@ -87,14 +87,15 @@ def read(source: Path, options: Options) -> InstanceData:
     """
     from planner.solvers.heterogeneous_training.calibration.constants import calibrate
 
-    runs, _, notes = read_runs(source, options)
+    table = read_runs(source, options)
+    runs = table.runs
     fit = calibrate(runs)
-    sentences = [*_report(fit, has_groups=len({run.group for run in runs}) > 1), *notes]
+    sentences = [*_report(fit, has_groups=len({run.group for run in runs}) > 1), *table.notes]
     _note_poor_fit(fit)
 
-    by_size = sorted(runs, key=lambda run: -run.instance.view.gpus)
-    largest = by_size[0]
-    clusters = _fitted_clusters(by_size, fit)
+    largest_first = sorted(runs, key=lambda run: -run.instance.view.gpus)
+    largest = largest_first[0]
+    clusters = _fitted_clusters(largest_first, fit)
     if len(clusters) > 1:
         sentences.append("The constants of the other GPUs are in clusters without `nodes`.")
     values: dict[str, Any] = largest.instance.data() | {"clusters": clusters}
@@ -112,18 +113,18 @@ def read(source: Path, options: Options) -> InstanceData:
     else:
         values["search"] = {"sharding": [sharding]}
 
-    values["measurements"] = _as_measurements(by_size, clusters[0]["calibration"])
+    values["measurements"] = _as_measurements(largest_first, clusters[0]["calibration"])
     return InstanceData(
         values | {"name": source.stem, "source": source.name, "description": " ".join(sentences)},
         header=sentences,
     )
 
 
-def _fitted_clusters(by_size: list["Measurement"], fit: "Fit") -> list[dict[str, Any]]:
+def _fitted_clusters(largest_first: list["Measurement"], fit: "Fit") -> list[dict[str, Any]]:
     """Return the cluster of each GPU type's largest run; only the first keeps its nodes."""
-    framework = by_size[0].instance.view.training.effective_framework
+    framework = largest_first[0].instance.view.training.effective_framework
     clusters: dict[str, dict[str, Any]] = {}
-    for run in by_size:
+    for run in largest_first:
         cluster = run.instance.clusters[0]
         gpu = cluster.gpu.name
         if gpu in clusters:
@@ -133,9 +134,11 @@ def _fitted_clusters(by_size: list["Measurement"], fit: "Fit") -> list[dict[str,
         calibration = fit.applied(gpu, cluster.constants(framework))
         fields = run.instance.data()["clusters"][0] | {"gpu": gpu}
         fields["calibration"] = {
-            name: _written(name, value) for name, value in calibration if value is not None
+            name: _rounded_with_unit(name, value)
+            for name, value in calibration
+            if value is not None
         }
-        if clusters:
+        if run is not largest_first[0]:
             fields |= {"name": gpu, "nodes": 0}
         clusters[gpu] = fields
     return list(clusters.values())
@@ -153,14 +156,13 @@ def _as_measurements(runs: list["Measurement"], constants: dict[str, Any]) -> li
     entries = []
     for run in runs[:KEPT_RUNS]:
         cluster = run.instance.clusters[0].model_copy(update={"calibration": calibration})
-        # A record of the conditions of the run, with the prediction for it.
-        setting = measured_on(run.instance.view.with_fields(clusters=(cluster,)), run.plan)
+        conditions = measured_on(run.instance.view.with_fields(clusters=(cluster,)), run.plan)
         entry = {
             "plan": run.plan.model_dump(mode="json", exclude_defaults=True),
             "step_time": f"{run.seconds} s",
-            "measured_on": setting.model_dump(mode="json"),
+            "measured_on": conditions.model_dump(mode="json"),
         }
-        entries.append((setting.systems, entry))  # `systems` identifies GPU type and framework.
+        entries.append((conditions.systems, entry))  # `systems` identifies GPU type and framework.
 
     first_systems, _ = entries[0]
     kept = [entry for systems, entry in entries if systems == first_systems]
@@ -203,7 +205,7 @@ def _note_poor_fit(fit: "Fit") -> None:
             note(f"The {what} constants miss the runs by {mean:.0%} on average. {check}")
 
 
-def _written(name: str, value: str | float) -> str | float:
+def _rounded_with_unit(name: str, value: str | float) -> str | float:
     """Return a constant with four digits, and with its unit if it has one."""
     from planner.models.descriptions.shipped import SHARES
 

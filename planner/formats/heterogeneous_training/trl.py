@@ -138,7 +138,7 @@ def _packages(job: TrainerJob, config: dict[str, Any]) -> list[str]:
         "deepspeed": "deepspeed" in config,
         # TRL loads a model's image processor even for text. Qwen3.5, known here by its DeltaNet
         # layers, has one too.
-        "torchvision": has_vision_encoder(job.model, job.label) or has_deltanet,
+        "torchvision": has_vision_encoder(job.model, job.checkpoint_names) or has_deltanet,
         "flash_linear_attention": has_deltanet,  # Otherwise these layers run as Python loops.
     }
     return ["trl~=1.20", "transformers~=5.27", *(name for name in needed if needed[name])]

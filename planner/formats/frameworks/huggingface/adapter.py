@@ -7,9 +7,8 @@ In the YAML file of TRL, QLoRA is written as:
     lora_r: 16
     lora_target_modules: [q_proj, v_proj]
 
-Other programs have other names, so settings are looked up by their role, such as `rank`.
-`settings.name(role)` is the program's name for a role, `stop` raises `InputError`, and `remark`
-tells the user that something is `assumed`, `unpriced` (left out of the costs) or `unsupported`.
+Settings are looked up by *role*, since their names differ between programs: `name_for("rank")` is
+`lora_r` in TRL, and `lora_rank` in ms-swift.
 """
 
 import re
@@ -55,8 +54,8 @@ def read_adapter(
         if precision != "bf16":
             settings.remark("unsupported", "quantised weights cannot be trained without LoRA")
         # A rank that the user wrote, unlike a default one, suggests that LoRA was intended.
-        rank_name = settings.name("rank")
-        if rank_name not in settings.defaults and settings.text("rank"):
+        rank_name = settings.name_for("rank")
+        if rank_name not in settings.defaults and settings.value_for("rank"):
             settings.remark("assumed", "no effect, since LoRA is not switched on", rank_name)
         return {}
 
@@ -88,12 +87,14 @@ def _adapter_fields(settings: Settings) -> dict[str, Any]:
     """Return the fields of `Adapter`; raises `InputError`."""
     rank = settings.count("rank", most=4096)
     if rank is None:
-        settings.stop(settings.name("rank"), "leaves the adapter without a rank")
+        settings.stop(settings.name_for("rank"), "leaves the adapter without a rank")
 
     trained_modules = _module_names(settings, "trained_modules")
-    dropout = settings.text("dropout") or "0"
+    dropout = settings.value_for("dropout") or "0"
     if not _PROBABILITY.fullmatch(dropout):
-        settings.stop(settings.name("dropout"), "is no probability below 1", code="import-syntax")
+        settings.stop(
+            settings.name_for("dropout"), "is no probability below 1", code="import-syntax"
+        )
 
     # Of the modules that are trained in full, the embedding and output layer have their own field.
     also_trained = [
@@ -120,9 +121,11 @@ def _adapter_fields(settings: Settings) -> dict[str, Any]:
 
 def _module_names(settings: Settings, role: str) -> list[str]:
     """Return the names in a setting, which may be written as `[a, b]`, `a,b` or `a b`."""
-    text = settings.text(role) or ""
+    text = settings.value_for(role) or ""
     if len(text) > _MOST_CHARACTERS:
-        settings.stop(settings.name(role), "is too long", "Use the ends of names.", "import-syntax")
+        settings.stop(
+            settings.name_for(role), "is too long", "Use the ends of names.", "import-syntax"
+        )
     # A name is a run without brackets, spaces, commas or quotes: `['a', 'b']` gives `a` and `b`.
     return re.findall(r"[^][\s,'\"]+", text)
 
@@ -137,26 +140,30 @@ def _target_modules(settings: Settings) -> list[str] | str:
         return ["linear-names", *names]
 
     # Without names, PEFT's defaults apply, unless Axolotl is given parameters to adapt instead.
-    has_parameters_instead = settings.program == "Axolotl" and settings.text("target_parameters")
+    has_parameters_instead = settings.program == "Axolotl" and settings.value_for(
+        "target_parameters"
+    )
     if not names and not has_parameters_instead:
         settings.remark("assumed", "adapters on PEFT's default modules for the model")
         return ["default"]
 
     # `q_proj, v_proj` and `mlp.up_proj` are lists of names, but `.*_proj` is a regular expression.
-    text = settings.text("targets") or ""
+    text = settings.value_for("targets") or ""
     is_list = ", " in text or all(re.fullmatch(r"[\w.-]+", name) for name in names)
     if is_list:
         return names
     try:  # TRL also takes a list of one regular expression, so `[.*_proj]` loses its brackets.
         return checked_pattern(re.sub(r"^\[(.*)\]$", r"\1", text))
     except ValueError as error:
-        settings.stop(settings.name("targets"), f"is not read: {error}", code="import-syntax")
+        settings.stop(settings.name_for("targets"), f"is not read: {error}", code="import-syntax")
 
 
 def _remark_on_vision_encoder(settings: Settings) -> None:
     # The model has a vision encoder if its name matches a known one, or a setting is about images.
-    model_name = (settings.text("model") or "").lower()
-    has_encoder = re.search("|".join(KEYS["encoders"]), model_name) or settings.names("images")
+    model_name = (settings.value_for("model") or "").lower()
+    has_encoder = re.search("|".join(KEYS["encoders"]), model_name) or settings.enabled_for(
+        "images"
+    )
 
     # LLaMA-Factory keeps adapters off a frozen encoder.
     if has_encoder and settings.program != "LLaMA-Factory":
@@ -172,12 +179,12 @@ def _check_targets(settings: Settings, model: Transformer, fields: dict[str, Any
         matrices = (matrix for kind in widths_of(model).kinds for matrix in kind.projections)
         paths = dict.fromkeys(matrix.path for matrix in matrices if matrix.targets)
         fix = f"Name some of {', '.join(paths)}."
-        name = settings.name("targets")
+        name = settings.name_for("targets")
         settings.stop(name, "selects no module of this model", fix, "import-syntax")
 
     if fields["dropout"] and adapts_experts(model, recipe) and settings.program != "Axolotl":
         text = "0 for the routed experts, on which PEFT 0.22 refuses any other value"
-        settings.remark("assumed", text, settings.name("dropout"))
+        settings.remark("assumed", text, settings.name_for("dropout"))
 
 
 def _with_short_targets(model: Transformer, fields: dict[str, Any]) -> dict[str, Any]:

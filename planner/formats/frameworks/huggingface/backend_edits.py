@@ -4,9 +4,9 @@ The *back end* is DDP, FSDP or DeepSpeed. `file_layout` is the layout that the f
 `layout` is the wanted one. Of its `data` data-parallel GPUs, each group of `shards` divides the
 state; with several such groups, this is HSDP.
 
-`Edits` maps the names of settings to their new values, and `None` removes a setting. A *role*, such
-as `offload`, stands for a setting whose name differs between programs. `settings.name(role)` is its
-name in this file, and `settings.text(role)` is its value.
+`Edits` maps the names of settings to their new values, and `None` removes a setting.
+Settings are looked up by *role*, since their names differ between programs: `micro_batch` is
+`micro_batch_size` in Axolotl, and `per_device_train_batch_size` in TRL.
 """
 
 import json
@@ -24,30 +24,29 @@ from planner.models.costs.layout import Layout
 
 def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
     """Edit DeepSpeed's or FSDP2's settings where they stand; otherwise replace them."""
-    old = file_layout
-    if layout.data == 1 and layout.framework == old.framework == "transformers":
+    if layout.data == 1 and layout.framework == file_layout.framework == "transformers":
         return {}  # On one GPU, Trainer ignores FSDP.
 
     shard_group = layout.shards if layout.shards < layout.data else None
-    if backend_of(layout) != backend_of(old) or shard_group != old.shard_group:
+    if backend_of(layout) != backend_of(file_layout) or shard_group != file_layout.shard_group:
         return _new_backend(settings, layout)
 
     # Axolotl drops its master weights by moving from FSDP1 to FSDP2.
-    drops_masters = old.recipe.master_weights and not layout.recipe.master_weights
+    drops_masters = file_layout.recipe.master_weights and not layout.recipe.master_weights
     if drops_masters and settings.program == "Axolotl":
         return _new_backend(settings, layout)
 
-    if backend_of(old) == "deepspeed":
+    if backend_of(file_layout) == "deepspeed":
         return _edited_deepspeed(settings, file_layout, layout)
     return _edited_fsdp(settings, file_layout, layout)
 
 
 def _edited_deepspeed(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
-    before = _deepspeed(file_layout)
-    after = _deepspeed(layout)
+    before = _deepspeed_edits(file_layout)
+    after = _deepspeed_edits(layout)
     if before == after:
         return {}
-    has_deepspeed_config = bool(settings.names("deepspeed"))
+    has_deepspeed_config = bool(settings.enabled_for("deepspeed"))
     if not has_deepspeed_config:
         # DeepSpeed is set up by Accelerate's own keys, which cannot express all its settings.
         return _new_backend(settings, layout)
@@ -76,7 +75,7 @@ def _edited_fsdp(settings: Settings, file_layout: Layout, layout: Layout) -> Edi
     if layout.sharding == file_layout.sharding:
         return {}
     if _uses_fsdp2(settings):
-        return {settings.name("resharding"): layout.sharding == "parameters"}
+        return {settings.name_for("resharding"): layout.sharding == "parameters"}
     return _new_backend(settings, layout)
 
 
@@ -89,7 +88,7 @@ def _new_backend(settings: Settings, layout: Layout) -> Edits:
     """Remove all settings of the file's back end, and write those of the layout's."""
     edits = _without_backend(settings)
     if backend_of(layout) == "deepspeed":
-        edits |= _deepspeed(layout)
+        edits |= _deepspeed_edits(layout)
         edits |= {f"deepspeed.{name}": "auto" for name in KEYS["automatic"]}
     elif backend_of(layout) == "fsdp":
         edits |= _new_fsdp(settings, layout)
@@ -98,35 +97,35 @@ def _new_backend(settings: Settings, layout: Layout) -> Edits:
 
 def _without_backend(settings: Settings) -> Edits:
     """Return the edits that leave the file with plain DDP."""
-    enabled_backends = settings.active("fsdp deepspeed")  # Those of the two that are switched on.
+    enabled_backends = settings.enabled_matching("fsdp deepspeed")
     removed = [*enabled_backends, "fsdp_config", *_fsdp_switches(settings), *_hsdp_sizes(settings)]
     edits: Edits = dict.fromkeys(removed, None)
 
     # Accelerate's file may select a back end too.
-    if settings.text("backend") in ("FSDP", "DEEPSPEED"):
+    if settings.value_for("backend") in ("FSDP", "DEEPSPEED"):
         edits |= _accelerate_to_ddp(settings)
     return edits
 
 
 def _accelerate_to_ddp(settings: Settings) -> Edits:
     """Return the edits that make Accelerate launch DDP, which it calls `MULTI_GPU`."""
-    backend_setting = settings.name("backend")
+    backend_setting = settings.name_for("backend")
     # A stock file, which comes with the program, has no lines to edit, so another is named instead.
     is_stock_file = settings.written[backend_setting].line is None
     if is_stock_file:
-        return {settings.name("launcher"): "multi_gpu"}
+        return {settings.name_for("launcher"): "multi_gpu"}
     return {backend_setting: "MULTI_GPU", **set_all(settings, "launcher_sharding", None)}
 
 
 def _fsdp_switches(settings: Settings) -> Edits:
     """Return the settings that turn FSDP on, such as Trainer's `fsdp: full_shard auto_wrap`."""
-    switches: Edits = settings.table("edits")["fsdp"]
+    switches: Edits = settings.program_table("edits")["fsdp"]
     return switches
 
 
 def _hsdp_sizes(settings: Settings) -> dict[str, str]:
     """Return the settings that size HSDP's groups, as templates with `{shards}` or `{copies}`."""
-    return settings.table("mesh")
+    return settings.program_table("mesh")
 
 
 def _new_fsdp(settings: Settings, layout: Layout) -> Edits:
@@ -146,12 +145,11 @@ def _new_fsdp(settings: Settings, layout: Layout) -> Edits:
     return edits
 
 
-def _deepspeed(layout: Layout) -> Edits:
+def _deepspeed_edits(layout: Layout) -> Edits:
     """Return the exported settings, without DeepSpeed's defaults and what Trainer fills in."""
-    # These are the endings of the names to leave out.
-    implied = (*BUCKETS, *STAGE_3, *KEYS["automatic"])
+    implied_endings = (*BUCKETS, *STAGE_3, *KEYS["automatic"])
     exported = _dotted("deepspeed", deepspeed_settings(layout, "bf16"))
-    return {name: value for name, value in exported.items() if not name.endswith(implied)}
+    return {name: value for name, value in exported.items() if not name.endswith(implied_endings)}
 
 
 def _dotted(name: str, value: Any) -> Edits:

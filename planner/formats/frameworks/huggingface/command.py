@@ -6,8 +6,8 @@ Here the *launcher* is all before `sft.py`, the *entry* is `sft.py`, and the *ar
 They give `nproc_per_node: 2`, `nnodes: 1`, `per_device_train_batch_size: 4` and `bf16: true`.
 `commands.toml` lists the variables and the arguments of launchers that stand for a setting.
 
-The script is interpreted, but never run. Where a value cannot be known, the interpreter leaves a
-*mark* in the text. `MARK` matches it, and its one group names the variable that would settle it.
+The script is interpreted, but never run. In a value such as `$HOME/model`, `UNKNOWN_PART` matches
+the *mark* that stands for `$HOME`, and its group 1 is `HOME`.
 """
 
 import re
@@ -21,7 +21,12 @@ from planner.formats.frameworks.huggingface.signature import COMMAND
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Shell
 from planner.formats.frameworks.shell.script import NO_COMMAND, TRACE, follow_script
-from planner.formats.frameworks.shell.values import EXPORTED, FOLDER, MARK, merged
+from planner.formats.frameworks.shell.values import (
+    EXPORTED,
+    UNKNOWN_PART,
+    WORKING_DIRECTORY,
+    merged,
+)
 from planner.formats.source import Source, whole
 
 COMMANDS = tomllib.loads(Path(__file__).with_name("commands.toml").read_text(encoding="utf-8"))
@@ -44,11 +49,11 @@ class Command(NamedValues):
 
     Attributes
     ----------
-    place
+    expanded
         The command as the script runs it: its text (`value`), line and file.
     entry, name
         The file or subcommand that trains, such as `src/sft.py`, and its last part.
-    spelled
+    flag_of
         How the script writes each setting: `--name`, `name=` or `VARIABLE`.
     folder
         The known end of the path to which the script has changed with `cd`.
@@ -62,14 +67,12 @@ class Command(NamedValues):
     def __init__(self, shell: Shell, command: Written) -> None:
         super().__init__(shell.path)
         self.shell = shell
-        self.place = command
-        self.spelled: dict[str, str] = {}
+        self.expanded = command
+        self.flag_of: dict[str, str] = {}
 
         launcher, self.entry, arguments = _split_command(command.value)
-        self.name = Path(MARK.sub("", self.entry)).name
-
-        # `shell.environments` has the variables at each command, and its directory under `FOLDER`.
-        self.folder = _known_end(shell.environments[command].get(FOLDER, ""))
+        self.name = Path(UNKNOWN_PART.sub("", self.entry)).name
+        self.folder = _known_end(shell.variables_at[command].get(WORKING_DIRECTORY, ""))
 
         # A later source replaces the settings of an earlier one.
         self._read_variables(launcher)
@@ -88,7 +91,7 @@ class Command(NamedValues):
 
     def shown(self, name: str) -> str:
         """Return a setting for a message."""
-        return f"`{self.spelled.get(name, name)}`"
+        return f"`{self.flag_of.get(name, name)}`"
 
     def stage(self) -> str | None:
         """Return the stage of training, such as `sft` or `dpo`, if the entry's name shows it."""
@@ -104,15 +107,14 @@ class Command(NamedValues):
 
     def _read_variables(self, launcher: str) -> None:
         """Add the settings in exported variables, and in assignments in front of the command."""
-        # The key `EXPORTED + name` has a non-empty value if the variable `name` is exported.
-        state = self.shell.environments[self.place]
+        state = self.shell.variables_at[self.expanded]
         variables = {name: value for name, value in state.items() if state.get(EXPORTED + name)}
         variables |= dict(re.findall(r"(\w+)=(\S+)", launcher))  # As in `A=1 torchrun`.
         for name, value in variables.items():
             setting = _setting_for(name, "variables")
             if value and setting:
                 self.shell.variables.used.add(name)  # So `--define` may name this variable.
-                self._put(setting, name, value)
+                self._store_setting(setting, name, value)
 
     def _read_launcher_options(self, launcher: str) -> None:
         for flag, value in self._options(launcher, is_launcher=True):
@@ -121,7 +123,7 @@ class Command(NamedValues):
             setting, _, implied_value = translation.partition("=")
             if setting:
                 first_word = value.partition(" ")[0]
-                self._put(setting, flag, implied_value or first_word)
+                self._store_setting(setting, flag, implied_value or first_word)
 
     def _read_arguments(self, arguments: str) -> None:
         has_batch_flag = "--per" in arguments  # As in `--per_device_train_batch_size`.
@@ -130,20 +132,20 @@ class Command(NamedValues):
             if not flag:
                 self._read_positional(value, has_batch_flag=has_batch_flag)
             elif _is_config_flag(flag):
-                self._put(CONFIG, flag, value)
+                self._store_setting(CONFIG, flag, value)
             elif name.startswith("no_") and value == "true":
-                self._put(name.removeprefix("no_"), flag, "false")
+                self._store_setting(name.removeprefix("no_"), flag, "false")
             else:
-                self._put(name, flag, value)
+                self._store_setting(name, flag, value)
 
     def _read_positional(self, value: str, *, has_batch_flag: bool) -> None:
         """Take a positional argument for the file of settings, as in `train.py job.yaml`."""
         # A command that gives its batch size by a flag may have no such file, so the name decides.
         if has_batch_flag and not re.search(r"\.(ya?ml|json)", value):
             text = "the first argument is not read"
-            self.remark("unresolved", text, self.place, affects=_MEMORY_AND_TIME)
+            self.remark("unresolved", text, self.expanded, affects=_MEMORY_AND_TIME)
         else:
-            self._put(CONFIG, "", value)
+            self._store_setting(CONFIG, "", value)
 
     def _starts_one_process(self, launcher: str) -> bool:
         if self.has_launcher:
@@ -156,8 +158,8 @@ class Command(NamedValues):
         """Set `nproc_per_node` from the visible devices, unless something else gives a count."""
         # The setting `include` is CUDA_VISIBLE_DEVICES, such as `0,1`, or DeepSpeed's `--include`,
         # such as `host1:0,1@host2:0,1`.
-        include = self.written.pop("include", Written("")).value
-        hosts, _, devices = include.rpartition(":")
+        device_list = self.written.pop("include", Written("")).value
+        hosts, _, devices = device_list.rpartition(":")
         lists_one_node = re.fullmatch(r"\d+(,\d+)*", devices) and "@" not in hosts
         has_count = self.written.keys() & {"nproc_per_node", "num_processes", "config_file"}
         if lists_one_node and not has_count:
@@ -170,12 +172,12 @@ class Command(NamedValues):
             for name in counts:
                 del self.written[name]
 
-    def _put(self, name: str, flag: str, value: str) -> None:
+    def _store_setting(self, name: str, flag: str, value: str) -> None:
         """Record a setting at the line that last wrote its flag, or else at the command."""
-        flag_places = self.shell.command_places[self.place]
-        place = flag_places.get(flag.replace("-", "_"), self.place)
+        flag_places = self.shell.places_at[self.expanded]
+        place = flag_places.get(flag.replace("-", "_"), self.expanded)
         self.written[name] = place._replace(value=value)
-        self.spelled[name] = flag
+        self.flag_of[name] = flag
 
     def _options(self, text: str, *, is_launcher: bool = False) -> Iterator[tuple[str, str]]:
         """Yield each flag with its value, which is `true` for a flag without one.
@@ -185,21 +187,20 @@ class Command(NamedValues):
         for option in _split_options(text):
             flag, words = _flag_and_words(option)
 
-            # In `--lr 2 $EXTRA`, the unknown `$EXTRA` is taken for further arguments. So remove
-            # the unknown words that follow the first word of the value.
-            for word in words[1:]:
-                if mark := MARK.fullmatch(word):
-                    words.remove(word)
-                    if not is_launcher:
-                        message = f"${mark[1] or '(...)'} may hold further arguments"
-                        self.remark("unresolved", message, self.place, affects=_MEMORY_AND_TIME)
+            # In `--lr 2 $EXTRA`, the unknown `$EXTRA` is taken for further arguments.
+            trailing_marks = [mark for word in words[1:] if (mark := UNKNOWN_PART.fullmatch(word))]
+            for mark in trailing_marks:
+                words.remove(mark[0])
+                if not is_launcher:
+                    message = f"${mark[1] or '(...)'} may hold further arguments"
+                    self.remark("unresolved", message, self.expanded, affects=_MEMORY_AND_TIME)
 
             value = " ".join(words) or "true"
             value = value.strip("'\"") or "null"  # The value may still be quoted, as in `''`.
 
             # A mark on the flag means that the option may be absent, so its value is unknown too.
-            flag_marks = "".join(match[0] for match in MARK.finditer(flag))
-            yield MARK.sub("", flag), value + flag_marks
+            flag_marks = "".join(match[0] for match in UNKNOWN_PART.finditer(flag))
+            yield UNKNOWN_PART.sub("", flag), value + flag_marks
 
 
 class _Candidate(NamedTuple):
@@ -245,35 +246,39 @@ def _merge_alternatives(command: Command, conditions: str, later: list[_Candidat
 
     `command` runs only under the unknown `conditions`, so a later one may run in its place.
     """
-    for other, _ in later:
+    for other in (candidate.command for candidate in later):
         # A later round of the same loop has the same line and flags, and is no alternative.
-        is_same_loop = other.place.line == command.place.line and other.spelled == command.spelled
+        is_same_loop = (
+            other.expanded.line == command.expanded.line and other.flag_of == command.flag_of
+        )
         if not is_same_loop:
-            command.written = _either(command.written, other.written, conditions)
+            command.written = _merged_settings(command.written, other.written, conditions)
 
 
 def _training_commands(shell: Shell) -> list[_Candidate]:
     """Return the distinct commands that train, and not those that merge or evaluate a model."""
     candidates = []
-    for place, conditions in dict.fromkeys(shell.commands):
+    for invocation in dict.fromkeys(shell.invocations):
+        text = invocation.command.value
         # `COMMAND` matches what is typical of training, such as `--num_train_epochs` or `trl sft`.
-        if COMMAND.search(place.value) and not _NOT_RUN.match(place.value):
-            command = Command(shell, place)
+        if COMMAND.search(text) and not _NOT_RUN.match(text):
+            command = Command(shell, invocation.command)
             if not re.match(COMMANDS["no_training"], command.name):
-                candidates.append(_Candidate(command, conditions))
+                candidates.append(_Candidate(command, invocation.conditions))
     return candidates
 
 
 def _remark_on_missing_backslashes(shell: Shell, reader: NamedValues) -> None:
     """Remark on each command that starts with a flag: it was meant to continue the line above."""
-    for place, _ in shell.commands:
-        if place.value.lstrip().startswith("--"):
-            flag = MARK.sub("", place.value).split()[0]
+    for invocation in shell.invocations:
+        text = invocation.command.value
+        if text.lstrip().startswith("--"):
+            flag = UNKNOWN_PART.sub("", text).split()[0]
             message = f"the command ends before {flag}: a \\ is missing"
-            reader.remark("unresolved", message, place, affects=_MEMORY_AND_TIME)
+            reader.remark("unresolved", message, invocation.command, affects=_MEMORY_AND_TIME)
 
 
-def _either(
+def _merged_settings(
     first: Mapping[str, Written], second: Mapping[str, Written], conditions: str
 ) -> dict[str, Written]:
     """Return the settings of one of two commands; differing values get the marks `conditions`."""
@@ -344,7 +349,7 @@ def _is_config_flag(flag: str) -> bool:
 
 def _known_end(folder: str) -> Path:
     """Return the part of a path after its last mark: `$UNSET/examples` gives `examples`."""
-    return Path(re.sub(rf".*{MARK.pattern}/?", "", folder))
+    return Path(re.sub(rf".*{UNKNOWN_PART.pattern}/?", "", folder))
 
 
 def _name_of(flag: str) -> str:

@@ -9,8 +9,7 @@ In the YAML file of LLaMA-Factory, for example:
 
 Other programs have other names, so settings are looked up by their role, such as `sequence`.
 `settings.supplied` holds what the user gives on our command line, which overrides the file; its
-`data` has fields of `Job`. `settings.names(role)` lists a role's settings that are not switched
-off. A `remark` or a `premise` tells the user of an assumption; premises precede the verdict.
+`data` has fields of `Job`. A `remark` or a `premise` tells the user of an assumption.
 """
 
 import re
@@ -31,7 +30,7 @@ def data_fields(settings: Settings) -> dict[str, Any]:
     preference = _preference(settings)
     if preference and settings.is_on("packing"):
         text = "pairs are priced without packing"
-        settings.remark("unpriced", text, settings.name("packing"), affects=("memory", "time"))
+        settings.remark("unpriced", text, settings.name_for("packing"), affects=("memory", "time"))
 
     fields = _lengths(settings, is_packed=settings.is_on("packing") and not preference)
     fields |= _run_length(settings)
@@ -46,14 +45,14 @@ def _preference(settings: Settings) -> str | None:
 
     The kind is `dpo` if it needs a reference model, and otherwise `reference_free`.
     """
-    trainer = (settings.text("trainer") or "").lower()
+    trainer = (settings.value_for("trainer") or "").lower()
 
     # TRL selects its trainer on the command line, so its file may be for any of them, unless it has
     # a setting that only SFT takes, such as `dataset_text_field`.
-    fits_any_trainer = settings.program.startswith("TRL") and not settings.names("only_sft")
+    fits_any_trainer = settings.program.startswith("TRL") and not settings.enabled_for("only_sft")
     if settings.supplied.data.get("preference"):
         trainer = "dpo"  # A placeholder, which the user's value replaces once it is validated.
-    elif not trainer and (fits_any_trainer or settings.active("(dpo_)?beta")):
+    elif not trainer and (fits_any_trainer or settings.enabled_matching("(dpo_)?beta")):
         # A `beta` or `dpo_beta` suggests preference tuning in any program.
         trainer = _guessed_trainer(settings)
 
@@ -66,13 +65,14 @@ def _preference(settings: Settings) -> str | None:
 
 def _guessed_trainer(settings: Settings) -> str:
     """Return the trainer of a file that names none, and remark on the guess."""
-    # The last clue counts: a command such as `trl dpo` in the file's text, else the file's name,
-    # else the output folder.
-    commands = re.findall(r"\btrl \w+", Source(settings.path).text)
-    clues = " ".join([settings.value("output_dir"), settings.path.stem, *commands])
-    mentioned: list[str] = re.findall(_TRAINER, clues.lower())
-    trainer = mentioned[-1] if mentioned else "sft"
-    if trainer == "sft" and settings.names("not_sft"):  # Settings such as `beta` rule it out.
+    commands = " ".join(re.findall(r"\btrl \w+", Source(settings.path).text))
+    trainer = (
+        _last_trainer_in(commands)
+        or _last_trainer_in(settings.path.stem)
+        or _last_trainer_in(settings.value("output_dir"))
+        or "sft"
+    )
+    if trainer == "sft" and settings.enabled_for("not_sft"):  # Settings such as `beta` rule it out.
         trainer = "dpo"
 
     alternative = "dpo" if trainer == "sft" else "sft"
@@ -85,14 +85,17 @@ def _guessed_trainer(settings: Settings) -> str:
     return trainer
 
 
+def _last_trainer_in(text: str) -> str | None:
+    mentioned: list[str] = re.findall(_TRAINER, text.lower())
+    return mentioned[-1] if mentioned else None
+
+
 def _lengths(settings: Settings, *, is_packed: bool) -> dict[str, Any]:
     """Return the longest sequence, and how the samples fill it."""
     supplied = settings.supplied
 
-    # `defaults` has the settings that are missing or null, so one that is also `written` is null.
-    # That switches truncation off, so the user must give a length.
-    name = settings.name("sequence")
-    is_unlimited = name in settings.written and name in settings.defaults
+    # A length of null switches truncation off, so the user must give one.
+    is_unlimited = settings.is_written_as_null(settings.name_for("sequence"))
     limit = None if is_unlimited else settings.count("sequence")
     fields: dict[str, Any] = {}
     if limit:
@@ -102,12 +105,14 @@ def _lengths(settings: Settings, *, is_packed: bool) -> dict[str, Any]:
     # count the samples.
     if is_packed:
         describes_samples = "mean_sequence" in supplied.data or "samples" in supplied.data
-        if describes_samples or settings.names("samples"):
+        if describes_samples or settings.enabled_for("samples"):
             fields["packing"] = True
         return fields
 
     if settings.is_on("full_padding"):
-        settings.remark("assumed", "all samples get the full length", settings.name("full_padding"))
+        settings.remark(
+            "assumed", "all samples get the full length", settings.name_for("full_padding")
+        )
         fields["mean_sequence"] = None  # This also discards the user's `--mean-sequence`.
         return fields
 
@@ -125,13 +130,13 @@ def _run_length(settings: Settings) -> dict[str, float]:
     """Return the steps, or the samples and epochs, or nothing if the length is unknown."""
     counts = _run_counts(settings)
     if "steps" in counts:
-        settings.remark("assumed", "it decides the duration", settings.name("steps"))
+        settings.remark("assumed", "it decides the duration", settings.name_for("steps"))
         return {"steps": counts["steps"]}
 
     supplied_data = settings.supplied.data
     if "samples" in supplied_data:  # The user knows their number, so only the epochs are needed.
         if "epochs" not in counts and "epochs" not in supplied_data:
-            settings.stop(settings.name("epochs"), "is no positive number")
+            settings.stop(settings.name_for("epochs"), "is no positive number")
         return counts
 
     if "samples" not in counts or "epochs" not in counts:
@@ -146,7 +151,7 @@ def _run_length(settings: Settings) -> dict[str, float]:
     text = SAMPLE_LIMIT
     if datasets > 1:
         text = f"for each of {datasets} datasets; {text}"
-    settings.remark("assumed", text, settings.name("samples"))
+    settings.remark("assumed", text, settings.name_for("samples"))
     return counts
 
 
@@ -154,9 +159,9 @@ def _run_counts(settings: Settings) -> dict[str, float]:
     """Return the file's steps, samples and epochs, where positive; files write -1 for no limit."""
     default_epochs = "1" if settings.program == "Axolotl" else "3"
     texts = {
-        "steps": settings.text("steps") or "",
-        "samples": settings.text("samples") or "",
-        "epochs": settings.text("epochs") or default_epochs,
+        "steps": settings.value_for("steps") or "",
+        "samples": settings.value_for("samples") or "",
+        "epochs": settings.value_for("epochs") or default_epochs,
     }
     numbers = {role: float(text) for role, text in texts.items() if _NUMBER.fullmatch(text)}
     return {role: number for role, number in numbers.items() if number > 0}
@@ -168,8 +173,8 @@ def _encoder(settings: Settings) -> dict[str, float]:
 
     # A model may have an encoder and yet train on text. So some setting must refer to images, or to
     # the encoder as `freeze_vision_tower` does.
-    configures_encoder = parameters > 0 and settings.text("encoder_switch")
-    if not settings.names("images") and not configures_encoder:
+    configures_encoder = parameters > 0 and settings.value_for("encoder_switch")
+    if not settings.enabled_for("images") and not configures_encoder:
         return {}
 
     if not parameters and "frozen_encoder" not in settings.supplied.data:
@@ -189,7 +194,7 @@ def _encoder(settings: Settings) -> dict[str, float]:
 
 def _encoder_parameters(settings: Settings) -> float:
     """Return the size of the vision encoder by the name of the model; 0 if it is not listed."""
-    name = settings.text("model") or ""
+    name = settings.value_for("model") or ""
     if settings.supplied.model and settings.supplied.model.name:
         name = settings.supplied.model.name
     name = name.lower().replace("_", "-").replace("qwen-", "qwen")

@@ -1,10 +1,10 @@
 """The values that a Trainer program uses for the settings that a configuration leaves out.
 
 They come from the source of a user's own program (called "Trainer"), from other settings, and from
-the program's tables in `trainer_keys.toml`, which `settings.table` returns.
+the program's tables in `trainer_keys.toml`.
 
-A *role*, such as `sequence`, stands for a setting whose name differs between programs.
-`settings.name(role)` is the name in this program, and `settings.text(role)` the value, or `None`.
+Settings are looked up by *role*, since their names differ between programs: `micro_batch` is
+`micro_batch_size` in Axolotl, and `per_device_train_batch_size` in TRL.
 """
 
 import math
@@ -39,7 +39,7 @@ def _users_program(settings: Settings) -> Path | None:
     """Return the user's own Python program, if the command runs one and it can be found."""
     if settings.program != "Trainer":
         return None
-    runs_python_file = bool(settings.active(r"script=.*\.py"))
+    runs_python_file = bool(settings.enabled_matching(r"script=.*\.py"))
     return locate_file(settings, "script") if runs_python_file else None
 
 
@@ -78,7 +78,7 @@ def _names_of_role(settings: Settings, role: str) -> list[str]:
 
 def _add_implied_switches(settings: Settings) -> None:
     """Turn on the switches that follow from other settings: a LoRA rank implies LoRA, say."""
-    for switch, rule in settings.table("implied").items():
+    for switch, rule in settings.program_table("implied").items():
         # `by` and `unless` are regular expressions for settings.
         if settings.matching(rule["by"]) and not settings.matching(rule["unless"]):
             settings.defaults[switch] = "true"
@@ -88,25 +88,25 @@ def _add_sequence_length(settings: Settings) -> None:
     """Let a missing sequence length be that of the prompt plus that of the answer."""
     prompt_length = settings.count("prompt_length")
     answer_length = settings.count("answer_length")
-    if prompt_length and answer_length and not settings.text("sequence"):
-        settings.defaults[settings.name("sequence")] = str(prompt_length + answer_length)
+    if prompt_length and answer_length and not settings.value_for("sequence"):
+        settings.defaults[settings.name_for("sequence")] = str(prompt_length + answer_length)
 
 
 def _add_table_defaults(settings: Settings) -> None:
     """Add the defaults in the program's table, for the roles that still have no value."""
-    default_by_role = settings.table("defaults")
+    default_by_role = settings.program_table("defaults")
     if settings.program == "Trainer" and settings.is_on("fp16") and not settings.is_on("lora"):
         default_by_role["dtype"] = "float32"  # Loss scaling cannot train fp16 weights.
 
     for role, value in default_by_role.items():
-        if settings.text(role) is None:
-            settings.defaults[settings.name(role)] = as_text(value)
+        if settings.value_for(role) is None:
+            settings.defaults[settings.name_for(role)] = as_text(value)
 
 
 def _add_accumulation(settings: Settings) -> None:
     """Add ms-swift's default, which is to accumulate until a step has `least_batch` samples."""
     least_batch = KEYS["programs"][settings.program].get("least_batch")
-    if least_batch and not settings.text("accumulation"):
+    if least_batch and not settings.value_for("accumulation"):
         gpus_in_file = (settings.count("gpus_per_node") or 1) * (settings.count("nodes") or 1)
         samples = (settings.count("micro_batch") or 1) * (settings.supplied.gpus or gpus_in_file)
-        settings.defaults[settings.name("accumulation")] = str(math.ceil(least_batch / samples))
+        settings.defaults[settings.name_for("accumulation")] = str(math.ceil(least_batch / samples))

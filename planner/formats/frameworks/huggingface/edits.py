@@ -11,7 +11,7 @@ Edits = dict[str, Any]
 
 def set_all(settings: Settings, role: str, value: object) -> Edits:
     """Give a value to each setting of a role that is switched on; `None` removes them."""
-    return dict.fromkeys(settings.names(role), value)
+    return dict.fromkeys(settings.enabled_for(role), value)
 
 
 def backend_of(layout: Layout) -> str:

@@ -4,9 +4,9 @@
 the layout that the file has. The `recipe` of a layout holds the fields of its job; below, `old` is
 the file's, and `new` the plan's.
 
-A *role*, such as `rank`, stands for a setting whose name differs between programs.
-`settings.name(role)` is its name in this file, and `set_all(settings, role, None)` removes it.
-`settings.table("edits")` maps each feature to the edits that switch it on in this program:
+Settings are looked up by *role*, since their names differ between programs: `name_for("rank")` is
+`lora_r` in TRL, and `lora_rank` in ms-swift.
+`settings.program_table("edits")` maps each feature to the edits that switch it on:
 
     flash_attention = { attn_implementation = "{kernel}" }
 """
@@ -46,16 +46,16 @@ def feature_edits(settings: Settings, file_layout: Layout, setup: Setup) -> Edit
 def _lora(settings: Settings) -> Edits:
     """Switch LoRA on."""
     edits: Edits = {}
-    for key, value in settings.table("edits")["lora"].items():
+    for key, value in settings.program_table("edits")["lora"].items():
         # The table gives either the name of a setting, or a role in braces, such as `{method}`.
-        name = settings.name(key.strip("{}")) if "{" in key else key
+        name = settings.name_for(key.strip("{}")) if "{" in key else key
         edits[name] = value
     return edits
 
 
 def _kernels(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
     old, new = file_layout.recipe, layout.recipe
-    edits_for = settings.table("edits")
+    edits_for = settings.program_table("edits")
     edits: Edits = {}
     if new.flash_attention and not old.flash_attention:
         edits |= set_all(settings, "eager_attention", None)
@@ -67,7 +67,7 @@ def _kernels(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
         edits |= edits_for["fused_loss"]
 
     # Axolotl's `liger_*` settings work only with its plugin.
-    plugins = [settings.value(name).strip("[]") for name in settings.active("plugins")]
+    plugins = [settings.value(name).strip("[]") for name in settings.enabled_matching("plugins")]
     if any(name.startswith("liger_") for name in edits) and _LIGER_PLUGIN not in str(plugins):
         edits["plugins"] = [*plugins, _LIGER_PLUGIN]
     return edits
@@ -100,15 +100,15 @@ def _remove_quantisation(settings: Settings, file_layout: Layout) -> Edits:
     if old.is_quantised:
         format_role = old.frozen_precision  # `nf4` or `int8`.
         edits |= set_all(settings, format_role, None)
-    return edits | dict.fromkeys(settings.active("adapter=qlora"), "lora")
+    return edits | dict.fromkeys(settings.enabled_matching("adapter=qlora"), "lora")
 
 
 def _switch_on(settings: Settings, feature: str) -> Edits:
     """Return the program's edits for a feature; raises `InputError` if it has none."""
-    if feature not in settings.table("edits"):
+    if feature not in settings.program_table("edits"):
         message = f"{settings.program} has no setting for `{feature}`"
         raise refuse("choice-unsupported", message, "Plan without `--from`, for Axolotl.")
-    edits: Edits = settings.table("edits")[feature]
+    edits: Edits = settings.program_table("edits")[feature]
     return edits
 
 
@@ -149,5 +149,5 @@ def _with_names_of_file(settings: Settings, edits: Edits) -> Edits:
     name_in_file = {}
     for role in _LORA_ROLES:
         trl_name = KEYS["roles"][role].split()[0]  # Of a role's usual names, TRL's comes first.
-        name_in_file[trl_name] = settings.name(role)
+        name_in_file[trl_name] = settings.name_for(role)
     return {name_in_file.get(name, name): value for name, value in edits.items()}

@@ -5,8 +5,7 @@ setting such as `deepspeed: zero3.json` names, get a prefix: `deepspeed.zero_opt
 If a linked file is missing, its name may still tell what it holds.
 
 A *role*, such as `launcher`, stands for a setting whose name differs between programs.
-`settings.command` is the training command if the user gave a script, and otherwise `None`. In a
-value from a script, a `MARK` stands for a part that only a run would tell.
+`settings.command` is the training command if the user gave a script, and otherwise `None`.
 """
 
 import re
@@ -19,7 +18,7 @@ import yaml
 from planner.formats.frameworks.configuration import Written
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings, as_text
 from planner.formats.frameworks.huggingface.unknown_values import stop_unknown
-from planner.formats.frameworks.shell.values import MARK
+from planner.formats.frameworks.shell.values import UNKNOWN_PART
 from planner.formats.source import Source
 from planner.loading.documents.document import Document, from_text
 from planner.loading.words import printable
@@ -40,27 +39,27 @@ _MOST_SETTINGS = 5000
 
 def link_file(settings: Settings, role: str, prefix: str) -> None:
     """Add the file that the setting of a role names."""
-    names = settings.names(role)
+    names = settings.enabled_for(role)
     if not names:
         return
     name = names[0]
 
     # No file is named by a program's shorthand, such as `deepspeed: zero3`, or by a nested mapping.
-    is_shorthand = f"{name}={settings.value(name)}" in settings.table("presets")
+    is_shorthand = f"{name}={settings.value(name)}" in settings.program_table("presets")
     if is_shorthand or settings.value(name) == MAPPING:
         return
 
     if path := locate_file(settings, name):
         load_file(settings, path, prefix)
     else:
-        _replace_missing_file(settings, role, name, prefix)
+        _replace_missing_file(settings, role=role, name=name, prefix=prefix)
 
 
 def locate_file(settings: Settings, name: str) -> Path | None:
     """Return the file that a setting names, or `None` if it is not at hand."""
     target = _known_end(settings.value(name))
 
-    is_generated = settings.command and target.name in settings.command.shell.outputs
+    is_generated = settings.command and target.name in settings.command.shell.written_files
     if is_generated and name not in settings.supplied.values:
         fix = f"Give the file as the script leaves it, with `--define {name}=PATH`."
         settings.stop(name, "names a file that the script writes", fix)
@@ -78,7 +77,7 @@ def locate_file(settings: Settings, name: str) -> Path | None:
 
 def _known_end(path: str) -> Path:
     """Drop the folders up to the last unknown one: `${ROOT}/conf/a.json` gives `conf/a.json`."""
-    end_of_unknown_folder = rf"(}}|{MARK.pattern})/"
+    end_of_unknown_folder = rf"(}}|{UNKNOWN_PART.pattern})/"
     return Path(re.sub(".*" + end_of_unknown_folder, "", path.replace("\\", "/")))
 
 
@@ -93,7 +92,7 @@ def _relative_endings(path: Path) -> list[Path]:
 
 def stop_missing(settings: Settings, name: str) -> NoReturn:
     """Raise `InputError` for a setting that names a missing file."""
-    if MARK.search(Path(settings.value(name)).name):
+    if UNKNOWN_PART.search(Path(settings.value(name)).name):
         stop_unknown(settings, [name])
     fix = f"Put it beside this file, or give `--define {name}=PATH`."
     settings.stop(name, "names a file that is missing", fix, "import-missing")
@@ -103,7 +102,7 @@ def load_file(settings: Settings, path: Path, prefix: str) -> None:
     """Add the settings of a YAML or JSON file, with a prefix before their names."""
     text = Source(path).text
     document = from_text(text, str(path))
-    add_mapping(settings, document, _data_as_programs_read(document, text), prefix)
+    add_mapping(settings, document, _data_as_programs_read(document, text), prefix=prefix)
 
     # The last value of a repeated key counts, so point to the line where the repetition was found.
     for finding in document.findings:
@@ -153,8 +152,8 @@ def add_mapping(
 
     is_from_file = bool(document.file)
     for key, value in data.items():
-        path = (*keys, str(key))
-        name = prefix + ".".join(path)
+        key_path = (*keys, str(key))
+        name = prefix + ".".join(key_path)
         text = settings.supplied.values.get(name, as_text(value))  # `--define` takes precedence.
 
         is_argument = settings.command and name in settings.command.written
@@ -162,11 +161,11 @@ def add_mapping(
             continue  # The argument also replaces all that is nested in this setting.
         fills_gap = not is_argument and name not in settings.written
         if is_from_file or fills_gap:
-            place = document.place(path)
+            place = document.place(key_path)
             settings.written[name] = Written(text, place.line if place else None, file)
 
         if text == MAPPING:
-            add_mapping(settings, document, value, prefix, path)
+            add_mapping(settings, document, value, prefix=prefix, keys=key_path)
 
 
 def _replace_missing_file(settings: Settings, role: str, name: str, prefix: str) -> None:
@@ -175,16 +174,13 @@ def _replace_missing_file(settings: Settings, role: str, name: str, prefix: str)
     file = printable(str(target))
 
     if stock := _stock_file(settings, role, target.stem):
-        add_mapping(settings, Document(data=stock, file=file), stock, prefix)
+        add_mapping(settings, Document(data=stock, file=file), stock, prefix=prefix)
         settings.remark("assumed", "read as the stock file of this name", name)
     elif role == "deepspeed" and _STAGE.search(target.stem):
         stage = _STAGE.findall(target.stem)[0]
         device = "cpu" if _OFFLOAD.search(target.stem) else "none"
-        zero: dict[str, Any] = {"stage": stage, "offload_optimizer": {"device": device}}
-        if stage == "3":
-            zero["offload_param"] = {"device": device}
-        data = {"zero_optimization": zero}
-        add_mapping(settings, Document(data=data, file=file), data, prefix)
+        data = {"zero_optimization": _zero_settings(stage, offload_device=device)}
+        add_mapping(settings, Document(data=data, file=file), data, prefix=prefix)
         text = f"missing, and read by its name as ZeRO-{stage} (offload: {device})"
         settings.remark("unresolved", text, name, affects=("memory",))
     elif role == "fsdp_file":
@@ -192,6 +188,13 @@ def _replace_missing_file(settings: Settings, role: str, name: str, prefix: str)
         settings.remark("unresolved", text, name, affects=("memory", "time"))
     else:
         stop_missing(settings, name)
+
+
+def _zero_settings(stage: str, offload_device: str) -> dict[str, Any]:
+    zero: dict[str, Any] = {"stage": stage, "offload_optimizer": {"device": offload_device}}
+    if stage == "3":
+        zero["offload_param"] = {"device": offload_device}
+    return zero
 
 
 def _stock_file(settings: Settings, role: str, stem: str) -> dict[str, Any] | None:

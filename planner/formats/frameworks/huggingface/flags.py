@@ -26,12 +26,10 @@ from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Setti
 
 def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str, str]) -> Change:
     """Return the change of the setting `name`; `wanted` holds all settings after the edits."""
-    # `command` is a script's training command, or `None` if the user gave only a YAML file.
-    # Its `spelled` maps each setting that it already has to the flag as written.
-    command = settings.command
+    command = settings.command  # `None` if the user gave only a YAML file.
     root = name.partition(".")[0]
     is_nested = root != name
-    flags = command.spelled if command else {}
+    flags = command.flag_of if command else {}
 
     # In a script, a variable of the environment is exported.
     if command and (root == "env" or name.isupper()):
@@ -44,13 +42,13 @@ def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str,
 
     # A setting goes on the command line if it is there already, or if there is no YAML file.
     if command and (name in flags or root in flags or not settings.config_file):
-        argument, value = _as_argument(settings, name, change.new, wanted)
-        return _flag_change(settings, command, argument, value, change, root=root)
+        argument, value = _as_argument(settings, name, value=change.new, wanted=wanted)
+        return _flag_change(settings, command, change, name=argument, value=value, root=root)
 
     # The YAML file of ms-swift holds command-line arguments, so it takes no dotted names either.
     if settings.program == "ms-swift":
-        argument, value = _as_argument(settings, name, change.new, wanted)
-        update = _place(settings, argument) | {"name": argument, "new": value}
+        argument, value = _as_argument(settings, name, value=change.new, wanted=wanted)
+        update = _old_value_and_place(settings, argument) | {"name": argument, "new": value}
         return change.model_copy(update=update)
 
     return change.model_copy(update={"name": name, "file": settings.config_file})
@@ -74,18 +72,18 @@ def _as_argument(
 
 
 def _flag_change(
-    settings: Settings, command: Command, name: str, value: str | None, change: Change, *, root: str
+    settings: Settings, command: Command, change: Change, *, name: str, value: str | None, root: str
 ) -> Change:
     """Return the change of the argument `name` on the command line."""
     # The standard flags are common fields of `TrainingArguments`, such as `bf16`, except those that
     # the program is known not to accept.
     is_standard = re.fullmatch(COMMANDS["training_arguments"], name) and settings.accepts(name)
-    has_flag = is_standard or root == "accelerate" or name in command.spelled
+    has_flag = is_standard or root == "accelerate" or name in command.flag_of
     # A user's own program may have no flag for the setting, so its code must be changed.
     if settings.program == "Trainer" and not has_flag:
         return change.model_copy(update={"file": command.name or "your program"})
 
-    flag = command.spelled.get(name, f"--{name.rpartition('.')[2]}")
+    flag = command.flag_of.get(name, f"--{name.rpartition('.')[2]}")
     valueless_flags = "--no[-_]|--use.(fsdp|deepspeed)"  # Such as `--no_bf16` and `--use_fsdp`.
     if value is None or re.match(valueless_flags, flag):
         new = None  # Remove the flag, which is the only way to change one without a value.
@@ -93,19 +91,23 @@ def _flag_change(
         new = shlex.join(value[1:-1].split(", "))
     else:
         new = shlex.quote(value.strip("'"))
-    return change.model_copy(update=_place(settings, name) | {"name": flag, "new": new})
+    return change.model_copy(
+        update=_old_value_and_place(settings, name) | {"name": flag, "new": new}
+    )
 
 
-def _place(settings: Settings, name: str) -> dict[str, object]:
+def _old_value_and_place(settings: Settings, name: str) -> dict[str, object]:
     """Return the fields of a `Change` that give the old value of a setting and where it stands."""
-    old, line, file = settings.written.get(name, (None, None, settings.config_file))
-    return {"old": old, "line": line, "file": file}
+    if name not in settings.written:
+        return {"old": None, "line": None, "file": settings.config_file}
+    setting = settings.written[name]
+    return {"old": setting.value, "line": setting.line, "file": setting.file}
 
 
 def _inline(settings: Settings, name: str, wanted: Mapping[str, str]) -> str:
     """Return a mapping as one argument: the name of the preset that equals it, or JSON."""
     # A preset is a short name for a mapping: {"deepspeed=zero3": {"deepspeed": {...}}}.
-    for setting, preset in settings.table("presets").items():
+    for setting, preset in settings.program_table("presets").items():
         if preset == {name: _nested(name, wanted)}:
             return setting.partition("=")[2]
 

@@ -3,10 +3,8 @@
 The program is TRL, Axolotl, LLaMA-Factory, ms-swift, or "Trainer" for a user's own. It decides the
 *roles*, which map our word for a setting, such as `launcher`, to the program's names for it.
 
-`settings.written` holds each setting as text, with its line and file. `settings.matching` finds
-settings by regular expressions for `name` or `name=value`, and `settings.active` omits those that
-are switched off. `KEYS` and `COMMANDS` hold tables of such expressions. In a value from a script, a
-`MARK` stands for a part that only a run of the script would tell.
+`settings.matching("stage rl=dpo")` finds settings by regular expressions for `name` or
+`name=value`. `KEYS` and `COMMANDS` hold tables of such expressions.
 """
 
 from pathlib import Path
@@ -28,7 +26,7 @@ from planner.formats.frameworks.huggingface.files import (
 )
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 from planner.formats.frameworks.huggingface.unknown_values import settle_unknown
-from planner.formats.frameworks.shell.values import MARK
+from planner.formats.frameworks.shell.values import UNKNOWN_PART
 from planner.formats.source import Source
 from planner.loading.documents.document import Document, from_text
 from planner.models.base.errors import InputError
@@ -44,7 +42,7 @@ def load_settings(path: Path, supplied: Supplied, *, is_script: bool = False) ->
     if settings.command:
         _load_command(settings, settings.command)
     else:
-        load_file(settings, path, "")
+        load_file(settings, path, prefix="")
 
     # Recognise the programs by their typical keys. This precedes the inferred `stage`, since
     # that key is typical of LLaMA-Factory.
@@ -54,45 +52,52 @@ def load_settings(path: Path, supplied: Supplied, *, is_script: bool = False) ->
     _refuse_other_jobs(settings)
     settings.program = _choose_program(settings, recognised)
     settings.source_of_defaults = settings.program
-    settings.roles = KEYS["roles"] | settings.table("roles")
+    settings.roles = KEYS["roles"] | settings.program_table("roles")
 
     # With the roles known, add what the file only refers to or leaves out.
     _expand_presets(settings)
     settle_unknown(settings)
-    link_file(settings, "launcher", "accelerate.")
-    link_file(settings, "deepspeed", "deepspeed.")
-    link_file(settings, "fsdp_file", "fsdp_config.")
+    link_file(settings, role="launcher", prefix="accelerate.")
+    link_file(settings, role="deepspeed", prefix="deepspeed.")
+    link_file(settings, role="fsdp_file", prefix="fsdp_config.")
     add_defaults(settings)
     return settings
 
 
 def _load_command(settings: Settings, command: Command) -> None:
     """Add the arguments of a command, and then the file that it names."""
-    # `--define` may give a variable or a positional parameter of the script instead of a
-    # setting. Settings have names in lower case.
-    for name in settings.supplied.values.keys() - command.written.keys():
-        if name in command.shell.variables.used or name.isdecimal():
-            del settings.written[name]
-        elif not name.islower():
-            settings.stop(name, "is not used by the script", "Name a variable or a setting.")
-
+    _drop_script_definitions(settings, command)
     for name, argument in command.written.items():
         text = settings.supplied.values.get(name, argument.value)
         settings.written[name] = argument._replace(value=_PYTHON.get(text, text))
 
-        is_inline_json = text.startswith("{") and not MARK.search(text)
+        is_inline_json = text.startswith("{") and not UNKNOWN_PART.search(text)
         if is_inline_json:
             try:
                 data = from_text(text, "argument.yaml").data
             except InputError:
                 settings.stop(name, "is no valid JSON", code="import-syntax")
             settings.written[name] = argument._replace(value=MAPPING)
-            add_mapping(settings, Document(data=data), data, "", (name,))
+            add_mapping(settings, Document(data=data), data, prefix="", keys=(name,))
 
-    settings.written["script"] = command.place._replace(value=MARK.sub("", command.entry))
-    if settings.active(CONFIG):
-        settings.config_file = str(locate_file(settings, CONFIG) or stop_missing(settings, CONFIG))
-        load_file(settings, Path(settings.config_file), "")
+    settings.written["script"] = command.expanded._replace(
+        value=UNKNOWN_PART.sub("", command.entry)
+    )
+    if settings.enabled_matching(CONFIG):
+        config_path = locate_file(settings, CONFIG)
+        if config_path is None:
+            stop_missing(settings, CONFIG)
+        settings.config_file = str(config_path)
+        load_file(settings, config_path, prefix="")
+
+
+def _drop_script_definitions(settings: Settings, command: Command) -> None:
+    """Drop from the settings each `--define` that is for the script, as `TP=4` or `1=7B` is."""
+    for name in settings.supplied.values.keys() - command.written.keys():
+        if name in command.shell.variables.used or name.isdecimal():
+            del settings.written[name]
+        elif not name.islower():  # Settings have names in lower case.
+            settings.stop(name, "is not used by the script", "Name a variable or a setting.")
 
 
 def _infer_stage(settings: Settings) -> None:
@@ -101,13 +106,13 @@ def _infer_stage(settings: Settings) -> None:
         return
     stage = settings.command.stage()
     if stage and not settings.matching("stage rl rlhf_type"):
-        settings.written["stage"] = settings.command.place._replace(value=stage)
+        settings.written["stage"] = settings.command.expanded._replace(value=stage)
 
 
 def _refuse_other_jobs(settings: Settings) -> None:
     """Raise `InputError` for a kind of job that cannot be planned, such as PPO."""
     for refusal in COMMANDS["refusals"]:
-        for name in settings.active(refusal["settings"]):
+        for name in settings.enabled_matching(refusal["settings"]):
             what = f"shows {refusal['job']}"
             settings.stop(name, what, refusal["fix"], "import-unsupported")
 
@@ -138,5 +143,5 @@ def _choose_program(settings: Settings, recognised: list[str]) -> str:
 def _expand_presets(settings: Settings) -> None:
     """Add the settings behind a shorthand of the program, such as `deepspeed: zero3`."""
     for name, setting in list(settings.written.items()):
-        if preset := settings.table("presets").get(f"{name}={setting.value}"):
-            add_mapping(settings, Document(data=preset), preset, "")
+        if preset := settings.program_table("presets").get(f"{name}={setting.value}"):
+            add_mapping(settings, Document(data=preset), preset, prefix="")

@@ -6,7 +6,6 @@ A *checkpoint* is the repository or folder with a model's weights. A model recor
 
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.frameworks.megatron.model import has_sinks
@@ -30,17 +29,19 @@ def checkpoint(model: "Transformer", written: object) -> str | None:
 
     fields = written if isinstance(written, Mapping) else {"base": written}
     name = str(fields.get("architecture") or fields.get("base"))
-    with suppress(ValueError):  # `named` raises it if the catalog lacks the name.
+    try:
         catalog_model = model.named(name)
-        if catalog_model.parameters != model.parameters:
-            return None  # The user has changed the shape, so the published weights do not fit.
-        if "/" in name:  # It is already a repository, such as `Qwen/Qwen3-8B`.
-            return name
+    except ValueError:  # The catalog lacks the name.
+        return _cited_checkpoint(fields.get("source"))
 
-        entry = model_catalog()[str(catalog_model.name)]
-        repository = entry.get("repository") or _cited_checkpoint(catalog_model.source)
-        return _variant(repository, name) if repository else None
-    return _cited_checkpoint(fields.get("source"))
+    if catalog_model.parameters != model.parameters:
+        return None  # The user has changed the shape, so the published weights do not fit.
+    if "/" in name:  # It is already a repository, such as `Qwen/Qwen3-8B`.
+        return name
+
+    entry = model_catalog()[str(catalog_model.name)]
+    repository = entry.get("repository") or _cited_checkpoint(catalog_model.source)
+    return _variant(repository, name) if repository else None
 
 
 def with_checkpoint(model: "Transformer", place: object) -> "Transformer":
@@ -99,13 +100,13 @@ def attention_kernel(model: "Transformer") -> str:
     return "flex_attention" if needs_flex else "flash_attention_2"
 
 
-def has_vision_encoder(model: "Transformer", label: str = "") -> bool:
+def has_vision_encoder(model: "Transformer", checkpoint_names: str = "") -> bool:
     """Return whether a model is of the families Gemma 3 and 4, Llama 4, Ministral 3 or Qwen-VL.
 
-    Qwen-VL has the settings of a text model, so only `label`, the names of its checkpoint, tells.
+    Qwen-VL has the settings of a text model, so only its name tells.
     """
     # This matches `Qwen2.5-VL-7B` and `qwenvl`, but not `vllm`.
-    if re.search(r"(?i)(?<![a-z])(qwen)?vl(?![a-z])", label):
+    if re.search(r"(?i)(?<![a-z])(qwen)?vl(?![a-z])", checkpoint_names):
         return True
 
     settings = model.settings
@@ -118,8 +119,10 @@ def has_vision_encoder(model: "Transformer", label: str = "") -> bool:
     return bool(is_gemma or settings.query_scaling_after)
 
 
-def lora_settings(model: "Transformer", adapter: "Adapter", label: str = "") -> dict[str, Any]:
-    """Return TRL's arguments for a LoRA adapter; `label` has the names of the checkpoint."""
+def lora_settings(
+    model: "Transformer", adapter: "Adapter", checkpoint_names: str = ""
+) -> dict[str, Any]:
+    """Return TRL's arguments for a LoRA adapter."""
     from planner.models.descriptions.hf_modules import family_of
 
     # Some modules are trained in full. Each is given by the last part of its path, such as
@@ -133,7 +136,7 @@ def lora_settings(model: "Transformer", adapter: "Adapter", label: str = "") -> 
         "lora_r": adapter.rank,
         "lora_alpha": 2 * adapter.rank,
         "lora_dropout": adapter.dropout,
-        "lora_target_modules": target_modules(model, adapter, label),
+        "lora_target_modules": target_modules(model, adapter, checkpoint_names),
     }
     if adapter.target_parameters:
         arguments["lora_target_parameters"] = list(adapter.target_parameters)
@@ -142,7 +145,9 @@ def lora_settings(model: "Transformer", adapter: "Adapter", label: str = "") -> 
     return arguments
 
 
-def target_modules(model: "Transformer", adapter: "Adapter", label: str = "") -> list[str] | str:
+def target_modules(
+    model: "Transformer", adapter: "Adapter", checkpoint_names: str = ""
+) -> list[str] | str:
     """Return PEFT's `target_modules`: the ends of module names, or a regular expression."""
     from planner.models.costs.adapters import module_names
 
@@ -154,7 +159,7 @@ def target_modules(model: "Transformer", adapter: "Adapter", label: str = "") ->
 
     # A vision encoder has modules of the same names, which only a regular expression can exclude.
     # It matches `layers.0.self_attn.q_proj`, for example, but not `vision_tower.layers.0.q_proj`.
-    if names and has_vision_encoder(model, label):
+    if names and has_vision_encoder(model, checkpoint_names):
         return rf"(?!.*vision|.*visual).*\.({'|'.join(names)})"
     return list(names)
 

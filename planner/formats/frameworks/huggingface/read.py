@@ -57,7 +57,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     settings = load_settings(path, supplied, is_script=is_script)
     remark_on_keys(settings)
 
-    checkpoint = settings.text("model") or ""
+    checkpoint = settings.value_for("model") or ""
     model_name = _PREQUANTISED.sub("", checkpoint)
     try:
         catalog_model = Transformer.named(model_name)
@@ -80,7 +80,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     gpus_per_node = settings.count("gpus_per_node")
 
     # The prediction assumes our values of these settings, whatever the file says.
-    required = [settings.name(role) for role in ("sync", "sequence", "accumulation")]
+    required = [settings.name_for(role) for role in ("sync", "sequence", "accumulation")]
     required += priced_settings(settings, layout).keys()
     return Configuration(
         program=settings.program,
@@ -172,7 +172,7 @@ def _improvements(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
         improvements["wide_adapters"] = True  # This applies if a remedy quantises the model.
 
     # Liger's loss reads the weight of the output layer, and would bypass an adapter on it.
-    adapts_output = "lm_head" in (settings.text("targets") or "")
+    adapts_output = "lm_head" in (settings.value_for("targets") or "")
     if job["loss"] == "full" and settings.accepts("use_liger_kernel") and not adapts_output:
         improvements["loss"] = "full" if "preference" in job else "fused"  # Pairs need the logits.
         improvements["kernels"] = "fused"
@@ -184,7 +184,7 @@ def _for_pairs(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     if "fused_loss" in settings.roles:
         fields["loss"] = "full"
-    if "adapter" in job and settings.text("no_dropout") != "false":
+    if "adapter" in job and settings.value_for("no_dropout") != "false":
         fields["adapter"] = job["adapter"] | {"dropout": 0.0}
     return fields
 
@@ -195,7 +195,7 @@ def _loss(settings: Settings) -> str:
         return "fused"  # TRL 1.20 has no switch, and no other loss.
 
     # The plugin for Cut Cross Entropy switches it on, unless its own setting is false.
-    if settings.is_on("cut_loss") and settings.text("cut_loss") != "false":
+    if settings.is_on("cut_loss") and settings.value_for("cut_loss") != "false":
         return "fused"
     for kind in ("chunked", "in_place", "fused"):
         if settings.is_on(f"{kind}_loss"):
@@ -205,14 +205,16 @@ def _loss(settings: Settings) -> str:
 
 def _optimizer(settings: Settings) -> dict[str, Any]:
     # An optimizer in DeepSpeed's file takes precedence over Trainer's.
-    role = "deepspeed_optimizer" if settings.text("deepspeed_optimizer") else "optimizer"
-    name = (settings.text(role) or "adamw_torch_fused").lower()
+    role = "deepspeed_optimizer" if settings.value_for("deepspeed_optimizer") else "optimizer"
+    name = (settings.value_for(role) or "adamw_torch_fused").lower()
     if name == "muon" or settings.is_on("muon"):
         return {"optimizer": "muon"}
 
     if not _ADAMW.fullmatch(name):
         # The state of adapters is small with any optimizer.
         kind: RemarkKind = "unpriced" if settings.is_on("lora") else "unsupported"
-        settings.remark(kind, "only AdamW, 8-bit AdamW and Muon have costs", settings.name(role))
+        settings.remark(
+            kind, "only AdamW, 8-bit AdamW and Muon have costs", settings.name_for(role)
+        )
     optimizer = "adamw_8bit" if name.endswith("8bit") else "adamw"
     return {"optimizer": optimizer, "fused_optimizer": name != "adamw_torch"}

@@ -3,9 +3,9 @@
 A job runs under DDP, FSDP or DeepSpeed. Its `Sharding` is `none`, or `optimizer`, `gradients` or
 `parameters` for ZeRO-1 to ZeRO-3. *Master weights* are 32-bit weights that the optimizer updates.
 
-Settings are looked up by their *role*, such as `stage`, since their names differ between programs:
-`text` is a role's value or `None`, and `names` lists its settings that are not switched off. The
-argument `job` holds the fields of `Job` that have been read so far.
+Settings are looked up by *role*, since their names differ between programs: `micro_batch` is
+`micro_batch_size` in Axolotl, and `per_device_train_batch_size` in TRL.
+The argument `job` holds the fields of `Job` that have been read so far.
 """
 
 import re
@@ -28,13 +28,15 @@ FSDP1_ADAPTER_MEMORY = 1.7
 
 def deepspeed_fields(settings: Settings) -> dict[str, Any]:
     """Return the fields of `Job` that DeepSpeed decides; none if the job does not use it."""
-    if not settings.names("deepspeed") and settings.text("backend") != "DEEPSPEED":
+    if not settings.enabled_for("deepspeed") and settings.value_for("backend") != "DEEPSPEED":
         return {}
 
-    overlaps_by_default = settings.text("overlap") is None and settings.text("stage") == "3"
+    overlaps_by_default = (
+        settings.value_for("overlap") is None and settings.value_for("stage") == "3"
+    )
     fields: dict[str, Any] = {
         "framework": "deepspeed",
-        "offload": "optimizer" if settings.names("offload") else "none",
+        "offload": "optimizer" if settings.enabled_for("offload") else "none",
         "overlap_gradients": overlaps_by_default or settings.is_on("overlap"),
     }
     if settings.is_on("wide_gradients"):
@@ -51,32 +53,34 @@ def read_sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
     if settings.is_on("fsdp"):
         return _fsdp_sharding(settings, job)
 
-    if not (settings.names("launcher") or settings.knows_launcher):
+    if not (settings.enabled_for("launcher") or settings.knows_launcher):
         settings.remark("assumed", NO_LAUNCHER)
     return "none"
 
 
 def _deepspeed_sharding(settings: Settings) -> Sharding:
-    if settings.text("stage") is None and not settings.names("deepspeed"):
+    if settings.value_for("stage") is None and not settings.enabled_for("deepspeed"):
         text = "without a stage or a DeepSpeed file, Accelerate uses ZeRO-2"
-        settings.remark("assumed", text, settings.written[settings.name("backend")])
+        settings.remark("assumed", text, settings.written[settings.name_for("backend")])
         return "gradients"
     return ZERO_STAGES[settings.count("stage", least=0, most=3) or 0]
 
 
 def _fsdp_sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
-    strategy = (settings.text("resharding") or "").lower()
+    strategy = (settings.value_for("resharding") or "").lower()
     if _UNSHARDED.search(strategy):
         return "none"
     if _HYBRID.search(strategy):
         text = "priced as sharded over all nodes"
-        settings.remark("unpriced", text, settings.name("resharding"), affects=("memory", "time"))
+        settings.remark(
+            "unpriced", text, settings.name_for("resharding"), affects=("memory", "time")
+        )
 
     # The plain switch `fsdp: true` selects FSDP2 without naming a version.
-    is_fsdp2 = settings.text("fsdp_version") == "2" or settings.value("fsdp") == "true"
+    is_fsdp2 = settings.value_for("fsdp_version") == "2" or settings.value("fsdp") == "true"
     if not is_fsdp2:
         text = "FSDP1 is priced as FSDP2"
-        if job.get("frozen_precision") == "nf4" and settings.names("host_loading"):
+        if job.get("frozen_precision") == "nf4" and settings.enabled_for("host_loading"):
             job["sharded_loading"] = True
             text += ", loaded by transformers 4; in 5.27, each GPU first holds all 4-bit weights"
         # A factor is the multiple of the predicted metric that a run may need.
@@ -92,9 +96,9 @@ def offloaded_weights(
     """Return the fields of `Job` that keep the weights on the host."""
     if job["framework"] == "deepspeed":
         # DeepSpeed ignores the setting below ZeRO-3.
-        if sharding == "parameters" and settings.names("offload_weights"):
+        if sharding == "parameters" and settings.enabled_for("offload_weights"):
             return {"offload_weights": True}
-    elif sharding != "none" and settings.names("fsdp_offload"):
+    elif sharding != "none" and settings.enabled_for("fsdp_offload"):
         # FSDP offloads the optimizer together with the weights.
         return {"offload_weights": True, "offload": "optimizer"}
     return {}
@@ -114,7 +118,7 @@ def has_master_weights(settings: Settings, job: dict[str, Any], sharding: Shardi
         return True
 
     # Accelerate converts sharded weights to 32 bits, but Axolotl has its own set-up of FSDP2.
-    keeps_16_bits = settings.program == "Axolotl" and settings.text("fsdp_version") == "2"
+    keeps_16_bits = settings.program == "Axolotl" and settings.value_for("fsdp_version") == "2"
     return sharding != "none" and is_mixed_precision and not keeps_16_bits
 
 

@@ -1,10 +1,10 @@
 """Remarks on a Trainer configuration: what is assumed, what is not priced, and what is refused.
 
 `settings.remark(kind, text, name)` records a remark about the setting `name`; `affects` says which
-predictions it puts in doubt. A *role*, such as `lora`, stands for a setting whose name differs
-between programs: `is_on`, `text`, `name` and `names` take a role. `settings.active` takes regular
-expressions for `name` or `name=value`, and returns the matching settings that are not switched off.
-`KEYS` holds the tables of such expressions in `trainer_keys.toml`.
+predictions it puts in doubt. `KEYS` holds the regular expressions of `trainer_keys.toml`.
+
+Settings are looked up by *role*, since their names differ between programs: `name_for("rank")` is
+`lora_r` in TRL, and `lora_rank` in ms-swift.
 """
 
 from typing import Any, get_args
@@ -25,28 +25,30 @@ _OFFLOADING = ("deepspeed", "offload", "fsdp_offload")
 def remark_on_keys(settings: Settings) -> None:
     """Name the settings that are unsupported, unpriced or unknown, and the defaults that matter."""
     for feature, patterns in KEYS["unsupported"].items():
-        if names := settings.active(patterns):
+        if names := settings.enabled_matching(patterns):
             settings.remark("unsupported", f"{feature} cannot be planned", names[0])
     _remark_on_unpriced(settings)
     _remark_on_unknown(settings)
-    if settings.active(r"liger_\w+=true") and not settings.active("plugins=.*Liger.*"):
+    if settings.enabled_matching(r"liger_\w+=true") and not settings.enabled_matching(
+        "plugins=.*Liger.*"
+    ):
         settings.remark("assumed", "Liger's kernels run, which needs `LigerPlugin` in `plugins`")
     _remark_on_defaults(settings)
 
 
 def _remark_on_unpriced(settings: Settings) -> None:
     # Without LoRA, a copy of the initial model is exactly the reference that DPO is priced with.
-    is_initial_model = settings.value("ref_model") == settings.text("model")
+    is_initial_model = settings.value("ref_model") == settings.value_for("model")
     is_reference_priced = is_initial_model and not settings.is_on("lora")
 
     for effect, patterns in KEYS["unpriced"].items():
-        for name in settings.active(patterns):
+        for name in settings.enabled_matching(patterns):
             if name == "ref_model" and is_reference_priced:
                 continue
             affects = tuple(
                 quantity
                 for quantity in get_args(Quantity)
-                if name in settings.active(KEYS["affects"][quantity])
+                if name in settings.enabled_matching(KEYS["affects"][quantity])
             )
             settings.remark("unpriced", effect, name, affects=affects)
 
@@ -59,22 +61,24 @@ def _remark_on_unknown(settings: Settings) -> None:
     known = set(settings.matching(known_patterns))
 
     # A `MAPPING` only holds further settings, which are checked on their own.
-    with_values = [name for name in settings.active(".*") if settings.value(name) != MAPPING]
+    with_values = [
+        name for name in settings.enabled_matching(".*") if settings.value(name) != MAPPING
+    ]
     unknown = [name for name in with_values if name not in known]
     for name in unknown:
         settings.remark("unpriced", UNKNOWN, name)
 
-    lookalikes = {settings.name(role): pattern for role, pattern in KEYS["lookalikes"].items()}
+    lookalikes = {settings.name_for(role): pattern for role, pattern in KEYS["lookalikes"].items()}
     settings.refuse_lookalikes(unknown, lookalikes)
 
 
 def _remark_on_defaults(settings: Settings) -> None:
     """List the defaults that the prediction uses, other than that of nested quantisation."""
-    names = settings.defaults.keys() - settings.names("nested_quantisation")
+    names = settings.defaults.keys() - settings.enabled_for("nested_quantisation")
     if settings.supplied.sequence:  # The user's `--sequence` replaces the default.
-        names.discard(settings.name("sequence"))
+        names.discard(settings.name_for("sequence"))
     if not settings.is_on("lora"):
-        names -= {settings.name(role) for role in ("rank", "targets", "dropout")}
+        names -= {settings.name_for(role) for role in ("rank", "targets", "dropout")}
 
     if names:
         defaults = ", ".join(map(settings.shown, sorted(names)))
@@ -83,39 +87,32 @@ def _remark_on_defaults(settings: Settings) -> None:
 
 def remark_on_wide_tensors(settings: Settings, job: Job) -> None:
     """Name the tensors that the file keeps in 32 bits, but that are priced in 16."""
-    wide_settings: list[str] = []
-    if job.moment_bytes == 2:
-        wide_settings += settings.active(r"optim\w*=.*32bit")  # As in `optim: paged_adamw_32bit`.
 
-    # Under LoRA, `dtype` is the type in which the frozen weights are loaded.
-    if job.adapter and "dtype" in settings.roles and not settings.is_on("half_weights"):
-        wide_settings.append(settings.name("dtype"))
-
-    for name in wide_settings:
-        # `factors` maps a metric to the multiple of its prediction that the unchanged file needs.
-        factors = {}
-        if name.startswith("optim"):
-            tensors = "moments"
-            factors["memory_optimizer"] = 2.0
-        else:
-            tensors = "frozen weights"
-            if job.frozen_precision == "bf16":  # Quantised weights do not double.
-                factors["memory_weights"] = 2.0
+    def remark(name: str, tensors: str, memory_factors: dict[str, float]) -> None:
         text = f"its 32-bit {tensors} are priced in 16 bits, so the unchanged file needs more"
-        settings.remark("unpriced", text, name, affects=("memory",), **factors)
+        settings.remark("unpriced", text, name, affects=("memory",), **memory_factors)
+
+    if job.moment_bytes == 2:
+        for name in settings.enabled_matching(r"optim\w*=.*32bit"):  # `optim: paged_adamw_32bit`
+            remark(name, "moments", {"memory_optimizer": 2.0})
+
+    # Under LoRA, `dtype` is the type of the frozen weights. Quantised ones do not double.
+    if job.adapter and "dtype" in settings.roles and not settings.is_on("half_weights"):
+        factors = {"memory_weights": 2.0} if job.frozen_precision == "bf16" else {}
+        remark(settings.name_for("dtype"), "frozen weights", factors)
 
 
 def refuse_narrow_state_on_host(settings: Settings, job: Job) -> None:
     """Raise `InputError` if the optimizer is offloaded, but is not AdamW with a 32-bit state."""
     conflicting = []
     if job.optimizer != "adamw":
-        conflicting.append(settings.name("optimizer"))
+        conflicting.append(settings.name_for("optimizer"))
     if not job.adapter:
-        conflicting += settings.names("half_state")
+        conflicting += settings.enabled_for("half_state")
     if not conflicting or job.offload == "none":
         return
 
-    cause = next(name for role in _OFFLOADING for name in settings.names(role))
+    cause = next(name for role in _OFFLOADING for name in settings.enabled_for(role))
     what = f"cannot be planned on the host, where {_with_place(settings, cause)} puts the optimizer"
     fix = "Use `adamw_torch` with a 32-bit state, or switch that offloading off."
     settings.stop(conflicting[0], what, fix, "import-unsupported")
@@ -123,8 +120,10 @@ def refuse_narrow_state_on_host(settings: Settings, job: Job) -> None:
 
 def _with_place(settings: Settings, name: str) -> str:
     """Return a setting with its file and line, as a remark would print it."""
-    _, line, file = settings.written[name]
-    return str(Remark(kind="unsupported", text=settings.shown(name), file=file, line=line))
+    place = settings.written[name]
+    return str(
+        Remark(kind="unsupported", text=settings.shown(name), file=place.file, line=place.line)
+    )
 
 
 def remark_on_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
@@ -135,7 +134,7 @@ def remark_on_program(settings: Settings, job: dict[str, Any], sharding: Shardin
 
     if settings.command and settings.command.is_one_process and not settings.supplied.has_one_gpu:
         text = "the command starts one process, but is priced with one for each GPU"
-        settings.remark("unpriced", text, settings.command.place, affects=("memory", "time"))
+        settings.remark("unpriced", text, settings.command.expanded, affects=("memory", "time"))
 
 
 def _remark_on_users_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
@@ -146,7 +145,7 @@ def _remark_on_users_program(settings: Settings, job: dict[str, Any], sharding: 
     if _trains_loaded_type(settings, job, sharding) and "torch_dtype" in settings.defaults:
         text = "your program may load 32-bit weights; state it with `--define torch_dtype=TYPE`"
         settings.remark("assumed", text, affects=("memory",))
-    if "adapter" in job and not settings.text("targets"):
+    if "adapter" in job and not settings.value_for("targets"):
         text = "your program chooses the adapter's modules; give `--define target_modules=A,B`"
         settings.remark("assumed", text, affects=("memory",))
 

@@ -10,7 +10,11 @@ prefix, as in `deepspeed.zero_optimization.stage`. A shell script gives its argu
 The programs that use Hugging Face's Trainer have different names for one thing, which we call a
 *role*: `micro_batch` is `micro_batch_size` in Axolotl, and `per_device_train_batch_size` in TRL.
 `trainer_keys.toml` maps each role to *patterns*: regular expressions for `name` or `name=value`,
-separated by spaces.
+separated by spaces. For the file above:
+
+    name_for("micro_batch")     "micro_batch_size"
+    value_for("micro_batch")    "2"
+    value("base_model")         "Qwen/Qwen2.5-7B"
 """
 
 import re
@@ -24,7 +28,7 @@ from planner.formats.frameworks.huggingface.command import (
     Command,
 )
 from planner.formats.frameworks.named_values import NamedValues
-from planner.formats.frameworks.shell.values import MARK
+from planner.formats.frameworks.shell.values import UNKNOWN_PART
 from planner.formats.source import whole_cell
 from planner.loading.words import printable, shorten
 
@@ -103,21 +107,25 @@ class Settings(NamedValues):
             return True
         if self.command:
             return self.command.has_launcher or self.command.is_one_process
-        return bool(self.names("gpus_per_node"))  # This is an option of torchrun.
+        return bool(self.enabled_for("gpus_per_node"))  # This is an option of torchrun.
 
     def accepts(self, name: str) -> bool:
         """Return whether the program takes an argument of `TrainingArguments`."""
         return self.own_flags is None or name in self.own_flags
 
-    def table(self, name: str, program: str | None = None) -> dict[str, Any]:
+    def program_table(self, name: str, program: str | None = None) -> dict[str, Any]:
         """Return a table of the program, with the entries that it inherits."""
         tables = KEYS["programs"][program or self.program]
-        inherited = self.table(name, tables["base"]) if "base" in tables else {}
+        inherited = self.program_table(name, tables["base"]) if "base" in tables else {}
         return {**inherited, **tables.get(name, {})}
 
     def value(self, name: str) -> str:
         """Return the value of a setting, or its default."""
         return self.defaults.get(name) or self.written.get(name, Written("null")).value
+
+    def is_written_as_null(self, name: str) -> bool:
+        """Return whether the file has a setting, but a default has replaced its null."""
+        return name in self.written and name in self.defaults
 
     def matching(self, patterns: str) -> list[str]:
         """Return the names of the settings that have a value and match, in the patterns' order."""
@@ -130,22 +138,22 @@ class Settings(NamedValues):
                     names.append(name)
         return names
 
-    def active(self, patterns: str) -> list[str]:
+    def enabled_matching(self, patterns: str) -> list[str]:
         """Return those matching settings that are not switched off."""
         names = dict.fromkeys(self.matching(patterns))
         return [name for name in names if self.value(name).lower() not in _FALSE]
 
-    def names(self, role: str) -> list[str]:
+    def enabled_for(self, role: str) -> list[str]:
         """Return the settings of a role that are not switched off."""
-        return self.active(self.roles.get(role, ""))
+        return self.enabled_matching(self.roles.get(role, ""))
 
-    def name(self, role: str) -> str:
+    def name_for(self, role: str) -> str:
         """Return the name that a role has in the file, or would have."""
         patterns = self.roles[role]
         candidates = self.matching(patterns) or patterns.split()  # The first pattern is a name.
         return candidates[0].partition("=")[0]
 
-    def text(self, role: str) -> str | None:
+    def value_for(self, role: str) -> str | None:
         """Return the value of a role's first setting, or `None` if it has none."""
         names = self.matching(self.roles.get(role, ""))
         return self.value(names[0]) if names else None
@@ -155,27 +163,26 @@ class Settings(NamedValues):
         # A setting needs a truth value, unless a pattern such as `adapter=lora` names its value.
         value_patterns = [each for each in self.roles.get(role, "").split() if "=" in each]
         matched_by_value = self.matching(" ".join(value_patterns))
-        for name in self.names(role):
+        for name in self.enabled_for(role):
             if name not in matched_by_value and self.value(name).lower() not in _TRUE:
                 self.stop(name, "is no truth value", "Write true or false.", "import-syntax")
-        return bool(self.names(role))
+        return bool(self.enabled_for(role))
 
     def count(self, role: str, least: int = 1, most: int = 10**7) -> int | None:
         """Return an integer; raises `InputError` for any other value."""
-        if (text := self.text(role)) is None:
+        if (text := self.value_for(role)) is None:
             return None
         number = whole_cell(text.replace("_", ""))
         if number is None or not least <= number <= most:
-            name = self.name(role)
+            name = self.name_for(role)
             self.stop(name, f"is no integer from {least} to {most:,}", code="import-syntax")
         return number
 
     def shown(self, name: str) -> str:
         """Return a setting for a message."""
-        flag = self.command.spelled.get(name, "") if self.command else ""
+        flag = self.command.flag_of.get(name, "") if self.command else ""
         label = flag if flag.startswith("--") else f"{name}:"
-        # A `MARK` stands for a part of the value that only a run of the script would tell.
-        value = "" if MARK.search(self.value(name)) else self.value(name)
+        value = "" if UNKNOWN_PART.search(self.value(name)) else self.value(name)
         text = f"{label} {value}".rstrip(": ")
         return f"`{printable(shorten(text, 120))}`"
 

@@ -5,9 +5,10 @@ To double the micro-batch and switch recomputation off in a file of Axolotl, the
     {"micro_batch_size": 4, "gradient_accumulation_steps": 2, "gradient_checkpointing": False}
 
 `Speller` compares a plan with the file topic by topic, and edits only what differs. An edit of
-`None` removes a setting. The programs have different names for one thing, so settings are found by
-their *role*: `settings.name(role)` is the name in this file, `settings.names(role)` lists the
-role's settings that are switched on, and `settings.roles` has the roles that the program knows.
+`None` removes a setting.
+
+Settings are looked up by *role*, since their names differ between programs: `micro_batch` is
+`micro_batch_size` in Axolotl, and `per_device_train_batch_size` in TRL.
 The *back end* of a layout is DDP, FSDP or DeepSpeed, and its `recipe` holds the fields of the job.
 """
 
@@ -35,16 +36,18 @@ def priced_settings(settings: Settings, file_layout: Layout) -> Edits:
 
     # Frozen weights are priced in 16 bits.
     if "dtype" in settings.roles and recipe.adapter and not settings.is_on("half_weights"):
-        edits[settings.name("dtype")] = DTYPES[settings.precision]
+        edits[settings.name_for("dtype")] = DTYPES[settings.precision]
 
     # Axolotl ignores `load_in_4bit` beside `adapter: lora`.
-    if recipe.frozen_precision == "nf4" and settings.names("nf4"):
-        edits |= dict.fromkeys(settings.active("adapter"), "qlora")
+    if recipe.frozen_precision == "nf4" and settings.enabled_for("nf4"):
+        edits |= dict.fromkeys(settings.enabled_matching("adapter"), "qlora")
 
     # Without mixed precision, weights and moments are priced in 16 bits. So replace an optimizer
     # such as `paged_adamw_32bit`.
     if not is_mixed_precision(file_layout):
-        edits |= dict.fromkeys(settings.active(r"optim\w*=.*32bit"), optimizer_name(file_layout))
+        edits |= dict.fromkeys(
+            settings.enabled_matching(r"optim\w*=.*32bit"), optimizer_name(file_layout)
+        )
     return edits
 
 
@@ -69,7 +72,7 @@ class Speller:
         edits |= self._checkpointing(layout, is_fsdp_replaced="fsdp_config" in edits)
         if backend_of(layout) == "fsdp" and layout.micro_batches > 1:
             # Reduce after every micro-batch, or each GPU accumulates the whole model's gradients.
-            edits[settings.name("sync")] = True
+            edits[settings.name_for("sync")] = True
 
         values = {name: written.value for name, written in settings.written.items()} | edits
         return {name: as_text(value) for name, value in values.items() if value is not None}
@@ -79,8 +82,8 @@ class Speller:
         if layout.micro_batch == old.micro_batch and layout.micro_batches == old.micro_batches:
             return {}
         edits: Edits = {
-            self.settings.name("micro_batch"): layout.micro_batch,
-            self.settings.name("accumulation"): layout.micro_batches,
+            self.settings.name_for("micro_batch"): layout.micro_batch,
+            self.settings.name_for("accumulation"): layout.micro_batches,
         }
 
         # No other setting may repeat the old sizes.
@@ -95,7 +98,7 @@ class Speller:
         old_limit = old_recipe.sequence if isinstance(old_recipe, Job) else None
         if self._only_describes_data(sequence, old_limit) or sequence == old_limit:
             return {}
-        return {settings.name("sequence"): sequence}
+        return {settings.name_for("sequence"): sequence}
 
     def _only_describes_data(self, sequence: int, old_limit: int | None) -> bool:
         """Return whether `sequence` is the user's `--sequence`, meant as the longest sample.
@@ -113,7 +116,7 @@ class Speller:
 
         # The file may have its switch inside `fsdp_config`. If other edits replace that mapping,
         # the switch is lost, and recomputation must be set again even if it does not change.
-        old_switches = settings.names("checkpointing")
+        old_switches = settings.enabled_for("checkpointing")
         kept_switches = old_switches
         if is_fsdp_replaced:
             kept_switches = [name for name in old_switches if "fsdp_config" not in name]
@@ -123,9 +126,9 @@ class Speller:
 
         recomputes = layout.recompute == "full"
         if "no_checkpointing" in settings.roles:  # LLaMA-Factory's own switch is inverted.
-            off_switch = settings.name("no_checkpointing")
+            off_switch = settings.name_for("no_checkpointing")
             return dict.fromkeys(kept_switches, recomputes) | {off_switch: not recomputes}
-        own_switch = settings.name("own_checkpointing")  # Usually `gradient_checkpointing`.
+        own_switch = settings.name_for("own_checkpointing")  # Usually `gradient_checkpointing`.
         return dict.fromkeys([own_switch, *kept_switches], recomputes)
 
     def _weights(self, layout: Layout) -> Edits:
@@ -146,12 +149,12 @@ class Speller:
         """Set the type in which the weights are loaded."""
         settings = self.settings
         if "dtype" in settings.roles:
-            return {settings.name("dtype"): loaded_dtype(layout, settings.precision)}
+            return {settings.name_for("dtype"): loaded_dtype(layout, settings.precision)}
 
         # This program has only a switch for 16-bit weights, such as LLaMA-Factory's `pure_bf16`.
         trains_16_bits = not is_mixed_precision(layout)
         if trains_16_bits != settings.is_on("half_weights"):
-            return {settings.name("half_weights"): trains_16_bits}
+            return {settings.name_for("half_weights"): trains_16_bits}
         return {}
 
     def _mixed_precision(self, layout: Layout) -> Edits:
@@ -163,7 +166,7 @@ class Speller:
         # The plan trains 16-bit weights. Under FSDP, mixed precision would make them 32 bits wide.
         edits: Edits = {}
         if backend_of(layout) == "fsdp":
-            for name in settings.names("autocast"):
+            for name in settings.enabled_for("autocast"):
                 is_for_accelerate = "." in name  # `accelerate.mixed_precision` takes a text.
                 edits[name] = "'no'" if is_for_accelerate else False
         return edits
@@ -173,14 +176,14 @@ class Speller:
         is_same = new.optimizer == old.optimizer and new.fused_optimizer == old.fused_optimizer
 
         # No optimizer of bitsandbytes, such as `adamw_8bit`, runs under FSDP2.
-        uses_bitsandbytes = self.settings.active(r"optim\w*=.*bit")
+        uses_bitsandbytes = self.settings.enabled_matching(r"optim\w*=.*bit")
         conflicts_with_fsdp = uses_bitsandbytes and self._writes_fsdp2(layout)
         if is_same and not conflicts_with_fsdp:
             return {}
 
         # An optimizer in DeepSpeed's file would take precedence, so it is removed.
         name = "muon" if new.optimizer == "muon" else optimizer_name(layout)
-        return {self.settings.name("optimizer"): name, "deepspeed.optimizer": None}
+        return {self.settings.name_for("optimizer"): name, "deepspeed.optimizer": None}
 
     def _writes_fsdp2(self, layout: Layout) -> bool:
         """Return whether the edits set FSDP2 up, by writing a new `fsdp_config`."""

@@ -40,9 +40,6 @@ class TrainerJob:
         The further training options, such as the number formats and the LoRA `adapter`, if any.
     checkpoint
         The repository or folder of the model's weights; empty if it is unknown.
-    label
-        `checkpoint` and the export option `model` as one text, from which the LoRA settings tell
-        whether the model has a vision encoder.
     needs_sockets
         Whether the pools of nodes have different networks, so that all must use TCP.
     pool_variables
@@ -62,9 +59,9 @@ class TrainerJob:
 
         self.model = launch.model
         self.sequence = launch.sequence
-        self.nodes = launch.nodes()
+        self.nodes = launch.ranks_by_node()
         self.checkpoint = checkpoint(self.model, launch.written_model) or ""
-        self.label = f"{self.checkpoint} {options.text('model', '')}"
+        self.checkpoint_names = f"{self.checkpoint} {options.text('model', '')}"
 
         self.uses_deepspeed = self.layout.framework == "deepspeed"
         self.uses_fsdp = self.layout.uses_trainer_fsdp
@@ -77,7 +74,9 @@ class TrainerJob:
         self.pool_variables = pool_variables(launch, options)
 
         # Refuse a plan that has an obstacle, or uses a feature other than those named here.
-        launch.allow_only("mixed", "fsdp", "experts", "fine_tuning", obstacles=self._obstacles())
+        launch.allow_only(
+            "multi_cluster_stage", "fsdp", "experts", "fine_tuning", obstacles=self._obstacles()
+        )
 
     def _obstacles(self) -> Iterator[Obstacle]:
         """Yield what Trainer cannot run as planned, each with the `--set` that avoids it."""
@@ -182,7 +181,10 @@ class TrainerJob:
             arguments["accelerator_config"] = {"gradient_accumulation_kwargs": accumulation}
 
         if recipe.adapter:
-            arguments |= {"use_peft": True, **lora_settings(self.model, recipe.adapter, self.label)}
+            arguments |= {
+                "use_peft": True,
+                **lora_settings(self.model, recipe.adapter, self.checkpoint_names),
+            }
         if recipe.frozen_precision == "int8":
             arguments["load_in_8bit"] = True
         elif self.is_quantised:

@@ -20,14 +20,14 @@ if TYPE_CHECKING:
     from planner.models.heterogeneous_training.input.machines import Nic
 
 FeatureName = Literal[
-    "tensor",
-    "recompute",
-    "selective",
+    "tensor_per_stage",
+    "recompute_per_stage",
+    "selective_recompute",
     "interleave",
-    "mixed",
-    "spread",
-    "warmup",
-    "hierarchy",
+    "multi_cluster_stage",
+    "spread_stages",
+    "extra_warmup",
+    "hierarchical_reduction",
     "context",
     "fsdp",
     "experts",
@@ -76,7 +76,7 @@ slowdown = partial(limit, is_fatal=False)
 """A limit despite which the job would start, but with another time or memory than predicted."""
 
 
-def dividing(field: str, degree: int, count: int, what: str, most: int | None = None) -> Feature:
+def dividing(field: str, degree: int, *, count: int, what: str, most: int | None = None) -> Feature:
     """Return the limit that the `degree` in `search.<field>` must divide a `count` of `what`.
 
     The suggested change lists the divisors of `count`, up to `most`.
@@ -96,15 +96,13 @@ def head_limit(launch: "Launch", tensor: int) -> Iterator[Feature]:
         return
     heads = launch.model.effective_key_value_heads
     if heads < max(_USUAL_MAX_TENSOR, tensor):
-        yield dividing("tensor", tensor, heads, "key-value heads")
+        yield dividing("tensor", tensor, count=heads, what="key-value heads")
 
 
 def lacks_common_rdma(launch: "Launch", clusters: Sequence[int]) -> bool:
     """Return whether NCCL would choose RDMA for a group that only TCP can connect."""
-    # `nic(a, members)` is cluster a's NIC on the fabric that joins `members`, or `None` without
-    # one.
-    nic_between = launch.nic(clusters[0], tuple(clusters))
-    nics_within = [launch.nic(cluster, (cluster,)) for cluster in clusters]
+    nic_between = launch.nic(clusters[0], joining=tuple(clusters))
+    nics_within = [launch.nic(cluster, joining=(cluster,)) for cluster in clusters]
     return any(map(_has_rdma, nics_within)) and not _has_rdma(nic_between)
 
 
@@ -122,7 +120,7 @@ def _stage_features(launch: "Launch") -> list[Feature]:
     # true whenever solving again may search more layouts than this instance lists.
     return [
         Feature(
-            "tensor",
+            "tensor_per_stage",
             is_used=len({stage.tensor for stage in stages}) > 1,
             is_searched="tensor" in search.per_stage,
             obstacle=Obstacle(
@@ -130,7 +128,7 @@ def _stage_features(launch: "Launch") -> list[Feature]:
             ),
         ),
         Feature(
-            "recompute",
+            "recompute_per_stage",
             is_used=len({stage.recompute for stage in stages}) > 1,
             is_searched="recompute" in search.per_stage,
             obstacle=Obstacle(
@@ -138,7 +136,7 @@ def _stage_features(launch: "Launch") -> list[Feature]:
             ),
         ),
         Feature(
-            "selective",
+            "selective_recompute",
             is_used=any(stage.recompute == "selective" for stage in stages),
             is_searched=search.is_pinned or "selective" in launch.view.recomputes,
             obstacle=Obstacle("selective recomputation", ("search.recompute=[none,full]",)),
@@ -150,25 +148,25 @@ def _stage_features(launch: "Launch") -> list[Feature]:
             obstacle=Obstacle("an interleaved schedule", ("search.interleave=1",)),
         ),
         Feature(
-            "mixed",
+            "multi_cluster_stage",
             is_used=any(len(stage.hosts) > 1 for stage in stages),
             is_searched=len(launch.view.clusters) > 1 and search.mixed_stages is not False,
             obstacle=Obstacle("a stage in several clusters", ("search.mixed_stages=false",)),
         ),
         Feature(
-            "spread",
+            "spread_stages",
             is_used=bool(plan.spread),
             is_searched=bool(search.spread_stages),
             obstacle=Obstacle("stages spread over nodes", ("search.spread_stages=false",)),
         ),
         Feature(
-            "warmup",
-            is_used=launch.first.extra_warmup > 0,  # `first` is the first stage.
+            "extra_warmup",
+            is_used=launch.first_stage.extra_warmup > 0,
             is_searched=search.extra_warmup > 0,
             obstacle=Obstacle("a deeper warm-up than that of 1F1B", ("search.extra_warmup=0",)),
         ),
         Feature(
-            "hierarchy",
+            "hierarchical_reduction",
             # `ring` describes the stage's reduction of gradients, if it has one.
             is_used=any(stage.ring and stage.ring.is_hierarchical for stage in launch.costs.stages),
             is_searched=launch.view.training.collectives != "flat",
@@ -216,36 +214,28 @@ def _model_features(launch: "Launch") -> list[Feature]:
 
 def _software_features(launch: "Launch") -> Iterator[Feature]:
     """Yield the settings of the training software that only some frameworks offer."""
-    # The recipe holds the values under `training`. Each row has a field, a value that avoids the
-    # feature, and whether the plan uses the feature.
     recipe = launch.layout().recipe
-    settings = (
-        ("precision", "bf16", recipe.precision != "bf16"),
-        ("overlap_tensor", "false", recipe.overlap_tensor),
-        ("cuda_graphs", "none", recipe.cuda_graphs != "none"),
-        ("native_loss", "true", recipe.native_loss is False),
-        ("recompute_modules", "[]", bool(recipe.recompute_modules)),
-    )
-    for field, default, is_used in settings:
-        yield _training_field("software", field, default, is_used=is_used)
+    setting = partial(_training_field, "software")
+    yield setting("precision", default="bf16", is_used=recipe.precision != "bf16")
+    yield setting("overlap_tensor", default="false", is_used=recipe.overlap_tensor)
+    yield setting("cuda_graphs", default="none", is_used=recipe.cuda_graphs != "none")
+    yield setting("native_loss", default="true", is_used=recipe.native_loss is False)
+    yield setting("recompute_modules", default="[]", is_used=bool(recipe.recompute_modules))
 
 
 def _fine_tuning_features(launch: "Launch") -> Iterator[Feature]:
-    """Yield the settings for fine-tuning, with rows as in `_software_features`, and then Muon."""
+    """Yield the settings for fine-tuning, and then Muon."""
     recipe = launch.layout().recipe
-    settings = (
-        ("adapter", "null", recipe.adapter is not None),
-        ("frozen_precision", "bf16", recipe.frozen_precision != "bf16"),
-        ("optimizer", "adamw", recipe.optimizer == "adamw_8bit"),
-        ("fused_optimizer", "true", not recipe.fused_optimizer),
-        ("loss", "null", recipe.loss is not None),
-        ("kernels", "null", recipe.kernels == "eager"),
-        ("offload", "none", recipe.offload != "none"),
-        ("offload_weights", "false", recipe.offload_weights),
-        ("sharded_loading", "false", recipe.sharded_loading),
-    )
-    for field, default, is_used in settings:
-        yield _training_field("fine_tuning", field, default, is_used=is_used)
+    setting = partial(_training_field, "fine_tuning")
+    yield setting("adapter", default="null", is_used=recipe.adapter is not None)
+    yield setting("frozen_precision", default="bf16", is_used=recipe.frozen_precision != "bf16")
+    yield setting("optimizer", default="adamw", is_used=recipe.optimizer == "adamw_8bit")
+    yield setting("fused_optimizer", default="true", is_used=not recipe.fused_optimizer)
+    yield setting("loss", default="null", is_used=recipe.loss is not None)
+    yield setting("kernels", default="null", is_used=recipe.kernels == "eager")
+    yield setting("offload", default="none", is_used=recipe.offload != "none")
+    yield setting("offload_weights", default="false", is_used=recipe.offload_weights)
+    yield setting("sharded_loading", default="false", is_used=recipe.sharded_loading)
 
     obstacle = Obstacle("Muon", ("training.optimizer=adamw",))
     yield Feature("muon", is_used=recipe.optimizer == "muon", is_searched=False, obstacle=obstacle)

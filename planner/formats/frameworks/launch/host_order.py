@@ -64,8 +64,7 @@ def _training_gpus(result: "Result", instance: Any, options: Options) -> dict[st
             "`torchtitan` with torchrun, or solve with `--set search.consecutive_ranks=true`."
         )
 
-    # `nodes` lists the ranks of each node; `may_renumber` makes it accept scattered ones.
-    return {ranks[0].host: len(ranks) for ranks in launch.nodes(may_renumber=True)}
+    return {ranks[0].host: len(ranks) for ranks in launch.ranks_by_node(allow_scattered=True)}
 
 
 def _placement_gpus(result: "Result", instance: Any, options: Options) -> dict[str, int]:

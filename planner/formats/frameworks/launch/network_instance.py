@@ -39,22 +39,22 @@ _INLINE_LINES = 60
 
 
 def write_network_instance(
-    fields: InstanceData, result: "Result", instance: Instance, path: Path, options: Options
+    new_fields: InstanceData, result: "Result", instance: Instance, path: Path, options: Options
 ) -> list[Path]:
     """Validate and write an instance; its forwarding tables are copied beside it.
 
-    `fields` are those of the new instance, whereas `instance` is the one that `result` solves. The
-    new one refers to the file of the option `cluster` if that is in the same folder. Raises
-    `CapabilityError` if it is invalid or the tables are not found.
+    `instance` is the one that `result` solves. The new one refers to the file of the option
+    `cluster` if that is in the same folder. Raises `CapabilityError` if it is invalid or the tables
+    are not found.
     """
-    values = {"schema_version": 1, "name": result.instance.name, **fields}
+    values = {"schema_version": 1, "name": result.instance.name, **new_fields}
 
-    # If the user names a cluster file, side-cars are read from its folder. Otherwise those that the
-    # result already knows come first, and then those in the current folder.
     cluster_file = Path(options.text("cluster", "")) if "cluster" in options else None
-    readers: list[SidecarReader] = [KnownReader(instance, result._sidecars), FolderReader(Path())]
+    readers: list[SidecarReader]
     if cluster_file:
         readers = [FolderReader(cluster_file.parent)]
+    else:
+        readers = [KnownReader(instance, result._sidecars), FolderReader(Path())]
     read = functools.partial(_read, readers)
 
     # Load the new instance, without overrides, only to validate it.
@@ -69,7 +69,7 @@ def write_network_instance(
         if is_training and not cluster_file and "fabrics" not in values.get("cluster", ()):
             fix = "Name a cluster with one fabric for all nodes with `--option cluster=FILE`."
         raise CapabilityError(
-            f"`{fields['problem']}` cannot take this job: {finding.message}. {fix}"
+            f"`{new_fields['problem']}` cannot take this job: {finding.message}. {fix}"
         ) from None
 
     arrays: dict[str, Any] = {}
@@ -79,13 +79,13 @@ def write_network_instance(
         selection = {key: value for key, value in values["cluster"].items() if key in SELECTORS}
         values["cluster"] = {"file": cluster_file.resolve().name, **selection}
     else:
-        values = _with_copied_arrays(values, read, arrays_file(path).name, arrays)
+        values = _with_copied_arrays(values, read, file=arrays_file(path).name, arrays=arrays)
         if cluster_text := _long_cluster_text(values.get("cluster")):
             cluster_path = path.with_name(f"{path.stem}.cluster.yaml")
             cluster_output[cluster_path] = cluster_text
             values["cluster"] = {"file": cluster_path.name}
 
-    text = instance_text(InstanceData(values, comments=fields.comments))
+    text = instance_text(InstanceData(values, comments=new_fields.comments))
     contents = {path: text, **cluster_output, **arrays_output(path, arrays)}
     if cluster_file and os.path.realpath(cluster_file) in map(os.path.realpath, contents):
         raise options.refuse("cluster", "the output would replace it", "Choose another output.")

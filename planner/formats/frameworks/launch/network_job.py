@@ -67,38 +67,34 @@ def job_fields(
         training_traffic,
     )
 
-    # A `Launch` lists the plan's ranks, one per GPU. Its `costs` describe one training step.
     launch = Launch(result, instance, f"A `{problem}` instance")
     cluster_fields = _cluster_fields(result, launch, options)
     site = ClusterSource.model_validate(cluster_fields)
     targets = _targets(launch, site, options)
     chooses_order = problem == "rank_placement"
 
-    # Traffic is given per NIC, so it depends on the NICs of a node (`ports`).
     nics = [_fastest_nic(target.pool) for target in targets.values()]
-    ports = nics[0].count if nics[0] else 1  # A pool need not describe its NICs.
+    nics_per_node = nics[0].count if nics[0] else 1  # A pool need not describe its NICs.
 
     # The traffic must be on one fabric. A plan for several is accepted only if the option
     # `cluster` moves it to a site where all its pools share one.
     fabrics = {nic.fabric if nic else None for nic in nics}
     moves_to_one_fabric = "cluster" in options and len(fabrics) == 1
-    traffic = training_traffic(launch.costs, ports, is_moved=moves_to_one_fabric)
+    traffic = training_traffic(launch.costs, nics_per_node, is_moved=moves_to_one_fabric)
     if chooses_order:
         # Add the all-reduces of tensor-parallel groups that span nodes. Without this traffic, an
         # order could split such a group among racks.
-        other = traffic.other + tensor_rings(launch.costs, ports)
+        other = traffic.other + tensor_rings(launch.costs, nics_per_node)
         traffic = traffic.model_copy(update={"other": other})
 
-    # Give each node, which is a list of ranks, a host. A rack is an NVLink domain of several nodes.
-    nodes = launch.nodes()
+    nodes = launch.ranks_by_node()
     hosts, spare_hosts = _assign_hosts(nodes, targets)
-    has_racks = any(target.pool.nodes_per_domain > 1 for target in targets.values())
-    takes_spare_hosts = _takes_spare_hosts(options, has_racks=has_racks)
-    if chooses_order:
-        if takes_spare_hosts:
-            hosts += spare_hosts
-        elif spare_hosts and "candidates" not in options:
-            log.warning("To let the order use the spare nodes too, add `--option candidates=all`.")
+    has_nvlink_racks = any(target.pool.nodes_per_domain > 1 for target in targets.values())
+    takes_spare_hosts = _takes_spare_hosts(options, has_nvlink_racks=has_nvlink_racks)
+    if chooses_order and takes_spare_hosts:
+        hosts += spare_hosts
+    elif chooses_order and spare_hosts and "candidates" not in options:
+        log.warning("To let the order use the spare nodes too, add `--option candidates=all`.")
 
     # A cluster description may select a part of its pools, by the fields in `SELECTORS`: `pool`,
     # `nodes` or `hosts`. If that selection does not fit the job, replace it by the job's hosts.
@@ -116,9 +112,9 @@ def job_fields(
         "cluster": cluster_fields,
         "workload": {"training": job},
     }
-    comments = {"workload": _workload_comment(ports, lists_flows=bool(traffic.flows))}
+    comments = {"workload": _workload_comment(nics_per_node, lists_flows=bool(traffic.flows))}
 
-    if chooses_order and has_racks:
+    if chooses_order and has_nvlink_racks:
         # Version 1 of the file format of `rank_placement` would ignore the racks.
         values["schema_version"] = 2
     if chooses_order and len(targets) > 1:
@@ -138,13 +134,13 @@ def _assign_hosts(
     return hosts, spare_hosts
 
 
-def _takes_spare_hosts(options: Options, *, has_racks: bool) -> bool:
+def _takes_spare_hosts(options: Options, *, has_nvlink_racks: bool) -> bool:
     """Return whether the rank order may choose among more hosts than the job needs.
 
     It may with the option `candidates=all`, or if the user lists the hosts (`HOST_OPTIONS`).
     """
     # If NVLink spans racks, idle nodes let an order keep groups within them.
-    default = "all" if has_racks else "job"
+    default = "all" if has_nvlink_racks else "job"
     candidates = options.choice("candidates", ("job", "all"), default)
     return candidates == "all" or any(name in options for name in HOST_OPTIONS)
 
@@ -177,11 +173,11 @@ def _warn_of_limits(site: Cluster, targets: dict[str, _Target], nodes: list[list
         )
 
 
-def _workload_comment(ports: int, *, lists_flows: bool) -> str:
+def _workload_comment(nics_per_node: int, *, lists_flows: bool) -> str:
     stages = "Stages that share a node count as one."
     if lists_flows:
         stages = "The flows are listed because stages or groups do not line up with the nodes."
-    return _WORKLOAD.format(nics=counted(ports, "NIC"), stages=stages)
+    return _WORKLOAD.format(nics=counted(nics_per_node, "NIC"), stages=stages)
 
 
 def _description(launch: Launch) -> str:
@@ -220,8 +216,7 @@ def _targets(launch: Launch, site: Cluster, options: Options) -> dict[str, _Targ
     pool_of = {host: name for name, pool in free_pools.items() for host in pool.host_names}
     listed_hosts = list(selected_hosts(options, pool_of))  # Those that the user's options list.
 
-    # One rank stands for each node. `may_renumber` accepts nodes whose ranks are not consecutive.
-    first_ranks = [ranks[0] for ranks in launch.nodes(may_renumber=True)]
+    first_ranks = [ranks[0] for ranks in launch.ranks_by_node(allow_scattered=True)]
     usable_hosts = listed_hosts or _default_hosts(first_ranks, site, pool_of)
 
     targets = {}
@@ -230,7 +225,7 @@ def _targets(launch: Launch, site: Cluster, options: Options) -> dict[str, _Targ
             _Target(pool, [host for host in usable_hosts if pool_of[host] == pool.name])
             for pool in free_pools.values()
         ]
-        targets[name] = _best_target(launch, name, node_count, candidates)
+        targets[name] = _best_target(launch, name, node_count=node_count, candidates=candidates)
         del free_pools[targets[name].pool.name]
 
     if left_out := [host for host in listed_hosts if pool_of[host] in free_pools]:
@@ -279,11 +274,11 @@ def _best_target(launch: Launch, name: str, node_count: int, candidates: list[_T
             "select more hosts, or plan for these with `planner train --cluster FILE`"
         )
 
-    # Prefer the same GPU, and then the same name.
-    gpu = planned.gpu.name
-    best = max(fitting, key=lambda target: (target.pool.gpu.name == gpu, target.pool.name == name))
-    if best.pool.gpu.name != gpu:
-        log.warning("warning: a plan for %s is placed on %s", gpu, best.pool.gpu.name)
+    same_gpu = [target for target in fitting if target.pool.gpu.name == planned.gpu.name]
+    preferred = same_gpu or fitting
+    best = next((target for target in preferred if target.pool.name == name), preferred[0])
+    if not same_gpu:
+        log.warning("warning: a plan for %s is placed on %s", planned.gpu.name, best.pool.gpu.name)
     return best
 
 

@@ -1,7 +1,7 @@
 """What all launch files need of a plan: its ranks and hosts, and what a framework cannot run.
 
 Each export of a training plan starts with a `Launch`. It calls `allow_only` with the features that
-its framework has, which refuses any other plan, and then writes its file from `ranks` or `nodes`.
+its framework has, which refuses any other plan, and then writes its file from the `ranks`.
 
 "Cluster" and "pool" both mean a set of equal nodes. An instance describes its model either by its
 shape, or by *profiles*, which are measured times and sizes of its layers.
@@ -93,9 +93,7 @@ class Launch:
         holds if it has a model, and either lists a single layout or uses cost model 1.
     costs
         The priced iteration, with the layout and the GPUs of each stage.
-    first, stages
-        The first stage, and the number of stages.
-    members
+    used_clusters
         The indices of the clusters that the pipeline uses, in the order in which it enters them.
     """
 
@@ -126,10 +124,10 @@ class Launch:
         )
 
         self.costs = Iteration(self.view, self.plan, simulate=False)
-        self.first = self.plan.stages[0]
-        self.stages = len(self.plan.stages)
+        self.first_stage = self.plan.stages[0]
+        self.stage_count = len(self.plan.stages)
         self.batch = self.costs.layouts[0].global_batch
-        self.members = self.costs.transports.members
+        self.used_clusters = self.costs.transports.members
 
         # The option `hosts` must name the nodes of each pool up to the last one in use.
         self.pools = {cluster.name: cluster for cluster in self.view.clusters}
@@ -149,25 +147,28 @@ class Launch:
         return CapabilityError(f"{self.target} cannot express {what}; {fix}")
 
     def allow_only(
-        self, *names: FeatureName, obstacles: Iterable[Obstacle] = (), own: Iterable[Feature] = ()
+        self,
+        *supported: FeatureName,
+        obstacles: Iterable[Obstacle] = (),
+        own_limits: Iterable[Feature] = (),
     ) -> None:
         """Refuse a plan that the target cannot express, and name every `--set` that it needs.
 
         Parameters
         ----------
-        names
+        supported
             The features that the target supports, of those that `features_of` lists.
         obstacles
             Anything else in this plan that the target cannot express.
-        own
-            The target's own limits: features that it lacks, and that `features_of` does not list.
+        own_limits
+            Features that the target lacks, and that `features_of` does not list.
         """
-        if self.view.training.uses_trainer and "fine_tuning" not in names:
+        if self.view.training.uses_trainer and "fine_tuning" not in supported:
             fix = "export `trl`, or solve with another `training.framework`"
             raise self.refusal("a plan for Hugging Face's Trainer", fix)
 
-        unsupported = [feature for feature in features_of(self) if feature.name not in names]
-        unsupported += own
+        unsupported = [feature for feature in features_of(self) if feature.name not in supported]
+        unsupported += own_limits
         all_obstacles = [feature.obstacle for feature in unsupported if feature.is_used]
         all_obstacles += obstacles
         if not all_obstacles:
@@ -242,15 +243,13 @@ class Launch:
             f"`--set training.framework={framework}`."
         ]
 
-    def layers(self, options: Options) -> list[int]:
+    def layers_per_chunk(self, options: Options) -> list[int]:
         """Return the transformer layers of each chunk, in the order of the model."""
-        # Each span is the range of layers of one pipeline chunk.
         counts = [end - start for start, end in self.costs.spans]
 
         # If the profiled layers differ, the first and the last may be the embedding and the loss.
-        if "ends" not in options and any(
-            len(profile.layers) > 1 for profile in self.view.profiles.values()
-        ):
+        has_unequal_layers = any(len(profile.layers) > 1 for profile in self.view.profiles.values())
+        if has_unequal_layers and "ends" not in options:
             raise options.refuse(
                 "ends",
                 "embedding and loss may be among the profiled layers",
@@ -279,35 +278,34 @@ class Launch:
                 for part in place.parts
                 for gpu in self.view.network.gpus(place, part).tolist()
             )
-            for number, (index, gpu) in enumerate(gpus):
-                cluster = self.view.clusters[index]
+            for stage_rank, (cluster_index, gpu) in enumerate(gpus):
+                cluster = self.view.clusters[cluster_index]
                 node, gpu_in_node = divmod(gpu, cluster.gpus_per_node)
-                host = host_name(self.pools[cluster.name], index, node)
+                host = host_name(self.pools[cluster.name], cluster_index, node)
 
-                first_with_name = node_of_host.setdefault(host.lower(), (index, node))
-                if first_with_name != (index, node):
-                    field = f"clusters[{index}].hosts"
+                first_with_name = node_of_host.setdefault(host.lower(), (cluster_index, node))
+                if first_with_name != (cluster_index, node):
+                    field = f"clusters[{cluster_index}].hosts"
                     fix = f"give each its own name in `{field}` or the option `hosts`"
                     raise self.refusal(f"two nodes called `{host}`", fix)
 
-                # `number` counts the stage's GPUs, with the tensor rank changing fastest. With 2
-                # tensor and 2 context ranks, GPU 6 is replica 1, context rank 1 and tensor rank 0.
-                # The experts divide the same GPUs in their own way.
+                # With 2 tensor and 2 context ranks, a stage's rank 6 is replica 1, context rank 1
+                # and tensor rank 0. The experts divide the same GPUs in their own way.
                 yield Rank(
                     cluster=cluster.name,
                     host=host,
                     gpu=gpu_in_node,
                     stage=stage,
-                    replica=number // (tensor * plan.context),
-                    tensor_rank=number % tensor,
-                    context_rank=number // tensor % plan.context,
-                    expert_rank=number // plan.expert_tensor % plan.expert,
-                    expert_tensor_rank=number % plan.expert_tensor,
+                    replica=stage_rank // (tensor * plan.context),
+                    tensor_rank=stage_rank % tensor,
+                    context_rank=stage_rank // tensor % plan.context,
+                    expert_rank=stage_rank // plan.expert_tensor % plan.expert,
+                    expert_tensor_rank=stage_rank % plan.expert_tensor,
                 )
 
     def check_cluster_names(self) -> None:
         """Refuse the names of the plan's clusters unless they can stand in a shell command."""
-        for index in self.members:
+        for index in self.used_clusters:
             check_word(self.view.clusters[index].name, f"`clusters[{index}].name`")
 
     def check_networks(self) -> None:
@@ -315,13 +313,13 @@ class Launch:
         for what, fix in self.costs.transports.conflicts():
             raise self.refusal(what, fix)
 
-    def nodes(self, *, may_renumber: bool = False) -> list[list[Rank]]:
+    def ranks_by_node(self, *, allow_scattered: bool = False) -> list[list[Rank]]:
         """Return the ranks of each node, which must be consecutive unless `renumbering` runs."""
         runs = [list(ranks) for _, ranks in groupby(self.ranks(), lambda rank: rank.host)]
         hosts = {run[0].host for run in runs}
         if len(runs) == len(hosts):  # No host appears twice, so each run is a whole node.
             return runs
-        if not may_renumber:
+        if not allow_scattered:
             # The setting `consecutive_ranks` needs a `model`. With profiles, rule out the cause
             # instead, which is a stage that spans several clusters.
             field = "consecutive_ranks=true" if self.model else "mixed_stages=false"
@@ -345,13 +343,15 @@ class Launch:
         if has_consecutive_ranks(self.view, self.costs.places):
             return ""
         numbers = {rank: number for number, rank in enumerate(self.ranks())}
-        rows = ([numbers[rank] for rank in node] for node in self.nodes(may_renumber=True))
+        rows = (
+            [numbers[rank] for rank in node] for node in self.ranks_by_node(allow_scattered=True)
+        )
         return _RENUMBERING.format(rows="".join(f"    {row},\n" for row in rows))
 
-    def nic(self, at: int, members: tuple[int, ...]) -> "Nic | None":
-        """Return the NICs of cluster `at` on the fabric that joins `members`, if one does."""
-        hop = self.view.network.hop(members)
-        return self.view.network.nics[at][hop.fabric] if hop else None
+    def nic(self, cluster: int, *, joining: tuple[int, ...]) -> "Nic | None":
+        """Return a cluster's NICs on the fabric that joins some clusters, if one does."""
+        hop = self.view.network.hop(joining)
+        return self.view.network.nics[cluster][hop.fabric] if hop else None
 
     def layout(self) -> "Layout":
         """Return the layout of the first stage, as it was priced, less what has no effect."""

@@ -126,12 +126,10 @@ def launch_script(launch: Launch, command: Command, usage: str = _USAGE, start: 
     `launch` assigns the ranks to GPUs, and `command` is what every rank runs. `usage` begins the
     comment at the top. A batch job gives its own lines as `start`, which must set `hosts`.
     """
-    # `nodes` lists the ranks of each node, even where their numbers are not consecutive. A *pool*
-    # (a `Cluster`) is a set of identical nodes, and `pools` has that of each node.
-    nodes = launch.nodes(may_renumber=True)
-    pools = [launch.pools[ranks[0].cluster] for ranks in nodes]
+    nodes = launch.ranks_by_node(allow_scattered=True)
+    pool_of_node = [launch.pools[ranks[0].cluster] for ranks in nodes]
     if not start:
-        has_host_names = all(pool.hosts for pool in pools)
+        has_host_names = all(pool.hosts for pool in pool_of_node)
         hosts = " ".join(ranks[0].host for ranks in nodes) if has_host_names else ""
         start = f"set -e\n\nhosts={shlex.quote(hosts)}"
 
@@ -153,14 +151,15 @@ def launch_script(launch: Launch, command: Command, usage: str = _USAGE, start: 
     # Consecutive nodes of one pool that use the same GPUs share a note and an arm of the `case`.
     notes = [usage, *command.notes]
     cases = ""
-    kinds = [(pool, [rank.gpu for rank in ranks]) for pool, ranks in zip(pools, nodes, strict=True)]
-    for (pool, gpus), group in groupby(range(len(nodes)), key=lambda node_rank: kinds[node_rank]):
+    gpus_of_node = [[rank.gpu for rank in ranks] for ranks in nodes]
+    equal_nodes = groupby(range(len(nodes)), lambda node: (pool_of_node[node], gpus_of_node[node]))
+    for (pool, gpus), group in equal_nodes:
         node_ranks = list(group)
         notes.append(_node_note(nodes, node_ranks, pool, len(gpus)))
         pattern = "|".join(map(str, node_ranks))
         cases += f"  ({pattern})\n{_node_lines(launch, command, pool, gpus)} ;;\n"
 
-    has_slingshot = any(nic.protocol == "slingshot" for pool in pools for nic in pool.nics)
+    has_slingshot = any(nic.protocol == "slingshot" for pool in pool_of_node for nic in pool.nics)
     if has_slingshot and len(nodes) > 1:
         notes.append("Without its libfabric plugin (Frontier: rccl-net-plugin), RCCL uses TCP.")
 
@@ -200,9 +199,9 @@ def _node_lines(launch: Launch, command: Command, pool: "Cluster", gpus: list[in
     """Return the lines that say what a node of a pool must have, and set its environment."""
     # The script compares hosts without their domains. Sites may share such short names, which then
     # do not tell the pool.
-    pool_names = {_short_name(host) for host in pool.hosts}
+    own_short_names = {_short_name(host) for host in pool.hosts}
     all_hosts = (host for each in launch.pools.values() for host in each.hosts)
-    other_hosts = " ".join(host for host in all_hosts if _short_name(host) not in pool_names)
+    other_hosts = " ".join(host for host in all_hosts if _short_name(host) not in own_short_names)
     node = {"pool": pool.name, "gpus": len(gpus), "kind": pool.gpu.name, "other_hosts": other_hosts}
     lines = f"    {assigned(node)}\n    {assigned(_expected_gpu(pool.gpu))}"
 

@@ -144,7 +144,7 @@ def pool_variables(launch: Launch, options: Options) -> dict[str, dict[str, str]
     """
     launch.check_networks()
     variables_by_pool = {}
-    for cluster_index in launch.members:  # The pools that the pipeline uses.
+    for cluster_index in launch.used_clusters:
         variables: dict[str, str] = {}
         for nic in launch.costs.transports.nics(cluster_index).values():
             variables |= nccl_variables(nic, options)

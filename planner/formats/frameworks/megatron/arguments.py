@@ -9,7 +9,7 @@ A script gives them as options. A log begins with a table that has a row for eve
 
 Both become `written = {"micro_batch_size": "2", "sequence_parallel": ""}`, with the line of each
 value. A switch that is on has an empty value. Scripts are interpreted but never run, so a value may
-be unknown. It then contains a *mark* (`MARK`), which may name the shell variable that it needs.
+be unknown. It then has an `UNKNOWN_PART`, which may name the shell variable that it needs.
 """
 
 import math
@@ -23,7 +23,7 @@ from planner.formats.frameworks.megatron.command import ScriptReader, refuse_oth
 from planner.formats.frameworks.megatron.flags import FLAGS, HARMLESS, canonical_name, dashed
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.script import TRACE
-from planner.formats.frameworks.shell.values import MARK
+from planner.formats.frameworks.shell.values import UNKNOWN_PART
 from planner.formats.source import Source, whole
 from planner.loading.words import choices, quote
 
@@ -51,15 +51,15 @@ class Arguments(NamedValues):
         """The names in the table of a log, which tell what its version supports."""
         self.gpus: int | None = None
         self.gpus_per_node: int | None = None
-        self.defined: set[str] = set()
+        self.user_defined: set[str] = set()
         """The arguments that the user has given beside the file, with `--define`."""
         self._run_text = re.sub(r"(?m)^[ \t]*#.*", "", source.text)
         """The script without its comment lines, or the chosen run of a log."""
         self._script_names: set[str] = set()
         """The words of a script that may be shell variables."""
 
-        # A row such as `hidden_size ..... 4096` shows that the file is a log of Megatron-LM.
-        if re.search(r"_(batch|hidden)_size\s+\.{3}", source.text):
+        is_megatron_log = re.search(r"_(batch|hidden)_size\s+\.{3}", source.text)
+        if is_megatron_log:
             self._read_table()
         elif logs.TORCHTITAN_STEP.search(source.text):
             fix = "Plan the job with `--framework torchtitan`, then `planner measured RESULT LOG`."
@@ -76,11 +76,11 @@ class Arguments(NamedValues):
 
         # The table is sorted by name. If a row as late as this is missing, the log was cut off, and
         # other missing rows would be mistaken for defaults.
-        if self.has_table:
-            self.gpus = self.needed("world_size")
+        if self.is_from_log:
+            self.gpus = self.positive_integer("world_size")
 
     @property
-    def has_table(self) -> bool:
+    def is_from_log(self) -> bool:
         """Whether the arguments come from the table of a log, and not from a script."""
         return bool(self.logged_names)
 
@@ -88,7 +88,7 @@ class Arguments(NamedValues):
         """Return the value of an argument, or Megatron's default; empty for a switch that is on."""
         self.used.add(name)
         value = self.written[name].value if name in self.written else FLAGS["defaults"].get(name)
-        if value and MARK.search(value):
+        if value and UNKNOWN_PART.search(value):
             self._ask_for_unknown_values(name)
         return value
 
@@ -97,8 +97,8 @@ class Arguments(NamedValues):
         relevant = [name, *(other for other in self.written if not HARMLESS.fullmatch(other))]
         to_define = []
         for argument in relevant:
-            for variable in MARK.findall(self.written[argument].value):
-                # A mark that names no variable can only be resolved by giving the argument itself.
+            for variable in UNKNOWN_PART.findall(self.written[argument].value):
+                # If no variable is to blame, the user must give the argument itself.
                 to_define.append(variable or dashed(argument))
 
         options = " ".join(f"--define {missing}=VALUE" for missing in dict.fromkeys(to_define))
@@ -115,7 +115,7 @@ class Arguments(NamedValues):
         values = [self.text(name) for name in names]
         return any(value not in (None, "false", "False") for value in values)
 
-    def number(self, name: str) -> int:
+    def integer_or_zero(self, name: str) -> int:
         """Return an integer argument; 0 if it is absent."""
         text = self.text(name)
         number = 0 if text is None else whole(text)
@@ -123,9 +123,9 @@ class Arguments(NamedValues):
             self.stop(name, "is no integer from 0 to 10,000,000")
         return number
 
-    def needed(self, name: str) -> int:
+    def positive_integer(self, name: str) -> int:
         """Return an integer argument that must be positive."""
-        number = self.number(name)
+        number = self.integer_or_zero(name)
         if not number:
             self.stop(name, "is missing or 0")
         return number
@@ -141,7 +141,7 @@ class Arguments(NamedValues):
     def shown(self, name: str) -> str:
         """Return an argument for a message, with its value if that is known."""
         value = self.written.get(name, Written("")).value
-        if MARK.search(value):
+        if UNKNOWN_PART.search(value):
             value = ""
         return quote(f"--{dashed(name)} {value}".strip())
 
@@ -149,10 +149,10 @@ class Arguments(NamedValues):
         """Return the option that replaces an argument."""
         return super().definition(dashed(name), value)
 
-    def is_available(self, name: str) -> bool:
+    def version_has(self, name: str) -> bool:
         """Return whether the user's version has an argument, to judge by the file."""
         name = canonical_name(name)
-        if self.has_table:
+        if self.is_from_log:
             return name.removeprefix("no_") in self.logged_names  # `--no-x` is logged as `x`.
 
         # A script that uses the argument itself, or Megatron-Core, is recent enough.
@@ -177,7 +177,7 @@ class Arguments(NamedValues):
         has_steps = logs.MEGATRON_STEP.search(text)
 
         # Only a log can show errors. A script may merely quote them, to search its own output.
-        if self.has_table or "Traceback (most" in text or has_steps:
+        if self.is_from_log or "Traceback (most" in text or has_steps:
             # A run that went on training after running out of memory has recovered.
             after_error = logs.after_out_of_memory(text)
             if after_error is not None and not logs.megatron_time(after_error, batch):
@@ -200,12 +200,11 @@ class Arguments(NamedValues):
             self.source.stop("import-unresolved", message, "Name a variable or an argument.")
 
         name = canonical_name(name)
-        self.defined.add(name)
-        place = self.written.pop(name, Written(""))
-        if value.lower() == "true":
-            self.written[name] = place._replace(value="")
-        elif value.lower() != "false":
-            self.written[name] = place._replace(value=value)
+        self.user_defined.add(name)
+        old = self.written.pop(name, Written(""))
+        if value.lower() == "false":
+            return
+        self.written[name] = old._replace(value="" if value.lower() == "true" else value)
 
     def _read_table(self) -> None:
         """Read the last run of a log that has steps."""

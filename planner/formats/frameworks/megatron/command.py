@@ -4,10 +4,8 @@
 
 This gives 8 GPUs and `{"micro_batch_size": "2", "sequence_parallel": ""}`.
 
-The script is interpreted by a `Shell` but never run, so a value may be unknown. It then contains a
-*mark* (`MARK`), whose group 1 names the shell variable that it needs, if there is one.
-`shell.commands` pairs each command with the marks of the unknown conditions under which it runs.
-`shell.places` has the line at which each option or variable was last written.
+The script is interpreted by a `Shell` but never run, so a value may be unknown. In the value
+`$HOME/data`, `UNKNOWN_PART` matches what stands for `$HOME`, and its group 1 is `HOME`.
 """
 
 import re
@@ -17,9 +15,9 @@ from typing import NoReturn
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.megatron.flags import FLAGS, canonical_name
 from planner.formats.frameworks.named_values import NamedValues
-from planner.formats.frameworks.shell.interpreter import Shell
+from planner.formats.frameworks.shell.interpreter import Invocation, Shell
 from planner.formats.frameworks.shell.script import NO_COMMAND, follow_script
-from planner.formats.frameworks.shell.values import MARK, merged
+from planner.formats.frameworks.shell.values import UNKNOWN_PART, merged
 from planner.formats.source import Source, whole
 from planner.loading.words import quote
 
@@ -62,30 +60,30 @@ class ScriptReader:
 
     def _training_command(self, shell: Shell) -> Written:
         """Return the training command; what differs between several of them is unknown."""
-        (first, _), *alternatives = self._training_candidates(shell)
-        self._store_variables(first, shell)
-        self._remark_on_fragments(first, shell)
+        first, *alternatives = self._training_candidates(shell)
+        self._store_variables(first.command, shell)
+        self._remark_on_fragments(first.command, shell)
 
-        text = first.value
-        for alternative, conditions in alternatives:
-            text = merged(text, alternative.value, conditions)
-        return first._replace(value=text)
+        text = first.command.value
+        for alternative in alternatives:
+            text = merged(text, alternative.command.value, alternative.conditions)
+        return first.command._replace(value=text)
 
-    def _training_candidates(self, shell: Shell) -> list[tuple[Written, str]]:
-        """Return the commands with Megatron-LM's options, each with its conditions.
+    def _training_candidates(self, shell: Shell) -> list[Invocation]:
+        """Return the complete commands with Megatron-LM's options, or else the fragments.
 
         A command that begins with an option is a *fragment*: the line above it lacks a backslash.
-        Fragments are returned only if there is no complete command.
         """
         complete = []
         fragments = []
-        for command, conditions in shell.commands:
-            if not _TRAINING.search(command.value):
+        for invocation in shell.invocations:
+            text = invocation.command.value
+            if not _TRAINING.search(text):
                 continue
-            if command.value.lstrip().startswith("--"):
-                fragments.append((command, conditions))
+            if text.lstrip().startswith("--"):
+                fragments.append(invocation)
             else:
-                complete.append((command, conditions))
+                complete.append(invocation)
 
         if not complete and not fragments:
             fix = "Give the script that starts the training, the command itself, or its log."
@@ -94,12 +92,15 @@ class ScriptReader:
 
     def _store_variables(self, command: Written, shell: Shell) -> None:
         """Store the upper-case variables that the script has set, with `?` for unknown parts."""
-        for name, value in shell.environments[command].items():
+        for name, value in shell.variables_at[command].items():
             if name.isupper() and name in shell.places:
-                self.variables[name] = shell.places[name]._replace(value=MARK.sub("?", value))
+                self.variables[name] = shell.places[name]._replace(
+                    value=UNKNOWN_PART.sub("?", value)
+                )
 
     def _remark_on_fragments(self, training: Written, shell: Shell) -> None:
-        for command, _ in shell.commands:
+        for invocation in shell.invocations:
+            command = invocation.command
             if command.value.startswith("--") and command != training:
                 message = f"the command ends before {command.value.split()[0]}: a \\ is missing"
                 self.arguments.remark("unresolved", message, command)
@@ -140,19 +141,21 @@ class ScriptReader:
         if nodes is None and re.search("--nproc.per.node", text) and "--nnodes" not in text:
             nodes = 1  # The default of torchrun.
 
-        # The total is unknown (`None`) if a factor is.
-        self.gpus = nodes and self.gpus_per_node and nodes * self.gpus_per_node
+        if nodes == 0:
+            self.gpus = 0
+        elif nodes is not None and self.gpus_per_node is not None:
+            self.gpus = nodes * self.gpus_per_node
 
     def _read_option(self, option: str, command: Written, shell: Shell) -> None:
         """Store an option such as `--flag word ...` or `--flag=word`."""
-        marked_flag, *words = re.sub(r"^(--[\w-]+)=", r"\1 ", option).split(" ")
-        flag = MARK.sub("", marked_flag)
+        raw_flag, *words = re.sub(r"^(--[\w-]+)=", r"\1 ", option).split(" ")
+        flag = UNKNOWN_PART.sub("", raw_flag)
         name = canonical_name(flag)
 
-        # A mark on the flag means that the option may be absent, so the mark joins its value.
-        flag_marks = [mark[0] for mark in MARK.finditer(marked_flag)]
-        values = flag_marks + self._value_words(name, words, command, shell)
-        if not flag:  # These words precede the first option, and are only checked for marks.
+        # If it is unknown whether the option is present, its value is unknown too.
+        unknown_parts = [unknown[0] for unknown in UNKNOWN_PART.finditer(raw_flag)]
+        values = unknown_parts + self._value_words(name, words, command, shell)
+        if not flag:  # These words precede the first option, and are only remarked on.
             return
 
         underscored_flag = flag.replace("-", "_")
@@ -175,12 +178,12 @@ class ScriptReader:
         takes_many_values = name.endswith("data_path")
         values = []
         for at, word in enumerate(filter(None, words)):
-            mark = MARK.fullmatch(word)
+            unknown = UNKNOWN_PART.fullmatch(word)
             expects_value = (takes_value and at == 0) or takes_many_values
-            if not mark or expects_value:
+            if not unknown or expects_value:
                 values.append(word)
-            elif not self._is_set_only_in_skipped_code(mark[1], shell):
-                text = f"${mark[1] or '(...)'} may hold further arguments"
+            elif not self._is_set_only_in_skipped_code(unknown[1], shell):
+                text = f"${unknown[1] or '(...)'} may hold further arguments"
                 self.arguments.remark("unresolved", text, command)
         return values
 

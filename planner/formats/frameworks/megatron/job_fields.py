@@ -2,9 +2,7 @@
 
 For example, `--bf16 --fp8-format hybrid` gives the job field `{"precision": "fp8"}`.
 
-`arguments.has` tells whether one of several switches is on. `text`, `number` and `choice` return a
-value or Megatron-LM's default. All of them record the argument as understood, so some are called
-even where their result is not needed. A `remark` tells the user what the prediction leaves out.
+Reading an argument records it as understood, so some are read even where their value is not needed.
 """
 
 from typing import Any, get_args
@@ -43,7 +41,7 @@ def read_recomputation(arguments: Arguments, chunk_layers: int) -> tuple[Recompu
     """
     granularity = arguments.choice("recompute_granularity", ("full", "selective"))
     method = arguments.text("recompute_method")
-    layers = arguments.number("recompute_num_layers")
+    layers = arguments.integer_or_zero("recompute_num_layers")
     if arguments.has("recompute_activations"):  # Shorthand for selective recomputation.
         granularity = "selective"
     elif granularity == "full" and method == "block" and not layers:
@@ -112,7 +110,7 @@ def read_precision(arguments: Arguments) -> dict[str, Any]:
 def lacks_transformer_engine(arguments: Arguments) -> bool:
     """Return whether Transformer Engine, which fuses attention by default, is not in use."""
     is_local = arguments.text("transformer_impl") == "local"
-    return is_local or not arguments.is_available("transformer_impl")
+    return is_local or not arguments.version_has("transformer_impl")
 
 
 def read_kernels(arguments: Arguments) -> dict[str, Any]:

@@ -8,7 +8,6 @@ r"""Megatron-LM's arguments as a job and a layout.
 a `Configuration`, with remarks on whatever the prediction has to assume or leaves out.
 
 A *chunk* is a run of layers on one pipeline stage; with interleaving, a stage has several.
-`arguments.is_available` tells whether the user's version of Megatron-LM has an argument.
 """
 
 import re
@@ -43,46 +42,29 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     _refuse_unsupported(arguments)
 
     model = supplied.model or read_model(arguments)
-    stages = arguments.needed("pipeline_model_parallel_size")
+    stages = arguments.positive_integer("pipeline_model_parallel_size")
     chunks = read_chunks(arguments, model.layers, stages)
-    tensor = arguments.needed("tensor_model_parallel_size")
-    recompute, recomputed_modules = read_recomputation(arguments, max(chunks))
-    expert = arguments.needed("expert_model_parallel_size")
-    expert_tensor = arguments.number("expert_tensor_parallel_size") or tensor
-    layout = Layout(
-        tensor=tensor,
-        pipeline=stages,
-        interleave=len(chunks) // stages,
-        context=arguments.needed("context_parallel_size"),
-        expert=expert if model.moe_layers else 1,
-        expert_tensor=expert_tensor if model.moe_layers else 1,
-        micro_batch=arguments.needed("micro_batch_size"),
-        sharding=read_sharding(arguments),
-        recompute=recompute,
-    )
+    layout, recomputed_modules = _layout(arguments, chunks, has_experts=bool(model.moe_layers))
 
-    batch = supplied.batch or arguments.number("global_batch_size") or None
-    job = (
-        read_precision(arguments)
-        | read_kernels(arguments)
-        | {"recompute_modules": recomputed_modules}
-    )
+    batch = supplied.batch or arguments.integer_or_zero("global_batch_size") or None
+    job = read_precision(arguments) | read_kernels(arguments)
+    job["recompute_modules"] = recomputed_modules
     if job["overlap_tensor"] and ignores_tensor_overlap(model):
         job["overlap_tensor"] = False
         arguments.remark("assumed", "it has no effect with latent attention", "tp_comm_overlap")
-    job["sequence"] = supplied.sequence or arguments.needed("seq_length")
+    job["sequence"] = supplied.sequence or arguments.positive_integer("seq_length")
     if batch:
         job["global_batch"] = batch
 
     # With one optimizer instance there is no outer group, so the state is sharded over all ranks.
     state_copies = 1
     if layout.uses_fsdp:
-        state_copies = arguments.needed("num_distributed_optimizer_instances")
+        state_copies = arguments.positive_integer("num_distributed_optimizer_instances")
     shards_outer_group = arguments.text("outer_dp_sharding_strategy") == "optim"
     job["outer_sharding"] = shards_outer_group or state_copies == 1
 
     # A logged step time describes this job only if the user has not changed it with `--define`.
-    changed_arguments = arguments.defined - {"vocab_size", "world_size"}
+    changed_arguments = arguments.user_defined - {"vocab_size", "world_size"}
     is_as_logged = not changed_arguments and not supplied.sequence
 
     # An argument counts as unknown if nothing has asked for it, so the warnings come last.
@@ -110,19 +92,42 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         nodes=exported_nodes(arguments.source.text),
         step_time=arguments.step_time(batch) if is_as_logged else None,
         peak_memory=arguments.peak_memory(),
-        is_available=lambda name: name == CONNECTIONS or arguments.is_available(name),
+        is_available=lambda name: name == CONNECTIONS or arguments.version_has(name),
         remarks=arguments.remarks,
     )
+
+
+def _layout(
+    arguments: Arguments, chunks: list[int], *, has_experts: bool
+) -> tuple[Layout, list[str]]:
+    """Return the parallel layout, and the modules that are recomputed singly."""
+    stages = arguments.positive_integer("pipeline_model_parallel_size")
+    tensor = arguments.positive_integer("tensor_model_parallel_size")
+    recompute, recomputed_modules = read_recomputation(arguments, max(chunks))
+    expert = arguments.positive_integer("expert_model_parallel_size")
+    expert_tensor = arguments.integer_or_zero("expert_tensor_parallel_size") or tensor
+    layout = Layout(
+        tensor=tensor,
+        pipeline=stages,
+        interleave=len(chunks) // stages,
+        context=arguments.positive_integer("context_parallel_size"),
+        expert=expert if has_experts else 1,
+        expert_tensor=expert_tensor if has_experts else 1,
+        micro_batch=arguments.positive_integer("micro_batch_size"),
+        sharding=read_sharding(arguments),
+        recompute=recompute,
+    )
+    return layout, recomputed_modules
 
 
 def _free_improvements(arguments: Arguments) -> dict[str, Any]:
     """Return the job fields that a recommendation may set without changing the training result."""
     improvements: dict[str, Any] = {}
-    if arguments.is_available("sequence_parallel"):
+    if arguments.version_has("sequence_parallel"):
         improvements["sequence_parallel"] = True
-    if arguments.is_available("use_flash_attn"):
+    if arguments.version_has("use_flash_attn"):
         improvements["flash_attention"] = True
-    if arguments.is_available("overlap_grad_reduce"):
+    if arguments.version_has("overlap_grad_reduce"):
         improvements["overlap_gradients"] = True
     return improvements | {"outer_sharding": True, "recompute_modules": []}
 
@@ -132,7 +137,7 @@ def _required_settings(arguments: Arguments, batch: int | None) -> list[str]:
     required = [as_flag(name) for name in FLAGS["required"]]
     if not batch:  # Its default depends on the layout.
         required.append("--global-batch-size")
-    if not arguments.has_table:  # A log does not show the environment, so it cannot be checked.
+    if not arguments.is_from_log:  # A log does not show the environment, so it cannot be checked.
         required.append(CONNECTIONS)
     return required
 
@@ -156,19 +161,19 @@ def _supported_search(arguments: Arguments, layout: Layout) -> dict[str, Any]:
     """Return the limits that keep the search to layouts that the user's installation can run."""
     search: dict[str, Any] = {}
     lacks_engine = lacks_transformer_engine(arguments)
-    lacks_context = lacks_engine or not arguments.is_available("context_parallel_size")
+    lacks_context = lacks_engine or not arguments.version_has("context_parallel_size")
     if lacks_context:
         search["context"] = [layout.context]
 
     # Megatron-FSDP is not proposed to such an installation either, nor for a job in fp16.
     lacks_fsdp = (
-        lacks_context or arguments.has("fp16") or not arguments.is_available("use_megatron_fsdp")
+        lacks_context or arguments.has("fp16") or not arguments.version_has("use_megatron_fsdp")
     )
     if lacks_fsdp and layout.sharding not in FSDP:
-        can_shard = arguments.is_available("use_distributed_optimizer")
+        can_shard = arguments.version_has("use_distributed_optimizer")
         search["sharding"] = ["optimizer" if can_shard else "none"]
 
-    if not arguments.is_available("recompute_granularity"):
+    if not arguments.version_has("recompute_granularity"):
         search["recompute"] = ["none", "full"]
     return search
 
@@ -180,7 +185,7 @@ def _remark_on_unpriced(arguments: Arguments) -> None:
             continue
 
         # A log lists every argument that exists, so only those of a script can be called unknown.
-        is_known = arguments.has_table or name in arguments.used or HARMLESS.fullmatch(name)
+        is_known = arguments.is_from_log or name in arguments.used or HARMLESS.fullmatch(name)
         is_unpriced = re.fullmatch("|".join(FLAGS["unpriced"]), name)
         if is_unpriced and "offload" in name:
             arguments.remark("unpriced", "not priced", name, affects=("memory", "time"))

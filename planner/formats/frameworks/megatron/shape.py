@@ -5,10 +5,6 @@
 
 `read_model` turns the first line into a `Transformer`, and `read_chunks` the second into [5, 3]. A
 chunk is a run of consecutive layers on one stage; with interleaving, a stage has several.
-
-`Arguments` come from a script or from the table in a log, and `defined` names those that the user
-gave with `--define`. For an absent argument, `number` returns 0, `has` false and `text` `None`,
-whereas `needed` raises an error. `stop` raises an error about an argument.
 """
 
 import re
@@ -19,7 +15,7 @@ from pydantic import ValidationError
 from planner.formats.frameworks.configuration import Written
 from planner.formats.frameworks.megatron.arguments import Arguments
 from planner.formats.frameworks.megatron.flags import FLAGS
-from planner.formats.frameworks.shell.values import MARK
+from planner.formats.frameworks.shell.values import UNKNOWN_PART
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import model_catalog
 from planner.models.descriptions.transformer import Transformer
@@ -36,34 +32,38 @@ def read_model(arguments: Arguments) -> Transformer:
     """Return the shape of the model; raises `InputError`."""
     # A hybrid model has a letter for the type of each layer, such as `M` for Mamba.
     blocks = _hybrid_pattern(arguments).replace("|", "")
-    layers = len(blocks) or arguments.number("encoder_num_layers") or arguments.needed("num_layers")
-    hidden = arguments.needed("hidden_size")
+    layers = (
+        len(blocks)
+        or arguments.integer_or_zero("encoder_num_layers")
+        or arguments.positive_integer("num_layers")
+    )
+    hidden = arguments.positive_integer("hidden_size")
     fields: dict[str, Any] = {
         "layers": layers,
         "hidden": hidden,
-        "heads": arguments.needed("num_attention_heads"),
+        "heads": arguments.positive_integer("num_attention_heads"),
         "gated": arguments.has("swiglu", "quick_geglu", "geglu", "glu_activation"),
         "tied": not arguments.has("untie_embeddings_and_output_weights"),
         "attention_gate": arguments.has("attention_output_gate"),
         "blocks": blocks,
     }
 
-    # For each part of a model, `FLAGS` maps fields of `Transformer` to the arguments that set them.
-    parts = _model_parts(arguments, blocks)
-    for part in parts:
-        fields |= {field: arguments.number(name) for field, name in FLAGS["model"][part].items()}
-    fields |= _query_groups(arguments, fields["heads"], is_latent="latent" in parts)
+    components = _model_components(arguments, blocks)
+    for component in components:
+        for field, argument in FLAGS["model"][component].items():
+            fields[field] = arguments.integer_or_zero(argument)
+    fields |= _query_groups(arguments, fields["heads"], is_latent="latent" in components)
 
     # Megatron-LM derives these two sizes if they are not given.
     if arguments.has("swiglu") and not fields["feed_forward"]:
         # As many parameters as two matrices of 4 x hidden, rounded down to a multiple of 64.
         fields["feed_forward"] = 8 * hidden // 3 // 64 * 64
-    if "mamba" in parts and not fields["mamba_heads"]:
-        fields["mamba_heads"] = 2 * hidden // arguments.needed("mamba_head_dim")
+    if "mamba" in components and not fields["mamba_heads"]:
+        fields["mamba_heads"] = 2 * hidden // arguments.positive_integer("mamba_head_dim")
 
-    if "experts" in parts and not blocks:
+    if "experts" in components and not blocks:
         fields["dense_layers"] = _dense_layers(arguments, layers)
-    fields |= _attention_pattern(arguments, layers, has_linear_attention="gdn" in parts)
+    fields |= _attention_pattern(arguments, layers, has_linear_attention="gdn" in components)
     fields |= _positions_and_settings(arguments)
 
     # A field that is 0, false or empty keeps the default of `Transformer`.
@@ -76,28 +76,30 @@ def read_model(arguments: Arguments) -> Transformer:
         arguments.source.stop("import-unsupported", message, "Check its arguments.")
 
 
-def _model_parts(arguments: Arguments, blocks: str) -> list[str]:
-    """Return the parts that the model has, as keys of `FLAGS["model"]`."""
+def _model_components(arguments: Arguments, blocks: str) -> list[str]:
+    """Return the components that the model has, as keys of `FLAGS["model"]`."""
     variant = arguments.choice("experimental_attention_variant", ("dsa", "gdn", "gated_delta_net"))
     is_present = {
         "dense": True,
-        "experts": arguments.number("num_experts") > 1,
+        "experts": arguments.integer_or_zero("num_experts") > 1,
         "latent": arguments.has("multi_latent_attention", "multi_head_latent_attention"),
         "dsa": variant == "dsa",  # DeepSeek's sparse attention.
         "gdn": variant not in (None, "dsa"),  # Gated DeltaNet, a linear attention.
         "mamba": "M" in blocks,
     }
-    return [part for part in is_present if is_present[part]]
+    return [component for component in is_present if is_present[component]]
 
 
 def _query_groups(arguments: Arguments, heads: int, *, is_latent: bool) -> dict[str, int]:
     """Return the field for the key-value heads, if the model has grouped-query attention."""
     # A script must turn the switch on. A user who defines the number of groups need not.
-    is_grouped = arguments.has("group_query_attention") or "num_query_groups" in arguments.defined
+    is_grouped = (
+        arguments.has("group_query_attention") or "num_query_groups" in arguments.user_defined
+    )
     if is_grouped and not is_latent:
-        return {"key_value_heads": arguments.number("num_query_groups")}
+        return {"key_value_heads": arguments.integer_or_zero("num_query_groups")}
 
-    if arguments.number("num_query_groups") not in (1, heads):
+    if arguments.integer_or_zero("num_query_groups") not in (1, heads):
         arguments.remark("assumed", "--num-query-groups is ignored without --group-query-attention")
     return {}
 
@@ -110,12 +112,12 @@ def _attention_pattern(
     # `--linear-attention-freq` is a period, or this list if no layer keeps full attention.
     all_layers_linear = f"[1]*{layers}"
     if has_linear_attention and arguments.text("linear_attention_freq") != all_layers_linear:
-        fields["full_attention_every"] = arguments.number("linear_attention_freq")
+        fields["full_attention_every"] = arguments.integer_or_zero("linear_attention_freq")
 
     # `--window-size 127,0` counts the tokens before and after the query, but not the query itself.
     if tokens_before := re.match(r"\(?(\d{1,9})", arguments.text("window_size") or ""):
         fields["window"] = int(tokens_before[1]) + 1
-        fields["full_attention_every"] = arguments.number("window_attn_skip_freq")
+        fields["full_attention_every"] = arguments.integer_or_zero("window_attn_skip_freq")
     return fields
 
 
@@ -125,7 +127,7 @@ def _positions_and_settings(arguments: Arguments) -> dict[str, Any]:
     # These two switches override `--position-embedding-type`, whose default is learned positions.
     is_overridden = arguments.has("use_rotary_position_embeddings", "no_position_embedding")
     if not is_overridden and arguments.text("position_embedding_type") == "learned_absolute":
-        fields["positions"] = arguments.number("max_position_embeddings")
+        fields["positions"] = arguments.integer_or_zero("max_position_embeddings")
 
     # The field `biases` means that the norms have them too, which RMSNorm does not.
     has_linear_biases = not arguments.has("disable_bias_linear")
@@ -142,8 +144,8 @@ def _positions_and_settings(arguments: Arguments) -> dict[str, Any]:
 
 def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
     """Return the size of the vocabulary, which most scripts leave to a tokenizer file."""
-    size = arguments.number("vocab_size")
-    padded_size = arguments.number("padded_vocab_size")
+    size = arguments.integer_or_zero("vocab_size")
+    padded_size = arguments.integer_or_zero("padded_vocab_size")
     if padded_size:
         # The padded size is what is built. The plain size is kept if only alignment separates them.
         if size and padded_size - size < _MOST_PADDING:
@@ -152,11 +154,16 @@ def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
 
     if size and _is_vocab_size_reliable(arguments, size):
         return size
+    return _guessed_vocabulary(arguments, fields, has_unreliable_size=size != 0)
 
-    # A single guess is accepted, unless a vocabulary file or the unreliable size contradicts it.
+
+def _guessed_vocabulary(
+    arguments: Arguments, fields: dict[str, Any], *, has_unreliable_size: bool
+) -> int:
+    """Return the only likely size; raises `InputError` if there is none, or any doubt."""
     guesses = _vocabulary_guesses(arguments, fields)
     listed = ", ".join(f"{guess} as in {origin}" for guess, origin in guesses.items())
-    suggests_other_size = _has_custom_vocabulary_file(arguments) or size != 0
+    suggests_other_size = _has_custom_vocabulary_file(arguments) or has_unreliable_size
     if len(guesses) != 1 or suggests_other_size:
         fix = "Give the tokenizer's size with `--define vocab-size=N`"
         if listed:
@@ -168,8 +175,7 @@ def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
 
 def _is_vocab_size_reliable(arguments: Arguments, size: int) -> bool:
     """Return whether `size`, the value of `--vocab-size`, can be taken for the real size."""
-    is_from_log = arguments.has_table
-    if is_from_log or "vocab_size" in arguments.defined:
+    if arguments.is_from_log or "vocab_size" in arguments.user_defined:
         return True
 
     # The tokenizers in `_TOKENIZERS` ignore the argument, so a value below their usual size is
@@ -186,7 +192,7 @@ def _tokenizer_type(arguments: Arguments) -> str:
 def _has_custom_vocabulary_file(arguments: Arguments) -> bool:
     """Return whether `--vocab-file` has a known name that is not that of GPT's file."""
     file = _as_written(arguments, "vocab_file")
-    if not file or MARK.fullmatch(file):  # `MARK` stands for an unknown shell value.
+    if not file or UNKNOWN_PART.fullmatch(file):
         return False
     return "gpt" not in file.lower()
 
@@ -253,7 +259,7 @@ def _dense_layers(arguments: Arguments, layers: int) -> list[int]:
     """Return the layers without experts. The argument is a period, or a list with 1 for experts."""
     name = "moe_layer_freq"
     if "[" not in (arguments.text(name) or ""):
-        period = arguments.number(name) or 1
+        period = arguments.integer_or_zero(name) or 1
         return [layer for layer in range(layers) if layer % period != 0]
 
     digits = _expanded_pattern(arguments, name)
@@ -292,10 +298,10 @@ def _regular_chunks(arguments: Arguments, layers: int, stages: int) -> list[int]
     # With these switches, the embedding and the loss each take the place of one layer.
     embedding_slots = 1 if arguments.has("account_for_embedding_in_pipeline_split") else 0
     loss_slots = 1 if arguments.has("account_for_loss_in_pipeline_split") else 0
-    first_layers = arguments.number("decoder_first_pipeline_num_layers")
-    last_layers = arguments.number("decoder_last_pipeline_num_layers")
-    chunk_layers = arguments.number("num_layers_per_virtual_pipeline_stage")
-    interleave = arguments.number("num_virtual_stages_per_pipeline_rank") or 1
+    first_layers = arguments.integer_or_zero("decoder_first_pipeline_num_layers")
+    last_layers = arguments.integer_or_zero("decoder_last_pipeline_num_layers")
+    chunk_layers = arguments.integer_or_zero("num_layers_per_virtual_pipeline_stage")
+    interleave = arguments.integer_or_zero("num_virtual_stages_per_pipeline_rank") or 1
 
     if stages == 1:
         return [layers]

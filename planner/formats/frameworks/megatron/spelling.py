@@ -4,8 +4,7 @@ A recommendation is shown as edits to the user's own script or log, whose conten
 `spell` starts from the arguments that this project exports for Megatron-LM 0.21. It replaces those
 that an older version would reject, and avoids edits that would have no effect.
 
-`arguments.written` holds what the file sets. For a log, `has_table` is true and `logged_names`
-lists every argument that its version has; for a script, that set is empty.
+`arguments.written` holds what the file sets. A log also lists every argument that its version has.
 TP and CP are the tensor-parallel and context-parallel degrees.
 """
 
@@ -29,7 +28,7 @@ def spell(arguments: Arguments, setup: Setup) -> dict[str, str]:
     layout = setup.layout
     if layout.tensor == 1:
         layout = layout.with_recipe(sequence_parallel=False)
-    job = MegatronJob(layout, setup.chunks, setup.model, setup.sequence)
+    job = MegatronJob(layout, chunks=setup.chunks, model=setup.model, sequence=setup.sequence)
 
     spelling = {}
     for name, value in _adapted_settings(arguments, job, setup).items():
@@ -86,7 +85,7 @@ def _adapted_settings(arguments: Arguments, job: MegatronJob, setup: Setup) -> d
     padded = arguments.written.get("padded_vocab_size")
     if padded is None:
         settings["padded_vocab_size"] = None
-    elif arguments.has_table or (whole(padded.value) or 0) % layout.tensor == 0:
+    elif arguments.is_from_log or (whole(padded.value) or 0) % layout.tensor == 0:
         settings["padded_vocab_size"] = padded.value
     return settings
 
@@ -96,10 +95,10 @@ def _for_version(arguments: Arguments, layout: Layout) -> dict[str, object]:
     recipe = layout.recipe
     settings: dict[str, object] = {}
     for name in (*FLAGS["required"], "no_create_attention_mask_in_dataloader"):
-        if not arguments.is_available(name):
+        if not arguments.version_has(name):
             settings[name] = False
 
-    if not arguments.is_available("transformer_impl"):
+    if not arguments.version_has("transformer_impl"):
         # Versions from before Transformer Engine have a switch for FlashAttention.
         settings["use_flash_attn"] = recipe.flash_attention
     elif lacks_transformer_engine(arguments):

@@ -1,16 +1,20 @@
 """Follows the assignments and declarations of a shell script, with the scopes of its functions.
 
-    TP=2;  ARGS+=" --bf16";  LAYERS=(8 8);  export NCCL_DEBUG=INFO;  local size=$1
-
-Values are text. A part that cannot be known without running the script is a *mark* (`MARK`), which
-`unknown()` creates. `variables.forget` makes the given variables unknown, or by default all.
+TP=2;  ARGS+=" --bf16";  LAYERS=(8 8);  export NCCL_DEBUG=INFO;  local size=$1
 """
 
 import re
 from collections.abc import Mapping
 
 from planner.formats.frameworks.configuration import Written
-from planner.formats.frameworks.shell.values import ARRAY, EXPORTED, MARK, NAME, Variables, unknown
+from planner.formats.frameworks.shell.values import (
+    ARRAY,
+    EXPORTED,
+    NAME,
+    UNKNOWN_PART,
+    Variables,
+    unknown,
+)
 from planner.formats.frameworks.shell.words import ShellError, Word, words_of
 
 ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\[.*?\])?(\+?)=(.*)", re.DOTALL)
@@ -34,22 +38,22 @@ class Assignments:
         """The included file that is being followed; `None` in the script itself."""
         self._with_attributes: set[str] = set()
         """Variables with attributes, such as read-only, that change what an assignment does."""
-        self._shadowed: list[dict[str, str]] = [{}]
+        self._hidden_by_scope: list[dict[str, str]] = [{}]
         """For the script and then each active function call, the values that its locals hide."""
 
     def enter_function(self, parameters: dict[str, str]) -> None:
         """Open the scope of a function call, with its positional parameters as locals."""
-        self._shadowed.append({name: self.variables[name] for name in parameters})
+        self._hidden_by_scope.append({name: self.variables[name] for name in parameters})
         self.variables.values |= parameters
 
     def leave_function(self) -> None:
         """Restore the values that the locals of the innermost call have hidden."""
-        self.variables.values |= self._shadowed.pop()
+        self.variables.values |= self._hidden_by_scope.pop()
 
     def declare(self, keyword: str, words: list[Word]) -> None:
         """Follow `export`, `local`, `declare`, `readonly` or `typeset` with these arguments."""
         options = "".join(word.text for word in words if word.text.startswith("-"))
-        is_in_function = len(self._shadowed) > 1
+        is_in_function = len(self._hidden_by_scope) > 1
         is_global = keyword in ("export", "readonly") or "g" in options
 
         # Options, such as `-x`, are not filtered out: no script can read a variable of that name.
@@ -64,7 +68,7 @@ class Assignments:
 
     def _make_local(self, name: str, *, has_value: bool) -> None:
         """Save the value that a new local hides. A local without a value starts empty."""
-        hidden_values = self._shadowed[-1]
+        hidden_values = self._hidden_by_scope[-1]
         if name in hidden_values:  # It is local already.
             return
         hidden_values[name] = self.variables[name]
@@ -75,7 +79,7 @@ class Assignments:
         """Follow one argument of a declaration, given the names of the arguments before it."""
         if earlier_names.intersection(_REFERENCE.findall(word.text)):
             # In `export A=1 B=$A`, Bash gives B the old value of A, which is already lost here.
-            self.variables.forget([name])
+            self.variables.make_unknown([name])
         elif ASSIGNMENT.fullmatch(word.text):
             self.assign(word)
         elif not name.isidentifier():  # As in `export $(cat job.env)`.
@@ -85,19 +89,19 @@ class Assignments:
         """Record whether a declared variable is exported, and whether it has attributes."""
         # `-x` exports, and `export -n` undoes that. Elsewhere, `-n` declares a reference.
         if keyword == "export" or "x" in options:
-            self._set_flag(EXPORTED, name, holds="n" not in options)
+            self._set_flag(EXPORTED, name, is_set="n" not in options)
         if "n" in options and keyword != "export":
             raise ShellError("a variable refers to another", line)
 
         if keyword == "readonly" or _ATTRIBUTE_OPTIONS.intersection(options):
             self._with_attributes.add(name)
 
-    def _set_flag(self, flag: str, name: str, *, holds: bool) -> None:
+    def _set_flag(self, flag: str, name: str, *, is_set: bool) -> None:
         """Record whether a variable is `EXPORTED` or an `ARRAY`.
 
         Flags are stored among the variables, so that branches copy and merge them with the values.
         """
-        self.variables[flag + name] = "yes" if holds else ""
+        self.variables[flag + name] = "yes" if is_set else ""
 
     def _has_recorded_flag(self, flag: str, name: str) -> bool:
         return flag + name in self.variables.values
@@ -105,23 +109,23 @@ class Assignments:
     def forget_assigned(self, arguments: list[str]) -> None:
         """Make unknown the variables that arguments name; all, if a name is itself unknown."""
         without_values_and_options = _VALUE_OR_OPTION.sub("", " ".join(arguments))
-        if MARK.search(without_values_and_options):
-            self.variables.forget()
+        if UNKNOWN_PART.search(without_values_and_options):
+            self.variables.make_all_unknown()
         else:
-            self.variables.forget(NAME.findall(without_values_and_options))
+            self.variables.make_unknown(NAME.findall(without_values_and_options))
 
     def assign(self, word: Word) -> None:
         """Follow `name=value`, `name+=value` or `name=(elements)`."""
         match = ASSIGNMENT.fullmatch(word.text)
         if not match:
             return
-        name, index, appends, text = match.groups()
+        name, index, is_appended, text = match.groups()
 
         is_array = text.startswith("(") and text.endswith(")")
         if is_array:
             elements = words_of(text[1:-1], word.line)
             value = " ".join(self.expand(element) for element in elements if element.text != "\n")
-            if appends:
+            if is_appended:
                 value = " " + value
         else:
             value = self.expand(Word(text, word.line))
@@ -129,7 +133,7 @@ class Assignments:
         # Single elements of an array are not tracked, nor is the effect of attributes.
         if index or name in self._with_attributes:
             self.variables[name] = unknown()
-        elif appends:
+        elif is_appended:
             # An unset variable counts as empty here, whereas `variables[name]` would give a mark.
             old_value = self.variables.values.get(name, "")
             self.variables[name] = old_value + value
@@ -137,9 +141,9 @@ class Assignments:
             self.variables[name] = value
 
         if is_array:
-            self._set_flag(ARRAY, name, holds=True)
-        elif self._has_recorded_flag(ARRAY, name) and not appends:
-            self._set_flag(ARRAY, name, holds=False)
+            self._set_flag(ARRAY, name, is_set=True)
+        elif self._has_recorded_flag(ARRAY, name) and not is_appended:
+            self._set_flag(ARRAY, name, is_set=False)
         self.places[name] = Written(value, word.line, self.file)
 
     def expand(self, word: Word) -> str:

@@ -5,12 +5,11 @@
     torchrun pretrain_gpt.py --micro-batch-size 1 --tensor-model-parallel-size $TP
 
 Here the result is the `torchrun` command, with an unknown value in place of `$TP`. Values are text,
-in which an unknown part is a *mark* (see `MARK`) that may name the variable on which it depends.
+in which an unknown part is a *mark* that may name the variable on which it depends.
 The `Status` of a command is true, false or, if it is unknown, a string of such marks.
 
 A branch with a known condition is decided. Otherwise both arms are followed, and the variables in
-which they differ become unknown. If a statement is not understood, `variables.forget` makes unknown
-the variables that it may assign, or by default all.
+which they differ become unknown. So do those that a statement may assign, if it is not understood.
 """
 
 import fnmatch
@@ -29,9 +28,10 @@ from planner.formats.frameworks.shell.assignments import ASSIGNMENT, Assignments
 from planner.formats.frameworks.shell.syntax import Block
 from planner.formats.frameworks.shell.values import (
     EXPORTED,
-    FOLDER,
-    MARK,
+    EXPORTS_ALL,
     NAME,
+    UNKNOWN_PART,
+    WORKING_DIRECTORY,
     Status,
     merged,
     unknown,
@@ -42,8 +42,11 @@ from planner.formats.source import Source
 MOST_STEPS = 20_000
 """Limit on the statements that are followed, so that nested loops end soon. A tuning value."""
 
-_CALCULATION = re.compile(r"(?:let |\(\() *(\w+) *(?:([-+*/]?)=(?!=)(.*?)|\+\+|--) *(?:\)\))?")
-"""`let N=2*2` or `((N += 3))`: the variable, the operator before `=`, and the operand."""
+_CALCULATION = re.compile(
+    r"(?:let |\(\() *(?P<target>\w+) *"
+    r"(?:(?P<sign>[-+*/]?)=(?!=)(?P<operand>.*?)|\+\+|--) *(?:\)\))?"
+)
+"""`let N=2*2` or `((N += 3))`."""
 _DECLARATIONS = ("export", "local", "declare", "readonly", "typeset")
 _TESTS = ("[", "[[", "test")
 _SUCCEEDING = ("true", ":", "mkdir", "echo", "printf", "set")
@@ -80,6 +83,14 @@ _SOFTWARE_SETUP = re.compile(r"(activate|conda\.sh|bashrc|profile)$|/profile\.d/
 """Included files that set up the software, and not the job."""
 
 
+class Invocation(NamedTuple):
+    """An expanded command that the script may run."""
+
+    command: Written
+    conditions: str
+    """The marks of the unknown conditions under which it runs; empty if it always runs."""
+
+
 class _Jump(NamedTuple):
     """The state at a `return`, `break` or `continue`, which is merged in where the jump lands."""
 
@@ -107,19 +118,18 @@ class Shell:
         self.variables = initial_variables(supplied.values, environment)
         self._assignments = Assignments(self.variables)
 
-        self.commands: list[tuple[Written, str]] = []
-        """Each expanded command, with the marks of the unknown conditions under which it runs."""
-        self.environments: dict[Written, dict[str, str]] = {}
+        self.invocations: list[Invocation] = []
+        self.variables_at: dict[Written, dict[str, str]] = {}
         """The variables at each of the commands."""
         self.places = self._assignments.places
         """Where each option and variable was last written, with `_` for `-` in its name."""
-        self.command_places: dict[Written, dict[str, Written]] = {}
+        self.places_at: dict[Written, dict[str, Written]] = {}
         """A copy of `places` at each of the commands."""
         self.missing_includes: list[Written] = []
         """Included files that were not found."""
         self.unknown_includes: list[Written] = []
         """Variables without a value that name an included file."""
-        self.outputs: set[str] = set()
+        self.written_files: set[str] = set()
         """The names of the files that the script writes: what they hold now does not count."""
 
         self._functions: dict[str, Block] = {}
@@ -136,11 +146,11 @@ class Shell:
         try:
             # Tolerate stray spaces after the backslash of a line continuation.
             block = syntax.Parser(re.sub(r"\\[^\S\n]+\n", "\\\\\n", text)).block()
-            self._catch_jump("return", lambda: self._block(block))
+            self._catch_jump("return", lambda: self._follow_block(block))
         except RecursionError:
             raise ShellError("too deep nesting", None) from None
 
-    def _block(self, block: Block) -> Status:
+    def _follow_block(self, block: Block) -> Status:
         """Follow the statements of a block, and return the last status."""
         status: Status = True
         for node in block:
@@ -153,17 +163,17 @@ class Shell:
             match node:
                 case syntax.Command(words, outputs):
                     for output in outputs:
-                        self.outputs.add(Path(self.variables.expand(output.text)).name)
-                    status = self._command(words)
+                        self.written_files.add(Path(self.variables.expand(output.text)).name)
+                    status = self._follow_command(words)
                 case syntax.Branch(condition, then, otherwise):
-                    status = self._branch(self._block(condition), then, otherwise)
+                    status = self._follow_branch(self._follow_block(condition), then, otherwise)
                 case syntax.Function(name, body):
                     self._functions[name] = body
                 case syntax.Loop() as loop:
-                    self._catch_jump("break", partial(self._loop, loop))
+                    self._catch_jump("break", partial(self._follow_loop, loop))
                 case syntax.Subshell(body):
                     with self._subshell():
-                        status = self._block(body)
+                        status = self._follow_block(body)
         return status
 
     @contextmanager
@@ -174,22 +184,22 @@ class Shell:
         self.variables.values = values_before
         self._is_reachable = True
 
-    def _branch(self, condition: Status, then: Block, otherwise: Block) -> Status:
+    def _follow_branch(self, condition: Status, then: Block, otherwise: Block) -> Status:
         """Follow the arm that a known condition selects, or else both arms."""
         if isinstance(condition, bool) or not self._is_reachable:
-            return self._block(then if condition else otherwise)
+            return self._follow_block(then if condition else otherwise)
 
         values_before = dict(self.variables.values)
         outer_conditions = self._conditions
         self._conditions = unknown(outer_conditions, condition)
 
-        then_status = self._block(then)
+        then_status = self._follow_block(then)
         then_values = self.variables.values
         then_reaches_end = self._is_reachable
 
         self.variables.values = values_before
         self._is_reachable = True
-        otherwise_status = self._block(otherwise)
+        otherwise_status = self._follow_block(otherwise)
 
         self._conditions = outer_conditions
         if then_reaches_end:
@@ -220,7 +230,7 @@ class Shell:
             self._join(jump.values, jump.conditions)
         self._jumps[keyword] = outer_jumps
 
-    def _loop(self, loop: syntax.Loop) -> None:
+    def _follow_loop(self, loop: syntax.Loop) -> None:
         """Follow the body of a `for` loop once for each of its values."""
         items = []
         for word in loop.values:
@@ -235,11 +245,11 @@ class Shell:
             # An unknown item, or a range such as {1..4}, stands for an unknown number of rounds.
             # The body is then followed as a branch that may or may not be taken.
             runs: Status = True
-            if MARK.search(item) or ".." in item:
+            if UNKNOWN_PART.search(item) or ".." in item:
                 runs = unknown(item)
-            self._catch_jump("continue", partial(self._branch, runs, loop.body, []))
+            self._catch_jump("continue", partial(self._follow_branch, runs, loop.body, []))
 
-    def _command(self, words: list[Word]) -> Status:
+    def _follow_command(self, words: list[Word]) -> Status:
         """Follow a simple command, `NAME=value ... program arguments`; each part may be absent."""
         if words and words[0].text in _DECLARATIONS:
             self._assignments.declare(words[0].text, words[1:])
@@ -295,7 +305,7 @@ class Shell:
         text = " ".join(expanded)
 
         if name in _TESTS:
-            self.variables.forget(["BASH_REMATCH"])  # `[[ a =~ b ]]` assigns it.
+            self.variables.make_unknown(["BASH_REMATCH"])  # `[[ a =~ b ]]` assigns it.
             without_bracket = arguments if name == "test" else arguments[:-1]
             return self.variables.test(without_bracket)
         if name == "false":
@@ -304,10 +314,10 @@ class Shell:
             return False
 
         if switch := _EXPORT_ALL.match(text):
-            self.variables[EXPORTED] = "yes" if switch[1] == "-" else ""
+            self.variables[EXPORTS_ALL] = "yes" if switch[1] == "-" else ""
 
         if calculation := _CALCULATION.fullmatch(text):
-            self._calculate(*calculation.groups(""))
+            self._calculate(**calculation.groupdict(""))
         elif name == "let" or name.startswith("(("):
             self.variables.arithmetic(text)  # This forgets the variables that it may assign.
         elif name in self._functions:
@@ -317,7 +327,7 @@ class Shell:
             self._assignments.forget_assigned([targets, _ASSIGNED_IMPLICITLY])
         elif _REPOSITIONING.match(text):
             if name == "set" or self.variables["@"]:  # `shift` changes nothing if `$@` is empty.
-                self.variables.forget(_POSITIONAL_PARAMETERS)
+                self.variables.make_unknown(_POSITIONAL_PARAMETERS)
         elif name in _SUCCEEDING:
             return True
         else:
@@ -343,7 +353,9 @@ class Shell:
             self._jumps.setdefault(name, []).append(jump)
             self._is_reachable = False
         elif name == "cd":
-            self.variables[FOLDER] = str(Path(self.variables.values.get(FOLDER, ""), *arguments))
+            self.variables[WORKING_DIRECTORY] = str(
+                Path(self.variables.values.get(WORKING_DIRECTORY, ""), *arguments)
+            )
         elif name == "shopt" and "lastpipe" in arguments:
             raise ShellError("pipelines may assign", line)
         elif name == "exit":
@@ -356,7 +368,7 @@ class Shell:
         elif name == "unset":
             self._assignments.forget_assigned(arguments)
         else:
-            self._program(name, arguments, line)
+            self._follow_program(name, arguments, line)
 
     def _exit(self) -> None:
         """End the current path, unless the script would then never train.
@@ -364,50 +376,52 @@ class Shell:
         An unconditional exit before any training presumably follows a check for arguments that the
         user has not given us, so it is ignored.
         """
-        has_trained = any(_TRAINS.search(command.value) for command, _ in self.commands)
+        has_trained = any(_TRAINS.search(each.command.value) for each in self.invocations)
         if self._conditions or has_trained:
             self._is_reachable = False
 
-    def _program(self, name: str, arguments: list[str], line: int) -> None:
+    def _follow_program(self, name: str, arguments: list[str], line: int) -> None:
         """Follow another program, or `eval`."""
         text = " ".join([name, *arguments])
         if _WRITING.match(text):
-            self.outputs.add(Path(text.split()[-1]).name)
+            self.written_files.add(Path(text.split()[-1]).name)
         elif script := _inline_script(arguments):
-            # An option in the inline script may come from a variable of the outer one. So the
-            # places at which options were written before are restored afterwards.
-            earlier_places = dict(self.places)
-            with self._subshell():
-                self.follow("\n" * (line - 1) + script)  # The blank lines keep the line numbers.
-            self.places |= earlier_places
+            self._follow_inline(script, line)
         elif name == "eval" and re.fullmatch(r"eval \w+=[^\s;&|]*", text):  # As in `eval N=4`.
             self._assignments.assign(Word(arguments[0], line))
         elif _HAS_SETTINGS.search(text):
             if name == "eval":  # It may also assign: `N=4` and `N+=4` count, but not `--n=4`.
                 assigned_names = re.findall(r"(?<![\w-])(\w+)\+?=", text)
-                self.variables.forget(assigned_names)
+                self.variables.make_unknown(assigned_names)
             self._collect(text, line)
         elif self._may_run_shell_code(name, text):
             self._forget_evaluated(text)
+
+    def _follow_inline(self, script: str, line: int) -> None:
+        """Follow `bash -c SCRIPT`; options that come from the outer script keep their places."""
+        outer_places = dict(self.places)
+        with self._subshell():
+            self.follow("\n" * (line - 1) + script)  # The blank lines keep the line numbers.
+        self.places |= outer_places
 
     def _collect(self, text: str, line: int) -> None:
         """Add a command to the results, with the current variables and places."""
         # `eval` and remote shells expand their arguments once more.
         text = re.sub(r"\$\w+|\$\{[^{}]*\}", lambda match: self.variables.expand(match[0]), text)
         command = Written(text, line, self._assignments.file)
-        self.commands.append((command, self._conditions))
-        self.command_places[command] = dict(self.places)
-        self.environments[command] = {**self.variables.values, **self.variables.fixed}
+        self.invocations.append(Invocation(command, self._conditions))
+        self.places_at[command] = dict(self.places)
+        self.variables_at[command] = {**self.variables.values, **self.variables.fixed}
 
     def _forget_evaluated(self, text: str) -> None:
         """Make unknown the variables that `text` may assign if the shell runs it as code."""
         names = set(NAME.findall(text))
-        has_unknown_parts = MARK.search(text) or "$" in text
+        has_unknown_parts = UNKNOWN_PART.search(text) or "$" in text
         runs_other_code = names & {*self._functions, "source"} or " . " in text
         if has_unknown_parts or runs_other_code:
-            self.variables.forget()
+            self.variables.make_all_unknown()
         else:
-            self.variables.forget(names)
+            self.variables.make_unknown(names)
 
     def _may_run_shell_code(self, name: str, text: str) -> bool:
         """Return whether the command `text` may run code in this shell, which could assign."""
@@ -416,7 +430,7 @@ class Shell:
             return True
 
         # A partly unknown name, as in `setup_$SIZE`, may be that of one of the functions.
-        pattern = MARK.sub("*", name)
+        pattern = UNKNOWN_PART.sub("*", name)
         return bool(pattern.strip("*") and fnmatch.filter(self._functions, pattern))
 
     def _call(self, body: Block, arguments: list[str]) -> None:
@@ -428,7 +442,7 @@ class Shell:
         parameters["#"] = str(len(arguments))
 
         self._assignments.enter_function(parameters)
-        self._catch_jump("return", lambda: self._block(body))
+        self._catch_jump("return", lambda: self._follow_block(body))
         self._assignments.leave_function()
 
     def _include(self, name: str, line: int) -> None:
@@ -436,11 +450,11 @@ class Shell:
         if _SOFTWARE_SETUP.search(name):
             return
 
-        known_suffix = MARK.split(name)[-1].lstrip("/")
-        is_written_by_script = Path(name).name in self.outputs
+        known_suffix = UNKNOWN_PART.split(name)[-1].lstrip("/")
+        is_written_by_script = Path(name).name in self.written_files
         if _names_no_single_file(known_suffix) or is_written_by_script:
-            self.variables.forget()  # The content is unknown, and may assign anything.
-            mark = MARK.fullmatch(name)
+            self.variables.make_all_unknown()  # The content is unknown, and may assign anything.
+            mark = UNKNOWN_PART.fullmatch(name)
             if mark and mark[1]:
                 self.unknown_includes.append(Written(mark[1], line, self._assignments.file))
             return
@@ -448,7 +462,7 @@ class Shell:
         path = self.supplied.locate(Path(known_suffix), self.path)
         if not path:
             self.missing_includes.append(
-                Written(MARK.sub(r"$\1", name), line, self._assignments.file)
+                Written(UNKNOWN_PART.sub(r"$\1", name), line, self._assignments.file)
             )
             return
 

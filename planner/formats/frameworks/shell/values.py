@@ -25,18 +25,16 @@ Status = bool | str
 
 # A mark is its kind, a name that may be empty, and `_END`. These are private-use characters.
 _UNSET, _UNKNOWN, _END = "\ue000", "\ue001", "\ue002"
-MARK = re.compile(rf"[{_UNSET}{_UNKNOWN}](\w*){_END}")
+UNKNOWN_PART = re.compile(rf"[{_UNSET}{_UNKNOWN}](\w*){_END}")
 LONGEST_VALUE = 200_000
 """Limit on the characters of a value, which a script could otherwise double again and again."""
 
-# Other state of the shell is stored among the variables, under keys that no script can use. It is
-# thus copied and merged with them in branches and subshells.
+# Other state of the shell is stored among the variables, so that branches copy and merge it too.
+# After `export TP=4`, the values are {"TP": "4", "<exported>TP": "yes"}.
 ARRAY = "<array>"
-"""`ARRAY + name` is non-empty if the variable is an array."""
 EXPORTED = "<exported>"
-"""`EXPORTED + name` is non-empty if the variable is exported. The bare key records `set -a`."""
-FOLDER = "<folder>"
-"""Holds the working directory."""
+EXPORTS_ALL = EXPORTED  # Without a name, the key records `set -a`.
+WORKING_DIRECTORY = "<folder>"
 _ANY = "<any>"
 """Is present once a statement may have assigned any variable."""
 
@@ -64,7 +62,7 @@ _OPERATIONS: dict[str, Callable[[int, int], int]] = {
 
 def unknown(*values: str) -> str:
     """Return an unknown value that depends on `values`, and thus has the names of their marks."""
-    names = dict.fromkeys(MARK.findall("".join(values))) or [""]
+    names = dict.fromkeys(UNKNOWN_PART.findall("".join(values))) or [""]
     return "".join(f"{_UNKNOWN}{name}{_END}" for name in names)
 
 
@@ -88,7 +86,7 @@ def merged(first: str, second: str, cause: str) -> str:
             if option in common:
                 words.append(word)
             else:
-                words.append(MARK.sub("", word) + unknown(cause, word))
+                words.append(UNKNOWN_PART.sub("", word) + unknown(cause, word))
     return " ".join(words)
 
 
@@ -101,7 +99,7 @@ def _is_non_empty(value: str) -> Status:
     """Return whether a value is not empty; a variable that nothing sets is empty."""
     if _UNKNOWN in value:
         return unknown(value)
-    return bool(MARK.sub("", value))
+    return bool(UNKNOWN_PART.sub("", value))
 
 
 def _counts_as_set(value: str, *, has_colon: bool) -> Status:
@@ -136,20 +134,21 @@ class Variables:
     def __setitem__(self, name: str, value: str) -> None:
         # A value that is just a mark, without a variable's name, is named after this variable.
         # After `TP=$3` or `TP=$(nproc)`, the user is thus asked for `TP`.
-        mark = MARK.fullmatch(value)
+        mark = UNKNOWN_PART.fullmatch(value)
         if mark and not mark[1].isidentifier():
             kind = value[0]
             value = f"{kind}{name}{_END}"
 
         self.values[name] = value
-        exports_all = self.values.get(EXPORTED)
-        if exports_all:
+        if self.values.get(EXPORTS_ALL):
             self.values[EXPORTED + name] = "yes"
 
-    def forget(self, names: Iterable[str] | None = None) -> None:
-        """Make variables unknown; by default all, including those that nothing has set."""
-        if names is None:
-            names = [_ANY, *filter(str.isidentifier, self.values)]
+    def make_all_unknown(self) -> None:
+        """Make all variables unknown, including those that nothing has set."""
+        self.make_unknown([_ANY, *filter(str.isidentifier, self.values)])
+
+    def make_unknown(self, names: Iterable[str]) -> None:
+        """Make unknown the values of variables, and whether they are exported."""
         for name in names:
             self[name] = unknown()
             self.values[EXPORTED + name] = unknown()
@@ -211,8 +210,8 @@ class Variables:
         """Return the value of `${text}`; forms that `_PARAMETER` does not match are unknown."""
         match = _PARAMETER.fullmatch(text)
         if not match:
-            # An index may assign, as in `${A[N=4]}`. `arithmetic` then makes `N` unknown.
-            self.arithmetic("".join(re.findall(r"\[(.*)\]", text)))
+            index = "".join(re.findall(r"\[(.*)\]", text))
+            self.arithmetic(index)  # It may assign, as in `${A[N=4]}`.
             return unknown()
         name, colon, action, word = match.groups()
         value = self[name]
@@ -224,9 +223,9 @@ class Variables:
         if action in (None, "?"):  # `${name:?word}` only adds an error for an unset variable.
             return value
 
-        # The other actions depend on whether the variable is set. An empty value that may come
-        # from `unset` does not tell, unless a colon makes empty and unset the same.
-        if not value and not colon and name in self.removed:
+        # Without a colon, empty and unset differ, but `unset` is stored as an empty value.
+        may_be_empty_or_unset = not value and name in self.removed
+        if may_be_empty_or_unset and not colon:
             return unknown()
         is_set = _counts_as_set(value, has_colon=bool(colon))
 
@@ -260,7 +259,7 @@ class Variables:
         values = [self[name] for name in NAME.findall(expression)]
         for formula in [expression, *values]:
             if _SIDE_EFFECT.search(formula):
-                self.forget(NAME.findall(formula))
+                self.make_unknown(NAME.findall(formula))
 
     def test(self, words: Sequence[str]) -> Status:
         """Return the status of `[ words ]` in three-valued logic."""
@@ -282,12 +281,12 @@ class Variables:
                 return _is_non_empty(value)
             case [value, "=" | "==" | "!=" as sign, ""]:
                 return self.test(["-n" if sign == "!=" else "-z", value])
-            case [left, "=" | "==" | "!=" as sign, right] if not MARK.search(left + right):
+            case [left, "=" | "==" | "!=" as sign, right] if not UNKNOWN_PART.search(left + right):
                 is_match = fnmatchcase(left, right)
                 return not is_match if sign == "!=" else is_match
             case [left, "-eq" | "-ne" | "-lt" | "-le" | "-gt" | "-ge" as sign, right]:
                 difference = self.arithmetic(f"({left}) - ({right})")
-                if MARK.search(difference):
+                if UNKNOWN_PART.search(difference):
                     return difference
                 compare = getattr(operator, sign.removeprefix("-"))
                 return bool(compare(int(difference), 0))

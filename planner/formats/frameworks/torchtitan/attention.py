@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 COMMON = "torchtitan.models.common"
 
 
-class Source(NamedTuple):
+class Snippet(NamedTuple):
     """A part of a recipe and what it imports."""
 
     imports: list[str]
@@ -39,7 +39,7 @@ class Source(NamedTuple):
     text: str
 
 
-def attention_source(model: "Transformer", sequence: int, backend: str) -> Source:
+def attention_source(model: "Transformer", sequence: int, backend: str) -> Snippet:
     """Return the functions `rope()` and `attention(layer, split)`.
 
     `backend` is TorchTitan's attention kernel, `varlen` or `flex`.
@@ -55,7 +55,7 @@ def attention_source(model: "Transformer", sequence: int, backend: str) -> Sourc
         attention = _gqa(model, sequence, backend)
 
     rope = _rope(model)
-    return Source([*rope.imports, *attention.imports], f"{rope.text}\n\n{attention.text}")
+    return Snippet([*rope.imports, *attention.imports], f"{rope.text}\n\n{attention.text}")
 
 
 def has_complex_rope(model: "Transformer") -> bool:
@@ -69,7 +69,7 @@ def has_complex_rope(model: "Transformer") -> bool:
     return settings.rope_scaling is not None and settings.rope_scaling.kind != "yarn"
 
 
-def _rope(model: "Transformer") -> Source:
+def _rope(model: "Transformer") -> Snippet:
     """Return the function `rope()`, preceded by a class of its own if the model needs one."""
     settings, family = settings_of(model), family_of(model)
     scaling = settings.rope_scaling
@@ -110,7 +110,7 @@ def rope():
 {option_lines}\
     )
 """
-    return Source(imports, text)
+    return Snippet(imports, text)
 
 
 def _rope_subclass(base_class: str, factor: float) -> str:
@@ -184,7 +184,7 @@ def _except_every(value: object, period: int | None) -> str:
     return f"{value} if (layer + 1) % {period} else None"
 
 
-def _gqa(model: "Transformer", sequence: int, backend: str) -> Source:
+def _gqa(model: "Transformer", sequence: int, backend: str) -> Snippet:
     """Return grouped-query attention, for the Llama and Qwen families."""
     settings = settings_of(model)
     imports = []
@@ -222,10 +222,10 @@ def attention(layer, split):
         **split,
     )
 """
-    return Source(imports, text)
+    return Snippet(imports, text)
 
 
-def _with_sinks(model: "Transformer", backend: str) -> Source:
+def _with_sinks(model: "Transformer", backend: str) -> Snippet:
     """Return the attention of gpt-oss, which has a trained sink logit for each head."""
     text = f"""\
 def attention(layer, split):
@@ -241,10 +241,10 @@ def attention(layer, split):
         **split,
     )
 """
-    return Source(["torchtitan.models.gpt_oss:flavors"], text)
+    return Snippet(["torchtitan.models.gpt_oss:flavors"], text)
 
 
-def _latent(model: "Transformer", backend: str) -> Source:
+def _latent(model: "Transformer", backend: str) -> Snippet:
     """Return DeepSeek's multi-head latent attention."""
     scaling = settings_of(model).rope_scaling
     # YaRN multiplies the attention scores by m(mscale_all_dim) squared. A weight of 0 gives m = 1.
@@ -272,10 +272,10 @@ def attention(layer, split):
         **split,
     )
 """
-    return Source(["torchtitan.models.deepseek_v3.flavors:make_mla_attention_config"], text)
+    return Snippet(["torchtitan.models.deepseek_v3.flavors:make_mla_attention_config"], text)
 
 
-def _delta_net(model: "Transformer", backend: str) -> Source:
+def _delta_net(model: "Transformer", backend: str) -> Snippet:
     """Return the attention of Qwen3.5: Gated DeltaNet, with full attention in some layers."""
     is_linear_layer = "True"
     if model.full_attention_every:
@@ -310,4 +310,4 @@ def attention(layer, split):
     config.q_norm.eps = config.k_norm.eps = {epsilon}
     return config
 """
-    return Source(["torchtitan.models.qwen3_5:flavors"], text)
+    return Snippet(["torchtitan.models.qwen3_5:flavors"], text)

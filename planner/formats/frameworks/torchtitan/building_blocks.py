@@ -6,13 +6,12 @@ The source defines constants, the functions `norm`, `attention` and `feed_forwar
 A model's *family* is the closest model class of TorchTitan. Its *settings* are its RoPE, norms,
 biases and router; `model.settings` is `None` if only the shape is known, and `settings_of` then
 supplies defaults.
-A `Source` is a piece of Python text, with the imports that it needs as `module:name`.
 """
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from planner.formats.frameworks.torchtitan.attention import COMMON, Source, attention_source
+from planner.formats.frameworks.torchtitan.attention import COMMON, Snippet, attention_source
 from planner.formats.frameworks.torchtitan.checkpoint_adapter import checkpoint_adapter
 from planner.formats.frameworks.torchtitan.family import family_of, settings_of
 from planner.formats.frameworks.torchtitan.feed_forward import feed_forward_source
@@ -21,7 +20,7 @@ if TYPE_CHECKING:
     from planner.models.descriptions.transformer import Transformer
 
 
-def model_from_blocks(model: "Transformer", sequence: int, backend: str) -> Source:
+def model_from_blocks(model: "Transformer", sequence: int, backend: str) -> Snippet:
     """Return the constants and functions that put a model together from building blocks."""
     settings, family = settings_of(model), family_of(model)
     prefix = family.prefix
@@ -114,10 +113,10 @@ def model_config(parallelism):
 {adjustments_text}\
     return config
 """
-    return Source(imports, text)
+    return Snippet(imports, text)
 
 
-def _config_adjustments(model: "Transformer") -> Iterator[Source]:
+def _config_adjustments(model: "Transformer") -> Iterator[Snippet]:
     """Yield statements that edit the finished `config`, where no builder has an argument."""
     settings = settings_of(model)
     has_bias = {
@@ -135,7 +134,7 @@ def _config_adjustments(model: "Transformer") -> Iterator[Source]:
             linear.bias = True
             linear.param_init = {{**linear.param_init, "bias": init.zeros_}}
 """
-        yield Source([], text)
+        yield Snippet(imports=[], text=text)
 
     if model.prediction_layers:
         text = f"""\
@@ -145,4 +144,4 @@ def _config_adjustments(model: "Transformer") -> Iterator[Source]:
     for layer in config.mtp_layers:
         layer.enorm.eps = layer.hnorm.eps = layer.mtp_norm.eps = NORM_EPSILON
 """
-        yield Source(["torchtitan.models.deepseek_v3.flavors:_build_mtp_layers"], text)
+        yield Snippet(["torchtitan.models.deepseek_v3.flavors:_build_mtp_layers"], text)

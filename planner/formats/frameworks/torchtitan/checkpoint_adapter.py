@@ -2,13 +2,12 @@
 
 An *adapter* maps the names in a published Hugging Face checkpoint to TorchTitan's own. Some other
 models are built with Qwen3's class, and may have further weights, such as biases or shared experts.
-A `Source` is a piece of Python text, with the imports that it needs as `module:name`.
 """
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from planner.formats.frameworks.torchtitan.attention import Source
+from planner.formats.frameworks.torchtitan.attention import Snippet
 from planner.formats.frameworks.torchtitan.family import QWEN, family_of, settings_of
 
 if TYPE_CHECKING:
@@ -44,7 +43,7 @@ def _extra_weight_names(model: "Transformer") -> dict[str, str]:
     return names
 
 
-def checkpoint_adapter(model: "Transformer") -> Iterator[Source]:
+def checkpoint_adapter(model: "Transformer") -> Iterator[Snippet]:
     """Yield a class that loads the extra weights, if another model is built with Qwen3's class."""
     if not model.settings or family_of(model) is not QWEN:
         return
@@ -68,4 +67,4 @@ class Adapter(Qwen3Model.state_dict_adapter_cls):
 
 Qwen3Model.state_dict_adapter_cls = Adapter
 """
-    yield Source([], text)
+    yield Snippet(imports=[], text=text)

@@ -6,12 +6,11 @@ for sequence parallelism. The file around it defines `HIDDEN`, `PARALLELISM` and
 
 `moe_layers` are a model's layers with experts, and `feed_forward_layers` those with a dense block.
 `model.settings` is `None` if only the shape is known; `settings_of` then supplies defaults.
-A `Source` is a piece of Python text, with the imports that it needs as `module:name`.
 """
 
 from typing import TYPE_CHECKING
 
-from planner.formats.frameworks.torchtitan.attention import COMMON, Source
+from planner.formats.frameworks.torchtitan.attention import COMMON, Snippet
 from planner.formats.frameworks.torchtitan.family import (
     BALANCING_COEFFICIENT,
     GPT_OSS,
@@ -24,7 +23,7 @@ if TYPE_CHECKING:
     from planner.models.descriptions.transformer import Transformer
 
 
-def feed_forward_source(model: "Transformer") -> Source:
+def feed_forward_source(model: "Transformer") -> Snippet:
     """Return the function `feed_forward(layer, split)`, which gives a dense block or experts."""
     head = """\
 def feed_forward(layer, split):
@@ -33,7 +32,7 @@ def feed_forward(layer, split):
     width = model.effective_feed_forward
     return_dense = f"return config_utils.make_ffn_config(hidden_dim={width}, **block)\n"
     if not model.moe_layers:
-        return Source([], f"{head}    {return_dense}")
+        return Snippet(imports=[], text=f"{head}    {return_dense}")
     if model.feed_forward_layers:
         head += f"    if layer in {list(model.feed_forward_layers)}:\n        {return_dense}"
 
@@ -53,10 +52,10 @@ def feed_forward(layer, split):
         **split,
     )
 """
-    return Source([*router.imports, *routed.imports, *shared.imports], text)
+    return Snippet([*router.imports, *routed.imports, *shared.imports], text)
 
 
-def _router(model: "Transformer") -> Source:
+def _router(model: "Transformer") -> Snippet:
     """Return the arguments of `make_moe_config` that choose experts and balance their loads."""
     router = settings_of(model).router
     score = router.score.capitalize()
@@ -105,10 +104,10 @@ def _router(model: "Transformer") -> Source:
         aux_loss_type="{loss_scope}",
         load_balance_coeff={bias_step},
 """
-    return Source(imports, text)
+    return Snippet(imports, text)
 
 
-def _routed_experts(model: "Transformer") -> Source:
+def _routed_experts(model: "Transformer") -> Snippet:
     """Return the statements that assign the routed experts to the variable `routed`."""
     width = model.effective_expert_feed_forward
     if family_of(model) is GPT_OSS:
@@ -118,7 +117,7 @@ def _routed_experts(model: "Transformer") -> Source:
     )
     routed.activation_fn.swiglu_limit = {settings_of(model).activation_clamp}
 """
-        return Source(["torchtitan.models.gpt_oss:flavors"], text)
+        return Snippet(["torchtitan.models.gpt_oss:flavors"], text)
 
     text = f"""\
     routed = config_utils.make_routed_experts_config(
@@ -132,16 +131,18 @@ def _routed_experts(model: "Transformer") -> Source:
         **experts,
     )
 """
-    return Source([], text)
+    return Snippet(imports=[], text=text)
 
 
-def _shared_experts(model: "Transformer") -> Source:
+def _shared_experts(model: "Transformer") -> Snippet:
     """Return an expression for the shared experts."""
     width = model.shared_feed_forward
     if not width:
-        return Source([], "None")
+        return Snippet(imports=[], text="None")
     if settings_of(model).router.shared_gate:
         builder = "_shared_experts_config"
         text = f"{builder}(dim=HIDDEN, hidden_dim={width}, layer_id=layer, **split)"
-        return Source([f"torchtitan.models.qwen3_5.flavors:{builder}"], text)
-    return Source([], f"config_utils.make_shared_expert_ffn_config(hidden_dim={width}, **block)")
+        return Snippet([f"torchtitan.models.qwen3_5.flavors:{builder}"], text)
+    return Snippet(
+        imports=[], text=f"config_utils.make_shared_expert_ffn_config(hidden_dim={width}, **block)"
+    )

@@ -30,6 +30,7 @@ class Dtypes(NamedTuple):
 
 
 _DTYPES: dict[tuple[float, float, float], Dtypes] = {
+    # Bytes of (parameter, gradient, optimizer state).
     (2, 4, 12): Dtypes(),
     (4, 4, 8): Dtypes(),
     (2, 2, 12): Dtypes(reduction="bfloat16"),
@@ -38,7 +39,7 @@ _DTYPES: dict[tuple[float, float, float], Dtypes] = {
     (2, 2, 8): Dtypes(reduction="bfloat16", has_16_bit_moments=True),
     (2, 2, 4): Dtypes(state="bfloat16", reduction="bfloat16"),
 }
-"""The formats for a plan's bytes of (parameter, gradient, optimizer state) per parameter.
+"""The formats for a plan's bytes per parameter.
 
 A plan counts the float32 copy of a 2-byte parameter as optimizer state, whereas TorchTitan regards
 that copy as the parameter. So (2, 4, 12) and (4, 4, 8) have the same formats.
@@ -89,13 +90,13 @@ class TorchTitanJob:
 
     def modules(self) -> list[list[str]]:
         """Return the names of the modules of each chunk."""
-        parts = [
+        chunk_modules = [
             [f"layers.{layer}" for layer in range(start, end)]
             for start, end in pairwise(accumulate(self.chunks, initial=0))
         ]
-        parts[0].insert(0, "tok_embeddings")
-        parts[-1] += ["norm", "lm_head"]
-        return parts
+        chunk_modules[0].insert(0, "tok_embeddings")
+        chunk_modules[-1] += ["norm", "lm_head"]
+        return chunk_modules
 
     def obstacles(self) -> Iterator[Obstacle]:
         """Yield what neither version can do, each with the values of `--set` that avoid it.

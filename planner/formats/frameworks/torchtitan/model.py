@@ -8,7 +8,7 @@ its optional RoPE, norms, biases and router. A model without them becomes, as ab
 *flavour* of TorchTitan that has its shape, if there is one. Any other model is put together from
 TorchTitan's building blocks, within the closest model class, which is called its *family*.
 
-A `Source` is a piece of text, with the imports that it needs. An `Obstacle` says what cannot be
+A `Snippet` is a piece of text, with the imports that it needs. An `Obstacle` says what cannot be
 built, and may name changes to the input that remove it.
 """
 
@@ -19,7 +19,7 @@ from planner.formats.frameworks.megatron.unbuildable import (
     unbuildable_settings as unbuildable_in_megatron,
 )
 from planner.formats.frameworks.obstacles import OTHER_MODEL, Obstacle
-from planner.formats.frameworks.torchtitan.attention import Source, has_complex_rope
+from planner.formats.frameworks.torchtitan.attention import Snippet, has_complex_rope
 from planner.formats.frameworks.torchtitan.building_blocks import model_from_blocks
 from planner.formats.frameworks.torchtitan.family import (
     BALANCING_COEFFICIENT,
@@ -102,7 +102,7 @@ def model_notes(model: "Transformer", sequence: int) -> Iterator[str]:
         )
 
 
-def model_source(model: "Transformer", sequence: int, backend: str) -> Source:
+def model_source(model: "Transformer", sequence: int, backend: str) -> Snippet:
     """Return `model_config(parallelism)`, given no obstacles; `backend` is `varlen` or `flex`."""
     flavor = flavor_of(model, sequence)
     if flavor is None:
@@ -118,4 +118,4 @@ def model_config(parallelism):
 {predictions}
     )
 """
-    return Source([f"torchtitan.models.{flavor.family}:build_model_config"], text)
+    return Snippet([f"torchtitan.models.{flavor.family}:build_model_config"], text)

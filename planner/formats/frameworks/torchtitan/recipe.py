@@ -7,7 +7,7 @@
         model = model_config(parallelism)
         return Trainer.Config(model=model, parallelism=parallelism, ...)
 
-`recipe` fills a template with pieces, each a `Source`: text, and its imports as `module:name`.
+`recipe` fills a template with pieces, each a `Snippet`: text, and its imports as `module:name`.
 `recipe_obstacles` lists what a recipe cannot express, and must be checked first. The attribute
 `layout.recipe` is something else: the plan's choice of precision, kernels and overlap.
 """
@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from planner.formats.frameworks.megatron.layout import comment
-from planner.formats.frameworks.torchtitan.attention import Source
+from planner.formats.frameworks.torchtitan.attention import Snippet
 from planner.formats.frameworks.torchtitan.imports import import_lines, imported_name
 from planner.formats.frameworks.torchtitan.layout import TorchTitanJob
 from planner.formats.frameworks.torchtitan.model import model_source
@@ -137,23 +137,23 @@ def plan():
 """
 
 
-def _loss(layout: "Layout", model: "Transformer", sequence: int) -> Source:
+def _loss(layout: "Layout", model: "Transformer", sequence: int) -> Snippet:
     """Return an expression for the loss, which may be computed in chunks to save memory."""
     function = "torchtitan.components.loss:CrossEntropyLoss"
     if model.prediction_layers:
         function = "torchtitan.models.deepseek_v3.mtp:MTPLoss"
     plain_loss = f"{imported_name(function)}.Config(global_vocab_size=model.vocab_size)"
     if not layout.chunks_loss:
-        return Source([function], plain_loss)
+        return Snippet([function], plain_loss)
 
     text = f"""ChunkedLossWrapper.Config(
             num_chunks={layout.loss_chunks(sequence)},
             loss_fn={plain_loss},
         )"""
-    return Source([function, "torchtitan.components.loss:ChunkedLossWrapper"], text)
+    return Snippet([function, "torchtitan.components.loss:ChunkedLossWrapper"], text)
 
 
-def _parallelism(job: TorchTitanJob) -> Source:
+def _parallelism(job: TorchTitanJob) -> Snippet:
     """Return the statement that defines `PARALLELISM`."""
     layout = job.layout
     imports = []
@@ -173,7 +173,7 @@ def _parallelism(job: TorchTitanJob) -> Source:
         values["pipeline_parallel_module_fqns_per_model_part"] = _module_lists(job.modules())
 
     lines = "".join(f'    "{name}": {value},\n' for name, value in values.items())
-    return Source(imports, f"PARALLELISM = {{\n{lines}}}\n")
+    return Snippet(imports, f"PARALLELISM = {{\n{lines}}}\n")
 
 
 def _module_lists(chunk_modules: list[list[str]]) -> str:

@@ -6,12 +6,11 @@ Each statement replaces the variable `model` of the generated code, as in
 
 A layout's `context`, `tensor` and `expert` are parallel degrees, and its `recipe` holds its choice
 of precision and kernels.
-A `Source` is a piece of Python text, with the imports that it needs as `module:name`.
 """
 
 from typing import TYPE_CHECKING
 
-from planner.formats.frameworks.torchtitan.attention import Source
+from planner.formats.frameworks.torchtitan.attention import Snippet
 from planner.formats.frameworks.torchtitan.imports import imported_name
 
 if TYPE_CHECKING:
@@ -24,7 +23,7 @@ _TRANSFORM = "torchtitan.config.transform"
 _DISPATCHERS = {"deepep": "DeepEPTokenDispatcher", "hybridep": "HybridEPTokenDispatcher"}
 
 
-def transforms_source(layout: "Layout", model: "Transformer", sequence: int) -> Source:
+def transforms_source(layout: "Layout", model: "Transformer", sequence: int) -> Snippet:
     """Return the statement that swaps kernels of `model`, in the order that TorchTitan needs."""
     imports = []
     transforms = []
@@ -54,10 +53,10 @@ def transforms_source(layout: "Layout", model: "Transformer", sequence: int) -> 
         )
 
     if not transforms:
-        return Source([], "")
+        return Snippet(imports=[], text="")
     imports.append(f"{_TRANSFORM}:transform_model_config_")
     lines = "".join(f"        {transform},\n" for transform in transforms)
-    return Source(imports, f"    model = transform_model_config_(model, [\n{lines}    ])\n")
+    return Snippet(imports, f"    model = transform_model_config_(model, [\n{lines}    ])\n")
 
 
 def _context_parallel_kernels(model: "Transformer") -> dict[str, str]:
@@ -77,10 +76,10 @@ def _context_parallel_kernels(model: "Transformer") -> dict[str, str]:
     return kernels
 
 
-def quantisation_source(layout: "Layout", model: "Transformer") -> Source:
+def quantisation_source(layout: "Layout", model: "Transformer") -> Snippet:
     """Return the statements that quantise the layers; routers and the output layer are spared."""
     if layout.recipe.precision == "bf16":
-        return Source([], "")
+        return Snippet(imports=[], text="")
 
     # The converters are named after the precision, as in `MXFP8LinearConverter`.
     prefix = layout.recipe.precision.upper()
@@ -94,4 +93,4 @@ def quantisation_source(layout: "Layout", model: "Transformer") -> Source:
     for converter, options in converters.items():
         imports.append(f"{_TRANSFORM}:{converter}")
         text += f"    model = {converter}.Config({options}).build().convert(model)\n"
-    return Source(imports, text)
+    return Snippet(imports, text)
