@@ -69,7 +69,7 @@ log = logging.getLogger(__name__)
 
 Release = tuple[int, ...]
 
-MICS_ENDS: Release = (0, 19, 7)
+_FIRST_WITHOUT_MICS: Release = (0, 19, 7)
 """From this release on, settings of MiCS are an error."""
 QUANTISED: dict[str, tuple[Release, str]] = {
     "zero_quantized_weights": ((0, 19, 6), "read bfloat16 parameters as another format"),
@@ -103,7 +103,7 @@ def write(
 
     view = instance.view
     release = _release(options)
-    has_mics = release is not None and release < MICS_ENDS
+    has_mics = release is not None and release < _FIRST_WITHOUT_MICS
     framework = "deepspeed_mics" if has_mics else "deepspeed"
     # This raises an error if DeepSpeed cannot run the plan.
     plan = frameworks.choose(framework, result, instance, options).plan
@@ -201,12 +201,11 @@ def _release(options: Options) -> Release | None:
 
 def _check_release(zero: dict[str, Any], release: Release | None) -> None:
     """Refuse quantisation that `release` gets wrong; with `None`, warn of the release it needs."""
-    for setting, (first, defect) in QUANTISED.items():
-        if setting not in zero or (release is not None and release >= first):
+    for setting, (first_correct, defect) in QUANTISED.items():
+        if setting not in zero or (release is not None and release >= first_correct):
             continue
-        message = (
-            f"`{setting}` needs DeepSpeed {'.'.join(map(str, first))}: earlier releases {defect}"
-        )
+        version = ".".join(map(str, first_correct))
+        message = f"`{setting}` needs DeepSpeed {version}: earlier releases {defect}"
         if release is not None:
             raise CapabilityError(
                 f"{message}. Set the option `version` to that release, or send 16 bits"

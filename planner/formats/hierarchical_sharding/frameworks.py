@@ -127,8 +127,8 @@ def losses(nearest: "Nearest") -> str:
     original_time = nearest.time - nearest.lost_time
     original_memory = nearest.memory - nearest.lost_memory
     return (
-        f"{nearest.time:.6g} s ({_change(nearest.lost_time, original_time)}), "
-        f"{nearest.memory / 1e9:.6g} GB ({_change(nearest.lost_memory, original_memory)})"
+        f"{nearest.time:.6g} s ({_relative_change(nearest.lost_time, original_time)}), "
+        f"{nearest.memory / 1e9:.6g} GB ({_relative_change(nearest.lost_memory, original_memory)})"
     )
 
 
@@ -143,27 +143,27 @@ def describe(plan: "ShardingPlan", view: "View") -> str:
         return f"a mix of {len(distinct_shardings)} shardings"
 
     sharding = shares[0].sharding
-    parts = [f"parameters {_vector(sharding.parameters)}"]
+    phrases = [f"parameters {_shards_text(sharding.parameters)}"]
     # A secondary copy of the parameters serves the backward pass (hpZ); equal shards mean none.
     if sharding.secondary != sharding.parameters:
-        parts.append(f"secondary copy {_vector(sharding.secondary)}")
-    parts.append(f"gradients {_vector(sharding.gradients)}")
-    parts.append(f"optimizer {_vector(sharding.optimizer)}")
+        phrases.append(f"secondary copy {_shards_text(sharding.secondary)}")
+    phrases.append(f"gradients {_shards_text(sharding.gradients)}")
+    phrases.append(f"optimizer {_shards_text(sharding.optimizer)}")
     if sharding.keep:
-        parts.append("gathered parameters kept")
+        phrases.append("gathered parameters kept")
     # Name each collective that the sharding needs and that is quantised; 16 bits is the default.
     for collective, bits in sent_bits(view.layers[0].fanout, sharding).items():
         if bits != 16:
-            parts.append(f"{collective} {bits} bits")
-    parts.append(_micro_batches(view.schedules[plan.schedule].microbatches))
-    return ", ".join(parts)
+            phrases.append(f"{collective} {bits} bits")
+    phrases.append(_micro_batches(view.schedules[plan.schedule].microbatches))
+    return ", ".join(phrases)
 
 
-def _vector(entries: tuple[int, ...]) -> str:
+def _shards_text(entries: tuple[int, ...]) -> str:
     return "x".join(str(entry) for entry in entries)
 
 
-def _change(lost: float, before: float) -> str:
+def _relative_change(lost: float, before: float) -> str:
     return f"{100 * lost / before:+.3g} %" if before else f"{lost:+.3g}"
 
 
@@ -171,8 +171,7 @@ def _micro_batches(count: int) -> str:
     return "1 micro-batch" if count == 1 else f"{count} micro-batches"
 
 
-NAMES = {2: "bfloat16", 4: "float32"}
-"""PyTorch's names of the formats, by bytes."""
+_DTYPE_BY_BYTES = {2: "bfloat16", 4: "float32"}
 
 
 def dtypes(view: "View", framework: str) -> tuple[str, str]:
@@ -183,7 +182,7 @@ def dtypes(view: "View", framework: str) -> tuple[str, str]:
     """
     for field in ("parameter_bytes", "gradient_bytes"):
         width = getattr(view, field)
-        if width not in NAMES:
+        if width not in _DTYPE_BY_BYTES:
             message = f"{framework} has no number format of {width:g} bytes (model.{field})"
             raise CapabilityError(f"{message}; write 2 (bfloat16) or 4 (float32)")
     if view.gradient_bytes < view.parameter_bytes:
@@ -191,7 +190,7 @@ def dtypes(view: "View", framework: str) -> tuple[str, str]:
             f"{framework} keeps gradients in the format of the parameters or in float32, not in 2 "
             "bytes with 4-byte parameters; set model.gradient_bytes: 4"
         )
-    return NAMES[int(view.parameter_bytes)], NAMES[int(view.gradient_bytes)]
+    return _DTYPE_BY_BYTES[int(view.parameter_bytes)], _DTYPE_BY_BYTES[int(view.gradient_bytes)]
 
 
 def check_quantised(view: "View", sharding: "Sharding") -> None:

@@ -80,8 +80,7 @@ def write(
 class Setting:
     """How consecutive layers of one class are sharded."""
 
-    layer: str
-    """The name of the class."""
+    layer_class: str
     first: int
     """The index of the first of these layers within the class."""
     last: int
@@ -110,7 +109,10 @@ def settings(view: "View", plan: "ShardingPlan") -> list[Setting]:
         last = first + share.count - 1
         next_index[share.layer] = last + 1
         shape, dims = _mesh(classes[share.layer], share.sharding)
-        runs.append(Setting(share.layer, first, last, shape, dims, _reshard(share.sharding)))
+        reshard = _reshard(share.sharding)
+        runs.append(
+            Setting(share.layer, first=first, last=last, mesh=shape, dims=dims, reshard=reshard)
+        )
     return runs
 
 
@@ -159,12 +161,14 @@ def _reshard(sharding: "Sharding") -> bool | int:
 
 
 def _source_lines(all_settings: Sequence[Setting]) -> Iterator[str]:
-    """Yield the entries of `SETTINGS`; equal settings become one entry for all layers, `*`."""
-    if len({(setting.mesh, setting.dims, setting.reshard) for setting in all_settings}) == 1:
-        all_settings = [replace(all_settings[0], layer="*")]
+    """Yield the entries of `SETTINGS`; equal settings become one entry for all layers."""
+    is_uniform = len({(each.mesh, each.dims, each.reshard) for each in all_settings}) == 1
+    if is_uniform:
+        all_settings = [replace(all_settings[0], layer_class="*")]
 
     for setting in all_settings:
-        layers = None if setting.layer == "*" else (setting.layer, setting.first, setting.last)
+        is_for_all = setting.layer_class == "*"
+        layers = None if is_for_all else (setting.layer_class, setting.first, setting.last)
         yield (
             f"    dict(layers={layers}, mesh={setting.mesh}, dims={setting.dims}, "
             f"reshard={setting.reshard}),"

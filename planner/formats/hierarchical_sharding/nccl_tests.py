@@ -28,8 +28,8 @@ from typing import TYPE_CHECKING, Any, cast
 from planner.formats.format import Format
 from planner.formats.hierarchical_sharding.collective_tests.measure import (
     Measured,
+    locations_text,
     measure,
-    tell_lines,
 )
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
@@ -225,7 +225,7 @@ def curves(measured: Iterable[Measured], rate: float, options: Options) -> list[
     for collective in measured:
         for size, reached in collective.rates.items():
             if reached > rate * (1 + 1e-9):
-                location = tell_lines(collective.lines[size])
+                location = locations_text(collective.locations[size])
                 message = (
                     f"{location}: {collective.operation} of {size} B reaches "
                     f"{reached / 1e9:.6g} GB/s, more than the peak of {rate / 1e9:.6g} GB/s"

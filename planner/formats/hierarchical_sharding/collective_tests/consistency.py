@@ -7,7 +7,7 @@ For n ranks, the columns of a row satisfy (nccl-tests, doc/PERFORMANCE.md)
 
 where algbw = size / time, and width is the bytes of an element. A row has up to two *timings*, of
 an out-of-place and an in-place call. Each has a time, algbw, busbw and a count of wrong values.
-Rates are held in bytes per second. A test's `operation` is its program, such as `all_reduce_perf`.
+Rates are held in bytes per second.
 """
 
 import math
@@ -25,15 +25,15 @@ _RATE_ROUNDING = 0.005e9
 """Half of the last digit of a printed rate below 1000 GB/s; above, it is ten times as much."""
 
 
-def busbw(row: Row, timing: Timing, operation: str, ranks: int) -> float:
+def busbw(row: Row, timing: Timing, program: str, ranks: int) -> float:
     """Return the bus bandwidth of a row from size and time, in bytes per second."""
-    passes = 2 if operation == "all_reduce_perf" else 1
+    passes = 2 if program == "all_reduce_perf" else 1
     return passes * row.size / timing.seconds * (ranks - 1) / ranks
 
 
 def count_ranks(test: Test) -> int | None:
     """Return the number of ranks that follows from the rows; `None` unless exactly one fits."""
-    if test.operation == "all_reduce_perf":
+    if test.program == "all_reduce_perf":
         return _ranks_from_rates(test.rows)
     return _ranks_from_sizes(test.rows)
 
@@ -87,8 +87,8 @@ def check_rows(source: Source, test: Test, ranks: int) -> Iterator[Row]:
         fix = "Fix the cluster first: the bandwidth of a failing collective is meaningless."
         source.add_error("import-unsupported", message, fix, line=line)
 
-    operation = test.operation or ""
-    pieces = 1 if operation == "all_reduce_perf" else ranks  # size = pieces count width
+    program = test.program or ""
+    pieces = 1 if program == "all_reduce_perf" else ranks  # size = pieces count width
     for row in test.rows:
         timings = row.timings.values()
         if row.size == 0 or any(timing.seconds == 0 for timing in timings):
@@ -99,7 +99,7 @@ def check_rows(source: Source, test: Test, ranks: int) -> Iterator[Row]:
             message = f"{elements} on {ranks} ranks are not {row.size} bytes"
             fix = "Check the number of ranks (option `ranks`)."
             source.add_error("import-count", message, fix, line=row.line)
-        elif not all(_busbw_agrees(row, timing, operation, ranks) for timing in timings):
+        elif not all(_busbw_agrees(row, timing, program, ranks) for timing in timings):
             message = f"the printed busbw does not follow from size and time on {ranks} ranks"
             fix = "Check the number of ranks (option `ranks`) and which program wrote this."
             source.add_error("import-count", message, fix, line=row.line)
@@ -121,9 +121,9 @@ def _wrong_values(test: Test) -> list[tuple[float, int]]:
     return counts
 
 
-def _busbw_agrees(row: Row, timing: Timing, operation: str, ranks: int) -> bool:
+def _busbw_agrees(row: Row, timing: Timing, program: str, ranks: int) -> bool:
     """Return whether the printed busbw follows from size and time, but for rounding."""
-    computed = busbw(row, timing, operation, ranks)
+    computed = busbw(row, timing, program, ranks)
     # `timing.rounding` is the largest rounding error of the printed time, in seconds.
     error_from_time = computed * timing.rounding / timing.seconds
     tolerance = _RELATIVE_TOLERANCE * timing.busbw + _ABSOLUTE_TOLERANCE + error_from_time

@@ -36,8 +36,8 @@ def read_report(text: str) -> list[Test] | None:
     if not rows:
         return []
 
-    operation = program.removesuffix(".exe").removesuffix("_mpi")
-    return [Test(line=1, operation=operation if operation.endswith("_perf") else None, rows=rows)]
+    program = program.removesuffix(".exe").removesuffix("_mpi")
+    return [Test(line=1, program=program if program.endswith("_perf") else None, rows=rows)]
 
 
 def _row(result: dict[str, Any]) -> Row | None:
@@ -51,12 +51,18 @@ def _row(result: dict[str, Any]) -> Row | None:
         if algbw > 0:
             # The time is derived from the rate, as the reported time may be only the CPU's.
             wrong = float(values.get("nwrong") or 0)
-            timings[place] = Timing(result["size"] / algbw, algbw, busbw, wrong)
+            timings[place] = Timing(result["size"] / algbw, algbw=algbw, busbw=busbw, wrong=wrong)
     if not timings:
         return None
 
     reduces = result.get("redop") not in (None, "", "none")
     root = int(result.get("root", -1))
     return Row(
-        1, int(result["size"]), int(result["count"]), WIDTHS[result["type"]], timings, reduces, root
+        line=1,
+        size=int(result["size"]),
+        count=int(result["count"]),
+        width=WIDTHS[result["type"]],
+        timings=timings,
+        reduces=reduces,
+        root=root,
     )

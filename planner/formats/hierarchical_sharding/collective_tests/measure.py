@@ -53,7 +53,7 @@ class Measured:
     ranks: int
     rates: Mapping[int, float]
     """Bus bandwidth in bytes per second by size in bytes, the mean where there are several."""
-    lines: Mapping[int, Sequence[Location]]
+    locations: Mapping[int, Sequence[Location]]
     """Where each rate comes from, by size."""
 
 
@@ -101,13 +101,13 @@ def _collect_samples(
         # Skip a table whose rows were all cut off. Malformed rows are reported by `check_rows`.
         if not test.rows and not test.malformed:
             continue
-        program = test.operation
+        program = test.program
         if program is None:  # The text does not say which program ran.
             _refuse_program(source, test)
 
         ranks = _ranks(source, test, options)
         for row in check_rows(source, test, ranks):
-            rate = _rate(source, row, program, ranks, place)
+            rate = _rate(source, row, program=program, ranks=ranks, place=place)
             by_size = samples.setdefault((program, ranks), {})
             by_size.setdefault(row.size, []).append(_Sample(rate, (source.name, row.line)))
     return samples
@@ -119,8 +119,8 @@ def _mean_rates(program: str, ranks: int, by_size: _SamplesBySize) -> Measured:
         size: sum(sample.rate for sample in samples) / len(samples)
         for size, samples in sorted(by_size.items())
     }
-    lines = {size: [sample.location for sample in samples] for size, samples in by_size.items()}
-    return Measured(operation, ranks, rates, lines)
+    locations = {size: [sample.location for sample in samples] for size, samples in by_size.items()}
+    return Measured(operation=operation, ranks=ranks, rates=rates, locations=locations)
 
 
 def _read(source: Source) -> list[Test]:
@@ -142,30 +142,30 @@ def _read(source: Source) -> list[Test]:
 
 def _is_other_collective(test: Test) -> bool:
     """Return whether a test is known to measure no all-gather, reduce-scatter or all-reduce."""
-    program = test.operation
+    program = test.program
     return program is not None and program not in OPERATIONS
 
 
 def _notes_on_averages(measured: Sequence[Measured]) -> Iterator[str]:
     for collective in measured:
-        # The note counts the runs at the size that was measured most often.
-        lines = max(collective.lines.values(), key=len)
-        if len(lines) > 1:
-            what = f"{len(lines)} runs of {collective.operation} on {collective.ranks} ranks"
-            yield f"{what} are averaged: {tell_lines(lines)}."
+        most_repeated = max(collective.locations.values(), key=len)
+        runs = len(most_repeated)
+        if runs > 1:
+            what = f"{runs} runs of {collective.operation} on {collective.ranks} ranks"
+            yield f"{what} are averaged: {locations_text(most_repeated)}."
 
 
 def _notes_on_omissions(tests: Sequence[tuple[Source, Test]]) -> Iterator[str]:
-    lines: dict[str, list[Location]] = {}
+    omitted: dict[str, list[Location]] = {}
     for source, test in tests:
         if _is_other_collective(test):
-            what = f"{test.operation}, which no optimizer step uses,"
-            lines.setdefault(what, []).append((source.name, test.line))
+            what = f"{test.program}, which no optimizer step uses,"
+            omitted.setdefault(what, []).append((source.name, test.line))
         elif test.truncated:
             cut = [(source.name, line) for line in test.truncated]
-            lines.setdefault("A truncated row", []).extend(cut)
-    for what, locations in lines.items():
-        yield f"{what} is left out: {tell_lines(locations)}."
+            omitted.setdefault("A truncated row", []).extend(cut)
+    for what, locations in omitted.items():
+        yield f"{what} is left out: {locations_text(locations)}."
 
 
 def _notes_on_substitutes(measured: Sequence[Measured]) -> Iterator[str]:
@@ -179,7 +179,7 @@ def _notes_on_substitutes(measured: Sequence[Measured]) -> Iterator[str]:
         yield f"The bus bandwidth of {substitute} is used for what was not measured: {which}."
 
 
-def tell_lines(locations: Sequence[Location]) -> str:
+def locations_text(locations: Sequence[Location]) -> str:
     """Return locations as a text such as `run.log, lines 3, 14`."""
     lines_by_file: dict[str, list[int]] = {}
     for file, line in sorted(locations)[:_MAX_LINES_NAMED]:
@@ -199,11 +199,11 @@ def tell_lines(locations: Sequence[Location]) -> str:
 def _refuse_program(source: Source, test: Test) -> NoReturn:
     """Raise the error for a test whose program is unknown, or is not one of `OPERATIONS`."""
     known = ", ".join(OPERATIONS)
-    if test.operation is None:
+    if test.program is None:
         message = "the text does not say which collective was measured"
         fix = f"Write the name of the program above the table, one of {known}."
     else:
-        message = f"`{test.operation}` is not a collective of an optimizer step"
+        message = f"`{test.program}` is not a collective of an optimizer step"
         fix = f"Measure one of {known}."
     source.stop("import-unsupported", message, fix, line=test.line)
 
@@ -214,7 +214,7 @@ def _ranks(source: Source, test: Test, options: Options) -> int:
     if ranks >= 2:
         return ranks
 
-    if len(test.groups) == 1:
+    if len(test.group_of_rank) == 1:
         message = "only one rank was measured"
         fix = "Measure two or more; for several processes build the tests with `MPI=1`."
     else:
@@ -227,7 +227,7 @@ def _ranks_in_text(test: Test) -> int:
     """Return the ranks of a table as far as the text shows them; 0 if it does not."""
     # The output lists the ranks above the table, each with its group (communicator). The table is
     # that of the group of rank 0, whose size is known if no rank is missing from the list.
-    group_of_rank = test.groups
+    group_of_rank = test.group_of_rank
     measured_group = group_of_rank.get(0)
     members = [rank for rank, group in group_of_rank.items() if group == measured_group]
     has_no_gaps = group_of_rank.keys() == set(range(len(group_of_rank)))

@@ -46,7 +46,7 @@ _PROGRAMS_BY_FORM = {
 
 
 def name_tests(tests: Sequence[Test], text: str, file: str) -> None:
-    """Set the `operation` of the tests that lack one, where it can be inferred.
+    """Set the `program` of the tests that lack one, where it can be inferred.
 
     Of these clues, the first is taken that names exactly one program, which also fits the rows:
     1. the last program named between the previous table and this one;
@@ -54,7 +54,7 @@ def name_tests(tests: Sequence[Test], text: str, file: str) -> None:
     3. the collectives in the name of the file;
     4. the programs that print such rows.
     """
-    nameless = [test for test in tests if test.operation is None and test.rows]
+    nameless = [test for test in tests if test.program is None and test.rows]
     if not nameless:
         return
 
@@ -70,7 +70,7 @@ def name_tests(tests: Sequence[Test], text: str, file: str) -> None:
         previous_end = max((end for end in table_ends if end < test.line), default=0)
         first_row = test.rows[0].line
         above = [name for line, name in program_of_line.items() if previous_end < line < first_row]
-        test.operation = _choose(_candidates(test), [set(above[-1:]), in_text, in_file_name])
+        test.program = _choose(_candidates(test), [set(above[-1:]), in_text, in_file_name])
 
 
 def _mentions(text: str) -> dict[int, str]:

@@ -53,18 +53,9 @@ _DEFAULT_COLUMNS = ("time", "algbw", "busbw", "#wrong")
 """Columns of one timing in a table without a header."""
 # Every heading that may follow `type`, in any version.
 _LATER_HEADINGS = {
-    *(
-        *_TIMING_STARTS,
-        "algbw",
-        "busbw",
-        "#wrong",
-        "error",
-        "res",
-        "redop",
-        "op",
-        "root",
-        "timestamp",
-    ),
+    *_TIMING_STARTS,
+    *_ERROR_COLUMNS,
+    *("algbw", "busbw", "redop", "op", "root", "timestamp"),
     *("i_min", "i_max", "i_p99", "i_cv%", "hipevt", "algo", "proto", "nchannels"),
 }
 
@@ -110,7 +101,7 @@ class Columns:
     unit: float = 1e-6
     """The unit of the printed times, in seconds."""
 
-    def first(self) -> "Columns":
+    def first_timing(self) -> "Columns":
         """Return the columns of the first timing alone."""
         later_starts = [index for index in _timing_starts(self.names) if index > 0]
         end = later_starts[0] if later_starts else None
@@ -131,8 +122,8 @@ def read_header(text: str, places: tuple[Place, ...]) -> Columns:
     error_columns = [name for name in names if name in _ERROR_COLUMNS]
     if len(error_columns) != len(starts):  # The end of the header was cut off.
         names = []
-    if "timestamp" in names:  # It fills two cells: a date and a time of day.
-        names.append("")
+    if "timestamp" in names:  # It fills two cells: the first has the date.
+        names.append("time_of_day")
 
     has_all_titles = bool(places) and len(places) == len(starts)
     unit = 1e-3 if words[0] == "bytes" else 1e-6  # `bytes` marks the header of 2018.
@@ -154,7 +145,7 @@ def split_row(text: str) -> tuple[str, str]:
     return text[:end], text[end:]
 
 
-def is_short(text: str, columns: Columns) -> bool:
+def lacks_cells(text: str, columns: Columns) -> bool:
     """Return whether a row has fewer cells than columns, so that its end may follow."""
     begin = _BEGIN.match(text)
     cells = [] if begin is None else text[begin.end() :].split()
@@ -190,7 +181,15 @@ def read_row(line: int, text: str, columns: Columns) -> Row | None:
         timings[place] = timing
 
     reduces = begin["redop"] not in (None, "none")
-    return Row(line, size, int(begin["count"]), WIDTHS[begin["type"]], timings, reduces, root)
+    return Row(
+        line=line,
+        size=size,
+        count=int(begin["count"]),
+        width=WIDTHS[begin["type"]],
+        timings=timings,
+        reduces=reduces,
+        root=root,
+    )
 
 
 def _timing(cells: dict[str, str], size: int, time_unit: float) -> Timing | None:
@@ -212,4 +211,10 @@ def _timing(cells: dict[str, str], size: int, time_unit: float) -> Timing | None
     # `#wrong` is a count, so a cell such as `N/A` or a value below 1 is read as no wrong value.
     wrong_text = cells.get("#wrong", "")
     wrong = float(wrong_text) if _NUMBER.fullmatch(wrong_text) else 0.0
-    return Timing(seconds, algbw * 1e9, busbw * 1e9, wrong if wrong >= 1 else 0.0, rounding)
+    return Timing(
+        seconds=seconds,
+        algbw=algbw * 1e9,
+        busbw=busbw * 1e9,
+        wrong=wrong if wrong >= 1 else 0.0,
+        rounding=rounding,
+    )

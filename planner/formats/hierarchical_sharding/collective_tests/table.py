@@ -18,44 +18,44 @@ from typing import NamedTuple
 
 from planner.formats.hierarchical_sharding.collective_tests.rows import (
     HEADER,
-    PLACES,
     ROW,
     WIDTHS,
     Columns,
     Place,
     Row,
     is_header_end,
-    is_short,
+    lacks_cells,
     read_header,
     read_row,
     split_row,
 )
 from planner.formats.pasted import Line, split_sources
 
-_STARTS = re.compile(r"nThread\s+[0-9]|Using devices|Collective test starting")
+_TEST_START = re.compile(r"nThread\s+[0-9]|Using devices|Collective test starting")
 """A line before a new table, such as `# nThread 1 nGpus 8 ...` or `# Using devices`."""
-_NAMED = re.compile(r"Collective test (?:starting|concluded)\s*:\s*(\w{1,60}?_perf)")
+_PROGRAM_NAME = re.compile(r"Collective test (?:starting|concluded)\s*:\s*(\w{1,60}?_perf)")
 """`Collective test starting: all_reduce_perf`, with the name of the program."""
 _RANK = re.compile(r"Rank\s+([0-9]{1,7})\s+(?:Group\s+([0-9]{1,9})\s+)?(?:Pid\s+[0-9]+\s+)?on\s")
 """`Rank  1 Group  0 Pid 71 on gpu01`, with the rank and its group."""
-_BOUNDS = re.compile(r"Out of bounds values\s*:\s*([0-9]{1,15})")
+_OUT_OF_BOUNDS = re.compile(r"Out of bounds values\s*:\s*([0-9]{1,15})")
 """`Out of bounds values : 0 OK`, with the number of wrong values."""
 _TITLE = re.compile(r"[#\s]*(?:(?:out-of|in)-place\s*(?:\(\+ per-iteration\)\s*)?)+")
 """`#   out-of-place   in-place`, the titles above the two groups of timing columns."""
+_PLACE_OF_TITLE: dict[str, Place] = {"out-of-place": "out_of_place", "in-place": "in_place"}
 _ROW = re.compile(rf"\s*{ROW}")
 """The start of a row: size, count and type, as in `4000000 1000000 float`."""
 _HEADER = re.compile(rf"[#\s]*{HEADER}")
 """The start of a header, as in `#  size  count  type`."""
-_SIGNS = re.compile(
+_KEYWORDS = re.compile(
     "nThread|Using dev|Collective|Rank|Out of b|-place|Avg bus|size|bytes|" + "|".join(WIDTHS)
 )
 """A quick filter: every line that `_PROGRAM_TEXT` matches has one of these literals."""
 _PROGRAM_TEXT = re.compile(
-    "|".join(regex.pattern for regex in (_STARTS, _NAMED, _RANK, _BOUNDS))
+    "|".join(regex.pattern for regex in (_TEST_START, _PROGRAM_NAME, _RANK, _OUT_OF_BOUNDS))
     + rf"|{HEADER}|(?:out-of|in)-place\s|Avg bus bandwidth|(?<![\w.]){ROW}"
 )
 """Any text that a test program prints, wherever it begins in a line."""
-_PIECE = re.compile(r"\s*(?:[-./0-9NA]|(?:sum|prod|max|min|avg|mulsum|none)\s)")
+_ROW_CONTINUATION = re.compile(r"\s*(?:[-./0-9NA]|(?:sum|prod|max|min|avg|mulsum|none)\s)")
 """How the rest of a wrapped row begins: with part of a number or of `N/A`, or with a reduction."""
 _MAX_JOININGS = 16
 """The most ways to join the pieces of a broken row that are kept."""
@@ -67,9 +67,9 @@ class Test:
 
     line: int = 0
     """The line on which it begins."""
-    operation: str | None = None
+    program: str | None = None
     """Name of the program, for example `all_gather_perf`; `None` if it does not say it."""
-    groups: dict[int, int] = field(default_factory=dict)
+    group_of_rank: dict[int, int] = field(default_factory=dict)
     """Group of each rank that is listed; the table is that of the group of rank 0."""
     rows: list[Row] = field(default_factory=list)
     truncated: list[int] = field(default_factory=list)
@@ -103,7 +103,7 @@ def read_tests(text: str) -> list[Test]:
 
 def _program_text_start(line: str) -> int | None:
     """Return where the output of a test program begins in a line, or `None` if it has none."""
-    if _SIGNS.search(line) is None:
+    if _KEYWORDS.search(line) is None:
         return None
     match = _PROGRAM_TEXT.search(line)
     return None if match is None else match.start()
@@ -126,7 +126,7 @@ class _Reader:
         """Return the tests, also those without a table."""
         for line in lines:
             if not line.is_known:  # `_program_text_start` found no heading or row in it.
-                self._continue(line.text)
+                self._read_continuation(line.text)
                 continue
 
             self._close_broken_row()
@@ -143,64 +143,59 @@ class _Reader:
         test = self._tests[-1]
         text = line.text
         is_header = _HEADER.match(text) is not None
-        if (is_header or _STARTS.search(text)) and test.has_table:
+        if (is_header or _TEST_START.search(text)) and test.has_table:
             # Tables that follow each other without a list of devices are of the same ranks.
-            test = Test(line.number, groups=test.groups if is_header else {})
+            test = Test(line.number, group_of_rank=test.group_of_rank if is_header else {})
             self._tests.append(test)
 
         if is_header:
             self._header = text
             self._columns = read_header(text, self._places)
         elif _TITLE.fullmatch(text):
-            # `PLACES` spells the two titles with underscores.
             titles = re.findall(r"(?:out-of|in)-place", text)
-            self._places += tuple(
-                place for title in titles for place in PLACES if title.replace("-", "_") == place
-            )
-        elif (rank := _RANK.search(text)) is not None:
-            number, group = rank.groups()
-            test.groups[int(number)] = int(group or 0)
-        elif (named := _NAMED.search(text)) is not None:
-            test.operation = named[1]
+            self._places += tuple(_PLACE_OF_TITLE[title] for title in titles)
+        elif (device := _RANK.search(text)) is not None:
+            rank, group = device.groups()
+            test.group_of_rank[int(rank)] = int(group or 0)
+        elif (named := _PROGRAM_NAME.search(text)) is not None:
+            test.program = named[1]
         elif "Using devices" in text:
-            test.groups = {}  # Any ranks listed before belong to a run without a table.
-        elif (bounds := _BOUNDS.search(text)) is not None and int(bounds[1]) > 0:
+            test.group_of_rank = {}  # Any ranks listed before belong to a run without a table.
+        elif (bounds := _OUT_OF_BOUNDS.search(text)) is not None and int(bounds[1]) > 0:
             test.out_of_bounds = (int(bounds[1]), line.number)
 
     def _begin_row(self, line: Line) -> None:
         self._header = ""
         self._places = ()
-        # `rest` follows the last valid cell. `read_row` gives `None` unless the cells match the
-        # columns, and `is_short` tells whether there are too few of them.
-        row_text, rest = split_row(line.text)
+        row_text, after_cells = split_row(line.text)
         row = read_row(line.number, row_text, self._columns)
 
         # A further word after a space is taken for an invalid cell, and not for a break in the row.
-        has_invalid_cell = rest[:1].isspace() and bool(rest.strip())
+        has_invalid_cell = after_cells[:1].isspace() and bool(after_cells.strip())
         if row is not None:
             self._add(row)
-        elif is_short(row_text, self._columns) and not has_invalid_cell:
+        elif lacks_cells(row_text, self._columns) and not has_invalid_cell:
             self._broken_row = _BrokenRow(line.number, [row_text])
         else:
             self._tests[-1].malformed.append(line.number)
 
-    def _continue(self, text: str) -> None:
+    def _read_continuation(self, text: str) -> None:
         """Read a line that may be the end of a header or of a row."""
         if self._header and is_header_end(text):
             self._header += f" {text}"
             self._columns = read_header(self._header, self._places)
-        if self._broken_row is None or _PIECE.match(text) is None:
+        if self._broken_row is None or _ROW_CONTINUATION.match(text) is None:
             return
 
         # Append the line with and without a space, and take the first result that is a whole row.
-        number, beginnings = self._broken_row
+        line_number, beginnings = self._broken_row
         joinings = []
         for beginning in beginnings:
             for separator in (" ", ""):
                 row_text, _ = split_row(beginning + separator + text)
                 joinings.append(row_text)
         for joining in joinings:
-            row = read_row(number, joining, self._columns)
+            row = read_row(line_number, joining, self._columns)
             if row is not None:
                 self._broken_row = None
                 self._add(row)
@@ -208,9 +203,9 @@ class _Reader:
 
         # If every joining is too long, this line is not part of the row.
         still_short = [
-            joining for joining in dict.fromkeys(joinings) if is_short(joining, self._columns)
+            joining for joining in dict.fromkeys(joinings) if lacks_cells(joining, self._columns)
         ]
-        self._broken_row = _BrokenRow(number, still_short[:_MAX_JOININGS] or beginnings)
+        self._broken_row = _BrokenRow(line_number, still_short[:_MAX_JOININGS] or beginnings)
 
     def _add(self, row: Row) -> None:
         test = self._tests[-1]
@@ -223,13 +218,13 @@ class _Reader:
         """Stop waiting for a broken row's end; keep the row if its first timing group is whole."""
         if self._broken_row is None:
             return
-        number, joinings = self._broken_row
+        line_number, joinings = self._broken_row
         self._broken_row = None
 
-        first_timing = self._columns.first()
+        first_timing = self._columns.first_timing()
         for joining in joinings:
-            row = read_row(number, joining, first_timing)
+            row = read_row(line_number, joining, first_timing)
             if row is not None:
                 self._add(row)
                 return
-        self._tests[-1].truncated.append(number)
+        self._tests[-1].truncated.append(line_number)
