@@ -309,3 +309,11 @@ def test_options_that_stand_only_in_a_comment_give_an_input_error(tmp_path):
     script.write_text('python x.py "a # --micro-batch-size 1"\n', encoding="utf-8")
     with pytest.raises(pl.InputError, match="`--num-layers` is missing"):
         read_configuration(script, Supplied())
+
+
+def test_the_allgather_dispatcher_gets_a_remark_only_with_experts(read):
+    dense = f"{RUN} --moe-token-dispatcher-type allgather"
+    assert read(dense).remarks == []
+    assert list(map(str, read(f"{dense} --num-experts 8").remarks)) == [
+        "`--moe-token-dispatcher-type allgather`: priced as alltoall (line 1)"
+    ]

@@ -52,6 +52,9 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     if job["overlap_tensor"] and ignores_tensor_overlap(model):
         job["overlap_tensor"] = False
         arguments.remark("assumed", "it has no effect with latent attention", "tp_comm_overlap")
+    if model.moe_layers and arguments.text("moe_token_dispatcher_type") == "allgather":
+        arguments.remark("unpriced", "priced as alltoall", "moe_token_dispatcher_type")
+
     job["sequence"] = supplied.sequence or arguments.positive_integer("seq_length")
     if batch:
         job["global_batch"] = batch
