@@ -68,9 +68,7 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
         memory["framework"] = beyond_reserve(view, smallest_overhead)
     used = sum(memory.values())
 
-    # The rules for the time that depend on the sharding apply only to uniform plans, so the first
-    # share can stand for all.
-    times = time_metrics(view, schedule, costs, shares[0])
+    times = time_metrics(view, schedule, costs, shares)
     time = times[view.objective_name]
     violations = [*policy_violations(view, shares, costs), *_memory_violations(view, used)]
 

@@ -69,6 +69,8 @@ class View:
     #     C + T - (1 - exposed) * min(covering * C, coverable * T).
     overlap: bool
     """Whether any collective overlaps with compute."""
+    layer_overlap: bool
+    """Whether layers with different shardings hide collectives only behind their own compute."""
     exposed: float | None
     """Fraction of the overlapped time that still lengthens the step; `None` unless `overlap: all`.
     """
@@ -230,6 +232,7 @@ def compile_view(instance: Fields) -> View:
         gradient_bytes=model.gradient_bytes,
         optimizer_bytes=model.optimizer_bytes,
         overlap=instance.training.overlap != "none",
+        layer_overlap=bool(instance.training.layer_overlap),
         exposed=instance.training.exposed if instance.training.overlap == "all" else None,
         covering=instance.training.covering,
         coverable=instance.training.coverable,

@@ -225,6 +225,7 @@ else:
             buckets: _Buckets | _input.Fields | None = ...,
             collectives: _typing.Literal["sequential", "pipelined", "flat_ring"] = ...,
             hybrid_rings: bool = ...,
+            layer_overlap: bool | None = ...,
         ) -> None: ...
 
     class Schedule(_Schedule):

@@ -29,6 +29,7 @@ from planner.models.hierarchical_sharding.costs.lattice import all_chains
 from planner.models.hierarchical_sharding.costs.tables import state_bytes
 from planner.models.hierarchical_sharding.frameworks.precision import UNIFORM_ONLY
 from planner.models.hierarchical_sharding.hierarchy.divisors import PlanBatch, batch_of, vectors_of
+from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.plan import Sharding
 from planner.models.hierarchical_sharding.view import Layers, View
 
@@ -70,6 +71,27 @@ class LayerOptions:
         """Return the selected options."""
         columns = {name: getattr(self, name)[rows] for name in _COLUMNS}
         return replace(self, plans=self.plans.take(rows), **columns)
+
+    def with_compute(self, per_parameter: FloatArray) -> "LayerOptions":
+        """Return the options with each pass at least as long as the layer's own compute.
+
+        The argument is from `compute_per_parameter`. A dominated option remains dominated.
+        """
+        return replace(self, terms=np.maximum(self.terms, self.layer.parameters * per_parameter))
+
+
+def overlaps_by_layer(view: View) -> bool:
+    """Return whether the objective hides a layer's collectives only behind its own compute."""
+    return view.layer_overlap and view.overlap and view.minimises_step_time
+
+
+def compute_per_parameter(view: View, schedule: Schedule) -> FloatArray:
+    """Return each pass's compute seconds as a row of terms; zeros unless `overlaps_by_layer`."""
+    seconds = np.zeros(TERMS)
+    if overlaps_by_layer(view):
+        seconds[FORWARD] = schedule.forward / view.parameters
+        seconds[BACKWARD] = schedule.backward / view.parameters
+    return seconds
 
 
 def per_layer_frameworks(view: View) -> tuple[str, ...]:

@@ -82,6 +82,8 @@ class PlanCosts:
     """A key for each distinct partition of the devices into process groups."""
     calls: list[CollectiveCall] = field(default_factory=list)
     """Every collective among more than one device, in order."""
+    by_share: list[tuple[float, dict[str, float]]] = field(default_factory=list)
+    """For each set of equally sharded layers, its parameters and its part of `seconds`."""
 
     def __post_init__(self) -> None:
         for table in (self.received, self.egress):
@@ -100,6 +102,7 @@ class CostAccumulator:
     def add(self, layer: Layers, count: int, sharding: Sharding) -> None:
         """Add `count` layers of a class under a well-formed sharding."""
         self._add_memory(layer, count, sharding)
+        first_call = len(self.total.calls)
 
         record = partial(self._add_collective, layer, count, sharding)
         unsharded = (1,) * len(layer.fanout)
@@ -125,6 +128,11 @@ class CostAccumulator:
             record("update", "all_gather", coarse=unsharded, fine=sharding.gradients)
         else:
             record("update", "all_gather", coarse=sharding.parameters, fine=sharding.optimizer)
+
+        seconds = dict.fromkeys(COLLECTIVES, 0.0)
+        for call in self.total.calls[first_call:]:
+            seconds[call.collective] += count * call.seconds
+        self.total.by_share.append((count * layer.parameters, seconds))
 
     def _add_collective(
         self,

@@ -6,13 +6,14 @@ parameters. These times are combined with the compute times of the plan's schedu
 size and recomputation) according to `training.overlap`:
 
 - `none`: compute and collectives add up.
-- `prefetch`: each pass overlaps with its own collectives.
+- `prefetch`: each pass overlaps with its own collectives; layer by layer if their shardings differ.
 - `all`: `sync` and `update` can overlap with a pass too.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from planner.models.hierarchical_sharding.costs.uniform import has_uniform_plans
 from planner.models.hierarchical_sharding.evaluation.accounting import PlanCosts
 from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
 from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
@@ -48,14 +49,15 @@ def _traits_of(view: View, share: Share) -> _Traits:
 
 
 def time_metrics(
-    view: View, schedule: Schedule, costs: PlanCosts, share: Share
+    view: View, schedule: Schedule, costs: PlanCosts, shares: Sequence[Share]
 ) -> dict[str, float]:
     """Return the time metrics, in seconds per optimizer step.
 
     `costs.seconds` has the time of each collective over all layers, for one micro-batch or for its
-    one run per step. A `share` is some of the plan's layers with their sharding. Any one will do,
-    because it matters only if all layers have the same sharding.
+    one run per step. Each of the `shares` is some of the plan's layers with their sharding.
     """
+    # Traits and exposed fractions apply only to uniform plans, so one share can stand for all.
+    share = shares[0]
     traits = _traits_of(view, share)
     microbatches = schedule.microbatches
     compute = microbatches * (schedule.forward + schedule.backward)
@@ -68,7 +70,7 @@ def time_metrics(
         saved = (1 - exposed) * _overlapped_seconds(view, schedule, costs.seconds, traits)
         step = compute + communication - saved
     elif view.overlap:  # `overlap: prefetch`
-        step = microbatches * _prefetched_passes(schedule, costs.seconds) + sum(once.values())
+        step = microbatches * _prefetched_passes(view, schedule, costs, shares) + sum(once.values())
     else:  # `overlap: none`
         step = compute + communication
 
@@ -80,11 +82,22 @@ def time_metrics(
     return times | {f"{name}_time": value for name, value in (repeated | once).items()}
 
 
-def _prefetched_passes(schedule: Schedule, seconds: Mapping[str, float]) -> float:
+def _prefetched_passes(
+    view: View, schedule: Schedule, costs: PlanCosts, shares: Sequence[Share]
+) -> float:
     """Return a micro-batch's seconds if each pass takes the longer of compute and collectives."""
-    forward = max(schedule.forward, seconds["forward"])
-    backward = max(schedule.backward, seconds["backward"] + seconds["gradients"])
-    return forward + backward
+    parts = [(view.parameters, costs.seconds)]
+    is_uniform = has_uniform_plans(view) and len({share.sharding for share in shares}) == 1
+    if view.layer_overlap and not is_uniform:
+        # Only the next layer is prefetched, so the compute of distant layers hides nothing.
+        parts = costs.by_share
+
+    total = 0.0
+    for parameters, seconds in parts:
+        fraction = parameters / view.parameters  # Compute is divided in proportion to parameters.
+        total += max(fraction * schedule.forward, seconds["forward"])
+        total += max(fraction * schedule.backward, seconds["backward"] + seconds["gradients"])
+    return total
 
 
 def _overlapped_seconds(

@@ -16,11 +16,14 @@ Given = TypeVar("Given", bound=Fields)
 def with_corrections(given: Given) -> Given:
     """Return the instance with its applicable switches on, unless the user has set them.
 
-    `separate_output` gathers an untied output layer separately from the embedding. The other two
-    select which fields the diagnosis of an infeasible instance may name as the cause.
+    `separate_output` gathers an untied output layer separately from the embedding. `layer_overlap`
+    times mixed plans layer by layer. The other two select which fields the diagnosis of an
+    infeasible instance may name as the cause.
     """
     if given.model.architecture is not None:
         given = switched_on(given, "model", "separate_output")
+    if given.policy.mixed and given.training.overlap == "prefetch":
+        given = switched_on(given, "training", "layer_overlap")
     if given.policy.as_exported:
         given = switched_on(given, "policy", "exported_causes")
     if given.precision != Precision():

@@ -177,6 +177,9 @@ class Training(Record):
     HSDP. Replicated weights are then gathered in two steps, first between the groups and then
     inside them. The two kinds of ring run concurrently if they share no level of the network.
     True with an estimated `batch`."""
+    layer_overlap: Correction = None
+    """Whether each layer of a plan with several shardings hides its collectives only behind its own
+    compute. Otherwise they can hide behind the whole pass."""
 
     def options(self) -> tuple[Schedule, ...]:
         """Return the schedules to choose from, whichever way they were described."""

@@ -12,6 +12,8 @@ layers of class c take option j, and let F and B be the times of the passes. The
     s.t. F >= sum f x,  B >= sum b x       (with overlap, also F >= t_forward and B >= t_backward)
          sum_j x_cj = mu_c,  sum m x <= budget = memory - activations - reserve - buffers
 
+Under `overlaps_by_layer`, f and b are first raised to the layer's own share of the compute times.
+
 All layers share one all-gather buffer and one reduce-scatter buffer, and an option's buffer set
 says which of them it needs. Each of `buffer_cases` fixes their sizes, and forbids the options that
 need larger ones. With multipliers lambda >= 0 on memory and phi, beta in [0, 1] on the passes
@@ -40,7 +42,9 @@ from planner.models.hierarchical_sharding.costs.options import (
     STATE,
     TERMS,
     LayerOptions,
+    compute_per_parameter,
     option_batches,
+    overlaps_by_layer,
 )
 from planner.models.hierarchical_sharding.costs.pareto import Points
 from planner.models.hierarchical_sharding.costs.uniform import has_uniform_plans, uniform_front
@@ -134,16 +138,29 @@ def minima(options: LayerOptions, weights: FloatArray) -> FloatArray:
 
 
 def _solve_subproblems(
-    view: View, batches: Iterable[LayerOptions], cases: Sequence[BufferSizes], weights: FloatArray
+    view: View,
+    batches: Iterable[LayerOptions],
+    cases: Sequence[BufferSizes],
+    weights: FloatArray,
+    computes: FloatArray,
 ) -> FloatArray:
-    """Return mu_c min_j {...}, shape (classes, cases), given one row of `weights` per case."""
-    # Cases often have equal weights, which are then priced only once.
-    distinct, column_of_case = np.unique(weights, axis=0, return_inverse=True)
+    """Return mu_c min_j {...}, shape (classes, cases).
+
+    Each case has a row of `weights`, and its `compute_per_parameter` as a row of `computes`.
+    """
+    # Cases often have equal rows, which are then priced only once.
+    rows = np.hstack([weights, computes])
+    distinct, column_of_case = np.unique(rows, axis=0, return_inverse=True)
+    weights, computes = np.hsplit(distinct, 2)
 
     # For each class, the cheapest option by buffer set and distinct row of weights.
     cheapest = {layer: np.full((len(BUFFER_SETS), len(distinct)), np.inf) for layer in view.layers}
     for options in batches:
-        cheapest[options.layer] = np.minimum(cheapest[options.layer], minima(options, distinct))
+        costs = cheapest[options.layer]
+        for compute in np.unique(computes, axis=0):
+            columns = (computes == compute).all(axis=1)
+            in_batch = minima(options.with_compute(compute), weights[columns])
+            costs[:, columns] = np.minimum(costs[:, columns], in_batch)
 
     # In each case, all layers of a class take the cheapest option whose buffers are allowed.
     totals = np.empty((len(cheapest), len(cases)))
@@ -170,8 +187,9 @@ def lagrangian_bounds(
     cases = [BufferSizes(duals.gather_unit, duals.scatter_unit) for _, duals in branches]
     weights = np.array([term_weights(schedule, duals) for schedule, duals in branches])
     compute = np.array([compute_term(view, schedule, duals) for schedule, duals in branches])
+    per_parameter = np.array([compute_per_parameter(view, schedule) for schedule, _ in branches])
     # Add up the classes' rows. Each total is the bound of a branch without the term lambda budget.
-    totals = sum(_solve_subproblems(view, batches, cases, weights), start=compute)
+    totals = sum(_solve_subproblems(view, batches, cases, weights, per_parameter), start=compute)
 
     for (schedule, duals), case, total in zip(branches, cases, totals.tolist(), strict=True):
         memory_term = duals.memory * state_budget(view, schedule, case)
@@ -186,15 +204,26 @@ def min_state_bytes(view: View, batches: Iterable[LayerOptions]) -> dict[BufferS
     cases = buffer_cases(view)
     weights = np.zeros((len(cases), TERMS))
     weights[:, STATE] = 1.0  # Only memory counts.
-    totals = _solve_subproblems(view, batches, cases, weights).sum(axis=0)
+    totals = _solve_subproblems(view, batches, cases, weights, np.zeros_like(weights)).sum(axis=0)
     return dict(zip(cases, totals.tolist(), strict=True))
 
 
-def uniform_only_frameworks(view: View) -> tuple[str, ...]:
-    """Return the allowed frameworks that need one sharding for the whole model (a uniform plan).
+def overprices_uniform_plans(view: View) -> bool:
+    """Return whether the options of a uniform plan can add up to more than its time.
 
-    The per-layer options do not cover their plans, unless `any` lifts all limits of frameworks.
+    Such a plan overlaps pass by pass, so one class may hide the latency of another.
     """
+    return overlaps_by_layer(view) and len(view.layers) > 1 and has_uniform_plans(view)
+
+
+def uniform_only_frameworks(view: View) -> tuple[str, ...]:
+    """Return the allowed frameworks whose uniform plans the per-layer options do not cover.
+
+    Usually they are those that need one sharding for the whole model, unless `any` lifts all limits
+    of frameworks.
+    """
+    if overprices_uniform_plans(view):
+        return view.frameworks
     if "any" in view.frameworks or not has_uniform_plans(view):
         return ()
     return tuple(name for name in view.frameworks if name in UNIFORM_ONLY)

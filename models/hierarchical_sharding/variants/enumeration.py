@@ -24,6 +24,7 @@ from planner.models.hierarchical_sharding.costs.options import (
     SCATTER,
     STATE,
     TERMS,
+    compute_per_parameter,
     join_options,
     option_batches,
     process_groups,
@@ -33,6 +34,7 @@ from planner.models.hierarchical_sharding.frameworks.precision import UNIFORM_ON
 from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.proofs.all_reduce import ROUNDINGS
+from planner.models.hierarchical_sharding.proofs.lagrangian import overprices_uniform_plans
 from planner.models.hierarchical_sharding.view import TIE, Layers, View
 
 MAX_CANDIDATES = 20_000
@@ -72,17 +74,18 @@ def optimum(instance: HierarchicalSharding) -> float | None:
     # One framework must run all layers, so each is searched separately. `any` allows every
     # sharding, and so includes the others.
     frameworks = ("any",) if "any" in view.frameworks else view.frameworks
-    values = []
+    values = [_uniform_optimum(view)] if overprices_uniform_plans(view) else []
     for framework in frameworks:
         restricted = replace(view, frameworks=(framework,))
         if framework in UNIFORM_ONLY:
             values.append(_uniform_optimum(restricted))
             continue
 
-        sums = _sum_over_layers(restricted)
-        if sums is None:
-            return None
-        values += [_fastest(view, schedule, sums) for schedule in view.schedules]
+        for schedule in view.schedules:
+            sums = _sum_over_layers(restricted, schedule)
+            if sums is None:
+                return None
+            values.append(_fastest(view, schedule, sums))
     return min((value for value in values if value is not None), default=None)
 
 
@@ -96,12 +99,12 @@ def _uniform_optimum(view: View) -> float | None:
     return lower(float(fitting.time[-1]), ROUNDINGS) if len(fitting) else None
 
 
-def _sum_over_layers(view: View) -> PartialSums | None:
+def _sum_over_layers(view: View, schedule: Schedule) -> PartialSums | None:
     """Return the non-dominated sums of one sharding per layer, or `None` if too many."""
     sums = PartialSums(np.zeros((1, _WIDTH)), np.zeros(1, dtype=np.int64))
     bit_of_group: dict[Hashable, int] = {}
     for layer in view.layers:
-        options = _undominated(_layer_costs(view, layer, bit_of_group))
+        options = _undominated(_layer_costs(view, schedule, layer, bit_of_group))
         if len(bit_of_group) > MAX_GROUPS:
             return None
 
@@ -137,12 +140,15 @@ def _undominated(sums: PartialSums) -> PartialSums:
     return PartialSums(costs, groups)
 
 
-def _layer_costs(view: View, layer: Layers, bit_of_group: dict[Hashable, int]) -> PartialSums:
+def _layer_costs(
+    view: View, schedule: Schedule, layer: Layers, bit_of_group: dict[Hashable, int]
+) -> PartialSums:
     """Return the costs of one layer under each allowed sharding.
 
     Process groups that `bit_of_group` lacks are added to it.
     """
     options = join_options(layer, list(option_batches(view, layer, costs_only=True)))
+    options = options.with_compute(compute_per_parameter(view, schedule))
 
     # `options.buffers` has a bit flag for each buffer that an option needs. Parameters are gathered
     # `layer.unit` at a time, and the all-gather buffer holds the current and the prefetched unit.

@@ -25,6 +25,8 @@ from planner.models.hierarchical_sharding.costs.options import (
     ONCE,
     STATE,
     LayerOptions,
+    compute_per_parameter,
+    overlaps_by_layer,
 )
 from planner.models.hierarchical_sharding.proofs.certificate import MixedCertificate, Multipliers
 from planner.models.hierarchical_sharding.proofs.lagrangian import (
@@ -138,7 +140,7 @@ class Branches:
         by_class = []
         for options in self.pool:
             is_allowed = branch.case.allows(options)
-            costs = np.where(is_allowed, options.terms @ weights, np.inf)
+            costs = np.where(is_allowed, branch_terms(self.view, branch, options) @ weights, np.inf)
             if is_allowed.any():
                 costs = costs - costs.min()
             by_class.append(costs)
@@ -214,11 +216,16 @@ def total_time(view: View, branch: Branch, terms: FloatArray) -> float:
     return compute + schedule.microbatches * (forward + backward) + once
 
 
+def branch_terms(view: View, branch: Branch, options: LayerOptions) -> FloatArray:
+    """Return the terms of the options under a branch's schedule."""
+    return options.with_compute(compute_per_parameter(view, view.schedules[branch.schedule])).terms
+
+
 def branch_options(view: View, branch: Branch, options: LayerOptions) -> IntArray:
     """Return the rows of the options that are allowed and non-dominated in a branch."""
     rows = np.flatnonzero(branch.case.allows(options))
-    terms = options.terms[rows]
-    if not has_overlap(view):
+    terms = branch_terms(view, branch, options)[rows]
+    if overlaps_by_layer(view) or not has_overlap(view):
         # Only the total time matters, and with fewer criteria more options are dominated.
         microbatches = view.schedules[branch.schedule].microbatches
         time = microbatches * (terms[:, FORWARD] + terms[:, BACKWARD]) + terms[:, ONCE]

@@ -41,10 +41,14 @@ from planner.models.hierarchical_sharding.plan import (
     ShardingPlan,
     Share,
 )
-from planner.models.hierarchical_sharding.proofs.lagrangian import BufferSizes, state_budget
+from planner.models.hierarchical_sharding.proofs.lagrangian import (
+    BufferSizes,
+    overprices_uniform_plans,
+    state_budget,
+)
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.engines.names import name_variables
-from planner.solvers.formulation import MOST_VARIABLES, Builder, Formulation, too_large
+from planner.solvers.formulation import MOST_VARIABLES, Accuracy, Builder, Formulation, too_large
 from planner.solvers.hierarchical_sharding.common.branches import initial_branch, total_time
 from planner.solvers.hierarchical_sharding.common.options import class_options, option_count
 from planner.solvers.hierarchical_sharding.formulation.columns import ClassColumns, class_columns
@@ -148,6 +152,10 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
     if schedule >= len(view.schedules) or _leaves_no_memory(view, view.schedules[schedule]):
         raise CapabilityError(f"schedule {schedule} does not exist, or leaves no memory for state")
 
+    # A branch fixes the schedule and the buffer sizes. The ILP has variables for those sizes, so
+    # its branch reserves no memory for them.
+    branch = initial_branch(schedule, _NO_BUFFERS)
+
     # For each layer class: its distinct shardings, their options, and their columns in the ILP.
     shardings = []
     distinct_options = []
@@ -166,11 +174,8 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
             groups = [process_groups(options, row) for row in rows]
         shardings.append(list(row_of_sharding))
         distinct_options.append(options.take(rows))
-        classes.append(class_columns(options, rows, groups))
+        classes.append(class_columns(view, branch, options, rows, groups))
 
-    # A branch fixes the schedule and the buffer sizes. The ILP has variables for those sizes, so
-    # its branch reserves no memory for them.
-    branch = initial_branch(schedule, _NO_BUFFERS)
     time_unit = total_time(view, branch, _average_terms(classes)) or 1.0
     program = build_knapsack(
         view, branch, classes, time_unit, integer=True, buffer_options=distinct_options
@@ -191,6 +196,11 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
         return MixedPlan(shares=tuple(shares), schedule=schedule)
 
     restrictions = _restrictions(view, schedule)
+    accuracy: Accuracy = "restriction" if restrictions else "exact"
+    if overprices_uniform_plans(view):
+        accuracy = "approximation"
+        restrictions += "; the time of a plan with a single sharding may be overstated"
+
     return Formulation(
         library="pulp",
         model=program.problem,
@@ -198,7 +208,7 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
         objective=view.objective_name,
         unit="s",
         scale=time_unit,
-        accuracy="restriction" if restrictions else "exact",
+        accuracy=accuracy,
         scope=f"every per-layer sharding{restrictions}",
         decode=decode,
     )

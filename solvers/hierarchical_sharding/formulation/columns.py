@@ -13,6 +13,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.hierarchical_sharding.costs.options import LayerOptions
+from planner.models.hierarchical_sharding.view import View
+from planner.solvers.hierarchical_sharding.common.branches import Branch, branch_terms
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,10 +30,14 @@ class ClassColumns:
 
 
 def class_columns(
-    options: LayerOptions, rows: IntArray, groups: Sequence[frozenset[Hashable]]
+    view: View,
+    branch: Branch,
+    options: LayerOptions,
+    rows: IntArray,
+    groups: Sequence[frozenset[Hashable]],
 ) -> ClassColumns:
-    """Return the columns of some options of a class."""
-    return ClassColumns(options.layer.count, options.terms[rows], groups)
+    """Return the columns of some options of a class, in a branch."""
+    return ClassColumns(options.layer.count, branch_terms(view, branch, options)[rows], groups)
 
 
 def layer_counts(x: Sequence[Sequence[Any]]) -> list[IntArray]:

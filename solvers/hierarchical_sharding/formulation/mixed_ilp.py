@@ -6,7 +6,8 @@ Sets
     g    process groups
 
 Data
-    f[c,j], b[c,j]    a layer's seconds in the forward and backward pass of one micro-batch
+    f[c,j], b[c,j]    a layer's seconds in the forward and backward pass of one micro-batch; with
+                      overlap, at least those of its own compute
     o[c,j]            its seconds once per step
     m[c,j]            its bytes per device
     A                 micro-batches of the schedule, which is fixed

@@ -10,6 +10,7 @@ time. The backward passes have a row of the same kind. The duals of these two ro
 `memory` row give the best Lagrangian bound of the branch.
 """
 
+from planner.models.hierarchical_sharding.costs.options import overlaps_by_layer
 from planner.models.hierarchical_sharding.proofs.lagrangian import has_overlap, state_budget
 from planner.solvers.contract import Run
 from planner.solvers.hierarchical_sharding.common.branches import Branch, Branches, branch_options
@@ -29,7 +30,7 @@ def solve_relaxation(branches: Branches, branch: Branch, run: Run) -> None:
     # The columns of each layer class are its undominated shardings that the branch allows. Their
     # process groups are left out, because the relaxation ignores the limit on communicators.
     classes = [
-        class_columns(options, branch_options(view, branch, options), groups=())
+        class_columns(view, branch, options, branch_options(view, branch, options), groups=())
         for options in branches.pruned
     ]
     # Times are divided by about the optimum, so that the solver sees an objective near 1.
@@ -50,7 +51,8 @@ def solve_relaxation(branches: Branches, branch: Branch, run: Run) -> None:
         budget = state_budget(view, view.schedules[branch.schedule], branch.case)
         dual = -duals["memory"] * ROW_SCALE / budget * time_unit
         multipliers["memory"] = max(0.0, dual)
-    if has_overlap(view):
+    # Terms that already include each layer's compute keep the weight 1.
+    if has_overlap(view) and not overlaps_by_layer(view):
         # F has the cost 1, so its row's dual lies between 0 and 1, but for the solver's tolerance.
         # It is the weight of the pass's communication time, and the compute time has the rest.
         for name in ("forward", "backward"):

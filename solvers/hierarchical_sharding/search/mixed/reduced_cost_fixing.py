@@ -91,7 +91,7 @@ def _solve_restricted(
         groups = []
         if view.communicators is not None:
             groups = [process_groups(options, row) for row in rows.tolist()]
-        classes.append(class_columns(options, rows, groups))
+        classes.append(class_columns(view, branch, options, rows, groups))
 
     # The ILP's objective is in multiples of `time_scale` seconds.
     time_scale = max(branch.bound, branches.time_scale)
