@@ -2,8 +2,8 @@
 
 A sharding gives each state its number of shards at every level of the cluster, innermost first. The
 states are the parameters, their secondary copy for the backward pass, the gradients and the
-optimizer state. The outermost level is taken to join the nodes. So 4 nodes of 8 GPUs have the
-`fanout` (8, 4), and (8, 1) shards a state within each node.
+optimizer state. For example, 4 nodes of 8 GPUs have the `fanout` (8, 4), and (8, 1)
+shards a state within each node.
 
 A baseline fixes the sharding, and only chooses a schedule (a micro-batch size and recomputation)
 with which it fits in memory.
@@ -16,14 +16,24 @@ from planner.models.base.errors import CapabilityError
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Precisions, Sharding, UniformPlan
+from planner.models.hierarchical_sharding.reporting.levels import unit_names
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding.common.limits import why_no_single_sharding
 from planner.solvers.hierarchical_sharding.search.answers import certified_answer
 
 
-def sharding_of(name: str, fanout: tuple[int, ...]) -> Sharding:
-    """Return a named sharding on a machine.
+def levels_in_node(view: View) -> int:
+    """Return how many levels lie within a node: by their names, or else all but the outermost."""
+    inner_units = unit_names(view.machine)[:-1]
+    for levels, unit in enumerate(inner_units):
+        if unit.lower() in ("node", "host", "server"):
+            return levels
+    return len(inner_units) - 1
+
+
+def sharding_of(name: str, fanout: tuple[int, ...], node_levels: int = -1) -> Sharding:
+    """Return a named sharding on a machine whose nodes have the fanouts `fanout[:node_levels]`.
 
     The sources are ZeRO (arXiv 1910.02054), hpZ (ZeRO++, arXiv 2306.10209), MiCS (arXiv 2205.00119)
     and `frontier_3level` (arXiv 2501.04266). FSDP's `SHARD_GRAD_OP` is ZeRO-3 with `keep`: gathered
@@ -31,11 +41,11 @@ def sharding_of(name: str, fanout: tuple[int, ...]) -> Sharding:
     """
     replicated = (1,) * len(fanout)
     everywhere = fanout
-    in_node = (*fanout[:-1], 1)
+    in_node = fanout[:node_levels] + replicated[node_levels:]
     innermost = (fanout[0], *replicated[1:])
     # `frontier_3level` shards the gradients one level wider than the parameters. That is the node,
-    # unless there are only two levels, in which case the parameters already span the node.
-    middle = in_node if len(fanout) > 2 else everywhere
+    # unless it has only one level, in which case the parameters already span the node.
+    middle = in_node if len(fanout[:node_levels]) > 1 else fanout[:2] + replicated[2:]
 
     parameters, secondary, gradients, optimizer = {
         "ddp": (replicated, replicated, replicated, replicated),
@@ -61,7 +71,7 @@ def plan_of(view: View, name: str) -> UniformPlan:
 
     Each collective gets the first of its allowed bit widths (of quantisation).
     """
-    sharding = sharding_of(name, view.layers[0].fanout)
+    sharding = sharding_of(name, view.layers[0].fanout, levels_in_node(view))
     bits = Precisions.model_validate(
         {collective: view.bits(collective)[0] for collective in COLLECTIVES}
     )

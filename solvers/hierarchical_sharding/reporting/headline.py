@@ -38,7 +38,7 @@ from planner.solvers.hierarchical_sharding.reporting.alternatives import (
 from planner.solvers.hierarchical_sharding.reporting.names import decision_words, short_label
 from planner.solvers.hierarchical_sharding.reporting.verdict import framework_optimum
 
-# The standard shardings with which a plan is compared if no framework is recommended.
+# The published shardings, with which a study of communication alone is compared.
 _BASELINES = {
     "ddp": "DDP",
     "zero1": "ZeRO-1",
@@ -66,9 +66,13 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         "settings": _settings(instance, plan),
         "memory": _memory(view, outcome, peaks),
     }
+
+    # Whoever asks for a step time or names a framework would otherwise tune plain FSDP.
+    if view.minimises_step_time or "any" not in view.frameworks:
+        baselines, reason = _single_baseline(instance, plan, baselines)
+
     if frameworks:
         decision += f", in {EXPORTED[frameworks[0]]}"
-        baselines, reason = _single_baseline(instance, plan, baselines)
         remark = simpler_remark(instance, shardings, outcome.value)
         details["frameworks"] = custom_code_remark(instance, plan)
     elif has_no_framework(view, shares):  # Any plan is allowed, and none of `EXPORTED` runs this.
@@ -144,15 +148,19 @@ def _single_baseline(
         return zero3, "" if zero3 else "plain FSDP or HSDP in FSDP2 is not feasible"
 
     # Another framework may need another time for the same sharding, so it is still compared.
-    if best.plan == plan and "fsdp2" in view.frameworks:
+    if best.plan == plan and _allows_fsdp2(view):
         return zero3, "" if zero3 else "this is itself the best plain FSDP or HSDP"
     return [_tuned_fsdp(instance, best.plan)], ""
+
+
+def _allows_fsdp2(view: View) -> bool:
+    return "fsdp2" in view.frameworks or "any" in view.frameworks
 
 
 def _tuned_fsdp(instance: HierarchicalSharding, best: ShardingPlan) -> Baseline:
     """Return plain FSDP or HSDP at its best group and micro-batch size, as users would run it."""
     name = "the best plain FSDP or HSDP"
-    if "fsdp2" not in instance.view.frameworks:
+    if not _allows_fsdp2(instance.view):
         # The baseline is evaluated with FSDP2's costs, not those of the instance's frameworks.
         name += " in FSDP2"
         policy = instance.policy.model_copy(update={"frameworks": ("fsdp2",)})

@@ -12,7 +12,7 @@ from planner.models.hierarchical_sharding.plan import Sharding
 from planner.models.hierarchical_sharding.reporting.levels import device_count, group_words
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.headline import joined
-from planner.solvers.hierarchical_sharding.baselines.fixed import sharding_of
+from planner.solvers.hierarchical_sharding.baselines.fixed import levels_in_node, sharding_of
 
 # The standard shardings by method name, in the order in which they are recognised or suggested.
 STANDARD_NAMES = {
@@ -37,8 +37,8 @@ def standard_name(view: View, shardings: set[Sharding]) -> str | None:
     """Return the baseline that has the plan's only sharding, ignoring bit widths."""
     bits = next(iter(shardings)).bits
     for name in STANDARD_NAMES:
-        standard = sharding_of(name, view.layers[0].fanout).model_copy(update={"bits": bits})
-        if shardings == {standard}:
+        standard = sharding_of(name, view.layers[0].fanout, levels_in_node(view))
+        if shardings == {standard.model_copy(update={"bits": bits})}:
             return name
     return None
 
