@@ -12,7 +12,8 @@ effect. `given` holds the fields that the user wrote.
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from planner.models.base.quantities import DURATION, RATE, SIZE
+from planner.models.base.quantities import DURATION, MEMORY, RATE, SIZE
+from planner.models.base.readable import readable
 from planner.models.costs.pricing import allocatable_bytes
 from planner.models.descriptions.cluster import Cluster, Pool
 from planner.models.descriptions.expansion import Expansion, common_path, given_at, quantity
@@ -21,6 +22,9 @@ from planner.models.descriptions.job import Job
 from planner.models.descriptions.node_network import Network, switches_of
 from planner.models.descriptions.shipped import completed, validation_notes
 from planner.models.descriptions.tiers import Tiers, tiers_of
+
+NOTABLE_LOSS = 0.01
+"""A note explains a memory limit that is below the job's share by more than this fraction."""
 
 
 def add_cluster(
@@ -73,7 +77,7 @@ def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[st
         levels.append(_network_level(tiers, tiers.network, calibration.network_efficiency))
 
     expansion.fields["topology"] = {"kind": "hierarchy", "levels": levels}
-    add_memory(expansion, pool, job)
+    add_memory(expansion, pool, job, given)
     if given_at(given, "topology.kind") != "torus":
         expansion.fields["training"]["collectives"] = "flat_ring"  # As NCCL runs them.
 
@@ -141,9 +145,10 @@ def _mesh_curves(tiers: Tiers, link_efficiency: float) -> Iterator[dict[str, Any
         yield {"group": group, "points": [{"size": "1 B", "efficiency": efficiency}]}
 
 
-def add_memory(expansion: Expansion, pool: Pool, job: Job) -> None:
+def add_memory(expansion: Expansion, pool: Pool, job: Job, given: Mapping[str, Any]) -> None:
     """Limit the memory to the job's share of a GPU, and to what the allocator can provide."""
-    limit = pool.gpu.memory * job.memory_share
+    share = pool.gpu.memory * job.memory_share
+    limit = share
 
     # The allocator reserves more than the tensors need, which may lower the limit further. A user
     # who has raised the share has chosen a smaller safety margin instead.
@@ -153,6 +158,13 @@ def add_memory(expansion: Expansion, pool: Pool, job: Job) -> None:
         allocatable = allocatable_bytes(pool.gpu.memory, framework_calibration(pool, job))
         if allocatable > 0:  # It is negative for a tiny GPU.
             limit = min(limit, allocatable)
+
+    if limit < (1 - NOTABLE_LOSS) * share and given_at(given, "limits.memory") is None:
+        expansion.notes.append(
+            f"{readable(limit, MEMORY)} per GPU are usable, not the {readable(share, MEMORY)} of "
+            "`job.memory_share`, because the framework's allocator is expected to reserve more "
+            "than its tensors need. `limits.memory` replaces this limit."
+        )
 
     expansion.fields["limits"] = {"memory": quantity(limit, SIZE)}
     expansion.uses.add("job.memory_share")

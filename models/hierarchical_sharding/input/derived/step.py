@@ -76,7 +76,7 @@ def add_step_on_named_machine(
 
     The global batch is always padded to a multiple of the number of GPUs.
     """
-    add_memory(expansion, pool, job)
+    add_memory(expansion, pool, job, given)
     expansion.notes.append(
         f"`topology` has peak link rates; `cluster: {pool.name}` has the achieved ones."
     )

@@ -70,3 +70,13 @@ def test_deepspeed_overlaps_nothing_and_is_compared_with_its_own_zero3():
     assert "do not overlap with compute" in dict(question_rows(changed(changes)))["assumed"]
     assert result.value >= result.metrics["compute_time"] + result.metrics["communication_time"]
     assert result.performance.baseline.method == "zero3"
+
+
+def test_a_limit_below_the_memory_share_is_explained(caplog):
+    changes = {"cluster.base": "p4de.24xlarge", "job.framework": "other"}
+    with caplog.at_level("INFO", logger="planner"):
+        changed(changes | {"limits.memory": "70 GiB"})
+        changed(changes | {"job.memory_share": 0.95})
+        assert "allocator" not in caplog.text
+        changed(changes)
+    assert f"usable, not the {0.92 * 80:.1f} GiB of `job.memory_share`" in caplog.text
