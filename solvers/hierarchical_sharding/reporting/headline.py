@@ -38,7 +38,7 @@ from planner.solvers.hierarchical_sharding.reporting.alternatives import (
 from planner.solvers.hierarchical_sharding.reporting.names import decision_words, short_label
 from planner.solvers.hierarchical_sharding.reporting.verdict import framework_optimum
 
-# The published shardings, with which a study of communication alone is compared.
+# The standard shardings with which a plan is compared if no framework is recommended.
 _BASELINES = {
     "ddp": "DDP",
     "zero1": "ZeRO-1",
@@ -69,7 +69,11 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
 
     # Whoever asks for a step time or names a framework would otherwise tune plain FSDP.
     if view.minimises_step_time or "any" not in view.frameworks:
+        lower_stages = [each for each in baselines if each.method in ("ddp", "zero1", "zero2")]
         baselines, reason = _single_baseline(instance, plan, baselines)
+        if not frameworks:
+            baselines += lower_stages
+            reason = ""
 
     if frameworks:
         decision += f", in {EXPORTED[frameworks[0]]}"

@@ -38,11 +38,12 @@ def test_standard_plans_find_the_node(names, node):
 @pytest.mark.parametrize("framework", ["fsdp2", "any"])
 def test_the_baseline_has_the_best_group_size(framework):
     policy = {"frameworks": [framework]}
-    result = pl.solve(racks(policy=policy, limits={"memory": "5 GB"}, objective="step_time"))
+    result = pl.solve(racks(policy=policy, limits={"memory": "4 GB"}, objective="step_time"))
 
     # The 16 GB of state need 4 shards. A collective takes 0.11 s over 4 GPUs, and 0.26 s over all.
     hsdp = 8 * (0.03 + 3 * 0.11) + 2 * (0.26 - 0.11)
-    assert f"{hsdp / result.value:.1f}x faster than the best plain FSDP or HSDP." in result.headline
+    (row,) = (line for line in str(result).splitlines() if line.startswith("best plain FSDP"))
+    assert f"{hsdp:.2f} s" in row
 
 
 def test_the_best_hsdp_claims_no_gain_over_hsdp():
