@@ -74,7 +74,10 @@ def _placement_violations(iteration: Iteration) -> Iterator[Violation]:
 
     # `spread` names the clusters in which each stage lies on as many nodes as possible.
     if iteration.plan.spread and not search.spread_stages:
-        yield violation("outside-search", "search.spread_stages", "stages are spread over nodes")
+        where = "stages are spread over nodes"
+        if search.spread_stages is None:
+            where += ", which is off by default here; set the field to `true` to allow it"
+        yield violation("outside-search", "search.spread_stages", where)
 
     clusters_with_nodes = view.alive
     if search.every_cluster and set(clusters_with_nodes).difference(*stage_clusters):

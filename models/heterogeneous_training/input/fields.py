@@ -294,8 +294,9 @@ class Search(Record):
     Only the launch files of Megatron-LM and TorchTitan can start those."""
     spread_stages: bool | None = None
     """With a `model`, whether the stages of a cluster may be spread over all its nodes, to use
-    their NICs towards other clusters. In schema version 2, they may by default where such NICs are
-    slower than the cluster's own fabric."""
+    their NICs towards other clusters. In schema version 2, they may by default where those NICs
+    of one node are slower than both the cluster's own fabric and the `trunk`, but not with
+    `consecutive_ranks`, Hugging Face's Trainer or GPUs of several vendors."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
     untried_margin: Share = 0.12

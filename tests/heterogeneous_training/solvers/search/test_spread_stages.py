@@ -191,6 +191,16 @@ def test_a_spread_plan_needs_the_permission_of_the_search():
     instance = pl.load(rooms(2, 2, search={"spread_stages": False}))
     (violation,) = evaluate(instance, pipeline("ab", "a")).violations
     assert (violation.code, violation.constraint) == ("outside-search", "search.spread_stages")
+    assert "default" not in violation.where
+
+
+def test_a_default_that_excludes_a_spread_plan_is_named_with_a_fix_that_works():
+    question = rooms(2, 2, links=[{"a": "a", "b": "b", "trunk": "1 GB/s"}])
+    (violation,) = evaluate(pl.load(question), pipeline("ab", "a")).violations
+    assert "off by default here; set the field to `true`" in violation.where
+
+    allowed = pl.load(question, overrides={violation.constraint: True})
+    assert not evaluate(allowed, pipeline("ab", "a")).violations
 
 
 def test_a_consecutive_plan_is_stored_as_before():
