@@ -189,6 +189,7 @@ def test_the_commands_write_a_trial_per_pool_and_state_the_speeds(tmp_path):
     written = pl.trials(pl.solve(JOB), tmp_path)
     plans = [trial.plan for trial in written.values()]
     on_a = [sum(x.layers for x in y.stages if x.hosts[0].cluster == "a") for y in plans]
+    assert on_a[3] == 0  # The best pool alone, although it takes almost twice as long.
     assert on_a[2] + 2 < on_a[0] < on_a[1] - 2
     times = [f"{n}={pl.evaluate(real(1, 0.8), x).value}" for n, x in enumerate(plans, start=1)]
     ran = CliRunner().invoke(main, ["measured", str(tmp_path), *times])
@@ -232,3 +233,43 @@ def test_a_corrected_prediction_keeps_the_digest_in_a_trials_log():
     assert digest() == digest(reduction_queue=False) != digest(global_batch=64)
     former = pl.evaluate(JOB | {"training": {"shared_nics": False}}, split(20))
     assert identity(former, former.plan) == digest()
+
+
+@repeated("speed", [0.85, 0.82, 0.87], quick=1, in_ci=ALL)
+def test_a_pool_that_is_slow_only_beside_another_is_not_blamed(speed):
+    across = runs(real(1, speed), *BALANCED)
+    instance = pl.load(JOB | {"measurements": across + runs(real(1, 1), split(0))})
+    result = pl.evaluate(JOB | {"measurements": with_fitted_speeds(instance)}, split(20))
+    assert "pool_speeds" not in result.metrics
+    assert "slow-across-pools" in codes(result)
+    untried = split(0, micro_batch=2)
+    expected = pl.evaluate(JOB, untried).value
+    assert pl.evaluate(result.instance, untried).value == pytest.approx(expected)
+
+
+@pytest.mark.parametrize(("alone", "factor"), [(0, 1), (0, 0.87), (40, 0.87)])
+def test_a_slow_pool_is_found_despite_the_error_of_a_layout_within_one(alone, factor):
+    measurements = runs(real(1, 0.6), split(alone), split(28), *BALANCED, factors=[factor])
+    *_, last = with_fitted_speeds(pl.load(JOB | {"measurements": measurements}))
+    assert last["measured_on"]["speeds"] == pytest.approx({"a": 1, "b": 0.6}, abs=0.04)
+
+
+@pytest.mark.exhaustive
+def test_a_gain_that_rests_on_slow_gpus_says_so_until_they_have_run_alone(tmp_path):
+    pools = [POOL | {"name": "a", "gpu": "A100-80G"}, POOL | {"name": "b"}]
+    job = JOB | {"cluster": {"pools": pools}}
+    slower = pl.load(case(job, (1, 0.7), None, 0).real)
+    across = runs(slower, split(8), split(12), split(20))
+
+    def pool_note(result):
+        baselines = result.performance.baseline, *result.performance.other_baselines
+        return next(each.note for each in baselines if each.method == "single_cluster")
+
+    result = fitted(across, job)
+    assert f"{pl.evaluate(job, split(0)).value:.3g} s if only the link is slow" in pool_note(result)
+    assert "GPUs of `b` are slow, but they have not run alone" in " ".join(str(result).split())
+    assert {"b"} in [trial.plan.clusters for trial in pl.trials(result, tmp_path).values()]
+
+    settled = fitted(across + runs(slower, split(0)), job)
+    assert "link" not in pool_note(settled)
+    assert "run alone" not in " ".join(str(settled).split())

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.descriptions.hf_modules import family_of
-from planner.models.heterogeneous_training.costs.measured.corrections import SLOW_LINK
+from planner.models.heterogeneous_training.costs.measured.corrections import SUSPECT_LINK
 from planner.models.heterogeneous_training.evaluation.accuracy_warnings import accuracy_warnings
 from planner.models.heterogeneous_training.evaluation.assumed_inputs import (
     assumed_link_warnings,
@@ -45,7 +45,8 @@ WARNINGS = {
         "Check the time and the job of the run, or repeat it.",
     ),
     "slow-across-pools": (
-        "Runs across pools are much slower, relative to their predictions, than runs within one.",
+        "Runs across pools are over 10 % slower, relative to their predictions, than runs within "
+        "one.",
         "a link between two rooms that carries a tenth of its described rate",
         "Measure the link between the pools, and give its rate as `trunk` in `links`.",
     ),
@@ -127,7 +128,7 @@ def _outliers(view: View) -> Iterator[PlanWarning]:
     # The median ratio of the runs across pools, divided by that of the runs within one pool. It is
     # `None` unless there are runs of both kinds.
     slowdown = view.corrections.link_slowdown()
-    if slowdown is not None and slowdown > SLOW_LINK:
+    if slowdown is not None and slowdown > SUSPECT_LINK:
         message = f"Relative to their predictions, the runs across pools took {slowdown:.2f} times "
         message += "as long as those within one. The link between the pools may be slower than "
         message += "described, or else another pool."

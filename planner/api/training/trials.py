@@ -54,7 +54,7 @@ def trials(
     """Write short launches of the best three unmeasured layouts; return each script with its plan.
 
     Across pools, the plan is followed by one trial for each pool whose speed is not yet known, and
-    by one within a pool if that may win; other layouts fill up to three.
+    by the best pool alone, which tells slow GPUs from a slow link; other layouts fill up to three.
     `slurm` makes them batch jobs, and `options` are those of the exports, such as `hosts`. Earlier
     trials in the folder keep their numbers. Raises as `export` does.
     """
@@ -168,18 +168,26 @@ def open_choices(view: View) -> dict[str, Sequence[object]]:
 
 
 def _in_one_pool(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
-    """Yield the best plan within one pool, if it may beat a plan across pools."""
+    """Yield the best plan within one pool, if it may win or that pool has not run alone.
+
+    The gain is quoted against this plan, and runs across pools cannot tell slow GPUs from a slow
+    link.
+    """
     plan = cast("PipelinePlan", result.plan)
     # In plans and searches, a pool is called a cluster. `every_cluster` demands that all are used.
     if len(plan.clusters) <= 1 or instance.search.every_cluster:
         return
     search = in_one_cluster(instance, Run())
+    if search.solution is None:
+        return
+    pools_of_runs = [run.plan.clusters for run in instance.view.corrections.timed]
+    has_run_alone = search.solution.clusters in pools_of_runs
 
     # Compare it with the slowest likely time of the plan across pools. The ends of the range, and
     # the default for a result without one, are ratios of true to predicted time.
     likely = time_range(result.metrics)
     slowest_seconds = cast("float", result.value) * (likely.high if likely else SLOWEST_UNTUNED)
-    if search.solution and search.objective <= slowest_seconds:
+    if not has_run_alone or search.objective <= slowest_seconds:
         yield search.solution
 
 

@@ -37,8 +37,9 @@ def command(
 ) -> None:
     """Write short trial launches of the best three training layouts.
 
-    A plan across pools first gets a trial for each pool, which measures its speed. Layouts that
-    were already measured are left out. `planner measured` reads the logs.
+    A plan across pools first gets a trial for each pool, which measures its speed, and one of the
+    best pool alone. Layouts that were already measured are left out. `planner measured` reads the
+    logs.
     """
     import planner as pl
     from planner.api.training.diagnosis_text import training_instance

@@ -20,7 +20,11 @@ from scipy.optimize import least_squares
 from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.costs.uncertainty import SLOWEST_UNTUNED
 from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.costs.measured.corrections import SLOW_LINK, at_speeds
+from planner.models.heterogeneous_training.costs.measured.corrections import (
+    SLOW_LINK,
+    SUSPECT_LINK,
+    at_speeds,
+)
 from planner.models.heterogeneous_training.costs.measured.scaling import LARGEST_NOISE, NOISE
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -182,9 +186,33 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float]
     if _suggests_slow_link(errors, spans_pools) or largest_misfit > LARGEST_NOISE:
         return {}, ()
 
+    speed_of = dict(zip(pools, speeds.round(3).tolist(), strict=True))
+    if _is_refuted_alone(speed_of, plans, errors - np.median(errors[spans_pools])):
+        return {}, ()
+
     is_known = _is_bottleneck(speeds, errors, errors_at)
     unknown = tuple(pools[index] for index in np.flatnonzero(~is_known))
-    return dict(zip(pools, speeds.round(3).tolist(), strict=True)), unknown
+    return speed_of, unknown
+
+
+def _is_refuted_alone(
+    speeds: Mapping[str, float], plans: list[PipelinePlan], errors: FloatArray
+) -> bool:
+    """Return whether a pool that the fit finds slow was not slow when it ran alone.
+
+    A stage that waits for a slow link looks like a stage on slow GPUs, and only a run without the
+    link tells them apart. The `errors` of the plans are relative to the median error across pools.
+    """
+    for pool, speed in speeds.items():
+        is_alone = np.array([plan.clusters == {pool} for plan in plans])
+        if speed >= 1 - LARGEST_NOISE or not is_alone.any():
+            continue
+
+        # Alone, the pool must beat its fitted speed clearly, and lie nearer to full speed.
+        speedup = np.exp(-np.median(errors[is_alone]))
+        if speedup > max(SUSPECT_LINK, np.sqrt(1 / speed)):
+            return True
+    return False
 
 
 def _is_bottleneck(

@@ -13,9 +13,11 @@ from collections.abc import Callable
 from functools import cache, partial
 
 from planner.models.base.artefacts import Plan
+from planner.models.descriptions.expansion import given_at
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.solvers.contract import Run
 from planner.solvers.headline import Baseline, Outcome
 from planner.solvers.heterogeneous_training.baselines.entries import single_cluster, uniform
@@ -28,6 +30,21 @@ _EVEN_SPLIT_MAX_GPUS = 32
 _EVEN_SPLIT_MAX_CLUSTERS = 2
 _EVEN_SPLIT_MAX_BATCH = 1_024
 
+_OPEN_BY_DEFAULT = (
+    "tensor",
+    "pipeline",
+    "data",
+    "context",
+    "expert",
+    "expert_tensor",
+    "micro_batch",
+    "recompute",
+    "sharded_optimizer",
+    "sharding",
+    "shard_group",
+)
+"""The choices of `search` that are `None` unless the user lists their values."""
+
 
 def baselines_for(
     instance: HeterogeneousTraining, plan: PipelinePlan, outcome: Outcome
@@ -37,10 +54,13 @@ def baselines_for(
     No search runs here, so that a baseline costs time only if its comparison is shown.
     """
     baselines = []
+    restriction = _restriction_note(instance)
 
     # A plan that gives up FlashAttention to use older GPUs is compared with the one that keeps it.
     if time_on_newer_gpus := outcome.baselines.get(WITH_FLASH_ATTENTION):
-        baselines.append(Baseline(name="the newer GPUs alone", value=time_on_newer_gpus))
+        baselines.append(
+            Baseline(name="the newer GPUs alone", note=restriction, value=time_on_newer_gpus)
+        )
 
     layers = [stage.layers for stage in plan.stages]
     used_pools = plan.clusters
@@ -57,7 +77,7 @@ def baselines_for(
         best_pool = Baseline(
             name="the best pool alone",
             short="best pool",
-            note=lambda: _pool_of(pool_plan()),
+            note=lambda: _pool_note(instance, pool_plan()),
             method="single_cluster",
             plan=pool_plan,
         )
@@ -76,18 +96,44 @@ def baselines_for(
         even_plan = None
         if compares_pools and instance.view.costs.prices_layouts:
             even_plan = partial(_even_split_faster_than, instance, pool_plan)
-        baselines.append(Baseline(name=name, short="even split", method="uniform", plan=even_plan))
+        baselines.append(
+            Baseline(
+                name=name, short="even split", note=restriction, method="uniform", plan=even_plan
+            )
+        )
 
     # If an even split exists but there is no baseline, the split was left out for the job's size.
     is_too_large = has_layer_split and not baselines
     return baselines, is_too_large
 
 
-def _pool_of(plan: Plan | None) -> str:
-    """Return the name of the pool of a plan that uses only one."""
+def _restriction_note(instance: HeterogeneousTraining) -> str:
+    """Return which choices the user has listed in `search`, since they bind a baseline too."""
+    search = instance.search
+    listed = [name for name in _OPEN_BY_DEFAULT if getattr(search, name) is not None]
+
+    # Loading fills in `interleave`, so only the input shows whether the user has listed it.
+    if given_at(instance._written or {}, "search.interleave") is not None:
+        listed.append("interleave")
+
+    if not listed:
+        return ""
+    if len(listed) == 1:
+        return f"under the same `search.{listed[0]}`"
+    return "under the same `search` restrictions"
+
+
+def _pool_note(instance: HeterogeneousTraining, plan: Plan | None) -> str:
+    """Return the pool of a plan that uses only one, and the conditions on its step time."""
     if not isinstance(plan, PipelinePlan):
         return ""
-    return f"the pool `{plan.stages[0].hosts[0].cluster}`"
+    (pool,) = plan.clusters
+    notes = [f"the pool `{pool}`", _restriction_note(instance)]
+
+    if pool in instance.view.corrections.unconfirmed_slow_pools():
+        seconds = Iteration(instance.view.with_fields(measurements=()), plan).time
+        notes.append(f"{seconds:.3g} s if only the link is slow")
+    return "; ".join(filter(None, notes))
 
 
 def _even_split_faster_than(

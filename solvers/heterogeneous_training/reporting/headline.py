@@ -26,6 +26,7 @@ from planner.solvers.heterogeneous_training.reporting.remarks import (
     measurement_remark,
     no_baseline_remark,
     slow_link_detail,
+    slow_pool_remark,
     socket_detail,
     spreading_detail,
     weak_bound_remark,
@@ -62,6 +63,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     remarks = [
         weak_bound_remark(plan, outcome),
         measurement_remark(outcome),
+        slow_pool_remark(instance),
         flash_attention_remark(instance, outcome),
     ]
     if not (baselines or is_too_large):

@@ -66,6 +66,18 @@ def measurement_remark(outcome: Outcome) -> str:
     return ""
 
 
+def slow_pool_remark(instance: HeterogeneousTraining) -> str:
+    """Return which pools the measured runs may have blamed for a slow link."""
+    pools = instance.view.corrections.unconfirmed_slow_pools()
+    if not pools:
+        return ""
+    names = joined([f"`{name}`" for name in pools])
+    return (
+        f"These figures assume that the GPUs of {names} are slow, but they have not run alone, "
+        "and a slow link looks the same."
+    )
+
+
 def flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) -> str:
     """Return why GPUs without FlashAttention stay idle, or why the job does not use it.
 

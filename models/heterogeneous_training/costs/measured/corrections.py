@@ -21,7 +21,7 @@ from statistics import median
 from planner.models.costs.uncertainty import SLOWEST_UNTUNED
 from planner.models.heterogeneous_training.costs.base_view import BaseView
 from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
-from planner.models.heterogeneous_training.costs.measured.scaling import Scaling
+from planner.models.heterogeneous_training.costs.measured.scaling import LARGEST_NOISE, Scaling
 from planner.models.heterogeneous_training.costs.measured.trials import (
     ROUNDING,
     Trial,
@@ -43,9 +43,12 @@ for it; a tuning value."""
 LEAST_COMMON_SHARE = 0.75
 """A failure of one kind never limits the others to less than this share of a GPU; a tuning
 value."""
-SLOW_LINK = 1.25
+SUSPECT_LINK = 1.1
 """If the ratio across pools is this many times that within one, the link between the pools is
-suspected of being slower than described; a tuning value."""
+suspected of being slower than described. About one layout in ten exceeds another's ratio by so
+much in the benchmark `training_trials`."""
+SLOW_LINK = 1.25
+"""From this factor on, the link is taken to hide the speeds of the pools; a tuning value."""
 _LARGEST_RATIO_WITHOUT_SLOW_LINK = SLOW_LINK * SLOWEST_UNTUNED
 """A higher ratio of a run across pools is blamed on the link between them, because even untuned
 jobs seldom exceed the ratio `SLOWEST_UNTUNED`."""
@@ -188,6 +191,12 @@ class Corrections:
         # The times at the fitted speeds are still multiplied by the median ratio, which is the same
         # as dividing all speeds by it.
         return [None if speed is None else speed / self._across_pools.median for speed in speeds]
+
+    def unconfirmed_slow_pools(self) -> list[str]:
+        """Return the pools that were found slow only in runs that also used a link to another."""
+        ran_alone = {name for trial in self._runs_inside_pools() for name in trial.plan.clusters}
+        slow_pools = [name for name, speed in self.speeds.items() if speed < 1 - LARGEST_NOISE]
+        return [name for name in slow_pools if name not in ran_alone]
 
     def link_slowdown(self) -> float | None:
         """Return the median ratio across pools over that within one; `None` without both."""

@@ -85,7 +85,11 @@ def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
             f"{counted(len(timed_runs), 'run')}: that of their TP, PP, EP and FSDP, or else the "
             "median."
         )
-        if len(instance.clusters) > 1:
+        if corrections.speeds:
+            scaling += (
+                " Runs across pools scale a plan within one only by its pool's relative speed."
+            )
+        elif len(instance.clusters) > 1:
             scaling += " Runs across pools do not scale a plan within one."
         yield scaling
 

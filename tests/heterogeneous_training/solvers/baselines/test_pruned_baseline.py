@@ -44,3 +44,20 @@ def test_an_even_split_is_quoted_only_if_it_beats_the_best_pool(data, quoted):
 def test_the_best_pool_is_named():
     baseline = pl.solve(two_pools("A100-80G")).performance.baseline
     assert (baseline.description, baseline.note) == ("the best pool alone", "the pool `first`")
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("search", "words"),
+    [
+        ({"tensor": [2]}, "`search.tensor`"),
+        ({"interleave": [1]}, "`search.interleave`"),
+        ({"tensor": [2], "recompute": "full"}, "`search` restrictions"),
+    ],
+)
+def test_every_baseline_says_that_the_search_restricts_it_too(search, words):
+    found = pl.solve(two_pools("H100-80G", search=search)).performance
+    assert {each.method: each.note for each in (found.baseline, *found.other_baselines)} == {
+        "uniform": f"under the same {words}",
+        "single_cluster": f"the pool `first`; under the same {words}",
+    }
