@@ -173,7 +173,7 @@ class _Search:
 
 def _nodes_by_preference(view: View) -> list[int]:
     """Return the nodes with pins, and then the others, each from the largest to the smallest."""
-    has_pins = view.pins.any(axis=0).tolist()
+    has_pins = [bool(pins.any()) for pins in view.pins.T]
     size = view.capacity.tolist()  # Lists compare by memory, then by slots, and so on.
     return sorted(range(len(size)), key=lambda node: (has_pins[node], size[node]), reverse=True)
 

@@ -161,7 +161,7 @@ def complete(
 
 def _host_memory_preference(free: FloatArray, time_needed: float) -> FloatArray:
     """Score nodes that have the time by host memory, from 1 up, and others by time, up to 1."""
-    return np.where(free[TIME] >= time_needed, 1 + free[HOST], free[TIME])
+    return np.asarray(np.where(free[TIME] >= time_needed, 1 + free[HOST], free[TIME]))
 
 
 def _as_placement(shares: list[dict[int, float]], resident: list[dict[int, int]]) -> Placement:

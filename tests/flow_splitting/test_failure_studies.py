@@ -97,14 +97,19 @@ def test_evaluate_hashes_the_flows_of_a_failed_link():
 def test_an_open_gap_is_reused_only_after_a_complete_search():
     first = pl.solve(fabric(failed_links=down(0)))
     equal = fabric(failed_links=down(2), link_rate="2 GB/s")
-    reused = Offer("first", first).judged(equal, renamed=True)
+    reused = Offer("first", first).try_on(equal, is_equal_instance=True)
     assert (first.status, reused.status) == ("feasible", "feasible")
     assert pl.verify(reused)
     high = [x.baselines[x.method].metrics["completion_time_p95"] for x in (first, reused)]
     assert high[1] == pytest.approx(high[0] / 2, rel=0.01)
     for change in ({"stopped_by": "time"}, {"stopped_by": "interrupt"}, {"gap": 0.01}):
-        assert Offer("first", first.model_copy(update=change)).judged(equal, renamed=True) is None
-    assert Offer("first", first).judged(fabric(failed_links=down(0)), renamed=False) is None
+        assert (
+            Offer("first", first.model_copy(update=change)).try_on(equal, is_equal_instance=True)
+            is None
+        )
+    assert (
+        Offer("first", first).try_on(fabric(failed_links=down(0)), is_equal_instance=False) is None
+    )
 
 
 def test_equal_cases_have_the_same_jobs_and_limits():

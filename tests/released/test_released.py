@@ -5,6 +5,7 @@ import shutil
 from functools import reduce
 from pathlib import Path
 
+import networkx as nx
 import pytest
 import record
 
@@ -119,3 +120,11 @@ def test_an_old_study_gets_the_warnings_of_its_plans(tmp_path: Path) -> None:
     store = shutil.copy(HERE / "7fda8d9" / "machines.db", tmp_path)
     run = pl.study(HERE / "7fda8d9" / "machines.yaml").results(store)
     assert [case.warnings[0].code for case in run] == ["activation-memory-missing"] * 2
+
+
+def test_the_cases_of_a_study_keep_their_released_names():
+    gossip = {"problem": "gossip_rates", "topology": nx.path_graph(3)}
+    run = pl.study(gossip, axes={"budget.total": [1]}).run(1)
+    assert (run[0].holds, run[0].shortfall) == (True, None)
+    run.performances.compare([0])
+    assert run.performances.practice(0).gain == pytest.approx(1)

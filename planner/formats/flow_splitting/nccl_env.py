@@ -94,6 +94,8 @@ def _tuned_variables(result: "Result", instance: "FlowSplitting") -> list[str]:
 
 def _plan_comments(result: "Result", instance: "FlowSplitting", transfer_time: float) -> list[str]:
     """Return the comments that give the plan's time, by the measure that the answer compares."""
+    import numpy as np
+
     from planner.models.flow_splitting.plan import uses_ecmp
     from planner.solvers.flow_splitting.baselines.queue_pairs import (
         format_time,
@@ -115,7 +117,7 @@ def _plan_comments(result: "Result", instance: "FlowSplitting", transfer_time: f
     if len(instance.workload.jobs) < 2 or not job_times or not tuning or tuning.job_times is None:
         return [f"# The plan's transfer takes {format_time(instance, transfer_time)}{condition}."]
 
-    plan_end = format_time(instance, last_end(instance, job_times))
+    plan_end = format_time(instance, last_end(instance, np.array(job_times)))
     ecmp_end = format_time(instance, last_end(instance, tuning.job_times))
     setting = f"{tuning.scheme} with {counted(tuning.count, 'queue pair')}"
     return [

@@ -112,8 +112,11 @@ def test_a_neighbouring_case_does_not_inherit_the_saving_from_ecmp():
     data = template("per_target", spines=7)
     result = pl.solve(data)
     offer = Offer("7 spines", result)
-    assert offer.judged(pl.load(data | {"limits": {"parts_per_flow": 1}}), renamed=False) is None
-    assert offer.judged(pl.load(data), renamed=True).warnings == result.warnings != ()
+    assert (
+        offer.try_on(pl.load(data | {"limits": {"parts_per_flow": 1}}), is_equal_instance=False)
+        is None
+    )
+    assert offer.try_on(pl.load(data), is_equal_instance=True).warnings == result.warnings != ()
 
 
 def test_tuned_ecmp_names_its_queue_pairs_in_a_released_file():

@@ -72,7 +72,7 @@ def test_the_certificate_holds_for_no_other_edges(solved, dropped):
 
 def test_a_plan_is_not_recertified_once_its_dropped_link_is_fast(solved):
     changed = with_backup(bandwidth="10 Gbit/s")
-    assert Offer("slow", solved).judged(pl.load(changed), renamed=False) is None
+    assert Offer("slow", solved).try_on(pl.load(changed), is_equal_instance=False) is None
     assert pl.recertify(changed, solved).status == "feasible"
 
 
