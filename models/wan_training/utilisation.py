@@ -90,8 +90,8 @@ def _min_bandwidth(curve: Curve, target: float, low: float, high: float) -> floa
     if low_reaches:
         return low
 
-    # `low` always misses the target, and `high` reaches it. The tolerance only decides whether
-    # the result lies in the range; applying it here too would bias every result downwards.
+    # `low` always misses the target, and `high` reaches it. `TARGET_TOLERANCE` only decides
+    # whether the result lies in the range; applying it here would bias every result downwards.
     while high - low > BANDWIDTH_TOLERANCE * high:
         points = np.geomspace(low, high, POINTS_PER_ROUND)
         points[0], points[-1] = low, high

@@ -23,6 +23,7 @@ NOT_CODES = {
     *("all-linear", "all-embedding", "linear-names", "ms-swift", "heat-map", "start-up"),
     *("re-check", "re-checked", "solver-reported", "runner-up", "runners-up", "micro-batch"),
     *("deepseek-v3", "gpt-oss-20b", "gpt-oss-120b", "llama-3-8b", "mgmt-net", "what-if"),
+    *("in-place", "out-of-place"),
 }
 """Words with a hyphen that stand alone in the sources and are no codes."""
 NOT_CODES_OF = {"name", "encoding"}
