@@ -9,6 +9,11 @@ import textwrap
 import pytest
 
 from planner.formats import import_file
+from planner.formats.hierarchical_sharding.collective_tests.rows import (
+    lacks_cells,
+    read_header,
+    read_row,
+)
 from planner.models.base.errors import InputError
 
 HEADER = "#       size         count      type   redop    root     time   algbw   busbw  #wrong     time   algbw   busbw  #wrong"
@@ -197,3 +202,10 @@ def test_report_in_json(read):
         "results": [{**row, "out_of_place": figures, "in_place": None}],
     }
     assert read(json.dumps(report), "run.json") == {("all_reduce", 4): {4000000: 60}}
+
+
+@pytest.mark.parametrize("root", [0, 3])
+def test_root_does_not_stand_in_for_a_wrapped_last_cell(root):
+    row = f"4000000 1000000 float none {root} 100.00 40.00 40.00 0 125.00 32.00 32.00"
+    assert lacks_cells(row, read_header(HEADER, ()))
+    assert read_row(1, row, read_header(HEADER, ())) is None

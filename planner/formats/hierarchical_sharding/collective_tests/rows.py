@@ -12,7 +12,7 @@ algorithms), so columns are found by their names.
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 WIDTHS = {
@@ -100,12 +100,14 @@ class Columns:
     """The kind of call that each timing measures, from left to right."""
     unit: float = 1e-6
     """The unit of the printed times, in seconds."""
+    has_root: bool = False
+    """Whether the header has the column `root`, whose cells may still be blank."""
 
     def first_timing(self) -> "Columns":
         """Return the columns of the first timing alone."""
         later_starts = [index for index in _timing_starts(self.names) if index > 0]
         end = later_starts[0] if later_starts else None
-        return Columns(self.names[:end], self.places, self.unit)
+        return replace(self, names=self.names[:end])
 
 
 def _timing_starts(names: Sequence[str]) -> list[int]:
@@ -127,7 +129,9 @@ def read_header(text: str, places: tuple[Place, ...]) -> Columns:
 
     has_all_titles = bool(places) and len(places) == len(starts)
     unit = 1e-3 if words[0] == "bytes" else 1e-6  # `bytes` marks the header of 2018.
-    return Columns(tuple(names), places if has_all_titles else PLACES, unit)
+    return Columns(
+        tuple(names), places if has_all_titles else PLACES, unit, has_root="root" in words
+    )
 
 
 def is_header_end(text: str) -> bool:
@@ -145,11 +149,19 @@ def split_row(text: str) -> tuple[str, str]:
     return text[:end], text[end:]
 
 
+def _is_root(cell: str, columns: Columns) -> bool:
+    """Return whether the first cell after the reduction must be a root, and not a time."""
+    if cell in ("-1", "0"):
+        return True
+    # Times below 10,000 are printed with decimals.
+    return columns.has_root and cell.isdigit() and len(cell) <= 4
+
+
 def lacks_cells(text: str, columns: Columns) -> bool:
     """Return whether a row has fewer cells than columns, so that its end may follow."""
     begin = _BEGIN.match(text)
     cells = [] if begin is None else text[begin.end() :].split()
-    if cells and cells[0].startswith("-"):  # The root, -1, is not among `columns.names`.
+    if cells and _is_root(cells[0], columns):  # The root is not among `columns.names`.
         del cells[0]
     expected_cells = len(columns.names) or len(PLACES) * len(_DEFAULT_COLUMNS)
     return len(cells) < expected_cells
@@ -164,7 +176,8 @@ def read_row(line: int, text: str, columns: Columns) -> Row | None:
 
     # One cell too many is the root, which not every version prints.
     root = -1
-    if len(cells) == len(names) + 1 and _INTEGER.fullmatch(cells[0]):
+    has_extra_integer = len(cells) == len(names) + 1 and _INTEGER.fullmatch(cells[0])
+    if has_extra_integer or (cells and _is_root(cells[0], columns)):
         root = int(cells.pop(0))
     if not names or len(cells) != len(names):
         return None
