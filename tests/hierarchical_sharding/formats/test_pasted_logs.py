@@ -209,3 +209,11 @@ def test_root_does_not_stand_in_for_a_wrapped_last_cell(root):
     row = f"4000000 1000000 float none {root} 100.00 40.00 40.00 0 125.00 32.00 32.00"
     assert lacks_cells(row, read_header(HEADER, ()))
     assert read_row(1, row, read_header(HEADER, ())) is None
+
+
+def test_time_with_an_exponent_is_coarsely_rounded():
+    """The call took 12.4 s, which is printed as 12 s."""
+    row = "124000000000 31000000000 float sum -1" + " 1.2e+07 10.00 15.00 0" * 2
+    assert read_row(1, row, read_header(HEADER, ())).timings["in_place"].rounding == pytest.approx(
+        0.5
+    )

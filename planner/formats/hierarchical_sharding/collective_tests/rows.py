@@ -218,7 +218,8 @@ def _timing(cells: dict[str, str], size: int, time_unit: float) -> Timing | None
         seconds = size / (algbw * 1e9) if algbw else 0.0
     else:
         seconds = time * time_unit
-    decimals = len(time_text.partition(".")[2])
+    mantissa, _, exponent = time_text.lower().partition("e")
+    decimals = len(mantissa.partition(".")[2]) - int(exponent or 0)  # -6 for 1.2e+07
     rounding = time_unit / 2 / 10**decimals
 
     # `#wrong` is a count, so a cell such as `N/A` or a value below 1 is read as no wrong value.
