@@ -130,7 +130,7 @@ class Search:
             if plan.executors == executors:
                 totals_of.setdefault(plan.rule, []).append(total)
 
-        worst_first = sorted(totals_of, key=lambda rule: (max(totals_of[rule]), rule), reverse=True)
+        worst_first = sorted(totals_of, key=lambda rule: (min(totals_of[rule]), rule), reverse=True)
         means = []
         for rule in worst_first:
             best_mean = self._view.mean(min(totals_of[rule]))

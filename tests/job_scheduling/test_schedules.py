@@ -19,6 +19,7 @@ from planner.models.job_scheduling.samples import draw, optimum
 from planner.models.job_scheduling.table import table, timeline
 from planner.solvers.contract import Budget, Run
 from planner.solvers.job_scheduling import methods
+from planner.solvers.job_scheduling.search import Search
 
 TWO = Path(__file__).parents[2] / "instances/job_scheduling/two_jobs.yaml"
 
@@ -362,3 +363,13 @@ def test_a_proof_that_depends_on_the_order_of_tasks_says_so():
     assert solved(["2 s", "1 s", "1 s"]) == ("optimal", 2, False)
     limits = {"mean_completion": "2 s"}
     assert solved(["1 s", "1 s", "2 s"], limits=limits) == ("infeasible", None, True)
+
+
+def test_rules_are_listed_in_the_order_of_their_printed_means():
+    search = Search(two(), run=None, rules=["fifo"])
+    fifo = search.best_plan
+    search.totals[fifo] = 20 * SECOND
+    for width, total in ((1.5, 10), (6.0, 30)):
+        plan = DispatchPlan(executors=fifo.executors, rule="hold", width=width)
+        search.totals[plan] = total * SECOND
+    assert search._comparison_of_rules(fifo.executors).endswith("`fifo` 10 s, `hold` 5 s.")
