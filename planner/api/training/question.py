@@ -118,9 +118,14 @@ class Question:
             fix = "Give the result of `planner measured`, or an instance with `measurements`."
             raise refuse("missing-key", message, fix, "measurements")
 
-        earlier = [run for run in self.data.get("measurements", ()) if run not in runs]
-        data = {**self.data, "measurements": earlier + runs}
-        return replace(self, data=data, measurements_argument=file)
+        # An override replaces the runs in the data, so it must get the new runs too.
+        earlier = dict(self.changes).get("measurements", self.data.get("measurements", ()))
+        all_runs = [run for run in earlier if run not in runs] + runs
+        overrides = [
+            (path, all_runs if path == "measurements" else value) for path, value in self.changes
+        ]
+        data = {**self.data, "measurements": all_runs}
+        return replace(self, data=data, overrides=overrides, measurements_argument=file)
 
     def simplest(self) -> "Question":
         """Return the question for the simplest plan that is nearly as fast as the fastest."""
