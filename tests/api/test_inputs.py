@@ -296,6 +296,18 @@ def test_precedence_graph_loses_nothing_silently() -> None:
         pl.load({"problem": "rcpsp", "activities": tasks})
 
 
+def test_edge_from_an_undeclared_node_is_refused() -> None:
+    tasks = {
+        "directed": True,
+        "multigraph": False,
+        "graph": {},
+        "nodes": [{"id": "a", "duration": 5}],
+        "edges": [{"source": "b", "target": "a"}],
+    }
+    with pytest.raises(pl.InputError, match="`b`, which is not a node"):
+        pl.load({"problem": "rcpsp", "activities": tasks})
+
+
 def test_repeated_label_is_no_mapping() -> None:
     with pytest.raises(pl.InputError, match="a mapping is expected"):
         pl.types.rcpsp.Activity(name="a", duration=1, demand=pd.Series([1, 2], ["crew", "crew"]))

@@ -93,7 +93,7 @@ def precedence_nodes(
 
     # Records that name their predecessors are listed after them.
     order = names if field == "successors" else _predecessors_first(predecessors)
-    return [records[name] for name in order if name in records]
+    return [records[name] for name in order]
 
 
 def _neighbours(
@@ -109,12 +109,16 @@ def _neighbours(
 
     for edge in edges_of(network):
         source, target = (str(edge[end]) for end in ENDS)
-        if uses_sizes and source in predecessors.get(target, ()):
+        for name in (source, target):
+            if name not in predecessors:
+                message = f"an edge names {quote(name)}, which is not a node of the graph"
+                raise ShapeError(message, "Add it to `nodes`, or remove the edge.")
+        if uses_sizes and source in predecessors[target]:
             message = f"two edges lead from {quote(source)} to {quote(target)}"
             raise ShapeError(message, "Give one edge with the sum of their sizes.")
 
-        predecessors.setdefault(target, {})[source] = edge.get("size")
-        successors.setdefault(source, []).append(target)
+        predecessors[target][source] = edge.get("size")
+        successors[source].append(target)
         for unused in sorted(edge.keys() - used_attributes, key=str):
             reading.note_unused(f"edge attribute `{unused}`")
     return predecessors, successors
@@ -124,7 +128,7 @@ def _predecessors_first(predecessors: dict[str, dict[str, Any]]) -> list[str]:
     """Return the nodes in their own order if that is topological, and else in one that is."""
     position = {name: index for index, name in enumerate(predecessors)}
     is_topological = all(
-        earlier not in position or position[earlier] < position[name]
+        position[earlier] < position[name]
         for name in predecessors
         for earlier in predecessors[name]
     )
