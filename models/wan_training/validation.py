@@ -59,7 +59,7 @@ INPUT_ERRORS = {
     ),
     "search-empty": (
         "The upper end of the search range is not above the lower end.",
-        "`highest: 1 Gbit/s` above `lowest: 2 Gbit/s`",
+        "`highest: 1 Gbit/s` with `lowest: 2 Gbit/s`",
         "Swap them.",
     ),
 }
