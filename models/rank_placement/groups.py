@@ -2,7 +2,7 @@
 
 `Groups` is the input, and `Grouping` evaluates orders on it. A job has `allocation.nodes`
 *positions* to fill from the *candidate* nodes, and an `order` [positions] gives the candidate at
-each. A *level* is one partition of the nodes into groups, such as pods or leaves. A node's *path*
+each. A *level* is one partition of the nodes into groups, such as pods or racks. A node's *path*
 lists its groups from the coarsest level down, and then its own name; `allocation.by_path` has all
 candidates sorted by path.
 """
@@ -75,7 +75,11 @@ class Groups(Record):
 
 @dataclass(frozen=True, eq=False)
 class Grouping:
-    """The candidates of a job in their groups. All sizes are bytes per port and training step."""
+    """The candidates of a job in their groups.
+
+    Sizes are bytes per training step for one port (NIC) of each node: if a node sends 8 GB over
+    its 8 NICs, that counts as 1 GB.
+    """
 
     allocation: Allocation
     traffic: TrainingTraffic
@@ -90,7 +94,7 @@ class Grouping:
     @functools.cached_property
     def group(self) -> IntArray:
         """The group of each candidate; groups are numbered in the order of their paths."""
-        group_names = self.allocation.leaves  # Here this field names each candidate's group.
+        group_names = self.allocation.leaves  # Without cables, a group stands in for a leaf switch.
         distinct = dict.fromkeys(group_names[node] for node in self.allocation.by_path)
         number = {name: index for index, name in enumerate(distinct)}
         return np.array([number[name] for name in group_names])
@@ -99,8 +103,10 @@ class Grouping:
     def members(self) -> list[IntArray]:
         """The candidates of each group, in the order of their paths."""
         by_path = self.allocation.by_path
-        by_group = by_path[np.argsort(self.group[by_path], kind="stable")]
-        return np.split(by_group, np.bincount(self.group).cumsum()[:-1])
+        group_by_path = self.group[by_path]
+        by_group = by_path[np.argsort(group_by_path, kind="stable")]
+        group_ends = np.bincount(self.group).cumsum()
+        return np.split(by_group, group_ends[:-1])
 
     @functools.cached_property
     def bound(self) -> GroupBound:
@@ -114,14 +120,14 @@ class Grouping:
         positions `source` and `target`.
         """
         group = self.group[order]  # [positions]
-        sizes = [
-            phase.size[group[phase.source] != group[phase.target]].sum()
-            for phase in self.allocation.phases
-        ]
+        sizes = []
+        for phase in self.allocation.phases:
+            is_crossing = group[phase.source] != group[phase.target]
+            sizes.append(phase.size[is_crossing].sum())
         return np.array(sizes)
 
     def crossings(self, order: IntArray) -> int:
-        """Return the number of flows per port that leave their group."""
+        """Return the number of flows that leave their group, counting one NIC of each node."""
         group = self.group[order]
         phases = self.allocation.phases
         return sum(int((group[phase.source] != group[phase.target]).sum()) for phase in phases)
@@ -138,14 +144,16 @@ class Grouping:
     def best_fit(self) -> IntArray:
         """Choose the job's nodes from few groups, and return them in the order of their paths.
 
-        A *pool* is a kind of node. `job.pool` has the pool of each candidate, and position i needs
-        a node of the same pool as candidate i. For each pool, this takes the groups with most such
-        candidates, and last the smallest group that suffices.
+        Each *pool* (kind of node) is served by its largest groups, and last by the smallest one
+        that suffices. From groups of 8, 6 and 3 nodes, a job of 10 takes all 8, and 2 of the 3.
         """
-        job = self.allocation
-        is_chosen = np.zeros(len(job.pool), bool)
-        for pool, positions in enumerate(np.bincount(job.pool[: job.nodes])):
-            available = [members[job.pool[members] == pool] for members in self.members]
+        pool_of_candidate = self.allocation.pool
+        # Position i needs a node of the same pool as candidate i.
+        pool_of_position = pool_of_candidate[: self.allocation.nodes]
+        is_chosen = np.zeros(len(pool_of_candidate), bool)
+        for pool, positions in enumerate(np.bincount(pool_of_position)):
+            is_in_pool = pool_of_candidate == pool
+            available = [members[is_in_pool[members]] for members in self.members]
             available.sort(key=len, reverse=True)
 
             missing = positions
@@ -159,4 +167,6 @@ class Grouping:
                 missing -= len(chosen)
 
         # `fill` gives each position the next of these candidates that is in its pool.
-        return job.fill(job.by_path[is_chosen[job.by_path]])
+        by_path = self.allocation.by_path
+        is_chosen_by_path = is_chosen[by_path]
+        return self.allocation.fill(by_path[is_chosen_by_path])
