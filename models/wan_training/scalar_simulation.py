@@ -38,12 +38,18 @@ class Completion(NamedTuple):
 
     sent: float
     """The end of the last all-reduce."""
-    used: float
+    forward_end: float
     """The earliest end of the forward pass that uses the results."""
 
 
 class Queue(NamedTuple):
-    """The all-reduces of one step on a first-in-first-out link; the later of two cases applies."""
+    """The all-reduces of one step on a first-in-first-out link.
+
+    Each ends at max(end of the one before, its release) + its duration. Unrolled over the step,
+    this is max(time at which the link is free + a, end of the forward pass + b), where a and b are
+    the same in every period. For releases 1 and 5 and durations 2 and 2, a is 4 and b is 7.
+    Adding `remaining_forward` and taking the latest keeps this form, with two more constants.
+    """
 
     after_link_free: Completion
     """They run back to back as soon as the link is free."""
@@ -55,22 +61,38 @@ def utilisation(instance: WanTraining, variant: Variant, bandwidth: float) -> fl
     """Simulate a variant at a bandwidth in B/s, and return the share of time spent computing."""
     model, link = instance.model, instance.link
     period = variant.inner_steps
-    delay = variant.overlap_steps or 0
     ring_bytes = variant.bits / 8 * model.parameters * 2 * (1 - 1 / link.participants)
 
     # CO2 has a closed form: each period overlaps with the all-reduce of the one before.
     if variant.schedule == "co2":
         return min(1.0, period * model.step_time / (ring_bytes / bandwidth + link.latency))
 
+    queues = _queues_by_step(instance, variant, ring_bytes / bandwidth)
+    compute_seconds = _step_count(instance, variant) * model.step_time
+    return min(1.0, compute_seconds / _run_seconds(instance, variant, queues))
+
+
+def _step_count(instance: WanTraining, variant: Variant) -> int:
     if instance.rules == "web_simulator":
-        steps = max(WEB_STEPS, PERIODS * period)
-        forward = model.step_time / 3
-    else:
-        steps = DP_STEPS if variant.schedule == "dp" else PERIODS * period
-        forward = _operation_seconds(instance) * model.layers
+        return max(WEB_STEPS, PERIODS * variant.inner_steps)
+    return DP_STEPS if variant.schedule == "dp" else PERIODS * variant.inner_steps
+
+
+def _forward_seconds(instance: WanTraining) -> float:
+    if instance.rules == "web_simulator":
+        return instance.model.step_time / 3
+    return _operation_seconds(instance) * instance.model.layers
+
+
+def _run_seconds(instance: WanTraining, variant: Variant, queues: dict[int, Queue]) -> float:
+    """Return the time at which the last step and the last all-reduce have ended."""
+    model = instance.model
+    period = variant.inner_steps
+    delay = variant.overlap_steps or 0
+    steps = _step_count(instance, variant)
+    forward = _forward_seconds(instance)
 
     # Only the steps that send all-reduces or wait for their results need to be visited.
-    queues = _queues_by_step(instance, variant, ring_bytes / bandwidth)
     sending_steps = {start + offset for start in range(0, steps, period) for offset in queues}
     waiting_steps = {step + 1 + delay for step in sending_steps}
     active_steps = sorted(step for step in sending_steps | waiting_steps if step <= steps)
@@ -88,7 +110,8 @@ def utilisation(instance: WanTraining, variant: Variant, bandwidth: float) -> fl
             step_of_period = (step - 1) % period + 1
             queue = queues[step_of_period]
             earliest_forward_end[step + 1 + delay] = max(
-                link_free_at + queue.after_link_free.used, forward_end + queue.after_forward.used
+                link_free_at + queue.after_link_free.forward_end,
+                forward_end + queue.after_forward.forward_end,
             )
             link_free_at = max(
                 link_free_at + queue.after_link_free.sent, forward_end + queue.after_forward.sent
@@ -98,7 +121,7 @@ def utilisation(instance: WanTraining, variant: Variant, bandwidth: float) -> fl
         previous_step = step
 
     step_end += (steps - previous_step) * model.step_time
-    return min(1.0, steps * model.step_time / max(step_end, link_free_at))
+    return max(step_end, link_free_at)
 
 
 def _operation_seconds(instance: WanTraining) -> float:
@@ -129,14 +152,20 @@ def fragments_by_step(instance: WanTraining, variant: Variant) -> dict[int, list
 
 def _queue(all_reduces: Iterable[AllReduce]) -> Queue:
     """Return both cases for these all-reduces, which the link serves in the given order."""
-    link_sent = link_used = release_sent = release_used = 0.0
+    back_to_back_sent = back_to_back_forward_end = 0.0
+    on_release_sent = on_release_forward_end = 0.0
     for release, duration, remaining_forward in all_reduces:
-        link_sent += duration
-        link_used = max(link_used, link_sent + remaining_forward)
+        back_to_back_sent += duration
+        back_to_back_forward_end = max(
+            back_to_back_forward_end, back_to_back_sent + remaining_forward
+        )
 
-        release_sent = max(release_sent, release) + duration
-        release_used = max(release_used, release_sent + remaining_forward)
-    return Queue(Completion(link_sent, link_used), Completion(release_sent, release_used))
+        on_release_sent = max(on_release_sent, release) + duration
+        on_release_forward_end = max(on_release_forward_end, on_release_sent + remaining_forward)
+    return Queue(
+        after_link_free=Completion(back_to_back_sent, back_to_back_forward_end),
+        after_forward=Completion(on_release_sent, on_release_forward_end),
+    )
 
 
 def _queues_by_step(instance: WanTraining, variant: Variant, transfer: float) -> dict[int, Queue]:
