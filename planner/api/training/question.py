@@ -4,7 +4,8 @@ A `Question` holds the fields `cluster`, `model` and `job`, and the user's overr
 is not validated until `instance` is called. Advice can thus derive variants from it, with other
 GPUs or another job, and can state each of them as a command line.
 
-A cluster consists of *pools*, which are groups of identical nodes.
+A cluster consists of *pools*, which are groups of identical nodes. With `--cluster lab.yaml
+--gpus H100:16`, `site` is all that the file describes, and `data["cluster"]` has 16 of its H100.
 """
 
 import re
@@ -94,7 +95,9 @@ class Question:
     def has_usual_nodes(self) -> bool:
         """Whether the nodes are the usual servers of `gpus`, with no cluster or override given."""
         overridden = {path[0] for path, _ in parse_overrides(self.overrides)}
-        return bool(self.gpus) and not self.site and not overridden & {"cluster", "clusters"}
+        # An override may also reach the pools directly, which an instance lists as `clusters`.
+        overrides_cluster = "cluster" in overridden or "clusters" in overridden
+        return bool(self.gpus) and not self.site and not overrides_cluster
 
     def on(self, gpus: Sequence[Gpus]) -> "Question":
         """Return the same job on other GPUs."""
@@ -135,12 +138,12 @@ class Question:
         """Return the question with other values for some fields of `job`."""
         # Drop the overrides of these fields, as they would undo the change. An override may call
         # the section `job` or `training`.
-        replaced = {(section, name) for section in ("job", "training") for name in fields}
         overrides = []
         for path, value in parse_overrides(self.overrides):
+            is_replaced = path[0] in ("job", "training") and len(path) > 1 and path[1] in fields
             # The section `search` restricts the layouts, and another framework has other ones.
             is_outdated_search = path[0] == "search" and "framework" in fields
-            if path[:2] not in replaced and not is_outdated_search:
+            if not is_replaced and not is_outdated_search:
                 overrides.append((format_path(path), value))
 
         job = {**self.data["job"], **fields}
@@ -185,7 +188,7 @@ def question(
     overrides: Overrides,
     price: Prices | None = None,
 ) -> Question:
-    """Return the question for a model, its machines and the fields of `job`."""
+    """Return the question for a model, its cluster and the fields of `job`."""
     if gpus is None and cluster is None:
         fix = "Give either --gpus, as in `--gpus H100:64`, or `--cluster site.yaml`."
         raise refuse("one-of", "no GPUs are given", fix)
@@ -194,12 +197,14 @@ def question(
     check_precision(gpu_counts, job["precision"])
 
     name = model_name(model)
-    machines = {"cluster": cluster_of(gpu_counts)} if cluster is None else cluster_fields(cluster)
+    cluster_data = (
+        {"cluster": cluster_of(gpu_counts)} if cluster is None else cluster_fields(cluster)
+    )
     data: dict[str, Any] = {
         "problem": "heterogeneous_training",
         "schema_version": 2,
         "name": name,
-        **machines,
+        **cluster_data,
         "model": model_field(model),
         "job": dict(job),
     }
@@ -227,12 +232,12 @@ def _with_loaded_measurements(asked: Question) -> Question:
     Loading a run records the instance's job as the one that was measured. This is done once here,
     so that a variant with another job does not take the runs for its own.
     """
-    others = [(path, value) for path, value in asked.changes if not path.startswith("measurements")]
-    if others == asked.changes:
+    if not any(path.startswith("measurements") for path, _ in asked.changes):
         return asked
 
     with without_notes():
         runs = asked.instance().data().get("measurements", [])
+    others = [(path, value) for path, value in asked.changes if not path.startswith("measurements")]
     return replace(asked, overrides=[*others, ("measurements", runs)])
 
 
