@@ -51,19 +51,19 @@ def parse_address(text: str) -> Address | None:
 
 
 def addressed_names(options: Options, ports: Naming, nics: Naming) -> Naming:
-    """Return the names by which the file gives addresses: the `ports` or the `nics`.
+    """Return `ports` if the file gives addresses to single ports, and otherwise `nics`.
 
-    The two differ if each NIC stripes its flows over several planes (copies of the fabric). It then
-    has a port in each plane, and every port counts as a host. The result is `ports` if the file
-    names any of them. Either way, host h has the address of `names[h % len(names)]`.
+    A NIC may have a port in each of several planes (copies of the fabric). With 8 NICs on 2 planes,
+    the hosts are the 16 ports. The file then has 16 addresses, or 8 that hosts h and h + 8 share.
     """
-    is_striped = ports[:1] != nics[:1]  # Only then do the ports have names of their own.
-    if not is_striped:
+    ports_have_own_names = ports[:1] != nics[:1]
+    if not ports_have_own_names:
         return nics
-    for _, words in Source(Path(options.text("addresses", ""))).lines():
-        if any(ports.find(cell) is not None for cell in _cells(words)):
-            return ports
-    return nics
+
+    file = Source(Path(options.text("addresses", "")))
+    cells = (cell for _, words in file.lines() for cell in _cells(words))
+    names_a_port = any(ports.find(cell) is not None for cell in cells)
+    return ports if names_a_port else nics
 
 
 def read_addresses(options: Options, hosts: Naming, needed: Iterable[int]) -> dict[int, Address]:
@@ -110,13 +110,33 @@ def _in_shared_subnets(subnets: dict[Address, Prefix]) -> set[Address]:
     return shared
 
 
+class _Assignment:
+    """Hosts and addresses, which must match one to one."""
+
+    def __init__(self, hosts: Naming) -> None:
+        self.ip_of_host: dict[int, Address] = {}
+        self._host_of_ip: dict[Address, int] = {}
+        self._names = hosts
+
+    def add(self, host: int, ip: Address) -> str | None:
+        """Record a host's first address; return a message if host or address is already taken."""
+        if host not in self.ip_of_host:
+            self.ip_of_host[host] = ip
+        owner = self._host_of_ip.get(ip, host)
+        if owner != host or self.ip_of_host[host] != ip:
+            earlier = f"`{self._names[owner]}` has {self.ip_of_host[owner]}"
+            return f"`{self._names[host]}` is given {ip}, but {earlier}"
+
+        self._host_of_ip[ip] = host
+        return None
+
+
 def _read_entries(
     options: Options, hosts: Naming, needed: Iterable[int], example: str
 ) -> dict[int, _Entry]:
     """Return the entry of each host in the file; an error suggests the address `example`."""
     file = Source(Path(options.text("addresses", "")))
-    ip_of_host: dict[int, Address] = {}
-    host_of_ip: dict[Address, int] = {}
+    assignment = _Assignment(hosts)
     cells_with_length: list[str] = []
     partly_skipped_lines = []
     for line, words in file.lines():
@@ -125,24 +145,18 @@ def _read_entries(
         line_ips = [ip for ip in map(parse_address, cells) if ip]
         cells_with_length += [cell for cell in cells if "/" in cell and parse_address(cell)]
 
-        if not (len(cells) == 2 and line_hosts and line_ips):
+        is_fully_read = len(cells) == 2 and line_hosts and line_ips
+        if not is_fully_read:
             partly_skipped_lines.append(line)
         if not line_hosts:
             _check_for_missing_ports(file, line, cells, hosts)
 
-        # Hosts and addresses must match one to one.
         for ip, host in itertools.product(line_ips, line_hosts):
-            first_ip = ip_of_host.setdefault(host, ip)
-            other = host_of_ip.get(ip, host)
-            if first_ip == ip and other == host:
-                host_of_ip[ip] = host
-            else:
-                message = (
-                    f"`{hosts[host]}` is given {ip}, but `{hosts[other]}` has {ip_of_host[other]}"
-                )
+            if conflict := assignment.add(host, ip):
                 fix = "Give each host one address of its own: that of its NIC on this fabric."
-                file.add_error("import-syntax", message, fix, line=line)
+                file.add_error("import-syntax", conflict, fix, line=line)
 
+    ip_of_host = assignment.ip_of_host
     if missing := [hosts[host] for host in sorted(set(needed) - ip_of_host.keys())]:
         fix = f"Write a line such as `{missing[0]},{example}` for each."
         raise options.refuse("addresses", f"no IP address for {choices(missing, 50)}", fix)
