@@ -10,9 +10,16 @@ operators work on the local shards that they receive.
 #         'up_0': [ColwiseParallel(input_layouts=Replicate(), output_layouts=Shard(2), ...)],
 #     }
 #
-# An operator is a `node` of the graph. Along one mesh dimension, a tensor's placement is a symbol:
-# `S2` (sharded on axis 2), `B` (replicated) or `P` (partial sum). A tensor is *pinned* if the user
-# has fixed its placement.
+# An operator is a `node` of the graph. Along one mesh dimension, the linear layer `bsh,hf->bsf`
+# can run in these ways, among others:
+#
+#     signature        input placement          output placement   style
+#     f (splits f)     B (replicated)           S2                 ColwiseParallel
+#     h (splits h)     S2 (sharded on axis 2)   P (partial sum)    RowwiseParallel
+#     s (splits s)     S1                       S1                 SequenceParallel
+#     B (replicated)   B                        B                  none
+#
+# A tensor is *pinned* if the user has fixed its placement.
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -97,7 +104,7 @@ def write(
 
     plan = {node.name: _styles(sharding, node) for node in view.nodes if _is_module(node)}
     inputs = {
-        tensor.name: placement_code(_passed_symbol(sharding, tensor))
+        tensor.name: placement_code(_passed_placement(sharding, tensor))
         for tensor in view.tensors.values()
         if tensor.role == "input"
     }
@@ -124,44 +131,44 @@ def _is_module(node: "Node") -> bool:
     return node.form.kind in _MODULES
 
 
-def _last_symbol(layout: "Layout") -> str:
-    # A layout has a pair (symbol, order of the split) for each mesh dimension.
-    symbol, _ = layout[-1]
-    return symbol
+def _last_placement(layout: "Layout") -> str:
+    # A layout has a pair (placement, order of the split) for each mesh dimension.
+    placement, _ = layout[-1]
+    return placement
 
 
 def _outer_dimensions_split_batch(sharding: "Sharding", node: "Node") -> bool:
     """Return whether all mesh dimensions but the last are data parallel for an operator."""
     # The batch is axis 0 of operand 0. A mesh dimension of size 1 splits nothing.
     outer = zip(sharding.placement(node, 0)[:-1], sharding.view.sizes[:-1], strict=True)
-    return all(symbol == "S0" or size == 1 for (symbol, _), size in outer)
+    return all(placement == "S0" or size == 1 for (placement, _), size in outer)
 
 
-def _required_symbol(sharding: "Sharding", node: "Node", position: int) -> str:
-    """Return the placement in which the plan has an operator read an operand or write a result."""
-    return _last_symbol(sharding.placement(node, position))
+def _required_placement(sharding: "Sharding", node: "Node", position: int) -> str:
+    """Return the planned placement of an operator's operand, or of its result for `OUTPUT`."""
+    return _last_placement(sharding.placement(node, position))
 
 
-def _passed_symbol(sharding: "Sharding", tensor: "Tensor") -> str:
+def _passed_placement(sharding: "Sharding", tensor: "Tensor") -> str:
     """Return the placement in which a tensor is passed from one operator to the next."""
     original_layout = sharding.home(tensor)  # The layout in which it is produced or stored.
-    if not _can_be_passed_in_any_placement(sharding, tensor):
-        return _last_symbol(original_layout)
+    if not _sender_can_reshard(sharding, tensor):
+        return _last_placement(original_layout)
 
     readers = sharding.readers(tensor)
     if readers:
         # A reader that is not a module cannot reshard its input, so it takes precedence.
         non_modules = [(node, position) for node, position in readers if not _is_module(node)]
         reader, position = non_modules[0] if non_modules else readers[0]
-        wanted = _required_symbol(sharding, reader, position)
+        wanted = _required_placement(sharding, reader, position)
     else:  # A final result stays as it is, unless it is pinned.
-        wanted = _last_symbol(sharding.view.pins.get(tensor, original_layout))
+        wanted = _last_placement(sharding.view.pins.get(tensor, original_layout))
 
     # The styles reduce a partial sum before they pass it on.
     return "B" if wanted == "P" else wanted
 
 
-def _can_be_passed_in_any_placement(sharding: "Sharding", tensor: "Tensor") -> bool:
+def _sender_can_reshard(sharding: "Sharding", tensor: "Tensor") -> bool:
     view = sharding.view
     if tensor.producer is None:  # The caller supplies an input as needed, unless it is pinned.
         return tensor not in view.pins
@@ -184,16 +191,16 @@ def _runs_locally(sharding: "Sharding", node: "Node") -> bool:
     for position, operand in enumerate(node.operands):
         if operand.role == "parameter":  # The styles shard only the parameters of modules.
             return False
-        if _passed_symbol(sharding, operand) != _required_symbol(sharding, node, position):
+        if _passed_placement(sharding, operand) != _required_placement(sharding, node, position):
             return False
         # A partial gradient would need an all-reduce, but inputs have no gradient.
-        if operand.role != "input" and _last_symbol(sharding.gradient(node, position)) == "P":
+        if operand.role != "input" and _last_placement(sharding.gradient(node, position)) == "P":
             return False
     return True
 
 
 def _check_own_weights(node: "Node") -> None:
-    """Refuse a module unless it reads one activation, and otherwise only unshared parameters."""
+    """Require an activation as the first operand, followed by weights that no one else reads."""
     activation, *weights = node.operands
     has_own_weights = all(
         weight.role == "parameter" and len(weight.readers) == 1 for weight in weights
@@ -229,10 +236,11 @@ def _signature(sharding: "Sharding", node: "Node") -> str:
     This is the letter of the axis that it splits, or `B` if it is replicated. It starts with `P`
     if the operator takes partial sums.
     """
-    return _last_symbol(sharding.chosen[node])
+    signature, _ = sharding.chosen[node][-1]
+    return signature
 
 
-def _splits_inner_feature(symbol: str, token_axes: str) -> bool:
+def _splits_inner_feature(placement: str, token_axes: str) -> bool:
     """Return whether a placement splits a feature axis other than the first.
 
     A module flattens its feature axes into one, so it can shard only the first of them. After the
@@ -241,7 +249,7 @@ def _splits_inner_feature(symbol: str, token_axes: str) -> bool:
     from planner.models.operator_sharding.layouts import is_split, split_axis
 
     first_feature_index = len(token_axes)
-    return is_split(symbol) and split_axis(symbol) > first_feature_index
+    return is_split(placement) and split_axis(placement) > first_feature_index
 
 
 def _feeds_parallel_loss(sharding: "Sharding", node: "Node") -> bool:
@@ -263,13 +271,14 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
     signature = _signature(sharding, node)
 
     # The input is resharded from `received` to `needed`, the output from `produced` to `passed`.
-    received = _passed_symbol(sharding, node.operands[0])
-    needed = _required_symbol(sharding, node, 0)
-    produced = _required_symbol(sharding, node, OUTPUT)
-    passed = _passed_symbol(sharding, node.output)
+    received = _passed_placement(sharding, node.operands[0])
+    needed = _required_placement(sharding, node, 0)
+    produced = _required_placement(sharding, node, OUTPUT)
+    passed = _passed_placement(sharding, node.output)
 
     splits_inner_feature = any(
-        _splits_inner_feature(symbol, token_axes) for symbol in (received, needed, produced, passed)
+        _splits_inner_feature(placement, token_axes)
+        for placement in (received, needed, produced, passed)
     )
     takes_partial_sum = signature.startswith("P") or received == "P"
     splits_normalised_axis = signature == node.form.axis
@@ -280,7 +289,7 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
     stays_dtensor = _feeds_parallel_loss(sharding, node)  # `loss_parallel()` needs a DTensor.
     output_option = f"use_local_output={not stays_dtensor}"
 
-    # A split feature axis is tensor parallelism, whose styles reshard input and output themselves.
+    # The two styles that split a feature axis also reshard the input and the output.
     is_replicated = signature == "B"
     if not is_replicated and signature not in token_axes:
         # A split of the output's features is column-wise; one of the contracted axis is row-wise.
