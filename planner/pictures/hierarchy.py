@@ -1,4 +1,4 @@
-"""A diagram of a sharding on the levels of its machine, such as GPU, node and cluster.
+"""A diagram of a sharding on the levels of its machine, such as node and cluster.
 
 The levels are nested frames, each of which reaches one column further to the right. Each *state*
 (parameters, gradients or optimizer states) is a row. In a level's column, a bar shows over how many
@@ -11,7 +11,7 @@ level k lies between `frame_rights[k]` and `frame_rights[k + 1]`.
 
 import math
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -28,6 +28,9 @@ from planner.pictures.picture import Picture, guarded
 from planner.pictures.style import BLUE, GREEN, GREY, ORANGE, SKY, WIDTH, text
 from planner.results.plan_table import plan_table
 from planner.results.result import Result
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
 
 STATES = {
     "parameters": ("parameters", BLUE),
@@ -47,8 +50,44 @@ INSET = 0.035
 @guarded
 def levels(result: Result, view: View) -> Picture:
     """Return a diagram of how far each state is sharded over the levels of the machine."""
-    machine = view.machine
-    level_count = len(machine.names)  # The levels are listed from the innermost outwards.
+    # The plan's table has one row per state. Its columns are `state`, the number of shards
+    # (`pieces`), the bytes `per device`, and the sharding degree `over LEVEL` for each level. Some
+    # plans also have `layers` and `kept for backward`.
+    states = plan_table(result)
+    columns = {column.name: column.values.tolist() for column in states.head(MAX_STATES).columns}
+    rows = [
+        dict(zip(columns, values, strict=True)) for values in zip(*columns.values(), strict=True)
+    ]
+
+    title = f"Sharding of each state on {device_count(view.machine, view.machine.devices)}"
+    caption = _caption(rows, state_count=len(states))
+    return Picture("levels", title, caption, _draw(view, rows), table=_traffic_table(result, view))
+
+
+def _caption(rows: Sequence[dict[str, Any]], state_count: int) -> str:
+    caption = (
+        "A state is sharded as far as its bar reaches, and replicated beyond. "
+        "Each member of a level sends at the stated rate."
+    )
+    if any(row.get("kept for backward") for row in rows):
+        caption += " Kept parameters stay gathered until the backward pass."
+    if state_count > MAX_STATES:
+        caption += f" These are the first {MAX_STATES} of {state_count:,} states."
+    return caption
+
+
+def _traffic_table(result: Result, view: View) -> list[dict[str, Any]]:
+    received = mean_received(view, result.metrics)  # Bytes per device and step, by level.
+    device, *units = unit_names(view.machine)
+    return [
+        {"within the": unit, f"received per {device} and step": text(size, "B")}
+        for unit, size in zip(units, received, strict=True)
+    ]
+
+
+def _draw(view: View, rows: Sequence[dict[str, Any]]) -> "Figure":
+    """Draw the headings, the rows of the plan's table, and the frames around them."""
+    level_count = len(view.machine.names)  # The levels are listed from the innermost outwards.
     margin = INSET * (level_count + 1)  # From the figure's edge to the innermost frame.
     diagram = Diagram(max(WIDTH, margin + DEVICE_WIDTH + level_count * LEVEL_WIDTH))
     device_right = margin + DEVICE_WIDTH
@@ -56,13 +95,7 @@ def levels(result: Result, view: View) -> Picture:
     left = margin + PAD
     top = _write_headings(diagram, view, frame_rights, left)
 
-    # The plan's table has one row per state. Its columns are `state`, the number of shards
-    # (`pieces`), the bytes `per device`, and the sharding degree `over LEVEL` for each level. Some
-    # plans also have `layers` and `kept for backward`.
-    states = plan_table(result)
-    columns = {column.name: column.values.tolist() for column in states.head(MAX_STATES).columns}
-    for values in zip(*columns.values(), strict=True):
-        row = dict(zip(columns, values, strict=True))
+    for row in rows:
         # If the table distinguishes groups of layers, each group begins with its parameters.
         if "layers" in row and row["state"] == "parameters":
             diagram.write(left, top, row["layers"], DEVICE_WIDTH - PAD, style="italic")
@@ -70,27 +103,10 @@ def levels(result: Result, view: View) -> Picture:
         top = _draw_state(diagram, view, row, frame_rights, left=left, top=top)
 
     # The frames come last, because the rows determine their height.
-    for level, right in enumerate(frame_rights):
-        corner = margin - level * INSET
-        diagram.frame(corner, corner, right, top + level * INSET)
-
-    caption = (
-        "A state is sharded as far as its bar reaches, and replicated beyond. "
-        "Each member of a level sends at the stated rate."
-    )
-    if any(columns.get("kept for backward", ())):
-        caption += " Kept parameters stay gathered until the backward pass."
-    if len(states) > MAX_STATES:
-        caption += f" These are the first {MAX_STATES} of {len(states):,} states."
-
-    received = mean_received(view, result.metrics)  # Bytes per device and step, by level.
-    device, *units = unit_names(machine)
-    table = [
-        {"within the": unit, f"received per {device} and step": text(size, "B")}
-        for unit, size in zip(units, received, strict=True)
-    ]
-    title = f"Sharding of each state on {device_count(machine, machine.devices)}"
-    return Picture("levels", title, caption, diagram.finished(top + margin), table)
+    for frame, right in enumerate(frame_rights):
+        corner = margin - frame * INSET
+        diagram.frame(corner, corner, right, top + frame * INSET)
+    return diagram.finished(top + margin)
 
 
 def _write_headings(
@@ -125,7 +141,7 @@ def _write_headings(
 
 
 def _members_with_same_weights(view: View, layers: str) -> tuple[int, ...]:
-    """Return their number on each level, which is 1 where each member has other experts.
+    """Return how many members of each level hold the same weights; 1 if their experts differ.
 
     `layers` reads like `32 x block`. If it is empty, the first kind of layer is used.
     """
