@@ -8,8 +8,8 @@ limit on that mean. The search *replays* (simulates) candidate plans in this ord
 3. Tune the rule `reserve`, which keeps some cores for short tasks.
 4. For a few tasks, search all schedules, which also proves optimality.
 
-Without sizing, the number of executors is fixed. A plan's *total* is the sum of its completion
-times in integer ticks; `view.mean` turns it into seconds per job.
+Without sizing, each step tries only the given number of executors. A plan's *total* is the sum of
+its completion times in integer ticks; `view.mean` turns it into seconds per job.
 """
 
 from collections.abc import Generator, Iterator, Sequence
@@ -26,7 +26,7 @@ from planner.models.job_scheduling.certificate import (
 from planner.models.job_scheduling.instance import JobScheduling
 from planner.models.job_scheduling.plan import RULES, SPARK_RULES, DispatchPlan, Rule, Step
 from planner.models.job_scheduling.replay import Replay
-from planner.models.job_scheduling.sequences import FEW_TASKS, best_sequence
+from planner.models.job_scheduling.sequences import FEW_TASKS, BestSequence, best_sequence
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import is_closed
 from planner.solvers.job_scheduling import MAX_ORDERED_JOBS, MAX_SIMULATED_TASKS
@@ -34,7 +34,8 @@ from planner.solvers.job_scheduling.reserve import short_task_thresholds, tune_r
 
 # Tuning values.
 _HOLD_WIDTHS = (3.0, 1.5, 6.0)
-"""Settings of the rule `hold`: narrow jobs suit a long queue, wide ones an empty cluster."""
+"""The rule `hold` lets a job keep its cores between tasks, which saves the delay of moving them.
+The width scales how many it may take: few suit a long queue, and many an empty cluster."""
 _TASKS_PER_STAGE = 5
 """Simulating a stage is taken to cost as much as this many tasks."""
 
@@ -56,8 +57,8 @@ class Search:
         self._rules = rules
         if instance.scheduler == "spark":
             self._rules = [rule for rule in rules if rule in SPARK_RULES]
-        # The rules `hold` and `reserve` have settings to tune. Spark has neither of them, and a
-        # method that stands for a single rule must not try others.
+        # The rules `hold` and `reserve` have settings to tune. They are left out for Spark, which
+        # lacks them, and if the caller asks for one rule only.
         self._tries_tuned_rules = len(self._rules) > 1 and instance.scheduler != "spark"
         self._has_later_arrivals = self._view.arrival[0] < self._view.arrival[-1]
 
@@ -143,7 +144,7 @@ class Search:
         if self._instance.tasks > FEW_TASKS or not has_unequal_tasks:
             return ()
 
-        # A proof without an optimum from that search is valid for every order of the tasks.
+        # Only `certificate.optimum` assumes this order; the other bounds are valid for any order.
         is_closed_for_every_order = self.certificate.optimum is None and self._is_closed()
         if is_closed_for_every_order:
             return ()
@@ -165,12 +166,15 @@ class Search:
         if self._tries_tuned_rules and self._has_later_arrivals:
             yield from self._reserve_plans()
 
-        # Step 4: only a method that may plan a fixed order of jobs also searches all schedules.
+        # Step 4: like the rule `order`, a fixed schedule needs to know all jobs in advance.
         if "order" in self._rules and self._instance.tasks <= FEW_TASKS:
-            yield from self._sequence_plans()
+            if self._is_sizing:
+                yield from self._sequences_on_fewer_executors()
+            else:
+                yield from self._sequence_on_given_executors()
 
     def _bisection_plans(self) -> Generator[DispatchPlan, None, int]:
-        """Yield the most promising rule on doubling steps up from the lower bound, and then bisect.
+        """Yield the most promising rule, adding 1, 2, 4, ... executors, and then bisecting.
 
         Return the largest number of executors that is known to miss the limit with that rule.
         """
@@ -216,7 +220,7 @@ class Search:
         return plans
 
     def _replay_limit(self) -> float:
-        """Return the number of replays, counting earlier ones, after which the next step ends."""
+        """Return the size of `totals` at which a step that starts now must stop."""
         has_time_limit = self._run.remaining() is not None
         if has_time_limit:  # The clock ends the search instead.
             return float("inf")
@@ -263,31 +267,38 @@ class Search:
     def _short_task_thresholds(self) -> list[int]:
         return short_task_thresholds(self._instance)
 
-    def _sequence_plans(self) -> Iterator[DispatchPlan]:
-        """Yield the best of all schedules, on ever fewer executors while it meets the limit."""
-        view = self._view
-        executors = self._max_useful_executors()
-        if self._is_sizing:
-            executors = min(executors, self._instance.tasks)
+    def _sequence_on_given_executors(self) -> Iterator[DispatchPlan]:
+        """Yield the best of all schedules, whose mean is also a lower bound."""
+        if self._is_closed() or self._run.stopping():
+            return
+        executors = self._instance.executors
+        schedule = best_sequence(self._instance, executors, self._run.stopping)
+        if schedule.is_optimal:
+            self._certify_optimum(executors, schedule.total)
+        yield self._plan_of(schedule, executors)
 
-        while executors >= self._min_executors:
+    def _sequences_on_fewer_executors(self) -> Iterator[DispatchPlan]:
+        """Yield the best of all schedules, on ever fewer executors while it meets the limit."""
+        most_executors = min(self._max_useful_executors(), self._instance.tasks)
+        for executors in range(most_executors, self._min_executors - 1, -1):
             if self._is_closed() or self._run.stopping():
                 return
             schedule = best_sequence(self._instance, executors, self._run.stopping)
-            meets_limit = schedule.total <= view.allowed
-
-            # When sizing, an optimum gives a bound only if it shows that the executors are too few.
-            gives_bound = not self._is_sizing or not meets_limit
-            if schedule.is_optimal and gives_bound:
-                optimum = {"optimum": view.mean(schedule.total)}
-                self.certificate = certify(self._instance, executors).model_copy(update=optimum)
-                self.proved = check_certificate(self._instance, self.certificate)
-
-            steps = []
-            for number, core in schedule.steps:
-                stage = view.stages[number]
-                steps.append(Step(job=view.names[stage.job], stage=stage.name, core=core))
-            yield DispatchPlan(executors=executors, rule="sequence", sequence=tuple(steps))
-            if not meets_limit:
+            misses_limit = schedule.total > self._view.allowed
+            if schedule.is_optimal and misses_limit:  # This proves that the executors are too few.
+                self._certify_optimum(executors, schedule.total)
+            yield self._plan_of(schedule, executors)
+            if misses_limit:
                 return
-            executors -= 1
+
+    def _certify_optimum(self, executors: int, total: int) -> None:
+        optimum = {"optimum": self._view.mean(total)}
+        self.certificate = certify(self._instance, executors).model_copy(update=optimum)
+        self.proved = check_certificate(self._instance, self.certificate)
+
+    def _plan_of(self, schedule: BestSequence, executors: int) -> DispatchPlan:
+        steps = []
+        for stage_index, core in schedule.steps:
+            stage = self._view.stages[stage_index]
+            steps.append(Step(job=self._view.names[stage.job], stage=stage.name, core=core))
+        return DispatchPlan(executors=executors, rule="sequence", sequence=tuple(steps))
