@@ -131,7 +131,7 @@ def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
     is_kept = view.usable & ~is_slow & (min(SLOWDOWNS) * seconds <= round_seconds)
     faster_round = readable(float(seconds[is_kept].max()), DURATION)
     message = (
-        f"Every round lasts {readable(round_seconds, DURATION)} because of {name}. "
+        f"Every round is planned to last {readable(round_seconds, DURATION)} because of {name}. "
         f"Links of up to {faster_round} connect the network. "
         "`max_rate: 0` on slower ones shortens the rounds, but more rounds may then be needed, so "
         "compare the times to agree."

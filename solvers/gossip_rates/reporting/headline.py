@@ -16,7 +16,8 @@ import math
 from dataclasses import replace
 
 from planner.models.base.arrays import FloatArray
-from planner.models.base.readable import counted
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import counted, readable
 from planner.models.gossip_rates import evaluate
 from planner.models.gossip_rates.evaluation.constraints import node_loads
 from planner.models.gossip_rates.evaluation.objectives import matching_rates
@@ -193,12 +194,24 @@ def _rounds_headline(
     Cycling speeds up uniform rates more than most plans, so the guarantees overstate the gain.
     """
     parts = replace(parts, plan_note="guarantee", bound_note="for random matchings")
+    if outcome.method == "uniform" and cycle.can_replay(instance):
+        return replace(parts, refined=lambda: _with_replayed_time(instance, plan, parts))
     if outcome.method == "uniform" or not parts.baselines:
         return parts
     if cycle.can_replay(instance):
         return replace(parts, refined=lambda: _replayed_headline(instance, plan, parts))
     remark = f"{_NOT_REPLAYED} {parts.remark}".strip()
     return replace(parts, gain=_RANDOM_AGREEMENT, remark=remark)
+
+
+def _with_replayed_time(instance: GossipRates, plan: MatchingPlan, parts: Headline) -> Headline:
+    """Return `parts` with the replayed time, by which another answer may have advised this plan."""
+    time = cycle.replayed_time(instance, cycle.slots_by_share(plan))
+    if math.isinf(time):
+        return parts
+    text = readable(time, DURATION) if instance.view.unit == "1/s" else f"{time:.3g} time units"
+    remark = f"In the fixed cycle of `gossip-schedule`, the workers agree in {text}. {parts.remark}"
+    return replace(parts, remark=remark.strip())
 
 
 def _replayed_headline(instance: GossipRates, plan: MatchingPlan, parts: Headline) -> Headline:

@@ -7,6 +7,7 @@ import re
 import numpy as np
 import pytest
 
+import planner as pl
 from planner.api.evaluate import evaluate
 from planner.formats import export_file
 from planner.models.base.errors import CapabilityError, InputError
@@ -102,6 +103,23 @@ def test_plan_csv_on_a_graph(export, graph, kind):
     """Paths through a graph name every node; amounts on arcs are taken apart."""
     rows = export("plan-csv", graph, GRAPH_PLANS[kind])
     assert [(row["amount"], row["path"]) for row in rows] == [("1.5", "A>B"), ("0.5", "A>C>B")]
+
+
+def test_plan_csv_gives_lanes_on_a_fabric_unless_a_flow_is_hashed(tmp_path):
+    """Two equal flows between two leaves take one each of the two links to the only spine."""
+    fabric = {"kind": "leaf_spine", "leaves": 2, "spines": 1, "hosts_per_leaf": 2}
+    fabric |= {"parallel_links": 2, "link_rate": "100G"}
+    flows = [{"from": f"host{n}", "to": f"host{n + 2}", "size": "1 GB"} for n in range(2)]
+    workload = {"flows": flows, "routes": "per_target_or_ecmp"}
+    data = {"problem": "flow_splitting", "topology": fabric, "workload": workload}
+
+    def lanes(method):
+        (file,) = pl.export(pl.solve(data, method), "plan-csv", tmp_path / "plan.csv")
+        return [row["lanes"] for row in csv.DictReader(file.read_text().splitlines())]
+
+    up, down = zip(*(cell.split(">") for cell in lanes("auto")), strict=True)
+    assert sorted(up) == sorted(down) == ["0", "1"]
+    assert set(lanes("ecmp_tuned")) == {""}
 
 
 def test_qp_table_has_whole_bytes(export, fabric):

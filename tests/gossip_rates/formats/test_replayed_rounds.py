@@ -9,7 +9,7 @@ import pytest
 from repeats import repeated
 
 import planner as pl
-from planner.results.performance import headline_parts
+from planner.results.performance import headline_parts, with_performance
 from planner.solvers.gossip_rates.search.rounds import cycle
 
 ROUNDS = {"problem": "gossip_rates", "objective": "fastest_mixing", "budget": {"matching": True}}
@@ -124,6 +124,19 @@ def test_rounds_between_regions_have_no_noise_and_a_fair_baseline(seed, tmp_path
 
     uniform = run_export(pl.solve(question(graph), "uniform"), graph, tmp_path)
     assert result.performance.gain == pytest.approx(uniform / run_export(result, graph, tmp_path))
+
+
+@pytest.mark.exhaustive
+def test_advised_uniform_rates_state_their_time_and_the_rejected_export_warns(tmp_path, caplog):
+    graph = regions(0)
+    rejected = with_performance(pl.solve(question(graph)))
+    assert rejected.headline.startswith("Use uniform rates")
+    pl.export(rejected, "gossip-schedule", tmp_path / "slots.json")
+    assert "Prefer uniform rates" in caplog.text
+
+    uniform = pl.solve(question(graph), "uniform")
+    seconds = run_export(uniform, graph, tmp_path)
+    assert f"the workers agree in {seconds:.3g} s" in " ".join(str(uniform).split())
 
 
 def test_rounds_under_a_budget_are_exported_as_a_schedule():
