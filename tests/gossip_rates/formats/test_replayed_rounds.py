@@ -139,6 +139,13 @@ def test_advised_uniform_rates_state_their_time_and_the_rejected_export_warns(tm
     assert f"the workers agree in {seconds:.3g} s" in " ".join(str(uniform).split())
 
 
+def test_fast_links_get_no_round_of_their_own_if_they_fit_beside_slow_ones():
+    """Nine slow links among five workers need five rounds, one of which can take the tenth."""
+    graph = nx.complete_graph(5)
+    graph.add_edge(3, 4, seconds=0.25)
+    assert len(pl.solve(question(graph), "uniform").plan.share) == 5
+
+
 def test_rounds_under_a_budget_are_exported_as_a_schedule():
     budget = {"matching": True, "total": 0.5}
     result = pl.solve(ROUNDS | {"topology": nx.cycle_graph(4), "budget": budget})
