@@ -96,6 +96,8 @@ def test_an_unknown_value_is_asked_for(read, lines, name):
         f'A="{TP}=4"\nA="$A --lr 1"\nC="{RUN} $A > log"\necho $C\neval $C',
         f"srun bash -c 'T=4; {RUN} {TP} $T'",
         f"sbatch <<EOF\n{RUN} {TP} 4\nEOF",
+        f"bash -c '{RUN} {TP} 4' <<< yes",
+        f"bash prepare.sh <<< yes\n{RUN} {TP} 4",
         f"$ {RUN}\n   {TP} 4",
         f"{RUN} \\ \r\n {TP} 4\r\n",
         f"{MODEL} {TP} 4",

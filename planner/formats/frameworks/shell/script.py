@@ -73,4 +73,5 @@ def _as_script(text: str) -> str:
         text = re.sub(r"\n(?=\s*--)", " \\\\\n", text)
 
     # The parser skips here-documents, but that of `sbatch <<EOF` or `bash <<EOF` is the job itself.
-    return re.sub(r"\b(sbatch|bash)\b.*<<.*", "", text)
+    # A here-string (`<<< yes`) is only input, so its command stays.
+    return re.sub(r"\b(sbatch|bash)\b.*(?<!<)<<(?!<).*", "", text)
