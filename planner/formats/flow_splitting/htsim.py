@@ -108,6 +108,8 @@ def _listed_workload(matrix: Matrix, options: Options) -> tuple[dict[str, object
     # With more than one round the option is required, so its default is the invalid "".
     chosen_round = options.text("round", "0" if round_count == 1 else "")
     if chosen_round not in ["all", *map(str, range(round_count))]:
+        if round_count == 1:
+            raise options.refuse("round", "all connections are in round 0", "Leave `round` out.")
         message = f"the connections start one after the other in {round_count} rounds"
         fix = f"Say which are planned together: `round` from 0 to {round_count - 1}, or `all`."
         raise options.refuse("round", message, fix)

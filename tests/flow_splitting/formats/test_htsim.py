@@ -281,3 +281,9 @@ def test_missing_connections_are_refused(read, tmp_path):
     with pytest.raises(InputError) as caught:
         import_file("htsim", tmp_path / "net.topo", {"connections": str(tmp_path / "no.cm")})
     assert caught.value.findings[0].code == "import-missing"
+
+
+def test_second_round_of_one_is_refused(read):
+    """Connections without triggers are not said to start one after the other."""
+    with pytest.raises(InputError, match="all connections are in round 0"):
+        read(TWO_TIERS, "0->1 id 1 start 0 size 1000\n", round=1)
