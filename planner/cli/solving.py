@@ -157,9 +157,7 @@ def run(
     path = output
     if output is None and not as_json:
         path = default_output
-    files.check_output(path, inputs)
-    if previous is not None:
-        files.check_output(path, [previous], with_npz=True)
+    _check_result_file(path, inputs, previous)
 
     with closing(Display(progress)) as display:
         early = EarlyPlan(display, path, as_json=as_json)
@@ -178,8 +176,11 @@ def run(
         with held() as ctrl_c_presses:
             result = solved.result
             if result.stopped_by == "interrupt":
-                # An interrupted run saves its plan even with `--json`, and nothing without a plan.
-                path = (output or default_output) if result.has_plan else None
+                if not result.has_plan:
+                    path = None  # An older result is worth more than an empty one.
+                elif path is None:
+                    path = _rescue_file(default_output, inputs, previous)
+
             if result.has_plan and not early.printed_text:
                 display.resume("baselines", result)
             seconds = _seconds_for_baselines(arguments.get("time_limit"), display.start)
@@ -190,6 +191,22 @@ def run(
         if code != Exit.INTERRUPTED and not as_json:
             _advise(result, display)
         return code
+
+
+def _check_result_file(path: Path | None, inputs: Sequence[Path], previous: Path | None) -> None:
+    """Raise `InputError` if the file is unwritable, or would replace one that the command reads."""
+    files.check_output(path, inputs)
+    if previous is not None:
+        files.check_output(path, [previous], with_npz=True)
+
+
+def _rescue_file(default: Path, inputs: Sequence[Path], previous: Path | None) -> Path | None:
+    """Return where an interrupted `--json` run saves its plan; `None` if it can only print it."""
+    try:
+        _check_result_file(default, inputs, previous)
+    except InputError:
+        return None
+    return default
 
 
 def _advise(result: "Result", display: "Display") -> None:

@@ -181,3 +181,13 @@ def test_train_saves_its_plan_before_the_advice(planner, monkeypatch, as_json: b
     assert '"phase": "advice"' in done.stderr
     assert "the plan is saved in kept.json" in done.output
     assert planner("verify", "kept.json").exit_code == 0
+
+
+def test_incumbent_beside_json_replaces_no_input(planner, instance: Path, ctrl_c: None) -> None:
+    """If the default place is an input, the incumbent is only on stdout."""
+    before = instance.read_bytes()
+    Path("numbers.result.json").symlink_to(instance)
+    done = planner("solve", instance, *SLOW, "--json")
+    assert instance.read_bytes() == before
+    assert done.exit_code == 130
+    assert json.loads(done.stdout)["stopped_by"] == "interrupt"
