@@ -150,13 +150,14 @@ def run(
 
     method_options = named_values(options)
 
-    # `-o -` is the same as `--json`, with which a file is written only if `-o` names one.
-    if files.is_stdout(output):
-        output = None
+    path: Path | None  # The result file, if one is written.
+    if files.is_stdout(output):  # `-o -` is the same as `--json`.
         as_json = True
-    path = output
-    if output is None and not as_json:
-        path = default_output
+        path = None
+    elif as_json:
+        path = output
+    else:
+        path = output or default_output
     _check_result_file(path, inputs, previous)
 
     with closing(Display(progress)) as display:
@@ -181,7 +182,8 @@ def run(
                 elif path is None:
                     path = _rescue_file(default_output, inputs, previous)
 
-            if result.has_plan and not early.printed_text:
+            has_run_baselines = bool(early.printed_text)
+            if result.has_plan and not has_run_baselines:
                 display.resume("baselines", result)
             seconds = _seconds_for_baselines(arguments.get("time_limit"), display.start)
             compared = _compare_with_baselines(result, display, seconds=seconds, path=path)
@@ -229,7 +231,7 @@ def _advise(result: "Result", display: "Display") -> None:
 
 
 def _seconds_for_baselines(time_limit: float | None, start: float) -> float | None:
-    """Return the time left, given that a command ends within 110 % of its limit plus one second."""
+    """Return what is left of 110 % of the time limit, plus `FOR_BASELINES`."""
     if time_limit is None:
         return None
     deadline = start + 1.1 * time_limit
