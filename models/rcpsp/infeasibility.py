@@ -296,15 +296,23 @@ def _lag_reason(view: View) -> Reason:
     # An arc of weight -x <= 0 lets its source start at most x after its target. There must be one,
     # since the activities could otherwise run one after the other.
     source, target, weight = view.arcs.T
-    limiting_arcs = np.flatnonzero(weight <= 0)
-    tightest = int(limiting_arcs[np.argmax(weight[limiting_arcs])])
+    limiting_arcs = np.flatnonzero(weight <= 0).tolist()
+    tightest = max(limiting_arcs, key=lambda arc: weight[arc])
+
+    # That arc may be a mere `min: 0`. It stays the `constraint`, which `verify` compares with that
+    # of stored results, but the text names a maximum lag if there is one.
+    maximum_lags = [
+        arc for arc in limiting_arcs if weight[arc] < 0 or view.fields[arc].endswith(".max")
+    ]
+    to_raise = max(maximum_lags, key=lambda arc: weight[arc], default=tightest)
+    subject = "this" if to_raise == tightest else f"`{view.fields[to_raise]}`"
 
     return Reason(
         code="lags-and-resources",
         constraint=view.fields[tightest],
-        where=f"{view.names[target[tightest]]} to {view.names[source[tightest]]}",
+        where=f"{view.names[target[to_raise]]} to {view.names[source[to_raise]]}",
         message=(
             "Every order of the activities that compete for a resource violates a time lag. "
-            "Raise the maximum lags, of which this is the tightest, or the capacities."
+            f"Raise the maximum lags, of which {subject} is the tightest, or the capacities."
         ),
     )

@@ -225,3 +225,11 @@ def test_reasons_give_the_dates_of_a_calendar():
     instance = pl.load(one_crew(late, calendar=calendar, objective="weighted_tardiness"))
     *_, due = explain(instance, SchedulePlan(start=[0]), None)
     assert "due at 5 (2027-03-05) and ends at 6 (2027-03-08)" in due.message
+
+
+def test_reason_names_the_maximum_lag_beside_a_minimum_of_zero():
+    lags = [{"from": "a", "to": "b", "min": 0, "max": 3}]
+    (reason,) = pl.solve(one_crew({"duration": 4}, {"duration": 4}, time_lags=lags)).why
+    assert reason.where == "a to b"
+    assert "`time_lags[0].max` is the tightest" in reason.message
+    assert reason.constraint == "time_lags[0].min"  # As in stored results, which must verify.
