@@ -227,9 +227,15 @@ def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[
     # `anchored` is the view with the origin. `project.arcs` lacks the arcs of the time windows.
     deadlines = _deadline_reasons(project.anchored)
     _, _, lag, _ = project.arcs.T
-    has_maximum_lag = (lag < 0).any()
-    if is_suspect.any() or has_maximum_lag:
+    has_positive_maximum_lag = (lag < 0).any()
+    if is_suspect.any() or has_positive_maximum_lag:
         return (*deadlines, general)
+
+    # A `max` of 0 or less only extends the text: with another reason, stored results would fail.
+    if any(field.endswith(".max") for field in project.relaxed.fields):
+        (reason,) = deadlines
+        message = f"{reason.message} A maximum lag may also be the cause; if so, raise it."
+        return (reason.model_copy(update={"message": message}),)
     return deadlines
 
 

@@ -232,3 +232,16 @@ def test_files_are_read_as_the_peer_reads_them(text, tmp_path):
     assert instance.project.duration.tolist() == [each.duration for each in modes]
     assert instance.project.demand.tolist() == [each.demands for each in modes]
     assert instance.project.renewable.tolist() == [each.renewable for each in peer.resources]
+
+
+def test_deadline_is_not_blamed_alone_beside_a_maximum_lag_of_zero():
+    modes = [{"name": crew, "duration": 4, "demand": {crew: 1}} for crew in "xy"]
+    data = {
+        "problem": "rcpsp",
+        "resources": [{"name": crew, "capacity": 1} for crew in "xy"],
+        "activities": [{"name": name, "modes": modes, "latest_end": 100} for name in "abc"],
+        "time_lags": [{"from": "a", "to": name, "min": 0, "max": 0} for name in "bc"],
+    }
+    (reason,) = pl.solve(data).why
+    assert reason.code == "deadlines-conflict"
+    assert "maximum lag" in reason.message
