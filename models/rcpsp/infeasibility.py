@@ -1,11 +1,14 @@
 """Turns a verified proof of infeasibility into reasons that name the input fields to change.
 
-A `View` states all timing constraints as arcs (source, target, weight): the target starts at least
-`weight` periods after the source. A maximum lag is a backward arc with the negated weight. Time
-windows are arcs from and to the *origin*, a dummy last activity that stands for time 0:
+A `View` states all timing constraints as arcs: start[target] >= start[source] + weight. An upper
+limit therefore points backwards, and its weight is negated. Time windows refer to the *origin*, a
+dummy activity that starts at time 0 and has the highest index. If `a` lasts 3 periods:
 
-    earliest_start   (origin, activity, release time)
-    latest_end       (activity, origin, duration - deadline)
+    input                    meaning               source   target   weight
+    a to b, `min: 2`         b >= a + 2            a        b         2
+    a to b, `max: 5`         a >= b - 5            b        a        -5
+    a, `earliest_start: 4`   a >= origin + 4       origin   a         4
+    a, `latest_end: 10`      origin >= a + 3 - 10  a        origin   -7
 
 `view.fields` has the input field of each arc, such as `time_lags[2].max`, so its suffix tells the
 kind of the arc. A cycle of arcs with a positive total weight is a contradiction.
@@ -68,7 +71,8 @@ def cycle_reasons(
     reasons = []
     for arc in maximum_lags + other_arcs:
         if arc.field.endswith(".max"):
-            fix = f"raise this `max` to {length - arc.weight}"
+            maximum = -arc.weight
+            fix = f"raise this `max` to {maximum + length}"
         else:
             fix = f"shorten this by {length}"
         message = (
@@ -99,7 +103,8 @@ def _window_reasons(
     there is a calendar.
     """
     late_activity = deadline_arc.source
-    deadline = int(view.duration[late_activity]) - deadline_arc.weight
+    latest_start = -deadline_arc.weight
+    deadline = latest_start + int(view.duration[late_activity])
     deadline_text = dated(calendar, deadline, is_end=True)
     end_text = dated(calendar, deadline + delay, is_end=True)
     reasons = [
@@ -269,7 +274,10 @@ def _resource_list(project: Project, is_listed: NDArray[np.bool_]) -> str:
 def part_reason(view: View, members: IntArray) -> Reason:
     """Return the reason if the activities `members` have no plan even without the others."""
     # The origin must be included, or the arcs of the members' deadlines would be lost.
-    nodes = np.append(members, view.activities - 1) if view.has_origin else members
+    nodes = members
+    if view.has_origin:
+        origin = view.activities - 1
+        nodes = np.append(members, origin)
     part = view.restricted_to(nodes)
     limits = [field for field in part.fields if field.endswith((".max", ".latest_end"))]
     relax = ", ".join(f"`{field}`" for field in limits[:SHOWN]) or "a time lag"
@@ -290,7 +298,8 @@ def exhausted_reasons(view: View) -> tuple[Reason, ...]:
         return (_lag_reason(view),)
 
     deadlines = _deadline_reasons(view)
-    without_windows = view.restricted_to(np.arange(view.activities - 1))
+    origin = view.activities - 1
+    without_windows = view.restricted_to(np.arange(origin))
     has_maximum_lag = any(field.endswith(".max") for field in without_windows.fields)
     if deadlines and not has_maximum_lag:
         return deadlines
