@@ -121,20 +121,28 @@ def best_of(stages: Sequence[Stage], sign: int, tolerance: float) -> Stage:
     if winner.answer.infeasible:  # It claims that no plan exists.
         return winner
 
-    # Of equal bounds the first is kept: a completely verified one, preferably the winner's.
-    winner_first = [winner, *(stage for stage in stages if stage is not winner)]
-    finished = [stage for stage in winner_first if not stage.findings.stopped_by]
-    unfinished = [stage for stage in winner_first if stage.findings.stopped_by]
-    ranked = finished + unfinished
-    certified = [stage for stage in ranked if stage is winner or stage.findings.checked is not None]
+    # `max` keeps the first of equal bounds, so the order of the stages breaks ties.
+    ranked = _in_order_of_preference(stages, winner)
+    # The winner is included even without a certificate, so that there is always a candidate.
+    certificate_stages = [
+        stage for stage in ranked if stage is winner or stage.findings.checked is not None
+    ]
 
     # Try every pair of a certificate and a solver-reported bound together with the best plan,
     # because that plan may lie outside the scope of a bound.
     candidates = (
         _combined(winner, certificate_stage, solver_stage)
-        for certificate_stage, solver_stage in itertools.product(certified, ranked)
+        for certificate_stage, solver_stage in itertools.product(certificate_stages, ranked)
     )
     return max(candidates, key=lambda stage: strength(stage.assessment(tolerance), sign))
+
+
+def _in_order_of_preference(stages: Sequence[Stage], winner: Stage) -> list[Stage]:
+    """Return the completely verified stages and then the others; the winner leads its group."""
+    winner_first = [winner, *(stage for stage in stages if stage is not winner)]
+    finished = [stage for stage in winner_first if not stage.findings.stopped_by]
+    unfinished = [stage for stage in winner_first if stage.findings.stopped_by]
+    return finished + unfinished
 
 
 def _combined(plan_stage: Stage, certificate_stage: Stage, solver_stage: Stage) -> Stage:
@@ -174,8 +182,11 @@ def strength(assessment: Assessment, sign: int) -> Strength:
     def tightness(bound: float | None) -> float:
         return -math.inf if bound is None else sign * bound
 
-    # `bound` is the one that a result would show. If it is solver-reported, `checked_bound` has the
-    # certificate's. `solver_bound` is set only if a solver reports a tighter one than `bound`.
+    # A result shows one `bound`, and keeps the other beside it. For a plan of cost 10:
+    #
+    #     verified   claimed by a solver   `bound`   `checked_bound`   `solver_bound`
+    #     8          9                     8         None              9
+    #     8          10                    10        8                 None
     verified_bound = assessment.bound if assessment.bound_verified else assessment.checked_bound
     claimed_bound = assessment.bound if assessment.solver_bound is None else assessment.solver_bound
 
