@@ -69,7 +69,9 @@ class TensorSplit:
     """A tensor, reshaped to [rows, axis_length, entry_size] so that TP divides the middle axis.
 
     A 4 x 6 matrix is [1, 4, 6] if TP divides its first axis, and [4, 6, 1] if it divides the last.
-    From here on, a *row* is one index of the first of these three axes.
+    A *row* is a run of storage of which every rank gets one piece. It need not be a row of the
+    matrix: two ranks get 12 parameters each of one row in the first case, and 3 each of four rows
+    in the second.
     """
 
     rows: int
@@ -90,8 +92,9 @@ class TensorSplit:
 def split_tensor(tensor: Tensor, layout: ParallelLayout) -> TensorSplit:
     """Return how TP splits a tensor, whose shape is (outputs, inputs) or (outputs,).
 
-    As in Megatron-LM, the split `column` divides the outputs and `row` divides the inputs. The TP
-    degree must divide that axis. The split `vocabulary` pads the outputs, and then divides them.
+    As in Megatron-LM, `split: column` divides the outputs and `split: row` the inputs (the name is
+    unrelated to `TensorSplit.rows`). The TP degree must divide that axis. `split: vocabulary` pads
+    the outputs, and then divides them.
     """
     outputs = tensor.shape[0]
     inputs = tensor.size // outputs
@@ -158,30 +161,39 @@ class _Slices(NamedTuple):
     """The start of the slice in the rank's buffer."""
 
 
+class _Holdings(NamedTuple):
+    """Which DP rank holds which part of a slice; `start` and `stop` count within the slice."""
+
+    slice_index: IntArray
+    data_rank: IntArray
+    start: IntArray
+    stop: IntArray
+
+
 def parallel_ranges(state: State, layout: ParallelLayout) -> Strided:
     """Return the ranges of all ranks of a parallel layout; the owner of a range is its rank."""
     slices = _tensor_slices(state, layout)
     if layout.zero:
-        slice_index, held = _divide_among_data_ranks(slices, _chunk_sizes(state, layout))
+        held = _divide_among_data_ranks(slices, _chunk_sizes(state, layout))
     else:
-        slice_index, held = _replicate_on_data_ranks(slices, layout.data)
-    held_slices = _Slices(*(column[slice_index] for column in slices))
+        held = _replicate_on_data_ranks(slices, layout.data)
+    held_slices = _Slices(*(field[held.slice_index] for field in slices))
 
     # Ranks are numbered by stage, then by DP rank, and then by TP rank.
-    data_rank = held.owner
-    rank = (held_slices.stage * layout.data + data_rank) * layout.tensor + held_slices.tensor_rank
+    tensor_group = held_slices.stage * layout.data + held.data_rank
+    rank = tensor_group * layout.tensor + held_slices.tensor_rank
     return _in_storage(held_slices, Ranges(rank, held.start, held.stop))
 
 
-def _replicate_on_data_ranks(slices: _Slices, data_ranks: int) -> tuple[IntArray, Ranges]:
-    """Return, for each pair of a slice and a DP rank, the slice's index and its whole range."""
+def _replicate_on_data_ranks(slices: _Slices, data_ranks: int) -> _Holdings:
+    """Give every DP rank the whole of every slice."""
     size = slices.rows * slices.width
     slice_index, data_rank = np.divmod(np.arange(len(size) * data_ranks), data_ranks)
-    return slice_index, Ranges(data_rank, start=np.zeros_like(data_rank), stop=size[slice_index])
+    return _Holdings(slice_index, data_rank, start=np.zeros_like(data_rank), stop=size[slice_index])
 
 
-def _divide_among_data_ranks(slices: _Slices, chunk_by_stage: IntArray) -> tuple[IntArray, Ranges]:
-    """Return, for each part of a slice in one ZeRO chunk, the slice's index and the part's range.
+def _divide_among_data_ranks(slices: _Slices, chunk_by_stage: IntArray) -> _Holdings:
+    """Give DP rank k the part of each slice that lies in chunk k of the buffer.
 
     With chunks of 10, a slice of 8 at offset 7 gives [0, 3) to DP rank 0, and [3, 8) to rank 1.
     """
@@ -191,9 +203,15 @@ def _divide_among_data_ranks(slices: _Slices, chunk_by_stage: IntArray) -> tuple
     last_rank = (slices.buffer_offset + size - 1) // chunk_size
     slice_index, data_rank = enumerate_ranges(first_rank, last_rank + 1)
 
-    start = data_rank * chunk_size[slice_index] - slices.buffer_offset[slice_index]
-    stop = start + chunk_size[slice_index]
-    return slice_index, Ranges(data_rank, start.clip(min=0), stop.clip(max=size[slice_index]))
+    start_in_buffer = data_rank * chunk_size[slice_index]
+    start_in_slice = start_in_buffer - slices.buffer_offset[slice_index]
+    stop_in_slice = start_in_slice + chunk_size[slice_index]
+    return _Holdings(
+        slice_index,
+        data_rank,
+        start=start_in_slice.clip(min=0),
+        stop=stop_in_slice.clip(max=size[slice_index]),
+    )
 
 
 def _tensor_slices(state: State, layout: ParallelLayout) -> _Slices:
