@@ -171,20 +171,24 @@ class View:
         if ahead.ends_inside or behind.starts_inside:
             return None
 
-        # The path already orders a robot's own stays, so they need no arc if they share one space.
+        # A robot needs no clearance from itself where it takes over its own space. Its path then
+        # fixes the order: the stay with the lower number comes first, without an arc. In a hall
+        # without `re_entry`, its earlier stay blocks a space as another robot's would.
         if ahead.robot == behind.robot:
             shares_space = self.capacity[ahead.place] == 1 or u in self.re_entry
             if shares_space:
                 return () if u < v else None
 
+        # Both may be in a lane at once. The same order at both ends rules out overtaking.
         if ahead.place in self.lanes:
             at_entrance = (ahead.enter, behind.enter, self.headway)
             at_exit = (ahead.leave, behind.leave, self.headway)
             return at_entrance, at_exit
 
-        # The next robot enters after the clearance. Without one, two robots that swap places would
-        # form a cycle of length 0. If swaps are forbidden, a gap of one tick makes that a deadlock,
-        # and delays no other plan.
+        # The next robot enters after the clearance. Without one, a robot going from A to B and one
+        # going from B to A could both move in the same instant: their arcs form a cycle of length
+        # 0. If swaps are forbidden, a gap of one tick makes that a deadlock, and delays no other
+        # plan.
         gap = self.clearance
         if not gap and not self.allows_swaps and self.head_on(ahead, behind):
             gap = 1
@@ -210,8 +214,9 @@ class View:
         if stays[u].place not in self.exclusive or stays[u].robot == stays[v].robot:
             return pairs
 
-        # A breadth-first search from each pair `here` to the pairs `there` next to it on both
-        # paths. A pair joins the stretch if the order cannot reverse in either direction.
+        # A breadth-first search, in which `pairs` grows as the queue. Stays are numbered along each
+        # path, so a stay's neighbours are at -1 and +1. All four combinations are tried, since the
+        # robots may travel in the same direction or in opposite ones.
         seen = {(u, v)}
         for here in pairs:
             first, second = here
@@ -223,12 +228,14 @@ class View:
                 place = stays[first_there].place
                 if place != stays[second_there].place or place not in self.exclusive:
                     continue
+
+                # Either robot may be the one that leads `here`, so both reversals must deadlock.
                 if self._reversal_deadlocks(here, there) and self._reversal_deadlocks(there, here):
                     seen.add(there)
                     pairs.append(there)
 
         pairs.sort(key=lambda pair: pair[::-1])  # Along the path of v's robot.
-        self._stretch_cache |= dict.fromkeys(pairs, pairs)
+        self._stretch_cache |= dict.fromkeys(pairs, pairs)  # Each pair has the same stretch.
         return pairs
 
     def _reversal_deadlocks(self, here: tuple[int, int], there: tuple[int, int]) -> bool:
@@ -247,7 +254,8 @@ class View:
         first_here, second_here = here
         first_there, second_there = there
 
-        # The number of events by which a robot leaves one place later than it enters the other.
+        # The number of events by which a robot leaves one place later than it enters the other. If
+        # it is negative, that robot frees its place before it has to wait, so the other can go on.
         first_overlap = stays[first_here].leave - stays[first_there].enter
         second_overlap = stays[second_there].leave - stays[second_here].enter
         if first_overlap < 0 or second_overlap < 0:
