@@ -1,9 +1,12 @@
 """Initial orders that keep expert groups, stages or pipelines on few leaves.
 
-The job's positions form a grid, with one row per pipeline stage. A *strip* is a number of adjacent
-rows, and a *block* is a number of adjacent columns, such as one expert group. An initial order
-lists the nodes leaf by leaf, and fills the grid with them strip by strip and block by block. Strips
-of one row keep the stages together, and a strip of all rows keeps the pipelines together.
+An *order* assigns a node to each position of the job. The positions form a grid, with one row per
+stage and one column per pipeline. An initial order ranks the nodes by their leaf switch, and fills
+the grid with them in *strips* of adjacent rows, one expert group after the other. With two stages
+and expert groups of two nodes, the positions are filled in this sequence:
+
+    strips of one row     0 1 2 3        a strip of all rows   0 1 4 5
+    (stages together)     4 5 6 7        (pipelines together)  2 3 6 7
 """
 
 from collections.abc import Iterator
@@ -15,7 +18,10 @@ from planner.models.rank_placement.cables import Cables
 
 
 def best_start(cables: Cables, usual: IntArray, expert_group: int) -> IntArray:
-    """Return the fastest of `usual` and the initial orders; in a tie, the most local one."""
+    """Return the fastest of `usual` and the initial orders; in a tie, the most local one.
+
+    `usual` is the order without planning, and `expert_group` the number of nodes in such a group.
+    """
     return min(
         [usual, *_initial_orders(cables, expert_group)],
         key=lambda order: (cables.route_times(cables.routes, order).sum(), cables.crossing(order)),
@@ -29,16 +35,22 @@ def _initial_orders(cables: Cables, expert_group: int) -> Iterator[IntArray]:
     stage, column = np.divmod(np.arange(job.nodes), job.width)
     heights = sorted({min(2**power, stages) for power in range(stages.bit_length() + 1)})
 
+    # Try two rankings: blocks of 1 keep each leaf's nodes together, and blocks of `expert_group`
+    # avoid groups that span two leaves. Both fill the grid by expert group.
+    group = column // expert_group
     for block_size in sorted({1, expert_group}):
         ranking = _ranking(cables, block_size)
         for height in heights:
-            # The last key of `lexsort` is the main one: by strip, then by block, then by stage.
-            fill_order = np.lexsort((stage, column // expert_group, stage // height))
+            strip = stage // height
+            fill_order = np.lexsort((stage, group, strip))  # By strip, then group, then stage.
             yield job.fill(ranking, fill_order)
 
 
 def _ranking(cables: Cables, block_size: int) -> IntArray:
-    """Return the candidate nodes leaf by leaf in whole blocks, and then the remaining ones."""
+    """Return the candidate nodes leaf by leaf in whole blocks, and then the remaining ones.
+
+    With blocks of 2, the leaves [a, b, c] and [d, e, f] give b c, e f, and then a d.
+    """
     job = cables.allocation
     has_spare_nodes = job.nodes < len(job.names)
     nodes_by_leaf: dict[str, list[int]] = {}
