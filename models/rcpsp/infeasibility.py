@@ -1,11 +1,14 @@
 """Turns a verified proof of infeasibility into reasons that name the input fields to change.
 
-A `View` states all timing constraints as arcs (source, target, weight): the target starts at least
-`weight` periods after the source. A maximum lag is a backward arc with the negated weight. Time
-windows are arcs from and to the *origin*, a dummy last activity that stands for time 0:
+A `View` states all timing constraints as arcs: start[target] >= start[source] + weight. An upper
+limit therefore points backwards, and its weight is negated. Time windows refer to the *origin*, a
+dummy activity that starts at time 0 and has the highest index. If `a` lasts 3 periods:
 
-    earliest_start   (origin, activity, release time)
-    latest_end       (activity, origin, duration - deadline)
+    input                    meaning               source   target   weight
+    a to b, `min: 2`         b >= a + 2            a        b         2
+    a to b, `max: 5`         a >= b - 5            b        a        -5
+    a, `earliest_start: 4`   a >= origin + 4       origin   a         4
+    a, `latest_end: 10`      origin >= a + 3 - 10  a        origin   -7
 
 `view.fields` has the input field of each arc, such as `time_lags[2].max`, so its suffix tells the
 kind of the arc. A cycle of arcs with a positive total weight is a contradiction.
@@ -68,7 +71,8 @@ def cycle_reasons(
     reasons = []
     for arc in maximum_lags + other_arcs:
         if arc.field.endswith(".max"):
-            fix = f"raise this `max` to {length - arc.weight}"
+            maximum = -arc.weight
+            fix = f"raise this `max` to {maximum + length}"
         else:
             fix = f"shorten this by {length}"
         message = (
@@ -99,7 +103,8 @@ def _window_reasons(
     there is a calendar.
     """
     late_activity = deadline_arc.source
-    deadline = int(view.duration[late_activity]) - deadline_arc.weight
+    latest_start = -deadline_arc.weight
+    deadline = latest_start + int(view.duration[late_activity])
     deadline_text = dated(calendar, deadline, is_end=True)
     end_text = dated(calendar, deadline + delay, is_end=True)
     reasons = [
@@ -227,9 +232,15 @@ def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[
     # `anchored` is the view with the origin. `project.arcs` lacks the arcs of the time windows.
     deadlines = _deadline_reasons(project.anchored)
     _, _, lag, _ = project.arcs.T
-    has_maximum_lag = (lag < 0).any()
-    if is_suspect.any() or has_maximum_lag:
+    has_positive_maximum_lag = (lag < 0).any()
+    if is_suspect.any() or has_positive_maximum_lag:
         return (*deadlines, general)
+
+    # A `max` of 0 or less only extends the text: with another reason, stored results would fail.
+    if any(field.endswith(".max") for field in project.relaxed.fields):
+        (reason,) = deadlines
+        message = f"{reason.message} A maximum lag may also be the cause; if so, raise it."
+        return (reason.model_copy(update={"message": message}),)
     return deadlines
 
 
@@ -263,7 +274,10 @@ def _resource_list(project: Project, is_listed: NDArray[np.bool_]) -> str:
 def part_reason(view: View, members: IntArray) -> Reason:
     """Return the reason if the activities `members` have no plan even without the others."""
     # The origin must be included, or the arcs of the members' deadlines would be lost.
-    nodes = np.append(members, view.activities - 1) if view.has_origin else members
+    nodes = members
+    if view.has_origin:
+        origin = view.activities - 1
+        nodes = np.append(members, origin)
     part = view.restricted_to(nodes)
     limits = [field for field in part.fields if field.endswith((".max", ".latest_end"))]
     relax = ", ".join(f"`{field}`" for field in limits[:SHOWN]) or "a time lag"
@@ -284,7 +298,8 @@ def exhausted_reasons(view: View) -> tuple[Reason, ...]:
         return (_lag_reason(view),)
 
     deadlines = _deadline_reasons(view)
-    without_windows = view.restricted_to(np.arange(view.activities - 1))
+    origin = view.activities - 1
+    without_windows = view.restricted_to(np.arange(origin))
     has_maximum_lag = any(field.endswith(".max") for field in without_windows.fields)
     if deadlines and not has_maximum_lag:
         return deadlines
@@ -296,15 +311,23 @@ def _lag_reason(view: View) -> Reason:
     # An arc of weight -x <= 0 lets its source start at most x after its target. There must be one,
     # since the activities could otherwise run one after the other.
     source, target, weight = view.arcs.T
-    limiting_arcs = np.flatnonzero(weight <= 0)
-    tightest = int(limiting_arcs[np.argmax(weight[limiting_arcs])])
+    limiting_arcs = np.flatnonzero(weight <= 0).tolist()
+    tightest = max(limiting_arcs, key=lambda arc: weight[arc])
+
+    # That arc may be a mere `min: 0`. It stays the `constraint`, which `verify` compares with that
+    # of stored results, but the text names a maximum lag if there is one.
+    maximum_lags = [
+        arc for arc in limiting_arcs if weight[arc] < 0 or view.fields[arc].endswith(".max")
+    ]
+    to_raise = max(maximum_lags, key=lambda arc: weight[arc], default=tightest)
+    subject = "this" if to_raise == tightest else f"`{view.fields[to_raise]}`"
 
     return Reason(
         code="lags-and-resources",
         constraint=view.fields[tightest],
-        where=f"{view.names[target[tightest]]} to {view.names[source[tightest]]}",
+        where=f"{view.names[target[to_raise]]} to {view.names[source[to_raise]]}",
         message=(
             "Every order of the activities that compete for a resource violates a time lag. "
-            "Raise the maximum lags, of which this is the tightest, or the capacities."
+            f"Raise the maximum lags, of which {subject} is the tightest, or the capacities."
         ),
     )

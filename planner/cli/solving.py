@@ -150,16 +150,15 @@ def run(
 
     method_options = named_values(options)
 
-    # `-o -` is the same as `--json`, with which a file is written only if `-o` names one.
-    if files.is_stdout(output):
-        output = None
+    path: Path | None  # The result file, if one is written.
+    if files.is_stdout(output):  # `-o -` is the same as `--json`.
         as_json = True
-    path = output
-    if output is None and not as_json:
-        path = default_output
-    files.check_output(path, inputs)
-    if previous is not None:
-        files.check_output(path, [previous], with_npz=True)
+        path = None
+    elif as_json:
+        path = output
+    else:
+        path = output or default_output
+    _check_result_file(path, inputs, previous)
 
     with closing(Display(progress)) as display:
         early = EarlyPlan(display, path, as_json=as_json)
@@ -178,9 +177,13 @@ def run(
         with held() as ctrl_c_presses:
             result = solved.result
             if result.stopped_by == "interrupt":
-                # An interrupted run saves its plan even with `--json`, and nothing without a plan.
-                path = (output or default_output) if result.has_plan else None
-            if result.has_plan and not early.printed_text:
+                if not result.has_plan:
+                    path = None  # An older result is worth more than an empty one.
+                elif path is None:
+                    path = _rescue_file(default_output, inputs, previous)
+
+            has_run_baselines = bool(early.printed_text)
+            if result.has_plan and not has_run_baselines:
                 display.resume("baselines", result)
             seconds = _seconds_for_baselines(arguments.get("time_limit"), display.start)
             compared = _compare_with_baselines(result, display, seconds=seconds, path=path)
@@ -190,6 +193,22 @@ def run(
         if code != Exit.INTERRUPTED and not as_json:
             _advise(result, display)
         return code
+
+
+def _check_result_file(path: Path | None, inputs: Sequence[Path], previous: Path | None) -> None:
+    """Raise `InputError` if the file is unwritable, or would replace one that the command reads."""
+    files.check_output(path, inputs)
+    if previous is not None:
+        files.check_output(path, [previous], with_npz=True)
+
+
+def _rescue_file(default: Path, inputs: Sequence[Path], previous: Path | None) -> Path | None:
+    """Return where an interrupted `--json` run saves its plan; `None` if it can only print it."""
+    try:
+        _check_result_file(default, inputs, previous)
+    except InputError:
+        return None
+    return default
 
 
 def _advise(result: "Result", display: "Display") -> None:
@@ -212,7 +231,7 @@ def _advise(result: "Result", display: "Display") -> None:
 
 
 def _seconds_for_baselines(time_limit: float | None, start: float) -> float | None:
-    """Return the time left, given that a command ends within 110 % of its limit plus one second."""
+    """Return what is left of 110 % of the time limit, plus `FOR_BASELINES`."""
     if time_limit is None:
         return None
     deadline = start + 1.1 * time_limit
