@@ -58,7 +58,10 @@ def add_overlap(
         if requests_overlap:
             _add_prefetch(expansion)
         else:
-            expansion.notes.append("With `policy.mixed`, no collective overlaps with compute.")
+            expansion.notes.append(
+                "With `policy.mixed`, no collective overlaps with compute. Set "
+                "`training.overlap=prefetch` to overlap each layer's collectives with its compute."
+            )
         return
 
     if not _forbids_overlap(job):
