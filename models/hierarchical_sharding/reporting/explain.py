@@ -1,14 +1,14 @@
 """Bottleneck analysis of a plan: memory, compute, the slowest collective and the busiest level.
 
-`explain` evaluates the plan and words its metrics for `planner explain`. To find the level at which
-more bandwidth helps most, it evaluates the same plan again with each level's bandwidth doubled.
+`explain` evaluates the plan and words its metrics for `planner explain`. To find where more
+bandwidth helps most, it evaluates the same plan again with each kind of link at twice its rate.
 
 The network is a hierarchy of *levels*, innermost first. The links of a level join *units*: first
 devices, then for example nodes. `REASONS` gives the meaning and an example of each reported code.
 """
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Container, Iterator, Mapping
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -16,6 +16,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Evaluation, Metric, Reason
 from planner.models.base.quantities import DURATION, MEMORY, SIZE
 from planner.models.base.readable import readable
+from planner.models.descriptions.fabric import Switch
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan
@@ -23,6 +24,7 @@ from planner.models.hierarchical_sharding.proofs.certificate import ShardingCert
 from planner.models.hierarchical_sharding.proofs.infeasible import FIELDS
 from planner.models.hierarchical_sharding.reporting.levels import link_words, unit_names
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
+from planner.models.topologies.hierarchy import Hierarchy
 
 BUSY_SHARE = 0.75
 """Share of a step spent computing, below which model parallelism is suggested; a tuning value."""
@@ -52,6 +54,16 @@ _COLLECTIVES = {
 
 BINDING_HEADROOM = 0.02
 """The memory limit counts as binding if less than this fraction of it is free; a tuning value."""
+
+
+class _Upgrade(NamedTuple):
+    """Twice the rate on some links: their place in words, their level, and its changed fields."""
+
+    links: str
+    level: int
+    fields: dict[str, Any]
+    is_joint: bool = False
+    """Whether it covers both the level's own links and its uplinks."""
 
 
 def explain(
@@ -128,48 +140,92 @@ def _time_bottlenecks(
     if total == 0:
         return
 
-    received = mean_received(view, metrics)
-    # `rate` is one device's bytes per second at each level, while all devices send.
-    seconds_by_level = received / view.machine.rate
-    level = int(seconds_by_level.argmax())
     sentences = [
         f"Collectives take {readable(total, DURATION)} per step, and the longest is "
-        f"{_COLLECTIVES[longest]} ({readable(seconds[longest], DURATION)}).",
-        f"The busiest links are {link_words(view.machine, level)}, where each "
-        f"{unit_names(view.machine)[0]} receives {readable(float(received[level]), SIZE)}.",
-        *_best_upgrade(instance, plan, evaluation.objective.value or 0.0),
+        f"{_COLLECTIVES[longest]} ({readable(seconds[longest], DURATION)})."
     ]
+
+    upgrade, saving = _best_upgrade(instance, plan, evaluation.objective.value or 0.0)
+    if upgrade and "switches" in upgrade.fields:
+        # The uplinks set the pace, so the load on the devices' own links would mislead.
+        level = upgrade.level
+        field = "topology" if upgrade.is_joint else f"topology.levels[{level}].switches"
+    else:
+        received = mean_received(view, metrics)
+        # `rate` is one device's bytes per second at each level, while all devices send.
+        level = int((received / view.machine.rate).argmax())
+        field = "topology"
+        sentences.append(
+            f"The busiest links are {link_words(view.machine, level)}, where each "
+            f"{unit_names(view.machine)[0]} receives {readable(float(received[level]), SIZE)}."
+        )
+
+    if upgrade:
+        sentences.append(
+            f"Twice the bandwidth would help most {upgrade.links}, where it saves this plan "
+            f"{readable(saving, DURATION)}."
+        )
     yield Reason(
         code="collective-binds",
-        constraint="topology",
+        constraint=field,
         where=view.machine.names[level],
         message=" ".join(sentences),
     )
 
 
-def _best_upgrade(instance: HierarchicalSharding, plan: ShardingPlan, time: float) -> Iterator[str]:
-    """Yield a sentence on the level at which twice the bandwidth saves the plan most time."""
+def _best_upgrade(
+    instance: HierarchicalSharding, plan: ShardingPlan, time: float
+) -> tuple[_Upgrade | None, float]:
+    """Return the first upgrade that saves the plan most time, if any does, and the seconds."""
     topology = instance.topology
     if topology.kind != "hierarchy":
-        return
+        return None, 0.0
 
-    savings = []
+    best, best_saving = None, 0.0
+    for upgrade in _upgrades(topology, instance.view):
+        if upgrade.is_joint and best and best.level == upgrade.level:
+            continue  # One of its parts is already the best upgrade.
+
+        levels = list(topology.levels)
+        levels[upgrade.level] = levels[upgrade.level].model_copy(update=upgrade.fields)
+        upgraded = topology.model_copy(update={"levels": tuple(levels)})
+        faster = instance.model_copy(update={"topology": upgraded})
+
+        saving = time - (evaluate(faster, plan).objective.value or time)
+        if saving > best_saving + TIE * time:  # A smaller difference is only a rounding error.
+            best, best_saving = upgrade, saving
+    return best, best_saving
+
+
+def _upgrades(topology: Hierarchy, view: View) -> Iterator[_Upgrade]:
+    """Yield an upgrade of each level's own links, and of the uplinks of its switches."""
     for position, level in enumerate(topology.levels):
         rates = {"unit_bandwidth": 2 * level.unit_bandwidth}
         if level.device_bandwidth is not None:
             rates["device_bandwidth"] = 2 * level.device_bandwidth
+        own_links = link_words(view.machine, position)
+        yield _Upgrade(own_links, position, rates)
 
-        levels = list(topology.levels)
-        levels[position] = level.model_copy(update=rates)
-        upgraded = topology.model_copy(update={"levels": tuple(levels)})
-        faster = instance.model_copy(update={"topology": upgraded})
-        savings.append(time - (evaluate(faster, plan).objective.value or time))
+        # Where several kinds of links are equally slow, only an upgrade of all saves anything.
+        present = {switch.tier for switch in level.switches}
+        for tiers in (["leaf"], ["pod"], ["leaf", "pod"]):
+            if present.issuperset(tiers):
+                links = f"on the {' and '.join(tiers)} uplinks"
+                yield _Upgrade(links, position, {"switches": _doubled(level.switches, tiers)})
+        if present:
+            links = f"{own_links}, on the NICs and uplinks together"
+            fields = {**rates, "switches": _doubled(level.switches, present)}
+            yield _Upgrade(links, position, fields, is_joint=True)
 
-    saving = max(savings)
-    if saving > TIE * time:  # A smaller saving is only a rounding error.
-        links = link_words(instance.view.machine, savings.index(saving))
-        saved = readable(saving, DURATION)
-        yield f"Twice the bandwidth would help most {links}, where it saves this plan {saved}."
+
+def _doubled(switches: tuple[Switch, ...], tiers: Container[str]) -> tuple[Switch, ...]:
+    """Return the switches, with twice the uplink rate in the given tiers."""
+    return tuple(
+        switch.model_copy(update={"uplinks": 2 * switch.uplinks})
+        if switch.tier in tiers
+        else switch
+        for switch in switches
+    )
 
 
 def limitation(_objective: str | None, metrics: Mapping[str, Any]) -> str:

@@ -9,12 +9,13 @@ Each row is a label and a text. An `Aside` is a detail that the short answer lea
 `gpu, package, node`, or have other names, which are then quoted as they are.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from planner.models.base.quantities import DURATION, MEMORY, RATE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.descriptions.expansion import given_at
+from planner.models.descriptions.fabric import Switch
 from planner.models.hierarchical_sharding.input.fields import Fields
 from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
@@ -43,7 +44,7 @@ def question(instance: HierarchicalSharding) -> Iterator[tuple[str, str]]:
     written = instance._written or {}
     yield "job", _job(instance, view, written)
     yield "cluster", _cluster(view, written)
-    yield "links", _links(view)
+    yield "links", _links(instance, view)
     yield "plans", f"data parallelism only, {_frameworks(view)}"
     yield "assumed", "; ".join(_assumptions(instance, view, written))
 
@@ -110,8 +111,8 @@ def _cluster(view: View, written: Mapping[str, Any]) -> str:
     return f"{name}: {text}" if name else text
 
 
-def _links(view: View) -> str:
-    """Return the bandwidth of each level that has more than one member, per member."""
+def _links(instance: Fields, view: View) -> str:
+    """Return the bandwidth per member of each level with several, then that of the uplinks."""
     machine = view.machine
     rates = []
     for level, rate in enumerate(machine.unit_bandwidth):
@@ -121,7 +122,22 @@ def _links(view: View) -> str:
         if is_named_by_members(machine):
             text += f" per {unit_names(machine)[level]}"
         rates.append(f"{text} {link_words(machine, level)}")
+
+    if instance.topology.kind == "hierarchy":
+        rates.extend(_uplinks(instance.topology.levels[-1].switches))
     return ", ".join(rates) or "none"
+
+
+def _uplinks(switches: Sequence[Switch]) -> Iterator[str]:
+    """Yield the uplink rate of each oversubscribed tier, as a range if its switches differ."""
+    for tier in sorted({switch.tier for switch in switches}):
+        rates = [switch.uplinks for switch in switches if switch.tier == tier]
+        slowest, fastest = readable(min(rates), RATE), readable(max(rates), RATE)
+        text = slowest if slowest == fastest else f"{slowest} to {fastest}"
+
+        # With rails, an entry stands for all leaves above the same nodes.
+        unit = "rack (leaf group)" if tier == "leaf" else tier
+        yield f"{text} of uplinks per {unit}"
 
 
 def _frameworks(view: View) -> str:

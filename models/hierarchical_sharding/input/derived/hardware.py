@@ -130,7 +130,10 @@ def _add_switches(expansion: Expansion, cluster: Cluster, tiers: Tiers) -> None:
         return
     switches = switches_of(cluster, tiers.pool, tiers.network.nic)
     if switches:
-        expansion.fields["topology"]["levels"][-1]["switches"] = switches
+        levels = expansion.fields["topology"]["levels"]
+        levels[-1]["switches"] = switches
+        path = f"topology.levels[{len(levels) - 1}].switches"
+        expansion.sources[path] = f"cluster.fabrics.{tiers.network.nic.fabric}"
 
 
 def _mesh_curves(tiers: Tiers, link_efficiency: float) -> Iterator[dict[str, Any]]:
