@@ -225,6 +225,53 @@ def test_an_untried_pool_does_not_win_by_its_uncorrected_time():
     assert fitted(across + runs(described, split(40)), job).plan.clusters == {"b"}
 
 
+def trunk(gbits):
+    return f"cluster.links=[{{a: a, b: b, trunk: {gbits} Gbit/s}}]"
+
+
+@repeated("gbits", [2, 1, 4], quick=1, in_ci=ALL)
+def test_a_corrected_link_counts_once_and_can_still_be_varied(gbits):
+    truth = real(1, 1, trunk=f"{gbits} Gbit/s")
+    before = pl.evaluate(JOB | {"measurements": runs(truth, split(19), split(40))}, split(19))
+    after = pl.measured(before, correct=[trunk(gbits)], overrides=["search.untried_margin=0"])
+    assert "slow-across-pools" in codes(before)
+    assert "slow-across-pools" not in codes(after)
+    assert after.value == pytest.approx(pl.solve(truth).value)
+
+    for rate in gbits, 50:
+        expected = pl.evaluate(real(1, 1, trunk=f"{rate} Gbit/s"), split(19)).value
+        varied = pl.evaluate(after.instance, split(19), overrides=[trunk(rate)])
+        assert varied.value == pytest.approx(expected)
+
+
+def test_a_correction_keeps_the_ratio_of_another_jobs_run():
+    job = JOB | {"measurements": runs(real(1, 1), split(40), factors=[1.2])}
+    doubled = ["job.global_batch=64"]
+    after = pl.measured(pl.evaluate(job, split(40), overrides=doubled), correct=[trunk(2)])
+    expected = 1.2 * pl.evaluate(JOB, split(40), overrides=doubled).value
+    assert pl.evaluate(after.instance, split(40)).value == pytest.approx(expected)
+
+
+@pytest.mark.parametrize("by_new_trial", [False, True])
+def test_a_folder_remembers_a_corrected_link(tmp_path, by_new_trial):
+    def measure(*arguments):
+        assert CliRunner().invoke(main, ["measured", str(tmp_path), *arguments]).exit_code == 0
+
+    truth = real(1, 1, trunk="2 Gbit/s")
+    pl.evaluate(JOB, split(19)).save(tmp_path / "trial-1.json")
+    measure(f"1={pl.evaluate(truth, split(19)).value}")
+    if by_new_trial:
+        pl.evaluate(truth, split(24)).save(tmp_path / "trial-2.json")
+    else:
+        measure("--correct", trunk(2))
+        measure()
+
+    instance = pl.measured(tmp_path).instance
+    for plan in split(19), split(30):
+        expected = pl.evaluate(truth, plan).value
+        assert pl.evaluate(instance, plan).value == pytest.approx(expected, rel=1e-4)
+
+
 def test_a_corrected_prediction_keeps_the_digest_in_a_trials_log():
     def digest(**job):
         trial = pl.evaluate(JOB | {"job": JOB["job"] | job}, split(20))

@@ -48,7 +48,8 @@ WARNINGS = {
         "Runs across pools are over 10 % slower, relative to their predictions, than runs within "
         "one.",
         "a link between two rooms that carries a tenth of its described rate",
-        "Measure the link between the pools, and give its rate as `trunk` in `links`.",
+        "Measure the link between the pools, and give its rate with "
+        "`planner measured SOURCE --correct 'cluster.links[0].trunk=RATE'`.",
     ),
     "tied-embedding-uncounted": (
         "The exchange of a tied embedding is not counted, and exceeds 1 % of the iteration.",
@@ -131,7 +132,8 @@ def _outliers(view: View) -> Iterator[PlanWarning]:
     if slowdown is not None and slowdown > SUSPECT_LINK:
         message = f"Relative to their predictions, the runs across pools took {slowdown:.2f} times "
         message += "as long as those within one. The link between the pools may be slower than "
-        message += "described, or else another pool."
+        message += "described, or else another pool. Give the link's real `trunk` with "
+        message += "`planner measured --correct`: `--set` would count the slow link twice."
         yield PlanWarning(code="slow-across-pools", field="links", message=message)
 
 

@@ -11,7 +11,7 @@ from typing import Any, cast
 from planner.models.base.errors import Issue
 from planner.models.base.evaluation import Evaluation, Violation
 from planner.models.heterogeneous_training.costs.measured.corrections import at_speeds
-from planner.models.heterogeneous_training.costs.measured.trials import system_of
+from planner.models.heterogeneous_training.costs.measured.trials import applicable_trials, system_of
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.evaluation.conditions import conditions_of
 from planner.models.heterogeneous_training.evaluation.plausible_mfu import mfu_at_peak
@@ -94,6 +94,29 @@ def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, li
         runs[index] = run.model_copy(update={"measured_on": measured_on(variant.view, run.plan)})
 
     return instance.model_copy(update={"measurements": tuple(runs)}), issues
+
+
+def without_own_records(instance: HeterogeneousTraining) -> HeterogeneousTraining:
+    """Return the instance without the `measured_on` of the runs that were made on it.
+
+    Loading then records them anew. Runs of another job or system, whose recorded prediction differs
+    from this instance's, keep their ratio.
+    """
+    unmeasured = instance.model_copy(update={"measurements": ()})
+    trials, _ = applicable_trials(instance.view)
+    own_records = []
+    for trial in trials:
+        variant = next(unmeasured._preparations_for(trial.plan))
+        if _launch_violation(evaluate(variant, trial.plan)):
+            continue
+        if trial.is_current(measured_on(variant.view, trial.plan).predicted_time):
+            own_records.append(trial.on)
+
+    runs = tuple(
+        run.model_copy(update={"measured_on": None}) if run.measured_on in own_records else run
+        for run in instance.measurements
+    )
+    return instance.model_copy(update={"measurements": runs})
 
 
 def _launch_violation(evaluation: Evaluation) -> Violation | None:

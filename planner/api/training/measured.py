@@ -23,9 +23,12 @@ from planner.api.training.trials import identity, measurable_instance, stored_tr
 from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.frameworks.outcome import logged_time
 from planner.loading import load_instance
+from planner.loading.changes.overrides import Overrides
 from planner.loading.words import quote
 from planner.models.base.errors import InputError, refuse
+from planner.models.base.instance import digest
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.reporting.measured_on import without_own_records
 from planner.results.result import Result
 from planner.solvers.heterogeneous_training.calibration.pool_speeds import with_fitted_speeds
 
@@ -42,14 +45,18 @@ _Measurements = list[dict[str, Any]]
 log = logging.getLogger(__name__)
 
 
-def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) -> Result:
+def measured(
+    source: ResultSource, *runs: str | float | Path, correct: Overrides = (), **arguments: Any
+) -> Result:
     """Add what runs have measured to the `measurements` of their instance, and solve it again.
 
     `source` is a folder of `trials`, whose files `trial-N*.log` are read, or a result. A run is a
     log, a step time or `"oom"`: after its trial's number, as in `"2=13.5 s"`, or alone for the plan
     of a result. Runs replace earlier ones of their plan, but logs that the folder's result has seen
     are not read again. Runs of one layout with different layer partitions give the speed of each
-    pool (the metric `pool_speeds`). `arguments` are those of `solve`.
+    pool (the metric `pool_speeds`). `correct` changes fields that were described wrongly, such as a
+    `trunk`, so the measured plans keep their times. `arguments` are those of `solve`, whose
+    `overrides` ask what happens if the system changes after the runs.
     Raises `InputError` for the log of another job or layout, or if nothing was measured.
     """
     folder = Path(source) if isinstance(source, str | Path) and Path(source).is_dir() else None
@@ -58,14 +65,30 @@ def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) 
 
     # Start from the runs that are known: those in the last trial, and in the folder's result.
     last_trial = trials[max(trials)]
-    runs_by_plan = _runs_by_plan(last_trial)
     latest = last_trial
     if folder and (folder / LATEST).exists():
         latest = result_of(folder / LATEST)
-        runs_by_plan |= _runs_by_plan(latest)
+
+    # A correction lasts until a new trial brings its own description.
+    description = digest(last_trial.instance.data)[:12]
+    trial_note = f"The description of the runs ({description}) was corrected."
+    was_corrected = trial_note in latest.provenance.notes
+    instance = training_instance(latest if was_corrected else last_trial)
+
+    # A ratio to the prediction for a wrong description would count its error a second time.
+    known = training_instance(latest)
+    if correct or known.links != instance.links:
+        known = without_own_records(known)
+    runs_by_plan = _runs_by_plan(instance) | _runs_by_plan(known)
+    if correct:
+        unmeasured = load_instance(instance, overrides={"measurements": []})
+        instance = load_instance(unmeasured, overrides=correct)
+
+    notes = []
+    if correct or was_corrected:
+        notes.append(trial_note)
 
     # Replace the runs of each plan for which the user gives values, or which has new logs.
-    notes = []
     for number, trial in trials.items():
         # For trial 1, this matches `trial-1.log` and `trial-1-node0.log`, but not `trial-12.log`.
         logs = sorted(folder.glob(f"trial-{number}[!0-9]*log")) if folder else []
@@ -91,7 +114,7 @@ def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) 
         raise refuse("import-unresolved", "there is no measurement", fix)
 
     all_runs = [run for runs_of_plan in runs_by_plan.values() for run in runs_of_plan]
-    result = solve(_with_measurements(training_instance(last_trial), all_runs), **arguments)
+    result = solve(_with_measurements(instance, all_runs), **arguments)
     provenance = result.provenance.model_copy(update={"notes": (*result.provenance.notes, *notes)})
 
     # The notes change the result's content, so `sealed` computes its digest again.
@@ -116,10 +139,10 @@ def _values_by_trial(
     return values
 
 
-def _runs_by_plan(result: Result) -> dict[object, _Measurements]:
-    """Return the measurements of a result's instance, grouped by their plan."""
+def _runs_by_plan(instance: HeterogeneousTraining) -> dict[object, _Measurements]:
+    """Return the measurements of an instance, grouped by their plan."""
     grouped: dict[object, _Measurements] = {}
-    for run in training_instance(result).measurements:
+    for run in instance.measurements:
         grouped.setdefault(run.plan, []).append(run.model_dump(mode="json"))
     return grouped
 
@@ -144,10 +167,10 @@ def _seen_note(path: Path) -> str:
     """
     try:
         with path.open("rb") as file:
-            digest = hashlib.file_digest(file, "sha256").hexdigest()
+            checksum = hashlib.file_digest(file, "sha256").hexdigest()
     except OSError:
         return f"Log not readable: {path.name}."
-    return f"Log seen: {path.name} ({digest[:12]})."
+    return f"Log seen: {path.name} ({checksum[:12]})."
 
 
 def _outcomes(trial: Result, values: list[str]) -> _Measurements:

@@ -21,8 +21,16 @@ if TYPE_CHECKING:
 @verb("measured", "trials", "trials 1=13.5s 2=oom 3=slurm-81.out", "plan.json run.log")
 @click.argument("source", type=click.Path(path_type=Path))
 @click.argument("runs", nargs=-1)
+@click.option(
+    "--correct",
+    multiple=True,
+    metavar="PATH=VALUE",
+    help="Correct a field that was wrong during the runs. Unlike --set, it keeps measured times.",
+)
 @solving.solve_options
-def command(*, source: Path, runs: tuple[str, ...], **options: Any) -> int:
+def command(
+    *, source: Path, runs: tuple[str, ...], correct: tuple[str, ...], **options: Any
+) -> int:
     """Plan a training job again, from its logs or step times.
 
     SOURCE is a folder of `planner trials`, whose logs are read, or a result. RUNS are logs, step
@@ -33,7 +41,7 @@ def command(*, source: Path, runs: tuple[str, ...], **options: Any) -> int:
     from planner.api.training.measured import LATEST, measured
 
     def solve(**arguments: Any) -> solving.Solved:
-        result = measured(source, *runs, **arguments)
+        result = measured(source, *runs, correct=correct, **arguments)
         return solving.Solved(result, lambda: _show(result, source))
 
     file_name = "what-if.result.json" if options["overrides"] else LATEST
