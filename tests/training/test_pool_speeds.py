@@ -244,6 +244,7 @@ def test_a_corrected_link_counts_once_and_can_still_be_varied(gbits):
         assert varied.value == pytest.approx(expected)
 
 
+@pytest.mark.exhaustive
 def test_a_correction_keeps_the_ratio_of_another_jobs_run():
     job = JOB | {"measurements": runs(real(1, 1), split(40), factors=[1.2])}
     doubled = ["job.global_batch=64"]
@@ -252,6 +253,7 @@ def test_a_correction_keeps_the_ratio_of_another_jobs_run():
     assert pl.evaluate(after.instance, split(40)).value == pytest.approx(expected)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("by_new_trial", [False, True])
 def test_a_folder_remembers_a_corrected_link(tmp_path, by_new_trial):
     def measure(*arguments):
