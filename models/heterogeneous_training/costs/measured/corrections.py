@@ -45,8 +45,8 @@ LEAST_COMMON_SHARE = 0.75
 value."""
 SUSPECT_LINK = 1.1
 """If the ratio across pools is this many times that within one, the link between the pools is
-suspected of being slower than described. About one layout in ten exceeds another's ratio by so
-much in the benchmark `training_trials`."""
+suspected of being slower than described. It is only a suspicion: in the benchmark
+`training_trials`, over one layout in ten exceeds another's ratio by as much."""
 SLOW_LINK = 1.25
 """From this factor on, the link is taken to hide the speeds of the pools; a tuning value."""
 _LARGEST_RATIO_WITHOUT_SLOW_LINK = SLOW_LINK * SLOWEST_UNTUNED
