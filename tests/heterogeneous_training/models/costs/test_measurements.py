@@ -158,11 +158,15 @@ def test_a_run_across_pools_does_not_scale_a_plan_within_one(gpu):
 
 
 @repeated(("high", "pools"), [(1.77, [1]), (1.02, [])], quick=1, in_ci=ALL)
-def test_one_pool_is_tried_if_it_lies_within_the_likely_range(high, pools):
+def test_one_pool_is_tried_once_and_again_if_it_lies_within_the_likely_range(high, pools):
     job, result = mixed("H200")
     result = result.model_copy(update={"metrics": {**result.metrics, "time_ratio_high": high}})
     assert len(result.plan.clusters) == 2
-    assert [len(x.clusters) for x in _in_one_pool(result, pl.load(job))] == pools
+    (alone,) = _in_one_pool(result, pl.load(job))
+    assert len(alone.clusters) == 1
+
+    tried = pl.load(measured((alone, 1), job=job))
+    assert [len(x.clusters) for x in _in_one_pool(result, tried)] == pools
 
 
 def test_repeats_and_balanced_routing_widen_the_range():
