@@ -19,13 +19,13 @@ from planner.models.expert_placement.costs.layer_time import (
 )
 from planner.models.expert_placement.costs.loads import max_to_mean
 from planner.models.expert_placement.input.routing import Routing
-from planner.models.expert_placement.proofs.peaks.counting import counting_bound
+from planner.models.expert_placement.proofs.peaks.layers import bounds_for_weights
 from planner.models.expert_placement.view import View
 
 
 def min_max_to_mean(view: View, routing: Routing) -> float:
     """Return a lower bound on the peak over the mean load, both summed over layers and steps."""
-    peak_load = counting_bound(view, routing.loads, view.speed).sum()
+    peak_load = bounds_for_weights(view, routing.loads).sum()
     return max_to_mean(view, routing, peak_load)
 
 
@@ -42,13 +42,13 @@ def min_layer_time(view: View, routing: Routing) -> float:
     # The expected tokens [layers, E] and active experts [layers] of a pass. Replicas cannot lower
     # the active count: if an expert gets a token, then one of its replicas is active.
     used_layers = np.flatnonzero(routing.loads.any(axis=1))
-    tokens = np.zeros((len(used_layers), view.experts))
-    active = np.zeros(len(used_layers))
-    for row, layer in enumerate(used_layers.tolist()):
+    tokens = np.zeros((view.layers, view.experts))
+    active = np.zeros(view.layers)
+    for layer in used_layers.tolist():
         steps = sampled_steps(routing.by_step(layer), routed_per_pass)  # [passes, E]
         chance = np.minimum(chance_in_pass(steps, routed_per_pass), 1)[:, None]
-        tokens[row] = (steps * chance).mean(axis=0)
-        active[row] = (1 - (1 - chance) ** steps).sum(axis=1).mean()
+        tokens[layer] = (steps * chance).mean(axis=0)
+        active[layer] = (1 - (1 - chance) ** steps).sum(axis=1).mean()
 
     # The mean work of a GPU, which includes the shared experts on its own tokens.
     shared_experts = view.model.shared_experts or 0
@@ -58,11 +58,12 @@ def min_layer_time(view: View, routing: Routing) -> float:
 
     # The peak is tokens over speed. The busiest GPU takes least time if it is the fastest one, and
     # has fewest tokens if it is the slowest. How many experts it reads is unknown.
-    peak = counting_bound(view, tokens, view.speed)
+    peak = bounds_for_weights(view, tokens)
     top_speed = view.speed.max()
     busiest_time = kernel_time(view, np.zeros_like(peak), peak * top_speed) / top_speed
     most_received = np.maximum(peak * view.speed.min(), routed_per_pass / view.gpus)
 
-    expert_seconds = np.maximum(balanced_time, busiest_time).sum()
-    exchange_seconds = sum(exchange_time(view, count) for count in most_received.tolist())
+    # A layer without tokens takes no time.
+    expert_seconds = np.maximum(balanced_time, busiest_time)[used_layers].sum()
+    exchange_seconds = sum(exchange_time(view, count) for count in most_received[used_layers])
     return float(expert_seconds + exchange_seconds) / view.layers

@@ -41,31 +41,35 @@ EXACT_INTEGER_SUM = 2**40
 
 def slot_weights(view: View) -> FloatArray:
     """Return each layer's expert weights, padded with a zero for each slot that stays empty."""
+    return _with_empty_slots(view, view.profile.weights)
+
+
+def _with_empty_slots(view: View, weights: FloatArray) -> FloatArray:
     # The spare slots are either all filled with replicas, or all left empty.
     empty_slots = 0 if view.fills_slots else view.width - view.experts
-    return np.pad(view.profile.weights, ((0, 0), (0, empty_slots)))
+    return np.pad(weights, ((0, 0), (0, empty_slots)))
 
 
 def peak_bounds(view: View) -> FloatArray:
     """Return a lower bound [L] on each layer's peak of the total load, up to rounding."""
-    bound = _unpinned_bounds(view)
+    bound = bounds_for_weights(view, view.profile.weights)
     has_pins = view.allowed is not None
     return np.maximum(bound, pinned_peak_bounds(view)) if has_pins else bound
 
 
-def _unpinned_bounds(view: View) -> FloatArray:
-    """Return the counting bound [L], strengthened if groups stay on nodes."""
+def bounds_for_weights(view: View, weights: FloatArray) -> FloatArray:
+    """Return the counting bound [L] for `weights` [L, E], strengthened if groups stay on nodes."""
     if not view.groups:  # This is the number of groups, or 0 if they need not stay on nodes.
-        return counting_bound(view, slot_weights(view), view.speed)
+        return counting_bound(view, _with_empty_slots(view, weights), view.speed)
 
     # Bound each assignment of groups to nodes, as [L, assignment]. A plan may choose the best.
     assignments = group_assignments(view)
     if assignments is not None:
-        return np.asarray(assignment_bounds(view, assignments).min(axis=1))
+        return np.asarray(assignment_bounds(view, weights, assignments).min(axis=1))
 
     # With too many assignments to list, treat each group as one expert and each node as one GPU.
-    gpu_bound = counting_bound(view, slot_weights(view), view.speed)
-    group_weights = view.profile.weights.reshape(view.layers, view.groups, -1).sum(axis=2)
+    gpu_bound = counting_bound(view, _with_empty_slots(view, weights), view.speed)
+    group_weights = weights.reshape(view.layers, view.groups, -1).sum(axis=2)
     node_speeds = view.speed.reshape(view.nodes, -1).sum(axis=1)
     node_bound = unreplicated_bound(group_weights, node_speeds, view.groups // view.nodes)
     return np.maximum(gpu_bound, node_bound)

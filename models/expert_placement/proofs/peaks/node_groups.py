@@ -47,11 +47,11 @@ def experts_of(view: View, groups: IntArray) -> IntArray:
     return members[groups].reshape(*groups.shape[:-1], -1)
 
 
-def assignment_bounds(view: View, assignments: IntArray) -> FloatArray:
+def assignment_bounds(view: View, weights: FloatArray, assignments: IntArray) -> FloatArray:
     """Return [L, A]: the counting bound of the worst node in each of the `group_assignments`.
 
-    The bound is infinite if the assignment violates the *pins*, which restrict experts to the GPUs
-    in `view.allowed`.
+    `weights` [L, E] are the experts' loads. The bound is infinite if the assignment violates the
+    *pins*, which restrict experts to the GPUs in `view.allowed`.
     """
     # A node's bound depends only on its set of groups and on its type, the speeds of its GPUs.
     node_speeds = view.speed.reshape(view.nodes, -1)
@@ -60,9 +60,9 @@ def assignment_bounds(view: View, assignments: IntArray) -> FloatArray:
     group_sets, set_of_node = np.unique(node_groups, axis=0, return_inverse=True)
 
     # Compute each distinct bound once, as a table [L, group sets, node types].
-    set_weights = view.profile.weights[:, experts_of(view, group_sets)]
-    weights = set_weights.reshape(view.layers * len(group_sets), -1)
-    bounds = np.stack([counting_bound(view, weights, speed) for speed in node_types], axis=1)
+    set_weights = weights[:, experts_of(view, group_sets)]
+    rows = set_weights.reshape(view.layers * len(group_sets), -1)
+    bounds = np.stack([counting_bound(view, rows, speed) for speed in node_types], axis=1)
     table = bounds.reshape(view.layers, len(group_sets), len(node_types))
 
     set_by_assignment = set_of_node.reshape(assignments.shape[:2])  # [A, nodes]

@@ -1,10 +1,11 @@
 """Bounds on the time per layer and the max/mean load, by hand and against every placement."""
 
 import math
-from itertools import combinations, product
+from itertools import combinations, permutations, product
 
 import numpy as np
 import pytest
+from repeats import ALL, repeated
 
 import planner as pl
 from planner.models.expert_placement.costs.layer_time import layer_times
@@ -40,6 +41,25 @@ def test_bounds_by_hand(make, loads, peak, kernel_microseconds):
     expected = 22 + kernel_microseconds + 26 + peak / 2 / 0.485
     assert 1e6 * min_layer_time(view, view.profile) == pytest.approx(expected)
     assert min_max_to_mean(view, view.profile) == pytest.approx(2 * peak / sum(loads))
+
+
+def test_groups_on_nodes_raise_the_bounds(make):
+    """The two GPUs of one node share 1,200 tokens; without the groups, each GPU could have 400."""
+    topology = {"gpus": 4, "nodes": 2, "node_bandwidth": "8 GB/s"} | RATES
+    workload = {"loads": [[300] * 4 + [100] * 4], "tokens_per_pass": 1600, "held_back": 0}
+    fields = {"model": MODEL | {"groups": 2}, "limits": {"groups_on_nodes": True}}
+    view = make(topology, workload, **fields).view
+    in_order = layer_times(view, view.profile, np.arange(8).reshape(1, 4, 2), None).mean
+
+    assert min_max_to_mean(view, view.profile) == pytest.approx(1.5)
+    assert 0.99 * in_order < min_layer_time(view, view.profile) <= in_order
+
+
+def test_a_layer_without_tokens_adds_no_time(make):
+    workload = {"loads": [[0] * 4, [18, 0, 10, 5]], "tokens_per_pass": 33, "held_back": 0}
+    view = make({"gpus": 2} | RATES, workload, model=MODEL).view
+    used_layer = 22 + math.hypot(15, 16.5) + 26 + 9 / 0.485
+    assert 1e6 * min_layer_time(view, view.profile) == pytest.approx(used_layer / 2)
 
 
 def test_shared_experts_and_a_slow_gpu_raise_the_mean_time(make):
@@ -104,3 +124,26 @@ def test_no_placement_beats_the_bounds(make, seed):
 
     assert min_layer_time(view, view.profile) <= min(times)
     assert min_max_to_mean(view, view.profile) <= min(balances) * (1 + 1e-12)
+
+
+@repeated("seed", range(40), quick=3, in_ci=ALL)
+def test_no_placement_of_groups_beats_the_bounds(make, seed):
+    """Each of two GPUs is a node, and holds two of the four groups of two experts."""
+    rng = np.random.default_rng(seed)
+    speeds = rng.choice([1, 1, 0.5], 2)
+    # Each step [step, layer, expert] is one whole pass, so its time has no sampling noise.
+    loads = rng.multinomial(4096, rng.dirichlet(np.ones(8)), size=(3, 1))
+    workload = {"loads": loads.tolist(), "held_back": 0, "tokens_per_pass": 4096, "risk": seed % 2}
+    topology = {"gpus": 2, "nodes": 2, "node_bandwidth": "4 GB/s", "speeds": speeds.tolist()}
+    fields = {"model": MODEL | {"groups": 4}, "limits": {"groups_on_nodes": True}}
+    view = make(topology | RATES, workload, **fields).view
+
+    times, peaks = [], []
+    for order in permutations(range(4)):
+        placed = np.arange(8).reshape(4, 2)[list(order)].reshape(2, 4)
+        times.append(layer_times(view, view.profile, placed[None], None).mean)
+        peaks.append((loads.sum(axis=(0, 1))[placed].sum(axis=1) / speeds).max())
+
+    mean_load = loads.sum() / speeds.sum()
+    assert min_layer_time(view, view.profile) <= min(times)
+    assert min_max_to_mean(view, view.profile) == pytest.approx(min(peaks) / mean_load)

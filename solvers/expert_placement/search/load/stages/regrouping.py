@@ -69,7 +69,7 @@ def _promising_assignments(
     """
     assignments = group_assignments(view)
     if assignments is not None:
-        bounds = assignment_bounds(view, assignments)
+        bounds = assignment_bounds(view, view.profile.weights, assignments)
         order = np.argsort(bounds, axis=1, kind="stable")[:, :GROUP_ASSIGNMENTS]
         return assignments[order], np.take_along_axis(bounds, order, axis=1)
 
