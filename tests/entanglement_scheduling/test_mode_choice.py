@@ -14,7 +14,8 @@ from planner.api.running import Finished
 from planner.cli import comparison_view
 from planner.models.entanglement_scheduling import check_certificate
 from planner.models.entanglement_scheduling.proofs.certificate import NodeUseCertificate
-from planner.solvers.contract import Budget, Run
+from planner.solvers.contract import Answer, Budget, Run
+from planner.solvers.entanglement_scheduling.search.reservations import greedy
 from planner.solvers.entanglement_scheduling.search.timing import preparation
 from planner.studies.definition.cases import Base
 from planner.studies.running.batch import Batch, Task
@@ -151,6 +152,17 @@ def test_a_stopped_solve_keeps_its_reservations():
     (row,) = work(Batch(data["problem"], (base,), Budget(), {}, (task,)), Run())
     result = unpack(row.document, base.read)
     assert (result.method, result.value) == ("reservations", 80)
+
+
+def test_an_infeasible_timetable_proves_nothing_if_reservations_were_stopped(monkeypatch):
+    question = pl.load(
+        one_link(80, schema_version=2), overrides=["workload.demands[0].mandatory=true"]
+    )
+    assert pl.solve(question).value == 80
+
+    monkeypatch.setattr(greedy, "initial_solution", lambda *_: Answer(stopped_by="time"))
+    stopped = pl.solve(question)
+    assert (stopped.status, stopped.stopped_by) == ("unknown", "time")
 
 
 def test_infeasibility_names_the_budget_that_admits_all():
