@@ -422,3 +422,15 @@ def test_a_large_network_has_a_baseline(splitting):
     result = pl.solve(wan(links, [("n0", "n9", 0.1)] * 600, splitting))
     assert result.performance.baseline.value == pytest.approx(0.6)
     assert "mean_latency" not in result.metrics
+
+
+def test_explain_names_parallel_links_once():
+    ends = ["ab"] * 4 + ["bd", "bd", "bc", "cd", "cd"] + ["de"] * 4
+    links = [{"a": a, "b": b, "rate": "10 Gbit/s"} for a, b in ends]
+    question = {
+        "problem": "flow_splitting",
+        "topology": {"kind": "graph", "links": links},
+        "workload": {"flows": [{"from": "a", "to": "e", "size": "1 GB"}]},
+    }
+    result = pl.solve(question)
+    assert pl.explain(result).reasons[0].where == "b -> d (2 links), b -> c"

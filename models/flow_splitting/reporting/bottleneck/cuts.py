@@ -10,6 +10,8 @@ the uplinks and downlinks of a leaf-spine fabric. A `Cause` has the input field 
 of the links, and a message.
 """
 
+from collections import Counter
+
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
@@ -108,9 +110,12 @@ def _graph_cut_cause(instance: FlowSplitting, network: ArcNetwork, proof: ArcMet
     arcs = _long_arcs(proof)
     arc_ends = np.stack([network.tail[arcs], network.head[arcs]], axis=1)
 
-    named_arcs = arc_ends[:MAX_NAMED].tolist()
-    names = [f"{node_names[tail]} -> {node_names[head]}" for tail, head in named_arcs]
-    where = format_names(names, len(arcs))
+    # Parallel links are named once, with their number.
+    link_counts = Counter(f"{node_names[tail]} -> {node_names[head]}" for tail, head in arc_ends)
+    names = [
+        name if count == 1 else f"{name} ({count} links)" for name, count in link_counts.items()
+    ]
+    where = format_names(names[:MAX_NAMED], len(names))
 
     # Failed or slowed links are looked for among those that leave these nodes.
     ends = [("out", node) for node in np.unique(arc_ends).tolist()]
