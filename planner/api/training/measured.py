@@ -70,9 +70,8 @@ def measured(
         latest = result_of(folder / LATEST)
 
     # A correction lasts until a new trial brings its own description.
-    description = digest(last_trial.instance.data)[:12]
-    trial_note = f"The description of the runs ({description}) was corrected."
-    was_corrected = trial_note in latest.provenance.notes
+    trial_digest = digest(last_trial.instance.data)
+    was_corrected = latest.provenance.corrects == trial_digest
     instance = training_instance(latest if was_corrected else last_trial)
 
     # A ratio to the prediction for a wrong description would count its error a second time.
@@ -84,11 +83,8 @@ def measured(
         unmeasured = load_instance(instance, overrides={"measurements": []})
         instance = load_instance(unmeasured, overrides=correct)
 
-    notes = []
-    if correct or was_corrected:
-        notes.append(trial_note)
-
     # Replace the runs of each plan for which the user gives values, or which has new logs.
+    notes = []
     for number, trial in trials.items():
         # For trial 1, this matches `trial-1.log` and `trial-1-node0.log`, but not `trial-12.log`.
         logs = sorted(folder.glob(f"trial-{number}[!0-9]*log")) if folder else []
@@ -115,9 +111,13 @@ def measured(
 
     all_runs = [run for runs_of_plan in runs_by_plan.values() for run in runs_of_plan]
     result = solve(_with_measurements(instance, all_runs), **arguments)
-    provenance = result.provenance.model_copy(update={"notes": (*result.provenance.notes, *notes)})
+    history = {
+        "notes": (*result.provenance.notes, *notes),
+        "corrects": trial_digest if correct or was_corrected else None,
+    }
+    provenance = result.provenance.model_copy(update=history)
 
-    # The notes change the result's content, so `sealed` computes its digest again.
+    # That changes the result's content, so `sealed` computes its digest again.
     return result.model_copy(update={"provenance": provenance}).sealed()
 
 
