@@ -17,11 +17,14 @@ from planner.models.base.errors import refuse
 from planner.models.base.instance import Instance
 from planner.results.instance import reload_instance
 from planner.results.messages import warnings_of
+from planner.results.performance import ADVISED, advised_exports
 from planner.results.records import InstanceRecord
 from planner.results.result import Result
 
 if TYPE_CHECKING:
     from planner.formats import Format
+
+log = logging.getLogger(__name__)
 
 INPUT_ERRORS = {
     "file-is-input": (
@@ -157,7 +160,12 @@ def export(
     # the plan again, so that the user sees the warnings before deploying it.
     if "warnings" not in loaded.model_fields_set:
         for warning in warnings_of(loaded):
-            logging.getLogger(__name__).warning("warning: %s", warning)
+            log.warning("warning: %s", warning)
+
+    # If the answer prefers a baseline, any other export would carry out the rejected plan.
+    for warning in loaded.warnings:
+        if warning.code == ADVISED and format not in advised_exports(loaded):
+            log.warning("%s", warning.message)
     return export_file(format, loaded, instance, path, options)
 
 
@@ -219,7 +227,7 @@ def _recognised(source: str | Path) -> str:
     from planner.formats.recognition import format_of
 
     name = format_of(source).name
-    logging.getLogger(__name__).info("reading `%s` as `%s`", source, name)
+    log.info("reading `%s` as `%s`", source, name)
     return name
 
 

@@ -42,6 +42,8 @@ def _suggest_uses_of_plan(
     data_folder = None
     if result.instance.sidecars and folder.resolve() != file.parent.resolve():
         data_folder = folder
+    else:  # `planner solve` has no `--data`.
+        _suggest_advised_baseline(result, file)
 
     # Trial runs need a launch file; `table` is the fallback for a plan that has none.
     export = main_export(result) if offers_export else None
@@ -70,6 +72,20 @@ def trainer_command(result: "Result", file: Path, *options: object) -> str | Non
     target = file.with_suffix(".trl.json")
     solve = show.command("solve", file, "--set", "training.framework=transformers", "-o", target)
     return f"{solve} && {show.command('export', 'trl', target, *options)}"
+
+
+def _suggest_advised_baseline(result: "Result", file: Path) -> None:
+    """Suggest solving for a baseline that the answer prefers, unless an export sets it up."""
+    from planner.results.performance import advised_exports, performance_of
+
+    performance = performance_of(result)
+    best = performance.baseline if performance else None
+    if best is None or not best.is_advised or advised_exports(result):
+        return
+
+    target = file.with_suffix(f".{best.method}.json")
+    command = show.command("solve", file, "--method", best.method, "-o", target)
+    click.echo(f"next: {command}", err=True)
 
 
 def _suggest_trials(result: "Result", file: Path) -> None:

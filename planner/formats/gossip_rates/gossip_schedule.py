@@ -191,13 +191,8 @@ def _lockstep_quality(
 def _warn_of_slow_mixing(
     result: "Result", instance: "GossipRates", slots: list[list[int]], connectivity: float
 ) -> None:
-    """Warn if the schedule loses to a baseline, or misses the plan's time or connectivity."""
-    from planner.results.performance import ADVISED
+    """Warn if the schedule misses the plan's time or connectivity."""
     from planner.solvers.gossip_rates.search.rounds.cycle import can_replay, replayed_time
-
-    for warning in result.warnings:
-        if warning.code == ADVISED:
-            note(warning.message)
 
     view = instance.view
     if can_replay(instance):

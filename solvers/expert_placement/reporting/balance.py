@@ -102,7 +102,8 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
     best = min(baselines, key=lambda baseline: baseline.figure or 0, default=None)
     if best and best.is_advised and not outcome.options.get(EXTENDED):
         decision = f"Use {best.name} instead of this plan"
-        return replace(headline, decision=decision, reason="it balances the held-out steps better")
+        reason = "it balances the held-out steps better"
+        return replace(headline, decision=decision, reason=reason, can_run=False)
 
     if is_fitted and outcome.metrics["moves"]:
         return replace(headline, reason="its gain cannot be measured on this recording")
