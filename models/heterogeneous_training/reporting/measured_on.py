@@ -99,8 +99,8 @@ def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, li
 def without_own_records(instance: HeterogeneousTraining) -> HeterogeneousTraining:
     """Return the instance without the `measured_on` of the runs that were made on it.
 
-    Loading then records them anew. Runs of another job or system, whose recorded prediction differs
-    from this instance's, keep their ratio.
+    Loading then records them again. Runs of another job or system, whose recorded prediction
+    differs from this instance's, keep their ratio.
     """
     unmeasured = instance.model_copy(update={"measurements": ()})
     trials, _ = applicable_trials(instance.view)

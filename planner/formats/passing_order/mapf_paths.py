@@ -89,7 +89,7 @@ def read(source: Path, options: Options) -> InstanceData:
 def _robot(name: str, steps: Steps, step_seconds: float, stays_at_goal: bool) -> dict[str, Any]:
     """Return a robot's fields, with one visit for each run of time steps on the same cell.
 
-    A visit lasts `step_seconds`, since waiting is planned anew. Its field `planned` keeps the time
+    A visit lasts `step_seconds`, since waiting is replanned. Its field `planned` keeps the time
     at which the file has the robot enter the cell.
     """
     path: list[dict[str, Any]] = []

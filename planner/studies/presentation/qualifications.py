@@ -54,7 +54,7 @@ def _running_words(table: CaseTable) -> str:
     if not table.failovers:
         # Say so only if there are failures, and the problem could have evaluated them.
         if table.intact_labels and table.study.problem.solver.failover:
-            return "not evaluated; all values assume that traffic is routed anew after a failure"
+            return "not evaluated; all values assume that traffic is rerouted after a failure"
         return ""
 
     by_assumption: dict[str, list[int]] = {}

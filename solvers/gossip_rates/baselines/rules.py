@@ -93,10 +93,12 @@ def uniform(instance: GossipRates, run: Run) -> Answer:
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
     view = instance.view
-    plan = equal_plan(view)
+    plan: GossipPlan
     if view.is_matching and can_replay(instance):
         # The answer compares such rounds in a replay, where each round has its own length.
         plan = shortest_equal_rounds(view, exchange_times(instance))
+    else:
+        plan = equal_plan(view)
 
     # This method is the fallback of `auto`, so it needs a bound at any size. The first certificate
     # is only computed for small graphs; the second needs just shortest paths.

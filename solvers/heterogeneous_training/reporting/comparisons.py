@@ -15,6 +15,7 @@ from functools import cache, partial
 from planner.models.base.artefacts import Plan
 from planner.models.descriptions.expansion import given_at
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.input.fields import SHARED_CHOICES
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
@@ -30,20 +31,8 @@ _EVEN_SPLIT_MAX_GPUS = 32
 _EVEN_SPLIT_MAX_CLUSTERS = 2
 _EVEN_SPLIT_MAX_BATCH = 1_024
 
-_OPEN_BY_DEFAULT = (
-    "tensor",
-    "pipeline",
-    "data",
-    "context",
-    "expert",
-    "expert_tensor",
-    "micro_batch",
-    "recompute",
-    "sharded_optimizer",
-    "sharding",
-    "shard_group",
-)
-"""The choices of `search` that are `None` unless the user lists their values."""
+_CHOICES = (*SHARED_CHOICES, "tensor", "recompute", "sharded_optimizer", "shard_group")
+"""The fields of `search` in which the user may list the allowed values."""
 
 
 def baselines_for(
@@ -110,11 +99,11 @@ def baselines_for(
 def _restriction_note(instance: HeterogeneousTraining) -> str:
     """Return which choices the user has listed in `search`, since they bind a baseline too."""
     search = instance.search
-    listed = [name for name in _OPEN_BY_DEFAULT if getattr(search, name) is not None]
+    listed = [name for name in _CHOICES if getattr(search, name) is not None]
 
     # Loading fills in `interleave`, so only the input shows whether the user has listed it.
-    if given_at(instance._written or {}, "search.interleave") is not None:
-        listed.append("interleave")
+    if given_at(instance._written or {}, "search.interleave") is None:
+        listed.remove("interleave")
 
     if not listed:
         return ""
