@@ -32,7 +32,7 @@ MAX_COMPARED = 5_000_000
 
 
 def runnable_remark(view: View) -> str:
-    """Return a sentence on the fastest plan that any exported framework runs."""
+    """Return a sentence on the fastest uniform plan that any exported framework runs."""
     # A framework without a plan that fits has the reason, a string, in place of its optimum.
     optima = {label: framework_optimum(view, name) for name, label in EXPORTED.items()}
     times = {label: best.time for label, best in optima.items() if not isinstance(best, str)}
@@ -41,7 +41,8 @@ def runnable_remark(view: View) -> str:
 
     name = min(times, key=times.__getitem__)
     time = readable(times[name], DURATION)
-    return f"The best plan that a supported framework runs takes {time} per step ({name})."
+    plan = "uniform plan" if view.mixed else "plan"
+    return f"The best {plan} that a supported framework runs takes {time} per step ({name})."
 
 
 def simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time: float) -> str:

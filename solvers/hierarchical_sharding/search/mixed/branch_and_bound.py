@@ -57,13 +57,15 @@ class MixedIncumbent:
 
 
 def branch_and_bound(
-    branches: Branches, best: MixedIncumbent, run: Run, backend: str
+    branches: Branches, best: MixedIncumbent, run: Run, backend: str, schedule: int | None = None
 ) -> MixedIncumbent:
-    """Improve `best` until it is optimal or the run has to stop."""
+    """Improve `best` until it is optimal or the run has to stop; within `schedule`, if given."""
     branch_run = copy.copy(run)
     branch_run.budget = dataclasses.replace(run.budget, gap=run.budget.gap * BRANCH_GAP_SHARE)
 
-    open_branches = {id(branch): branch for branch in branches.all}
+    open_branches = {
+        id(branch): branch for branch in branches.all if schedule in (None, branch.schedule)
+    }
     closed_bounds: list[float] = []
     while open_branches:
         branch = min(open_branches.values(), key=lambda node: node.bound)
@@ -134,17 +136,13 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
         return _infeasible_answer(view, best, solver)
 
     # The evaluator may count the training framework's own buffers in the memory, but the ILP does
-    # not, so its plan may not fit. In that case, set the bytes of those buffers aside (`reserve`)
-    # and search again. Only the plan is replaced: the tighter limit may exclude feasible plans, so
-    # the bound and the certificate remain those of the first search.
-    while view.counts_framework_memory and best.plan is not None:
-        evaluation = evaluate(instance, best.plan)
-        if not evaluation.violations:
-            break
-        framework_bytes = memory_terms(evaluation)["framework"]
-        tighter = dataclasses.replace(view, reserve=view.reserve + framework_bytes)
-        tighter_branches = Branches(tighter, all_options(view))
-        best.plan = branch_and_bound(tighter_branches, copy.copy(start), run, backend).plan
+    # not, so its plan may not fit. Only the plan is then replaced: a tighter limit may exclude
+    # feasible plans, so the bound and the certificate remain those of the first search.
+    may_not_fit = view.counts_framework_memory
+    if may_not_fit and best.plan is not None and evaluate(instance, best.plan).violations:
+        fitting = _fit_framework_buffers(instance, branches, start, run, backend)
+        best.plan = fitting.plan
+        best.stopped_by = best.stopped_by or fitting.stopped_by
 
     value = None if best.plan is None else evaluate(instance, best.plan).objective.value
     return Answer(
@@ -156,6 +154,29 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
         stopped_by=best.stopped_by,
         backends=best.backends,
     )
+
+
+def _fit_framework_buffers(
+    instance: HierarchicalSharding, branches: Branches, best: MixedIncumbent, run: Run, backend: str
+) -> MixedIncumbent:
+    """Improve `best` by plans that leave memory for the framework's own buffers.
+
+    If a plan does not fit, the bytes of its buffers are set aside (`reserve`), and the search is
+    repeated. The buffers depend on the activations, so each schedule gets its own reserve.
+    """
+    view = instance.view
+    by_bound = sorted(branches.all, key=lambda branch: branch.bound)
+    for schedule in dict.fromkeys(branch.schedule for branch in by_bound):
+        found = branch_and_bound(branches, copy.copy(best), run, backend, schedule)
+        while found.plan is not None and found.plan is not best.plan:
+            evaluation = evaluate(instance, found.plan)
+            if not evaluation.violations:
+                break
+            reserve = view.reserve + memory_terms(evaluation)["framework"]
+            tighter = Branches(dataclasses.replace(view, reserve=reserve), branches.options)
+            found = branch_and_bound(tighter, copy.copy(best), run, backend, schedule)
+        best = found
+    return best
 
 
 def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
