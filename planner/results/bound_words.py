@@ -67,13 +67,15 @@ def bound_sentence(result: ResultRecord) -> str:
 
 
 def solver_sentence(result: ResultRecord) -> str:
-    """Return what a solver claims beyond the verified bound."""
+    """Return what a solver claims beyond the verified bound; nothing if both read the same."""
     assert result.solver_bound is not None
     assert result.value is not None
 
     if math.isclose(result.solver_bound, result.value, rel_tol=CONTINUOUS):
         claim = "that the plan is optimal"
     elif distance := distance_words(result.solver_bound, result.value):
+        if result.bound is not None and distance == distance_words(result.bound, result.value):
+            return ""
         claim = f"that a plan can be at most {distance} better"
     else:
         claim = "a tighter bound"

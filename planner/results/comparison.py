@@ -64,7 +64,7 @@ def comparison_table(result: ResultRecord) -> Section:
         cells = [column.cells[position] for column in columns]
         rows.append((line.label, *cells, line.note))
 
-    note = " ".join(_sentences(result, comparison))
+    note = " ".join(filter(None, _sentences(result, comparison)))
     return Section("", head=("", *headings, ""), rows=rows, note=note)
 
 

@@ -84,6 +84,9 @@ def test_what_only_a_solver_claims_is_marked(trained):
         assert (
             comparison_table(result).note == f"HiGHS reports that {claim}, which is not verified."
         )
+    bounds = {"bound": 0.9 * trained.value, "solver_bound": 0.9005 * trained.value}
+    hardly_tighter = changed(trained, **fields | bounds)
+    assert comparison_table(hardly_tighter).note == ""
     assert "not verified" in rows(changed(trained, bound_verified=False))["best possible"][-1]
     assert "not verified" in rows(changed(trained, verified=False))["this plan"][-1]
 
