@@ -618,6 +618,7 @@ else:
             conditions: str,
             predicted_time: _input.Quantity,
             predicted_memory: float,
+            link_bound: bool = ...,
             speeds: _abc.Mapping[_typing.Any, float] | _input.Array = ...,
             unknown: _abc.Sequence[str | int] | _input.Array = ...,
             fitted_time: _input.Quantity | None = ...,

@@ -1,5 +1,7 @@
 """Trials measure the speed of each pool, and the next plan divides the layers by it."""
 
+import random
+
 import pytest
 from click.testing import CliRunner
 from narrow_search import NARROW
@@ -242,6 +244,30 @@ def test_a_corrected_link_counts_once_and_can_still_be_varied(gbits):
         expected = pl.evaluate(real(1, 1, trunk=f"{rate} Gbit/s"), split(19)).value
         varied = pl.evaluate(after.instance, split(19), overrides=[trunk(rate)])
         assert varied.value == pytest.approx(expected)
+
+
+@repeated("seed", range(12), quick=1, in_ci=ALL)
+def test_a_link_bound_run_does_not_speed_up_the_gpus(seed):
+    """The link is faster than described, and the GPUs are as described or all slower."""
+    rng = random.Random(seed)
+    gbits, layers = rng.uniform(0.3, 1), rng.randint(15, 24)
+    speed = 1 if seed % 2 else rng.uniform(0.6, 0.9)
+    truth = real(speed, speed, trunk=f"{rng.uniform(1.3, 2) * gbits} Gbit/s")
+    plans = [split(layers)] if speed == 1 else [split(layers), split(40)]
+    described = pl.load(JOB, overrides=[trunk(gbits)])
+    measured = pl.load(described, overrides={"measurements": runs(truth, *plans)})
+
+    def seconds(plan, rate):
+        return pl.evaluate(measured, plan, overrides=[trunk(rate)]).value
+
+    # The measured plan keeps its time, and gains a little from a slightly faster link.
+    observed = pl.evaluate(truth, plans[0]).value
+    assert seconds(plans[0], gbits) == pytest.approx(observed)
+    assert 0.99 * observed < seconds(plans[0], 1.01 * gbits) < observed
+
+    for plan in plans[0], split(layers + 2):
+        expected = pl.evaluate(real(speed, speed, trunk="100 Gbit/s"), plan).value
+        assert seconds(plan, 100) == pytest.approx(expected, rel=0.05)
 
 
 @pytest.mark.exhaustive

@@ -44,6 +44,9 @@ class MeasuredOn(Record):
     """The step time without any measurement or margin."""
     predicted_memory: float = Field(gt=0)
     """The allocated share of the fullest GPU."""
+    link_bound: bool = False
+    """Whether the run was predicted to spend over a third of its time waiting for sends between
+    pools. Such a run cannot show that the GPUs are faster than other runs found them."""
 
     # The next three fields concern runs across several *pools*, which are the instance's clusters.
     # One ratio cannot show which pool was slower than predicted, so the command `planner measured`

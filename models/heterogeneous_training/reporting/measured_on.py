@@ -25,6 +25,8 @@ from planner.models.heterogeneous_training.view import View
 
 HIGHEST_RATIO = 100
 """Measured over predicted time above which a step time must have the wrong unit."""
+LINK_BOUND_SHARE = 2 / 3
+"""A run with a smaller `compute_share` is link-bound; a tuning value."""
 _CANNOT_START = ("stages-malformed", "gpus-unavailable", "fabric-missing")
 """The violations with which a plan could not even have been launched."""
 _FORMULA_SWITCHES = ("shared_nics", "shared_ring_nics")
@@ -46,6 +48,7 @@ def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
         predicted_time=float(iteration.time),
         # The share of its GPUs' memory that the fullest stage uses.
         predicted_memory=max(float(stage.memory) / view.capacity(place) for stage, place in stages),
+        link_bound=iteration.compute_share() < LINK_BOUND_SHARE,
         **_formula_switches(view.training),
     )
 

@@ -16,6 +16,7 @@ import functools
 import math
 from statistics import median
 
+from planner.models.heterogeneous_training.costs.places import clusters_of
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation import sailor
 from planner.models.heterogeneous_training.simulation.layout_model import layout_stage
@@ -77,9 +78,13 @@ class Iteration(PlacedPlan):
         # without any trials (`view.uncorrected`) is still what it was when the trial ran.
         current_trials = []
         if self.trials:
-            predicted = Iteration(view.uncorrected, plan).time
-            current_trials = [trial for trial in self.trials if trial.is_current(predicted)]
-            self.ratio = median(trial.ratio for trial in current_trials or self.trials)
+            predicted = Iteration(view.uncorrected, plan)
+            current_trials = [trial for trial in self.trials if trial.is_current(predicted.time)]
+            if current_trials:
+                self.ratio = median(trial.ratio for trial in current_trials)
+            else:
+                share = predicted.compute_share()
+                self.ratio = median(trial.ratio_for(share) for trial in self.trials)
         self.is_measured = bool(current_trials)
         self.evidence = current_trials or self.scaling.sample  # The trials behind `scaling`.
         self._scale_times(self.ratio)
@@ -102,6 +107,19 @@ class Iteration(PlacedPlan):
     def simulate_blocking(self) -> float:
         """Return the time of plain 1F1B with blocking sends, and record the passes."""
         return blocking_time(self.stages, self.boundaries, self.batches)
+
+    def compute_share(self) -> float:
+        """Return the share of `time` that would remain if sends between pools took no time."""
+        if len(self.plan.clusters) == 1:
+            return 1.0
+
+        instant = Iteration(self.view, self.plan, simulate=False)
+        stages = len(self.places)
+        for chunk, boundary in enumerate(self.boundaries):
+            ends = self.places[chunk % stages], self.places[(chunk + 1) % stages]
+            if len(clusters_of(ends)) > 1:
+                instant.boundaries[chunk] = boundary._replace(busy=0.0, delay=0.0)
+        return float(instant.simulate()) / float(self.time)
 
     @functools.cached_property
     def transports(self) -> Transports:

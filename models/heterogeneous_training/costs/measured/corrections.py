@@ -79,6 +79,12 @@ def _last_speed_fit(view: BaseView, trials: list[Trial]) -> MeasuredOn | None:
     return None
 
 
+def _with_gpu_ratio(trials: list[Trial]) -> list[Trial]:
+    """Give each link-bound trial the median ratio of the other trials, or 1 if there are none."""
+    ratio = median([trial.ratio for trial in trials if not trial.on.link_bound] or [1.0])
+    return [trial._replace(gpu_ratio=ratio) if trial.on.link_bound else trial for trial in trials]
+
+
 class Corrections:
     """The speeds, time factors and memory limits that follow from the measurements of an instance.
 
@@ -125,11 +131,12 @@ class Corrections:
         of_this_model = [trial for trial in trials if is_of_this_model(view, trial)]
         last_trials = {plan_key(view, trial.plan): trial for trial in of_this_model}
         self.failed = {key: last for key, last in last_trials.items() if math.isinf(last.seconds)}
-        self.timed = [
+        timed = [
             trial
             for trial in trials
             if math.isfinite(trial.seconds) and plan_key(view, trial.plan) not in self.failed
         ]
+        self.timed = _with_gpu_ratio(timed)
 
         # The time factors: one `Scaling` for all plans across pools, and one for each pool's own.
         self._across_pools = self._scaling_across_pools()

@@ -146,7 +146,9 @@ class Scaling:
         """Return the median ratio of each set of runs with the same plan and predicted time."""
         repeats = defaultdict(list)
         for trial in trials:
-            repeats[plan_key(self.view, trial.plan), trial.on.predicted_time].append(trial.ratio)
+            # The ratio will also scale plans that never wait for a link.
+            ratio = trial.ratio_for(compute_share=1)
+            repeats[plan_key(self.view, trial.plan), trial.on.predicted_time].append(ratio)
         return [median(ratios) for ratios in repeats.values()]
 
     def trials_of(self, plan: PipelinePlan) -> list[Trial]:

@@ -32,11 +32,20 @@ class Trial(NamedTuple):
     """Whether a trained router chose the experts, instead of an even distribution."""
     slowdown: float = 1.0
     """The factor that the fitted speeds of the pools put on the predicted time."""
+    gpu_ratio: float = 0.0
+    """If the run is link-bound, the ratio that other runs found for the GPUs; otherwise 0."""
 
     @property
     def ratio(self) -> float:
         """The measured time over the time that is predicted at the fitted speeds."""
         return self.seconds / (self.slowdown * self.on.predicted_time)
+
+    def ratio_for(self, compute_share: float) -> float:
+        """Return the ratio for a changed prediction, of which this share is not spent on links.
+
+        A link that is faster than described lowers the run's own ratio, but speeds up no GPU.
+        """
+        return max(self.ratio, compute_share * self.gpu_ratio)
 
     def under(self, speeds: Mapping[str, float]) -> "Trial":
         """Return the trial with the `slowdown` that follows from these speeds of the pools."""
