@@ -32,6 +32,7 @@ def test_loaded_results_and_evaluators_are_copied(problem, tmp_path):
         assert each(result).value == pytest.approx(result.value)
 
 
+@pytest.mark.exhaustive
 def test_a_copied_result_finds_its_data_files_from_another_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     np.save("loads.npy", np.array([[9.0, 1, 3, 5]]))

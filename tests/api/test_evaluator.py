@@ -139,6 +139,7 @@ OUT = {"from": "host0", "to": "host1", "size": "4 GB"}
 BACK = {"from": "host1", "to": "host0", "size": "2 GB"}
 
 
+@pytest.mark.exhaustive
 def test_flows_are_matched_by_name_or_else_with_a_warning(caplog):
     out, back = OUT | {"name": "out"}, BACK | {"name": "back"}
     solved = pl.solve(routing(out, back))

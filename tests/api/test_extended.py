@@ -65,6 +65,7 @@ def apart():
     return formulation
 
 
+@pytest.mark.exhaustive
 def test_an_unchanged_model_gives_the_result_of_the_method():
     result = pl.formulate(FLOWS).solve()
     assert result == pl.solve(FLOWS, "formulation")
@@ -355,6 +356,7 @@ def test_pinned_flows_warn_of_hashing_only_if_they_are_slower():
     )
 
 
+@pytest.mark.exhaustive
 def test_an_infeasible_sharding_offers_no_fix_that_ignores_the_constraint():
     formulation = pl.formulate(pl.new("hierarchical_sharding"))
     formulation.add(formulation.variables["memory"] <= 1)

@@ -139,6 +139,7 @@ def test_module_runs_as_command() -> None:
     assert done.stdout.startswith("planner ")
 
 
+@pytest.mark.exhaustive
 def test_help_starts_where_the_manual_does(planner) -> None:
     page = planner("--help").stdout
     assert re.findall(r"^(\w.*):\n  (\w+) ", page, re.M)[0] == ("Plan", "new")

@@ -29,6 +29,7 @@ def line(text: str, label: str) -> str:
     return " ".join(found[1].split())
 
 
+@pytest.mark.exhaustive
 def test_the_result_is_an_ordinary_one_and_the_instance_gives_it_again(planner):
     changes = ("--set", "cluster.pools[0].nics[0].count=1", "--save-instance", "job.yaml")
     changes += ("--fastest", "--set", "search.pipeline=1")

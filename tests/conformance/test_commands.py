@@ -65,7 +65,7 @@ def _in_an_empty_folder(tmp_path, monkeypatch):
     "problem",
     PROBLEMS,
     ids=lambda problem: problem.name,
-    quick=["gossip_rates", "hierarchical_sharding", "rcpsp"],
+    quick=["gossip_rates", "rcpsp"],
     in_ci=ALL,
 )
 def test_from_the_template_to_the_export_and_the_report(problem):

@@ -87,10 +87,12 @@ def violations(name: str, seed: int) -> Iterator[str]:
 
 
 CASES = [(name, seed) for seed in range(40) for name in QUESTIONS]
-QUICK = [("flows", 1), ("sharding", 1), ("gossip", 2), ("experts", 15)]
+QUICK = [("gossip", 2), ("experts", 15)]
 IN_CI = [
     ("flows", 0),
+    ("flows", 1),
     ("flows", 10),
+    ("sharding", 1),
     ("training", 2),
     ("experts", 0),
     ("quantum", 1),

@@ -23,6 +23,7 @@ DRAWN = [each for each in PROBLEMS if each.pictures or each.models.startswith("p
 """Our own problems must have pictures, those of other packages may."""
 PLANS = [(problem, kind) for problem, kind in KINDS if get(problem) in DRAWN]
 FIRST = list(dict(reversed(PLANS)).items())
+QUICK = [PLANS.index((problem, kind)) for problem, kind in FIRST if problem in CORE]
 SHIPPED = list({run.instance: run for run in reversed(SOLVES) if run.get("exit") != 2}.values())
 MARKS = ("}path", "}use", "}image")
 PRACTICES = re.compile(
@@ -120,7 +121,7 @@ def checked(result):
     return found
 
 
-@repeated(("problem", "kind"), PLANS, quick=[PLANS.index(each) for each in FIRST], in_ci=ALL)
+@repeated(("problem", "kind"), PLANS, quick=QUICK, in_ci=ALL)
 def test_every_kind_of_plan_is_drawn(problem, kind):
     assert checked(result_of(run_with(problem, kind)))
 

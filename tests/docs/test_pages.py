@@ -13,7 +13,6 @@ import planner as pl
 
 LINKED = sorted({*PAGES, *ROOT.glob("*.md"), *ROOT.glob("benchmarks/**/*.md")})
 QUICK = [
-    "balancing_experts.md",
     "gossip_in_pytorch.md",
     "quantum_network_simulation.md",
     "flow_splitting.md",

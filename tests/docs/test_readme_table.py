@@ -25,7 +25,7 @@ def test_the_table_has_a_row_for_each_export():
     assert [export for export, _ in ROWS.values()] == list(FORMATS)
 
 
-@repeated("problem", list(ROWS), quick=["flow_splitting", "hierarchical_sharding"], in_ci=ALL)
+@repeated("problem", list(ROWS), quick=["gossip_rates"], in_ci=ALL)
 def test_the_example_has_the_export_and_the_gain_of_its_row(problem, tmp_path):
     promised_export, promised_gain = ROWS[problem]
     result = pl.solve(get(problem).template())

@@ -201,6 +201,7 @@ def enumerate_optimum(case: Linear) -> float | None:
     return float((points @ case.cost)[keeps].min()) if keeps.any() else None
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("backend", ["highs", "cbc", "cpsat"])
 @settings(max_examples=25, deadline=None, derandomize=True)
 @given(case=small_programmes(), gap=st.sampled_from([1e-6, 0.5]))

@@ -128,6 +128,7 @@ def test_the_seed_decides() -> None:
     assert (first == second).all()
 
 
+@pytest.mark.exhaustive
 def test_a_request_to_stop_is_heard() -> None:
     """Whether it comes as the search begins, or at a solution."""
     early = solve_cpsat(to_cpsat(market_split(6, 50)), run=Polled(1, "interrupt"))

@@ -60,6 +60,7 @@ print(forked.take_spare() is not None, forked.take_spare())
 """
 
 
+@pytest.mark.exhaustive
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks")
 def test_spare_copies_have_one_thread_and_do_not_know_each_other():
     done = subprocess.run(

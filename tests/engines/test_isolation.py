@@ -175,6 +175,7 @@ def test_an_answer_on_its_way_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> 
     assert (number(answer), answer.stopped_by) == (1, None)
 
 
+@pytest.mark.exhaustive
 def test_an_answer_without_the_plan_keeps_the_incumbent() -> None:
     """A method that reports a plan and then answers without one loses nothing."""
     answer = run_isolated("engine_entries:forgets_its_plan", None, Run())

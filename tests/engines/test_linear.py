@@ -105,6 +105,7 @@ def test_optimal_prices_prove_the_optimum(
     assert violation(scaled, scaling.values_in(values)) <= 1e-9
 
 
+@pytest.mark.exhaustive
 @settings(max_examples=50, deadline=None, derandomize=True)
 @given(solved_programmes())
 def test_scaling_rounds_nothing(solved: tuple[Linear, float, np.ndarray, np.ndarray]) -> None:

@@ -173,6 +173,7 @@ def test_overlapping_solves_restore_the_threads_of_their_host():
         assert threadpoolctl.threadpool_info() == before
 
 
+@pytest.mark.exhaustive
 def test_a_crash_keeps_the_plan_where_an_exited_group_takes_no_signal(monkeypatch):
     """macOS answers EPERM."""
     warm.dismiss_all()

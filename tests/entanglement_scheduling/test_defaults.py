@@ -133,6 +133,7 @@ def test_values_of_version_1_survive_a_round_trip():
     assert pl.load(instance.data()) == instance
 
 
+@pytest.mark.exhaustive
 def test_a_link_of_1000_km_loses_100_db_and_is_named():
     far = pl.load(chain({"link_success": 0.85}, "1 Hz"), overrides={"topology.length": "1000 km"})
     [setting] = far.view.network.settings[0]
@@ -193,6 +194,7 @@ def contended():
     return data
 
 
+@pytest.mark.exhaustive
 def test_an_empty_plan_suggests_neither_operations_nor_an_export():
     for data, is_suggested in ((chain(rate="6 kHz"), False), (contended(), True)):
         result = pl.solve(data)

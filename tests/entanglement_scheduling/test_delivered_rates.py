@@ -227,12 +227,14 @@ def test_the_rate_suggested_under_a_budget_is_the_highest_admitted():
         assert result.metrics["admitted"] == admitted
 
 
+@pytest.mark.exhaustive
 def test_a_budget_that_limits_the_lanes_is_named():
     result = pl.solve(routers(rate="60 Hz"), overrides={"topology.qubit_budget": 12})
     assert result.metrics["admitted"] == 0
     assert "`topology.qubit_budget`" in reasons(result)
 
 
+@pytest.mark.exhaustive
 def test_given_periods_are_used():
     result = pl.solve(routers(20) | {"limits": {"periods": [16]}})
     assert result.metrics["lanes"] == [8]

@@ -55,6 +55,7 @@ def test_given_periods_keep_the_slot_in_which_they_count():
     assert slot_of(result) == 2e-3
 
 
+@pytest.mark.exhaustive
 def test_the_longer_slot_wins_a_tie():
     data = chain(6, link_success="uniform")
     data["workload"]["demands"] *= 2

@@ -51,6 +51,7 @@ def test_a_period_is_not_lengthened_for_nothing(demands):
     assert (len(result.plan.demand), periods_of(result)) == (3, {75})
 
 
+@pytest.mark.exhaustive
 def test_a_setting_that_needs_no_stretch_is_preferred():
     # With `link_success: 0.85`, all demands of the template at 10 km fit only into 1,800 slots.
     uniform = {"hardware.link_success": "uniform", "topology.length": "10 km"}

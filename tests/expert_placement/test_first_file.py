@@ -64,6 +64,7 @@ def test_synthetic_loads_never_change_and_have_the_stated_spread():
     assert logs.std(axis=0).mean() == pytest.approx(0.2, rel=0.1)
 
 
+@pytest.mark.exhaustive
 def test_answer_and_export_say_that_loads_are_synthetic(tmp_path, caplog):
     result = pl.solve(TEMPLATE, method="contiguous")
     assert "The loads are synthetic" in comparison_table(result).note

@@ -80,6 +80,7 @@ def test_an_export_names_the_split_of_its_engine(three_replicas, tmp_path, caplo
     assert ("takes 1.5000" if split else "takes 1.0000") in caplog.text
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("split", ["even", "nearest"])
 def test_the_answer_explains_a_worse_balance_with_deepep(split):
     overrides = {"split": split, "cluster.nodes": 2, "objective": "load"}

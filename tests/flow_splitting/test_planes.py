@@ -75,6 +75,7 @@ def test_nics_without_a_common_plane_cannot_talk(lanes):
     assert "(host0 -> host2)" in result.headline
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("topology", [{}, TREE], ids=["two tiers", "fat-tree"])
 def test_ecmp_stripes_beside_a_plan_that_chooses_one_port(topology):
     instance = load(topology, PER_FLOW | {"splitting": "whole"})
@@ -195,7 +196,7 @@ def test_exports_name_the_port_and_the_plane(tmp_path):
     assert (tmp_path / "r.cm").read_text().count("0->2 ") == 2
 
 
-@repeated("seed", range(40), quick=2, in_ci=8)
+@repeated("seed", range(40), quick=1, in_ci=8)
 def test_equal_planes_are_as_fast_as_one_with_their_total_rate(seed):
     rng = np.random.default_rng(seed)
     count = int(rng.choice([2, 4]))

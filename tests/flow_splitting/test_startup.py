@@ -47,6 +47,7 @@ def test_the_startup_of_each_algorithm_is_independent_of_routing(collective, exp
     assert startup_us(result) == pytest.approx(expected)
 
 
+@pytest.mark.exhaustive
 def test_the_gain_on_a_small_message_counts_the_startup():
     result = pl.solve(template(operation="all_gather", size="64 MiB"))
     answer = said(result)

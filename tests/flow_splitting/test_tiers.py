@@ -257,6 +257,7 @@ def test_a_full_fat_tree_carries_a_permutation_uncut(half):
     )
 
 
+@pytest.mark.exhaustive
 def test_pouring_equals_the_flow_lp(monkeypatch):
     matrix = np.random.default_rng(0).uniform(1, 2, (24, 24)).tolist()
     down = [{"leaf": f"leaf{at}", "spine": f"spine{at}"} for at in range(3)]

@@ -212,6 +212,7 @@ def test_hashed_source_ports_take_the_planned_time(tree, name, crc, tmp_path):
         exported(tree, "source-ports", tmp_path, hash=name, rotate=0)
 
 
+@pytest.mark.exhaustive
 def test_source_routes_loads_and_pictures_show_the_planned_time(tree, tmp_path):
     rows = exported(tree, "source-routes", tmp_path)
     assert tree.value == time_of(rows, lambda row, _: divmod(int(row["path_id"]), 256)[::-1])

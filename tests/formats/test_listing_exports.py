@@ -19,6 +19,7 @@ def test_source_ports_do_not_list_billions_of_flows(tmp_path, monkeypatch):
         pl.export(result, "source-ports", tmp_path / "ports.csv")
 
 
+@pytest.mark.exhaustive
 def test_a_simulation_leaves_a_rate_unknown_if_its_eigensolver_fails(tmp_path, monkeypatch):
     result = pl.solve(INSTANCES / "gossip_rates/binary_tree_3.yaml")
 

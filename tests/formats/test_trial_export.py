@@ -9,6 +9,7 @@ from planner.formats.applicable import main_export
 from planner.formats.heterogeneous_training import megatron
 
 
+@pytest.mark.exhaustive
 def test_train_tries_its_export_once():
     with mock.patch.object(megatron, "write", wraps=megatron.write) as write:
         summary = pl.train("llama-3-8b", "H100:8", batch=8, sequence=1024)

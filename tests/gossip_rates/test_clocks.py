@@ -172,6 +172,7 @@ def test_plans_that_the_clocks_do_not_allow(rate, calls, code):
     assert [fault.code for fault in evaluate(instance, plan).violations] == [code]
 
 
+@pytest.mark.exhaustive
 def test_even_calls_are_the_baseline():
     """`uniform` calls each peer equally often, as random gossip does; others know no clocks."""
     data = family("lollipop", 4, 3)

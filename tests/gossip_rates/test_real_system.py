@@ -133,6 +133,7 @@ def test_bytes_fit_links_and_nics_or_the_result_warns(seed, fields, tmp_path):
     assert stated == ([pytest.approx(peak, rel=5e-3)] if peak > 1 else [])
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_faster_link_never_mixes_slower(seed):
     _, data = network(seed)

@@ -41,6 +41,7 @@ def remark(result):
     return comparison_table(result).note
 
 
+@pytest.mark.exhaustive
 def test_old_gpus_stay_idle_where_flash_attention_gains_more(long):
     without = pl.solve(question(flash_attention=False))
     assert long.value == pytest.approx(pl.solve(question("A100-80G:2")).value)
@@ -51,6 +52,7 @@ def test_old_gpus_stay_idle_where_flash_attention_gains_more(long):
     assert pl.verify(long).ok
 
 
+@pytest.mark.exhaustive
 def test_all_gpus_run_without_it_where_that_is_faster(short):
     alone = pl.solve(question("A100-80G:1", sequence=256))
     given = pl.solve(question("A100-80G:1,V100-32G:4", sequence=256, flash_attention=False))
@@ -128,6 +130,7 @@ def test_a_measurement_is_compared_with_the_prediction_for_its_kernels(long):
     assert (result.plan, result.metrics["time_ratio"]) == (long.plan, pytest.approx(1.1))
 
 
+@pytest.mark.exhaustive
 def test_a_given_setting_is_kept_and_warned_of():
     instance = pl.load(question("A100-80G:1,V100-32G:4", sequence=256, flash_attention=True))
     assert pl.load(instance.data()) == instance
@@ -154,11 +157,13 @@ def test_megatron_trains_in_fp16_only_on_old_gpus(long, short, tmp_path):
     assert flags(long) & {*half, "--bf16"} == {"--bf16"}
 
 
+@pytest.mark.exhaustive
 def test_a_study_solves_both_variants(long):
     run = pl.study(question(), axes={"job.sequence": [8192]}).run(1)
     assert run[0].row.objective == pytest.approx(long.value)
 
 
+@pytest.mark.exhaustive
 def test_the_advice_of_train_is_for_the_variant_that_won():
     def on(gpus):
         search = {f"search.{name}": value for name, value in question()["search"].items()}

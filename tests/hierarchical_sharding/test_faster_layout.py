@@ -40,6 +40,7 @@ def searches(monkeypatch):
     return calls
 
 
+@pytest.mark.exhaustive
 def test_the_views_share_one_search_and_solve_makes_none(searches):
     result = pl.solve(SLOW)
     assert result.headline

@@ -142,6 +142,7 @@ QUANTISED = JOB | {
 }
 
 
+@pytest.mark.exhaustive
 def test_a_precision_that_excludes_the_plans_is_named_with_its_fixes():
     result = pl.solve(QUANTISED)
     causes = [(each.code, each.constraint) for each in result.why]

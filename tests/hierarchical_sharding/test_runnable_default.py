@@ -136,6 +136,7 @@ def stated_peak(result):
     return dict(headline_parts(result).details)["memory"].partition(" at the peak")[0]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_stated_peak_is_that_of_the_named_framework(seed):
     """The oracle is the same plan under a policy that allows no other framework."""
@@ -155,6 +156,7 @@ def test_the_stated_peak_is_that_of_the_named_framework(seed):
     assert stated_peak(result) == readable(alone.metrics["memory"], MEMORY)
 
 
+@pytest.mark.exhaustive
 def test_the_peak_of_a_leaner_framework_is_named_as_such():
     racks = HEAD | {
         "schema_version": 2,
@@ -180,6 +182,7 @@ def llama_70b(nodes, sequence, batch, *frameworks, method="auto"):
     return solve(question, method, policy={"frameworks": list(frameworks)})
 
 
+@pytest.mark.exhaustive
 def test_the_same_sharding_in_fsdp2_is_a_baseline_for_another_framework():
     megatron = llama_70b(8, 1024, 512, "megatron_fsdp")
     fsdp2 = llama_70b(8, 1024, 512, "fsdp2", method="zero3")
@@ -189,6 +192,7 @@ def test_the_same_sharding_in_fsdp2_is_a_baseline_for_another_framework():
     assert fsdp2.headline.endswith("this is itself the best plain FSDP or HSDP.")
 
 
+@pytest.mark.exhaustive
 def test_the_suggested_frameworks_need_the_stated_memory():
     refused = llama_70b(3, 4096, 96, "deepspeed")
     relaxed = llama_70b(3, 4096, 96, "fsdp2", "deepspeed", "megatron_fsdp")
@@ -289,6 +293,7 @@ def test_a_mixed_plan_fits_with_the_buffers_of_fsdp2():
     assert careless.value < result.value <= solve(LLAMA, "uniform", **fields, policy=policy).value
 
 
+@pytest.mark.exhaustive
 def test_hpz_is_not_called_simpler_than_hpz():
     pool = {"name": "a", "nodes": 4, "gpu": "A100-40G"}
     cluster = {"pools": [pool | {"nics": [{"fabric": "eth", "profile": "TCP-25"}]}]}

@@ -192,6 +192,7 @@ def best_in_start_order(instance):
     return rest((None,) * len(tasks), ((0, ""),) * instance.executors)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("count", "tasks"), [(12, 5), pytest.param(100, 6, marks=pytest.mark.slow)]
 )

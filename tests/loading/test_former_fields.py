@@ -39,6 +39,7 @@ def test_a_correction_that_cannot_matter_stays_unset():
     assert (training.shared_ring_nics, training.paired_passes) == (None, None)
 
 
+@pytest.mark.exhaustive
 def test_schemas_mark_them_as_deprecated():
     fields = pl.schema("heterogeneous_training")["$defs"]["Training"]["properties"]
 

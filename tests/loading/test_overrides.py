@@ -153,6 +153,7 @@ def test_replace_refuses_as_loading_does(path: str, value: Any, write: Write) ->
     assert [found.file for found in caught.value.findings] == ["replace"]
 
 
+@pytest.mark.exhaustive
 @given(st.lists(st.integers(0, 999_999_999) | st.text(min_size=1, max_size=90), min_size=1))
 def test_paths_are_read_back(path: list[str | int]) -> None:
     """Any path survives being written as text."""

@@ -43,6 +43,7 @@ def test_flows_prove_the_least_latency(count):
         assert [result.value, result.bound, optimum(instance)] == pytest.approx([best] * 3, 1e-9)
 
 
+@pytest.mark.exhaustive
 @counts
 def test_least_period_and_the_flow_below_it(count, monkeypatch):
     monkeypatch.setattr(ilp, "optimum", lambda instance: None)

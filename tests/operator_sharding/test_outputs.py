@@ -60,6 +60,7 @@ def test_scripts_keep_names_as_text(shipped, exported, format, line):
     assert name in [getattr(node, "value", None) for node in ast.walk(ast.parse(source))]
 
 
+@pytest.mark.exhaustive
 def test_frameworks(shipped, exported):
     """The verdict's nearest plan is that of the policy, which the export then takes."""
     best = pl.solve(shipped("llama3_8b", "model.layers=1"))

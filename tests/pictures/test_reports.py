@@ -165,6 +165,7 @@ def test_a_large_study_marks_cases_without_a_plan_and_an_open_end():
     assert "3 solved, 15 the same as another" in pl.report(run)
 
 
+@pytest.mark.exhaustive
 def test_pictures_of_a_study_hold_its_figures(run):
     found = {each.name: each for each in pictures(run.answer)}
     assert list(found) == ["pareto", "lines", "difference", "heat-map"]

@@ -147,6 +147,7 @@ def codes(instance, value, **fields):
     return [each.code for each in checked.violations]
 
 
+@pytest.mark.exhaustive
 def test_forged_refutations_are_refused():
     """A fact more, a fact stronger, a horizon wider or figures that name nothing prove nothing."""
     instance, value, proof = hard()

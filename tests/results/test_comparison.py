@@ -42,6 +42,7 @@ def rows(result):
     return {label: cells for label, *cells in comparison_table(result).rows}
 
 
+@pytest.mark.exhaustive
 def test_a_bound_on_the_time_is_converted_into_tokens_per_second(trained):
     result = changed(trained, status="feasible", bound=0.8 * trained.value, bound_scope=None)
     rate, _, note = rows(result)["best possible"]

@@ -229,6 +229,7 @@ def test_operator_table_names_the_strategy():
     assert strategies == ["FSDP", "data parallel", "FSDP", "data parallel", "data parallel"]
 
 
+@pytest.mark.exhaustive
 def test_study_states_its_first_and_last_case():
     rates = ["1 Mbit/s", "10 Mbit/s", "1 Gbit/s"]
     file = shipped("network_split/template")

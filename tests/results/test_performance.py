@@ -98,6 +98,7 @@ def test_bus_bandwidth_of_a_small_message_counts_the_start_up_on_any_fabric():
         assert found.baseline.value == pytest.approx(moved / (found.baseline.objective + startup))
 
 
+@pytest.mark.exhaustive
 def test_a_program_gets_the_advice_that_a_person_gets(tmp_path):
     """Two of 8 pinned rings share one of 7 uplinks; a simulation of ECMP gives 8.61 ms."""
     (file := tmp_path / "seven.yaml").write_text(yaml.safe_dump(fabric(spines=7)))
@@ -278,6 +279,7 @@ def test_words_of_the_field_for_gossip():
         pl.load(gossip("zzz", 16))
 
 
+@pytest.mark.exhaustive
 def test_hsdp_is_a_method_of_sharding():
     data = yaml.safe_load(pl.new("hierarchical_sharding"))
     assert pl.solve(data, "hsdp").plan == pl.solve(data, "mics").plan

@@ -32,6 +32,7 @@ def test_file_gives_the_same_table(tmp_path: Path) -> None:
     assert frame["end [periods]"].max() == result.value
 
 
+@pytest.mark.exhaustive
 def test_rules_are_applied_to_the_rows_asked_for() -> None:
     """Four billion flows cost nothing until somebody wants them all."""
     result = pl.solve(INSTANCES / "flow_splitting" / "all_to_all_65536.yaml")

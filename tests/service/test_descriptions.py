@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from serving import refused
 
 import planner as pl
@@ -22,6 +23,7 @@ FILES = {
 }
 
 
+@pytest.mark.exhaustive
 def test_a_result_made_from_sent_files_verifies_without_them(client, tmp_path):
     changes = {"cluster.pools[a].gpu": "H200"}
     job = client.start(instance=QUESTION, files=FILES, changes=changes)

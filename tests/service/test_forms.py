@@ -114,6 +114,7 @@ def checked_study(problem, values):
     return study
 
 
+@pytest.mark.exhaustive
 def test_fields_are_axes_unless_they_decide_a_value_together():
     spines = {"from": "2", "to": "8", "factor": "2"}
     study = checked_study(FLOWS, {"Spines": spines, "Operation": ["All-reduce", "All-to-all"]})

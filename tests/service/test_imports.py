@@ -29,6 +29,7 @@ def imported(client, format, files, **options):
     return client.post("/v1/imports", json=body)
 
 
+@pytest.mark.exhaustive
 def test_training_gives_the_instance_of_the_command(client, tmp_path):
     files = {"config.json": json.dumps(CONFIG)}
     found = client.post("/v1/training", json=JOB | {"model": "config.json", "files": files}).json()
@@ -133,6 +134,7 @@ def test_an_uploaded_instance_refers_to_no_file_of_the_server(client, tmp_path):
     assert refused(answer) == (422, "sidecar-outside")
 
 
+@pytest.mark.exhaustive
 def test_a_job_has_the_headline_and_the_exports_of_its_result(client):
     job = client.start(instance=CHAIN)
     assert client.ended(job)["headline"] == pl.solve(CHAIN).headline
@@ -185,6 +187,7 @@ def curl_example(client, tmp_path):
     return run
 
 
+@pytest.mark.exhaustive
 def test_the_curl_example_of_the_manual_downloads_a_launch_file(curl_example, tmp_path):
     assert curl_example("llama-3-8b", "H100:16").returncode == 0
     assert "torchrun" in (tmp_path / "launch.sh").read_text(encoding="utf-8")

@@ -25,6 +25,7 @@ parameters = {{ "path.id" = "{}", "path.format" = "table", "path.name" = "schedu
 """
 
 
+@pytest.mark.exhaustive
 def test_every_response_body_has_a_schema(client):
     for path, operations in client.get("/v1/openapi.json").json()["paths"].items():
         for operation in operations.values():

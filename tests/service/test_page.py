@@ -241,6 +241,7 @@ def test_several_values_are_read_as_people_mean_them(page):
     assert page.evaluate(read, list(texts)) == list(texts.values())
 
 
+@pytest.mark.exhaustive
 def test_a_form_asks_whether_a_space_separates_values_or_thousands(page):
     page.goto(f"{page.url.partition('#')[0]}#/ask/gossip_rates")
     fill(page, {"Message size": "1 500 000 kB"})
@@ -418,6 +419,7 @@ def test_studies_sidecars_and_results_open_too(page, tmp_path):
     assert "is not recognised" in see(page, ".trouble")
 
 
+@pytest.mark.exhaustive
 def test_files_come_in_any_order_and_the_one_in_sight_is_solved(page):
     drop(page, "loads.npy", b"\x93NUMPY\1\0")
     see(page, ".chip:has-text('loads.npy')")

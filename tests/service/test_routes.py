@@ -89,6 +89,7 @@ def test_a_solve_from_start_to_deletion(client, tmp_path):
     assert refused(client.get(f"{job}/result")) == (404, "not-found")
 
 
+@pytest.mark.exhaustive
 def test_stop_keeps_the_best_plan_and_previous_goes_on_from_it(client):
     job = client.start(instance=hard_project())
     seen = client.first(job, "objective")
@@ -161,6 +162,7 @@ def test_sidecars_come_from_the_request_alone(client, monkeypatch):
     assert client.post("/v1/verify", json=body | {"files": files}).json()["ok"]
 
 
+@pytest.mark.exhaustive
 def test_results_from_elsewhere_are_rechecked(client, tmp_path):
     result = pl.solve(INSTANCES / "wan_training/three_sites.yaml")
     text = result.save(tmp_path / "r.json")[0].read_text()

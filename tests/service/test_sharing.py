@@ -118,6 +118,7 @@ def test_a_long_solve_yields_the_medium_slot_to_a_newer_one(tmp_path):
         eventually(lambda: ticket_of(client, third).slot == MEDIUM)
 
 
+@pytest.mark.exhaustive
 def test_a_preempted_solve_keeps_its_plan_and_lets_a_short_one_pass(client, monkeypatch):
     reniced = []
     monkeypatch.setattr(Child, "renice", lambda child, niceness: reniced.append(child))

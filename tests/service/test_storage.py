@@ -146,6 +146,7 @@ def test_a_garbled_job_is_restored(tmp_path, finished):
         assert client.get(job).json()["has_result"]
 
 
+@pytest.mark.exhaustive
 def test_a_result_is_held_until_it_can_be_stored(tmp_path, monkeypatch):
     with served(tmp_path) as client:
         jobs = client.service.jobs

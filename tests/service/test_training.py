@@ -20,6 +20,7 @@ def trained(client, **body):
     return job
 
 
+@pytest.mark.exhaustive
 def test_the_plan_is_that_of_train_and_variants_search_all_layouts(client):
     body = {"model": "llama-3-8b", "gpus": "H100:16", "batch": 256, "sequence": 4096, "price": 2}
     job, own = trained(client, **body), pl.train(**body)
@@ -68,6 +69,7 @@ def test_a_stored_sizing_keeps_the_instance_of_its_time(client):
     assert list(study["axes"]["GPUs"]) == ["4 H100-80G"]
 
 
+@pytest.mark.exhaustive
 def test_a_diagnosis_reads_and_names_only_uploaded_files(client, tmp_path):
     stage = json.dumps({"zero_optimization": {"stage": 2}})
     (tmp_path / "ds.json").write_text(stage)

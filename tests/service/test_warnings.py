@@ -25,6 +25,7 @@ def test_terminal(tmp_path, monkeypatch):
         assert "150 %" in warning
 
 
+@pytest.mark.exhaustive
 def test_study_counts_overloaded_cases_and_shares_bounds():
     axes = {"topology.links[1].rate": ["100G", "300G"]}
     run = pl.study(OVERLOADED, axes=axes, methods=["auto", "ecmp"]).run(1)

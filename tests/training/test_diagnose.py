@@ -132,6 +132,7 @@ def test_remedies_are_spelled_in_the_keys_of_the_file(tmp_path):
     assert "add load_in_4bit: true" in str(found)
 
 
+@pytest.mark.exhaustive
 def test_a_log_is_compared_with_the_prediction(tmp_path):
     steps = [
         f"iteration 1/ 9 | elapsed time per iteration (ms): {time} | global batch size: {batch} |"
@@ -152,6 +153,7 @@ def test_a_log_is_compared_with_the_prediction(tmp_path):
     assert abs(calibrated - 9.1) < abs(found.current.value - 9.1)
 
 
+@pytest.mark.exhaustive
 def test_the_commands(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     script(tmp_path, "--tensor-model-parallel-size $TP --fp8-format hybrid")
@@ -222,6 +224,7 @@ def test_a_v100_is_not_given_flash_attention(tmp_path):
     assert "--use-flash-attn" not in str(pl.diagnose(path, "V100-32G", define={"bf16": False}))
 
 
+@pytest.mark.exhaustive
 def test_a_log_gives_its_memory_and_keeps_its_derived_rows(tmp_path):
     lines = [
         f"elapsed time per iteration (ms): 900\nmemory (MB) | allocated: 9 | max allocated: {peak}"

@@ -214,6 +214,7 @@ def test_a_drawn_cluster_ends_within_five_percent_of_the_best(seed):
     assert losses_of(drawn(seed))[1] <= 0.05
 
 
+@pytest.mark.exhaustive
 def test_an_untried_pool_does_not_win_by_its_uncorrected_time():
     job = JOB | {
         "cluster": {"pools": [POOL | {"name": "a", "gpu": "A100-80G"}, POOL | {"name": "b"}]}
@@ -322,6 +323,7 @@ def test_a_pool_that_is_slow_only_beside_another_is_not_blamed(speed):
     assert pl.evaluate(result.instance, untried).value == pytest.approx(expected)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("alone", "factor"), [(0, 1), (0, 0.87), (40, 0.87)])
 def test_a_slow_pool_is_found_despite_the_error_of_a_layout_within_one(alone, factor):
     measurements = runs(real(1, 0.6), split(alone), split(28), *BALANCED, factors=[factor])

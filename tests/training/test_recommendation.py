@@ -78,6 +78,7 @@ def test_the_recommendation_is_an_ordinary_result(summary, tmp_path):
         assert pl.solve(summary.instance_text, method=method).plan == summary.result.plan
 
 
+@pytest.mark.exhaustive
 def test_the_default_is_the_fastest_and_names_the_simplest(summary):
     default = small_job()
     assert default.fastest is None

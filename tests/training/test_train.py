@@ -66,6 +66,7 @@ def test_days_follow_from_the_step_time(summary):
     assert summary.days == pytest.approx(steps * summary.result.value / 86_400)
 
 
+@pytest.mark.exhaustive
 def test_mfu_counts_masked_attention_and_flop_per_second_do_not(summary):
     """Llama 3 8B at 8,192 tokens has 51.47 GFLOP per token (NVIDIA's performance tables)."""
     tokens_per_gpu = 16 * 8192 / summary.result.value / 8
@@ -171,6 +172,7 @@ def test_a_cluster_without_nodes_has_no_plan():
     assert "no plan" in str(summary)
 
 
+@pytest.mark.exhaustive
 def test_mixed_gpus_are_compared_with_the_fastest_alone(summary):
     def on(gpus):
         return pl.train("gpt2-xl", gpus, batch=64, sequence=1024, overrides=NARROW_OVERRIDES)
@@ -224,6 +226,7 @@ def test_every_view_gives_the_answer_before_the_proof(summary):
         assert positions == sorted(positions)
 
 
+@pytest.mark.exhaustive
 def test_what_does_not_fit_has_its_breakdown_and_remedies_also_when_stored(tmp_path):
     summary = pl.train("llama-3-8b", "A100-40G:1", batch=8, sequence=1024, price=2)
     said = outline(summary)

@@ -126,6 +126,7 @@ def measure(result, text):
     return outcomes(pl.measured(result, "run.log"))
 
 
+@pytest.mark.exhaustive
 def test_one_gpu_has_three_trials_and_a_folder_one_job(own):
     result = pl.train(MODEL, "RTX-4090:1", batch=8, sequence=512, lora=8).result
     written = pl.trials(result)
@@ -264,6 +265,7 @@ def test_a_folder_keeps_later_entries_and_repeats_but_no_what_if(experts):
     assert outcomes(pl.measured("trials")) == [3, 0.5, 0.5, 0.6]
 
 
+@pytest.mark.exhaustive
 def test_out_of_memory_counts_unless_the_run_goes_on(own):
     assert measure(own, table() + steps(9, 2, 2) + OUT_OF_MEMORY) == ["oom"]
     assert measure(own, table() + OUT_OF_MEMORY + steps(9, 2, 2)) == [2]

@@ -18,6 +18,7 @@ def diagnosed(folder, text, gpus, name="run.sh", **options):
     return pl.diagnose(folder / name, gpus, **options)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("batch", "is_doubtful"), [(1, False), (8, True)])
 def test_adapters_under_fsdp1_may_need_more(tmp_path, batch, is_doubtful):
     found = diagnosed(tmp_path, QLORA.format(batch=batch), "A100-40G:2")
@@ -71,6 +72,7 @@ def test_the_time_of_a_log_of_another_size_is_said_to_be_unused(tmp_path, caplog
     assert "The logged run had 4 GPUs" in caplog.text
 
 
+@pytest.mark.exhaustive
 def test_a_fit_that_needs_sharded_accumulation_says_so(tmp_path):
     text = (
         "model_name_or_path: Qwen/Qwen3-0.6B\nbf16: true\nmax_length: 512\nfsdp: full_shard\n"

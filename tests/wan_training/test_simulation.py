@@ -73,6 +73,7 @@ def test_curve_and_recheck_agree_with_plain_simulation(reference: ModuleType, se
         assert again == pytest.approx(expected, rel=1e-11)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("schedule", "interval"), [("dp", 1), ("streaming", 167), ("overlap", 167), ("overlap", 500)]
 )

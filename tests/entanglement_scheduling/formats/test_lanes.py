@@ -153,6 +153,7 @@ def run_a_lane_twice(timetable):
     rows += [row | {"repetition": 2} for row in copy.deepcopy(rows) if row["repetition"] == 0]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("spoil", [keep_the_other_qubit, swap_in_the_other_lane, run_a_lane_twice])
 def test_the_replay_notices_wrong_qubits(timetable, spoil):
     assert replay(timetable, runs=10)

@@ -64,6 +64,7 @@ def test_a_swap_has_the_fidelity_of_sequences(imported, swapping, fidelity):
     assert result.metrics["fidelity_decohered"] == pytest.approx([fidelity], abs=1e-6)
 
 
+@pytest.mark.exhaustive
 def test_random_demands_cross_repeaters_and_can_be_served(imported):
     """From 0.85, two hops give 0.686 and three less than the default minimum of 0.6."""
     view = pl.load(imported({"load": "200 Hz"}, **chain(5))).view

@@ -80,6 +80,7 @@ def test_the_labelled_starts_of_a_result_are_accepted_back(fidelity, value, in_p
     assert score.array(NOTHING).tolist() == [-1] * score.shape[0]
 
 
+@pytest.mark.exhaustive
 def test_the_allocation_is_given_by_node():
     instance = pl.load(LINE, overrides={"topology.qubit_budget": 9})
     plan = pl.evaluator(instance, around=NOTHING).plan([-1, 0, 8, 16, 0, 12])

@@ -101,6 +101,7 @@ def test_hosts_give_megatrons_ranks(result, export):
         assert x["data_fabric"] == {"ib": "ibA", "roce": "roB"}[x["cluster"]]
 
 
+@pytest.mark.exhaustive
 def test_nccl_groups(shipped, result, export):
     with pytest.raises(pl.CapabilityError, match=r"world group.*export `megatron`"):
         export(result, "nccl-groups")
@@ -172,6 +173,7 @@ def test_trace(shipped, export):
     assert [(x["ts"] + x["dur"]) / 1e6 for x in events if x["name"] == "B7"] == [27, 29, 31, 33]
 
 
+@pytest.mark.exhaustive
 def test_settings_say_by_how_much_memory_is_short(shipped, export):
     changes = *SMALL, "search.recompute=none", "search.context=1", "search.sharding=optimizer"
     result = pl.solve(shipped("ib_roce_7b5", *changes, "search.micro_batch=[1, 3, 16]"))

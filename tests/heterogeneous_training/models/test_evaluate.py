@@ -100,6 +100,7 @@ def test_faults(shipped, change, code):
     assert [x.code for x in error.value.findings] == [code]
 
 
+@pytest.mark.exhaustive
 def test_sensitivity_and_noise(shipped):
     """2.16 s at 3.125 GB/s fall by 2.16 / 3.125 per GB/s, if both ends get faster."""
     instance = shipped("ring_mixed")

@@ -23,6 +23,7 @@ def result():
     return pl.solve(PIPELINE)
 
 
+@pytest.mark.exhaustive
 def test_the_fullest_stage_is_the_one_that_needs_most_memory(result):
     memory = list(result.metrics["stage_memory"])
     reasons = explain(pl.load(result.instance), result.plan, None)

@@ -94,6 +94,7 @@ def test_picture(export, w1, uniform):
     assert {"small: given", "memory per device (GiB)", "memory limit 4.66 GiB"} <= texts
 
 
+@pytest.mark.exhaustive
 def test_plan_off_the_front_is_ringed_where_it_is(export, w1, uniform):
     """The plan of a baseline need not lie on the front."""
     root = ElementTree.fromstring(export("pareto-svg", w1, uniform(N, NODE, N, N), title="a < b"))
@@ -102,6 +103,7 @@ def test_plan_off_the_front_is_ringed_where_it_is(export, w1, uniform):
     assert root.find(f"{SVG}title").text == "a < b"
 
 
+@pytest.mark.exhaustive
 def test_far_limit_does_not_squeeze_the_front(export, machine):
     """A limit beyond four times the largest point is told in words."""
     text = export("pareto-svg", machine(limits={"memory": "80 GB"}), None)

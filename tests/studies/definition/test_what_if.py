@@ -78,6 +78,7 @@ def test_a_what_if_in_a_read_only_folder_is_an_input_error(monkeypatch):
     assert "file-unwritable" in planner(f"study run racks.yaml --vary {SPINES}=1,2", 2).stderr
 
 
+@pytest.mark.exhaustive
 def test_what_ifs_share_their_cases_and_keep_the_files_of_the_user():
     Path("racks.study-1.yaml").write_text("mine")
     first, again, more = (answer(f"racks.yaml --vary {SPINES}={x}") for x in ("1,2", "1,2", "2,3"))
@@ -143,6 +144,7 @@ def test_a_caption_tells_a_solver_reported_optimum_from_an_open_gap(write):
     assert "2 cases: 2 optimal by a solver-reported bound" in pictures(run.answer)[0].caption
 
 
+@pytest.mark.exhaustive
 def test_an_unused_field_decides_nothing(write, monkeypatch):
     def unused(instance):
         return [("numbers[*]", "it is unused")] if instance.choose == 2 else []

@@ -104,6 +104,7 @@ def test_idle_gpus_do_not_make_a_case_the_best_per_gpu(preloaded_workers):
     assert "It leaves 1 GPU idle" in chosen.headline
 
 
+@pytest.mark.exhaustive
 def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
     run = ring([4, 8, 16])
     assert run.headline.startswith(
@@ -125,6 +126,7 @@ def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
     assert list(plot.figure.axes[0].lines[1].get_ydata()) == list(frame["baseline [B/s]"])
 
 
+@pytest.mark.exhaustive
 def test_a_failure_has_a_cost_and_two_axes_make_a_grid(ring):
     one = ring([8], DOWN)
     assert "360 GB/s without a failure; 180 GB/s (-50 %) with failed links leaf0" in one.headline
@@ -159,6 +161,7 @@ def test_the_worst_of_several_failures_is_named(preloaded_workers):
     assert run.headline.index("a - b, b - c, c - d or d - a") < run.headline.index("loss c - a")
 
 
+@pytest.mark.exhaustive
 def test_the_next_commands_of_a_grid_work(tmp_path, monkeypatch, preloaded_workers):
     monkeypatch.chdir(tmp_path)
     Path("f.json").write_text(json.dumps(FABRIC))
@@ -181,6 +184,7 @@ def test_a_case_without_a_plan_leads_to_its_explanation(tmp_path, monkeypatch, p
     assert "leaf1 - spine0" in outputs[3]
 
 
+@pytest.mark.exhaustive
 def test_choose_names_a_cheaper_case_under_current_practice(ring):
     def decide(spines, limit, failed=None):
         choose = {"minimise": SPINES, "at_least": {"figure": limit}}
@@ -213,6 +217,7 @@ def test_the_gain_and_the_baseline_can_decide(ring):
         ring([4], choose={"at_least": {"figure": "3 ms"}}).headline  # noqa: B018
 
 
+@pytest.mark.exhaustive
 def test_baselines_run_for_the_rows_shown_and_only_once(ring, compared, tmp_path, monkeypatch):
     file = tmp_path / "s.db"
     run = ring([4, 7, 8], file=file)

@@ -27,6 +27,7 @@ def by_deadline(buyer, seconds):
     return pl.study(BUYER, choose=choose).results(buyer.store)
 
 
+@pytest.mark.exhaustive
 def test_the_cheapest_cluster_agrees_with_a_hand_calculation(buyer):
     costs = {}
     for case in buyer:

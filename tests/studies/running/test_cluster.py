@@ -21,6 +21,7 @@ def submitted(dask):
     return [key for key in list(dask.scheduler.tasks) if key.startswith("topoplan")]
 
 
+@pytest.mark.exhaustive
 def test_a_cluster_that_starts_without_workers_gives_the_same_table(write, tmp_path):
     study = pl.study(write([*range(6), 1003], limits=SAFEGUARD))
     with local_cluster(0) as dask:

@@ -14,6 +14,7 @@ import planner as pl
 from planner.studies.presentation.views import error_line
 
 
+@pytest.mark.exhaustive
 def test_exactly_the_bad_cases_fail(write, calls):
     study = pl.study(write([1, 1001, 2, 1002, 1003, 3, 1004, 1005, 1006, 4], limits={"time": 1}))
     run = study.run(2)
@@ -124,6 +125,7 @@ def test_a_study_whose_cases_all_crashed_leads_with_the_crash(write):
     assert run.headline.startswith("Every case crashed: the solver process ended with exit code 7.")
 
 
+@pytest.mark.exhaustive
 def test_a_crash_beside_an_infeasible_case_is_not_the_headline(write):
     run = pl.study(write([1003, 5], axes={"choose": [9]})).run(1)
     assert run.statuses.keys() == {"crashed", "infeasible"}
@@ -137,6 +139,7 @@ def test_a_worker_that_fails_as_it_starts_is_named_by_its_exception():
     assert error_line(message) == "TypeError: slots"
 
 
+@pytest.mark.exhaustive
 def test_different_crashes_are_led_by_the_commonest(write):
     run = pl.study(write([1001, 1003, 1003.5])).run(1)
     assert run.headline.startswith("Every case crashed, 2 of them with this error: ")

@@ -250,6 +250,7 @@ def test_changes_count_what_moved(plan):
     assert changes(old, plan((0, [0, 4]), (2, [2]))) == 1
 
 
+@pytest.mark.exhaustive
 def test_report_is_plain_json(demands, served):
     """The report of quality and rejections has names instead of places and survives JSON."""
     instance = demands(("0", "1", 0.6, 6.25), ("0", "2", 0.9, 6.25))

@@ -71,7 +71,7 @@ def test_strict_is_exact_at_zero_jitter(seed: int) -> None:
     [exact.strict, arrival_order.solve, lns_method.solve],
     ids=["strict", "arrival", "lns"],
 )
-@repeated("seed", range(40, 46), quick=2)
+@repeated("seed", range(40, 46), quick=1, in_ci=2)
 def test_others_stay_below_the_optimum(seed: int, solve: Callable[..., Answer]) -> None:
     """What other methods plan keeps the limits and is no better than the optimum."""
     instance = draw(seed, jitter="windows")

@@ -172,6 +172,7 @@ def test_each_advice_fits_a_whole_model(make, seed):
         assert verdict(followed) is None
 
 
+@pytest.mark.exhaustive
 def test_fp8_weights_are_stated_beside_the_name(tmp_path):
     data = {
         "problem": "expert_placement",

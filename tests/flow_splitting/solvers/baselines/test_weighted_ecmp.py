@@ -131,7 +131,7 @@ def time_with_path_weights(up, down, sizes, count):
     return np.max(link_times, axis=(0, 2)).mean()
 
 
-@repeated("seed", range(40), quick=4, in_ci=12)
+@repeated("seed", range(40), quick=1, in_ci=12)
 def test_tuned_ecmp_weights_each_path_by_its_slower_link(seed):
     rng = np.random.default_rng(seed)
     rates = [8, 8, 8, 8] if seed % 4 < 2 else [8, 8, 4, 4]
@@ -158,6 +158,7 @@ def test_a_failed_parallel_link_lowers_the_weight_of_its_spine_at_other_leaves()
     assert 24 / 5 < tuning.time < 7
 
 
+@pytest.mark.exhaustive
 def test_the_export_quotes_the_simulated_ends_of_several_jobs(tmp_path):
     data = load([1, 3], [1, 2, 5, 9], nic_rate="2 GB/s").data()
     flows = data["workload"].pop("flows")

@@ -189,6 +189,7 @@ def test_a_listed_ring_has_the_two_connections_of_any_ring(is_job):
     assert hashed({"flows": {"shards": ring}}, counts_connections=False) == 1
 
 
+@pytest.mark.exhaustive
 def test_three_tiers_say_what_stock_nccl_can_do():
     tree = {"kind": "fat_tree", "pods": 2, "cores_per_spine": 1, "core_rate": "0.5 GB/s"}
     result = pl.solve(load(SHORT, topology=tree, routes="per_flow", splitting="whole"))

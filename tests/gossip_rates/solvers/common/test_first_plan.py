@@ -68,6 +68,7 @@ def test_no_time_means_the_first_plan():
     assert answer.certificate is not None
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("method", "name", "size", "objective"),
     [

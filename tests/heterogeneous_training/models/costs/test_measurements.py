@@ -327,6 +327,7 @@ def test_a_bound_above_an_untried_plan_is_refused(certificate):
     assert check_certificate(instance, certificate(value=1.001 * seconds(instance, PP))).violations
 
 
+@pytest.mark.exhaustive
 def test_the_array_form_agrees_with_the_evaluator():
     instance = pl.load(measured((PP, 2), (plan(1, (2, 4)), 1.5), (plan(1, (5, 1)), None)))
     form, rows = LayerPartitions(instance, PP), np.array([[n, 6 - n] for n in range(1, 6)])

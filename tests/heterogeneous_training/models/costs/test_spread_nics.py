@@ -11,6 +11,7 @@ import re
 from collections import Counter, defaultdict
 from random import Random
 
+import pytest
 from launch_plans import job
 from repeats import repeated
 
@@ -249,6 +250,7 @@ def nic_seconds(instance, transfers):
     return seconds
 
 
+@pytest.mark.exhaustive
 @SEEDS
 def test_no_spread_plan_beats_its_nics(seed, tmp_path):
     instance, plan, result = valid_question(seed)
@@ -327,6 +329,7 @@ def test_stages_are_on_as_many_nodes_as_their_groups_allow(seed, tmp_path):
         assert len(nodes_of(members)) == min(pools[name]["nodes"], stage_gpus // max(sizes))
 
 
+@pytest.mark.exhaustive
 @SEEDS
 def test_the_launch_file_gives_each_gpu_its_rank_of_the_table(seed, tmp_path):
     instance, _, result = valid_question(seed)

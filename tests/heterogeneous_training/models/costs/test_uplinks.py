@@ -353,6 +353,7 @@ def test_an_exported_context_ring_keeps_to_the_nics_of_its_gpus(
         assert pl.solve(path).value == pytest.approx(order.value)
 
 
+@pytest.mark.exhaustive
 def test_explain_names_oversubscribed_uplinks():
     for spines in (1, 16):
         text = str(pl.explain(pl.evaluate(thin(spines=spines), EXPERT_PLAN)))

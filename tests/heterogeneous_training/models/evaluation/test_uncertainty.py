@@ -78,6 +78,7 @@ def test_the_data_of_an_older_result_keeps_its_tcp():
     assert instance.training.uneven_domains is None
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("changes", "ends", "reason"),
     [

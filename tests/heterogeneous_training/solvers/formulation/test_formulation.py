@@ -124,6 +124,7 @@ def test_the_optimum_under_a_constraint_is_that_of_brute_force(case):
     assert pl.evaluate(instance, formulation.plan()).value == pytest.approx(expected, rel=1e-6)
 
 
+@pytest.mark.exhaustive
 def test_recomputation_is_chosen_per_stage_whatever_the_plan_has():
     search = {"recompute": ["none", "full"], "per_stage": ["recompute"]}
     instance, plain = job(model=SHAPE, search=search)

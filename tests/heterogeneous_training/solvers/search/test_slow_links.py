@@ -154,6 +154,7 @@ def test_the_answer_names_all_links_that_set_the_pace(trunks, words):
     assert words in answer if words else "the pace" not in answer
 
 
+@pytest.mark.exhaustive
 def test_the_search_is_no_worse_than_one_pool_if_its_shortlist_misses_that():
     instance = pl.load(sites(2, "100 Mbit/s"), overrides={"cluster.pools[*].gpus_per_node": 4})
     alone = pl.solve(instance, "single_cluster").value

@@ -178,7 +178,7 @@ def test_an_update_in_two_steps_needs_no_further_group(build):
     assert all(evaluate(instance, plan).metrics["communicators"] <= 2 for plan in listed)
 
 
-@repeated("seed", range(24), quick=2, in_ci=ALL)
+@repeated("seed", range(24), quick=1, in_ci=ALL)
 def test_searches_and_arrays_follow_the_evaluator(build, hierarchy, seed):
     rng = np.random.default_rng(seed)
     batch = BATCH | {"sequences": 2, "optimizer": f"{rng.uniform(0.01, 1)} s"}

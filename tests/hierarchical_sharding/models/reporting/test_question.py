@@ -64,6 +64,7 @@ def test_the_planned_export_is_that_of_the_policy():
     )
 
 
+@pytest.mark.exhaustive
 def test_deepspeed_overlaps_nothing_and_is_compared_with_its_own_zero3():
     changes = {"cluster": "p4d.24xlarge:16", "model": "qwen3-32b", "job.framework": "deepspeed"}
     result = pl.solve(changed(changes))

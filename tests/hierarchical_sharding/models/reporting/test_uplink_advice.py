@@ -78,6 +78,7 @@ def test_the_question_has_the_uplinks_of_each_tier():
     assert links.endswith(", 15 GB/s of uplinks per pod")
 
 
+@pytest.mark.exhaustive
 def test_a_described_fabric_is_named():
     instance = pl.load(RACKS, overrides={"cluster.fabrics.eth.link_rate": "160 Gbit/s"})
     assert f"{2 * 160 // 8} GB/s of uplinks per rack" in dict(question_rows(instance))["links"]

@@ -85,7 +85,7 @@ def test_loss_of_w1_by_hand(make, plan):
     assert found["internevo"].expressible
 
 
-@repeated("seed", range(6), quick=2)
+@repeated("seed", range(6), quick=1, in_ci=2)
 @pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_nearest_is_the_optimum_of_the_framework(make, plan, framework, seed):
     """The nearest plan equals the search over all plans with the framework asked for."""

@@ -133,6 +133,7 @@ def test_pinned_results(family, seed, method, expected) -> None:
     assert values == pytest.approx(expected[1:], rel=1e-6)
 
 
+@pytest.mark.exhaustive
 def test_the_core_keeps_the_integer_programs_small(monkeypatch) -> None:
     """Without the incumbent of the core, reduced-cost fixing leaves 139 variables here."""
     sizes, solve = [], pulp_engine.solve_pulp
@@ -147,6 +148,7 @@ def test_the_core_keeps_the_integer_programs_small(monkeypatch) -> None:
     assert max(sizes) <= 40
 
 
+@pytest.mark.exhaustive
 def test_dynamic_programming_replaces_a_large_enumeration(monkeypatch) -> None:
     """It finds the optimum of 1.5 million plans, which the certificate check enumerates."""
     instance = instance_of(lambda rng: five_levels(rng) | {"topology": _levels(rng, *[4] * 5)}, 0)

@@ -90,6 +90,7 @@ def test_annealing_improves_a_small_timetable_with_a_common_period(monkeypatch):
     assert annealed > throughput()
 
 
+@pytest.mark.exhaustive
 def test_the_model_lists_the_demands_in_the_same_order_whatever_the_input():
     orders = []
     for data in (switch(0, demands=6), shuffled(switch(0, demands=6))):
@@ -107,6 +108,7 @@ def test_the_search_takes_the_demands_in_the_same_order_whatever_the_input():
     assert orders[0] == orders[1]
 
 
+@pytest.mark.exhaustive
 def test_a_common_period_gives_the_same_timetable_in_any_order():
     timetables = []
     for data in (cities(0, demands=8), shuffled(cities(0, demands=8))):

@@ -45,6 +45,7 @@ def test_mixed_speeds(on_fabric, judge):
     assert bound.bounds["completion_time"] == pytest.approx(10.0, rel=1e-9)
 
 
+@pytest.mark.exhaustive
 def test_three_failures_cut_two_flows(on_fabric, judge):
     """16 x 16, links (0,0), (1,1), (0,2) down: 15/14; leaf 0 cuts one flow out and one in."""
     links = failed((0, 0), (1, 1), (0, 2))
@@ -99,6 +100,7 @@ def test_parallel_links_with_a_failed_lane(on_fabric, judge):
     assert found.objective.value == pytest.approx(3 / 5, rel=1e-9)
 
 
+@pytest.mark.exhaustive
 def test_huge_all_to_all_is_aggregated(on_fabric, judge):
     """4,096 hosts with one failed link: 16.8 million flows, never listed, none split."""
     instance = on_fabric(
@@ -127,6 +129,7 @@ def test_irregular_flows_are_hardly_cut(between_leaves, judge):
     assert found.metrics["parts"] <= 20_000 + 2 * 8 * 8
 
 
+@pytest.mark.exhaustive
 def test_balanced_goal_is_reached_or_the_lp_is_asked(on_fabric, judge, monkeypatch):
     """With balancing in place of the small LP the optimum is the same."""
     monkeypatch.setattr(flow_lp, "MAX_DIRECT_COLUMNS", 0)

@@ -151,6 +151,7 @@ def test_a_run_that_is_over_keeps_a_plan(on_fabric, judge):
     assert answer.stopped_by == "time"
 
 
+@pytest.mark.exhaustive
 def test_equal_cuts_prove_nothing_of_free_ones(on_fabric):
     """Where parts may differ in size, the best equal cuts are no bound."""
     groups = [{"count": 1, "link_rate": 3.0}, {"count": 1, "link_rate": 1.0}]

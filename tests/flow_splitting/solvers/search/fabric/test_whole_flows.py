@@ -139,6 +139,7 @@ def test_unreachable_pair_is_infeasible(on_fabric, method):
     assert method.solve(instance, one_worker()).infeasible
 
 
+@pytest.mark.exhaustive
 @METHODS
 def test_random_instances_reach_the_enumerated_optimum(judge, method):
     """On random small instances with whole flows the optimum is that of enumeration."""

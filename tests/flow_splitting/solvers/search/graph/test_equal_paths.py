@@ -84,6 +84,7 @@ def test_programme_alone_reaches_the_optimum():
         assert programme.bound(outcome) <= best
 
 
+@pytest.mark.exhaustive
 def test_grids_are_better_than_whole_flows(grid, judge, monkeypatch):
     """Where nothing can be enumerated cutting beats longest first, within the bound."""
     monkeypatch.setattr(equal_paths, "PATIENCE", 5)

@@ -132,6 +132,7 @@ def test_pinned_flows_to_one_target_leave_a_spine_on_one_link(seed):
     assert len(downlinks) == len(dict(downlinks)) > 1
 
 
+@pytest.mark.exhaustive
 def test_a_failure_keeps_the_running_routes_which_fall_back_to_ecmp():
     kept = pl.solve(template(**FAILED), previous=solved(8))
     assert kept.value == pytest.approx(6.94e-3, rel=0.005)

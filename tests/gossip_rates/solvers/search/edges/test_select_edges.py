@@ -38,6 +38,7 @@ def mixing(edges, nodes):
     return float(np.linalg.eigvalsh(matrix)[1])
 
 
+@pytest.mark.exhaustive
 def test_choices_agree_with_enumeration():
     """On random networks with some edges there already, every choice is counted."""
     rng = np.random.default_rng(5)

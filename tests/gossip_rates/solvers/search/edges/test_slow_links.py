@@ -31,6 +31,7 @@ def solved():
     return pl.solve(with_backup())
 
 
+@pytest.mark.exhaustive
 def test_the_plan_is_as_good_as_without_the_link(solved, tmp_path):
     assert solved.value == pytest.approx(pl.solve(pl.new("gossip_rates")).value, rel=1e-6)
     assert (solved.status, solved.bound_scope) == ("optimal", "every edge but nyc - sea")
@@ -112,6 +113,7 @@ def test_the_budget_states_the_workers_own_limits():
     assert "1 to 3 exchanges at a time per worker" in question["budget"]
 
 
+@pytest.mark.exhaustive
 def test_a_round_waits_only_for_usable_links():
     rounds = {"budget.matching": True}
     (warning,) = pl.solve(with_backup(), overrides=rounds).warnings

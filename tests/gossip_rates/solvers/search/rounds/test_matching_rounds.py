@@ -215,6 +215,7 @@ def test_a_stop_within_the_peeling_still_beats_equal_rounds(monkeypatch):
     assert result.value > 1.2 * pl.solve(instance, "uniform").value
 
 
+@pytest.mark.exhaustive
 def test_rounding_errors_of_the_lp_are_no_matchings():
     """The LP gave nine further matchings on this backbone, with shares below 1e-11."""
     pairs = (
