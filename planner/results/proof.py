@@ -47,7 +47,12 @@ def bounds(result: Result) -> Iterator[Bound]:
     if result.bound is not None:
         scope = None if result.is_optimal else result.bound_scope
         source = bound_source(result.bound_source, result.provenance.solver, scope=scope)
-        yield Bound(shown.judged(result.bound, problem, objective, result.metrics), source)
+
+        # A prediction is rounded to its expected error, but that would hide a bound's gap.
+        metrics = dict(result.metrics)
+        if shown.ERROR in metrics and not result.is_optimal:
+            metrics[shown.ERROR] = 0.0
+        yield Bound(shown.judged(result.bound, problem, objective, metrics), source)
     if result.solver_bound is not None:
         value = shown.judged(result.solver_bound, problem, objective)
         yield Bound(value, reported_by(result.solver_bound_by))

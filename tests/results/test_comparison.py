@@ -172,6 +172,12 @@ def test_the_proof_says_on_which_side_of_the_bound_no_plan_is(trained):
         assert proof_sentences(result).startswith(f"No plan brings the step time {side} ")
 
 
+def test_a_bound_is_not_rounded_to_the_error_of_the_prediction(trained):
+    metrics = {**trained.metrics, "expected_error": 0.2}
+    result = changed(trained, status="feasible", bound=21.6, metrics=metrics)
+    assert "below 21.6 s" in proof_sentences(result)
+
+
 def test_a_stopped_search_says_why_its_plan_is_optimal_all_the_same(trained):
     for status, end in [("optimal", "the plan is optimal"), ("feasible", "the time limit")]:
         result = changed(trained, status=status, stopped_by="time")

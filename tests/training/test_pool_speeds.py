@@ -271,6 +271,20 @@ def test_a_link_bound_run_does_not_speed_up_the_gpus(seed):
         assert seconds(plan, 100) == pytest.approx(expected, rel=0.05)
 
 
+def test_a_slow_link_inside_a_pool_does_not_make_a_run_link_bound():
+    stages = [{"hosts": [{"cluster": pool}], "layers": 10} for pool in "aabb"]
+    plan = split(20, stages=stages)
+    slow_inside = [
+        "cluster.pools[*].gpus_per_node=2",
+        "cluster.pools[*].gpu={base: H100, link_bandwidth: 0.1 GB/s}",
+    ]
+    described = pl.load(JOB, overrides=slow_inside)
+    assert pl.evaluate(described, plan).value > 2 * pl.evaluate(JOB, split(20)).value
+
+    (run,) = pl.load(described, overrides={"measurements": runs(described, plan)}).measurements
+    assert not run.measured_on.link_bound
+
+
 @pytest.mark.exhaustive
 def test_a_correction_keeps_the_ratio_of_another_jobs_run():
     job = JOB | {"measurements": runs(real(1, 1), split(40), factors=[1.2])}
@@ -290,6 +304,7 @@ def test_a_folder_remembers_a_corrected_link(tmp_path, by_new_trial):
     pl.evaluate(JOB, split(19)).save(tmp_path / "trial-1.json")
     measure(f"1={pl.evaluate(truth, split(19)).value}")
     if by_new_trial:
+        measure("--correct", trunk(4))  # The new trial's description replaces this one.
         pl.evaluate(truth, split(24)).save(tmp_path / "trial-2.json")
     else:
         measure("--correct", trunk(2))

@@ -94,9 +94,9 @@ def bandwidth_warnings(
 
     if instance.objective in SYNCHRONOUS and _has_unequal_bandwidths(instance):
         message = (
-            "These weights minimise the rounds and ignore the bandwidths, but each round waits for "
-            "the worker whose exchanges take longest. Fewer links at that worker may be faster, as "
-            "may asynchronous rates (`algorithm: a2cid2`)."
+            "These weights ignore the bandwidths, but each round waits for the worker whose "
+            "exchanges take longest. Fewer links at that worker may be faster, as may "
+            "asynchronous rates (`algorithm: a2cid2`)."
         )
         yield PlanWarning(code="gossip-bandwidth-ignored", field="topology", message=message)
 

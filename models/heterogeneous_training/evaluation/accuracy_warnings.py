@@ -90,7 +90,8 @@ def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
             )
             break
 
-    if any(_pipelines_share_nics(iteration, cluster) for cluster in uncalibrated):
+    shares_nics = any(_pipelines_share_nics(iteration, cluster) for cluster in uncalibrated)
+    if shares_nics and not iteration.is_measured:
         yield PlanWarning(
             code="pipelines-share-nics",
             field="search.tensor",

@@ -56,13 +56,13 @@ def weak_bound_remark(plan: PipelinePlan, outcome: Outcome) -> str:
 
 def measurement_remark(outcome: Outcome) -> str:
     """Return how trial runs have changed the predicted time, which they multiply by `ratio`."""
-    # The source is "measured" if this plan was run, "scaled" if only others were, or else absent.
+    # The source is "measured" if this plan ran on this instance, or "scaled" after other runs.
     source = outcome.metrics.get("time_source")
     ratio = outcome.metrics.get("time_ratio")
     if source == "measured":
         return f"The measured step takes {ratio:.2f} times as long as predicted."
     if source:
-        return f"This plan has not been run; the measured runs scale its time by {ratio:.2f}."
+        return f"This step time is a prediction, which the measured runs scale by {ratio:.2f}."
     return ""
 
 

@@ -55,6 +55,15 @@ def test_groups_on_nodes_raise_the_bounds(make):
     assert 0.99 * in_order < min_layer_time(view, view.profile) <= in_order
 
 
+def test_many_groups_are_bounded_on_the_held_out_step(make):
+    """Of 16 groups, the hot one has 170 tokens, and shares its node with seven groups of 2."""
+    workload = {"loads": [[[1] * 32], [[85, 85] + [1] * 30]], "held_back": 0.5}
+    fields = {"model": {"groups": 16}, "limits": {"groups_on_nodes": True}}
+    instance = make({"gpus": 2, "nodes": 2}, workload, **fields)
+    result = pl.evaluate(instance, {"kind": "placement", "experts": [list(range(32))]})
+    assert rows_of(result)["best possible"][0] == "1.84"
+
+
 def test_a_layer_without_tokens_adds_no_time(make):
     workload = {"loads": [[0] * 4, [18, 0, 10, 5]], "tokens_per_pass": 33, "held_back": 0}
     view = make({"gpus": 2} | RATES, workload, model=MODEL).view

@@ -319,3 +319,11 @@ def test_eight_pcie_cards_get_their_measured_bus_bandwidth():
     fit = shipped(gpu, "transformers")
     rate = gpu.link_bandwidth * fit.link_efficiency / (1 + fit.small_group_loss / 8)
     assert rate == pytest.approx(28e9, rel=0.05)
+
+
+def test_a_measured_plan_is_not_warned_of_shared_nics(table):
+    instance, plan, *_ = first_run(table({"tp": 2, "pp": 2, "nic_gbps": None}))
+    run = {"plan": plan.model_dump(), "step_time": "1 s"}
+    for runs, is_warned in ([], True), ([run], False):
+        result = pl.evaluate(instance, plan, overrides={"measurements": runs})
+        assert ("pipelines-share-nics" in [each.code for each in result.warnings]) == is_warned
