@@ -172,7 +172,7 @@ class Provenance(Record):
     """The method and limits that were asked for, and the method's own options."""
     notes: tuple[str, ...] = ()
     """What a reader should know, for example which method `auto` picked and why."""
-    corrects: str | None = None
+    corrects: str | None = Field(default=None, exclude_if=lambda sha256: sha256 is None)
     """The digest of the instance data that `measured --correct` has corrected, if any."""
     trace: tuple[Point, ...] = ()
     timing: Timing = Field(default_factory=Timing)
@@ -324,7 +324,7 @@ def absent_keys(result: ResultRecord) -> dict[str, Any]:
         key for key in ("written", "written_sha256") if getattr(result.instance, key) is None
     }
     absent["provenance"] = {
-        key for key in ("build", "programs", "corrects") if getattr(result.provenance, key) is None
+        key for key in ("build", "programs") if getattr(result.provenance, key) is None
     }
 
     performance = result.stored_performance
