@@ -25,6 +25,7 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.defaults import Default, steps_of
 from planner.models.base.derivation import Derivation
 from planner.models.base.errors import Issue
+from planner.models.base.evaluation import PlanWarning
 from planner.models.base.given import is_given
 from planner.models.base.record import Record, Text
 from planner.models.base.sidecar import Sidecar
@@ -135,6 +136,10 @@ class Instance(Record):
         clause without a full stop. If the user wrote such a field, there is a warning, and a study
         does not base its decision on it.
         """
+        yield from ()
+
+    def _input_warnings(self) -> Iterator[PlanWarning]:
+        """Yield warnings about valid input that is easily written by mistake."""
         yield from ()
 
     def _is_written(self, path: str) -> bool:

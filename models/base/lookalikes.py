@@ -2,7 +2,9 @@
 
 import re
 import unicodedata
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+
+from planner.models.base.evaluation import PlanWarning
 
 _INVISIBLE = re.compile(r"[\u00ad\u200b-\u200f\u2060\ufeff]")
 _JOINER = re.compile(r"[\s_\u2010-\u2015-]+|\.(?!\d)")
@@ -28,6 +30,12 @@ def lookalike_notes(names: Iterable[str], kind: str) -> list[str]:
     more = f" ({len(pairs) - _SHOWN} more pairs)" if pairs[_SHOWN:] else ""
     listed = ", ".join(pairs[:_SHOWN]) + more
     return [f"{listed} are read as different {kind}. If they are the same, spell them alike."]
+
+
+def lookalike_warnings(nodes: Iterable[str]) -> Iterator[PlanWarning]:
+    """Yield a warning if the names of some nodes differ only in case or punctuation."""
+    for note in lookalike_notes(nodes, "nodes"):
+        yield PlanWarning(code="names-alike", field="topology", message=note)
 
 
 def _normal_form(name: str) -> str:

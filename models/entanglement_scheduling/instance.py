@@ -23,6 +23,8 @@ from pydantic import PrivateAttr
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.lookalikes import lookalike_warnings
 from planner.models.entanglement_scheduling.compiled.demands import has_fractional_periods
 from planner.models.entanglement_scheduling.input import former
 from planner.models.entanglement_scheduling.input.defaults import DEFAULTS
@@ -134,6 +136,9 @@ class EntanglementScheduling(Fields):
                 "A `window` without `confidence` is not enforced: the rate is met only on average. "
                 "Add `confidence: 0.95`, say, to the demand."
             )
+
+    def _input_warnings(self) -> Iterator[PlanWarning]:
+        return lookalike_warnings(node.name for node in self.topology.graph().nodes)
 
     def _unused(self) -> Iterator[tuple[str, str]]:
         """Yield the path of each field that has no effect in this instance, with the reason."""

@@ -24,10 +24,13 @@ from pydantic import Field
 from planner.models.base.artefacts import Plan
 from planner.models.base.defaults import Default
 from planner.models.base.errors import Issue
+from planner.models.base.evaluation import PlanWarning
 from planner.models.base.instance import Instance
+from planner.models.base.lookalikes import lookalike_warnings
 from planner.models.base.readable import counted
 from planner.models.base.record import Name
 from planner.models.flow_splitting.input import former
+from planner.models.flow_splitting.input.mirrored_links import mirrored_link_warnings
 from planner.models.flow_splitting.input.network_size import network_size
 from planner.models.flow_splitting.input.ranks import traffic_notes, with_nccl_traffic
 from planner.models.flow_splitting.input.workload import (
@@ -270,6 +273,11 @@ class FlowSplitting(Instance):
         flows = sum(step.repeat * len(step.traffic) for step in steps)
         step_count = counted(sum(step.repeat for step in steps), "step")
         return f"{network_size(self.topology)}; {counted(flows, 'flow')} in {step_count}"
+
+    def _input_warnings(self) -> Iterator[PlanWarning]:
+        if isinstance(self.topology, Graph):
+            yield from lookalike_warnings(self.topology.node_names())
+            yield from mirrored_link_warnings(self.topology)
 
     def _unused(self) -> Iterator[tuple[str, str]]:
         """Yield the fields that have no effect on this instance, each with the reason."""

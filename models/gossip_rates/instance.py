@@ -15,6 +15,8 @@ from typing import Self
 
 from planner.models.base.defaults import Default
 from planner.models.base.errors import Issue
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.lookalikes import lookalike_warnings
 from planner.models.gossip_rates.input import former
 from planner.models.gossip_rates.input.fields import OBJECTIVES_OF, Budget, Family, Fields
 from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
@@ -124,6 +126,9 @@ class GossipRates(Fields):
         # eigenvalue may be smaller than the smallest one of the standard Metropolis weights.
         metropolis = metropolis_spectrum(view.nodes, view.ends[view.usable])
         return replace(view, min_eigenvalue=metropolis.smallest)
+
+    def _input_warnings(self) -> Iterator[PlanWarning]:
+        return lookalike_warnings(self.topology.names())
 
     def _unused(self) -> Iterator[tuple[str, str]]:
         return unused(self, self.view)

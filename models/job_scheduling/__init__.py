@@ -1,5 +1,6 @@
 """Job scheduling: jobs of stages on executors, the replay of a dispatch rule, and bounds."""
 
+from planner.models.base.matching import unchanged
 from planner.models.base.problem_model import ProblemModel
 from planner.models.job_scheduling.certificate import CERTIFICATES, check_certificate
 from planner.models.job_scheduling.evaluate import METRICS, evaluate
@@ -16,4 +17,5 @@ MODEL = ProblemModel(
     metrics=METRICS,
     table=table,
     explain=explain,
+    carry_over=unchanged,
 )

@@ -112,7 +112,7 @@ def _step_seconds(
     expansion.notes.append(
         f"The step time is estimated at {step_time:.3g} s: `{slowest}` computes "
         f"{samples:.4g} samples, not counting recomputation or communication within the site. Set "
-        "a measured `job.step_time` to replace it."
+        "`job.step_time` to a measured time, or to the one that `planner train` gives for a site."
     )
 
     # `features` lists how the model differs from a plain transformer. An unusual head size leaves

@@ -49,6 +49,16 @@ WARNINGS = {
         "a timetable under `mode: auto`",
         "Also solve what the message names.",
     ),
+    "names-alike": (
+        "Two nodes have names that differ only in case or punctuation.",
+        "`OSL` and `osl`",
+        "Spell them alike if they are one node.",
+    ),
+    "plan-unmatched": (
+        "An earlier plan cannot be matched by name to the instance, so it is not evaluated.",
+        "a timetable whose demands were reordered",
+        "Use a plan that was solved for this instance.",
+    ),
     "size-overruled": (
         "The size of a pool was changed, but a selection decides the job's nodes.",
         "`--set 'cluster.pools[0].nodes=6'` beside `cluster.nodes: 3`",
@@ -80,7 +90,12 @@ def failure_warnings(answer: Answer) -> tuple[PlanWarning, ...]:
 
 def input_warnings(instance: Instance) -> tuple[PlanWarning, ...]:
     """Return the warnings that hold for every plan of an instance, and without a plan."""
-    return (*_replaced_defaults(instance), *_unused_fields(instance), *_overruled_sizes(instance))
+    return (
+        *instance._input_warnings(),
+        *_replaced_defaults(instance),
+        *_unused_fields(instance),
+        *_overruled_sizes(instance),
+    )
 
 
 def selection_warnings(instance: Instance, plan: object) -> tuple[PlanWarning, ...]:

@@ -140,7 +140,7 @@ BACK = {"from": "host1", "to": "host0", "size": "2 GB"}
 
 
 @pytest.mark.exhaustive
-def test_flows_are_matched_by_name_or_else_with_a_warning(caplog):
+def test_flows_are_matched_by_name_or_else_by_their_ends():
     out, back = OUT | {"name": "out"}, BACK | {"name": "back"}
     solved = pl.solve(routing(out, back))
     assert solved.value == pytest.approx(2, rel=1e-14)
@@ -149,9 +149,7 @@ def test_flows_are_matched_by_name_or_else_with_a_warning(caplog):
     assert pl.recertify(routing(back, out), solved).plan_holds
     shares = pd.DataFrame({"spine1": [1, 0.25], "spine0": [0, 0.75]}, index=["back", "out"])
     assert pl.evaluate(routing(out, back), shares).value == 3
-    assert "another order" not in caplog.text
-    pl.evaluate(routing(BACK, OUT), pl.solve(routing(OUT, BACK)))
-    assert "`workload.flows` in another order" in caplog.text
+    assert pl.evaluate(routing(BACK, OUT), pl.solve(routing(OUT, BACK))).value == solved.value
 
 
 def test_a_series_of_speeds_is_read_by_its_index():

@@ -29,6 +29,11 @@ WARNINGS = {
         "Raise the link's rate, add links or lower the demands. If the bound is below 100 "
         "%, another method may find a plan that fits.",
     ),
+    "links-listed-twice": (
+        "Links are listed in both directions, although each one carries traffic both ways.",
+        "`links: [{a: ams, b: fra}, {a: fra, b: ams}]`",
+        "List one-way rows under `arcs`. Give the ends of parallel links in the same order.",
+    ),
     "host-rate-unlimited": (
         "NICs, or the links within a server, have no rate and count as infinitely fast.",
         "flows between hosts without `nic_rate`",
@@ -214,5 +219,5 @@ def scale_up_field(topology: LeafSpine | Graph) -> str:
 
 
 def _unlimited(field: str, what: str) -> PlanWarning:
-    message = f"{what} count as infinitely fast, so the time may be too short. Set `{field}`."
+    message = f"{what} count as infinitely fast, because `{field}` is not given."
     return PlanWarning(code="host-rate-unlimited", field=field, message=message)

@@ -91,7 +91,7 @@ def _pin_reasons(instance: FlowSplitting) -> Iterator[Reason]:
             code="pin-down",
             constraint=f"pin.{pins.key[flow]}",
             where=labels.flow(0, flow),
-            message=f"{cause}; change the pin or restore the link",
+            message=cause,
         )
 
 
@@ -154,7 +154,7 @@ def _flow_reasons(instance: FlowSplitting) -> Iterator[Reason]:
                 code="unreachable",
                 constraint="topology",
                 where=labels.flow(number, flow),
-                message="every path has a link or port down; restore one",
+                message="every path has a link or port down",
             )
 
 
@@ -205,7 +205,7 @@ def _leaf_reasons(
     spines = topology.spine_names()
     if not spines:
         first_pair = np.argwhere(pairs)[0]
-        message = "the fabric has no spines; add some, or set `rails` with one leaf per rail"
+        message = "the fabric has no spines"
         yield _reason(" to ".join(leaves[end] for end in first_pair), message, "spines")
         return
 
@@ -214,8 +214,7 @@ def _leaf_reasons(
     is_isolated = np.logical_not(works.any(axis=1))
     is_affected = pairs.any(axis=0) | pairs.any(axis=1)
     for leaf in np.flatnonzero(is_isolated & is_affected).tolist():
-        link = f"`{leaves[leaf]}`-`{spines[0]}`"
-        message = f"no link of {leaves[leaf]} is up; restore one, such as {link}"
+        message = f"no link of {leaves[leaf]} is up"
         yield _reason(_describe_leaf(topology, fabric, leaf), message)
 
     # Any other pair is reconnected by the target's link to a spine that the source reaches.
@@ -225,7 +224,7 @@ def _leaf_reasons(
         spine = int(np.flatnonzero(fabric.up_total[source] > 0)[0])
         message = (
             f"{leaves[source]} and {leaves[target]} have no spine in common; "
-            f"restore a link, such as `{leaves[target]}`-`{spines[spine]}`"
+            f"restoring `{leaves[target]}`-`{spines[spine]}` gives them one"
         )
         yield _reason(where, message)
 
@@ -248,16 +247,13 @@ def _node_reasons(
 ) -> Iterator[Reason]:
     """Explain the unreachable pairs[source, target] of a graph, with one reason per source."""
     note = " (hosts do not forward traffic)" if topology.hosts else ""
-    if topology.failed_links:
-        field, fix = "failed_links", "restore a link"
-    else:
-        field, fix = "links", "add one"
+    field = "failed_links" if topology.failed_links else "links"
 
     for source in np.flatnonzero(pairs.any(axis=1)).tolist():
         targets = _format_names(
             [names[target] for target in np.flatnonzero(pairs[source]).tolist()]
         )
-        message = f"no path leads from {names[source]} to {targets}{note}; {fix}"
+        message = f"no path leads from {names[source]} to {targets}{note}"
         yield _reason(f"{names[source]} to {targets}", message, field)
 
 

@@ -5,8 +5,8 @@ The NIC time is that of its busiest NIC or link within a server, and no routing 
 `None` if these have no rates. The link time, theta, is the largest load / rate of a fabric link.
 A step is link-bound if theta is the larger.
 
-`explain` names the hosts or links behind these times, and says how much faster hardware could
-save. Times within the relative tolerance `COMBINATORIAL` count as equal.
+`explain` names the hosts or links behind these times. Times within the relative tolerance
+`COMBINATORIAL` count as equal.
 """
 
 import itertools
@@ -18,7 +18,7 @@ import numpy as np
 
 from planner.models.base.evaluation import Evaluation, Reason
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.flow_splitting.costs.nic_time import host_limit, host_times, nic_time
+from planner.models.flow_splitting.costs.nic_time import host_times, nic_time
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.evaluation.warnings import scale_up_field
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -29,17 +29,9 @@ from planner.models.flow_splitting.proofs.certificate import (
     UnreachableCertificate,
 )
 from planner.models.flow_splitting.reporting.bottleneck.cause import Cause, format_time
-from planner.models.flow_splitting.reporting.bottleneck.diagnosis import TOLERANCE, find_cause
+from planner.models.flow_splitting.reporting.bottleneck.diagnosis import find_cause
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
-
-
-class _TotalTimes(NamedTuple):
-    """The times of a plan, over all of its steps."""
-
-    completion: float
-    link: float
-    nic: float
 
 
 class _LinkBoundStep(NamedTuple):
@@ -49,8 +41,6 @@ class _LinkBoundStep(NamedTuple):
     """The links that limit the step, with the input field to blame and a sentence for the user."""
     step: Step
     time: float
-    is_uneven: bool
-    """Whether ECMP's uneven hashing makes the step clearly slower than its cause alone would."""
 
 
 def explain(
@@ -72,7 +62,7 @@ def _is_graph_with_hosts(view: View) -> bool:
     """Return whether the NICs are attached to a general graph, instead of a switched fabric.
 
     The solvers for graphs may fill links up to the NIC time. A link time that close therefore shows
-    no bottleneck, nor what faster NICs would save.
+    no bottleneck.
     """
     return view.hosts is not None
 
@@ -88,11 +78,8 @@ def _host_bottlenecks(
     if not is_nic_bound:
         return []
 
-    completion_time = evaluation.objective.value or total_nic_time
-    totals = _TotalTimes(completion_time, total_link_time, total_nic_time)
-    reasons = [_host_reason(instance, totals)]
-
-    is_tie = totals.nic <= totals.link * (1 + COMBINATORIAL)
+    reasons = [_host_reason(instance, total_nic_time)]
+    is_tie = total_nic_time <= total_link_time * (1 + COMBINATORIAL)
     if is_tie and not _is_graph_with_hosts(instance.view):
         reasons += _tied_link_reason(evaluation)
     return reasons
@@ -125,10 +112,8 @@ def _link_bottlenecks(
         time_to_explain = proof.value if view.may_hash and proof else time
         cause = find_cause(instance, step, proof, time_to_explain)
         if cause is not None:
-            # `TOLERANCE` is the share of a step's time that a cut may leave unexplained.
-            is_uneven = time > time_to_explain * (1 + TOLERANCE)
             group = steps_by_cause.setdefault((cause.constraint, cause.where), [])
-            group.append(_LinkBoundStep(cause, step, time, is_uneven))
+            group.append(_LinkBoundStep(cause, step, time))
 
     for steps in steps_by_cause.values():
         yield _shared_reason(view, steps)
@@ -143,50 +128,35 @@ def _shared_reason(view: View, steps: Sequence[_LinkBoundStep]) -> Reason:
     if longest.step.repeat > 1 or len(view.steps) > 1:
         when = "In every step" if len(view.steps) == 1 else "In one step"
         sentences = [f"{when}, {cause.message[0].lower()}{cause.message[1:]}"]
-    if longest.is_uneven:
-        sentences.append("The plan loses time because it loads these links unevenly.")
-    sentences += _compare_with_nics(view, [(entry.step, entry.time) for entry in steps])
+
+    count = sum(entry.step.repeat for entry in steps)
+    total = sum(step.repeat for step in view.steps)
+    if count < total:
+        time = format_time(view, math.fsum(entry.step.repeat * entry.time for entry in steps))
+        sentences.append(
+            f"These links limit {count:,} of all {total:,} steps, which take {time} together."
+        )
 
     message = " ".join(sentences)
     return Reason(code="busiest", constraint=cause.constraint, where=cause.where, message=message)
 
 
-def _compare_with_nics(view: View, steps: Sequence[tuple[Step, float]]) -> Iterator[str]:
-    """Yield how much of the time these steps take, and how much of it faster links could save."""
-    count = sum(step.repeat for step, _ in steps)
-    total = sum(step.repeat for step in view.steps)
-    link_time = math.fsum(step.repeat * time for step, time in steps)
-    if count < total:
-        time = format_time(view, link_time)
-        yield f"These links limit {count:,} of all {total:,} steps, which take {time} together."
-
-    host_time = math.fsum(step.repeat * (nic_time(view, step) or 0.0) for step, _ in steps)
-    if host_time:
-        hosts = host_limit(view, [step for step, _ in steps])
-        saving = format_time(view, link_time - host_time)
-        yield f"Faster links could save up to {saving}; then {hosts} would be the limit."
-
-
-def _host_reason(instance: FlowSplitting, totals: _TotalTimes) -> Reason:
+def _host_reason(instance: FlowSplitting, total_nic_time: float) -> Reason:
     """Describe a bottleneck at the hosts: the links within servers, or else the NICs."""
     view = instance.view
-    needed = format_time(view, totals.nic)
+    needed = format_time(view, total_nic_time)
 
     # `scale_up_time` is what a step's traffic needs on the links within servers (NVLink).
     time_within_servers = sum(step.repeat * step.scale_up_time for step in view.steps)
-    if time_within_servers >= totals.nic * (1 - COMBINATORIAL):
-        saving = _saving(view, totals.completion, next_limit=totals.link)
-        message = f"The links within servers need {needed} for the transfer.{saving}"
+    if time_within_servers >= total_nic_time * (1 - COMBINATORIAL):
+        message = f"The links within servers need {needed} for the transfer."
         field = scale_up_field(instance.topology)
         return Reason(code="busiest", constraint=field, where="servers", message=message)
 
     hosts = _busiest_hosts(instance)
+    message = f"The NICs need {needed} for the transfer, under any routing."
     if _is_graph_with_hosts(view):
-        message = f"The NICs need {needed} for the transfer, under any routing."
         message += _slower_than_median(instance, hosts)
-    else:
-        saving = _saving(view, totals.completion, next_limit=max(totals.link, time_within_servers))
-        message = f"The NICs need {needed} for the transfer.{saving}"
     return _nic_rate_reason(instance, hosts, message)
 
 
@@ -222,16 +192,6 @@ def _slower_than_median(instance: FlowSplitting, hosts: Sequence[str]) -> str:
     if share < 1:
         return f" `{hosts[0]}` runs at {100 * share:.3g}% of the median NIC's rate."
     return ""
-
-
-def _saving(view: View, time: float, next_limit: float) -> str:
-    """Return a sentence on the time that removing a bottleneck saves until `next_limit` binds."""
-    if not next_limit:  # Nothing else takes any time, so there is no limit to compare with.
-        return ""
-    if time <= next_limit * (1 + COMBINATORIAL):
-        return " With these routes, faster ones alone would save nothing; new routes might."
-    saving = format_time(view, time - next_limit)
-    return f" With these routes, faster ones would save at most {saving}."
 
 
 def _tied_link_reason(evaluation: Evaluation) -> list[Reason]:

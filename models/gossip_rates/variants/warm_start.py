@@ -1,6 +1,6 @@
 """Warm start: maps a plan and its certificate to a changed graph by node and edge names.
 
-A study of link or node failures tries the mapped pair before it solves again. `IndexMap` matches
+`evaluate`, `recertify` and a solve with `previous` use it for an earlier result. `IndexMap` matches
 the two graphs: its `old_node` and `old_edge` give the old index of each new node and edge, or -1
 for one that was added. Its `view` is the new graph.
 

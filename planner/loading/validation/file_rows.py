@@ -26,7 +26,7 @@ from planner.loading.data_files.sidecars import KnownReader
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, put
-from planner.loading.limits import MAX_ROW_CELLS, MAX_ROWS
+from planner.loading.limits import MAX_ROW_CELLS, MAX_ROWS, VALUES
 from planner.loading.validation.file_table import rate_table_of, table_of, takes_unit
 from planner.loading.validation.forms import Form, Key
 from planner.loading.words import choices, quote
@@ -88,6 +88,7 @@ class _FileInliner:
     def __init__(self, document: Document, sidecars: SidecarReader) -> None:
         self.document = document
         self._sidecars = sidecars
+        self._cell_count = 0
 
     def visit(self, data: Any, form: Form, where: _Location) -> None:
         """Inline the files in a value, whose type `form` describes."""
@@ -237,6 +238,13 @@ class _FileInliner:
 
     def _put_table(self, table: dict[str, Any], record: Form, file: str, where: _Location) -> None:
         """Store a table, and record its origin so that errors name lines of `file`."""
+        # Many lists may name one file, so its own limit does not bound the document.
+        self._cell_count += len(table["data"]) * len(table["columns"])
+        if self._cell_count > VALUES:
+            message = f"with {quote(file)}, the lists from files have over {VALUES:,} cells in all"
+            raise self.document.error(
+                "sidecar-too-large", where.written, message, "Reduce the data."
+            )
         self._set(where.written, table)
 
         keys = {heading: record.field_for(heading) for heading in table["columns"]}

@@ -23,7 +23,7 @@ from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, Selector
 from planner.loading.documents.tree import inside
 from planner.loading.validation.forms import Form, Reading, ShapeError, form_of, with_unit
-from planner.loading.words import match_spelling, quote
+from planner.loading.words import match_spelling, printable, quote
 from planner.models.base.errors import Finding
 from planner.models.base.instance import Instance
 
@@ -105,7 +105,7 @@ def spelling_note(document: Document) -> tuple[str, ...]:
     sentences = [entry for entry in document.unused if entry.endswith(".")]
     if phrases:
         notes.append(f"Not used: {_shortened(phrases, 'more')}.")
-    return (*notes, *sentences)
+    return tuple(map(printable, (*notes, *sentences)))
 
 
 def _shortened(phrases: list[str], more: str) -> str:

@@ -219,10 +219,7 @@ def _connection_warnings(instance: FlowSplitting, run: Run) -> tuple[PlanWarning
     fix = "give the option `queue_pairs=1`"
     if instance.topology.kind == "leaf_spine":
         fix = f"write `workload.routes: per_target_or_ecmp`, or {fix}"
-    message = (
-        "Each flow is hashed once, but NCCL opens several connections, which is faster. "
-        f"To count them, {fix}."
-    )
+    message = f"Each flow is hashed once, but NCCL opens several connections. To count them, {fix}."
     return (PlanWarning(code="ecmp-single-connection", field="workload.routes", message=message),)
 
 

@@ -37,7 +37,7 @@ MAX_LOSS = 1.01
 """Ratio of completion times above which no job's gain makes a plan worth deploying."""
 
 EXPORT_BOTH = "Export both `frr-policy` and `nccl-env`."
-SMALL_GAIN = "Routes gain under 5 %, so ECMP alone (the export `nccl-env`) may be enough."
+SMALL_GAIN = "Routes gain under 5 % over ECMP alone (the export `nccl-env`)."
 NO_JOB_GAINS = "the plan makes no job faster"
 
 

@@ -24,10 +24,7 @@ MAX_TRACED_FLOWS = 2_000_000
 """Flows up to which forwarding tables are followed, and a plan's next hops are listed."""
 SPRAYING = ("spraying", "adaptive")
 """The schemes that spray packets over all paths, and so need no routes."""
-ON_INFINIBAND = (
-    "No export pins flows on InfiniBand. To suit its static routes, order the nodes with the "
-    "problem `rank_placement`."
-)
+ON_INFINIBAND = "No export pins flows on InfiniBand."
 
 
 def with_deployment(

@@ -34,6 +34,11 @@ def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure
         convert=lambda transfer: transfer + startup,
     )
 
+    # With sizes in place of rates, load over capacity is a time.
+    if outcome.objective == "max_utilisation" and instance.view.unit == "s":
+        transfer_time = Figure(name=outcome.objective, label="transfer time", value=time, unit="s")
+        return replace(time_figures, figures=[transfer_time])
+
     # The bus bandwidth is these bytes over the time. Only a single collective has them.
     size = bus_bytes(instance)
     if not size:

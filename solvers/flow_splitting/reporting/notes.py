@@ -103,14 +103,9 @@ def overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list[
     # a tolerance for rounding error.
     is_limited_by_servers = (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value
     if is_limited_by_servers:
-        remedy = "more spines" if view.fabric else "faster links between switches"
-        bottleneck = f"{host_limit(view, view.steps)}; {remedy} would not help"
+        bottleneck = f"{host_limit(view, view.steps)}, under any routing"
     rows.append(("bottleneck", bottleneck))
 
-    # A plan with one next hop per target is meant to be loaded into the switches as routes, unless
-    # it was made by the ECMP baseline.
-    if view.per_target and outcome.method != "ecmp":
-        rows.append(("spraying", "if your switches spray packets, you do not need this plan"))
     if view.fabric is not None:
         rows.append(("flows", Aside("Exports list only the flows that leave their leaf.")))
     return rows

@@ -115,7 +115,9 @@ def _graph_cut_cause(instance: FlowSplitting, network: ArcNetwork, proof: ArcMet
     names = [
         name if count == 1 else f"{name} ({count} links)" for name, count in link_counts.items()
     ]
-    where = format_names(names[:MAX_NAMED], len(names))
+    # The cut of a WAN is named in full; that of a cluster can have thousands of links.
+    is_wan = instance.view.hosts is None
+    where = format_names(names if is_wan else names[:MAX_NAMED], len(names))
 
     # Failed or slowed links are looked for among those that leave these nodes.
     ends = [("out", node) for node in np.unique(arc_ends).tolist()]

@@ -17,7 +17,6 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.grouping import sum_by
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.evaluation.labels import Labels
-from planner.models.flow_splitting.evaluation.warnings import format_percentage
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import Step, leaf_demand
 from planner.models.flow_splitting.proofs.counting import GroupKey, end_groups, group_time
@@ -28,7 +27,6 @@ from planner.models.flow_splitting.reporting.bottleneck.cause import (
     format_load,
     format_names,
     format_rate,
-    format_time,
 )
 from planner.models.flow_splitting.reporting.bottleneck.degraded_links import (
     DirectedEnd,
@@ -103,10 +101,7 @@ def single_end_cause(instance: FlowSplitting, loads: DirectionLoads, end: int) -
 
     # The time exceeds load / rate only if unsplittable flows cannot be divided evenly.
     if loads.time[end] > load / rate * (1 + COMBINATORIAL):
-        effect = f"take only {format_time(instance.view, load / rate)}"
-        if instance.workload.is_steady:  # The loads are rates, so load / rate is a utilisation.
-            effect = f"load them to only {format_percentage(load / rate)}"
-        message += f". An even split would {effect}, but flows are not split"
+        message += ", without splitting flows"
 
     where = Labels(instance).ends[end]
     return with_degraded_links(instance, where, message, [(loads.direction, end)])

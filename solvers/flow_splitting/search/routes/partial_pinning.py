@@ -15,15 +15,17 @@ from dataclasses import replace
 
 import numpy as np
 
+from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation import fluid
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPlan, uses_ecmp
+from planner.models.flow_splitting.plans.hashing import all_hashed
 from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import completion_time
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
-from planner.solvers.flow_splitting.common.queue_pairs import job_startups
+from planner.solvers.flow_splitting.common.queue_pairs import job_startups, usable_counts
 from planner.solvers.flow_splitting.search.routes.hashed_remainder import (
     NOISE_FACTOR,
     hash_remainder,
@@ -35,6 +37,10 @@ from planner.solvers.flow_splitting.search.routes.state import DestinationRoutin
 
 PINNING_SHARE = 0.5
 """Share of a time limit for the local search of a fully pinned plan; a tuning value."""
+MAX_DELAY = 1.03
+"""Factor by which balancing may delay the last job, in return for `LARGE_GAIN`."""
+LARGE_GAIN = 0.1
+"""The share by which the geometric mean of the job times must then fall."""
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
@@ -75,7 +81,7 @@ def _with_exact_pinning(search: DestinationRoutingSearch, best: Answer) -> Answe
 def with_balanced_jobs(
     instance: FlowSplitting, search: DestinationRoutingSearch, best: Answer
 ) -> Answer:
-    """Return the answer with routes that are fairer to concurrent jobs, if they are as fast.
+    """Return the answer with routes that are fairer to concurrent jobs, if the jobs gain.
 
     The objective depends only on the busiest link, so other routes may speed up the shorter jobs.
     """
@@ -97,8 +103,9 @@ def with_balanced_jobs(
 
 
 def _jobs_gain(instance: FlowSplitting, old: ExplicitPlan, new: ExplicitPlan, run: Run) -> bool:
-    """Return whether `new` lowers the geometric mean of the job times, without delaying the last.
+    """Return whether `new` lowers the geometric mean of the job times.
 
+    The last job may end later only for a `LARGE_GAIN`, and must then still end before ECMP's.
     Balancing judges each link by itself, so its result is checked by the simulation whose job times
     the answer reports. Returns `False` if the flows are too many to simulate, or the time runs out.
     """
@@ -113,5 +120,29 @@ def _jobs_gain(instance: FlowSplitting, old: ExplicitPlan, new: ExplicitPlan, ru
     new_times = fluid.job_times(instance, new) + startups
 
     takes_time = old_times > 0
-    gains_on_average = np.log(new_times[takes_time] / old_times[takes_time]).sum() < 0
-    return bool(gains_on_average and new_times.max() <= NOISE_FACTOR * old_times.max())
+    mean_ratio = np.exp(np.log(new_times[takes_time] / old_times[takes_time]).mean())
+    last_end = new_times.max()
+    if last_end <= NOISE_FACTOR * old_times.max():
+        return bool(mean_ratio < 1)
+
+    if mean_ratio > 1 - LARGE_GAIN or last_end > MAX_DELAY * old_times.max():
+        return False
+    return not clock.is_late() and _beats_ecmp(instance, last_end)
+
+
+def _beats_ecmp(instance: FlowSplitting, last_end: float) -> bool:
+    """Return whether the last job ends later under ECMP with the most queue pairs."""
+    view = instance.view
+    assert view.fabric is not None
+
+    # On unequal links the baseline is weighted ECMP, which no plan can express.
+    rates = np.append(view.fabric.up_total, view.fabric.down_total)
+    if instance.why_not_hashed(view) or np.ptp(rates[rates > 0]) > 0:
+        return False
+
+    queue_pair_counts, _ = usable_counts(instance)
+    try:
+        transfer_times = fluid.job_times(instance, all_hashed(view, max(queue_pair_counts)))
+    except CapabilityError:  # There are too many queue pairs to simulate.
+        return False
+    return bool(NOISE_FACTOR * last_end < (transfer_times + job_startups(instance)).max())
