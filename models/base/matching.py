@@ -8,7 +8,6 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import Finding, InputError
-from planner.models.base.evaluation import PlanWarning
 
 Key = tuple[Hashable, ...]
 """What identifies an entry, followed by details that tell entries of one identity apart."""
@@ -23,12 +22,6 @@ class UnmatchedPlanError(InputError):
         self.reason = reason
         message = f"the earlier plan cannot be matched to this instance: {reason}"
         super().__init__([Finding(code=UNMATCHED, message=message, fix="Solve it again.")])
-
-    @property
-    def warning(self) -> PlanWarning:
-        """The same for a command that goes on without the plan."""
-        message = f"The earlier plan cannot be matched to this instance: {self.reason}."
-        return PlanWarning(code=UNMATCHED, field="previous", message=message)
 
 
 def new_positions(old: Sequence[Key], new: Sequence[Key]) -> IntArray:

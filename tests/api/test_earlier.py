@@ -173,7 +173,9 @@ def test_a_plan_keeps_its_value_if_entries_move(case):
     for checked in (pl.evaluate(data, old), pl.recertify(data, old)):
         assert checked.violations == ()
         assert checked.objective.value == pytest.approx(old.value, rel=1e-9)
-    assert "The previous plan is still feasible" in " ".join(pl.solve(data, previous=old).provenance.notes)
+    assert "The previous plan is still feasible" in " ".join(
+        pl.solve(data, previous=old).provenance.notes
+    )
 
 
 @pytest.mark.exhaustive
@@ -182,7 +184,11 @@ def test_a_plan_keeps_its_value_if_entries_move(case):
     [
         ("timetable", "workload.demands", list.reverse),
         ("timetable", "workload.demands", remove_first),
-        ("sharding", "training.schedules", lambda entries: entries.pop(solved("sharding").plan.schedule)),
+        (
+            "sharding",
+            "training.schedules",
+            lambda entries: entries.pop(solved("sharding").plan.schedule),
+        ),
         ("fabric", "workload", lambda workload: workload.update(flows=flows(("n", "l", 1)))),
         ("project", "activities", inserting({"name": "new", "duration": 1})),
     ],
@@ -193,7 +199,8 @@ def test_an_unmatched_plan_gets_no_verdict(case):
         pl.evaluate(data, old)
 
     checked = pl.recertify(data, old)
-    assert (checked.plan_holds, checked.objective, checked.violations) == (None, None, ())
+    assert (checked.plan_holds, checked.objective) == (None, None)
+    assert [violation.code for violation in checked.violations] == ["plan-unmatched"]
     assert "the plan cannot be matched" in str(checked)
 
     fresh = pl.solve(data, previous=old)
