@@ -32,6 +32,7 @@ def solve_pulp(
     hint: Mapping[str, float] | None = None,
     on_solution: OnSolution | None = None,
     on_bound: OnBound | None = None,
+    options: Mapping[str, Any] | None = None,
 ) -> Outcome:
     """Solve a `pulp.LpProblem` and put the solution into its variables.
 
@@ -47,6 +48,8 @@ def solve_pulp(
         Values to start from, by name of the variable; integer programs only.
     on_solution, on_bound
         Called with better solutions and bounds; HiGHS only.
+    options
+        Further options by their native names; HiGHS only.
 
     Raises
     ------
@@ -74,6 +77,7 @@ def solve_pulp(
             hint=start,
             on_solution=_solution_in_sense(on_solution, sign),
             on_bound=None if on_bound is None else lambda bound: on_bound(sign * bound),
+            options=options,
             library="PuLP",
         )
 

@@ -104,8 +104,8 @@ def test_pins_choose_ports_and_plans_that_do_are_still_scored():
     assert pl.evaluate(load(), pinned).objective.value == pytest.approx(6)
     with pytest.raises(pl.InputError, match="striped: false"):
         pl.evaluate(load(), pinned.to_frame())
-    (fix,) = re.findall(r"`--set\s+(\S+)`", str(pinned))
-    striped = pl.solve(load(pin={"f": "spine1"}), overrides=[fix])
+    assert "`workload.chooses_ports`" in str(pinned)
+    striped = pl.solve(load(pin={"f": "spine1"}), overrides=["workload.chooses_ports=false"])
     assert striped.value == pytest.approx(3)
     assert striped.plan.spine.tolist() == [1, 1]
 

@@ -216,7 +216,7 @@ def test_the_bottleneck_of_unsplit_demands_says_why_it_exceeds_an_even_split():
     result = pl.solve(wan(links, [("a", "b", 82), ("a", "c", 70), ("a", "d", 68)], "whole"))
     assert result.value == pytest.approx(1.38)
     (reason,) = pl.explain(result).reasons
-    assert reason.message.endswith("would load them to only 110 %, but flows are not split.")
+    assert reason.message.endswith("200 Gbit/s in all, without splitting flows.")
 
 
 def test_a_demand_is_split_for_less_excess_although_one_path_has_the_least_utilisation():

@@ -29,7 +29,7 @@ from planner.models.flow_splitting.proofs.certificate import (
     UnreachableCertificate,
 )
 from planner.models.flow_splitting.reporting.bottleneck.cause import Cause, format_time
-from planner.models.flow_splitting.reporting.bottleneck.diagnosis import find_cause
+from planner.models.flow_splitting.reporting.bottleneck.diagnosis import TOLERANCE, find_cause
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
@@ -41,6 +41,8 @@ class _LinkBoundStep(NamedTuple):
     """The links that limit the step, with the input field to blame and a sentence for the user."""
     step: Step
     time: float
+    bound: float
+    """The part of `time` that the cause accounts for."""
 
 
 def explain(
@@ -113,7 +115,7 @@ def _link_bottlenecks(
         cause = find_cause(instance, step, proof, time_to_explain)
         if cause is not None:
             group = steps_by_cause.setdefault((cause.constraint, cause.where), [])
-            group.append(_LinkBoundStep(cause, step, time))
+            group.append(_LinkBoundStep(cause, step, time, time_to_explain))
 
     for steps in steps_by_cause.values():
         yield _shared_reason(view, steps)
@@ -128,6 +130,9 @@ def _shared_reason(view: View, steps: Sequence[_LinkBoundStep]) -> Reason:
     if longest.step.repeat > 1 or len(view.steps) > 1:
         when = "In every step" if len(view.steps) == 1 else "In one step"
         sentences = [f"{when}, {cause.message[0].lower()}{cause.message[1:]}"]
+    if longest.time > longest.bound * (1 + TOLERANCE):
+        bound, time = format_time(view, longest.bound), format_time(view, longest.time)
+        sentences.append(f"That takes at least {bound}, and the plan takes {time}.")
 
     count = sum(entry.step.repeat for entry in steps)
     total = sum(step.repeat for step in view.steps)

@@ -36,6 +36,10 @@ def carry_over(
     if plan is None or any(shape_violations(plan)):
         return plan, certificate
 
+    # Striping renames the leaves and renumbers the flows, so use the variant that the plan is for.
+    variants = new._preparations_for(plan)
+    new = next((each for each in variants if each.view.is_striped == old.view.is_striped), new)
+
     before, after = Labels(old), Labels(new)
     ends = _name_positions(before.ends, after.ends)
     spines = _name_positions(before.spines, after.spines)

@@ -117,7 +117,7 @@ def _find_result(
         unprepared if other_kinds else instance,
         method_name,
         replace(request, options=options),
-        previous=None if previous is None else previous.plan,
+        previous=previous if previous and previous.has_plan else None,
         load=load_seconds,
         picked=None if other_kinds else (method, note),
         runner=runner,

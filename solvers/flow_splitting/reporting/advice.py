@@ -21,6 +21,7 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import (
     NEGLIGIBLE_RATIO,
     Tuning,
     format_time,
+    tune_queue_pairs,
 )
 from planner.solvers.flow_splitting.reporting.deployment import (
     SPRAYING,
@@ -152,6 +153,8 @@ def _advising_ecmp(
         exports = []
 
     tuned, *others = summary.baselines
+    if tuning is not tune_queue_pairs(instance):
+        tuned = replace(tuned, method=None)  # `ecmp_tuned` would choose fewer queue pairs.
     baselines = [replace(tuned, is_advised=True), *others]
     return replace(summary, decision=decision, baselines=baselines, exports=exports)
 

@@ -33,7 +33,7 @@ from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows
 from planner.solvers.flow_splitting.reporting.job_times import is_replayed, job_rows, last_end
 from planner.solvers.headline import Baseline, Headline, Outcome
 
-ONE_PORT = "under `workload.chooses_ports`, each flow has only one port"
+ONE_PORT = "each flow has only one port, because `workload.chooses_ports` is true"
 LAST_JOB_GAIN = "the last job finishes {difference} than with {baseline}"
 
 

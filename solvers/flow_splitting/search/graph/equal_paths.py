@@ -17,7 +17,6 @@ import math
 
 import numpy as np
 
-from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
@@ -102,7 +101,7 @@ def bisect_by_insertion(state: GraphState) -> None:
     routing = state.equal_splits
     assert routing is not None
 
-    target = _target(state)
+    target = state.sufficient_utilisation
     routing.relieve(target, state.run)
     equal_heuristics.bisect_on_utilisation(routing, state.bound, state.run)
     routing.relieve(target, state.run)
@@ -126,7 +125,7 @@ def split_single_paths(state: GraphState) -> None:
     # A new routing is needed, since the old one has cached the candidates without these paths.
     state.equal_splits = EqualSplitRouting(state.flows, routing.paths)
     state.equal_splits.restore(chosen)  # Routes all flows as `chosen` says.
-    state.equal_splits.relieve(_target(state), state.run)
+    state.equal_splits.relieve(state.sufficient_utilisation, state.run)
     state.submit_plan(state.equal_splits.plan())
 
 
@@ -138,7 +137,7 @@ def solve_milp_if_small(state: GraphState) -> None:
     if program.columns > MAX_VARIABLES:
         return
 
-    outcome = program.solve(state.run)
+    outcome = program.solve(state.run, is_brief=state.is_nearly_closed)
     state.record(outcome)
     if outcome.values is not None:
         old_utilisation = routing.utilisation()
@@ -163,7 +162,9 @@ def ruin_and_recreate(state: GraphState) -> None:
     # Without a time limit, the search ends after `PATIENCE` failed tries in a row.
     tries = PATIENCE if state.run.budget.time_limit is None else math.inf
     run = state.run.part(RECREATE_TIME_SHARE)
-    for _ in equal_heuristics.recreate(routing, _target(state), run, run.rng("equal paths"), tries):
+    for _ in equal_heuristics.recreate(
+        routing, state.sufficient_utilisation, run, run.rng("equal paths"), tries
+    ):
         state.submit_plan(routing.plan())
     state.stopped_by = state.stopped_by or run.stopping()
 
@@ -173,11 +174,6 @@ def merge_subflows(state: GraphState) -> None:
     if state.equal_splits is not None:
         equal_heuristics.reduce_subflows(state.equal_splits, state.run)
         state.submit_plan(state.equal_splits.plan())
-
-
-def _target(state: GraphState) -> float:
-    """Return the utilisation at which a search may end: the bound, plus rounding errors."""
-    return state.bound * (1 + COMBINATORIAL)
 
 
 # The two `clos` stages apply only to a Clos network (tiers of switches), and use shortest paths.

@@ -18,9 +18,9 @@ keeps the best routing in `single_paths`, and the LP in `master`, which is `None
 """
 
 import math
+from dataclasses import replace
 
 from planner.models.base.arrays import IntArray
-from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
@@ -39,6 +39,7 @@ from planner.solvers.flow_splitting.search.graph.rerouting import (
 )
 from planner.solvers.flow_splitting.search.graph.single_path_milp import hint_of, put_solution
 from planner.solvers.flow_splitting.search.graph.state import (
+    NEGLIGIBLE_GAP,
     GraphStages,
     GraphState,
     clos_of,
@@ -49,6 +50,8 @@ from planner.solvers.flow_splitting.search.graph.state import (
 # The limits below are tuning values.
 MAX_MILP_VARIABLES = 20_000
 """Classes of identical flows times arcs up to which the MILP is solved."""
+BRIEF_MILP_WORK = 6_000_000
+"""Variables times branch-and-bound nodes that are spent on a negligible gap: a few seconds."""
 MAX_FLOWS = 50_000
 """Most flows that are routed one by one."""
 WIDE_GAP = 0.02
@@ -135,10 +138,18 @@ def ruin_and_recreate(state: GraphState) -> None:
         _improve_and_submit(state, state.single_paths.copy())
 
 
+def narrow_gap_by_milp(state: GraphState) -> None:
+    """By default, first solve the MILP of a small step only until its gap is negligible."""
+    if state.accepts_negligible_gap and not state.is_nearly_closed and _suits_milp(state):
+        run = state.run.part()
+        run.budget = replace(run.budget, gap=NEGLIGIBLE_GAP)
+        _solve_milp(state, run)
+
+
 def solve_milp_if_small(state: GraphState) -> None:
     """Solve the MILP of a small step. Otherwise, spend any time limit on ruin and recreate."""
     if _suits_milp(state):
-        has_finished = _solve_milp(state)
+        has_finished = _solve_milp(state, state.run)
         if has_finished:
             return
 
@@ -158,7 +169,7 @@ DENSE_STAGES = (
     reroute_clos_at_bound,
     reroute_bottleneck,
 )
-FINAL_STAGES = (bound_by_enumeration, ruin_and_recreate, solve_milp_if_small)
+FINAL_STAGES = (bound_by_enumeration, ruin_and_recreate, narrow_gap_by_milp, solve_milp_if_small)
 
 
 def _has_wide_gap(state: GraphState) -> bool:
@@ -171,7 +182,7 @@ def _suits_milp(state: GraphState) -> bool:
     return class_count * arc_count <= MAX_MILP_VARIABLES
 
 
-def _solve_milp(state: GraphState) -> bool:
+def _solve_milp(state: GraphState, run: Run) -> bool:
     """Submit the MILP's routing and bound; return whether it finished before any limit."""
     from planner.solvers.engines.pulp_engine import solve_pulp
 
@@ -179,7 +190,10 @@ def _solve_milp(state: GraphState) -> bool:
     classes = group_flows(state.flows)
     program = build_graph_ilp(state.network, classes, state.bound, state.flows.pins)
     hint = hint_of(program, state.single_paths)
-    outcome = solve_pulp(program.problem, run=state.run, backend=backend, hint=hint)
+    options = {}
+    if state.is_nearly_closed:
+        options["mip_max_nodes"] = BRIEF_MILP_WORK // len(program.problem.variables())
+    outcome = solve_pulp(program.problem, run=run, backend=backend, hint=hint, options=options)
 
     state.record(outcome)
     if outcome.values is not None:
@@ -226,7 +240,7 @@ def _improve_and_submit(state: GraphState, routing: SinglePathRouting) -> None:
 
 def _recreate(state: GraphState, tries: float, seed: int, *, is_convex: bool = False) -> None:
     """Run ruin and recreate on the best routing, until `tries` attempts in a row fail."""
-    target = state.bound * (1 + COMBINATORIAL)  # The bound, with a tolerance for rounding errors.
+    target = state.sufficient_utilisation
     for routing in recreate(
         state.single_paths, target, state.run, seed=seed, tries=tries, is_convex=is_convex
     ):

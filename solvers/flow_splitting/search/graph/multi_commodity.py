@@ -63,7 +63,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
 
-    gap = max(CONTINUOUS, run.budget.gap)  # No tighter than the tolerance for continuous optima.
+    gap = CONTINUOUS  # The tolerance for continuous optima.
     return solve_steps(
         instance.view, run, stages_for=lambda _: FLOW_STAGES, subflow_stages=SUBFLOW_STAGES, gap=gap
     )

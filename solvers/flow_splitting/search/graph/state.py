@@ -16,6 +16,7 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.base.rounding import COMBINATORIAL, CONTINUOUS
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Step
@@ -44,6 +45,8 @@ from planner.solvers.flow_splitting.search.graph.rerouting import SinglePathRout
 
 MAX_SEPARATE_FLOWS = 5_000
 """Splittable flows of a Clos network above which they are routed by switch pair; a tuning value."""
+NEGLIGIBLE_GAP = 0.005
+"""Relative gap within which, by default, a MILP gets only a brief attempt at the optimum."""
 
 StepPlan = AggregatedArcsPlan | ExplicitPathsPlan
 """The traffic of each source on each arc, or a path for each subflow (part of a flow)."""
@@ -68,6 +71,21 @@ class GraphState(StepState[StepPlan]):
         """The restricted master LP, once column generation has run."""
         self.equal_splits: EqualSplitRouting | None = None
         """The routing with subflows of equal size that the method `equal_paths` improves."""
+
+    @property
+    def sufficient_utilisation(self) -> float:
+        """The utilisation at which a search may end: the bound, plus the allowed gap."""
+        return self.bound * (1 + max(self.gap, COMBINATORIAL))
+
+    @property
+    def accepts_negligible_gap(self) -> bool:
+        """Whether the user has chosen neither a method, a time limit nor a gap."""
+        return self.run.budget.is_default_effort and self.run.budget.gap == CONTINUOUS
+
+    @property
+    def is_nearly_closed(self) -> bool:
+        """Whether the remaining gap is worth only a brief search."""
+        return self.accepts_negligible_gap and self.objective <= self.bound * (1 + NEGLIGIBLE_GAP)
 
     def subflow_counts(self, solution: StepPlan) -> tuple[float, ...]:
         """Return the counts of subflows that break ties; a plan without paths loses every tie."""
@@ -163,8 +181,12 @@ def solve_steps(
     subflow_stages
         Stages that reduce the number of subflows, and follow even if the gap is closed.
     gap
-        The relative gap between plan and bound at which a step counts as solved.
+        The relative gap between plan and bound at which a step counts as solved, unless the user
+        allows a wider one.
     """
+    if run.budget.gap > CONTINUOUS:  # Up to this default, the user asks for the optimum.
+        gap = max(gap, run.budget.gap)
+
     search = start_search(view, run)
     for state in search.states:
         state.gap = gap

@@ -120,24 +120,26 @@ def _jobs_gain(instance: FlowSplitting, old: ExplicitPlan, new: ExplicitPlan, ru
     new_times = fluid.job_times(instance, new) + startups
 
     takes_time = old_times > 0
-    mean_ratio = np.exp(np.log(new_times[takes_time] / old_times[takes_time]).mean())
+    log_ratio = np.log(new_times[takes_time] / old_times[takes_time]).mean()
     last_end = new_times.max()
     if last_end <= NOISE_FACTOR * old_times.max():
-        return bool(mean_ratio < 1)
+        return bool(log_ratio < 0)
 
-    if mean_ratio > 1 - LARGE_GAIN or last_end > MAX_DELAY * old_times.max():
+    if np.exp(log_ratio) > 1 - LARGE_GAIN or last_end > MAX_DELAY * old_times.max():
         return False
     return not clock.is_late() and _beats_ecmp(instance, last_end)
 
 
 def _beats_ecmp(instance: FlowSplitting, last_end: float) -> bool:
     """Return whether the last job ends later under ECMP with the most queue pairs."""
+    workload = instance.workload.model_copy(update={"routes": "per_target_or_ecmp"})
+    instance = instance.model_copy(update={"workload": workload})
     view = instance.view
     assert view.fabric is not None
 
-    # On unequal links the baseline is weighted ECMP, which no plan can express.
+    # The other baselines, forwarding tables and ECMP weighted for unequal links, are not simulated.
     rates = np.append(view.fabric.up_total, view.fabric.down_total)
-    if instance.why_not_hashed(view) or np.ptp(rates[rates > 0]) > 0:
+    if not view.may_hash or instance.topology.forwarding or np.ptp(rates[rates > 0]) > 0:
         return False
 
     queue_pair_counts, _ = usable_counts(instance)

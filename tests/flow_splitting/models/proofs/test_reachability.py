@@ -29,7 +29,7 @@ def test_idle_leaves_may_be_cut_off(build, fabric, messages):
     assert find_unreachable(instance.view) == (0, 1)
     (reason,) = explain_unreachable(instance)
     assert reason.where == "leaf2"
-    assert "`leaf2`-`spine0`" in reason.message
+    assert "no link of leaf2 is up" in reason.message
 
 
 def test_all_pairs(build, fabric):

@@ -39,9 +39,7 @@ def test_busiest_host_binds() -> None:
     data = instance(8.0, [("host0", "host2", 4.0), ("host1", "host3", 2.0), ("host0", "host3", 1)])
     assert reasons(data) == [("topology.nic_rate", "host0")]
     (reason,) = pl.explain(pl.solve(data)).reasons
-    assert reason.message == (
-        "The NICs need 5 for the transfer. With these routes, faster ones would save at most 4.125."
-    )
+    assert reason.message == ("The NICs need 5 for the transfer, under any routing.")
 
 
 def test_receiver_may_bind() -> None:
@@ -83,8 +81,7 @@ def test_a_failed_link_is_the_cause() -> None:
     # Four hosts send 1 each at distance 4: 4/3 over three links, in both directions of the tree.
     assert leaf.message == (
         "In one step, it has to send 4 over links of 3 in all. The link between leaf1 and spine2 "
-        "is down. These links limit 2 of all 6 steps, which take 2.667 together. "
-        "Faster links could save up to 0.6667; then the NICs would be the limit."
+        "is down. These links limit 2 of all 6 steps, which take 2.667 together."
     )
 
 
@@ -122,7 +119,7 @@ def test_a_node_of_a_graph_is_the_cause() -> None:
 def test_collisions_are_not_blamed_on_capacity_alone() -> None:
     """The template's links suffice for pinned flows, so ECMP loses its time by uneven loads."""
     (reason,) = pl.explain(pl.solve(pl.new("flow_splitting"), "ecmp")).reasons
-    assert "loads these links unevenly" in reason.message
+    assert ", and the plan takes " in reason.message
 
 
 def test_both_bind() -> None:

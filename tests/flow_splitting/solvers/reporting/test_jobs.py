@@ -125,17 +125,38 @@ def test_the_tie_break_is_kept_only_if_the_simulated_jobs_gain(seed, monkeypatch
     kept = partial_pinning.with_balanced_jobs(instance, search, before).plan
 
     old, new = (evaluate(instance, x).metrics["job_times"] for x in (before.plan, proposed))
-    is_gain = np.prod(new) < np.prod(old) and max(new) <= 1.005 * max(old)
-    assert kept is (proposed if is_gain else before.plan)
+    if max(new) <= 1.005 * max(old):
+        assert kept is (proposed if np.prod(new) < np.prod(old) else before.plan)
+    elif kept is proposed:
+        assert max(new) <= 1.03 * max(old)
+        assert np.prod(new) <= 0.9**4 * np.prod(old)
+        assert max(new) < max(pl.solve(instance, "ecmp_tuned").metrics["job_times"])
 
 
-@pytest.mark.parametrize(("last", "is_kept"), [(10, True), (11, False)])
-def test_no_gain_of_the_tie_break_outweighs_a_later_end(last, is_kept, monkeypatch):
+@pytest.mark.parametrize(
+    ("balanced", "ecmp_end", "is_kept"),
+    [
+        ([3.9, 4, 5, 10], 9, True),
+        ([1, 2, 5, 10.25], 12, True),
+        ([1, 2, 5, 10.35], 12, False),
+        ([3, 4, 5, 10.25], 12, False),
+        ([1, 2, 5, 10.25], 10.2, False),
+    ],
+)
+def test_only_a_large_gain_outweighs_a_slightly_later_end(balanced, ecmp_end, is_kept, monkeypatch):
     instance, search, before = crowded(0)
-    times = iter(np.array([[4.0, 4, 5, 10], [1, 2, 5, last]]))
+    times = iter(np.array([[4.0, 4, 5, 10], balanced, [1, 1, 1, ecmp_end]]))
     monkeypatch.setattr(fluid, "job_times", lambda *_: next(times))
     after = partial_pinning.with_balanced_jobs(instance, search, before)
     assert (after is not before) == is_kept
+
+
+@pytest.mark.exhaustive
+def test_a_later_end_is_compared_with_the_baseline_of_the_answer():
+    instance, _, _ = crowded(0)
+    baseline = max(tune_queue_pairs(instance).job_times)
+    assert partial_pinning._beats_ecmp(instance, 0.9 * baseline)
+    assert not partial_pinning._beats_ecmp(instance, baseline)
 
 
 def test_a_tie_break_that_cannot_be_simulated_is_dropped(monkeypatch):
