@@ -28,8 +28,6 @@ from planner.solvers.flow_splitting.search.graph.equal_routing import EqualSplit
 
 MAX_VARIABLES = 4_000
 """Most variables of a program; a tuning value."""
-MAX_BRIEF_VARIABLES = 1_000
-"""Variables up to which `MAX_NODES` take only a few seconds."""
 MAX_NODES = 2_000
 """Most nodes of the branch-and-bound tree where the run has no time limit; a tuning value."""
 
@@ -69,8 +67,8 @@ class EqualSplitMilp:
         """The number of variables: u, and for each of a class's P options, one n and P of x."""
         return int((self._path_count * (self._path_count + 1)).sum()) + 1
 
-    def solve(self, run: Run, *, is_brief: bool = False) -> Outcome:
-        """Solve the MILP with HiGHS; if `is_brief`, a large one only at its root node."""
+    def solve(self, run: Run, max_nodes: int = MAX_NODES) -> Outcome:
+        """Solve the MILP with HiGHS; `max_nodes` applies if there is no time limit."""
         from planner.solvers.engines.highs import solve_linear
         from planner.solvers.engines.linear import make_linear
 
@@ -93,7 +91,6 @@ class EqualSplitMilp:
         column_lower = np.where(is_u, 1.0, 0.0)
         cost = np.where(is_u, 1.0, 0.0)
 
-        max_nodes = 1 if is_brief and self.columns > MAX_BRIEF_VARIABLES else MAX_NODES
         return solve_linear(
             make_linear(cost, matrix, row_lower, row_upper, column_lower, column_upper, ~is_u),
             run=run,

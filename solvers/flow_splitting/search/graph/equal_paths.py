@@ -23,7 +23,11 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import precheck
 from planner.solvers.flow_splitting.common.search_state import bound_by_enumeration
 from planner.solvers.flow_splitting.search.graph import equal_heuristics, exact_paths
-from planner.solvers.flow_splitting.search.graph.equal_milp import MAX_VARIABLES, EqualSplitMilp
+from planner.solvers.flow_splitting.search.graph.equal_milp import (
+    MAX_NODES,
+    MAX_VARIABLES,
+    EqualSplitMilp,
+)
 from planner.solvers.flow_splitting.search.graph.equal_routing import EqualSplitRouting
 from planner.solvers.flow_splitting.search.graph.exact_paths import MAX_FLOWS
 from planner.solvers.flow_splitting.search.graph.flow_lp import bound_by_column_generation
@@ -36,11 +40,15 @@ from planner.solvers.flow_splitting.search.graph.path_set import PathSet
 from planner.solvers.flow_splitting.search.graph.rerouting import PATIENCE
 from planner.solvers.flow_splitting.search.graph.state import GraphState, in_any_step, solve_steps
 
-# The shares below are tuning values.
+# The shares and limits below are tuning values.
 LP_TIME_SHARE = 0.4
 """Share of the remaining time for the flow LP."""
 RECREATE_TIME_SHARE = 0.9
 """Share of the remaining time for ruin and recreate; the rest is for reducing the subflows."""
+MAX_QUICK_VARIABLES = 1_000
+"""Variables up to which the MILP takes only a few seconds."""
+ROOT_GAP = 0.001
+"""Relative gap that the heuristics at the root node of a larger MILP can still close."""
 
 
 @in_any_step
@@ -137,7 +145,14 @@ def solve_milp_if_small(state: GraphState) -> None:
     if program.columns > MAX_VARIABLES:
         return
 
-    outcome = program.solve(state.run, is_brief=state.is_nearly_closed)
+    # With a negligible gap, all that the MILP can add is a quick proof of optimality.
+    max_nodes = MAX_NODES
+    if state.is_nearly_closed and program.columns > MAX_QUICK_VARIABLES:
+        if state.objective > state.bound * (1 + ROOT_GAP):
+            return
+        max_nodes = 1
+
+    outcome = program.solve(state.run, max_nodes)
     state.record(outcome)
     if outcome.values is not None:
         old_utilisation = routing.utilisation()

@@ -7,7 +7,7 @@ import pytest
 
 import planner as pl
 from planner.solvers.contract import Budget, Run
-from planner.solvers.engines import highs
+from planner.solvers.engines import highs_session
 from planner.solvers.flow_splitting.search.graph import equal_milp, equal_paths, exact_paths
 
 SEARCHES = {"whole": exact_paths, "equal": equal_paths}
@@ -30,13 +30,13 @@ def ring(splitting):
 def node_limits(monkeypatch):
     """The node limit of each call of HiGHS."""
     calls = []
-    open_highs = highs.open_highs
+    open_highs = highs_session.open_highs
 
     def recording(run, tail, options):
         calls.append(options.get("mip_max_nodes"))
         return open_highs(run, tail, options)
 
-    monkeypatch.setattr(highs, "open_highs", recording)
+    monkeypatch.setattr(highs_session, "open_highs", recording)
     return calls
 
 
@@ -60,7 +60,8 @@ def test_a_wide_gap_ends_the_search(splitting):
 def test_only_the_default_limits_the_work_on_a_negligible_gap(
     splitting, budget, is_brief, node_limits, monkeypatch
 ):
-    monkeypatch.setattr(equal_milp, "MAX_BRIEF_VARIABLES", 0)
+    monkeypatch.setattr(equal_paths, "MAX_QUICK_VARIABLES", 0)
+    monkeypatch.setattr(equal_paths, "ROOT_GAP", 1)
     answer = SEARCHES[splitting].solve(ring(splitting), Run(budget))
     assert answer.objective <= 1.005 * answer.certificate.value
 
