@@ -1,6 +1,6 @@
 """Matching of the entries of a changed instance to those of an earlier one, for `carry_over`."""
 
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Hashable, Sequence
 from typing import Any
 
@@ -32,13 +32,13 @@ def new_positions(old: Sequence[Key], new: Sequence[Key]) -> IntArray:
     positions = np.full(len(old), REMOVED, dtype=np.int64)
     unpaired = dict(enumerate(new))
     for length in range(max(map(len, old), default=0), 0, -1):
-        candidates: dict[Key, deque[int]] = defaultdict(deque)
-        for position, key in unpaired.items():
+        candidates: dict[Key, list[int]] = defaultdict(list)
+        for position, key in reversed(unpaired.items()):
             candidates[key[:length]].append(position)
 
         for entry in np.flatnonzero(positions == REMOVED).tolist():
             if waiting := candidates.get(old[entry][:length]):
-                position = waiting.popleft()
+                position = waiting.pop()
                 positions[entry] = position
                 del unpaired[position]
     return positions

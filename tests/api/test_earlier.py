@@ -10,6 +10,7 @@ from repeats import repeated
 import planner as pl
 from planner.catalog import get
 from planner.models.base.matching import new_positions
+from planner.models.entanglement_scheduling.plan import AllocationPlan
 
 
 def links(*ends, **fields):
@@ -184,6 +185,7 @@ def test_a_plan_keeps_its_value_if_entries_move(case):
     [
         ("timetable", "workload.demands", list.reverse),
         ("timetable", "workload.demands", remove_first),
+        ("timetable", "hardware.single_click.bright", inserting(0.01)),
         (
             "sharding",
             "training.schedules",
@@ -254,6 +256,18 @@ def test_a_plan_is_matched_only_while_its_data_file_exists(tmp_path):
 
     table.write_text("from,to,size [GB]\nc,b,1\na,e,2\n")
     assert pl.recertify(file, beside).is_unmatched
+
+
+@pytest.mark.exhaustive
+def test_memories_stay_at_their_routers():
+    data = {"problem": "entanglement_scheduling", "workload": QUANTUM["workload"]}
+    old, new = (
+        pl.load(data | {"topology": {"links": links(*ends)}})
+        for ends in (["ab", "bc"], ["cb", "ba"])
+    )
+    plan = AllocationPlan(routers=("a", "b", "c"), memories=[1, 2, 3])
+    moved, _ = get(old.problem).model.carry_over(old, new, plan, None)
+    assert (moved.routers, moved.memories.tolist()) == (("c", "b", "a"), [3, 2, 1])
 
 
 def test_entries_of_one_identity_are_paired_by_their_details_first():

@@ -166,15 +166,15 @@ def test_the_question_has_the_rate_that_the_user_wrote(changes, rate, assumed):
 
 
 @pytest.mark.parametrize(
-    ("rate", "limit", "saving"),
-    [(200, "the links between", "5.51 ms"), (800, "the NICs;", "1.65 ms")],
+    ("rate", "limit", "fact"),
+    [(200, "the links between", "its links allow"), (800, "the NICs,", "need 5.51 ms")],
 )
-def test_the_overview_names_the_bottleneck(rate, limit, saving):
+def test_the_overview_names_the_bottleneck(rate, limit, fact):
     """The NICs need 5.51 ms, links within servers 3.86 ms, and the fabric 11.0 or 2.76 ms."""
     result = pl.solve(changed({f"{FABRIC}.link_rate": f"{rate} Gbit/s"}))
     assert dict(headline_parts(result).overview)["bottleneck"].startswith(limit)
     (reason,) = pl.explain(result).reasons
-    assert saving in reason.message.partition("save")[2]
+    assert fact in reason.message
 
 
 def test_a_small_collective_warns_that_latency_dominates():

@@ -7,6 +7,7 @@ import numpy as np
 
 from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.matching import REMOVED, Key, UnmatchedPlanError, new_positions
+from planner.models.entanglement_scheduling.input.link_settings import LinkSettings
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import (
     AllocationPlan,
@@ -90,12 +91,22 @@ def _map_timetable(old: View, new: View, plan: EntanglementPlan) -> Entanglement
 
 def _new_links(old: View, new: View) -> dict[int, _NewLink]:
     """Map each old link; a removed one gets a number that the evaluator reports as unknown."""
-    before, after = _link_keys(old), _link_keys(new)
+    before = _link_keys(old)
+    after = _link_keys(new)
     links: dict[int, _NewLink] = defaultdict(lambda: _NewLink(len(after)))
     for link, position in enumerate(new_positions(before, after).tolist()):
         if position != REMOVED:
+            _check_settings(old.network.settings[link], new.network.settings[position])
             links[link] = _NewLink(position, is_reversed=before[link] != after[position])
     return links
+
+
+def _check_settings(old: LinkSettings, new: LinkSettings) -> None:
+    """Refuse a link whose settings have moved; they have no names, so plans give positions."""
+    fidelities = [setting.fidelity for setting in new]
+    for before, after in zip(old, new, strict=False):
+        if before.fidelity != after.fidelity and before.fidelity in fidelities:
+            raise UnmatchedPlanError("the settings of a link have moved")
 
 
 def _link_keys(view: View) -> list[Key]:

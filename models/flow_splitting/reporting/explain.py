@@ -131,7 +131,8 @@ def _shared_reason(view: View, steps: Sequence[_LinkBoundStep]) -> Reason:
         when = "In every step" if len(view.steps) == 1 else "In one step"
         sentences = [f"{when}, {cause.message[0].lower()}{cause.message[1:]}"]
     if longest.time > longest.bound * (1 + TOLERANCE):
-        bound, time = format_time(view, longest.bound), format_time(view, longest.time)
+        bound = format_time(view, longest.bound)
+        time = format_time(view, longest.time)
         sentences.append(f"That takes at least {bound}, and the plan takes {time}.")
 
     count = sum(entry.step.repeat for entry in steps)

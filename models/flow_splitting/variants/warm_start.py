@@ -25,6 +25,9 @@ from planner.models.flow_splitting.plan import (
 from planner.models.flow_splitting.plans.shape import shape_violations
 from planner.models.flow_splitting.proofs.certificate import ArcMetricProof, BoundsCertificate
 
+MAX_MATCHED_FLOWS = 1_000_000
+"""Flows up to which a changed workload is matched flow by flow."""
+
 
 def carry_over(
     old: FlowSplitting, new: FlowSplitting, plan: FlowPlan | None, certificate: Certificate | None
@@ -40,17 +43,17 @@ def carry_over(
     variants = new._preparations_for(plan)
     new = next((each for each in variants if each.view.is_striped == old.view.is_striped), new)
 
-    before, after = Labels(old), Labels(new)
+    before = Labels(old)
+    after = Labels(new)
     ends = _name_positions(before.ends, after.ends)
     spines = _name_positions(before.spines, after.spines)
     if (ends == REMOVED).all():
         raise UnmatchedPlanError("the two networks have no leaf or node in common")
 
-    has_same_flows = _has_same_flows(old, new)
     keeps_spines = np.array_equal(spines, np.arange(len(spines)))
     if isinstance(plan, RulePlan) and not keeps_spines:
         plan = listed(old, plan)  # A rule counts the spines in their order.
-    if isinstance(plan, ExplicitPlan | ExplicitPathsPlan) and not has_same_flows:
+    if isinstance(plan, ExplicitPlan | ExplicitPathsPlan):
         plan = _with_new_flows(old, new, plan)
 
     spines[spines == REMOVED] = len(after.spines)  # The spine -1 would stand for ECMP.
@@ -98,13 +101,21 @@ def _with_arc_lengths(certificate: BoundsCertificate, arcs: IntArray, count: int
 
 def _has_same_flows(old: FlowSplitting, new: FlowSplitting) -> bool:
     """Return whether the flows keep their numbers; this spares naming millions of them."""
+    before = Labels(old)
+    after = Labels(new)
+    if list(before.ends) != list(after.ends) or list(before.hosts) != list(after.hosts):
+        return False
 
-    def inputs(instance: FlowSplitting) -> tuple[object, ...]:
-        labels = Labels(instance)
-        counts = [len(step.traffic) for step in instance.view.steps]
-        return instance.workload, instance.planes, counts, list(labels.ends), list(labels.hosts)
-
-    return old.sidecar_digests() == new.sidecar_digests() and inputs(old) == inputs(new)
+    columns = ["source", "target", "source_host", "target_host"]
+    if new.workload.collective is None:  # Listed flows with the same ends may have been swapped.
+        columns += ["size", "names"]
+    for first, second in zip(old.view.steps, new.view.steps, strict=True):
+        if len(first.traffic) != len(second.traffic):
+            return False
+        for name in columns:
+            if not np.array_equal(getattr(first.flows, name), getattr(second.flows, name)):
+                return False
+    return True
 
 
 def _flow_keys(instance: FlowSplitting, flows: Flows) -> list[Key]:
@@ -126,6 +137,12 @@ def _with_new_flows(
     """Return the plan with the new numbers of its flows, and without the removed ones."""
     if len(old.view.steps) != len(new.view.steps):
         raise UnmatchedPlanError("the workload has another number of steps")
+    if _has_same_flows(old, new):
+        return plan
+    if sum(len(step.traffic) for step in new.view.steps) > MAX_MATCHED_FLOWS:
+        raise UnmatchedPlanError(
+            f"the workload has changed, and has over {MAX_MATCHED_FLOWS:,} flows"
+        )
 
     flow = plan.flow.astype(np.int64)
     step_of_row = getattr(plan, "step", np.zeros_like(flow))

@@ -39,7 +39,7 @@ def test_busiest_host_binds() -> None:
     data = instance(8.0, [("host0", "host2", 4.0), ("host1", "host3", 2.0), ("host0", "host3", 1)])
     assert reasons(data) == [("topology.nic_rate", "host0")]
     (reason,) = pl.explain(pl.solve(data)).reasons
-    assert reason.message == ("The NICs need 5 for the transfer, under any routing.")
+    assert reason.message == "The NICs need 5 for the transfer, under any routing."
 
 
 def test_receiver_may_bind() -> None:

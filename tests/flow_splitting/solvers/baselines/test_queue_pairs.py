@@ -185,7 +185,7 @@ def commands(text):
         (FAILED, {}, "Pin 16 flows to paths, splitting", "_or_ecmp`; it may gain less."),
         (FAILED, {"splitting": "whole"}, "Set `NCCL_IB_QPS_PER_CONNECTION=16`", "4.72 s 1 queue"),
         (FABRIC, {"collective": RING}, "Keep ECMP instead of", "1 queue pair, NCCL's default"),
-        (FABRIC | {"protocol": "ib"}, {}, "If you can choose paths", "`rank_placement`"),
+        (FABRIC | {"protocol": "ib"}, {}, "If you can choose paths", "No export pins flows"),
     ],
 )
 def test_the_headline_says_what_to_do(topology, workload, start, text):
