@@ -53,7 +53,7 @@ QUESTIONS = {
     "wan": routing(
         {
             "links": links("ab", "ac", "bd", "cd", "de", rate="8 Gbit/s")
-            + links("ab", "de", rate="24 Gbit/s")
+            + links("ab", "de", rate="2 Gbit/s")
             + links("ez", rate="8 Gbit/s")
         },
         flows=flows(("a", "e", 10), ("c", "b", 1), ("a", "e", 3)),
@@ -268,6 +268,27 @@ def test_memories_stay_at_their_routers():
     plan = AllocationPlan(routers=("a", "b", "c"), memories=[1, 2, 3])
     moved, _ = get(old.problem).model.carry_over(old, new, plan, None)
     assert (moved.routers, moved.memories.tolist()) == (("c", "b", "a"), [3, 2, 1])
+
+
+@pytest.mark.exhaustive
+def test_a_qubit_is_stored_at_the_same_node_if_its_link_is_reversed():
+    old = solved("timetable")
+    plan = old.plan.model_dump()
+    plan["protocols"][0]["operations"][0]["stored"] = (True, False)
+    old = old.model_copy(update={"plan": type(old.plan).model_validate(plan)})
+
+    moved = pl.evaluate(edited("timetable", "topology.links", swap_ends), old).plan
+    assert moved.protocols[0].operations[0].stored == (False, True)
+
+
+@pytest.mark.exhaustive
+def test_a_rule_keeps_its_spines():
+    fabric = FABRIC | {"hosts_per_leaf": 2, "link_overrides": []}
+    data = routing(fabric, collective={"operation": "all_to_all", "size": "1 GB"})
+    old = pl.solve(data, "rule")
+    moved = pl.evaluate(data, old, overrides={"topology.spines": ["u", "s", "t"]})
+    assert set(moved.to_frame()["spine"]) == {"s", "t"}
+    assert (moved.value, moved.violations) == (pytest.approx(old.value), ())
 
 
 def test_entries_of_one_identity_are_paired_by_their_details_first():
