@@ -144,6 +144,7 @@ def narrow_gap_by_milp(state: GraphState) -> None:
         run = state.run.part()
         run.budget = replace(run.budget, gap=NEGLIGIBLE_GAP)
         _solve_milp(state, run)
+        state.stopped_by = run.stopping()  # Reaching this gap does not end the search.
 
 
 def solve_milp_if_small(state: GraphState) -> None:
