@@ -24,6 +24,8 @@ LARGE_NODES = 150
 """Node count from which products may be sparse, and the step to the boundary is only estimated."""
 LANCZOS_STEPS = 24
 """Lanczos steps for that estimate; a tuning value."""
+LANCZOS_BREAKDOWN = 1e-8
+"""Share of a vector's length outside the Krylov space, below which that space is complete."""
 SPARSE_SHARE = 0.05
 """Share of non-zero entries below which a sparse product is faster."""
 
@@ -240,10 +242,18 @@ def _smallest_eigenvalue_by_lanczos(cholesky: FloatArray, matrix: FloatArray) ->
     image = np.zeros_like(basis)
     vector = np.random.default_rng(0).normal(size=len(cholesky))
     for step in range(LANCZOS_STEPS):
+        length = np.linalg.norm(vector)
         # One pass of Gram-Schmidt leaves too large an error once a Ritz value has converged.
         for _ in range(2):
             vector = vector - (basis @ vector) @ basis
-        basis[step] = vector / (np.linalg.norm(vector) or 1.0)
+
+        # With few distinct eigenvalues, as on a symmetric graph, the Krylov space is soon complete.
+        # What remains is rounding error, which is not orthogonal to the basis.
+        if np.linalg.norm(vector) <= LANCZOS_BREAKDOWN * length:
+            basis, image = basis[:step], image[:step]
+            break
+
+        basis[step] = vector / np.linalg.norm(vector)
         # Two triangular solves with `upper` = R^T: the inner applies R^-T, and the outer R^-1.
         vector = image[step] = dtrsv(upper, matrix @ dtrsv(upper, basis[step]), trans=1)
 
