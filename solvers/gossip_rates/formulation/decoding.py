@@ -6,8 +6,7 @@ solver.
 
 The program has variables only for the usable edges (`sdp.used`), in multiples of `sdp.unit`. Its
 matrices are written in `sdp.basis`, a basis of the vectors with sum zero. L is the Laplacian of the
-rates, lambda_2 its second smallest eigenvalue, L^+ its pseudo-inverse, and b_e the incidence vector
-of edge e.
+rates, lambda_2 its second smallest eigenvalue, and L^+ its pseudo-inverse.
 """
 
 from typing import Any
@@ -142,23 +141,11 @@ def _mixing_certificate(sdp: GossipSdp, points: FloatArray) -> EmbeddingCertific
 def _resistance_weights(sdp: GossipSdp) -> FloatArray:
     """Return the multiplier theta_e of the limit on each edge's effective resistance R_e.
 
-    The program limits R_e to 1 / a by the matrix inequality L >= a b_e b_e^T, whose multiplier is a
-    matrix Y_e. The number theta_e is recovered from it in three steps:
-
-    1. If the inequality is tight, L - a b_e b_e^T has the null vector v = L^+ b_e.
-    2. By complementary slackness, Y_e is then a multiple theta_e v v^T.
-    3. Since b_e^T v = R_e, it follows that theta_e = b_e^T Y_e b_e / R_e^2.
+    The program states this limit as a^2 R_e <= a, so theta_e is a^2 times the row's dual variable.
     """
-    inverse = np.linalg.inv(sdp.laplacian.value * sdp.unit)
-    incidence = sdp.projected_incidence
-    resistance = np.einsum("ie,ij,je->e", incidence, inverse, incidence)  # R_e = b_e^T L^+ b_e
-
-    quadratic_forms = []
-    for b, constraint in zip(incidence.T, sdp.named("resistance").values(), strict=True):
-        quadratic_forms.append(max(float(b @ constraint.dual_value @ b), 0.0))
-
+    conductance = sdp.unit * sdp.conductance.value
     theta = np.zeros(sdp.view.edges)
-    theta[sdp.used] = np.array(quadratic_forms) / resistance**2
+    theta[sdp.used] = np.maximum(_dual(sdp, "resistance"), 0.0) * conductance**2
     return theta
 
 

@@ -7,8 +7,8 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.formulation.scaling import MAX_DENSE
 
 MAX_NODES, MAX_EDGES = 400, 2_000
-MAX_BLOCK_ROWS = 2_000
-"""Limit on nodes times edges, for objectives with a matrix inequality for each edge."""
+MAX_RESISTANCES = 160
+"""Limit on the edges, for objectives with a second-order cone for each pair of edges."""
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -19,9 +19,9 @@ def refuses(instance: GossipRates) -> str | None:
     if view.is_matching:
         return "rounds of matchings are for `matching_rounds`"
 
-    has_block_per_edge = view.objective in ("fewest_messages", "gradient_rate")
+    limits_resistances = view.objective in ("fewest_messages", "gradient_rate")
     is_large = view.nodes > MAX_NODES or view.edges > MAX_EDGES
-    is_large |= has_block_per_edge and view.nodes * view.edges > MAX_BLOCK_ROWS
+    is_large |= limits_resistances and view.edges > MAX_RESISTANCES
     if is_large or (view.nodes > MAX_DENSE and not _is_sparse(view)):
         return f"{view.nodes} nodes and {view.edges} edges are too many; use `newton`"
     return None

@@ -30,7 +30,7 @@ Constraints, where A >> B means that A - B is positive semidefinite
      3  min_eigenvalue   P - L >> mu P
      4  self_weight      sum_{e at i} w_e <= 1           for every worker
      5  connectivity     L >> s P
-     6  resistance       L >> a b_e b_e^T                for every edge
+     6  resistance       b_e^T L^+ b_e <= 1 / a          for every edge, as second-order cones
      7  gradient_round   sqrt(a s) >= 1
      8  total            c^T w <= C
      9  node             sum_{e at i} t_e w_e <= k_i     for every worker
@@ -146,9 +146,9 @@ class GossipSdp:
         # eigenvalues from above, so the eigenvalue 0 of the constant vector does no harm.
         self.full_laplacian = self.incidence @ cp.diag(self.rate) @ self.incidence.T
 
-    def add(self, name: str, constraint: Any, index: int = 0, label: str | None = None) -> None:
-        """Add a constraint, whose label in CVXPY is by default its name."""
-        self.constraints.setdefault(name, {})[index] = constraint.set_label(label or name)
+    def add(self, name: str, constraint: Any, index: int = 0) -> None:
+        """Add a constraint, whose label in CVXPY is its name."""
+        self.constraints.setdefault(name, {})[index] = constraint.set_label(name)
 
     def add_budgets(self, rows: Iterable[BudgetRow]) -> None:
         """Add the constraint weight @ w <= 1 for each row.
@@ -216,11 +216,25 @@ def connectivity(sdp: GossipSdp) -> None:
 def resistance(sdp: GossipSdp) -> None:
     """(6) The effective resistance of each edge is at most 1 / a.
 
-    By the Schur complement, L >> a b_e b_e^T is equivalent to b_e^T L^+ b_e <= 1 / a.
+    By Thomson's principle, R_e is the least energy sum_f g_f^2 / w_f of a unit current g between
+    the ends of e. So a current of size a, with the energy a^2 R_e, must need at most a.
     """
-    for edge, b in enumerate(sdp.projected_incidence.T):
-        constraint = sdp.laplacian - sdp.conductance * np.outer(b, b) >> 0
-        sdp.add("resistance", constraint, edge, label=f"resistance_{edge}")
+    import cvxpy as cp
+
+    # Column e has the current between the ends of e, and its energy, on each edge f.
+    edges = len(sdp.used)
+    current = cp.Variable((edges, edges), name="current")
+    energy = cp.Variable((edges, edges), name="energy")
+
+    # Kirchhoff's law at the first worker follows from that at the others.
+    grounded = sdp.incidence[1:]
+    sdp.add("kirchhoff", grounded @ current == sdp.conductance * grounded.toarray())
+
+    # current^2 <= rate * energy is the cone |(2 current, rate - energy)| <= rate + energy.
+    rate = cp.outer(sdp.rate, np.ones(edges))
+    sides = cp.vstack([2 * current.flatten("F"), (rate - energy).flatten("F")])
+    sdp.add("energy", cp.SOC((rate + energy).flatten("F"), sides))
+    sdp.add("resistance", cp.sum(energy, axis=0) <= sdp.conductance)
 
 
 def gradient_round(sdp: GossipSdp) -> None:
