@@ -45,10 +45,10 @@ def min_layer_time(view: View, routing: Routing) -> float:
     tokens = np.zeros((view.layers, view.experts))
     active = np.zeros(view.layers)
     for layer in used_layers.tolist():
-        steps = sampled_steps(routing.by_step(layer), routed_per_pass)  # [passes, E]
+        steps, step_of_pass = sampled_steps(routing.by_step(layer), routed_per_pass)
         chance = np.minimum(chance_in_pass(steps, routed_per_pass), 1)[:, None]
-        tokens[layer] = (steps * chance).mean(axis=0)
-        active[layer] = (1 - (1 - chance) ** steps).sum(axis=1).mean()
+        tokens[layer] = (steps * chance)[step_of_pass].mean(axis=0)
+        active[layer] = (1 - (1 - chance) ** steps).sum(axis=1)[step_of_pass].mean()
 
     # The mean work of a GPU, which includes the shared experts on its own tokens.
     shared_experts = view.model.shared_experts or 0
