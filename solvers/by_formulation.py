@@ -16,14 +16,14 @@ from functools import partial
 from typing import Any
 
 from planner.models.base.arrays import FloatArray
-from planner.models.base.artefacts import Plan
+from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.evaluation import Evaluation
 from planner.solvers.conflict import Conflict, find_conflict
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.cpsat import solve_cpsat
 from planner.solvers.engines.cvxpy_engine import CLARABEL_TOLERANCES, solve_cvxpy
-from planner.solvers.engines.outcome import OnSolution, Outcome, Status
+from planner.solvers.engines.outcome import OnSolution, Outcome, Status, is_closed
 from planner.solvers.engines.pulp_arrays import put_values, values_of
 from planner.solvers.engines.pulp_engine import solve_pulp
 from planner.solvers.engines.solutions import TOLERANCE, pulp_values
@@ -46,6 +46,8 @@ def solve_model(
     change: Change = None,
     start: Plan | None = None,
     on_outcome: Callable[[Outcome], None] = lambda outcome: None,
+    certificate: Certificate | None = None,
+    verified_bound: float | None = None,
 ) -> Answer:
     """Return the solver's plan, with its bound or infeasibility if that holds for the instance.
 
@@ -63,9 +65,12 @@ def solve_model(
         A plan to start from.
     on_outcome
         Called with the solver's own result, before that is decoded.
+    certificate, verified_bound
+        A proof that every answer keeps, and its bound, at which the start needs no search.
     """
     backend = _backend(formulation, run)
-    blank = _blank_answer(formulation, backend, change)
+    blank = replace(_blank_answer(formulation, backend, change), certificate=certificate)
+    has_limit = run.remaining() is not None
 
     def answer_for(values: FloatArray | None, bound: float | None) -> Answer:
         """Convert the solver's values and bound, either of which may be missing."""
@@ -85,11 +90,21 @@ def solve_model(
         if answer.plan is not None:
             run.report("solve", answer=answer, bound=answer.solver_bound)
 
-    run.report("solve")
-    has_limit = run.remaining() is not None
+    def why_final() -> str | None:
+        value = None if run.incumbent is None else run.incumbent.objective
+        if value is None or change == "objective":
+            return None
+        if verified_bound is not None and is_closed(value, verified_bound, run.budget.gap):
+            return "The solver only confirmed its start, which meets the verified bound."
+        if formulation._is_too_large_to_search and not has_limit:
+            done = "fitted its start to the added constraints" if change else "confirmed its start"
+            return f"The solver only {done}; with a time limit, it searches on."
+        return None
+
+    run.report("solve", bound=verified_bound)
     limited_run = run if has_limit else run.part(seconds=DEFAULT_SECONDS)
     solve = partial(_run_engine, formulation.library, backend)
-    outcome, notes = solve_from(start, formulation, solve, limited_run, report_incumbent)
+    outcome, notes = solve_from(start, formulation, solve, limited_run, report_incumbent, why_final)
     on_outcome(outcome)
 
     # Only a solve on one thread is reproducible. If the run sets no number of workers, CP-SAT uses
@@ -137,10 +152,10 @@ def _blank_answer(formulation: Formulation, backend: str, change: Change) -> Ans
         scope = f"{scope} and {ADDED}" if scope else ADDED  # `ADDED` is "the added constraints".
 
     answer = Answer(solver=SOLVER_NAMES[backend], solver_scope=scope)
-    if _gives_proofs(formulation):
+    if _gives_proofs(formulation) and not formulation._is_too_large_to_search:
         return answer
     # Unlike `bound_scope`, `formulation.scope` is free text on what the model covers and omits.
-    note = f"The model proves nothing about the instance; it covers {formulation.scope}."
+    note = f"The model covers {formulation.scope}."
     return replace(answer, notes=(note,))
 
 
@@ -200,7 +215,7 @@ def _backend(formulation: Formulation, run: Run) -> str:
         raise CapabilityError(
             f"`{backend}` cannot solve this formulation. Choose the back end {known}."
         )
-    return str(backend)
+    return "cpsat" if formulation.library == "cpsat" else str(backend)
 
 
 def _run_engine(

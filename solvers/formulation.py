@@ -15,7 +15,7 @@ solution method. Nothing here imports a solver.
 
 import math
 import pkgutil
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any, Literal, NamedTuple
@@ -25,7 +25,9 @@ from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.keyed import Keyed, keyed
 from planner.solvers.engines.solutions import cpsat_values, cvxpy_values, pulp_values
+from planner.solvers.engines.versions import LINEAR_BACKENDS
 from planner.solvers.method import Method
+from planner.solvers.run import Run
 
 Library = Literal["pulp", "cvxpy", "cpsat"]
 Accuracy = Literal["exact", "restriction", "relaxation", "approximation"]
@@ -44,7 +46,7 @@ ADDED = "the added constraints"
 
 If the model has a `bound_scope` as well, a result says "<bound_scope> and the added constraints".
 """
-BACKENDS = {"pulp": ("highs", "cbc"), "cvxpy": ("clarabel", "scs"), "cpsat": ("cpsat",)}
+BACKENDS = {"pulp": LINEAR_BACKENDS, "cvxpy": ("clarabel", "scs"), "cpsat": ("cpsat", "ortools")}
 """The solvers of each library's models, the default first."""
 
 _READERS = {"pulp": pulp_values, "cvxpy": cvxpy_values, "cpsat": cpsat_values}
@@ -123,6 +125,10 @@ class Formulation:
     """Warns if choices made in building the model, such as routes, may not suit the added rows.
 
     Its argument is the plan of the changed model, or `None` if there is none."""
+    _repair: Callable[[Any, Sequence[Any], Run], None] | None = None
+    """Improves the start in a PuLP model's variables, given its plan and the rows to satisfy."""
+    _is_too_large_to_search: bool = False
+    """Whether branch and bound gains so rarely over a start that it needs a user's time limit."""
 
     def __post_init__(self) -> None:
         """Wrap the families in `Keyed` dicts, whose error for a wrong key shows the right ones."""
@@ -193,6 +199,8 @@ class Builder:
     constraint may make necessary."""
     certificate: Callable[[Any], Certificate | None] = lambda instance: None
     """Returns a bound on all plans of an instance, for a model that covers only some of them."""
+    omits: Callable[[Any, Any], str | None] = lambda instance, plan: None
+    """Returns a warning for an exported file, if the model cannot express the plan's kind."""
 
 
 def formulation_method(builders: Mapping[str, str]) -> Method:
@@ -220,9 +228,10 @@ def formulation_method(builders: Mapping[str, str]) -> Method:
         refuses=refuses,
         options={
             "kind": f"the model: {' or '.join(builders)}",
-            "backend": "highs (default) or cbc for PuLP, clarabel (default) or scs for CVXPY",
+            "backend": "highs (default), cbc or ortools for PuLP; "
+            "clarabel (default) or scs for CVXPY",
         },
-        backends=tuple(name for names in BACKENDS.values() for name in names),
+        backends=(*BACKENDS["pulp"], *BACKENDS["cvxpy"], "cpsat"),
     )
 
 

@@ -4,9 +4,9 @@ The plan may violate constraints that the user has added to the model. Solvers d
 and find little without one. So the PuLP or CP-SAT model is solved in three steps:
 
 1. Maximise the *agreement*, a weighted sum of the variables that decide the plan, to find the
-   feasible solution that is nearest to the plan.
+   feasible solution that is nearest to the plan. The problem may repair it by local search.
 2. Fix those variables, and solve for the others. This gives a complete start.
-3. Solve the original model with that start as its hint.
+3. Solve the original model with that start as its hint, unless the start is final.
 """
 
 import math
@@ -17,12 +17,12 @@ from typing import Any
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Plan
 from planner.solvers.contract import Run
-from planner.solvers.engines.outcome import OnSolution, Outcome, Status
+from planner.solvers.engines.outcome import CLOSED, OnSolution, Outcome, Status
 from planner.solvers.engines.pulp_arrays import sense_of, values_of
 from planner.solvers.formulation import Agreement, Formulation
 
 _AGREEMENT_SHARE = 0.5
-"""Share of the remaining time for step 1; a tuning value."""
+"""Share of the remaining time for step 1, and then for its repair; a tuning value."""
 _SETUP_FACTOR = 4
 """Step 3 begins with a set-up that cannot be interrupted. Its duration is estimated as this
 multiple of the duration of step 2; a tuning value."""
@@ -34,6 +34,7 @@ def solve_from(
     solve: Callable[..., Outcome],
     run: Run,
     report: OnSolution,
+    why_final: Callable[[], str | None],
 ) -> tuple[Outcome, list[str]]:
     """Solve a formulation, starting from a plan if there is one and the formulation can use it.
 
@@ -42,7 +43,9 @@ def solve_from(
     solve
         Calls the solver, as `solve(model, run, report=None, hint=None)`.
     report
-        Called with each improving solution of the final search.
+        Called with the start, and with each improving solution of the final search.
+    why_final
+        Returns a note on why no search follows the reported start, or `None`.
 
     Returns
     -------
@@ -56,11 +59,16 @@ def solve_from(
 
     # Step 1. `run.part` gives it a share of the remaining time.
     agreement = formulation.agreement(plan)
-    nearest = solve(_agreement_model(model, agreement, is_cp=is_cp), run.part(_AGREEMENT_SHARE))
+    agreement_model = _agreement_model(model, agreement, is_cp=is_cp)
+    nearest = solve(agreement_model, run.part(_AGREEMENT_SHARE))
     if nearest.values is None:
         # Step 1 has a subset of the model's rows, so its infeasibility holds for the model too.
         # Its bound is on the agreement, and is dropped.
         return replace(nearest, bound=None), []
+
+    repair_run = run.part(_AGREEMENT_SHARE)
+    if formulation._repair is not None:
+        formulation._repair(plan, agreement_model.constraints(), repair_run)
 
     # Step 2. With the deciding variables fixed, presolve finds the others.
     completion_began = run.elapsed()
@@ -69,11 +77,17 @@ def solve_from(
         # PuLP's copy lacks any variable that is no longer used, so its values may not line up with
         # the model's variables. The two share their variables, so the values are read from those.
         start = replace(start, values=values_of(model.variables()))
-
-    # Step 3. Without time for it, the start is the result. The bound of step 2 is dropped, since it
-    # holds only for the fixed values.
-    best = replace(start, status=Status.UNKNOWN, bound=None, stopped_by=run.stopping() or "time")
     setup_seconds = _SETUP_FACTOR * (run.elapsed() - completion_began)
+
+    # The bound of step 2 is dropped, since it holds only for the fixed values.
+    start = replace(start, bound=None, stopped_by=nearest.stopped_by or repair_run.ended_by)
+    if start.values is not None and start.objective is not None:
+        report(start.values, start.objective, None)
+        if note := why_final():
+            return replace(start, status=Status.FEASIBLE), [note]
+
+    # Step 3. Without time for it, the start is the result.
+    best = replace(start, status=Status.UNKNOWN, stopped_by=run.stopping() or "time")
     has_time_for_setup = not run.part().lacks(setup_seconds)
     if has_time_for_setup:
         best = solve(model, run, report, start.values)
@@ -87,6 +101,8 @@ def solve_from(
         best = replace(best, status=Status.FEASIBLE, objective=start.objective, values=start.values)
 
     gain = abs((best.objective or 0.0) - start.objective) / (abs(start.objective) or 1.0)
+    if gain <= CLOSED:
+        return best, ["The solver only confirmed its start: it found no better plan."]
     return best, [f"The solver gained {100 * gain:.2f} % over the plan that it started from."]
 
 

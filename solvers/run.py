@@ -111,6 +111,8 @@ class Run:
         self.budget = budget or Budget()
         self.seed = seed
         self.options: Mapping[str, Any] = options or {}
+        self.backend: str | None = self.options.get("backend")
+        """The solver that the user chose. Unlike the other options, it also holds in a `part`."""
         self.previous = previous
         self.incumbent: Answer | None = None
         """The best answer reported so far."""
@@ -270,6 +272,7 @@ class Part(Run):
         time_limit = elapsed + min(durations) if durations else None
         budget = replace(parent.budget, time_limit=time_limit)
         super().__init__(budget, seed=parent.seed, elapsed=elapsed, stop=parent.stop_event)
+        self.backend = parent.backend
 
         self.ended_by: StopReason | None = None
         """The last stop reason that `stopping` or `lacks` gave, here or in a nested slice."""

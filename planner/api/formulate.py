@@ -18,12 +18,20 @@ from typing import Any
 from planner.api.evaluate import GIVEN
 from planner.api.formulation import Formulation, Origin, solve_built, solve_by_auto
 from planner.api.solve import solve
-from planner.api.sources import InstanceSource, PlanSource, instance_of, prepared_with_plan
+from planner.api.sources import (
+    InstanceSource,
+    PlanSource,
+    instance_of,
+    prepared_with_plan,
+    read_if_result,
+)
 from planner.formats.formulations import builder_of
 from planner.loading.changes.overrides import Overrides
+from planner.models.base.artefacts import Certificate
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.base.instance import Instance
 from planner.results.judge import Circumstances, judge
+from planner.results.result import Result
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.snapshots import snapshot
 from planner.solvers.formulation import Builder
@@ -54,7 +62,8 @@ def formulate(
     around
         For a model that leaves outer choices fixed, such as the parallelism degrees: a plan or
         result to take them from. By default the instance is solved first. An expert model starts
-        from this plan, and a quantum model takes its mode and its periods.
+        from this plan, and a large one keeps its replica counts. A quantum model takes its mode
+        and its periods.
     overrides
         Changes to the instance: values by path, or `path=value` texts; see `load`.
     options
@@ -76,9 +85,11 @@ def formulate(
     loaded = instance_of(instance, overrides)
     base = None
     if around is not None:
+        around = read_if_result(around)
         loaded, plan = prepared_with_plan(around, loaded)
         # Evaluate the user's plan into a result. Violated limits are recorded, and are no error.
-        base = judge(loaded, Answer(plan=plan), Circumstances(method=GIVEN, may_break_limits=True))
+        given = Answer(plan=plan, certificate=_certificate_for(loaded, around))
+        base = judge(loaded, given, Circumstances(method=GIVEN, may_break_limits=True))
 
     builder = builder_of(loaded, kind)
     _check_options(builder, options)
@@ -122,6 +133,13 @@ def formulate(
     return Formulation(**attributes, _origin=origin)
 
 
+def _certificate_for(instance: Instance, source: PlanSource) -> Certificate | None:
+    """Return the certificate of a verified result of this very instance, or else `None`."""
+    if not isinstance(source, Result) or not source.verified:
+        return None
+    return source.certificate if source.instance.sha256 == instance.sha256() else None
+
+
 def _check_options(builder: Builder, options: Mapping[str, Any]) -> None:
     """Refuse options that are not keyword-only parameters of the builder's function."""
     parameters = inspect.signature(builder.build).parameters.values()
@@ -144,8 +162,13 @@ def solve_formulation(instance: Instance, run: Run) -> Answer:
         if base.value is not None:  # The objective value; `None` if `auto` found no plan.
             # A reported plan becomes the answer if the run is stopped before the solver has one.
             note = f"The solver found no plan, so this is that of `{base.method}`."
-            fallback = Answer(plan=base.plan, objective=base.value, notes=(note,))
+            fallback = Answer(
+                plan=base.plan, objective=base.value, certificate=base.certificate, notes=(note,)
+            )
             run.report("build", answer=fallback)
+        elif base.is_infeasible and base.verified:
+            note = f"No model was built, since `{base.method}` proves that there is no plan."
+            return Answer(infeasible=True, certificate=base.certificate, notes=(note,))
         elif needs_plan:
             note = f"The model is built around a plan, and `{base.method}` found none; use `auto`."
             return Answer(stopped_by=base.stopped_by, notes=(note,))

@@ -131,7 +131,10 @@ def named_program(result: "Result | None", instance: "Instance", options: Option
         _title(instance, formulation, user_scale),
         f"{formulation.accuracy}: {formulation.scope}",
     ]
-    if formulation.accuracy != "exact":
+    if omission := builder.omits(instance, None if result is None else result.plan):
+        comments.append(omission)
+        log.warning("%s", omission)
+    elif formulation.accuracy != "exact":
         log.warning("The model is not exact (%s): %s.", formulation.accuracy, formulation.scope)
 
     variable_scale = 1.0

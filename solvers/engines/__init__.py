@@ -3,7 +3,7 @@
 Read `outcome` and `statuses` first, and then by job:
 
 - LP and MILP: `linear` (matrix form), `scaling`, `highs` with `highs_session`, `cbc` with
-  `cbc_files`, and the check of their output in `appraisal` and `duality`.
+  `cbc_files`, `ortools_linear`, and the check of their output in `appraisal` and `duality`.
 - Modelling libraries: `pulp_engine` with `pulp_arrays`, `cpsat` with `cp_model`, `cvxpy_engine`.
 - Lagrange multipliers of multiple-choice knapsacks: `prices`.
 - Models that users solve themselves: `names`, `snapshots`, `solutions`.

@@ -1,6 +1,6 @@
 """Checks an LP or MILP solution for primal feasibility and duality gap, and unscales it.
 
-A backend (HiGHS or CBC) solves a scaled copy of the program; see `scaling`. Its output is an
+A backend solves a scaled copy of the program; see `scaling`. Its output is an
 untrusted `Claim`. `appraise` checks the values against the constraints, recomputes the objective
 and an LP's bound, and derives the status from the gap between them. All programs are minimisations.
 

@@ -48,7 +48,7 @@ class Outcome:
 
     status: Status
     backend: str
-    """`highs`, `cbc`, `cpsat`, `clarabel` or `scs`."""
+    """`highs`, `cbc`, `ortools`, `cpsat`, `clarabel` or `scs`."""
     version: str
     """Version of the backend itself, for example 2.10.3 of CBC."""
     stopped_by: StopReason | None = None

@@ -1,4 +1,4 @@
-"""Solves PuLP models with HiGHS or CBC, after converting them to matrix form.
+"""Solves PuLP models with HiGHS, CBC or OR-Tools, after converting them to matrix form.
 
 The matrix form is always a minimisation, so a maximisation is negated before the solve, and its
 objective, bound and dual values are negated afterwards.
@@ -17,18 +17,17 @@ from planner.models.base.errors import CapabilityError
 from planner.solvers.contract import Run
 from planner.solvers.engines.cbc import solve_cbc
 from planner.solvers.engines.highs import solve_linear
+from planner.solvers.engines.ortools_linear import solve_ortools
 from planner.solvers.engines.outcome import OnBound, OnSolution, Outcome
 from planner.solvers.engines.pulp_arrays import hint_of, put_values, sense_of, to_linear
-from planner.solvers.engines.versions import require
-
-BACKENDS = ("highs", "cbc")
+from planner.solvers.engines.versions import LINEAR_BACKENDS, require
 
 
 def solve_pulp(
     problem: Any,
     *,
     run: Run,
-    backend: str = "highs",
+    backend: str | None = None,
     hint: Mapping[str, float] | None = None,
     on_solution: OnSolution | None = None,
     on_bound: OnBound | None = None,
@@ -43,6 +42,8 @@ def solve_pulp(
     ----------
     run
         The time limit and the stop requests that the solver must observe.
+    backend
+        By default the one that the run names, or else HiGHS.
     hint
         Values to start from, by name of the variable; integer programs only.
     on_solution, on_bound
@@ -55,10 +56,12 @@ def solve_pulp(
     BackendError
         The backend failed.
     """
-    if backend not in BACKENDS:
-        known = " or ".join(f"`{name}`" for name in BACKENDS)
+    if backend is None:
+        backend = run.backend or LINEAR_BACKENDS[0]
+    if backend not in LINEAR_BACKENDS:
+        known = " or ".join(f"`{name}`" for name in LINEAR_BACKENDS)
         raise CapabilityError(f"PuLP problems cannot be solved by `{backend}`. Choose {known}.")
-    # Both backends need a supported version of PuLP, whose check is registered under `cbc`.
+    # All backends need a supported version of PuLP, whose check is registered under `cbc`.
     require("cbc")
 
     program = to_linear(problem)
@@ -67,6 +70,8 @@ def solve_pulp(
 
     if backend == "cbc":
         outcome = solve_cbc(program, run=run, hint=start)
+    elif backend == "ortools":
+        outcome = solve_ortools(program, run=run, hint=start)
     else:
         outcome = solve_linear(
             program,

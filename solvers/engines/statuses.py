@@ -60,6 +60,15 @@ TABLE: dict[str, dict[str, Verdict]] = {
         "Stopped on iterations": _UNKNOWN,
         "Stopped on difficulties": _UNKNOWN,
     },
+    # ortools MPSolverResponseStatus, which does not say which limit was reached
+    "ortools": {
+        "MPSOLVER_OPTIMAL": _OPTIMAL,
+        "MPSOLVER_FEASIBLE": Verdict(Status.FEASIBLE, "time"),
+        "MPSOLVER_INFEASIBLE": _INFEASIBLE,
+        "MPSOLVER_UNBOUNDED": _UNBOUNDED,
+        "MPSOLVER_NOT_SOLVED": _TIME,
+        "MPSOLVER_ABNORMAL": _UNKNOWN,  # Numerical trouble, or an interrupt without a solution.
+    },
     # ortools CpSolverStatus
     "cpsat": {
         "OPTIMAL": _OPTIMAL,

@@ -10,6 +10,9 @@ from planner.solvers.answer import Answer
 SOLVER_NAMES = {
     "highs": "HiGHS",
     "cbc": "CBC",
+    "ortools": "OR-Tools",
+    "scip": "OR-Tools' SCIP",
+    "glop": "OR-Tools' GLOP",
     "cpsat": "CP-SAT",
     "clarabel": "Clarabel",
     "scs": "SCS",

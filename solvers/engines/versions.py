@@ -23,11 +23,17 @@ PINS: dict[str, str] = {
 BACKENDS: dict[str, tuple[str, ...]] = {
     "highs": ("highspy",),
     "cbc": ("pulp",),
+    "ortools": ("ortools",),
     "cpsat": ("ortools",),
     "clarabel": ("cvxpy", "clarabel"),
     "scs": ("cvxpy", "scs"),
 }
 """The distributions that each backend needs."""
+
+LINEAR_BACKENDS = ("highs", "cbc", "ortools")
+"""The backends of PuLP models, the default first."""
+LINEAR_OPTIONS = {"backend": "MILP solver: highs (default), cbc or ortools."}
+"""The options of a method that solves a PuLP model."""
 
 
 def installed() -> dict[str, str]:

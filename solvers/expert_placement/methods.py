@@ -25,6 +25,7 @@ from planner.models.expert_placement.proofs.certificate import (
 )
 from planner.models.expert_placement.proofs.shared_replicas import check_seconds
 from planner.solvers.contract import Answer, Method
+from planner.solvers.engines.versions import LINEAR_BACKENDS, LINEAR_OPTIONS
 from planner.solvers.expert_placement.common.applicability import (
     fits_packing,
     is_small_instance,
@@ -171,6 +172,8 @@ METHODS = (
         entry=f"{_HERE}.baselines.exflow:solve",
         isolated=True,
         refuses=_supports(("affinity",), refuses_exflow),
+        options=LINEAR_OPTIONS,
+        backends=LINEAR_BACKENDS,
     ),
     Method(
         name="contiguous",

@@ -12,6 +12,7 @@ a time limit and it is not `is_quick`.
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.effort import STEPS_PER_SECOND
 from planner.solvers.contract import Answer, Method
+from planner.solvers.engines.versions import LINEAR_BACKENDS, LINEAR_OPTIONS
 
 _PACKAGE = "planner.solvers.heterogeneous_training"
 WITH_FLASH_ATTENTION = "with_flash_attention"
@@ -103,6 +104,8 @@ METHODS = (
         duplicates_auto=True,  # It answers the same question as `chain`, and is never chosen.
         isolated=True,
         refuses=_not_for_ilp,
+        options=LINEAR_OPTIONS,
+        backends=LINEAR_BACKENDS,
     ),
     *(
         Method(

@@ -17,6 +17,7 @@ from planner.models.hierarchical_sharding.costs.uniform import verification_size
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.proofs.certificate import EnumerationCertificate
 from planner.solvers.contract import Answer, Method
+from planner.solvers.engines.versions import LINEAR_BACKENDS, LINEAR_OPTIONS
 from planner.solvers.hierarchical_sharding.baselines import amsp
 from planner.solvers.hierarchical_sharding.common.limits import why_no_single_sharding
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import prefers_levels
@@ -95,8 +96,8 @@ METHODS = (
         refuses=branch_and_bound.refuses,
         fits=lambda instance: "the policy allows per-layer shardings",
         wins_on="w5_mixed",
-        options={"backend": "MILP solver: highs (default) or cbc."},
-        backends=("highs", "cbc"),
+        options=LINEAR_OPTIONS,
+        backends=LINEAR_BACKENDS,
     ),
     Method(
         name="uniform",

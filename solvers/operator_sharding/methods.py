@@ -14,6 +14,7 @@ limit and it is not quick.
 from planner.models.operator_sharding.certificate import Eliminated
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.solvers.contract import Answer, Method
+from planner.solvers.engines.versions import LINEAR_BACKENDS, LINEAR_OPTIONS
 from planner.solvers.operator_sharding import baselines, milp, pricing
 from planner.solvers.operator_sharding.elimination import elimination_of
 
@@ -109,6 +110,8 @@ METHODS = (
         opening=f"{_PACKAGE}.baselines:opening",
         refuses=lambda instance: _STAGES if instance.pipeline else milp.refuses(instance),
         fits=_milp_fits,
+        options=LINEAR_OPTIONS,
+        backends=LINEAR_BACKENDS,
     ),
     Method(
         name="relaxed_elimination",

@@ -225,7 +225,9 @@ def solve(instance: OperatorSharding, run: Run) -> Answer:
     if outcome.status is Status.INFEASIBLE and answer.plan is None:
         return _no_plan(instance, run)
     bound = None if outcome.bound is None else outcome.bound * program.unit
-    return replace(answer, solver_bound=bound, solver="highs", stopped_by=outcome.stopped_by)
+    return replace(
+        answer, solver_bound=bound, solver=outcome.backend, stopped_by=outcome.stopped_by
+    )
 
 
 def _no_plan(instance: OperatorSharding, run: Run) -> Answer:
@@ -244,4 +246,4 @@ def _no_plan(instance: OperatorSharding, run: Run) -> Answer:
         where="every device",
         message="No plan satisfies both the pins and the limits. Raise the limit, or remove pins.",
     )
-    return Answer(infeasible=True, solver="highs", reasons=(reason,))
+    return Answer(infeasible=True, solver=run.backend or "highs", reasons=(reason,))

@@ -278,14 +278,18 @@ def test_a_start_is_kept_if_the_solver_returns_a_worse_solution(monkeypatch):
 
 
 def test_an_expert_model_is_counted_by_its_variables():
-    from planner.solvers.expert_placement.formulation.builder import LINEAR
+    from planner.solvers.expert_placement.formulation.builder import CP, LINEAR
 
     template = pl.new("expert_placement")
     small = {"model.base": "gpt-oss-20b"}
     assert LINEAR.refuses(pl.load(template, overrides=small)) is None
     wide = small | {"limits.extra_slots": 2, "cluster.nodes": 2, "objective": "load"}
     # 24 layers of 32 experts, each with 16 x 16 shares, 16 counts and 16 choices, and a peak.
-    assert f"{24 * (32 * 288 + 1):,} variables" in LINEAR.refuses(pl.load(template, overrides=wide))
+    assert f"{24 * (32 * 288 + 1):,} variables" in CP.refuses(pl.load(template, overrides=wide))
+    assert LINEAR.needs_plan(pl.load(template, overrides=wide))
+    # With given replica counts: 48 layers, each with 128 x 64 counts and a peak.
+    wider = pl.load(template, overrides={"cluster.nodes": 8, "objective": "load"})
+    assert f"{48 * (128 * 64 + 1):,} variables" in LINEAR.refuses(wider)
 
 
 def test_the_quantum_model_follows_around_and_otherwise_warns(caplog):

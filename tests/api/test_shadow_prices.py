@@ -108,7 +108,9 @@ def test_the_links_of_the_bottleneck_cut_are_priced_by_name():
     assert formulation.constraints["capacity"]["fra", "mil"].name == "capacity(fra,mil)"
 
 
-@pytest.mark.parametrize("backend", ["highs", pytest.param("cbc", marks=pytest.mark.exhaustive)])
+@pytest.mark.parametrize(
+    "backend", ["highs", "ortools", pytest.param("cbc", marks=pytest.mark.exhaustive)]
+)
 def test_an_added_row_is_priced_as_it_is_loosened(backend):
     """With the share s of 30 Gbit/s on the link of 10 Gbit/s, the utilisation is 3 s."""
     for written, price in (

@@ -71,7 +71,8 @@ def test_it_agrees_with_auto(problem, kind, count):
             assert not result.is_optimal or result.bound_scope != auto.bound_scope, seed
             continue
         if problem == "heterogeneous_training":
-            assert (result.status, result.bound) == ("feasible", None)
+            assert result.is_optimal
+            assert (result.bound, result.bound_verified) == (auto.bound, True)
         if problem in ("entanglement_scheduling", "model_placement"):
             assert result.is_optimal
             assert result.bound_scope is not None
@@ -147,6 +148,8 @@ def test_a_study_runs_it():
     [
         ("whole", "formulation", {}, "ILP, by PuLP and HiGHS"),
         ("whole", "formulation", {"backend": "cbc"}, "ILP, by PuLP and CBC"),
+        ("whole", "formulation", {"backend": "ortools"}, "ILP, by PuLP and OR-Tools' SCIP"),
+        ("free", "formulation", {"backend": "ortools"}, "LP, by PuLP and OR-Tools' GLOP"),
         ("free", "formulation", {}, "LP, by PuLP and HiGHS"),
         ("free", "routing", {}, "Edge colouring and local search, by built-in code"),
     ],

@@ -82,7 +82,7 @@ def test_a_small_optimum(backend: str) -> None:
     assert outcome.stopped_by is None
 
 
-@pytest.mark.parametrize("backend", INTEGER[:3])
+@pytest.mark.parametrize("backend", INTEGER[:-1])
 @pytest.mark.parametrize("case", WRONG_IN_1_14)
 def test_optima_that_one_release_gets_wrong(case: str, backend: str) -> None:
     """A release of HiGHS with this fault must not be let in; CP-SAT has no continuous columns."""
@@ -133,7 +133,7 @@ def test_infeasible_programmes(backend: str) -> None:
         assert (outcome.objective, outcome.bound, outcome.values) == (None, None, None)
 
 
-@pytest.mark.parametrize("backend", INTEGER[:3])
+@pytest.mark.parametrize("backend", INTEGER[:-1])
 @pytest.mark.parametrize("integral", [False, True])
 def test_unbounded_programmes(backend: str, integral: bool) -> None:
     """CP-SAT is left out: its variables are bounded."""
@@ -143,7 +143,7 @@ def test_unbounded_programmes(backend: str, integral: bool) -> None:
     assert (outcome.objective, outcome.bound, outcome.values) == (None, None, None)
 
 
-@pytest.mark.parametrize("backend", INTEGER[:3])
+@pytest.mark.parametrize("backend", INTEGER[:-1])
 def test_an_unbounded_relaxation_without_a_whole_solution(backend: str) -> None:
     """2x - 2y = 1 has no whole solution, however unbounded its relaxation."""
     case = programme([-1, 0], [[2, -2]], [1], [1], [(0, INF), (0, INF)])
@@ -202,7 +202,7 @@ def enumerate_optimum(case: Linear) -> float | None:
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("backend", ["highs", "cbc", "cpsat"])
+@pytest.mark.parametrize("backend", ["highs", "cbc", "pulp-ortools", "cpsat"])
 @settings(max_examples=25, deadline=None, derandomize=True)
 @given(case=small_programmes(), gap=st.sampled_from([1e-6, 0.5]))
 def test_against_enumeration(backend: str, case: Linear, gap: float) -> None:

@@ -8,7 +8,7 @@ import pytest
 from repeats import repeated
 
 SCRIPT = Path(__file__).parent / "support" / "engine_pair.py"
-BACKENDS = ("highs", "pulp_highs", "pulp_own", "cbc", "cpsat", "clarabel", "scs")
+BACKENDS = ("highs", "pulp_highs", "pulp_own", "cbc", "scip", "cpsat", "clarabel", "scs")
 CLASHING = ("highs", "cpsat")
 """highspy and OR-Tools each load a HiGHS library."""
 

@@ -28,7 +28,7 @@ from planner.solvers.engines.outcome import Status
 from planner.solvers.engines.pulp_engine import solve_pulp
 from planner.solvers.engines.scaling import scaling_for
 
-on_both = pytest.mark.parametrize("backend", ["highs", "cbc"])
+on_each = pytest.mark.parametrize("backend", ["highs", "cbc", "ortools"])
 
 
 def shop() -> tuple[Any, Any, Any]:
@@ -41,7 +41,7 @@ def shop() -> tuple[Any, Any, Any]:
     return problem, whole, part
 
 
-@on_both
+@on_each
 def test_a_maximisation_keeps_its_sense(backend: str) -> None:
     """Objective, constant, bound and values come back in the user's own terms."""
     problem, whole, part = shop()
@@ -56,7 +56,7 @@ def test_a_maximisation_keeps_its_sense(backend: str) -> None:
     assert pulp.value(problem.objective) == pytest.approx(outcome.objective)
 
 
-@on_both
+@on_each
 def test_prices_have_the_sense_of_the_problem(backend: str) -> None:
     """An hour more is worth 1.5 to the relaxation, which uses 2.75 tables and 4 boards."""
     problem, whole, _ = shop()
@@ -66,7 +66,7 @@ def test_prices_have_the_sense_of_the_problem(backend: str) -> None:
     assert outcome.duals == pytest.approx([1.5])
 
 
-@on_both
+@on_each
 def test_no_solution_leaves_no_values(backend: str) -> None:
     """Not those of the relaxation, nor those of an earlier solve."""
     problem = to_pulp(market_split())
@@ -78,7 +78,7 @@ def test_no_solution_leaves_no_values(backend: str) -> None:
 
 
 @pytest.mark.exhaustive
-@on_both
+@on_each
 def test_a_maximisation_that_ends_early(backend: str) -> None:
     """The bound lies on the other side: above the optimum of -18."""
     problem = to_pulp(cap_cover(3), maximise=True)
@@ -89,7 +89,7 @@ def test_a_maximisation_that_ends_early(backend: str) -> None:
     assert outcome.objective <= -18 <= outcome.bound
 
 
-@on_both
+@on_each
 def test_a_hint_by_name(backend: str) -> None:
     """Some variables suffice; a name that does not exist is refused."""
     problem = to_pulp(cap_cover(2))

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 import planner as pl
-from planner.solvers.expert_placement.formulation import affinity_ilp, load_ilp
+from planner.solvers.expert_placement.formulation import affinity_ilp, builder, load_ilp
 
 PAGE = Path(__file__).parents[2] / "docs/problems/expert_placement.md"
 
@@ -36,5 +36,7 @@ def test_the_page_names_every_family_of_constraints(make):
     rows = [row for each in instances for row in pl.formulate(each, "linear").model.constraints()]
     with_cpsat = pl.formulate(instances[0], "cp").model
     rows += with_cpsat.proto.constraints
+    given = pl.solve(instances[0], "quick").plan
+    rows += builder.LINEAR.build(instances[0], given).model.constraints()
     families = {re.split(r"_(\d|changes)", row.name)[0] for row in rows}
     assert families == documented_constraints()

@@ -1,13 +1,16 @@
 """`auto` against `--method formulation` on the templates of the six core problems.
 
-Each runs once, with a time limit of 25 s. Times are wall-clock seconds, and include loading, model
-building and verification. The training and expert models need the plan of `auto`, so their time
-includes that search. The second table gives the time in which a larger instance is refused.
+Each runs once without a time limit, with the default solver and, unless the model is an SDP, with
+`backend=ortools`. Times are wall-clock seconds, and include loading, model building and
+verification. The training and expert models need the plan of `auto`, so their time includes that
+search. On the expert model, the solver only confirms this plan.
 
-The third gives the CPU time of CVXPY and Clarabel on gossip SDPs, and their distance from the value
-of `auto`. The objectives with resistances are shown near their limit of size.
+The second table has larger instances, with the default solver. The third gives the time in which
+still larger ones are refused. The fourth gives the CPU time of CVXPY and Clarabel on gossip SDPs,
+and their distance from the value of `auto`.
 """
 
+import itertools
 import time
 from collections.abc import Iterator, Mapping
 from importlib import resources
@@ -19,7 +22,6 @@ import planner as pl
 from benchmarks.support.driver import Figure
 from planner.catalog import get
 
-LIMIT = 25.0
 CORE = (
     "flow_splitting",
     "heterogeneous_training",
@@ -29,8 +31,30 @@ CORE = (
     "entanglement_scheduling",
 )
 DEMANDS = 1000 * [{"from": "a", "to": "b", "min_fidelity": 0.8, "rate": "4 Hz"}]
-SMALLER = {"expert_placement": {"model.base": "gpt-oss-20b"}}
-"""Changes to the templates that exceed the size limit."""
+LARGE: dict[str, dict[str, Any]] = {
+    "flow_splitting": {
+        "cluster.pools[0].nodes": 512,
+        "cluster.fabrics.eth.leaves": 64,
+        "cluster.fabrics.eth.spines": 32,
+    },
+    "heterogeneous_training": {
+        "model": "llama-3.1-70b",
+        "cluster.pools[0].nodes": 32,
+        "cluster.pools[1].nodes": 32,
+        "job.global_batch": 1024,
+    },
+    "hierarchical_sharding": {"cluster.nodes": 8192, "job.global_batch": 262144},
+    "expert_placement": {"cluster.nodes": 2},
+    "gossip_rates": {
+        "topology": {"kind": "family", "family": "grid", "size": [9, 9], "bandwidth": "10 Gbit/s"}
+    },
+    "entanglement_scheduling": {
+        "workload.demands": [
+            {"from": source, "to": target, "min_fidelity": 0.7, "rate": "2 Hz"}
+            for source, target in itertools.permutations("abcde", 2)
+        ]
+    },
+}
 TOO_LARGE: dict[str, dict[str, Any]] = {
     "flow_splitting": {
         "workload.routes": "per_flow",
@@ -43,7 +67,7 @@ TOO_LARGE: dict[str, dict[str, Any]] = {
         "policy.frameworks": ["any"],
         "policy.mixed": True,
     },
-    "expert_placement": {"model.base": "gpt-oss-20b", "cluster.nodes": 2},
+    "expert_placement": {"model.base": "deepseek-v3", "cluster.nodes": 4},
     "gossip_rates": {
         "topology": {"kind": "family", "family": "grid", "size": [21, 21], "bandwidth": "10 Gbit/s"}
     },
@@ -62,16 +86,17 @@ SDPS = [
     ("grid", 200, "fdla"),
     ("grid", 200, "fastest_mixing"),
     ("small world", 30, "gradient_rate"),
+    ("small world", 64, "gradient_rate"),
     ("small world", 40, "total_resistance"),
 ]
 
 
-def timed(problem: str, changes: Mapping[str, Any], method: str) -> str:
+def timed(problem: str, changes: Mapping[str, Any], method: str, **options: str) -> str:
     """Return the table cells of one run: its outcome and its seconds."""
     template = str(resources.files(get(problem).models) / "template.yaml")
     start = time.perf_counter()
     try:
-        result = pl.solve(template, method, overrides=changes, time_limit=LIMIT)
+        result = pl.solve(template, method, overrides=changes, options=options)
     except pl.CapabilityError:
         return f"refused | {time.perf_counter() - start:.2f}"
     seconds = time.perf_counter() - start
@@ -82,10 +107,20 @@ def timed(problem: str, changes: Mapping[str, Any], method: str) -> str:
 def row(problem: str, changes: Mapping[str, Any], *methods: str) -> str:
     """Return the table row of a changed template."""
     changed = ", ".join(
-        f"{len(value)} demands" if value is DEMANDS else f"`{path}={value}`"
+        f"{len(value)} demands" if path == "workload.demands" else f"`{path}={value}`"
         for path, value in changes.items()
     )
-    cells = [problem, changed or "none", *(timed(problem, changes, method) for method in methods)]
+    cells = [problem, changed, *(timed(problem, changes, method) for method in methods)]
+    return f"| {' | '.join(cells)} |"
+
+
+def template_row(problem: str) -> str:
+    """Return the table row of a template: `auto`, the default solver, and OR-Tools."""
+    cells = [problem, timed(problem, {}, "auto"), timed(problem, {}, "formulation")]
+    if problem == "gossip_rates":
+        cells += ["", ""]
+    else:
+        cells.append(timed(problem, {}, "formulation", backend="ortools"))
     return f"| {' | '.join(cells)} |"
 
 
@@ -114,9 +149,13 @@ def report(*, quick: bool, repeats: int) -> str:
     """Return the tables; `quick` runs only the flow template."""
     problems = ["flow_splitting"] if quick else list(CORE)
     lines = [
+        "| template | `auto` (proof) | wall s | `formulation` | wall s | with OR-Tools | wall s |",
+        "|---|---|--:|---|--:|---|--:|",
+        *map(template_row, problems),
+        "",
         "| template | changes | `auto` (proof) | wall s | `formulation` (proof) | wall s |",
         "|---|---|---|--:|---|--:|",
-        *(row(name, SMALLER.get(name, {}), "auto", "formulation") for name in problems),
+        *(row(name, LARGE[name], "auto", "formulation") for name in problems if not quick),
         "",
         "| template | changes | `formulation` | wall s |",
         "|---|---|---|--:|",

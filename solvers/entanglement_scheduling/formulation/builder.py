@@ -5,13 +5,14 @@ standing reservations (see `reservations`). Each builder labels the variables wi
 demands and nodes, and supplies a function that decodes a solution into a plan.
 
 Both models only choose among candidates that were computed beforehand, without the user's added
-constraints. If a solution rejects a demand, a warning says how to obtain other candidates.
+constraints. If a solution rejects a demand, a warning says so.
 """
 
 from functools import partial
 from typing import Any
 
 from planner.models.base.arrays import FloatArray
+from planner.models.base.artefacts import Plan
 from planner.models.base.evaluation import PlanWarning
 from planner.models.entanglement_scheduling.costs.reservations import SCOPE, Candidate
 from planner.models.entanglement_scheduling.costs.reserved_route import nodes_of
@@ -31,6 +32,8 @@ from planner.solvers.entanglement_scheduling.formulation import reservations
 from planner.solvers.entanglement_scheduling.formulation.timetable import add_admission, build_model
 from planner.solvers.entanglement_scheduling.formulation.timetable_variables import IntervalModel
 from planner.solvers.formulation import Builder, Formulation
+
+_TIMETABLE_MODEL = '`pl.formulate(instance, "cp")` gives the model of the timetable'
 
 
 def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
@@ -164,15 +167,11 @@ def _warn_of_timetable_choices(
     elif instance.limits.periods and not instance._is_written("limits.periods"):
         # The periods come from the planner, not from the user.
         field = "limits.periods"
-        cause = "Periods and routes were chosen before the constraints, and others may serve more."
+        cause = "Periods and routes were chosen before the constraints."
     else:
         return None
 
-    fix = (
-        "Where you can, remove links or set a demand's `mandatory` in the instance instead. "
-        "A number in `protocols.routes` lets long detours distil too."
-    )
-    return PlanWarning(code="model-restricted", field=field, message=f"{cause} {fix}")
+    return PlanWarning(code="model-restricted", field=field, message=cause)
 
 
 def _refuses(instance: EntanglementScheduling) -> str | None:
@@ -280,11 +279,30 @@ def _warn_of_route_choices(
     if serves_all or "auto" not in (rules.routes, rules.reservation_routes):
         return None
 
-    message = (
-        "The routes were chosen without the added constraints, and others may serve more. Set "
-        "`protocols.routes` to a number, such as 20."
-    )
+    message = "The routes of `protocols.routes` were chosen without the added constraints."
     return PlanWarning(code="model-restricted", field="protocols.routes", message=message)
 
 
-ILP = Builder(build=reservation_formulation, refuses=sizes.refuses_reservations, takes_plan="mode")
+def _refuses_reservations(instance: EntanglementScheduling) -> str | None:
+    refusal = sizes.refuses_reservations(instance)
+    if refusal and CP.refuses(instance) is None:
+        return f"{refusal}; {_TIMETABLE_MODEL}"
+    return refusal
+
+
+def _warn_of_timetable(instance: EntanglementScheduling, plan: Plan | None) -> str | None:
+    """Warn that a file omits the timetable, unless reservations were planned or asked for."""
+    if isinstance(plan, ReservationPlan) or instance.mode == "reservations":
+        return None
+    return (
+        "This file has the model of standing reservations, not the timetable, so its optimum is "
+        f"not that of a timetable. {_TIMETABLE_MODEL}."
+    )
+
+
+ILP = Builder(
+    build=reservation_formulation,
+    refuses=_refuses_reservations,
+    takes_plan="mode",
+    omits=_warn_of_timetable,
+)

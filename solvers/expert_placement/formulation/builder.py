@@ -8,16 +8,21 @@ replicas of an expert on a GPU.
 A load objective (`balances`) minimises the *peak* of each layer, the load of its busiest GPU.
 `affinity` minimises the cost of the tokens that change GPU between consecutive layers.
 
+If the PuLP model of a load objective would be too large, it keeps the replica counts of a plan.
+
 Each `_refuses_...` function returns why an instance has no such model, or `None` if it has one.
 """
 
 from collections.abc import Callable, Set
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.errors import CapabilityError
+from planner.models.base.evaluation import PlanWarning
 from planner.models.expert_placement.costs.loads import slot_loads
 from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.evaluation.metric_values import OBJECTIVES
@@ -35,6 +40,7 @@ from planner.solvers.expert_placement.formulation.load_ilp import (
     build_load_ilp,
 )
 from planner.solvers.expert_placement.formulation.scaled_program import has_integer_loads
+from planner.solvers.expert_placement.formulation.swap_repair import repair_by_swaps
 from planner.solvers.formulation import Agreement, Builder, Formulation, Library, too_large
 
 # Tuning values for `_agreement`, which scores how near a solution is to a given plan. A replica
@@ -51,6 +57,14 @@ _WITHOUT_MODEL = (
     "your own placements with `pl.evaluator`"
 )
 """The advice for an instance that is too large for a solver model."""
+_GIVEN_COUNTS = PlanWarning(
+    code="model-restricted",
+    field="pin",
+    message=(
+        "The replica counts were chosen without the added constraints. For other counts, pass "
+        "another plan as `around`, or state the constraints in the field `pin`."
+    ),
+)
 
 
 def _refuses_linear(instance: ExpertPlacement) -> str | None:
@@ -58,7 +72,17 @@ def _refuses_linear(instance: ExpertPlacement) -> str | None:
         return _refuses_affinity(instance.view)
     if not instance.balances:
         return "it supports the objectives load, step_load, activated_experts and affinity"
-    return _refuses_load(instance.view)
+    return _refuses_load(instance.view, has_given_counts=_keeps_counts(instance))
+
+
+def _keeps_counts(instance: ExpertPlacement) -> bool:
+    """Return whether the PuLP model takes the replica counts from a plan, to be smaller."""
+    view = instance.view
+    return instance.balances and _has_even_shares(view) and _refuses_load(view) is not None
+
+
+def _has_even_shares(view: View) -> bool:
+    return not view.planning_rule and view.fields.split != "uneven"
 
 
 def _refuses_cp(instance: ExpertPlacement) -> str | None:
@@ -72,7 +96,7 @@ def _refuses_cp(instance: ExpertPlacement) -> str | None:
     return None
 
 
-def _refuses_load(view: View) -> str | None:
+def _refuses_load(view: View, *, has_given_counts: bool = False) -> str | None:
     # `split` says how an expert's tokens are divided among its replicas. Under a `planning_rule`
     # these shares depend on the replicas' GPUs, so the program needs a variable for every set of
     # GPUs that could hold an expert.
@@ -81,7 +105,9 @@ def _refuses_load(view: View) -> str | None:
 
     # An expert's share on a GPU has a variable for each possible number of replicas. An `uneven`
     # split chooses the shares freely, and needs only one.
-    replica_counts = 1 if view.fields.split == "uneven" else replica_sets.max_replicas(view)
+    replica_counts = replica_sets.max_replicas(view)
+    if has_given_counts or view.fields.split == "uneven":
+        replica_counts = 1
     share_variables = view.layers * view.experts * view.gpus * replica_counts
 
     # If the objective sums the peaks of the recorded steps (batches), each has its own load rows.
@@ -90,7 +116,9 @@ def _refuses_load(view: View) -> str | None:
     if coefficients > _MAX_COEFFICIENTS:
         return f"its load rows would have {coefficients:,} coefficients; {_WITHOUT_MODEL}"
 
-    other_variables = view.layers * (view.experts * (view.gpus + replica_counts) + steps)
+    other_variables = view.layers * steps
+    if not has_given_counts:  # With them, the `copies` themselves serve as shares.
+        other_variables += view.layers * view.experts * (view.gpus + replica_counts)
     return too_large(share_variables + other_variables, _WITHOUT_MODEL)
 
 
@@ -123,22 +151,49 @@ def _level_costs(view: View) -> tuple[float, float] | None:
     return (gpu_cost, node_cost) if np.allclose(view.distance, two_levels) else None
 
 
-def _linear(instance: ExpertPlacement) -> Formulation:
+def _linear(instance: ExpertPlacement, around: Placement | None = None) -> Formulation:
     view = instance.view
-    return _load_formulation(view, "pulp") if instance.balances else _affinity_formulation(view)
+    if not instance.balances:
+        return _affinity_formulation(view)
+    if around is None:
+        return _load_formulation(view, "pulp")
+
+    if not _is_complete(view, around):
+        raise CapabilityError("`around` must fill every slot of this instance, with every expert")
+    replicas = by_expert(around.by_gpu(view), view.experts).astype(np.int64)
+    return replace(
+        _load_formulation(view, "pulp", replicas),
+        accuracy="restriction",
+        scope="every placement with the replica counts of one plan",
+        bound_scope="the given replica counts",
+        _fixed_choices=lambda plan: _GIVEN_COUNTS if plan is None else None,
+        _is_too_large_to_search=True,
+    )
 
 
-def _load_formulation(view: View, library: Library) -> Formulation:
+def _is_complete(view: View, plan: Placement) -> bool:
+    """Return whether each layer of a plan has every expert, and nothing else, in its slots."""
+    if plan.experts.shape != (view.layers, view.width):
+        return False
+    return all(set(slots) == set(range(view.experts)) for slots in plan.experts.tolist())
+
+
+def _load_formulation(
+    view: View, library: Library, replicas: IntArray | None = None
+) -> Formulation:
     """Return the min-max bin packing of all layers, for PuLP or CP-SAT."""
     # The lower bounds on the peaks stay valid when users add constraints. An infinite bound cannot
     # be written as a row, but the other rows then admit no plan either.
     bounds = np.nan_to_num(layer_bounds(view), posinf=0)
     layers = list(range(view.layers))
-    program, counts = build_load_ilp(view, layers, bounds, is_integral=library == "cpsat")
+    program, counts = build_load_ilp(
+        view, layers, bounds, is_integral=library == "cpsat", replicas=replicas
+    )
 
     # The search for an initial solution drops the rows that only compute the peaks (`cost_rows`).
     # Those rows imply that every expert has a replica, so this has to be stated separately.
-    add_served(program, counts)
+    if replicas is None:
+        add_served(program, counts)
 
     # `counts` holds the replica variables as [layer][working GPU][expert]. Users number the GPUs
     # including failed ones, and `view.working` gives these numbers.
@@ -151,7 +206,10 @@ def _load_formulation(view: View, library: Library) -> Formulation:
     placement = partial(load_placement, program, counts)
     scale = 1 / program.scale
     cost_rows = program.row_names(PRICING_CONSTRAINTS)
-    return _formulation(view, library, program.model, copies, scale, placement, cost_rows)
+    built = _formulation(view, library, program.model, copies, scale, placement, cost_rows)
+    if library == "pulp" and _has_even_shares(view):
+        built._repair = partial(repair_by_swaps, view, program, counts)
+    return built
 
 
 def _affinity_formulation(view: View) -> Formulation:
@@ -252,7 +310,9 @@ def _agreement(
 
 
 # With `takes_plan="start"`, a plan that the user passes becomes the solver's warm start.
-LINEAR = Builder(build=_linear, refuses=_refuses_linear, takes_plan="start")
+LINEAR = Builder(
+    build=_linear, refuses=_refuses_linear, needs_plan=_keeps_counts, takes_plan="start"
+)
 CP = Builder(
     build=lambda instance: _load_formulation(instance.view, "cpsat"),
     refuses=_refuses_cp,

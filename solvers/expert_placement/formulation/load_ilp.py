@@ -52,8 +52,11 @@ with their shares beforehand, and the binary b[e, q] only chooses among them. 14
 Constraint 4 becomes n[e, g] = sum_q b[e, q] (replicas that q has on g), and the shares become
 s[e, g] = sum_q b[e, q] (share that q gives to g).
 
+If the number of replicas r[e] is given, 15 replaces 2 to 4, and s[e, g] = n[e, g] / r[e].
+
     13. shares         sum_g s[e, g] = 1, and s[e, g] <= n[e, g]
     14. replica_set    sum_q b[e, q] = 1
+    15. given_count    sum_g n[e, g] = r[e]
 
 Shares, peaks and the objective are multiplied by a scale, which makes them integers for CP-SAT.
 `program.scaled` applies it to a number, and `program.variable(b)` is an integer from 0 to b. In the
@@ -64,7 +67,7 @@ from typing import Any
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.proofs.peaks.layers import step_weights
 from planner.models.expert_placement.proofs.replica_sets import max_replicas, replica_sets
 from planner.models.expert_placement.view import View
@@ -80,15 +83,22 @@ PRICING_CONSTRAINTS = ("peak", "replica_count", "replicas", "replica_set", "copi
 
 They also imply that every expert has a replica, so a caller that drops them must add `served`.
 """
+MOVE_CONSTRAINTS = ("fetched", "gpu_moves", "moves")
 
 
 def build_load_ilp(
-    view: View, layers: list[int], lower_bounds: FloatArray, *, is_integral: bool
+    view: View,
+    layers: list[int],
+    lower_bounds: FloatArray,
+    *,
+    is_integral: bool,
+    replicas: IntArray | None = None,
 ) -> tuple[ScaledProgram, list[Copies]]:
     """Return the program for some `layers`, and the variables n of each of them.
 
     `lower_bounds` has a bound on the sum of the peaks for every layer of the model. `is_integral`
-    selects CP-SAT instead of PuLP. The constraint `served` is not added, since the others imply it.
+    selects CP-SAT instead of PuLP. `replicas` [L, E] are the replica counts, if they are given.
+    The constraint `served` is not added, since the others imply it.
     """
     program = ScaledProgram(view, lower_bounds[layers].max(), is_integral=is_integral)
     steps = step_weights(view, view.profile.step_count)  # w as [step, layer, expert]
@@ -103,12 +113,21 @@ def build_load_ilp(
             n.append([program.variable(_max_copies(view)) for _ in experts])
         add_pin(program, view, layer, n)
 
-        s = []
-        for e in experts:
-            copies_of_expert = [on_gpu[e] for on_gpu in n]
-            s.append(_shares(program, view, e, copies_of_expert, replica_limit))
+        by_expert = [[on_gpu[e] for on_gpu in n] for e in experts]
+        tokens = steps[:, layer]
+        if replicas is None:
+            s = [_shares(program, view, e, by_expert[e], replica_limit) for e in experts]
+        else:
+            add_given_count(program, by_expert, replicas[layer])
+            # The factor 1 / r goes into the tokens, since rows of plain variables build faster.
+            s = by_expert
+            tokens = tokens * program.scale / replicas[layer]
 
-        peaks = sum(add_peak(program, view, w, s) for w in steps[:, layer])
+        # No peak exceeds the time of the slowest GPU with all tokens.
+        limits = steps[:, layer].sum(axis=1) / view.speed.min()
+        peaks = sum(
+            add_peak(program, view, w, s, limit) for w, limit in zip(tokens, limits, strict=True)
+        )
         add_lower_bound(program, peaks, float(lower_bounds[layer]))
         add_slots(program, view, n)
         add_groups(program, view, n)
@@ -171,7 +190,7 @@ def _move_count(program: ScaledProgram, view: View, layers: list[int], copies: l
         for on_gpu, is_held in zip(n, held, strict=True):
             f = [add_fetched(program, view, on_gpu[e]) for e in np.flatnonzero(~is_held)]
             add_gpu_moves(program, view, f)
-            received.append(sum(f))
+            received.append(program.sum(f))
     add_moves(program, received, total)
     return total
 
@@ -201,14 +220,15 @@ def add_copies(program: ScaledProgram, counts: list[Any], n: list[Any]) -> None:
         program.add("copies", count == copies)
 
 
-def add_peak(program: ScaledProgram, view: View, w: FloatArray, s: list[list[Any]]) -> Any:
-    """(5) Return the peak P of a step with the tokens w [E], given the shares s [E][G]."""
-    # No peak exceeds the time of the slowest GPU with all tokens, which bounds the variable.
-    peak = program.variable(program.scaled(w.sum() / view.speed.min()) + 1, "Continuous")
+def add_peak(
+    program: ScaledProgram, view: View, w: FloatArray, s: list[list[Any]], limit: float
+) -> Any:
+    """(5) Return the peak P <= `limit` of a step with the tokens w [E] and the shares s [E][G]."""
+    peak = program.variable(program.scaled(limit) + 1, "Continuous")
     tokens = program.coefficients(w)
 
     for gpu, speed in enumerate(view.speed.tolist()):
-        load = program.sum([weight * share[gpu] for weight, share in zip(tokens, s, strict=True)])
+        load = program.dot(tokens, [share[gpu] for share in s])
         # In an integral program every speed is 1.
         program.add("peak", load <= (peak if program.is_integral else speed * peak))
     return peak
@@ -223,7 +243,7 @@ def add_lower_bound(program: ScaledProgram, peaks: Any, bound: float) -> None:
 def add_slots(program: ScaledProgram, view: View, n: Copies) -> None:
     """(7) Every slot of a GPU is filled."""
     for on_gpu in n:
-        program.add("slots", sum(on_gpu) == view.slots)
+        program.add("slots", program.sum(on_gpu) == view.slots)
 
 
 def add_groups(program: ScaledProgram, view: View, n: Copies) -> None:
@@ -250,19 +270,19 @@ def add_gpu_moves(program: ScaledProgram, view: View, f: list[Any]) -> None:
     """(10) A GPU fetches at most `limits.moves_per_gpu` experts of a layer."""
     limit = view.fields.limits.moves_per_gpu
     if limit is not None and f:
-        program.add("gpu_moves", sum(f) <= limit)
+        program.add("gpu_moves", program.sum(f) <= limit)
 
 
 def add_moves(program: ScaledProgram, received: list[Any], total: Any) -> None:
     """(11) The `total` M covers what all GPUs fetch in all layers."""
-    program.add("moves", total >= sum(received))
+    program.add("moves", total >= program.sum(received))
 
 
 def add_served(program: ScaledProgram, copies: list[Copies]) -> None:
     """(12) Every expert has a replica, also without the `PRICING_CONSTRAINTS`."""
     for n in copies:
         for of_expert in zip(*n, strict=True):
-            program.add("served", sum(of_expert) >= 1)
+            program.add("served", program.sum(list(of_expert)) >= 1)
 
 
 def add_shares(program: ScaledProgram, n: list[Any]) -> list[Any]:
@@ -277,6 +297,12 @@ def add_shares(program: ScaledProgram, n: list[Any]) -> list[Any]:
 def add_replica_set(program: ScaledProgram, b: list[Any]) -> None:
     """(14) An expert has one set of replicas."""
     program.add("replica_set", sum(b) == 1)
+
+
+def add_given_count(program: ScaledProgram, n: list[list[Any]], replicas: IntArray) -> None:
+    """(15) The GPUs together hold the given `replicas` [E] of each expert; n is [E][G]."""
+    for of_expert, count in zip(n, replicas.tolist(), strict=True):
+        program.add("given_count", program.sum(of_expert) == count)
 
 
 def _max_copies(view: View) -> int:

@@ -76,6 +76,15 @@ class ScaledProgram:
         """Return unscaled values in the number type of the solver."""
         return list((values.astype(np.int64) if self.is_integral else values).tolist())
 
+    def dot(self, weights: list[float], terms: list[Any]) -> Any:
+        """Return the weighted sum of expressions, or of distinct variables."""
+        if not self.is_integral:
+            import pulp
+
+            if isinstance(terms[0], pulp.LpVariable):  # This saves an expression for each term.
+                return pulp.LpAffineExpression(zip(terms, weights, strict=True))
+        return self.sum([weight * term for weight, term in zip(weights, terms, strict=True)])
+
     def variable(self, upper_bound: float, kind: str = "Integer") -> Any:
         """Return a new variable from 0 to `upper_bound`.
 

@@ -25,6 +25,7 @@ from planner.models.flow_splitting.proofs.enumeration import step_bound
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.engines.outcome import Outcome
+from planner.solvers.engines.usage import SOLVER_NAMES
 from planner.solvers.flow_splitting.common.answer import certificate_for, completion_time
 from planner.solvers.incumbent import Incumbent
 
@@ -33,8 +34,6 @@ StateT = TypeVar("StateT", bound="StepState[Any]")
 
 MAX_REPORTING_SHARE = 0.1
 """Share of a stage's time that reports may take: a plan of millions of flows is slow to send."""
-SOLVER_NAMES = {"highs": "HiGHS", "cbc": "CBC"}
-"""The name under which each MILP backend's bound is reported."""
 ACRONYMS = {"lp": "LP", "milp": "MILP", "cpsat": "CP-SAT", "lpt": "LPT"}
 """Progress reports show the function name of the current stage, with these words respelt."""
 

@@ -51,4 +51,4 @@ def ilp(instance: HeterogeneousTraining, run: Run) -> Answer:
         version = search.version
     else:
         answer, version = profile_ilp.solve(instance, run)
-    return replace(answer, backends={"highs": version} if version else {})
+    return replace(answer, backends={run.backend or "highs": version} if version else {})

@@ -16,7 +16,7 @@ from planner.solvers.engines.outcome import Outcome
 from planner.solvers.engines.pulp_engine import solve_pulp
 
 INF = np.inf
-INTEGER = ("highs", "pulp-highs", "pulp-cbc", "cpsat")
+INTEGER = ("highs", "pulp-highs", "pulp-cbc", "pulp-ortools", "cpsat")
 """Backends for integer programmes; those named `pulp-` start from a PuLP problem."""
 
 

@@ -68,6 +68,10 @@ def cbc() -> float:
     return _pulp("cbc")
 
 
+def scip() -> float:
+    return _pulp("ortools")
+
+
 def cpsat() -> float:
     from ortools.sat.python import cp_model
 

@@ -99,9 +99,9 @@ def test_mixing_beats_the_best_uniform_plan(build) -> None:
     assert math.isclose(best.value, 0.22, rel_tol=1e-9)
 
 
-@pytest.mark.parametrize("backend", ["highs", "cbc"])
+@pytest.mark.parametrize("backend", ["highs", "cbc", "ortools"])
 def test_both_backends_find_the_mixed_optimum(build, backend) -> None:
-    """HiGHS and CBC solve the same programme."""
+    """All back ends solve the same programme."""
     layer = {"name": "layer", "count": 3, "parameters": 1e8, "unit_parameters": 0}
     limits = {"memory": "1.64 GB", "communicators": 2}
     instance = build(**{**MIXED, "model": {"classes": [layer]}, "limits": limits})

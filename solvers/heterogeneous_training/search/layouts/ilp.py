@@ -20,7 +20,7 @@ class IlpLayoutSearch(LayoutSearch):
     """The layout search with the ILP in place of local search on the layer partition."""
 
     version: str | None = None
-    """The version of HiGHS, once it has been called."""
+    """The version of the solver, once it has been called."""
 
     def improve_and_submit(self, candidate: Candidate, margin: float = 0.0) -> None:
         """Submit the candidate, and the ILP's partition if that can beat the best plan."""

@@ -32,10 +32,10 @@ from planner.solvers.heterogeneous_training.search.profiles.state import Profile
 
 
 class _IlpSearch(ProfileSearch):
-    """A search that solves each stage graph with HiGHS instead of a beam search."""
+    """A search that solves each stage graph as an ILP instead of by a beam search."""
 
     version: str | None = None
-    """The version of HiGHS, once it has been called."""
+    """The version of the solver, once it has been called."""
 
     def search_graph(self, graph: StageGraph) -> None:
         """Solve one program for each extra warm-up that all stages but the last can have."""
@@ -63,7 +63,7 @@ class _IlpSearch(ProfileSearch):
 
 
 def solve(instance: HeterogeneousTraining, run: Run) -> tuple[Answer, str | None]:
-    """Return the best plan of any program with the stage graphs' bound, and HiGHS's version."""
+    """Return the programs' best plan with the stage graphs' bound, and the solver's version."""
     search = _IlpSearch(instance, run)
     with contextlib.suppress(StoppedError):
         search.list_configs()

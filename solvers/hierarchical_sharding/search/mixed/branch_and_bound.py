@@ -22,6 +22,7 @@ from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.contract import Answer, Run, StopReason
+from planner.solvers.engines.usage import SOLVER_NAMES
 from planner.solvers.hierarchical_sharding.common.branches import Branches, branches_of
 from planner.solvers.hierarchical_sharding.common.limits import INITIAL_SECONDS
 from planner.solvers.hierarchical_sharding.common.options import all_options, why_no_mixed
@@ -40,7 +41,6 @@ from planner.solvers.hierarchical_sharding.search.relaxation import solve_relaxa
 
 BRANCH_GAP_SHARE = 0.25
 """Branches are solved to this fraction of the requested gap, so that tolerances do not add up."""
-SOLVER_NAMES = {"highs": "HiGHS", "cbc": "CBC"}
 
 
 @dataclass(slots=True)

@@ -75,6 +75,7 @@ def test_solver_word_where_no_certificate_reaches(hard, judge):
         (by_cpsat, "CP-SAT", {}),
         (by_milp, "HiGHS", {}),
         (by_milp, "CBC", {"backend": "cbc"}),
+        (by_milp, "OR-Tools", {"backend": "ortools"}),
     ):
         run = one_worker(**options)
         answer = method.solve(hard, run)
