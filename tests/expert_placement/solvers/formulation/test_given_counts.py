@@ -71,6 +71,7 @@ def test_no_feasible_swap_improves_the_repaired_start(always_large, seed, fields
         return not any(1 in gpu and 2 in gpu for gpu in slots.reshape(4, 4))
 
     assert is_apart(result.plan.experts)
+    assert "fitted its start" in result.provenance.notes[-1]
     evaluate = pl.catalog.get("expert_placement").model.evaluate
     for i, j in itertools.combinations(range(16), 2):
         slots = result.plan.experts.copy()
@@ -78,6 +79,12 @@ def test_no_feasible_swap_improves_the_repaired_start(always_large, seed, fields
         swapped = evaluate(instance, type(result.plan)(experts=slots))
         if is_apart(slots) and not swapped.violations:
             assert swapped.objective.value >= result.value * (1 - 1e-6)
+
+
+def test_another_objective_is_searched_for_without_a_time_limit(always_large):
+    model = pl.formulate(question(0)[0], around={"kind": "placement", "experts": CURRENT})
+    model.model.setObjective(1 * model.variables["copies"][0, 1, 0])
+    assert 1 not in model.solve().plan.experts[0, :4]
 
 
 def test_infeasibility_holds_only_for_the_given_counts(always_large):
