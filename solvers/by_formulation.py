@@ -251,7 +251,7 @@ def _run_engine(
 def _advice(outcome: Outcome, change: Change, *, has_limit: bool) -> Iterator[str]:
     """Yield notes for the user on a default time limit, a changed objective, or no solution."""
     if outcome.stopped_by == "time" and not has_limit:
-        yield f"The solver stopped after {DEFAULT_SECONDS:g} s; set a time limit to search longer."
+        yield f"The solver gets at most {DEFAULT_SECONDS:g} s; set a time limit to search longer."
 
     if change == "objective" and outcome.objective is not None:
         value = f"{outcome.objective:.6g} ({outcome.status.value}, solver-reported)"

@@ -101,9 +101,11 @@ def solve_from(
         best = replace(best, status=Status.FEASIBLE, objective=start.objective, values=start.values)
 
     gain = abs((best.objective or 0.0) - start.objective) / (abs(start.objective) or 1.0)
-    if gain <= CLOSED:
-        return best, ["The solver only confirmed its start: it found no better plan."]
-    return best, [f"The solver gained {100 * gain:.2f} % over the plan that it started from."]
+    if gain > CLOSED:
+        return best, [f"The solver gained {100 * gain:.2f} % over the model's first solution."]
+    if best.status is Status.OPTIMAL:
+        return best, ["The solver only confirmed its start, as the best solution of the model."]
+    return best, ["The solver's search ended without improving on its start."]
 
 
 def _agreement_model(model: Any, agreement: Agreement, *, is_cp: bool) -> Any:

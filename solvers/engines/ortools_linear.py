@@ -23,6 +23,8 @@ from planner.solvers.engines.versions import require
 
 _POLL_SECONDS = 0.02
 _SCIP_INFINITY = 1e20
+_DUAL_NOISE = 1e-13
+"""Share of the largest dual value below which GLOP's values are rounding errors for zero."""
 
 
 def solve_ortools(program: Linear, *, run: Run, hint: FloatArray | None = None) -> Outcome:
@@ -59,13 +61,16 @@ def solve_ortools(program: Linear, *, run: Run, hint: FloatArray | None = None) 
     if status is not Status.OPTIMAL:
         stopped_by = run.stopping() or stopped_by
 
+    prices = np.array(response.dual_value)
+    prices[abs(prices) < _DUAL_NOISE * abs(prices).max(initial=0)] = 0
+
     has_solution = status is not Status.UNKNOWN
     has_bound = has_solution and abs(response.best_objective_bound) < _SCIP_INFINITY
     claim = Claim(
         status=status,
         stopped_by=stopped_by,
         values=np.array(response.variable_value) if has_solution else None,
-        prices=np.array(response.dual_value) if has_solution else None,
+        prices=prices if has_solution else None,
         bound=response.best_objective_bound if has_bound else None,
     )
     return appraise(claim, program, scaling, scaled, gap=run.budget.gap, blank=blank)

@@ -62,7 +62,7 @@ _GIVEN_COUNTS = PlanWarning(
     field="pin",
     message=(
         "The replica counts were chosen without the added constraints. For other counts, pass "
-        "another plan as `around`, or state the constraints in the field `pin`."
+        "another plan as `around`. The field `pin` leaves the counts free."
     ),
 )
 
