@@ -54,7 +54,7 @@ WARNINGS = {
         "`OSL` and `osl`",
         "Spell them alike if they are one node.",
     ),
-    "plan-unmatched": (
+    "previous-unmatched": (
         "An earlier plan cannot be matched by name to the instance, so it is not evaluated.",
         "a timetable whose demands were reordered",
         "Use a plan that was solved for this instance.",

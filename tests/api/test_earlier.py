@@ -206,7 +206,7 @@ def test_an_unmatched_plan_gets_no_verdict(case):
     assert "the plan cannot be matched" in str(checked)
 
     fresh = pl.solve(data, previous=old)
-    assert "plan-unmatched" in [warning.code for warning in fresh.warnings]
+    assert "previous-unmatched" in [warning.code for warning in fresh.warnings]
     assert "previous plan" not in " ".join(fresh.provenance.notes)
     assert pl.verify(fresh).ok
 
