@@ -5,25 +5,43 @@ number and its unit. Output to a pipe is not wrapped unless `COLUMNS` is set.
 """
 
 import json
+import os
 import shlex
+import shutil
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, TextIO
 
 import click
 
-from planner.cli.table_layout import (
-    TableLayout,
-    column_widths,
-    is_within_width,
-    visible_columns,
-)
-from planner.cli.wrapping import stream_width, unbreakable_pieces, wrap
+from planner.results.writing import wrapping
+from planner.results.writing.text import TextWriter
 
 LONG = 1_000
 """A list with more entries than this is encoded by the faster JSON encoder of pydantic."""
-MAX_HIDDEN_NAMES = 8
-"""The maximum number of hidden columns that are named below a table."""
+_UNLIMITED = 1_000_000
+"""The width of an output that is not a terminal."""
+
+
+class _Terminal(TextWriter):
+    """Writes to stdout at once, in its current width."""
+
+    is_command = True
+
+    @property
+    def width(self) -> int:
+        return stream_width(sys.stdout)
+
+    def _emit(self, text: str, *, is_bold: bool = False, colour: str | None = None) -> None:
+        click.echo(click.style(text, fg=colour, bold=True) if is_bold else text)
+
+
+STDOUT = _Terminal()
+"""The writer that commands pass to views."""
+wrapped = STDOUT.wrapped
+facts = STDOUT.facts
+table = STDOUT.table
+plain = wrapping.plain
 
 
 def line(text: str = "") -> None:
@@ -73,103 +91,14 @@ def command(*words: object) -> str:
     return shlex.join(["planner", *(plain(str(word)) for word in words)])
 
 
-def plain(text: str) -> str:
-    """Return text without control characters, which a file could hold to deceive a terminal."""
-    return "".join(character if character.isprintable() else "?" for character in text)
-
-
-def facts(pairs: Iterable[tuple[str, str]]) -> None:
-    """Write labelled values, the labels in one column; see `wrapped`."""
-    rows = list(pairs)
-    longest = max((len(label) for label, _ in rows), default=0)
-    # The label column takes at most 5/8 of a line (a tuning value), to leave space for the values.
-    width = min(longest, stream_width(sys.stdout) * 5 // 8)
-    for label, value in rows:
-        wrapped(value, f"{label:<{width}}  ", indent=width + 2)
-
-
-def wrapped(
-    text: str, start: str = "", indent: int | None = None, *, colour: str | None = None
-) -> None:
-    """Write a text after `start`, in as many lines as the width of the output requires.
-
-    Further lines begin at the column `indent`; by default they align with the start of `text`.
-    """
-    if indent is None:
-        indent = len(start)
-    lines = fitted(start + plain(text), sys.stdout, indent).rstrip()
-    click.echo(lines if colour is None else click.style(lines, fg=colour, bold=True))
+def stream_width(stream: TextIO) -> int:
+    """Return `COLUMNS` if it is set, else the width of the terminal; a pipe has no limit."""
+    requested = os.environ.get("COLUMNS", "")
+    if requested.isdecimal() and int(requested) > 0:
+        return int(requested)
+    return shutil.get_terminal_size().columns if stream.isatty() else _UNLIMITED
 
 
 def fitted(line: str, stream: TextIO, indent: int = 0) -> str:
-    """Return a line wrapped to the width of the stream, never inside a word or a quantity."""
-    width = stream_width(stream)
-    if len(line) <= width:
-        return line
-
-    # Reduce the indent if the longest word would not fit after it.
-    longest_word = max(map(len, unbreakable_pieces(line)), default=0)
-    indent = max(0, min(indent, width - longest_word))
-    return "\n".join(wrap(line, width, indent))
-
-
-def table(
-    headings: Sequence[str],
-    rows: Iterable[Sequence[str]],
-    right: Sequence[int] = (),
-    *,
-    drop: Sequence[int] | None = None,
-    units: Sequence[str] = (),
-    is_plain: bool = False,
-) -> list[str]:
-    """Write a table that fits the width of the output; return the headings of hidden columns.
-
-    Headings and long texts wrap. If that is not enough, columns are hidden, and a line below the
-    table names them. No word, number or unit is ever cut.
-
-    Parameters
-    ----------
-    headings, rows
-        The names of the columns, and one cell for each in every row.
-    right
-        The positions of the columns that are aligned right.
-    drop
-        The positions of the columns that may be hidden, the least important first. By default all
-        but the first, from the right.
-    units
-        If given, the unit of each column, which stands below its heading.
-    is_plain
-        Whether the headings have no rule below them, and so stay on one line if they can.
-
-    """
-    body = [[plain(cell) for cell in row] for row in rows]
-    if drop is None:
-        drop = range(len(headings) - 1, 0, -1)
-    visible = visible_columns(headings, [units, *body] if units else body, drop)
-
-    columns = list(visible.values())
-    if is_plain:
-        unwrapped = [column.with_unwrapped_heading() for column in columns]
-        if is_within_width(unwrapped):
-            columns = unwrapped
-    widths, gap = column_widths(columns)
-    layout = TableLayout(dict(zip(visible, widths, strict=True)), gap, right)
-
-    for text in layout.heading_lines([plain(heading) for heading in headings], units):
-        click.secho(text, bold=True)
-    if not is_plain:
-        click.echo("─" * (sum(widths) + gap * (len(widths) - 1)))
-    for row in body:
-        click.echo("\n".join(layout.row_lines(row)))
-
-    hidden = [heading for index, heading in enumerate(headings) if index not in visible]
-    if hidden:
-        _name_hidden(hidden)
-    return hidden
-
-
-def _name_hidden(headings: Sequence[str]) -> None:
-    names = ", ".join(headings[:MAX_HIDDEN_NAMES])
-    if len(headings) > MAX_HIDDEN_NAMES:
-        names += f" and {len(headings) - MAX_HIDDEN_NAMES} more"
-    wrapped(f"Not shown at this width: {names}.", indent=2)
+    """Return a line wrapped to the width of the stream."""
+    return wrapping.fitted(line, stream_width(stream), indent)

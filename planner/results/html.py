@@ -8,12 +8,7 @@ from collections.abc import Iterable, Sequence
 from html import escape
 
 from planner.results import shown
-from planner.results.messages import reasons_of, violations_of
 from planner.results.outline import Outline, Section
-from planner.results.records import ResultRecord
-
-MAX_ROWS = 12
-"""Rows of violations and of reasons that are shown."""
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[object]], caption: str = "") -> str:
@@ -113,20 +108,3 @@ def facts(rows: Iterable[Sequence[str]]) -> str:
         for label, text in rows
     )
     return f"<table><tbody>{body}</tbody></table>" if body else ""
-
-
-def failure_tables(result: ResultRecord) -> str:
-    """Return the first violations of a plan, or the first reasons why there is none."""
-    parts = []
-    if result.violations:
-        rows = []
-        for violation in violations_of(result):
-            # This is the size of the violation with its unit; the template adds no words to it.
-            amount = shown.excess(result.problem, violation, form="{}")
-            rows.append((violation.code, violation.constraint, violation.where, amount))
-        parts.append(table(("violation", "constraint", "where", "amount"), rows[:MAX_ROWS]))
-
-    if result.why:  # The reasons why the instance is infeasible.
-        why = [(reason.constraint, reason.where, reason.message) for reason in reasons_of(result)]
-        parts.append(table(("why", "where", ""), why[:MAX_ROWS]))
-    return "".join(parts)

@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 import planner as pl
-from planner.api.answer import answer_html
 from planner.api.next_steps import next_commands
+from planner.api.result_view import answer_html
 from planner.cli.main import main
 from planner.formats.applicable import main_export
 from planner.results.performance import headline_parts

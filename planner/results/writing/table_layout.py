@@ -1,4 +1,4 @@
-"""Fits the columns of a table to the width of stdout.
+"""Fits the columns of a table to the `available` width.
 
 1. `Column.measure` finds the full width of each column, and the least to which it may wrap.
 2. `visible_columns` hides columns until the others fit at their least widths.
@@ -6,11 +6,10 @@
 4. `TableLayout` wraps and pads the cells to these widths.
 """
 
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from planner.cli.wrapping import stream_width, text_width, unbreakable_pieces, wrap
+from planner.results.writing.wrapping import text_width, unbreakable_pieces, wrap
 
 GAP = 3
 """Spaces between two columns of a table."""
@@ -18,6 +17,8 @@ TIGHT_GAP = GAP - 1
 """The gap in a table that does not fit at its full width."""
 MIN_WRAP_WIDTH = 26
 """Cells up to this width stay on one line; longer texts wrap to no less than this."""
+MIN_WRAP_WIDTH_BEFORE_SPLIT = 12
+"""Longer cells may wrap to this width, since narrow cells are better than a further table."""
 
 
 class Column(NamedTuple):
@@ -56,7 +57,7 @@ class Column(NamedTuple):
 
 
 def visible_columns(
-    headings: Sequence[str], rows: Sequence[Sequence[str]], drop: Sequence[int]
+    headings: Sequence[str], rows: Sequence[Sequence[str]], drop: Sequence[int], available: int
 ) -> dict[int, Column]:
     """Hide the columns in `drop`, in order, until the table fits; return the others by index."""
     visible = {
@@ -64,24 +65,54 @@ def visible_columns(
         for index in range(len(headings))
     }
     for index in drop:
-        if not is_within_width(list(visible.values())):
+        if not is_within_width(list(visible.values()), available):
             del visible[index]
-    if is_within_width(list(visible.values())):
+    if is_within_width(list(visible.values()), available):
         return visible
 
     # Nothing else may be hidden, so short texts have to wrap too.
     return {index: Column.measure(headings, rows, index, min_wrap_width=0) for index in visible}
 
 
-def is_within_width(columns: Sequence[Column]) -> bool:
-    """Return whether the columns fit on stdout when each is wrapped as far as it may be."""
+def split_columns(
+    headings: Sequence[str], rows: Sequence[Sequence[str]], roles: Sequence[str], available: int
+) -> tuple[list[list[int]], list[str]]:
+    """Return the columns of each part of a `Writer.split_table`, and the hidden headings."""
+    columns = [
+        Column.measure(headings, rows, index, MIN_WRAP_WIDTH_BEFORE_SPLIT)
+        for index in range(len(headings))
+    ]
+    keys = [index for index, role in enumerate(roles) if role == "key"]
+    values = [index for index, role in enumerate(roles) if role == "value"]
+    details = [index for index, role in enumerate(roles) if role == "detail"]
+
+    # Each table is a list of column indices. Fill one table after another with values.
+    tables = [keys + values[:1]]
+    for value in values[1:]:
+        if is_within_width([columns[index] for index in (*tables[-1], value)], available):
+            tables[-1].append(value)
+        else:
+            tables.append([*keys, value])
+
+    # A detail must fit on about two lines without making any other column wrap.
+    hidden = []
+    for detail in details:
+        unwrapped = [columns[index].on_lines(1) for index in tables[-1]]
+        if is_within_width([*unwrapped, columns[detail].on_lines(2)], available):
+            tables[-1].append(detail)
+        else:
+            hidden.append(headings[detail])
+    return [sorted(indices) for indices in tables], hidden
+
+
+def is_within_width(columns: Sequence[Column], available: int) -> bool:
+    """Return whether the columns fit when each is wrapped as far as it may be."""
     min_total = sum(column.min_width for column in columns)
-    return min_total + TIGHT_GAP * (len(columns) - 1) <= stream_width(sys.stdout)
+    return min_total + TIGHT_GAP * (len(columns) - 1) <= available
 
 
-def column_widths(columns: Sequence[Column]) -> tuple[list[int], int]:
+def column_widths(columns: Sequence[Column], available: int) -> tuple[list[int], int]:
     """Return the width of each column, and the gap: spare space goes to cells, then to headings."""
-    available = stream_width(sys.stdout)
     gap_count = len(columns) - 1
     full_widths = [
         max(column.min_width, column.cell_width, column.heading_width) for column in columns

@@ -1,16 +1,11 @@
-"""Line breaking, and the widths of texts and of the terminal.
+"""Line breaking, and the widths of texts.
 
 Lines break between words, but never between a number and its unit.
 """
 
-import os
 import re
-import shutil
 import textwrap
-from typing import TextIO
 
-_UNLIMITED = 1_000_000
-"""The width of an output that is not a terminal."""
 _BEFORE_UNIT = re.compile(r"(?<![\w.])(\d[\d.,]*(?:e[-+]?\d+)?) (?=[A-Za-z%])")
 """A number and the space between it and a following unit or word, as in `1.5e-3 s`."""
 _NO_BREAK = "\N{NO-BREAK SPACE}"
@@ -44,9 +39,17 @@ def text_width(text: str) -> int:
     return cell_len(text)
 
 
-def stream_width(stream: TextIO) -> int:
-    """Return `COLUMNS` if it is set, else the width of the terminal; a pipe has no limit."""
-    requested = os.environ.get("COLUMNS", "")
-    if requested.isdecimal() and int(requested) > 0:
-        return int(requested)
-    return shutil.get_terminal_size().columns if stream.isatty() else _UNLIMITED
+def plain(text: str) -> str:
+    """Return text without control characters, which a file could hold to deceive a terminal."""
+    return "".join(character if character.isprintable() else "?" for character in text)
+
+
+def fitted(line: str, width: int, indent: int = 0) -> str:
+    """Return a line wrapped to a width, never inside a word or a quantity."""
+    if len(line) <= width:
+        return line
+
+    # Reduce the indent if the longest word would not fit after it.
+    longest_word = max(map(len, unbreakable_pieces(line)), default=0)
+    indent = max(0, min(indent, width - longest_word))
+    return "\n".join(wrap(line, width, indent))
