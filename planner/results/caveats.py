@@ -12,13 +12,13 @@ from planner.results.performance import ADVISED
 from planner.results.records import ResultRecord
 from planner.results.shown import time_range
 
-_IN_LIKELY_RANGE = (UNVALIDATED, "estimate-uncertain", "gpu-partly-validated")
+IN_LIKELY_RANGE = (UNVALIDATED, "estimate-uncertain", "gpu-partly-validated")
 """Codes of the warnings that a likely range expresses."""
 
 
 def is_caveat(result: ResultRecord, warning: PlanWarning) -> bool:
     """Return whether a warning only tells why the likely range is as wide as it is."""
-    return warning.code in _IN_LIKELY_RANGE and time_range(result.metrics) is not None
+    return warning.code in IN_LIKELY_RANGE and time_range(result.metrics) is not None
 
 
 def decisive_warnings(result: ResultRecord) -> list[PlanWarning]:

@@ -225,7 +225,7 @@ class Table(Record):
     question_title: str = ""
     """The case that `question` describes, as in `With 8 spines`."""
     conclusion: str = ""
-    """In that view too: the start of its headline, which answers the question."""
+    """In that view too: its headline, which answers the question."""
 
 
 class Drawing(Record):

@@ -34,7 +34,7 @@ from planner.studies.definition.fields import Fields
 from planner.studies.presentation import layout, views
 from planner.studies.presentation.answer import Answer
 from planner.studies.presentation.columns import everything
-from planner.studies.presentation.headline import lead
+from planner.studies.presentation.headline import headline
 from planner.studies.presentation.sheet import Sheet
 from planner.studies.run import StudyRun
 from planner.studies.running.cluster import SchedulerLost
@@ -217,11 +217,10 @@ def table(studied: Studied, asked: Asked, max_rows: int) -> Table:
     # The main table also restates the question, and answers it.
     question = layout.question(study_run.answer)
     more = {
-        "note": " ".join([note, *study_run.notes]).strip(),
-        "facts": layout.facts(study_run.table, sheet),
+        "facts": layout.facts(study_run.answer, sheet),
         "question": question.rows,
         "question_title": question.heading,
-        "conclusion": lead(study_run.answer),
+        "conclusion": headline(study_run.answer),
     }
     return table.model_copy(update=more)
 

@@ -13,13 +13,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Objective, PlanWarning
 from planner.results.result import Result
+from planner.results.writing.notebook import as_html
+from planner.results.writing.text import as_text
 from planner.studies.definition.cases import Base, Variant
 from planner.studies.presentation import across_cases, entries, layout, views
 from planner.studies.presentation.answer import Answer
 from planner.studies.presentation.columns import everything
 from planner.studies.presentation.conclusion import Conclusion
 from planner.studies.presentation.decision import Decision
-from planner.studies.presentation.headline import headline
+from planner.studies.presentation.headline import headline, notes
 from planner.studies.presentation.performances import Performances
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
@@ -148,24 +150,24 @@ class StudyRun:
         return self._entries[number]
 
     def __str__(self) -> str:
-        return layout.as_text(self.answer)
+        return as_text(layout.write_study, self.answer)
 
     def __repr__(self) -> str:
         return f"<StudyRun {self.study.name}: {self.summary}>"
 
     def _repr_html_(self) -> str:
         """Return the table that Jupyter shows."""
-        return layout.as_html(self.answer)
+        return as_html(layout.write_study, self.answer)
 
     @property
     def headline(self) -> str:
-        """The decision or the conclusion, and the cases that need attention."""
+        """The decision or the conclusion, in one sentence."""
         return headline(self.answer)
 
     @property
     def notes(self) -> list[str]:
-        """Sentences on the effect of each axis, in a decision or with several axes."""
-        return layout.notes(self.answer)
+        """Sentences on the effect of each further axis, and on what qualifies the headline."""
+        return notes(self.answer)
 
     @property
     def decision(self) -> Decision | None:
@@ -232,14 +234,13 @@ class StudyRun:
         return self.table.objectives
 
     def series(self, name: str | None = None) -> Series:
-        """Return the objective, or a metric, a numeric axis or one of `OWN_FIGURES` by name.
+        """Return the objective, or a metric, a figure or a numeric axis by name.
 
         `figure` is what the problem's field compares, `baseline` its value under current practice,
         and `gain` their ratio; the last two run the baselines of all cases, unless they are stored.
         `min:` or `max:` before the name overrides which direction is better; for an axis the
         default is `min`. Raises `InputError` (`case-unknown`).
         """
-        # `OWN_FIGURES` are `objective`, `bound`, `gap` and `seconds`.
         return self.table.series(name)
 
     def axis_series(self, name: str) -> Series:

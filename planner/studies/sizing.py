@@ -55,7 +55,7 @@ class Sizing:
     """`time` or `interrupt`, if not all sizes were tried."""
 
     def __str__(self) -> str:
-        return "\n\n".join(filter(None, [self.run.study.name, str(self.run), self.command]))
+        return "\n\n".join(filter(None, [str(self.run), self.command]))
 
     def report(self, path: str | Path | None = None) -> str:
         """Return the report as one page of HTML; with a `path`, write it too."""

@@ -10,7 +10,7 @@ measured against the intact case.
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from planner.loading.documents.tree import inside
@@ -18,6 +18,9 @@ from planner.models.descriptions.expansion import given_at
 from planner.studies.definition.axes import UNCHANGED
 from planner.studies.definition.definition import Definition
 from planner.studies.definition.values import magnitude
+
+MAX_VALUE_LENGTH = 60
+"""A list or mapping with more characters is shown by its position on its axis."""
 
 _CONTAINERS = {"cluster", "pool", "fabrics", "topology", "hardware"}
 _CONTAINERS |= {"job", "training", "workload", "policy"}
@@ -204,6 +207,16 @@ def readable_label(label: str, *, is_failure: bool) -> str:
     return label
 
 
+def display_labels(labels: Sequence[str], title: str, *, is_failure: bool) -> dict[str, str]:
+    """Return how each label of an axis is shown; a long list or mapping reads `topology 1`."""
+    texts = {}
+    for number, label in enumerate(labels, start=1):
+        text = readable_label(label, is_failure=is_failure)
+        is_long_value = label.startswith(("[", "{")) and len(text) > MAX_VALUE_LENGTH
+        texts[label] = f"{title} {number}" if is_long_value else text
+    return texts
+
+
 def case_name(
     labels: Mapping[str, str],
     axes: Iterable[str],
@@ -223,6 +236,8 @@ def case_name(
             words.append(f"1 {title[:-1]}")  # `1 node`
         elif label.isdecimal() and label != "1" and _PLURAL.search(title):
             words.append(f"{label} {title}")  # `16 nodes`
+        elif label.startswith(f"{title} "):
+            words.append(label)  # `topology 1`
         elif axis in titled or _is_unclear_alone(label):
             words.append(f"{title} {label}")  # `memory limit 80 GB`
         elif label != "-":  # `-` is the seed label of a method that uses no seed.

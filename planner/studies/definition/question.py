@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from pydantic_core import PydanticCustomError
 
+from planner.catalog import get
 from planner.loading.documents.document import Document
 from planner.loading.words import quote, suggest
 from planner.models.base.field_errors import fix_of
@@ -48,9 +49,8 @@ def check_show(fields: Fields, problem: str, axes: Axes, errors: ErrorCollector)
 
     measures = measures_of(problem)
     if measures:
-        # Every problem also has `NAMES`, which compare a plan with current practice (`gain` and the
-        # like), and `OWN_FIGURES`, which describe the solve (`gap`, `seconds` and the like).
-        metric_names = [*measures, *NAMES, *OWN_FIGURES, *axis_names]
+        # `OWN_FIGURES` describe the solve: `gap`, `seconds` and the like.
+        metric_names = [*measures, *_figure_names(problem), *OWN_FIGURES, *axis_names]
         check_name("value", show.value, metric_names, "metrics")
         for name in show.pareto or ():
             check_name("pareto", name, metric_names, "metrics")
@@ -66,16 +66,19 @@ def read_choose(
     _check_axes_and_goal(choose, axes, errors)
 
     has_measures = bool(measures_of(instance.problem))
+    figure_names = _figure_names(instance.problem)
     units = _units(instance, axes)
     thresholds: Thresholds = {}
     for key, name, place in _names_in(choose):
         # The unit of `figure`, `gain` and the like is known only once a case is solved.
-        if name in NAMES and name not in units:
+        if name in figure_names and name not in units:
             continue
 
         if has_measures and name not in units:
             message = f"{quote(name)} is not a metric or a numeric axis"
-            errors.add("case-unknown", place, message, suggest(name, [*NAMES, *units], "metrics"))
+            errors.add(
+                "case-unknown", place, message, suggest(name, [*figure_names, *units], "metrics")
+            )
         elif key in ("at_most", "at_least"):
             unit = units.get(name, "1")
             with errors.catching():
@@ -112,6 +115,11 @@ def _check_axes_and_goal(choose: Choose, axes: Axes, errors: ErrorCollector) -> 
             errors.add("case-unknown", ("choose", "worst_over"), message, fix)
     if choose.minimise and choose.maximise:
         errors.add("one-of", ("choose", "maximise"), "`minimise` is given too", "Keep one.")
+
+
+def _figure_names(problem: str) -> list[str]:
+    """Return `figure`, `gain` and the like, and the names of the problem's own figures."""
+    return [*NAMES, *get(problem).model.figure_names]
 
 
 def _units(instance: Instance, axes: Axes) -> dict[str, Unit]:

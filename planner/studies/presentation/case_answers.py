@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from planner.results import shown
-from planner.studies.definition.figures import BASELINE, GAIN, RUNNING
+from planner.studies.definition.figures import GAIN, RUNNING
 from planner.studies.presentation.columns import keys_and_status, running_columns, stored_column
 from planner.studies.presentation.proofs import proof
 from planner.studies.presentation.qualifications import qualifications
@@ -29,20 +29,18 @@ MAX_FURTHER_METRICS = 4
 """The maximum number of varying metrics that a table has beside the objective."""
 
 
-def with_answers(
-    table: CaseTable, sheet: Sheet, asked: Sequence[Series], stated: Sequence[Series] = ()
-) -> Sheet:
+def with_answers(table: CaseTable, sheet: Sheet, asked: Sequence[Series]) -> Sheet:
     """Return a sheet of some cases with their answers. This runs the baselines of the rows shown.
 
     `table` holds the results of all cases, and a `Series` is one metric over them. `sheet` is the
     output so far: the rows to show, and any columns of its own, which will follow the figure. The
-    `asked` metrics come first. Those that the headline above the table has `stated` are kept.
+    `asked` metrics come first.
     """
     performances = table.performances
     performances.run_baselines(sheet.shown_rows())
 
     figure = performances.main_figure
-    varying = varying_metrics(table)
+    varying = _varying_metrics(table)
     leading, totals, details = _metrics_by_importance(table, asked, varying)
 
     # Both forms of the table start with the same columns.
@@ -59,7 +57,7 @@ def with_answers(
             common.append(column)
 
     common_sheet = replace(sheet, columns=common)
-    display = _display(table, common_sheet, asked, essential=[*stated, *totals], details=details)
+    display = _display(table, common_sheet, asked, essential=totals, details=details)
     columns = [
         *common,
         *_columns(totals),
@@ -116,9 +114,6 @@ def _display(
 ) -> Sheet:
     """Return the table for people: the `common` columns, `essential` metrics, notes and details."""
     figure = table.performances.main_figure
-    essential = [series for series in essential if series.name != BASELINE]  # It is in `common`.
-    essential = _distinct(table, essential, without=[*asked, figure])
-    details = _distinct(table, details, without=essential)
 
     # A rate in the unit of the figure, such as a rate per GPU, is the first of the details.
     rates = [series for series in details if series.unit == figure.unit and series.sense == "max"]
@@ -131,7 +126,7 @@ def _display(
     # A partial metric, such as a time without start-up, would seem to contradict the figure. So it
     # is hidden or, if the user asked for it, the figure and its gain are hidden instead.
     asked_names = {series.name for series in asked}
-    hidden = partial_metrics(table)
+    hidden = _partial_metrics(table)
     if hidden & asked_names:
         hidden = {figure.name, GAIN} - asked_names
     visible = [column for column in columns if column.role == "key" or column.name not in hidden]
@@ -147,7 +142,7 @@ def _display(
 def _notes(table: CaseTable) -> Column:
     """Return what sets each case apart: no plan, a caveat, an open gap or a warning."""
     some_are_optimal = "optimal" in table.statuses
-    all_are_warned = all(entry.warnings for entry in table if entry.is_feasible)
+    all_are_warned = all(entry.decisive_warnings for entry in table if entry.is_feasible)
 
     def words(case: int) -> str:
         entry = table[case]
@@ -164,14 +159,14 @@ def _notes(table: CaseTable) -> Column:
             notes.append(f"gap {shown.percent(row.gap)}")
 
         text = ", ".join(filter(None, notes))
-        if entry.warnings and not all_are_warned:
+        if entry.decisive_warnings and not all_are_warned:
             text += f" {WARNED}"
         return text.strip()
 
     return Column("note", range(len(table)), words=words)
 
 
-def partial_metrics(table: CaseTable) -> set[str]:
+def _partial_metrics(table: CaseTable) -> set[str]:
     """Return the metrics that another metric extends, such as a time without start-up.
 
     The figure itself is never among them.
@@ -180,7 +175,7 @@ def partial_metrics(table: CaseTable) -> set[str]:
     return extended - {table.performances.main_figure.name}
 
 
-def varying_metrics(table: CaseTable) -> list[Series]:
+def _varying_metrics(table: CaseTable) -> list[Series]:
     """Return the first few metrics that differ between cases and are none of the figures.
 
     Only *main* metrics count, which are those that `planner solve` shows.

@@ -20,7 +20,7 @@ from itertools import takewhile
 
 from planner.solvers.headline import joined
 from planner.studies.definition.fields import Choose
-from planner.studies.definition.figures import RUNNING
+from planner.studies.definition.figures import FIGURE, RUNNING
 from planner.studies.presentation import ranking, training
 from planner.studies.presentation.choices import Choices
 from planner.studies.presentation.columns import axis_column, case_column
@@ -50,6 +50,8 @@ class Decision:
         self._case_costs = functools.cache(lambda name: ranking.costs(table, table.series(name)))
 
         self.goal = self.choices.pooled(choose.goal)
+        self.has_default_goal = not (choose.minimise or choose.maximise)
+        self.figure = self.choices.pooled(FIGURE)
         self.limits = list(read_limits(choose, self.choices))
         self.limits_unknown_to_solver = [
             limit for limit in self.limits if limit.is_unknown_to_solver(table)
@@ -138,6 +140,18 @@ class Decision:
         """
         return any(limit.is_doubtful(choice) for limit in self.limits)
 
+    def answer(self) -> str:
+        """Return the choice and its reason, or else the closest choice."""
+        from planner.studies.presentation.recommendation import recommendation
+
+        return recommendation(self)
+
+    def remarks(self) -> Iterator[str]:
+        """Yield the notes on the choice and its alternatives."""
+        from planner.studies.presentation.recommendation import justification
+
+        return justification(self)
+
     def name(self, case: int) -> str:
         """Return the display name of a choice."""
         return self.cases.name_of(case, self.axes)
@@ -202,6 +216,10 @@ class Decision:
             *(series.column() for series, _ in self.without_replanning()),
             *training.columns(table, without=[series.name for series in self.compared]),
         ]
+
+        compared_labels = [series.label for series in self.compared]
+        if self.has_default_goal and self.figure.label not in compared_labels:
+            columns.append(self.figure.column())
 
         rows = list(self.choices.members)
         if len(rows) > REPORT_ROWS:  # A table that is cut short must keep the best choices.

@@ -7,6 +7,7 @@ labels as itself. The study's field `baseline` gives the default.
 
 import math
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from planner.loading.documents.document import Document
@@ -16,7 +17,7 @@ from planner.studies.definition.cases import resolved
 from planner.studies.presentation import ranking
 from planner.studies.presentation.entries import grouped
 from planner.studies.presentation.series import Series
-from planner.studies.presentation.sheet import Column
+from planner.studies.presentation.sheet import Column, Sheet
 from planner.studies.presentation.table import CaseTable
 
 
@@ -85,12 +86,40 @@ def difference_columns(
         return series.number(difference)
 
     def share_words(case: int) -> str:
+        if not table.are_comparable(case, references[case]):
+            return "not comparable"
         return _change_words(series, differences[case], shares[case])
 
     absolute = Column(
         "difference", differences, series.unit, difference_words, shown_unit=series.shown_unit
     )
     return absolute, Column("change", shares, words=share_words)
+
+
+def with_change(table: CaseTable, sheet: Sheet, series: Series) -> Sheet:
+    """Return a table with each row's change in a series from the first row that has a value."""
+    names = [column.name for column in sheet.columns]
+    rows = [row for row in sheet.rows if table[row].is_feasible and series.values[row]]
+    if not rows or series.name not in names or not series.is_numeric:
+        return sheet
+
+    first = rows[0]
+    references = [first if table.are_comparable(entry.number, first) else None for entry in table]
+    references[first] = None
+    _, relative = difference_columns(table, series, references)
+    if set(relative.values) == {None}:
+        return sheet
+
+    def words(case: int) -> str:
+        share = relative.values[case]
+        if share is None:
+            return ""
+        percent = round(100 * share)
+        return f"{percent:+,} %" if percent else "0 %"
+
+    columns = list(sheet.columns)
+    columns.insert(names.index(series.name) + 1, replace(relative, words=words))
+    return replace(sheet, columns=columns)
 
 
 def _change_words(series: Series, difference: float | None, share: float | None) -> str:

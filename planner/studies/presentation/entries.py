@@ -9,6 +9,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from planner.models.base.evaluation import PlanWarning
+from planner.results.caveats import IN_LIKELY_RANGE
+from planner.results.shown import time_range
 from planner.studies.definition.cases import Variant
 from planner.studies.storage.rows import Row
 
@@ -39,6 +41,18 @@ class Entry:
         return tuple(
             warning for warning in self.row.warnings if warning.code not in INPUT_WARNING_CODES
         )
+
+    @property
+    def decisive_warnings(self) -> tuple[PlanWarning, ...]:
+        """The `warnings`, without those that only explain the likely range of a prediction."""
+        if self.row is None or time_range(self.row.metrics) is None:
+            return self.warnings
+        return tuple(warning for warning in self.warnings if warning.code not in IN_LIKELY_RANGE)
+
+    @property
+    def is_mean_of_draws(self) -> bool:
+        """Whether its values average random draws, whose spread further seeds do not show."""
+        return self.row is not None and f"{self.row.objective_name}_p5" in self.row.metrics
 
     @property
     def missed_requirement(self) -> str | None:

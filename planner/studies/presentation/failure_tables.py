@@ -4,23 +4,23 @@ In a symmetric system, many failures have the same outcome. They share one row, 
 `leaf0 - spine0 and 31 more`. The intact system always has a row of its own.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from planner.studies.presentation import ranking
 from planner.studies.presentation.case_answers import with_answers
+from planner.studies.presentation.differences import with_change
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import Column, Sheet
 from planner.studies.presentation.table import CaseTable
 
 
-def failures(table: CaseTable, series: Series, stated: Sequence[Series]) -> Sheet:
+def failures(table: CaseTable, series: Series) -> Sheet:
     """Return the intact case, then the failures from the worst in `series`.
 
-    Outcomes are equal if they read the same in `series`, with and without replanning, and in the
-    further metrics that the headline has `stated`.
+    Outcomes are equal if they read the same in `series`, with and without replanning.
     """
-    compared = list(filter(None, [series, table.running(series), *stated]))
+    compared = list(filter(None, [series, table.running(series)]))
     by_outcome: dict[tuple[object, ...], list[int]] = {}
     for entry in table:
         case = entry.number
@@ -38,8 +38,8 @@ def failures(table: CaseTable, series: Series, stated: Sequence[Series]) -> Shee
     intact = [case for case in repeats if table.is_intact(case)]
     failed = [case for case in repeats if not table.is_intact(case)]
     sheet = Sheet(title="", columns=[], rows=intact + sorted(failed, key=severity, reverse=True))
-    sheet = with_answers(table, sheet, asked=[series], stated=stated).for_people()
-    case_numbers, failure_names, *answers = sheet.columns
+    sheet = with_answers(table, sheet, asked=[series]).for_people()
+    case_numbers, failure_names, *answers = with_change(table, sheet, series).columns
     return replace(sheet, columns=[case_numbers, _with_repeats(failure_names, repeats), *answers])
 
 

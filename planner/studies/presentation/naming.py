@@ -1,4 +1,4 @@
-"""Short names for a set of cases, by their labels on some axes.
+"""Short names for a set of cases, by their labels on some axes, and the length of a headline.
 
 For example:
 
@@ -16,11 +16,24 @@ import math
 from collections.abc import Collection, Sequence
 
 from planner.models.base.readable import counted
+from planner.studies.definition.labels import capitalised
 from planner.studies.presentation.entries import grouped
 from planner.studies.presentation.table import CaseTable
 
 MOST_NAMES = 4
 """Up to this many labels of an axis are named one by one."""
+HEADLINE_WORDS = 30
+"""A longer headline leaves details to the table and the notes."""
+
+
+def sentence(*clauses: str) -> str:
+    """Return some clauses as one sentence, without the empty ones."""
+    return capitalised("; ".join(filter(None, clauses))) + "."
+
+
+def is_short(text: str) -> bool:
+    """Return whether a text is short enough for a headline."""
+    return len(text.split()) <= HEADLINE_WORDS
 
 
 def named(

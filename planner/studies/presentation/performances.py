@@ -138,7 +138,8 @@ class Performances:
         """Return a figure over all cases; one that is a share is shown as a percentage."""
         # The objective's own series is preferred: for a randomised method, it holds the mean.
         if figure.name == self._objective.name:
-            return replace(self._objective, unit=PERCENT) if figure.is_share else self._objective
+            objective = replace(self._objective, label=figure.label)
+            return replace(objective, unit=PERCENT) if figure.is_share else objective
 
         figure_by_case = [
             _figures_by_name(performance).get(figure.name) for performance in self._by_case
@@ -161,6 +162,13 @@ class Performances:
         """The name of the compared figure, such as `bus_bandwidth`."""
         return self.declared[0].name if self.declared else None
 
+    def figure(self, name: str) -> Series:
+        """Return a figure by its own name; it has no values unless all feasible cases have it."""
+        for figure in self.declared:
+            if figure.name == name:
+                return self._series(figure)
+        return Series(name, shown.label(name), "1", "min", values=[None] * len(self._entries))
+
     def series(self, name: str) -> Series:
         """Return `figure`, `baseline` or `gain`. The last two run the baselines of every case."""
         if name == FIGURE:
@@ -181,15 +189,15 @@ class Performances:
         if not math.isclose(practice.planned, performance.figure.value or 0.0):
             return None
 
-        if series.name == row.objective_name:
-            return practice.objective
-        if series.name == FIGURE and series.label == performance.figure.label:
+        # The figure comes first, since the gain uses it: it may be simulated, unlike the objective.
+        name = self.figure_name if series.name == FIGURE else series.name
+        if name == performance.figure.name:
             return practice.value
-        return None
+        return practice.objective if name == row.objective_name else None
 
     def has_baseline(self, series: Series) -> bool:
         """Return whether baselines can have a value in a series."""
-        return series.name in (FIGURE, *self._objective_names)
+        return series.name in (FIGURE, self.figure_name, *self._objective_names)
 
     def baseline(self, series: Series) -> Series:
         """Return the values of current practice in a series, as far as cases were compared."""

@@ -70,7 +70,7 @@ def _plotted_metrics(answer: Answer) -> list[PlottedMetric]:
         name = show.value
     elif show.pareto:
         _, name = show.pareto
-    elif len(table.objectives) == 1 and not answer.decision:
+    elif len(table.objectives) == 1:
         name = FIGURE
     if name and (metric := PlottedMetric.of(table, name)).has_values:
         return [metric]

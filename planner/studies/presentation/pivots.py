@@ -20,7 +20,6 @@ import numpy as np
 
 from planner.models.base.errors import CapabilityError
 from planner.results import shown
-from planner.studies.definition.labels import readable_label
 from planner.studies.presentation.columns import axis_column
 from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.proofs import is_proved, method_changes
@@ -33,6 +32,7 @@ from planner.studies.presentation.table import CaseTable
 class _Cell(NamedTuple):
     value: Any
     text: str
+    has_range: bool = False
 
 
 def grid(
@@ -95,18 +95,20 @@ def pivot_sheet(
     marks_unproved = any(proved) and not all(proved)
     cell_of = partial(_cell, table, series=series, baseline=baseline, marks_unproved=marks_unproved)
 
+    all_cells: list[_Cell] = []
     if column_axis:
         # The unit stands in the title: under the values of an axis, it would seem to be theirs.
         title = f"{series.column().heading} by {table.titles[column_axis]}"
         rows = [grouped(entries, [column_axis]) for entries in cases_by_row]
         for axis_value in table.study.axes[column_axis]:
             cells = [cell_of(row.get((axis_value,), [])) for row in rows]
-            heading = readable_label(axis_value, is_failure=table.lists_failures(column_axis))
+            all_cells += cells
+            heading = table.display_labels[column_axis][axis_value]
             columns.append(_column(cells, series, export_name=axis_value, heading=heading))
     else:
         title = series.label
-        cells = [cell_of(entries) for entries in cases_by_row]
-        column = _column(cells, series, export_name=series.name, heading=series.label)
+        all_cells = [cell_of(entries) for entries in cases_by_row]
+        column = _column(all_cells, series, export_name=series.name, heading=series.label)
         columns.append(replace(column, shown_unit=series.shown_unit))
 
     # In a cell with several seeds, the brackets hold their spread instead.
@@ -117,7 +119,9 @@ def pivot_sheet(
     if baseline is not None and any(baseline.values[case] is not None for case in lone_cases):
         title += f"; in brackets: {baseline.label}"
     if "seed" in table.axes and "seed" not in (row_axis, column_axis):
-        title += "; mean over seeds (5th to 95th percentile, seeds with a plan)"
+        title += "; mean over seeds"
+    if any(cell.has_range for cell in all_cells):
+        title += " (5th to 95th percentile)"
     if marks_unproved:
         title += "; * optimality not independently verified"
     return Sheet(title + method_changes(table), columns, rows=range(len(cases_by_row)))
@@ -138,7 +142,7 @@ def _cell(
     *,
     marks_unproved: bool,
 ) -> _Cell:
-    """Return `311 (230)` for one case, or `305 (290 to 318; 4 of 5)` for several seeds."""
+    """Return `311 (230)` for one case, or `305 (290 to 318)` for several seeds."""
     if not seeds:
         return _Cell(None, "skipped")
     usable = [
@@ -148,6 +152,7 @@ def _cell(
         return _Cell(None, shown.NOTHING if seeds[0].is_feasible else seeds[0].status_words)
 
     values = [series.values[entry.number] for entry in usable]
+    has_range = False
     if len(seeds) == 1 or isinstance(values[0], str):  # Names cannot be averaged, so list them.
         value = values[0]
         text = ", ".join(dict.fromkeys(map(series.number, values)))
@@ -157,13 +162,18 @@ def _cell(
     else:
         numbers = np.array(values, dtype=float)
         value = float(numbers.mean())
-        spread = " to ".join(map(series.number, np.percentile(numbers, [5, 95])))
-        text = f"{series.number(value)} ({spread}; {len(usable)} of {len(seeds)})"
+        text = series.number(value)
+        low, high = map(series.number, np.percentile(numbers, [5, 95]))
+        if low != high and not any(entry.is_mean_of_draws for entry in usable):
+            text += f" ({low} to {high})"
+            has_range = True
+        if len(usable) < len(seeds):
+            text += f", only {len(usable):,} of {len(seeds):,} runs"
 
     if marks_unproved and not all(map(is_proved, usable)):
         text += "*"
     if caveat := table.caveat_of_seeds([entry.number for entry in usable]):
         text += f", {caveat}"
-    if any(entry.warnings for entry in usable):
+    if any(entry.decisive_warnings for entry in usable):
         text += f" {WARNED}"
-    return _Cell(value, text)
+    return _Cell(value, text, has_range)

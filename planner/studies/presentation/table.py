@@ -28,9 +28,9 @@ from planner.studies.definition.figures import FIGURE, NAMES, OWN_FIGURES, RUNNI
 from planner.studies.definition.labels import (
     axis_titles,
     case_name,
+    display_labels,
     intact_cases,
     intact_labels,
-    readable_label,
 )
 from planner.studies.definition.values import magnitude
 from planner.studies.presentation.entries import Entry, grouped, sweeps
@@ -174,9 +174,25 @@ class CaseTable:
             series, name=RUNNING, label=f"{series.label} with running routes", values=values
         )
 
+    def are_comparable(self, case: int, other: int | None) -> bool:
+        """Return whether two cases agree on every axis that changes the figure's conditions."""
+        if other is None:
+            return True
+        axes = self.performances.incomparable
+        return all(self[case].labels[axis] == self[other].labels[axis] for axis in axes)
+
+    @functools.cached_property
+    def display_labels(self) -> dict[str, dict[str, str]]:
+        """For each axis, how its labels are shown."""
+        return {
+            axis: display_labels(labels, self.titles[axis], is_failure=self.lists_failures(axis))
+            for axis, labels in self.study.axes.items()
+        }
+
     def label(self, axis: str, case: int) -> str:
         """Return the value of a case on an axis as people read it: `intact` instead of `[]`."""
-        return readable_label(self[case].labels[axis], is_failure=self.lists_failures(axis))
+        label = self[case].labels[axis]
+        return self.display_labels[axis].get(label, label)
 
     def name_of(self, case: int, axes: Sequence[str] | None = None) -> str:
         """Return the display name of a case, by some axes or all that vary."""
@@ -285,8 +301,13 @@ class CaseTable:
             return self.running(self.performances.main_figure) or unknown
         if name in NAMES:  # `figure`, `baseline` or `gain`.
             return self.performances.series(name)
+        figure_names = self.study.problem.model.figure_names
+        if name in figure_names:
+            return self.performances.figure(name)
 
-        fix = suggest(name, [*NAMES, *self.metrics, *OWN_FIGURES, *self.axes], "metrics")
+        fix = suggest(
+            name, [*NAMES, *figure_names, *self.metrics, *OWN_FIGURES, *self.axes], "metrics"
+        )
         raise refuse("case-unknown", f"there is no metric {quote(name)}", fix)
 
     def _row_series(self, name: str) -> Series:
@@ -321,7 +342,12 @@ class CaseTable:
         elif not is_sampled and name == self.performances.figure_name:
             # The figure may be scored on held-out data, so it replaces the metric of the same
             # name. A sampled metric is left alone, because only the rows hold its mean.
-            series = replace(series, values=self.performances.main_figure.values)
+            figure = self.performances.main_figure
+            series = replace(series, label=figure.label, values=figure.values)
 
         # A predicted metric also carries the expected error of each value.
         return series.predicted(self.entries) if measure.is_predicted else series
+
+    # Released names, which users' programs may read on `StudyRun.table`.
+    ignored = property(lambda self: self.ignored_axes)
+    intact = property(lambda self: self.intact_labels)

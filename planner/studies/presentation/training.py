@@ -8,7 +8,7 @@ A training study is recognised by its metrics, above all `idle_gpus`. For any ot
 functions add nothing. The modules of the training problem are imported only when they are needed.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING, cast
 
 from planner.models.base.instance import Instance
@@ -18,7 +18,6 @@ from planner.results.instance import instance_of
 from planner.results.outline import Row, under
 from planner.results.result import Result
 from planner.studies.presentation.entries import Entry
-from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import Column
 from planner.studies.presentation.table import CaseTable
 
@@ -43,12 +42,11 @@ def run_totals(table: CaseTable) -> list[str]:
     return [name for name in ("duration", "cost") if {name, IDLE} <= set(table.metrics)]
 
 
-def duration_and_cost(compared: Sequence[Series], case: int) -> str | None:
-    """Return a phrase such as `about 17.5 days, at a cost of 134,000`, with likely ranges.
+def duration_and_cost(texts: Mapping[str, str]) -> str | None:
+    """Return a phrase such as `about 17.5 days, at a cost of 134,000`, given values by metric.
 
-    Returns `None` unless the `compared` metrics are the duration and either cost or GPU-hours.
+    Returns `None` unless the metrics are the duration and either cost or GPU-hours.
     """
-    texts = {series.name: series.with_error(case) for series in compared}
     if set(texts) not in ({"duration", "cost"}, {"duration", "gpu_hours"}):
         return None
 

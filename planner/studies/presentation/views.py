@@ -20,25 +20,26 @@ from planner.studies.definition.figures import FIGURE
 from planner.studies.presentation import ranking
 from planner.studies.presentation.case_answers import with_answers
 from planner.studies.presentation.columns import keys_and_status, stored_column
-from planner.studies.presentation.differences import difference_columns, reference_cases
+from planner.studies.presentation.differences import (
+    difference_columns,
+    reference_cases,
+    with_change,
+)
 from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.pivots import pivot_sheet
-from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import Sheet
 from planner.studies.presentation.table import CaseTable
 
 
-def cases(
-    table: CaseTable, value: str | None, stated: Sequence[Series], named_cases: Collection[int]
-) -> Sheet:
+def cases(table: CaseTable, value: str | None, named_cases: Collection[int]) -> Sheet:
     """Return every case with its figure, its baseline and its plan.
 
-    `stated` and `named_cases` are the metrics and cases that the sentence above the table mentions.
-    They are shown even if the table is cut short.
+    The `named_cases`, which the headline mentions, are shown even if the table is cut short.
     """
     series = table.series(value) if value else table.performances.main_figure
-    sheet = Sheet(title="all cases", columns=[], rows=range(len(table)), pinned_rows=named_cases)
-    return with_answers(table, sheet, asked=[series], stated=stated)
+    sheet = Sheet(title="", columns=[], rows=range(len(table)), pinned_rows=named_cases)
+    sheet = with_answers(table, sheet, asked=[series])
+    return replace(sheet, display=with_change(table, sheet.for_people(), series))
 
 
 def failed(table: CaseTable) -> Sheet:

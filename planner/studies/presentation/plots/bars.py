@@ -10,17 +10,15 @@ unit of a plot's axis.
 
 import textwrap
 from collections.abc import Mapping, Sequence
-from typing import cast
 
 import numpy as np
 from matplotlib.axes import Axes
-from matplotlib.text import Annotation
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.readable import counted
 from planner.pictures import charts
 from planner.pictures.picture import Picture, guarded
-from planner.pictures.style import BLUE, INK, RED, SHARE, canvas, short, text
+from planner.pictures.style import BLUE, GREY, RED, SHARE, canvas, short, text
 from planner.studies.definition.labels import capitalised
 from planner.studies.presentation.differences import reference_cases
 from planner.studies.presentation.entries import Entry, grouped
@@ -62,9 +60,11 @@ def ranking(metric: PlottedMetric) -> Picture:
 
 @guarded
 def difference(metric: PlottedMetric) -> Picture | None:
-    """Plot the change of each case from its reference; `None` if no case has one with a value."""
+    """Plot the change of each case from its reference; `None` if they cannot be compared."""
     # `references` has for each case the number of the case to compare it with, or `None`.
     reference_name, references = reference_cases(metric.table, None)
+    if not all(map(metric.table.are_comparable, range(len(references)), references)):
+        return None
     reference_values = np.array(
         [np.nan if case is None else metric.values[case] for case in references]
     )
@@ -164,7 +164,7 @@ def _bars(
     if kind == "ranking":
         # `baseline` has the value of each case under current practice, such as ECMP.
         if baseline := metric.baseline():
-            _mark_baseline(axes, baseline.values[first_cases], baseline.series.label, lengths)
+            _mark_baseline(axes, baseline.values[first_cases], baseline.series.label)
         metric.mark_limit(axes.axvline)  # The 100 % line, if the metric is a utilisation.
     value_heading, _ = scale
     _label_bars(axes, [row[value_heading] for row in rows], ties)
@@ -175,17 +175,13 @@ def _bars(
     return Picture(kind, title, caption, figure, rows)
 
 
-def _mark_baseline(axes: Axes, values: FloatArray, label: str, bar_lengths: FloatArray) -> None:
-    """Draw a diamond at the baseline's value in the row of each bar."""
-    axes.plot(values, range(len(values)), "D", color=INK, fillstyle="none", label=label)
-
-    # `axes.texts` has the text of each bar. Move it to the right of both the bar and the diamond,
-    # and widen the panel for it.
-    text_starts = np.fmax(bar_lengths, 1.02 * values)
-    for row, annotation in enumerate(cast("list[Annotation]", axes.texts)):
-        annotation.xy = (np.nan_to_num(text_starts[row]), row)
+def _mark_baseline(axes: Axes, values: FloatArray, label: str) -> None:
+    """Draw the baseline as a thin bar below each bar, so that it stays clear of the bar's text."""
+    height = (1 - charts.GROUP_HEIGHT) / 2
+    centres = np.arange(len(values)) + (charts.GROUP_HEIGHT + height) / 2
+    axes.barh(centres, np.nan_to_num(values), height, color=GREY, label=label)
     _, right = axes.get_xlim()
-    axes.set_xlim(right=max(right, 1.3 * np.nanmax([0, *text_starts])))
+    axes.set_xlim(right=max(right, 1.05 * np.nanmax([0, *values])))
 
 
 def _label_bars(axes: Axes, value_texts: Sequence[str], ties: Sequence[Tie]) -> None:

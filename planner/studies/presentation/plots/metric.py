@@ -102,11 +102,12 @@ class PlottedMetric:
         known = [value for value in values if not np.isnan(value)]
         if not known:
             return Spread(np.nan, np.nan, np.nan)
-        if len(known) == 1:
-            return Spread(known[0], known[0], known[0])
+        mean = float(np.mean(known))
+        if len(known) == 1 or any(entry.is_mean_of_draws for entry in seeds):
+            return Spread(mean, mean, mean)
 
         low, high = np.percentile(known, [5, 95])
-        return Spread(float(np.mean(known)), low, high)
+        return Spread(mean, low, high)
 
     def baseline(self) -> "PlottedMetric | None":
         """Return the same metric for each case's best baseline plan; `None` if there is none."""

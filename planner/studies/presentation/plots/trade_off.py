@@ -39,10 +39,9 @@ def trade_off(decision: Decision) -> Picture | None:
     table = decision.cases
     y = decision.goal
     limit = next((limit for limit in decision.limits if limit.series.name != y.name), None)
-    x = limit.series if limit else table.series()  # Without a limit, x is the cases' objective.
-    # That series normally has the objective's own name. It is called `objective` only if the cases
-    # have different objectives, which cannot share a scale.
-    if not decision.known or x.name in (y.name, "objective"):
+    x = limit.series if limit else decision.figure
+    # A series is called `objective` if it mixes different objectives, which cannot share a scale.
+    if not decision.known or x.label in (y.label, "objective"):
         return None
 
     points = np.array([x.values, y.values], float).T  # [cases, 2]
