@@ -21,8 +21,8 @@ def test_a_deadline_uses_the_slow_end_of_the_range(preloaded_workers):
     one = pl.train("llama-3.2-1b", "A100-80G:1", **job).result.metrics["duration"]
     sizing = size("llama-3.2-1b", "A100-80G:1..2", deadline=f"{1.1 * one} s", workers=1, **job)
     assert sizing.gpus == "A100-80G:2"
-    assert "If a trial run confirms the prediction, use 1 A100" in sizing.run.headline
-    assert "Its lead" not in sizing.run.headline
+    assert "If a trial run confirms the prediction, use 1 A100" in str(sizing.run.notes)
+    assert "The lead" not in str(sizing.run.notes)
 
 
 @pytest.mark.exhaustive
@@ -55,7 +55,7 @@ def test_a_larger_size_that_divides_the_batch_can_be_cheapest(preloaded_workers)
     sizing = size("llama-3-8b", "H100:32..64", deadline="9 d", workers=1, **job)
     # Both doublings meet the deadline, but pay for idle GPUs: they use 30 and 60.
     assert sizing.gpus == "H100-80G:40"
-    assert "It has the fewest GPU-hours" in sizing.run.headline
+    assert "the fewest GPU-hours" in sizing.run.headline
 
 
 @repeated(("gpus", "shown"), [("16..32", ["16", "24"]), ("32", ["32"])], quick=["32"], in_ci=ALL)
@@ -132,7 +132,6 @@ def test_a_trainer_job_has_the_layout_names_of_trainer(preloaded_workers):
     (row,) = run.decision.table().records()
     assert f"Train on 2 GPUs with {row['layout']}" in run[0].result().headline
     assert row["layout"].startswith(("DDP", "FSDP2"))
-    assert row["layout"] in run.headline
 
 
 @pytest.mark.exhaustive

@@ -60,6 +60,8 @@ class Decision:
         limited = [limit.series for limit in self.limits]
         self.compared = list({series.name: series for series in (self.goal, *limited)}.values())
         """The goal and the limited metrics, each once."""
+        self.metrics = [series for series in self.compared if series.name not in self.axes]
+        """Those of them that are no axes."""
         self.ignored_titles = self._ignored_titles()
 
         # The four steps of the module's docstring. The lists after `known` have the best first.
@@ -208,18 +210,17 @@ class Decision:
         """Return every choice with the compared values and a verdict."""
         table = self.cases
         verdicts = self._verdicts()
+        metrics = list(self.metrics)
+        if self.has_default_goal and all(each.label != self.figure.label for each in metrics):
+            metrics.insert(0, self.figure)
         columns = [
             case_column(table),
             *(axis_column(table, axis) for axis in self.axes),
-            *(series.column() for series in self.compared if series.name not in self.axes),
+            *(series.column() for series in metrics),
             Column("verdict", verdicts),
             *(series.column() for series, _ in self.without_replanning()),
             *training.columns(table, without=[series.name for series in self.compared]),
         ]
-
-        compared_labels = [series.label for series in self.compared]
-        if self.has_default_goal and self.figure.label not in compared_labels:
-            columns.append(self.figure.column())
 
         rows = list(self.choices.members)
         if len(rows) > REPORT_ROWS:  # A table that is cut short must keep the best choices.
@@ -228,7 +229,8 @@ class Decision:
             rows = list(dict.fromkeys(best_first))  # Each choice keeps its first position.
 
         sheet = Sheet(self._title(verdicts), columns, rows)
-        return replace(sheet, columns=[*columns, *self._baseline_and_plan(sheet.shown_rows())])
+        sheet = replace(sheet, columns=[*columns, *self._baseline_and_plan(sheet.shown_rows())])
+        return replace(sheet, display=replace(sheet, title="", facts=[("goal", sheet.title)]))
 
     def _verdicts(self) -> list[str]:
         """Return a verdict for each case number."""

@@ -6,7 +6,6 @@ are `optimal`, or else `feasible` with a gap to their bound, if they have one.
 """
 
 from collections import Counter
-from collections.abc import Iterator
 
 from planner.results import shown
 from planner.results.wording import plans_with
@@ -64,7 +63,8 @@ def proof_summary(table: CaseTable) -> str:
         clauses.append("some gaps are solver-reported")
 
     bounded_count = sum(row.bound is not None for row in table.rows)
-    for scope, count in _cases_per_scope(table).items():
+    cases_per_scope = Counter(row.bound_scope for row in table.rows if row.bound_scope)
+    for scope, count in cases_per_scope.items():
         clause = f"bounds are valid for {plans_with(scope)}"
         if count < bounded_count:
             clause = f"in {count:,} of {len(table.rows):,} cases, {clause}"
@@ -82,20 +82,3 @@ def _plans_are(count: int, total: int) -> str:
     if total == 2:
         return "both plans are"
     return f"all {total:,} plans are"
-
-
-def proof_sentences(table: CaseTable) -> Iterator[str]:
-    """Yield the sentences of a report on how many bounds were verified, and on their scopes."""
-    counts = Counter(map(proof, table))
-    yield (
-        f"In {counts[VERIFIED]:,} of {len(table):,} cases the bound or the infeasibility "
-        "was verified without a solver."
-    )
-    if counts[SOLVER_REPORTED]:
-        yield f"In {counts[SOLVER_REPORTED]:,} it is solver-reported and not verified."
-    for scope, count in _cases_per_scope(table).items():
-        yield f"In {count:,} it is valid for {plans_with(scope)} only."
-
-
-def _cases_per_scope(table: CaseTable) -> Counter[str]:
-    return Counter(row.bound_scope for row in table.rows if row.bound_scope)

@@ -52,7 +52,10 @@ def on_sweep(
         stated = sorted([worst, best], key=points.index) if trend else [worst, best]
         start = with_name(stated[0], is_titled=True)
         end = with_name(stated[1], is_titled=False)
-        text = f"{_subject(table, series)} {trend or 'ranges'} from {start} to {end}"
+        if trend or len(points) > 2:
+            text = f"{_subject(table, series)} {trend or 'ranges'} from {start} to {end}"
+        else:
+            text = f"{_subject(table, series)} is {start} and {end}"
 
     if axis in table.performances.incomparable and len(points) > 1:
         text += ", but these cases are not comparable"
@@ -95,7 +98,7 @@ def on_failures(
     if len(equal) > 1:
         name += f" or {counted(len(equal) - 1, 'other')}"
 
-    which = "the worst failure" if is_complete else "the next worst"
+    which = "the worst failure" if is_complete else "the next worst failure"
     start = f" from {_value(series, intact)}" if intact else ""
     effect = f"takes the {subject}{start} to {_value(series, worst)}{replanning}"
     stated = [intact, worst] if intact else [worst]

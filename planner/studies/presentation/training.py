@@ -15,7 +15,7 @@ from planner.models.base.instance import Instance
 from planner.results import shown
 from planner.results.durations import spelt_out
 from planner.results.instance import instance_of
-from planner.results.outline import Row, under
+from planner.results.outline import Row, under, without_asides
 from planner.results.result import Result
 from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.sheet import Column
@@ -84,11 +84,15 @@ def job_rows(table: CaseTable, instance: Instance) -> list[Row]:
     """Return the job and the cluster of a training study, as `train` states them."""
     if "tokens_per_second" not in table.metrics or IDLE not in table.metrics:
         return []
+    from planner.api.training.question import assumptions_if_trainable
     from planner.api.training.summary.assumptions import without_published_runs
     from planner.api.training.summary.words import head_lines
 
     job = cast("HeterogeneousTraining", instance)
-    return under("job", head_lines(job)) + under("assumed", list(without_published_runs(job)))
+    assumed = under("assumed", without_published_runs(job))
+    if run_totals(table):  # A purchase also rests on the hardware that was filled in.
+        assumed = without_asides(under("assumed", assumptions_if_trainable(job)))
+    return under("job", head_lines(job)) + assumed
 
 
 def remarks(table: CaseTable) -> Iterator[str]:

@@ -202,7 +202,7 @@ def test_the_choice_agrees_with_solving_every_case_by_hand(question, preloaded_w
         meeting.append(case)
 
     assert run.decision.chosen == meeting[0]
-    assert ("only checked" in run.headline) == (not pair.by_hand)
+    assert ("only checked" in " ".join(run.notes)) == (not pair.by_hand)
 
 
 def test_the_tighter_limit_holds_in_each_case():
@@ -300,17 +300,19 @@ class TestAnswers:
         assert pl.verify(runs[0][0].result())
 
     def test_a_limit_without_a_field_is_never_called_impossible(self):
-        headline = spines(split_flows=0).run(1).headline
-        assert headline.startswith("None of the plans found would keep the split flows within 0.")
+        run = spines(split_flows=0).run(1)
+        assert run.headline.startswith(
+            "None of the plans found would keep the split flows within 0;"
+        )
         assert (
             "The plans were optimised for the transfer time; "
             "the limit on the split flows was only checked."
-        ) in headline
+        ) in " ".join(run.notes)
 
     def test_a_limit_on_the_objective_can_be_impossible(self):
-        headline = spines(completion_time=0.1).run(1).headline
-        assert headline.startswith("No case tried can keep the transfer time within 0.1.")
-        assert "only checked" not in headline
+        run = spines(completion_time=0.1).run(1)
+        assert run.headline.startswith("No case tried can keep the transfer time within 0.1;")
+        assert "only checked" not in " ".join(run.notes)
 
     @pytest.mark.exhaustive
     @pytest.mark.parametrize(
@@ -319,16 +321,18 @@ class TestAnswers:
     def test_a_metric_that_follows_the_objective_or_a_relative_limit_needs_no_remark(self, choose):
         run = pl.study(PATH, choose=choose).run(1)
         assert run.decision.known == [0]
-        assert "only checked" not in run.headline
+        assert "only checked" not in " ".join(run.notes)
 
     @pytest.mark.exhaustive
     def test_a_limit_against_the_objective_is_only_checked(self):
         run = pl.study(FLOWS, choose={"at_least": {"completion_time": 9}}).run(1)
-        assert "only checked" in run.headline
+        assert "only checked" in " ".join(run.notes)
 
     @pytest.mark.exhaustive
     def test_a_value_that_the_field_refuses_is_only_checked(self):
-        assert "the limit on the subflows was only checked" in spines(parts=1).run(1).headline
+        assert "the limit on the subflows was only checked" in " ".join(
+            spines(parts=1).run(1).notes
+        )
 
     @pytest.mark.exhaustive
     def test_cases_stored_without_the_limit_keep_their_choice_until_the_next_run(
@@ -340,33 +344,31 @@ class TestAnswers:
             spines().run(1, store=store)
         stored = spines(max_parts=1).results(store)
         assert (stored.statuses, stored.decision.chosen) == ({"optimal": 2}, None)
-        assert "only checked. Stored without the limits of `choose`: 2 cases;" in stored.headline
+        assert "only checked. Stored without the limits of `choose`: 2 cases;" in " ".join(
+            stored.notes
+        )
         assert not stored.warnings
 
         again = spines(max_parts=1).run(1, store=store)
         assert again.decision.chosen == 0
-        assert "Stored without" not in again.headline
+        assert "Stored without" not in " ".join(again.notes)
 
     @pytest.mark.exhaustive
     def test_cases_that_the_limit_leaves_without_a_plan_are_named(self):
-        def headline(periods):
+        def studied(periods):
             axes = {"workload.tasks[1].period": periods}
-            return (
-                pl.study(TASKS, axes=axes, choose={"at_most": {"start_jitter": "0 s"}})
-                .run(1)
-                .headline
-            )
+            return pl.study(TASKS, axes=axes, choose={"at_most": {"start_jitter": "0 s"}}).run(1)
 
         limit = "that would keep the start jitter within 0 s."
-        assert f"period 12, there is no plan {limit}" in headline([12, 16])
-        assert headline([12, 20]).startswith(f"No case has a feasible plan {limit}")
+        assert f"period 12, there is no plan {limit}" in " ".join(studied([12, 16]).notes)
+        assert studied([12, 20]).headline.startswith(f"No case has a feasible plan {limit}")
 
     @pytest.mark.exhaustive
     def test_a_case_that_fails_by_its_own_limit_does_not_blame_that_of_choose(self):
         axes = {"limits.memory": ["1 GiB", "70 GiB"]}
         run = pl.study(SHARDING, axes=axes, choose={"at_most": {"memory": "60 GiB"}}).run(1)
         assert (run[0].status, run.decision.chosen) == ("infeasible", 1)
-        assert "no plan that would" not in run.headline
+        assert "no plan that would" not in " ".join(run.notes)
 
     def test_a_limit_on_a_metric_that_no_case_has_is_quoted_as_written(self):
         run = spines(mean_latency=5).run(1)

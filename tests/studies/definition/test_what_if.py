@@ -10,7 +10,6 @@ from click.testing import CliRunner
 
 import planner as pl
 from planner.cli.main import main
-from planner.studies.presentation.effects import effects
 from planner.studies.presentation.pictures import pictures
 from planner.studies.vary import _axes
 
@@ -88,7 +87,7 @@ def test_what_ifs_share_their_cases_and_keep_the_files_of_the_user():
     # A leaf sends 8 x 40 x 10 MB over links of 50 GB/s.
     assert first["rows"][1]["completion_time [s]"] == pytest.approx(0.032)
     # That is 47/48 of 480 MB in that time and a start-up of 0.1 to 0.3 ms.
-    assert "14.6 GB/s (+99 %) with 2 spines" in first["headline"]
+    assert "14.6 GB/s with 2 spines" in first["headline"]
     assert pl.study("racks.yaml", axes={SPINES: [1, 2]}).run(1).headline == first["headline"]
     assert answer(f"{first['file']} --vary {SPINES}=1,2,3")["run"]["reused"] == 3
 
@@ -118,7 +117,7 @@ def test_a_result_of_train_is_planned_again_and_ranked_by_throughput():
     axes = {"cluster.pools[0].nodes": [4], "job.global_batch": [32, 512]}
     run = pl.study(result, axes=axes).run(1)
     assert run.series("gpus").values == [32, 32]
-    assert run.headline.startswith("Predicted throughput: ")
+    assert run.headline.startswith("Predicted throughput ")
     assert run.answer.case == 1
 
 
@@ -163,26 +162,17 @@ def test_an_unused_field_decides_nothing(write, monkeypatch):
 
 
 @pytest.mark.exhaustive
-def test_the_advice_comes_from_the_deciding_failure():
+def test_a_baseline_needs_no_replanning():
     failed = {"none": {}, "one": {"topology.failed_links": [{"leaf": "leaf0", "spine": "spine0"}]}}
     choose = {"minimise": SPINES, "at_most": {"completion_time": "22 ms"}, "worst_over": "failure"}
     study = {"study": 1, "instance": "racks.yaml", "axes": {"failure": failed}, "choose": choose}
     Path("s.json").write_text(json.dumps(study))
     planned = answer(f"s.json --vary {SPINES}=4,5")["headline"]
-    assert planned.startswith("Use 4 spines: transfer time 21.3 ms")
-    for words in (
-        "replanning",
-        "deciding case (failure one)",
-        "missed by tuned ECMP",
-        "--vary method=ecmp",
-    ):
-        assert words in planned
+    assert planned.startswith("Use 4 spines: ")
+    assert planned.endswith("for every failure, if you replan.")
     hashed = answer(f"s.json --vary {SPINES}=4,5 --vary method=ecmp")["headline"]
-    assert hashed.startswith("Use 5 spines: transfer time 19")
-    assert "replanning" not in hashed
-    tied = answer(f"s.json --vary {SPINES}=5")["headline"]
-    assert "deciding case (failure one)" in tied
-    assert "missed by" not in tied
+    assert hashed.startswith("Use 5 spines: ")
+    assert "replan" not in hashed
 
 
 @pytest.mark.exhaustive
@@ -193,7 +183,7 @@ def test_a_plan_that_misses_its_own_requirements_is_passed_over():
     ranked, decided = run([1, 4]), run([1, 4], choose={})
     assert (decided.decision.eligible, len(ranked.best())) == ([0], 1)
     assert "overloads a link) with 4." in ranked.headline
-    assert "Passed over because the plan overloads a link: budget node 4." in decided.headline
+    assert "Passed over because the plan overloads a link: budget node 4." in decided.notes
     assert "ms (overloads a link)." in run([4]).headline
     assert run([4], choose={}).headline.startswith("Nothing can be chosen: every case misses")
     assert run([1, 4], choose={"worst_over": "budget.node"}).decision.chosen is None
@@ -249,8 +239,14 @@ def test_a_rise_from_zero_is_an_effect():
     project = {"problem": "rcpsp", "activities": [{"name": x, "duration": 0} for x in "ab"]}
     axes = {"activities[a].duration": [0, 3], "activities[b].duration": [0, 5]}
     run = pl.study(project, axes=axes).run()
-    first, _ = effects(run.table, run.series())
-    assert first.endswith(": +3 periods, but only with activity b duration 0")
+    assert "rises from 0 periods with activity a duration 0 to 3 periods" in run.headline
+
+
+def test_a_long_value_is_shown_by_its_position():
+    gossip = {"problem": "gossip_rates", "topology": nx.path_graph(5), "objective": "fdla"}
+    run = pl.study(gossip, axes={"topology": [nx.cycle_graph(12), nx.star_graph(11)]}).results()
+    assert [run.name_of(0), run.label("topology", 1)] == ["topology 1", "topology 2"]
+    assert run[0].labels["topology"].startswith("{")
 
 
 def test_a_position_after_a_dot_names_the_brackets():

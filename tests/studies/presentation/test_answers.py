@@ -85,10 +85,10 @@ def test_an_entry_of_a_list_is_titled_by_its_name():
     assert axis_titles([first], {"cluster": {"pools": pools[:1]}}) == {first: "speed"}
 
 
-def test_an_ignored_axis_is_named_before_the_conclusion(write):
+def test_an_ignored_axis_is_the_first_note(write):
     run = totals(write, [10], axes={"numbers[0]": [10, 25], "description": ["a", "b"]})
-    assert run.headline.startswith("The model ignores `description`")
-    assert run.headline.count("The model ignores") == 1
+    assert run.notes[0].startswith("The model ignores `description`")
+    assert str(run).count("The model ignores") == 1
 
 
 @pytest.mark.exhaustive
@@ -101,15 +101,14 @@ def test_idle_gpus_do_not_make_a_case_the_best_per_gpu(preloaded_workers):
     assert "(1 GPU idle) with" in run.headline
     axes = {"cluster.pools[1].speed": [0.001, 1]}
     chosen = pl.study(data, axes=axes, choose={"minimise": "cluster.pools[1].speed"}).run(1)
-    assert "It leaves 1 GPU idle" in chosen.headline
+    assert "leaves 1 GPU idle" in str(chosen.notes)
 
 
 @pytest.mark.exhaustive
 def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
     run = ring([4, 8, 16])
-    assert run.headline.startswith(
-        "Bus bandwidth: 180 GB/s with 4 spines; 360 GB/s (2x) with 8 or 16 spines. "
-        "Bus bandwidth under tuned ECMP: "
+    assert run.headline == (
+        "Bus bandwidth rises from 180 GB/s with 4 spines to 360 GB/s with 8 or 16 spines."
     )
     frame, own = run.to_frame(), run[1].result().performance
     assert list(frame["figure [B/s]"]) == pytest.approx([180e9, 360e9, 360e9])
@@ -117,9 +116,9 @@ def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
     assert (row["baseline [B/s]"], row["gain"]) == (own.baseline.value, own.gain)
     assert (row["plan"], row["figure_name"]) == ("one path per flow", "bus_bandwidth")
     sheet = run.answer.sheet().for_people()
-    assert sheet.text()[0][2:5] == ["bus bandwidth (GB/s)", "tuned ECMP (GB/s)", "gain"]
+    assert sheet.text()[0][2:6] == ["bus bandwidth (GB/s)", "change", "tuned ECMP (GB/s)", "gain"]
     assert ("plan", "one path per flow") in sheet.facts
-    parts = ["Bus bandwidth:", "case  spines", "all 3 plans are optimal", "With 8 spines:"]
+    parts = ["Bus bandwidth rises", "change", "all 3 plans are optimal", "With 8 spines:"]
     assert sorted(parts, key=str(run).index) == parts
     assert str(run).count("all-reduce of 1 GB") == pl.report(run).count("all-reduce of 1 GB") == 1
     (plot,) = pictures(run.answer)
@@ -129,12 +128,12 @@ def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
 @pytest.mark.exhaustive
 def test_a_failure_has_a_cost_and_two_axes_make_a_grid(ring):
     one = ring([8], DOWN)
-    assert "360 GB/s without a failure; 180 GB/s (-50 %) with failed links leaf0" in one.headline
-    assert "With failed links leaf0 - spine0, the plan loses to tuned ECMP." in one.headline
+    assert "leaf0 - spine0, takes the bus bandwidth from 360 GB/s to 180 GB/s" in one.headline
+    assert "tuned ECMP can be better" in one.headline
+    assert "The plan loses to tuned ECMP with failed links leaf0 - spine0." in one.notes
     run = ring([4, 8, 9, 16], DOWN)
-    intact, failed, running = run.conclusion.text.split("the worst failure")
-    assert "360 GB/s (2x) with 8, 9 or 16 spines" in intact
-    assert "360 GB/s (3x) with 9 or 16 spines" in failed
+    assert "120 GB/s with 4 spines to 360 GB/s with 9 or 16 spines" in run.headline
+    (running,) = (note for note in run.notes if note.startswith("Without replanning"))
     assert "360" not in running
     head, lines, _ = run.answer.sheet().for_people().text()
     assert head[:3] == ["spines", "intact", "leaf0 - spine0"]
@@ -158,7 +157,7 @@ def test_the_worst_of_several_failures_is_named(preloaded_workers):
     figure = run.series("figure")
     worst = max(figure.sign * value for value in figure.values)
     assert figure.sign * figure.values[run.answer.case] == pytest.approx(worst)
-    assert run.headline.index("a - b, b - c, c - d or d - a") < run.headline.index("loss c - a")
+    assert run.headline.startswith("The worst failure, a - b or 3 others, ")
 
 
 @pytest.mark.exhaustive
@@ -193,19 +192,48 @@ def test_choose_names_a_cheaper_case_under_current_practice(ring):
     # Seven spines carry two pinned rings on one link, while hashing spreads many queue pairs.
     run = decide([4, 7, 8], "200 GB/s")
     assert run.decision.chosen == 2
-    assert "meets the limits with less: 7 spines, using tuned ECMP" in run.headline
+    assert "meets the limits with less: 7 spines, using tuned ECMP" in str(run.notes)
     assert decide([4, 7], "200 GB/s").headline.startswith("Use 7 spines, using tuned ECMP")
-    assert "bus bandwidth is also met by tuned ECMP" in run.headline
-    strict = decide([4, 7, 8], "350 GB/s").headline
+    strict = str(decide([4, 7, 8], "350 GB/s").notes)
     assert "using tuned ECMP" not in strict
-    assert "The limit is missed by tuned ECMP" in strict
-    assert "using tuned ECMP" not in decide([4, 7, 8], "100 GB/s").headline
+    assert "using tuned ECMP" not in str(decide([4, 7, 8], "100 GB/s").notes)
     largest = ring([7, 8], choose={"maximise": SPINES, "at_least": {"figure": "200 GB/s"}})
-    assert "using tuned ECMP" not in largest.headline
+    assert "using tuned ECMP" not in str(largest.notes)
     intact, down = ring([7], DOWN).series("baseline").values
     between = f"{(intact + down) / 2:.0f} B/s"
-    assert "7 spines, using" in decide([7, 16], between).headline
-    assert "7 spines, using" not in decide([7, 16], between, DOWN).headline
+    assert "7 spines, using" in str(decide([7, 16], between).notes)
+    assert "7 spines, using" not in str(decide([7, 16], between, DOWN).notes)
+
+
+def test_the_figure_has_its_own_name(ring):
+    choose = {"minimise": SPINES, "at_least": {"bus_bandwidth": "200 GB/s"}}
+    run = ring([4, 8], choose=choose, show={"value": "bus_bandwidth"})
+    assert run.decision.chosen == 1
+    assert run.series("bus_bandwidth").values == pytest.approx([180e9, 360e9])
+    assert pl.study(RING, choose=choose, axes={SPINES: [4]}).results().decision.chosen is None
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("least", "is_needed"), [("350 GB/s", True), ("50 GB/s", False)])
+def test_a_choice_says_if_it_holds_only_with_replanning(ring, least, is_needed):
+    choose = {"minimise": SPINES, "at_least": {"figure": least}, "worst_over": FAILED}
+    assert ("if you replan" in ring([9, 16], DOWN, choose=choose).headline) == is_needed
+
+
+def test_the_members_of_release_0_4_remain(ring):
+    run = ring([4, 7, 8], choose={"minimise": SPINES, "at_least": {"figure": "200 GB/s"}})
+    assert run.decision.answer() == run.headline
+    assert list(run.decision.remarks()) == run.notes != []
+    (limit,) = run.decision.limits
+    assert limit.margin(0, is_adverse=False) == 0
+    assert limit.under_practice(run.table, 0) == run[0].result().performance.baseline.value
+    assert run.conclusion.contrast(run.series("figure")) == ""
+    assert run.conclusion.contrast(run.series("min:gain")).startswith("Gain ")
+
+    axes = {"topology.spines": [2], "failure": {"scenario": "single_spine_failures"}}
+    stored = pl.study(FABRIC, axes=axes).results()
+    assert (stored.table.ignored, stored.table.intact) == ({}, {"failure": "none"})
+    assert [stored[1].variant.levels[axis].builds_on_earlier for axis in axes] == [False, True]
 
 
 def test_the_gain_and_the_baseline_can_decide(ring):
@@ -283,6 +311,7 @@ def test_the_name_of_an_axis_does_not_decide_the_ranking(preloaded_workers, tmp_
     job["job"] = {"sequence": 1024, "global_batch": 8}
     sizes = {f"{x} nodes": {"cluster.nodes": x, "job.global_batch": 64 * x} for x in (2, 4)}
     runs = [pl.study(job, axes={x: sizes}).run(1, store=tmp_path / "s.db") for x in ("size", "n")]
+    assert runs[0].series("tokens_per_second").values == runs[0].series("figure").values
     assert runs[0].headline == runs[1].headline
     assert runs[0].answer.case == runs[0].best()["case"][0] == 1
     assert runs[0].rows[0].objective < runs[0].rows[1].objective
@@ -302,7 +331,7 @@ def test_decoding_needs_no_spare_slots_and_no_width_is_named(preloaded_workers):
     assert slots.rows[1].objective < slots.rows[0].objective
     width = pl.study(experts, axes={"cluster.nodes": [1, 2]}, methods="eplb").run(1)
     assert width.answer.case is None
-    assert "KV cache" in width.headline
+    assert "KV cache" in width.notes[0]
 
 
 def test_a_column_has_one_unit():
@@ -333,8 +362,8 @@ EXPERTS = {
 @pytest.mark.exhaustive
 def test_a_failure_has_a_cost_although_it_changes_the_number_of_gpus(preloaded_workers):
     lost = pl.study(EXPERTS, axes={"failure": {"scenario": "gpu_losses"}}).run(1)
-    assert "%) with failure GPU " in lost.headline
-    assert "not comparable" not in lost.headline
+    assert "The worst failure, GPU " in lost.headline
+    assert "not comparable" not in str(lost)
 
 
 @pytest.mark.exhaustive
@@ -344,15 +373,15 @@ def test_a_limit_applies_to_the_figure_on_held_out_steps(preloaded_workers):
     shown = [case.result().performance.figure.value for case in run]
     assert shown != [case.row.metrics["layer_time"] for case in run]
     assert list(run.decision.limits[0].series.values) == shown
-    assert "less work" not in run.headline
+    assert "less work" not in str(run.notes)
 
 
 @pytest.mark.exhaustive
 def test_sentences_follow_the_axis_whose_cases_are_comparable(preloaded_workers):
     axes = {"workload.tokens_per_pass": [256, 512, 1024, 2048], "limits.extra_slots": [0, 1]}
     text = pl.study(EXPERTS, axes=axes).run(1).headline
-    assert "time with tokens per pass 256: " in text
-    assert "2 more values of tokens per pass" in text
+    assert text.startswith("With tokens per pass ")
+    assert "with extra slots limit 0" in text
 
 
 @pytest.mark.parametrize(
@@ -388,10 +417,10 @@ def test_an_infeasible_case_is_named_and_close_options_are_called_so(preloaded_w
     job |= {"job": {"sequence": 4096, "global_batch": 8}}
     memory = {"limits.memory": ["1 GB", "70 GiB"]}
     frameworks = {"policy.frameworks": [["fsdp2"], ["deepspeed"], ["megatron_fsdp"]]}
-    text = pl.study(job, axes=memory).run(1).headline
-    assert "no plan with memory limit 1 GB;" in text
-    assert "Tensor or pipeline parallelism" in text
-    assert "are uncertain" in pl.study(job, axes=frameworks).run(1).headline
+    run = pl.study(job, axes=memory).run(1)
+    assert "no plan with memory limit 1 GB;" in run.headline
+    assert "Tensor or pipeline parallelism" in str(run.notes)
+    assert "are uncertain" in str(pl.study(job, axes=frameworks).run(1).notes)
 
 
 def test_a_time_without_start_up_is_never_shown_beside_the_bus_bandwidth(ring):
@@ -417,7 +446,7 @@ def test_plain_ecmp_names_the_method_that_uses_more_queue_pairs(preloaded_worker
 @pytest.mark.exhaustive
 def test_models_of_different_depth_are_not_ranked_by_one_layer(preloaded_workers):
     run = pl.study(EXPERTS, axes={"model.layers": [1, 2], "limits.extra_slots": [0]}).run(1)
-    assert "number of MoE layers" in run.headline
+    assert "number of MoE layers" in run.notes[0]
     assert run.answer.case is None
 
 

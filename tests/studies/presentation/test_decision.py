@@ -10,7 +10,6 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.cli.main import main
 from planner.studies.definition.labels import axis_titles
-from planner.studies.presentation import report
 from planner.studies.presentation.pictures import pictures
 from planner.studies.storage.store import Store
 
@@ -39,11 +38,10 @@ def test_the_cheapest_cluster_agrees_with_a_hand_calculation(buyer):
     assert (buyer.decision.chosen, set(buyer.decision.safe)) == (cheapest, set(costs))
     cost = f"{round(costs[cheapest], -3):,.0f}"
     days = costs[cheapest] / (128 * 2.5 * 24)
-    answer = f"Use H100, XDR, 16 nodes: about {days:.1f} days (likely "
-    assert f" days), at a cost of {cost} (likely " in buyer.headline
+    answer = f"Use H100, XDR, 16 nodes (about {days:.1f} days, at a cost of {cost}): "
     assert buyer.headline.startswith(answer)
-    assert buyer[cheapest].result().performance.plan in buyer.headline
-    assert "is smaller than the expected error" in buyer.headline
+    assert f" days), at a cost of {cost} (likely " in buyer.notes[0]
+    assert "is smaller than the expected error" in buyer.notes[1]
     assert [each.name for each in pictures(buyer.answer)] == ["trade-off"]
 
 
@@ -76,12 +74,12 @@ def test_a_deadline_holds_at_the_slow_end_and_a_cheaper_case_is_named(buyer):
     cheapest = buyer.decision.chosen
     run = by_deadline(buyer, 1.4 * buyer[cheapest].row.metrics["duration"])
     assert run.headline.startswith("Use H100, XDR, 32 nodes")
-    assert "If a trial run confirms the prediction, use H100, XDR, 16 nodes" in run.headline
+    assert "If a trial run confirms the prediction, use H100, XDR, 16 nodes" in str(run.notes)
 
 
 def test_without_a_safe_case_the_prediction_decides_with_a_warning(buyer):
     run = by_deadline(buyer, 1.4 * min(case.row.metrics["duration"] for case in buyer))
-    assert (run.decision.safe, run.headline.count("It may fail to finish within")) == ([], 1)
+    assert (run.decision.safe, run.headline.count("it may miss a limit")) == ([], 1)
     assert run.headline.startswith("Use H100, XDR, 32 nodes")
 
 
@@ -97,7 +95,7 @@ def test_cases_of_earlier_releases_keep_their_rule(buyer, monkeypatch, likely, n
     monkeypatch.setattr(Store, "row", as_released)
     run = by_deadline(buyer, 1.02 * buyer[buyer.decision.chosen].row.metrics["duration"])
     assert run.headline.startswith(f"Use H100, XDR, {nodes} nodes")
-    assert ("To be safe, use H100, XDR, 32 nodes" in run.headline) == (nodes == 16)
+    assert ("To be safe, use H100, XDR, 32 nodes" in str(run.notes)) == (nodes == 16)
 
 
 @pytest.mark.exhaustive
@@ -114,14 +112,14 @@ def test_limits_are_judged_at_the_slow_end_of_the_range(buyer):
 def test_without_an_eligible_case_the_closest_is_named(buyer):
     run = by_deadline(buyer, 60)
     assert run.decision.chosen is None
-    assert "can finish within 60 s. The closest is H200, XDR, 32 nodes" in run.headline
+    assert "can finish within 60 s; the closest is H200, XDR, 32 nodes" in run.headline
 
 
 @pytest.mark.exhaustive
 def test_a_study_without_a_choice_keeps_the_error_and_idle_gpus(buyer):
     run = pl.study(BUYER, choose=None).results(buyer.store)
     assert "likely range" in str(run)
-    assert str(run).removeprefix(run.headline).count("32 GPUs idle") == 4
+    assert str(run.answer.sheet().for_people().text()).count("32 GPUs idle") == 4
     assert "cluster.pools[0].gpu" not in str(run)
     assert "cluster.pools[0].gpu" in run.to_frame()
 
@@ -167,22 +165,15 @@ def test_a_choice_takes_the_mean_over_seeds(write):
     run = pl.study(write([10], methods="draw", seeds=3, choose={})).run(1)
     mean = sum(row.objective for row in run.rows) / 3
     assert run.decision.goal.values[run.decision.chosen] == pytest.approx(mean)
-    assert "judged by its mean" in run.headline
-
-
-def test_the_report_does_not_split_an_effect_inside_a_value():
-    change, effect = "links [{leaf: l0, spine: s5}] instead of intact", "9 % higher with {a: 1}"
-    assert report._COLON.split(f"{change}: {effect}", maxsplit=1) == [change, effect]
+    assert "mean over seeds" in str(run)
 
 
 def test_effects_compare_cases_that_differ_in_one_axis(write):
     path = write([10, 25], axes={"choose": [1, 2]})  # Totals: 10, 60; 25, 75.
-    notes = pl.study(path).run(1).notes
-    assert notes == pl.study(path, choose={}).results().notes
-    assert notes == [
-        "Effect on total: numbers[0] 25 instead of 10: 25 to 150 % higher; "
-        "choose 2 instead of 1: 200 to 500 % higher."
-    ]
+    run = pl.study(path).run(1)
+    assert run.headline == "With numbers[0] 10, total rises from 10 with choose 1 to 60 with 2."
+    assert run.notes == ["With choose 1, total rises from 10 with numbers[0] 10 to 25 with 25."]
+    assert pl.study(path, choose={}).results().notes == [run.headline, *run.notes]
 
 
 def test_axes_with_the_same_title_keep_their_paths():
@@ -223,7 +214,7 @@ def test_a_failure_is_not_something_to_choose(preloaded_workers, tmp_path):
     # Each leaf sends 4 x 4 x 1/8 GB to the other, which takes 1 s over two spines.
     choose = {"minimise": "topology.spines", "at_most": {"completion_time": "1.1 s"}}
     run = pl.study(file, choose=choose).run(1, store=tmp_path / "s.db")
-    assert run.headline.startswith("Use 3 spines: transfer time 1 s at worst.")
+    assert run.headline.startswith("Use 3 spines: the fewest spines")
     assert "no plan" in str(run)
     optimistic = pl.study(file, choose=choose | {"worst_over": []}).results(run.store)
     assert optimistic.headline.startswith("Use 2 spines, failure none")
@@ -241,10 +232,10 @@ def test_the_worst_of_a_maximised_goal_is_its_least(buyer):
 
 def test_a_cheaper_case_that_narrowly_misses_is_named(buyer):
     on_h100 = min(x.row.metrics["duration"] for x in buyer if "H100" in x.labels.values())
-    headline = by_deadline(buyer, 0.99 * on_h100).headline
-    assert headline.startswith("Use H200")
-    assert "worth measuring is H100" in headline
-    assert "worth measuring" not in buyer.headline
+    run = by_deadline(buyer, 0.99 * on_h100)
+    assert run.headline.startswith("Use H200")
+    assert "worth measuring is H100" in str(run.notes)
+    assert "worth measuring" not in str(buyer.notes)
 
 
 def test_a_dot_in_the_name_of_a_node_stays_in_the_title_of_its_axis():

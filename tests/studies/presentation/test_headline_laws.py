@@ -15,8 +15,8 @@ from planner.models.base.evaluation import PlanWarning
 from planner.models.base.performance import Figure, Performance, Practice
 from planner.studies.presentation.answer import Answer
 from planner.studies.presentation.entries import Entry
-from planner.studies.presentation.headline import headline
-from planner.studies.presentation.layout import facts, findings, notes
+from planner.studies.presentation.headline import headline, notes
+from planner.studies.presentation.layout import facts
 from planner.studies.presentation.table import CaseTable
 from planner.studies.storage.rows import Row
 
@@ -79,32 +79,35 @@ def generated(seed, most_axes=3):
     return answer_of(axes, rows)
 
 
+def said(answer):
+    return " ".join([headline(answer), *notes(answer)])
+
+
+def cells(sheet, heading):
+    head, lines, _ = sheet.for_people().text()
+    return [line[head.index(heading)] for line in lines]
+
+
 def scores_in(text):
     return [int(x) for x in re.findall(r"(?<![+\d])\d{3}(?!\d)", text)]
 
 
 @SEEDS
-def test_every_value_is_a_cell_and_every_change_is_the_ratio_of_two(seed):
+def test_a_headline_is_one_short_sentence_with_at_most_two_cells_of_the_table(seed):
     answer = generated(seed)
+    text = headline(answer)
+    assert len(text.split()) <= 30
+    assert text.count(".") == 1
+    assert len(scores_in(text)) <= 2
     _, lines, _ = answer.sheet().for_people().text(100)
-    assert set(scores_in(headline(answer))) <= set(scores_in(str(lines)))
-    values = list(filter(None, answer.table.series().values))
-    for sentence in answer.conclusion.text.split(". "):
-        for score, change, times in re.findall(
-            r"(\d{3})(?: to \d+)? \(([-+]?[\d.]+)(x?)", sentence
-        ):
-            firsts = [x for x in values if round(x) == scores_in(sentence)[0]]
-            ratios = [x / first for x in values if round(x) == int(score) for first in firsts]
-            exact = ratios if times else [100 * (ratio - 1) for ratio in ratios]
-            decimals = len(change.partition(".")[2])
-            assert float(change) in [round(x, decimals) for x in exact]
+    assert set(scores_in(said(answer))) <= set(scores_in(str(lines)))
 
 
 @SEEDS
-def test_bad_news_is_never_dropped_and_the_length_is_bounded(seed):
+def test_bad_news_is_never_dropped(seed):
     answer = generated(seed)
-    text = headline(answer).lower()
-    assert ("no plan" in text) == ("infeasible" in answer.table.statuses)
+    text = said(answer).lower()
+    assert text.startswith("there is no plan") == ("infeasible" in answer.table.statuses)
     assert ("is late" in text) == any(entry.missed_requirement for entry in answer.table)
     _, lines, _ = answer.sheet().for_people().text(100)
     late = [str(line) for line in lines if "is late" in str(line)]
@@ -112,73 +115,46 @@ def test_bad_news_is_never_dropped_and_the_length_is_bounded(seed):
     assert str(late).count("is late") + merged == sum(
         bool(entry.missed_requirement) for entry in answer.table
     )
-    assert text.count(": ") <= 3
-    assert ("replanning" in text) == ("loss" in answer.table.axes)
-    assert not re.search("(?<!at )best|use |gained|beyond|highest", text)
+    assert ("replanning" in text) == ("worst failure" in text or "failure worsens" in text)
+    assert not re.search("best|use |gained|beyond|highest", text)
 
 
 @SEEDS
-def test_each_clause_holds_for_the_cases_that_it_names(seed):
-    answer = generated(seed, most_axes=1)
-    (axis,) = answer.table.axes
-    by_label = {entry.labels[axis]: entry for entry in answer.table}
-    sentence = answer.conclusion.text.split(". ")[0].partition(": ")[2]
-    for clause in sentence.replace("without a failure", "with none").split("; "):
-        claim, _, names = re.sub(r"\d+ (others|values)", "", clause).partition(" with ")
-        for label in by_label.keys() & set(re.findall(r"\w+", names)):
-            entry = by_label[label]
-            assert ("no plan" in claim) != entry.is_feasible
-            assert ("is late" in claim) == bool(entry.missed_requirement)
-            if ends := scores_in(claim):
-                assert min(ends) <= round(entry.row.objective) <= max(ends)
-                assert min(ends) + 1 >= 0.98 * max(ends)
-    scores = [round(entry.row.objective) for entry in answer.table if entry.is_feasible]
-    stated = scores_in(sentence)
-    assert min(scores) in stated
-    if sentence.rstrip(".").endswith("other failures are milder"):
-        assert axis == "loss"
-        plain = [x for x in answer.table.entries[1:] if x.is_feasible and not x.missed_requirement]
-        assert not plain or min(round(x.row.objective) for x in plain) in stated
-    else:
-        assert max(scores) in stated
-
-
-@SEEDS
-def test_values_without_names_follow_the_order_of_the_first_sentence(seed):
+def test_each_value_holds_for_the_cases_that_it_names(seed):
     rng = random.Random(seed)
-    first = rng.choices([100, 200, 300, 400], k=3)
-    second = [x + rng.choice([10, 10, 150]) for x in first]
-    rows = [row_of(x) for pair in zip(first, second, strict=True) for x in pair]
-    answer = answer_of({"kind": "ABC", "racks": [2, 3]}, rows, ["racks"])
-    one, other = answer.conclusion.text.split(". ")
-    groups = [re.findall(r"\b[ABC]\b", clause) for clause in one.split("; ")]
-    values = [{second["ABC".index(kind)] for kind in kinds} for kinds in groups]
-    is_parallel = len(groups) > 1 and values == [{x} for x in sorted(set(second), reverse=True)]
-    assert ("respectively" in other) == is_parallel
-    assert scores_in(other) == sorted(set(second), reverse=True)
+    scores = {kind: rng.choice([200, 203, 206, 400]) for kind in "ABCD"}
+    text = headline(answer_of({"kind": "ABCD"}, map(row_of, scores.values())))
+    claims = re.findall(r"(about )?(\d{3}) with ((?:[A-D]|, | or )+)", text)
+    assert int(claims[-1][1]) == max(scores.values())
+    assert int(claims[0][1]) == pytest.approx(min(scores.values()), rel=0.02)
+    for about, score, kinds in claims:
+        for kind in re.findall("[A-D]", kinds):
+            assert scores[kind] == pytest.approx(int(score), rel=0.02 if about else 0)
+            assert text.count(kind) == 1
 
 
 @pytest.mark.parametrize("row", [row_of(None), row_of(400, warnings=(LATE,))])
 def test_bad_news_keeps_the_name_of_its_case(row):
     answer = answer_of({"racks": [2, 3], "kind": "AB"}, [*map(row_of, [100, 200, 300]), row])
-    assert headline(answer).endswith("with 3 racks, B.")
+    assert " with 3 racks, B; " in headline(answer)
 
 
 def test_the_two_worst_failures_are_named_and_equal_ones_share_a_row():
     values = [500, 300, 500, 100, 300, None, 200, 400, 300]
     answer = answer_of({"loss": ["none", *"MNOPQRST"]}, map(row_of, values))
     assert headline(answer) == (
-        "Score with replanning: 500 without a failure; no plan with loss Q; "
-        "100 (-80 %) with loss O; 200 (-60 %) with loss R; other failures are milder."
+        "There is no plan with loss Q; the next worst failure, O, takes the score from 500 to 100 "
+        "with replanning."
     )
     _, lines, _ = answer.sheet().for_people().text()
     assert [line[1] for line in lines] == ["none", "Q", "O", "R", "M and 2 more", "S", "N"]
     assert len(answer.sheet().records()) == len(answer.cases().for_people().rows) == len(values)
 
 
-def test_a_failure_that_beats_the_intact_system_is_not_called_mild():
-    answer = answer_of({"loss": ["none", *"MNOQP"]}, map(row_of, [500, 100, 200, 300, 400, 600]))
-    assert headline(answer).endswith("with loss N; ...; 600 (+20 %) with loss P.")
+@pytest.mark.parametrize("score", [495, 600])
+def test_a_harmless_failure_is_not_called_the_worst(score):
+    answer = answer_of({"loss": ["none", "M"]}, map(row_of, [500, score]))
+    assert headline(answer) == "No failure worsens the score of 500 by over 2 % with replanning."
 
 
 def test_equal_failures_share_a_row_of_a_grid():
@@ -186,23 +162,6 @@ def test_equal_failures_share_a_row_of_a_grid():
     answer = answer_of(axes, map(row_of, [400] * 8 + [500, 500, 300, *[200] * 5]))
     _, lines, _ = answer.sheet().for_people().text()
     assert [line[0] for line in lines] == ["none", "M", "N", "O and 4 more"]
-
-
-def test_an_ellipsis_never_stands_for_the_only_value_left_out():
-    values = [100, 110, 200, 210, 500, 510, 400, 410]
-    answer = answer_of({"racks": [2, 3, 4, 5], "kind": "AB"}, map(row_of, values), ["kind"])
-    assert sorted(scores_in(headline(answer))) == sorted(values)
-
-
-@pytest.mark.parametrize(("name", "is_stated"), [("score_per_gpu", True), ("surplus", False)])
-@pytest.mark.parametrize("score", [200, 400])
-def test_the_only_further_rate_is_that_per_gpu(name, is_stated, score):
-    def with_rate(row, value):
-        rate = Figure(name=name, label="rate", value=value, unit="1", sense="max")
-        return replace(row, performance=row.performance.model_copy(update={"others": (rate,)}))
-
-    answer = sweep(with_rate(row_of(200), 90), with_rate(row_of(score), 30))
-    assert ("Rate: " in headline(answer)) == is_stated
 
 
 def test_a_failure_with_bad_news_shares_no_row_with_one_without():
@@ -213,47 +172,43 @@ def test_a_failure_with_bad_news_shares_no_row_with_one_without():
 
 def test_a_long_title_stands_once():
     answer = answer_of({"spare racks": [2, 3]}, map(row_of, [100, 200]))
-    assert headline(answer) == "Score: 100 with 2 spare racks; 200 (2x) with 3."
+    assert headline(answer) == "Score rises from 100 with 2 spare racks to 200 with 3."
 
 
-def test_a_long_axis_gives_its_ends_and_its_extreme():
-    answer = sweep(*map(row_of, [110, 200, 300, 440, 300, 200, 60]))
-    assert headline(answer) == (
-        "Score: 110 with 2 racks; ...; 440 (4x) with 5 racks; ...; 60 (-45 %) with 8 racks."
-    )
+@pytest.mark.parametrize(
+    ("scores", "text"),
+    [
+        ([110, 440, 60], "ranges from 60 with 4 racks to 440 with 3 racks"),
+        ([300, 200, 100], "falls from 300 with 2 racks to 100 with 4 racks"),
+        ([100, 201, 200], "rises from 100 with 2 racks to about 201 with 3 or 4 racks"),
+        ([100, 101], "is about 101 with 2 or 3 racks"),
+    ],
+)
+def test_the_verb_follows_all_values_of_a_sweep(scores, text):
+    assert headline(sweep(*map(row_of, scores))) == f"Score {text}."
 
 
 def test_a_slow_drift_is_no_plateau():
-    (levels,) = sweep(*map(row_of, [100, 101.5, 103, 104.5])).conclusion.levels
-    assert list(map(len, levels)) == [2, 2]
+    assert "rises" in headline(sweep(*map(row_of, [100, 101.5, 103, 104.5])))
 
 
 def test_names_are_ranked_with_their_ties():
     answer = answer_of({"kind": "ABC"}, map(row_of, [100, 200, 200.01]))
-    assert headline(answer) == "Score: 200 with C or B; 100 (-50 %) with A."
+    assert headline(answer) == "Score ranges from 100 with A to 200 with B or C."
     assert answer.case == 1
 
 
 def test_cases_are_not_ranked_across_an_incomparable_axis():
     rows = map(row_of, [100, 400, 200, 300])
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, rows, ["racks"])
-    assert answer.conclusion.text == (
-        "Score with 2 racks: 200 with B; 100 (-50 %) with A. "
-        "With 3 racks: 400 with A; 300 (-25 %) with B."
-    )
-
-
-def test_three_axes_give_the_best_and_the_worst_case():
-    axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
-    answer = answer_of(axes, map(row_of, [100, 200, 800, 800, 300, 400, 500, 600]))
-    assert headline(answer) == (
-        "Score: at best 800 with A, 3 racks, any site tried; "
-        "at worst 100 (-88 %) with A, 2 racks, X. The axis that matters most is racks."
-    )
+    assert headline(answer) == "With 3 racks, score is 300 with B and 400 with A."
+    assert notes(answer)[0].endswith("400 with 3 racks, but these cases are not comparable.")
+    assert cells(answer.cases(), "change") == ["", "", "+100 %", ""]
+    assert cells(answer.against(0), "change").count("not comparable") == 2
 
 
 @SEEDS
-def test_several_axes_give_the_extremes_and_the_axis_of_the_largest_factor(seed):
+def test_the_axis_of_the_largest_factor_leads_and_each_other_has_a_note(seed):
     rng = random.Random(seed)
     axes = dict(
         rng.sample([("kind", "ABC"), ("racks", [2, 3]), ("site", "WXYZ")], rng.randint(2, 3))
@@ -265,95 +220,43 @@ def test_several_axes_give_the_extremes_and_the_axis_of_the_largest_factor(seed)
     ]
     values = [200 * math.prod(own) for own in itertools.product(*factors)]
     answer = answer_of(axes, map(row_of, values))
-    extremes, leading = headline(answer).split(". ")
-    assert scores_in(extremes)[0] == pytest.approx(max(values), abs=0.5)
-    assert scores_in(extremes)[-1] == 200
-    assert "..." not in extremes
-    assert leading == f"The axis that matters most is {list(axes)[spans.index(max(spans))]}."
-    assert "only" not in notes(answer)[0]
+    sentences = [headline(answer), *notes(answer)]
+    for text, span in zip(sentences, sorted(spans, reverse=True), strict=True):
+        assert sorted(scores_in(text)) == pytest.approx([max(values) / span, max(values)], abs=0.51)
 
 
-def test_axes_that_help_only_together_are_named_so():
-    axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
-    answer = answer_of(axes, map(row_of, [100, 100, 100, 100, 101, 101, 200, 200]))
-    assert answer.conclusion.text.endswith(
-        "The axes that matter most are kind and racks; to improve on the worst case, they must "
-        "change together."
-    )
-    assert findings(answer)["Effect on score"] == [
-        "B instead of A: 100 % higher, but only together with 3 racks",
-        "3 racks instead of 2: 98 % higher, but only together with B",
-        "Y instead of X: no change",
-    ]
-
-
-@pytest.mark.parametrize(
-    ("values", "names"),
-    [
-        ([100, 100, 100, 200, 100, 130, 100, 200], "racks and site"),
-        ([100, 100, 100, 100, 100, 100, 100, 200], "they"),
-    ],
-)
-def test_the_fewest_axes_that_help_together_are_named(values, names):
-    answer = answer_of({"kind": "AB", "racks": [2, 3], "site": "XY"}, map(row_of, values))
-    assert headline(answer).endswith(f"on the worst case, {names} must change together.")
-
-
-def test_axes_that_replace_each_other_do_not_help_together():
-    answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [100, 200, 200, 200]))
-    assert "together" not in headline(answer)
-    assert findings(answer)["Effect on score"][0].endswith("100 % higher, but only with 2 racks")
-
-
-def test_axes_that_each_need_a_third_do_not_help_together():
-    axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
-    answer = answer_of(axes, map(row_of, [100, 200, 100, 300, 100, 300, 100, 400]))
-    assert headline(answer).endswith("The axis that matters most is site.")
-
-
-def test_a_slightly_smaller_effect_is_not_called_none():
-    answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [100, 200, 101.5, 206]))
-    assert findings(answer)["Effect on score"][0] == "B instead of A: 1.5 to 3 % higher"
+def test_axes_that_replace_each_other_both_have_an_effect():
+    answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [100, 200, 200, 201]))
+    assert headline(answer) == "With 2 racks, score is 100 with A and 200 with B."
+    assert notes(answer) == ["With A, score rises from 100 with 2 racks to 200 with 3 racks."]
 
 
 def test_large_factors_are_told_apart():
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [1, 100, 20, 2000]))
-    assert headline(answer).endswith("The axis that matters most is racks.")
-
-
-def test_no_axis_leads_where_one_was_never_varied_alone():
-    rows = map(row_of, [100, None, 200, None])
-    assert "matter" not in headline(answer_of({"kind": "AB", "racks": [2, 3]}, rows))
+    assert headline(answer).endswith("20 with 2 racks to 2,000 with 3 racks.")
 
 
 def test_an_incomparable_axis_does_not_matter_most():
     axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
     rows = map(row_of, [100, 500, 100, 500, 120, 600, 120, 600])
-    assert answer_of(axes, rows, ["site"]).conclusion.text.endswith("matters most is kind.")
+    assert answer_of(axes, rows, ["site"]).conclusion.text.endswith("500 with A and 600 with B.")
 
 
 def test_each_design_is_stated_with_its_own_worst_failure():
     axes = {"racks": [2, 3], "loss": ["none", "M", "N"]}
     answer = answer_of(axes, map(row_of, [400, None, 100, 400, 300, 200]))
-    assert headline(answer).endswith(
-        "and replanning: no plan with 2 racks; 200 with 3 racks. No plan with 2 racks, loss M."
+    assert headline(answer) == (
+        "There is no plan with 2 racks, loss M; after the worst failure and replanning, score is "
+        "200 with 3 racks."
     )
-
-
-@pytest.mark.parametrize(
-    ("value", "usual", "is_stated"),
-    [(200, 150, True), (300, 80, True), (300, 150, False), (200, 103, False)],
-)
-def test_the_baseline_is_stated_only_where_it_does_not_follow(value, usual, is_stated):
-    answer = sweep(row_of(200, 100), row_of(value, usual))
-    assert ("Score under habit: 100 " in headline(answer)) == is_stated
+    assert "With 3 racks, the worst failure, N, takes the score from 400 to 200" in notes(answer)[0]
 
 
 def test_a_baseline_in_another_figure_has_a_gain_but_no_value():
     answer = sweep(row_of(200, 100), row_of(300, 8, planned=2))
     assert answer.table.series("baseline").values == [100, None]
     assert answer.table.series("gain").values == [2, 0.25]
-    assert "With 3 racks, the plan loses to habit." in headline(answer)
+    assert "; the plan loses to habit with 3 racks." in headline(answer)
 
 
 @pytest.mark.parametrize(
@@ -368,64 +271,58 @@ def test_a_baseline_in_another_figure_has_a_gain_but_no_value():
 )
 def test_a_gap_is_stated_if_it_is_large_or_could_explain_a_step(value, gap, is_stated):
     answer = sweep(row_of(100, gap=gap, status="feasible"), row_of(value))
-    assert ("gap" in headline(answer)) == is_stated
-    proof = dict(facts(answer.table, answer.sheet()))["proof"]
+    assert ("gap" in said(answer)) == is_stated
+    proof = dict(facts(answer, answer.sheet()))["proof"]
     assert "1 of 2 plans is optimal and verified" in proof
     assert f"at most {100 * gap:.0f} %" in proof
 
 
 def test_an_axis_without_effect_is_told_from_a_plateau():
-    assert "changes no metric" in headline(sweep(row_of(100), row_of(100)))
+    assert "changes no metric" in said(sweep(row_of(100), row_of(100)))
     busier = row_of(100, metrics={"score": 100, "load": 2})
-    assert "changes no metric" not in headline(sweep(row_of(100), busier))
+    assert "changes no metric" not in said(sweep(row_of(100), busier))
 
 
 def test_a_crash_is_not_called_infeasible():
     answer = sweep(row_of(100), replace(EMPTY, outcome="crashed"))
-    assert headline(answer) == "Score: 100 with 2 racks; no result (crashed) with 3 racks."
+    assert (
+        headline(answer) == "There is no result (crashed) with 3 racks; score is 100 with 2 racks."
+    )
 
 
-def test_different_baselines_make_no_curve_and_are_named():
+def test_different_baselines_are_named():
     row = row_of(200, 150)
     rule = row.performance.baseline.model_copy(update={"name": "rule"})
     row = replace(row, performance=row.performance.model_copy(update={"baseline": rule}))
     answer = sweep(row_of(200, 100), row)
-    assert "under" not in headline(answer)
-    assert "habit or rule" in dict(facts(answer.table, answer.sheet()))["baseline"]
+    assert "habit or rule" in dict(facts(answer, answer.sheet()))["baseline"]
 
 
 def test_a_table_that_is_cut_short_keeps_the_cases_of_the_headline():
     answer = sweep(*map(row_of, [100] * 50 + [700, None, 300]))
-    assert answer.sheet().for_people().shown_rows()[-3:] == [50, 51, 52]
+    assert answer.sheet().for_people().shown_rows()[-2:] == [50, 51]
 
 
 def test_a_study_without_any_plan_has_a_table_and_a_reason():
     answer = sweep(replace(row_of(None), message="too few"), row_of(None))
     _, lines, _ = answer.sheet().for_people().text()
     assert lines == [["0", "2", "no plan"], ["1", "3", "no plan"]]
-    assert facts(answer.table, answer.sheet()) == [("no plan", "2 racks: too few")]
+    assert facts(answer, answer.sheet())[-1] == ("no plan", "2 racks: too few")
 
 
 def test_each_reason_for_no_plan_is_given_once():
     answer = sweep(*(replace(row_of(None), message=why) for why in ("few", "few", "odd")))
-    reasons = [text for _, text in facts(answer.table, answer.sheet())]
+    reasons = [text for label, text in facts(answer, answer.sheet()) if label == "no plan"]
     assert reasons == ["2 or 3 racks: few", "4 racks: odd"]
 
 
 def test_a_range_of_an_axis_spans_only_cases_of_which_it_is_true():
     answer = answer_of({"racks": [9, 2, 4, 3, 7, 5]}, map(row_of, [200, *[100] * 5]))
-    assert headline(answer) == "Score: 100 with 2 to 7 racks (5 values); 200 (2x) with 9 racks."
-    beaten = sweep(*(row_of(100, usual) for usual in [104, 104, 100, 104, 104, 104]))
-    assert "With 2 racks or 4 others, the plan loses" in headline(beaten)
-
-
-def test_a_long_second_axis_gives_its_ends_and_its_extreme():
-    values = [100, 200, 900, 300, 110, 220, 990, 330]
-    text = headline(
-        answer_of({"kind": "AB", "racks": [2, 3, 4, 5]}, map(row_of, values), ["racks"])
+    assert (
+        headline(answer) == "Score rises from 100 with 2 to 7 racks (5 values) to 200 with 9 racks."
     )
-    assert scores_in(text) == [110, 100, 990, 900, 330, 300]
-    assert "1 more value of racks" in text
+    beaten = sweep(*(row_of(100, usual) for usual in [104, 104, 100, 104, 104, 104]))
+    assert "the plan loses to habit with 2 racks or 4 others" in headline(beaten)
 
 
 def test_seeds_are_averaged_in_the_headline_and_in_the_table(write):
@@ -433,20 +330,14 @@ def test_seeds_are_averaged_in_the_headline_and_in_the_table(write):
     totals = run.series().values[:4]
     assert len(set(totals)) > 1
     mean = run.series().text(sum(totals) / 4)
-    assert f"(mean over seeds): {mean} " in run.headline
+    assert f"(mean over seeds) rises from {mean} " in run.headline
     assert run.answer.sheet().for_people().text()[1][0][1].startswith(mean)
 
 
 @pytest.mark.parametrize(("score", "is_explained"), [(550, True), (505, False), (450, False)])
 def test_a_failure_that_beats_the_optimum_is_explained(score, is_explained):
     answer = answer_of({"loss": ["none", "M"]}, [row_of(500), row_of(score)])
-    assert ("removing a part can help" in str(facts(answer.table, answer.sheet()))) == is_explained
-
-
-def test_a_baseline_after_the_sentence_on_failures_says_which_cases_it_describes():
-    rows = [row_of(500, 300), row_of(200, 100), row_of(500, 400), row_of(200, 100)]
-    answer = answer_of({"racks": [2, 3], "loss": ["none", "M"]}, rows)
-    assert "under habit without a failure: 300" in headline(answer)
+    assert ("Removing a part can help" in str(facts(answer, answer.sheet()))) == is_explained
 
 
 @pytest.mark.parametrize("seeds", [1, 2])
@@ -471,3 +362,75 @@ def test_a_change_from_zero_is_the_largest_in_any_unit(scale):
     rows = [row_of(scale * score) for score in (0, 1, 2, 3)]
     answer = answer_of({"racks": [2, 3], "kind": "AB"}, rows)
     assert answer.against({"kind": "A"}).rows == [0, 2, 3, 1]
+
+
+def test_the_change_is_against_the_first_row_with_a_plan_and_only_for_people():
+    sheet = sweep(*map(row_of, [None, 200, 372, 100, 200])).sheet()
+    assert cells(sheet, "change") == ["", "", "+86 %", "-50 %", "0 %"]
+    assert "change" not in sheet.names()
+
+
+def test_a_gap_could_explain_a_step_between_values_that_are_not_stated():
+    answer = sweep(row_of(100), row_of(105, gap=0.1, status="feasible"), row_of(300))
+    assert "Optimality gaps reach 10 %." in notes(answer)
+
+
+def test_what_a_headline_has_no_space_for_becomes_a_note():
+    kinds = [" ".join([kind] * 9) for kind in "ABC"]
+    rows = map(row_of, [400, None, None, 400, 300, 200, 400, 300, 300])
+    answer = answer_of({"kind": kinds, "loss": ["none", "M", "N"]}, rows)
+    assert headline(answer) == f"There is no plan with {kinds[0]} after some failures."
+    assert scores_in(notes(answer)[0]) == [200, 300]
+
+
+@pytest.mark.parametrize(("spread", "cell"), [({}, "200 (110 to 290)"), ({"score_p5": 1}, "200")])
+def test_means_of_many_draws_get_no_range(spread, cell):
+    rows = [row_of(score, metrics={"score": score} | spread) for score in (100, 300, 500, 500)]
+    sheet = answer_of({"racks": [2, 3]}, rows, seeds=2).sheet()
+    assert cells(sheet, "score") == [cell, "500"]
+    assert ("percentile" in sheet.for_people().title) == (not spread)
+
+
+def test_the_baseline_is_the_value_behind_the_gain():
+    row = row_of(200, 100)
+    simulated = row.performance.baseline.model_copy(update={"objective": 120})
+    row = replace(row, performance=row.performance.model_copy(update={"baseline": simulated}))
+    assert sweep(row, row).table.series("baseline").values == [100, 100]
+
+
+@pytest.mark.parametrize("has_range", [True, False])
+def test_a_caveat_that_the_likely_range_expresses_marks_no_case(has_range):
+    caveat = PlanWarning(code="estimate-uncertain", field="activities", message="It is a guess.")
+    likely = {"time_ratio_low": 0.8, "time_ratio_high": 1.4} if has_range else {}
+    answer = sweep(row_of(100, warnings=(caveat,), metrics={"score": 100} | likely), row_of(200))
+    for sheet in (answer.cases(), answer.pivot("racks", None)):
+        assert ("(!)" in str(sheet.for_people().text())) != has_range
+    assert bool(answer.decisive_warnings) != has_range
+    assert len(answer.warnings) == 1
+
+
+def with_speed(score, speed):
+    """Return a row whose figure is not its objective."""
+    figure = Figure(name="speed", label="speed", value=speed, unit="1", sense="max")
+    return row_of(score, performance=Performance(figure=figure, plan="plan"))
+
+
+@pytest.mark.parametrize(("speed", "end"), [(9, "; but 3 racks has the highest speed"), (5, "")])
+def test_a_choice_without_a_goal_names_a_better_figure(speed, end):
+    answer = answer_of({"racks": [2, 3]}, [with_speed(200, 5), with_speed(100, speed)], choose={})
+    assert headline(answer) == f"Use 2 racks: the highest score of the cases tried{end}."
+    assert ("add `maximise: speed`" in said(answer)) == bool(end)
+    assert cells(answer.sheet(), "speed") == ["5", str(speed)]
+
+
+def test_a_choice_among_incomparable_cases_is_not_recommended():
+    rows = [with_speed(200, 5), with_speed(100, 9)]
+    answer = answer_of({"racks": [2, 3]}, rows, ["racks"], choose={})
+    assert answer.decision.chosen == 0
+    assert headline(answer).startswith("These cases are not comparable; 2 racks merely has")
+    assert "speed" not in said(answer)
+
+
+def test_a_choice_says_that_its_plan_loses():
+    answer = answer_of({"racks": [2, 3]}, [row_of(100, 50), row_of(200, 300)], choose={})
+    assert headline(answer).endswith("tried; its plan loses to habit.")
