@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from planner.api.catalogue import methods, new, problems
     from planner.api.check import check
     from planner.api.compare import Comparison, compare
-    from planner.api.descriptions import Cluster, Job, Transformer, instance
+    from planner.api.descriptions import Cluster, Job, Pool, Transformer, instance
     from planner.api.evaluate import evaluate
     from planner.api.evaluator import Evaluator, evaluator
     from planner.api.exchange import applicable_exports, convert, export, import_
@@ -83,6 +83,7 @@ __all__ = [
     "Plan",
     "PlanWarning",
     "PlannerError",
+    "Pool",
     "Practice",
     "Problem",
     "Progress",
@@ -137,7 +138,7 @@ _WHERE = {
     "planner.api.catalogue": ("methods", "new", "problems"),
     "planner.api.check": ("check",),
     "planner.api.compare": ("Comparison", "compare"),
-    "planner.api.descriptions": ("Cluster", "Job", "Transformer", "instance"),
+    "planner.api.descriptions": ("Cluster", "Job", "Pool", "Transformer", "instance"),
     "planner.api.evaluate": ("evaluate",),
     "planner.api.evaluator": ("Evaluator", "evaluator"),
     "planner.api.exchange": ("applicable_exports", "convert", "export", "import_"),

@@ -40,8 +40,17 @@ class HeterogeneousTraining(Fields):
     """Choose the parallelism degrees, the layers of each pipeline stage and the GPUs that run it.
 
     Minimises `iteration_time`, from the first forward pass to the last optimizer step, within GPU
-    memory. Give either `clusters` and `training` with `model` or `profiles`, or `scattered` alone
-    (objective `communication_time`), or `graph` alone (`micro_batch_time`).
+    memory. Give `cluster`, `model` and `job`, as in this Python call:
+
+        HeterogeneousTraining(
+            cluster=pl.Cluster(pools=[pl.Pool(name="a", nodes=1, gpu="H100-80G")]),
+            model="llama-3-8b",
+            job=pl.Job(sequence=4096, global_batch=64),
+        )
+
+    They supply `clusters` and `training`, which can also be given directly, with `model` or
+    `profiles`. Two other questions take `scattered` alone (objective `communication_time`), or
+    `graph` alone (`micro_batch_time`).
     """
 
     _defaults = DEFAULTS

@@ -1,4 +1,4 @@
-"""`Cluster`, `Transformer`, `Job` and `instance`: describe once, then ask any problem.
+"""`Cluster`, `Pool`, `Transformer`, `Job` and `instance`: describe once, then ask any problem.
 
 Each class extends the plain record of the same name with a constructor that goes through the file
 loader, so that it accepts units and catalog names and reports all errors at once. The blocks under
@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
+from planner.api.classes import documentation
 from planner.loading import load_document, load_instance
 from planner.loading.documents.document import from_data
 from planner.loading.shared.description_files import read_cluster_file, read_description
@@ -38,14 +39,35 @@ class _Checked(Record):
         _, record = validate_record(from_data(fields), cls)
         return record
 
+    @classmethod
+    def __pydantic_init_subclass__(cls, **options: Any) -> None:
+        super().__pydantic_init_subclass__(**options)
+        cls.__doc__ = documentation(cls, {})
+
+
+class Pool(cluster.Pool, _Checked):
+    """Identical nodes of a `Cluster`.
+
+    Examples
+    --------
+    >>> Pool(name="hopper", nodes=2, gpu="H100-80G").gpus
+    16
+    """
+
+    if TYPE_CHECKING:
+
+        def __init__(
+            self, *, name: str, gpu: str | Mapping[str, Any] | Record, **fields: Any
+        ) -> None: ...
+
 
 class Cluster(cluster.Cluster, _Checked):
     """The machines of a site: pools of identical nodes, their fabrics and the links between them.
 
     Examples
     --------
-    >>> pool = {"name": "hopper", "hosts": "gpu[01-08]", "gpu": "H100-80G"}
-    >>> Cluster(pools=[pool | {"nics": [{"fabric": "ib", "profile": "NDR", "count": 8}]}]).gpus
+    >>> nics = [{"fabric": "ib", "profile": "NDR", "count": 8}]
+    >>> Cluster(pools=[Pool(name="hopper", hosts="gpu[01-08]", gpu="H100-80G", nics=nics)]).gpus
     64
     """
 

@@ -12,16 +12,14 @@ from collections.abc import Iterator
 from typing import Any, Literal
 
 from pydantic import BaseModel
-from pydantic.fields import FieldInfo
 
+from planner.api.field_words import default_words, words
 from planner.loading.validation.schema import kinds
 from planner.models.base.docstrings import field_descriptions
 from planner.models.base.former import is_former
 from planner.models.base.instance import Instance
-from planner.models.base.quantities import Quantity
 from planner.models.base.sidecar import Sidecar
 from planner.reference.entries import Index, Section
-from planner.reference.types import words
 
 COMMON = {"problem", "schema_version", "name", "description", "source", "units"}
 """Fields of every instance, which `guides/writing_input.md` describes."""
@@ -139,7 +137,7 @@ def _section(record: type[BaseModel], index: Index, new_defaults: dict[str, str]
             continue
 
         path = f"{section.title}.{name}".removeprefix(f"{TOP}.")
-        default = _defaults_by_version(info, new_defaults.get(path))
+        default = default_words(info, new_defaults.get(path))
         key = info.alias or name
         # `words` describes the field's type, and calls `link` for each record in it.
         details = "; ".join(filter(None, (words(info, link), default)))
@@ -148,38 +146,3 @@ def _section(record: type[BaseModel], index: Index, new_defaults: dict[str, str]
 
     # Entries that an earlier section has word for word may become a link to that section.
     yield from index.listed(section, entries)
-
-
-def _defaults_by_version(info: FieldInfo, version_2_default: str | None) -> str:
-    """Return a text such as "default `2`" or "default: `4`; in version 1 `2`"."""
-    if not version_2_default:
-        return _default(info)
-    version_1_default = _default(info).removeprefix("default ") or "none"
-    return f"default: {version_2_default}; in version 1 {version_1_default}"
-
-
-def _default(info: FieldInfo) -> str:
-    """Return `required`, the default in words, or an empty text for a default not worth showing."""
-    if info.is_required():
-        return "required"
-    value = info.get_default(call_default_factory=True)
-    if isinstance(value, BaseModel) or value in (None, (), {}):
-        return ""
-
-    quantity = next((mark for mark in info.metadata if isinstance(mark, Quantity)), None)
-    if quantity is not None and isinstance(value, float):
-        return f"default `{value:.10g} {quantity.dimension.unit}`"
-    return f"default `{_as_written(value)}`"
-
-
-def _as_written(value: Any) -> str:
-    """Return a default as a user would write it in YAML."""
-    if isinstance(value, bool):
-        return str(value).lower()
-    if isinstance(value, tuple | list):
-        return f"[{', '.join(map(_as_written, value))}]"
-    if isinstance(value, BaseModel):
-        given = value.model_dump(exclude_defaults=True)
-        pairs = [f"{key}: {_as_written(item)}" for key, item in given.items()]
-        return "{" + ", ".join(pairs) + "}"
-    return f"{value:.10g}" if isinstance(value, float) else str(value)

@@ -9,6 +9,6 @@ Read in this order:
 3. Files: `document` (JSON), `array_store` (`.npz`) and `instance` (the embedded instance).
 4. Verification: `verify` recomputes a stored result, `claims` compares the two, and `verification`
    is the report.
-5. Views: `headline` with `gain`, `messages`, `plan_table`, `proof` and `html`. They format numbers
-   with `shown`, and statuses with `wording`.
+5. Views: `headline` with `gain`, `messages`, `plan_table` and `proof`. They format numbers with
+   `shown`, and statuses with `wording`. The writers in `writing` render them.
 """

@@ -10,11 +10,12 @@ may differ from the objective. The row `best possible` is the bound, converted t
 it cannot be converted, a sentence below the table gives it.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from planner.models.base.evaluation import Sense
-from planner.models.base.performance import SKIPPED, Performance
+from planner.models.base.performance import SKIPPED, Figure, Performance
 from planner.models.base.rounding import CONTINUOUS
 from planner.results import shown
 from planner.results.bound_words import bound_sentence, distance_words, solver_sentence, validity
@@ -29,7 +30,7 @@ PLAN = "this plan"
 BEST = "best possible"
 
 
-class _Line(NamedTuple):
+class Line(NamedTuple):
     """A row of the table, before its values are formatted."""
 
     label: str
@@ -54,24 +55,26 @@ def comparison_table(result: ResultRecord) -> Section:
         return Section("")
 
     lines = [*_plan_and_bound_lines(result, comparison), *_baseline_lines(comparison)]
-    columns = [
-        _column(result.problem, comparison, index, lines)
-        for index in range(len(comparison.figures))
-    ]
-    headings = [column.heading for column in columns]
+    table = figure_table(result.problem, comparison.figures, comparison.headings, lines)
+    return replace(table, note=" ".join(filter(None, _sentences(result, comparison))))
+
+
+def figure_table(
+    problem: str, figures: Sequence[Figure], headings: Mapping[str, str], lines: Sequence[Line]
+) -> Section:
+    """Return a table with the label, the formatted figures and the note of each line."""
+    columns = [_column(problem, figures, headings, index, lines) for index in range(len(figures))]
     rows = []
     for position, line in enumerate(lines):
         cells = [column.cells[position] for column in columns]
         rows.append((line.label, *cells, line.note))
-
-    note = " ".join(filter(None, _sentences(result, comparison)))
-    return Section("", head=("", *headings, ""), rows=rows, note=note)
+    return Section("", head=("", *(column.heading for column in columns), ""), rows=rows)
 
 
-def _plan_and_bound_lines(result: ResultRecord, comparison: Comparison) -> Iterator[_Line]:
+def _plan_and_bound_lines(result: ResultRecord, comparison: Comparison) -> Iterator[Line]:
     """Yield the rows `this plan`, `best possible` and `this plan, replayed`, where they exist."""
     plan_values = tuple(figure.value for figure in comparison.figures)
-    yield _Line(PLAN, plan_values, _plan_note(result, comparison))
+    yield Line(PLAN, plan_values, _plan_note(result, comparison))
 
     bounds = comparison.bounds
     if bounds is not None:
@@ -79,33 +82,39 @@ def _plan_and_bound_lines(result: ResultRecord, comparison: Comparison) -> Itera
             # Repeat the plan's values: 2.34501 and its bound 2.34499 would show as 2.35 and 2.34.
             pairs = zip(bounds, plan_values, strict=True)
             bounds = tuple(None if bound is None else value for bound, value in pairs)
-        yield _Line(BEST, bounds, _bound_note(result, comparison))
+        yield Line(BEST, bounds, _bound_note(result, comparison))
 
     if comparison.simulated_plan is not None:
         blanks = [None] * (len(plan_values) - 1)
-        yield _Line(f"{PLAN}, replayed", (comparison.simulated_plan, *blanks), note="")
+        yield Line(f"{PLAN}, replayed", (comparison.simulated_plan, *blanks), note="")
 
 
-def _baseline_lines(comparison: Comparison) -> Iterator[_Line]:
+def _baseline_lines(comparison: Comparison) -> Iterator[Line]:
     for baseline, values in comparison.baselines:
         notes = [baseline.note]
         if baseline.is_advised:
             notes.append(f"advised (method {baseline.method})" if baseline.method else "advised")
         label = baseline.description.removeprefix("the ")
-        yield _Line(label, values, "; ".join(filter(None, notes)))
+        yield Line(label, values, "; ".join(filter(None, notes)))
 
 
-def _column(problem: str, comparison: Comparison, index: int, lines: list[_Line]) -> _Column:
+def _column(
+    problem: str,
+    figures: Sequence[Figure],
+    headings: Mapping[str, str],
+    index: int,
+    lines: Sequence[Line],
+) -> _Column:
     """Format the values of the figure with this index, and choose its heading."""
-    figure = comparison.figures[index]
+    figure = figures[index]
     values = (line.values[index] for line in lines)
     cells = ["" if value is None else shown.figure_text(problem, figure, value) for value in values]
 
-    if heading := comparison.headings.get(figure.name):
+    if heading := headings.get(figure.name):
         return _Column(heading, cells)
 
     # A unit such as tokens/s names its quantity, so it moves from the cells to the heading.
-    units = [other.unit for other in comparison.figures]
+    units = [other.unit for other in figures]
     has_unique_unit = units.count(figure.unit) == 1
     is_named_rate = figure.unit.endswith("/s") and figure.unit not in ("1/s", "B/s")
     if has_unique_unit and is_named_rate:
@@ -144,7 +153,7 @@ def _bound_note(result: ResultRecord, comparison: Comparison) -> str:
         note = "perhaps no plan reaches it"
     else:
         is_beaten = any(
-            _beats(baseline.value, bound, figure.sense) for baseline, _ in comparison.baselines
+            beats(baseline.value, bound, figure.sense) for baseline, _ in comparison.baselines
         )
         note = validity(result, is_beaten=is_beaten)
 
@@ -154,7 +163,7 @@ def _bound_note(result: ResultRecord, comparison: Comparison) -> str:
     return f"at most {distance} better; {note}" if distance else note
 
 
-def _beats(value: float, bound: float, sense: Sense) -> bool:
+def beats(value: float, bound: float, sense: Sense) -> bool:
     """Return whether a value is better than a bound by more than rounding explains."""
     advantage = value - bound if sense == "max" else bound - value
     return advantage > CONTINUOUS * abs(bound)

@@ -43,26 +43,25 @@ class Comparison:
 def comparison_of(result: ResultRecord) -> Comparison | None:
     """Return the numbers of the table; `None` without a feasible plan."""
     performance = performance_of(result)
-    if performance is None:
+    if performance is None or result.objective is None:
         return None
 
     declared = declared_figures(result)
-    second_figures = [figure for figure in performance.others if figure.name == declared.second]
-    figures = (performance.figure, *second_figures)
+    figures = table_figures(performance, declared)
 
     baselines = []
     for practice in practices_of(performance, headline_parts(result))[:MAX_BASELINES]:
-        second_values = [practice.others.get(figure.name) for figure in second_figures]
+        second_values = [practice.others.get(figure.name) for figure in figures[1:]]
         baselines.append((practice, (practice.value, *second_values)))
 
-    converted = _converted_bound(result, declared, figures)
-    bounds = converted or _figure_bounds(result, declared, figures)
+    from_objective = converted(result.bound, result.objective.name, declared, figures)
+    bounds = from_objective or _figure_bounds(result, declared, figures)
     return Comparison(
         figures=figures,
         bounds=bounds,
         baselines=tuple(baselines),
         headings=declared.headings,
-        has_separate_bounds=converted is None and bounds is not None,
+        has_separate_bounds=from_objective is None and bounds is not None,
         simulated_plan=_simulated_plan(performance),
     )
 
@@ -87,21 +86,25 @@ def practices_of(performance: Performance, wording: Headline | None = None) -> l
     return [performance.baseline, *named, *rest]
 
 
-def _converted_bound(
-    result: ResultRecord, declared: Figures, figures: tuple[Figure, ...]
+def table_figures(performance: Performance, declared: Figures) -> tuple[Figure, ...]:
+    """Return the one or two figures that are the columns of a table."""
+    second = [figure for figure in performance.others if figure.name == declared.second]
+    return (performance.figure, *second)
+
+
+def converted(
+    value: float | None, objective: str, declared: Figures, figures: tuple[Figure, ...]
 ) -> Values | None:
-    """Convert the bound on the objective to each figure; `None` if that fails for the first."""
-    bound = result.bound
-    objective = result.objective
-    if bound is None or objective is None:
+    """Convert a value of the objective to each figure; `None` if that fails for the first."""
+    if value is None:
         return None
 
     values: list[float | None] = []
     for figure, convert in zip(figures, (declared.convert, declared.convert_second), strict=False):
-        if figure.name == objective.name:
-            values.append(bound)
-        elif convert is not None and bound > 0:  # A conversion may divide by the bound.
-            values.append(convert(bound))
+        if figure.name == objective:
+            values.append(value)
+        elif convert is not None and value > 0:  # A conversion may divide by the value.
+            values.append(convert(value))
         else:
             values.append(None)
     return None if values[0] is None else tuple(values)

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from html import escape
 
 from planner.results import shown
-from planner.results.outline import Outline, Section
+from planner.results.outline import Section
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[object]], caption: str = "") -> str:
@@ -55,35 +55,6 @@ def lead(text: str, warnings: Sequence[object], comparison: Section | None = Non
     for warning in warnings:
         html += f"<p><b>Warning.</b> {_with_code(str(warning))}</p>"
     return html
-
-
-def outline_html(outline: Outline) -> str:
-    """Return an outline (a summary in reading order) as paragraphs and tables."""
-    metrics = [
-        (metric.label, metric.value, "; ".join(metric.details)) for metric in outline.metrics
-    ]
-    question = "<br>".join(map(escape, outline.question))
-    parts = [
-        lead(outline.headline, outline.warnings, outline.comparison),
-        f"<p>{question}</p>",
-        table(("", "", ""), metrics),  # The three columns have no headings.
-    ]
-
-    # `answer` has the sections on the plan and its alternatives, `basis` assumptions and proof.
-    for section in (*outline.answer, *outline.basis):
-        # A section without a head has two columns, a label and a text.
-        head = section.head or ("", "")
-        rows = section.rows
-
-        # A section may have, for each row, a line with its layout (`details`) and a shell command.
-        if section.details:
-            head = (*head, "layout", "command")
-            rows = [
-                (*row, section.details[index], section.commands[index] or "")
-                for index, row in enumerate(rows)
-            ]
-        parts += [table(head, rows, section.title), f"<p>{_with_code(section.note)}</p>"]
-    return "".join(parts)
 
 
 def _with_code(text: str) -> str:

@@ -5,9 +5,11 @@ from pydantic import PrivateAttr
 from planner.models.base.evaluation import BoundSource, Objective, PlanWarning, Violation
 from planner.models.base.record import Record
 from planner.results.field_names import FieldNames
-from planner.results.html import lead, table
+from planner.results.outline import Section
 from planner.results.records import Status
+from planner.results.shown import excess
 from planner.results.wording import status_words
+from planner.results.writing.notebook import HtmlWriter
 
 # `planner verify --strict` fails if a claim was taken on trust, except for these two entries of
 # `Verification.taken_on_trust`.
@@ -97,8 +99,12 @@ class Verification(Record):
         return self.summary
 
     def _repr_html_(self) -> str:
-        """Return the table that Jupyter shows."""
-        violations = self._names.messages(self.violations)
-        rows = [(v.code, v.constraint, v.where, v.amount, v.unit) for v in violations]
-        violations_table = table(("violation", "claim", "where", "amount", "unit"), rows)
-        return lead(self.summary, self._names.messages(self.warnings)) + violations_table
+        out = HtmlWriter()
+        out.headline(self.summary)
+        out.warnings(self._names.messages(self.warnings))
+        rows = [
+            (each.code, each.constraint, each.where, excess(self.problem, each, form="{}"))
+            for each in self._names.messages(self.violations)
+        ]
+        out.section(Section("", head=("violation", "claim", "where", "amount"), rows=rows))
+        return "".join(out.elements)

@@ -5,7 +5,7 @@ from typing import Any
 
 from fastapi import FastAPI, Request, Response
 from fastapi.exceptions import RequestValidationError
-from fastapi.responses import FileResponse
+from fastapi.responses import FileResponse, HTMLResponse
 from fastapi.staticfiles import StaticFiles
 from starlette.exceptions import HTTPException
 from starlette.routing import compile_path
@@ -13,6 +13,7 @@ from starlette.routing import compile_path
 from planner.loading.words import quote, shorten
 from planner.models.base.errors import Finding, InputError
 from planner.results.version import VERSION
+from planner.service.api_page import api_page
 from planner.service.guard import Guard, answer
 from planner.service.routes import Service, general, imports, jobs, solves, studies
 from planner.service.troubles import MEDIA_TYPE, Refusal
@@ -22,7 +23,7 @@ INPUT_ERRORS = {
     "request-invalid": (
         "A key or parameter of a request is missing, unknown or of the wrong type (HTTP 422).",
         '`{"seed": "one"}`',
-        "See `/v1/openapi.json`.",
+        "See the page `/docs`.",
     ),
 }
 
@@ -32,7 +33,7 @@ _PROBE_INTERVAL = 0.1
 """Seconds between the trial writes of `/healthz`, which anyone can request."""
 _MAX_FAILURES = 50
 """Validation errors of one request that are reported."""
-_SCHEMA_FIX = "`/v1/openapi.json` describes every route."
+_SCHEMA_FIX = "The page `/docs` describes every route."
 _STATUS_MEANINGS = {
     400: "The body is not JSON, or the host is not this server.",
     401: "The token is missing or wrong.",
@@ -77,13 +78,19 @@ def application(service: Service) -> FastAPI:
     # `Guard` checks the host, origin, token and body of requests, and answers the routes' errors.
     app.add_middleware(Guard, settings=service.settings)
 
-    routers = (general.router, imports.router, solves.router, studies.router)
-    for router in (*routers, jobs.router_of("solve"), jobs.router_of("study")):
-        app.include_router(router)
+    add_api_routes(app)
     app.add_route("/", lambda request: FileResponse(STATIC / "index.html"))
+    app.add_route("/docs", lambda request: HTMLResponse(api_page(app.openapi())))
     app.add_route("/healthz", _healthz)
     app.mount("/static", StaticFiles(directory=STATIC))
     return app
+
+
+def add_api_routes(app: FastAPI) -> None:
+    """Add the routes that the OpenAPI document describes."""
+    routers = (general.router, imports.router, solves.router, studies.router)
+    for router in (*routers, jobs.router_of("solve"), jobs.router_of("study")):
+        app.include_router(router)
 
 
 class _Application(FastAPI):

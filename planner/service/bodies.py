@@ -14,6 +14,7 @@ from planner.api.explain import Explanation
 from planner.catalog.problem import Task
 from planner.models.base.errors import Finding
 from planner.models.base.evaluation import PlanWarning
+from planner.models.base.performance import Condition
 from planner.models.base.record import Record
 from planner.results.records import Status
 from planner.solvers.contract import Proves, StopReason
@@ -251,6 +252,18 @@ class ShownFigure(Record):
     is_main: bool
 
 
+class ComparedFigure(Record):
+    """A figure of the answer; `value` is in the base unit `unit`."""
+
+    name: str
+    label: str
+    text: str
+    value: float | None
+    unit: str
+    sense: Literal["min", "max"] | None = None
+    """What is better; given only for the figure that ranks results."""
+
+
 class Setting(Record):
     """A field of an instance with its value, as `--set` takes them."""
 
@@ -278,6 +291,10 @@ class View(Record):
     """The plans for which the bound is valid, if not for all."""
     gap: str | None
     figures: list[ShownFigure]
+    compared: list[ComparedFigure]
+    """The columns of the answer's table, and the duration and cost of a training run."""
+    conditions: tuple[Condition, ...]
+    """Two results can be ranked only if they agree in these."""
     plan: Table | None
     fields: list[Setting]
     # The names of the data files that the instance refers to.
@@ -310,12 +327,17 @@ class Offered(Record):
     """The problems that a format serves; all if empty."""
 
 
-class Problem(Record):
-    """An entry of the catalog."""
+class ProblemTitle(Record):
+    """What a problem is called, and what it is about."""
 
     name: str
     title: str
     summary: str
+
+
+class Problem(ProblemTitle):
+    """An entry of the catalog."""
+
     task: Task
     methods: list[Offered]
     exports: list[Offered]

@@ -10,7 +10,7 @@ from planner.api.exchange import applicable_exports
 from planner.catalog import get, problems
 from planner.formats.format import Format
 from planner.formats.registry import formats
-from planner.service.bodies import Binary, Example, Files, Offered, Problem
+from planner.service.bodies import Binary, Example, Files, Offered, Problem, ProblemTitle
 from planner.service.solves import Solved
 from planner.service.uploads import importers
 from planner.service.workspace import empty_folder
@@ -22,6 +22,14 @@ _COMMAND_COMMENTS = re.compile(
 """The comments of a template that quote commands, which a user of the page does not need."""
 _FILE_NAME = re.compile(r"[\w./-]+\.(?:csv|np[yz]|yaml)\b")
 """A file name in the text of an instance or a study, such as `../rcpsp/small.yaml`."""
+
+
+def titles() -> list[ProblemTitle]:
+    """Return the title of every problem, without importing any."""
+    return [
+        ProblemTitle(name=problem.name, title=problem.title, summary=problem.summary)
+        for problem in problems()
+    ]
 
 
 def offered() -> list[Problem]:

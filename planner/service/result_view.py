@@ -12,11 +12,13 @@ from planner.loading.changes.written import unabridged
 from planner.models.base.errors import PlannerError
 from planner.models.base.measures import Measure
 from planner.results import shown
+from planner.results.comparison_values import comparison_of
 from planner.results.instance import instance_of
 from planner.results.messages import is_outdated
 from planner.results.plan_table import cells, plan_table
 from planner.results.result import Result
 from planner.service.bodies import (
+    ComparedFigure,
     ShownFigure,
     SolveBody,
     Table,
@@ -75,6 +77,8 @@ def view(solved: Solved) -> View:
         bound_scope=result.bound_scope,
         gap=None if result.gap is None else shown.percent(result.gap),
         figures=list(_objectives_and_metrics(result)),
+        compared=list(_compared(result)),
+        conditions=result.performance.conditions if result.performance else (),
         plan=_plan_table(result) if plan_holds else None,
         fields=settings_of(editable, _written(result, body)),
         sidecars=list(result.instance.sidecars),  # The data files that the instance refers to.
@@ -104,6 +108,42 @@ def _assumptions(result: Result) -> tuple[str, ...]:
 
     instance = cast("HeterogeneousTraining", instance_of(result))
     return assumptions_if_trainable(instance)
+
+
+def _compared(result: Result) -> Iterator[ComparedFigure]:
+    """Yield the figures by which the page compares two results; none without a feasible plan."""
+    table = comparison_of(result)
+    if table is None:
+        return
+
+    for figure in table.figures:
+        yield ComparedFigure(
+            name=figure.name,
+            label=table.headings.get(figure.name, figure.label),
+            text=shown.figure_text(result.problem, figure, figure.value),
+            value=figure.value,
+            unit="1" if figure.is_share else figure.unit,
+            sense=figure.sense if figure is table.figures[0] else None,
+        )
+    if result.problem == "heterogeneous_training":
+        yield from _duration_and_cost(result)
+
+
+def _duration_and_cost(result: Result) -> Iterator[ComparedFigure]:
+    """Yield what a whole training run takes, where that is known."""
+    from planner.api.training.summary import key_metrics, words
+
+    if result.metrics.get("duration") is not None:
+        _, text = key_metrics.duration_words(result)
+        seconds = words.figure(result, "duration")
+        yield ComparedFigure(name="duration", label="duration", text=text, value=seconds, unit="s")
+
+    labels = {"cost": "cost of the run", "cost_per_billion_tokens": "cost per 1B tokens"}
+    for name, label in labels.items():
+        if result.metrics.get(name) is not None:
+            cost = words.figure(result, name)
+            text = words.rounded(result, cost)
+            yield ComparedFigure(name=name, label=label, text=text, value=cost, unit="1")
 
 
 def _objectives_and_metrics(result: Result) -> Iterator[ShownFigure]:

@@ -48,28 +48,31 @@ def _speed(meaning: str, label: str | None = None) -> Measure:
 METRICS = {
     "fastest_mixing": _speed(
         "Algebraic connectivity lambda_2: the decay rate of the slowest mode.",
-        "algebraic connectivity",
+        "connectivity",
     ),
     "edge_selection": _speed(
         "Algebraic connectivity of the chosen edges at their maximum rates.",
-        "algebraic connectivity",
+        "connectivity",
     ),
-    "gradient_rate": _speed("Gradient rounds per unit of time that the exchanges sustain."),
+    "gradient_rate": _speed(
+        "Gradient rounds per unit of time that the exchanges sustain.", "gradient steps"
+    ),
     "fewest_messages": Measure(
-        meaning="Cost of the exchanges per gradient round.", label="communication cost"
+        meaning="Cost of the exchanges per gradient round.", label="cost per gradient step"
     ),
     "total_resistance": Measure(meaning="Sum of the effective resistances of all pairs."),
     "fdla": Measure(
         meaning="Convergence factor per step of synchronous averaging.", label="convergence factor"
     ),
     "fmmc": Measure(
-        meaning="Second largest eigenvalue modulus (SLEM) of the Markov chain.", label="SLEM"
+        meaning="Second largest eigenvalue modulus (SLEM) of the Markov chain.",
+        label="convergence factor",
     ),
     "radius": Measure(meaning="Convergence factor per step.", follows=("fdla", "fmmc")),
     "steps_per_e": Measure(meaning="Steps in which disagreement falls by a factor of e."),
     "rounds_to_1e-6": Measure(
         meaning="Rounds until the mean squared error is a millionth.",
-        label="averaging rounds to 1e-6 MSE",
+        label="rounds to agree",
     ),
     "smallest_eigenvalue": Measure(
         meaning="Of the mixing matrix.",
@@ -114,7 +117,7 @@ METRICS = {
     "consensus_time": _duration(
         "Time until the expected squared error has fallen to a millionth; at the rate that A2CiD2 "
         "guarantees for `fewest_messages` and `gradient_rate`.",
-        "averaging time to 1e-6 MSE",
+        "time to agree",
         is_main=True,
     ),
     "seconds_to_1e-3": _duration(

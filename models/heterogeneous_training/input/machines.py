@@ -83,7 +83,10 @@ class Gpu(Record):
 
 
 class Cluster(NamedRecord):
-    """Identical nodes. Describe slow nodes, or nodes with a failed NIC, as a separate cluster."""
+    """Identical nodes. Describe slow nodes, or nodes with a failed NIC, as a separate cluster.
+
+    This is an entry of `clusters`. The field `cluster` takes a whole site, a `planner.Cluster`.
+    """
 
     name: Name
     """Name used by plans and links."""

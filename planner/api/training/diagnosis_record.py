@@ -1,13 +1,12 @@
 """The records that `diagnose` returns: a `Diagnosis`, and the `Proposal`s in it."""
 
-from html import escape
-
 from planner.api.training import diagnosis_text
 from planner.api.training.diagnosing.verdict import verdict
 from planner.api.training.summary.records import TrainingSummary
 from planner.formats.frameworks.configuration import Change, Remark
 from planner.models.base.record import Record
 from planner.results.result import Result
+from planner.results.writing.notebook import as_html
 
 
 class Proposal(Record):
@@ -82,5 +81,4 @@ class Diagnosis(Record):
         return f"<Diagnosis {self.verdict}>"
 
     def _repr_html_(self) -> str:
-        """Return the text that Jupyter shows."""
-        return f"<pre>{escape(str(self))}</pre>"
+        return as_html(diagnosis_text.write_diagnosis, self)

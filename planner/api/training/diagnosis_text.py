@@ -1,28 +1,31 @@
-"""A diagnosis as text for the terminal, and as an outline for the web page.
+"""The view of a diagnosis.
 
-A `Diagnosis` judges the parallel layout in a user's training configuration, called *the file*. Both
-forms show, in this order: the verdict, the job, the file's layout beside the recommended one, the
-edits of the file, further changes of the job (*remedies*), and what the prediction omits.
+A `Diagnosis` judges the parallel layout in a user's training configuration, called *the file*. The
+view has the verdict, the file's layout beside the recommended one, the job, the edits of the file,
+further changes of the job (*remedies*), and what the prediction omits.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from planner.api.training.summary import words
 from planner.api.training.summary.assumptions import assumptions, expert_headroom
 from planner.api.training.summary.key_metrics import breakdown_words, run_metrics
-from planner.api.training.summary.text import aligned, metric_rows, wrapped
+from planner.api.training.summary.text import SummaryWriter, write_outline
 from planner.api.training.summary.words import GIB, figure
 from planner.formats.frameworks.configuration import SAMPLE_LIMIT
 from planner.formats.frameworks.megatron.job import VERSION as MEGATRON_VERSION
+from planner.models.base.readable import Aside
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.messages import range_remark, warnings_of
 from planner.results.outline import KeyMetric, Outline, Row, Section, under
+from planner.results.writing.writer import Writer
 from planner.solvers.heterogeneous_training.reporting.decision import trainer_settings
 
 if TYPE_CHECKING:
@@ -34,57 +37,91 @@ if TYPE_CHECKING:
 
 USUAL_ERROR = 0.1
 """The relative error of a step time that is assumed if a result states none."""
+_COLUMNS = ("tokens/s", "step time", "memory", "layout")
 _CALIBRATION = "To calibrate, collect such rows for `planner import training-runs`"
 _REMARK_LABELS = {"unresolved": "unresolved", "unpriced": "not priced", "assumed": "assumed"}
 """The label of each kind of remark, in the order in which they are shown."""
 
 
 def plan_text(diagnosis: Diagnosis) -> str:
-    """Return the beginning of `text`: the verdict, both layouts and the changes between them."""
-    # `under` makes a row of each line, with the label beside the first.
-    layouts = under("yours", _own_plan_lines(diagnosis)) + under("logged", _log_lines(diagnosis))
-    if diagnosis.recommended:
-        layouts += under("recommended", _plan_lines(diagnosis.recommended.result))
-    layouts += metric_rows(_duration_and_cost(diagnosis))
-    edits = [under(label, lines) for label, lines in _edits(diagnosis)]
-
-    job = "\n".join(wrapped(line, "", 2) for line in _job_lines(diagnosis))
-    paragraphs = [wrapped(diagnosis.verdict, "", 0), job, aligned(layouts), *map(aligned, edits)]
-    return "\n\n".join(filter(None, paragraphs))
+    """Return the beginning of `text`: the verdict, the layouts and the changes between them."""
+    out = SummaryWriter()
+    write_outline(out, _plan_outline(diagnosis), is_short=True)
+    return "\n".join(out.lines)
 
 
 def text(diagnosis: Diagnosis) -> str:
-    """Return everything that a diagnosis says."""
-    blocks = [under(label, lines) for label, lines in _remedies(diagnosis)]
-    blocks.append(list(_remarks(diagnosis)))
+    """Return a diagnosis for the command and for `print`."""
+    out = SummaryWriter()
+    write_diagnosis(out, diagnosis)
+    return "\n".join(out.lines)
 
-    paragraphs = [plan_text(diagnosis), *map(aligned, blocks)]
-    if diagnosis.run_table:  # The logged measurement as CSV.
-        paragraphs.append(f"{_CALIBRATION}:\n{diagnosis.run_table.rstrip()}")
-    return "\n\n".join(filter(None, paragraphs))
+
+def write_diagnosis(out: Writer, diagnosis: Diagnosis) -> None:
+    """Write a diagnosis; the assumptions that hold for every job are left to `explain`."""
+    write_outline(out, _advice_outline(diagnosis), is_short=True)
+    if diagnosis.run_table:  # The logged measurement as CSV, which must not wrap.
+        out.line()
+        out.wrapped(f"{_CALIBRATION}:")
+        for line in diagnosis.run_table.splitlines():
+            out.line(line)
 
 
 def outline(diagnosis: Diagnosis) -> Outline:
-    """Return the content of `text` for the web page."""
-    layout, *details = _own_plan_lines(diagnosis)
-    details += [f"Log: {line}" for line in _log_lines(diagnosis)]
-    metrics = [KeyMetric("yours", layout, details)]
-    if diagnosis.recommended:
-        layout, *details = _plan_lines(diagnosis.recommended.result)
-        metrics.append(KeyMetric("recommended", layout, details))
-    metrics += _duration_and_cost(diagnosis)
+    """Return a diagnosis for the web page."""
+    advice = _advice_outline(diagnosis)
+    if not diagnosis.run_table:
+        return advice
+    calibration = Section(_CALIBRATION, listing=diagnosis.run_table)
+    return replace(advice, answer=[*advice.answer, calibration])
 
-    edits = [*_edits(diagnosis), *_remedies(diagnosis)]
-    listings = [(label.capitalize(), "\n".join(lines)) for label, lines in edits]
-    listings.append((_CALIBRATION, diagnosis.run_table or ""))
+
+def _plan_outline(diagnosis: Diagnosis) -> Outline:
+    """Return the part that is known before the search for remedies."""
+    own = _bare_prediction(diagnosis)
+    if not own.violations:
+        own = _corrected_prediction(diagnosis)
+    layouts = [_table_row("yours", own)]
+    if diagnosis.recommended:
+        layouts.append(_table_row("recommended", diagnosis.recommended.result))
+    if repair := _smaller_repair(diagnosis):
+        layouts.append(_table_row("or only", repair.result, repair.slowdown))
+
+    facts = under("logged", _log_lines(diagnosis))
+    if own.violations and own.value is not None:
+        plan = cast("PipelinePlan", own.plan)
+        iteration = Iteration(training_instance(own).view, plan, simulate=False)
+        facts.insert(0, ("your memory", breakdown_words(iteration)))
+    sections = [Section("Your layout", rows=facts)] if facts else []
+
     return Outline(
         headline=diagnosis.verdict,
+        comparison=Section("", head=("", *_COLUMNS), rows=layouts),
         warnings=(),
         question=_job_lines(diagnosis),
-        metrics=metrics,
-        answer=[Section(title, listing=listing) for title, listing in listings if listing],
-        basis=[Section("Assumptions", rows=list(_remarks(diagnosis)))],
+        metrics=_duration_and_cost(diagnosis),
+        answer=[*sections, *_listings(_edits(diagnosis))],
+        basis=(),
     )
+
+
+def _advice_outline(diagnosis: Diagnosis) -> Outline:
+    """Return the `_plan_outline`, followed by the remedies and the remarks."""
+    start = _plan_outline(diagnosis)
+    sections = list(start.answer)
+    if remedies := diagnosis.remedies:
+        rows = [_table_row(remedy.label, remedy.result, remedy.slowdown) for remedy in remedies]
+        sections.append(Section("Changes of the job", head=("", *_COLUMNS), rows=rows))
+        sections += _listings(_remedies(diagnosis))
+
+    remarks = Section("Assumptions", rows=list(_remarks(diagnosis)))
+    return replace(start, answer=sections, basis=[remarks])
+
+
+def _listings(edits: Iterable[tuple[str, list[str]]]) -> Iterator[Section]:
+    for label, lines in edits:
+        if lines:
+            yield Section(label.capitalize(), listing="\n".join(lines))
 
 
 def training_instance(result: Result) -> HeterogeneousTraining:
@@ -163,45 +200,28 @@ def _warns_of_fewer_samples(remark: Remark) -> bool:
     return remark.text.endswith(SAMPLE_LIMIT)
 
 
-def _own_plan_lines(diagnosis: Diagnosis) -> Iterator[str]:
-    """Return the lines of the file's layout; if it is feasible, with the measured corrections."""
-    bare = _bare_prediction(diagnosis)
-    if bare.violations:
-        return _plan_lines(bare)
-    return _plan_lines(_corrected_prediction(diagnosis))
+def _table_row(label: str, result: Result, slowdown: str = "") -> tuple[str, ...]:
+    """Return a label and the `_COLUMNS` of a layout; one that cannot run has no speed.
 
-
-def _plan_lines(result: Result) -> Iterator[str]:
-    """Yield a layout, followed by its speed or, if it is infeasible, by the use of its memory."""
-    plan = cast("PipelinePlan", result.plan)
-    instance = training_instance(result)
-    yield layout_words(instance, plan)
-    if result.value is None:  # The layout has no step time.
-        return
-
-    if result.violations:
-        yield breakdown_words(Iteration(instance.view, plan, simulate=False))
-    else:
-        yield _speed_line(result)
-        teraflops = words.rounded(result, figure(result, "flops_per_gpu") / 1e12)
-        yield f"{teraflops} TFLOP/s per GPU, MFU {100 * figure(result, 'mfu'):.0f} %"
-
-
-def _speed_line(result: Result, slowdown: str = "") -> str:
-    """Return the step time, throughput and memory of a plan.
-
-    `slowdown` is a caveat to append, which says for which short samples the plan is slower.
+    `slowdown` says for which short samples the layout is slower than the file's.
     """
-    seconds = cast("float", result.value)
-    # The likely range of the step time. Its ends are given as ratios to the prediction.
-    likely = shown.error_words(result.metrics, lambda ratio: words.rounded(result, ratio * seconds))
-    rate = words.tokens_per_second(result)
-    line = f"{words.rounded(result, seconds)} s per step{likely}, {rate} tokens/s"
+    layout = layout_words(training_instance(result), result.plan)
+    seconds = result.value
+    if seconds is None:
+        return label, "", "", "", layout
 
-    line += f", {figure(result, 'peak_memory') / GIB:.1f} GiB per GPU"
+    memory = f"{figure(result, 'peak_memory') / GIB:.1f} GiB"
+    if result.violations:
+        return label, "", "", memory, layout
+
+    def step_time(ratio: float) -> str:
+        return f"{words.rounded(result, ratio * seconds)} s"
+
+    notes = [layout, shown.error_words(result.metrics, step_time).strip(" ()"), slowdown]
     if result.metrics.get("host_memory") and figure(result, "host_memory") >= GIB:
-        line += f", {words.host_memory(result)}"
-    return f"{line}; {slowdown}" if slowdown else line
+        notes.append(words.host_memory(result))
+    note = "; ".join(filter(None, notes))
+    return label, words.tokens_per_second(result), step_time(1), memory, note
 
 
 def _log_lines(diagnosis: Diagnosis) -> Iterator[str]:
@@ -238,12 +258,17 @@ def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
         # The layout stays, but the prediction assumes some settings that the file lacks.
         yield "change", list(map(str, diagnosis.assumed_settings))
 
-    # A repair is a small change that makes an infeasible layout fit. Show it if it takes fewer
-    # edits than the recommended plan.
+    if repair := _smaller_repair(diagnosis):
+        yield "or only", list(_change_lines(diagnosis, repair))
+
+
+def _smaller_repair(diagnosis: Diagnosis) -> Proposal | None:
+    """Return a change that makes the layout fit with fewer edits than the recommended plan."""
     repair = diagnosis.repair
+    best = diagnosis.recommended
     if repair and best and len(repair.changes or ()) < len(best.changes or ()):
-        changes = list(_change_lines(diagnosis, repair))
-        yield "or only", [*changes, _speed_line(repair.result, repair.slowdown)]
+        return repair
+    return None
 
 
 def _remedies(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
@@ -254,8 +279,7 @@ def _remedies(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
         title = remedy.label
         if remedy.changes_training:
             title += " (changes the training result)"
-        speed = _speed_line(remedy.result, remedy.slowdown)
-        yield label, [title, speed, *_change_lines(diagnosis, remedy, is_remedy=True)]
+        yield label, [title, *_change_lines(diagnosis, remedy, is_remedy=True)]
 
 
 def _change_lines(
@@ -336,7 +360,12 @@ def _plan_assumptions(diagnosis: Diagnosis) -> Iterator[str]:
     search = diagnosis.summary
     if diagnosis.recommended:
         of_plan = search.assumptions
-        yield from (line if line in of_file else f"Recommended plan: {line}" for line in of_plan)
+        # The summary stores plain strings, which have lost the mark `Aside`.
+        marked = (*of_file, *assumptions(training_instance(search.result)))
+        asides = {line for line in marked if isinstance(line, Aside)}
+        for line in of_plan:
+            sentence = line if line in of_file else f"Recommended plan: {line}"
+            yield Aside(sentence) if line in asides else sentence
     else:
         of_plan = of_file
         yield from of_plan

@@ -2,10 +2,12 @@
 
 import re
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from html import escape
 from itertools import zip_longest
 from typing import Concatenate, ParamSpec
 
+from planner.results.outline import Section
 from planner.results.writing.writer import Writer
 
 # Notebooks right-align every cell, which suits only numbers.
@@ -32,15 +34,15 @@ class HtmlWriter(Writer):
             self.elements.append(f"<pre>{escape(text)}</pre>")
 
     def headline(self, text: str, colour: str | None = None) -> None:
-        self.elements.append(f"<p><b>{_with_code(text)}</b></p>")
+        self.elements.append(f"<p><b>{with_code(text)}</b></p>")
 
     def wrapped(self, text: str, start: str = "", indent: int | None = None) -> None:
         label = f"<b>{escape(start)}</b>" if start.strip() else ""
-        self.elements.append(f"<p>{label}{_with_code(text)}</p>")
+        self.elements.append(f"<p>{label}{with_code(text)}</p>")
 
     def facts(self, pairs: Iterable[Sequence[str]]) -> None:
         body = "".join(
-            f"<tr><th{_LEFT}>{escape(label)}</th><td{_LEFT}>{_with_code(text)}</td></tr>"
+            f"<tr><th{_LEFT}>{escape(label)}</th><td{_LEFT}>{with_code(text)}</td></tr>"
             for label, text in pairs
         )
         if body:
@@ -75,6 +77,13 @@ class HtmlWriter(Writer):
         values = [index for index, role in enumerate(roles) if role == "value"]
         return self.table(headings, rows, right=values, units=units)
 
+    def section(self, section: Section, *, drop: Sequence[int] | None = ()) -> None:
+        if section.details:
+            parts = zip_longest(section.rows, section.details, section.commands)
+            rows = [(*row, details, command or "") for row, details, command in parts]
+            section = replace(section, head=(*section.head, "layout", "command"), rows=rows)
+        super().section(section)
+
 
 def _row(texts: Sequence[str], tag: str, right: Sequence[int]) -> str:
     cells = []
@@ -84,6 +93,6 @@ def _row(texts: Sequence[str], tag: str, right: Sequence[int]) -> str:
     return f"<tr>{''.join(cells)}</tr>"
 
 
-def _with_code(text: str) -> str:
+def with_code(text: str) -> str:
     """Return a text escaped, with backticked spans as code: `x` becomes <code>x</code>."""
     return re.sub(r"`([^`]+)`", r"<code>\1</code>", escape(text))

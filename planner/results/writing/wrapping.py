@@ -6,8 +6,13 @@ Lines break between words, but never between a number and its unit.
 import re
 import textwrap
 
-_BEFORE_UNIT = re.compile(r"(?<![\w.])(\d[\d.,]*(?:e[-+]?\d+)?) (?=[A-Za-z%])")
+_BEFORE_UNIT = re.compile(r"(?<![\w.])(\d+(?:[.,]\d+)*(?:e[-+]?\d+)?) (?=[A-Za-z%])")
 """A number and the space between it and a following unit or word, as in `1.5e-3 s`."""
+_BEFORE_VALUE = re.compile(
+    r"(\b(?:[TPCDE]P|x|batch|accumulation|weights|gradients|optimizer|activations|logits|buffers)"
+    r"(?= [\d<])|±|--set|--gpus|--save-instance) "
+)
+"""A name or an option, and the space between it and its value, as in `TP 8`."""
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 
 
@@ -20,8 +25,11 @@ def wrap(text: str, width: int, indent: int = 0) -> list[str]:
     """Return the lines of a text, broken between words, but not between a number and its unit."""
     if len(text) <= width:
         return [text]
+
+    for pattern in (_BEFORE_UNIT, _BEFORE_VALUE):
+        text = pattern.sub(rf"\1{_NO_BREAK}", text)
     lines = textwrap.wrap(
-        _BEFORE_UNIT.sub(rf"\1{_NO_BREAK}", text),
+        text,
         width,
         subsequent_indent=" " * indent,
         break_long_words=False,

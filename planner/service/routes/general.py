@@ -48,6 +48,12 @@ async def problems(service: Served) -> list[bodies.Problem]:
     return service.problems
 
 
+@router.get("/problems/titles")
+def titles() -> list[bodies.ProblemTitle]:
+    """List the problems without their methods, which is faster."""
+    return catalogue.titles()
+
+
 @router.get("/problems/{problem}/examples")
 def examples(problem: Name) -> list[bodies.Example]:
     """Give the commented template of a problem, then its shipped instances and studies."""

@@ -20,6 +20,8 @@ const isTyping = (event) => event.target.matches?.("input, textarea, select");
 function App() {
   const [hash, setHash] = useState(location.hash);
   const [isThere, setThere] = useState(true);
+  // Listing the methods of all problems takes seconds at first, so the page starts with the titles.
+  const titles = useOnce("problems/titles");
   const problems = useOnce("problems");
   const main = useRef();
   const [, path, kind, against] = ADDRESS.exec(hash) ?? [];
@@ -30,11 +32,11 @@ function App() {
     scrollTo(0, 0);
   });
   useWindow("keydown", press);
-  const shared = { key: path, path, problems: problems.data ?? [] };
+  const shared = { key: path, path, problems: problems.data ?? titles.data ?? [] };
   const asked = shared.problems.find((each) => path === `ask/${each.name}`);
   return html`<header>
       <a class="brand" href="#/"><img src="static/icon.svg" alt="" />topoplan</a>
-      ${path ? html`<a href="#/">Start page</a>` : html`<a href="v1/openapi.json">HTTP API</a>`}
+      ${path ? html`<a href="#/">Start page</a>` : html`<a href="docs">HTTP API</a>`}
     </header>
     ${!isThere && html`<p class="gone" role="alert">The server does not answer. Trying again; your text is kept.</p>`}
     <main ref=${main} tabindex="-1">

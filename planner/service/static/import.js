@@ -136,7 +136,7 @@ function Options({ format, values, hasFailed, onChange }) {
   const optional = Object.keys(format.options).filter(
     (name) => !format.required.includes(name) && !(hasChoice && name === "problem") && !isForOther(name),
   );
-  const titles = new Map(useOnce("problems").data?.map((each) => [each.name, each.title]));
+  const titles = new Map(useOnce("problems/titles").data?.map((each) => [each.name, each.title]));
   const field = (name) => html`<label key=${name}>${name} ${format.required.includes(name) && html`<span class="badge feasible">required</span>`}
     <input name=${name} required=${format.required.includes(name)} value=${values[name] ?? ""} autocapitalize="off" spellcheck=${false} onInput=${set(name)} />
     <small>${words(format.options[name].replace(`${values.problem}: `, ""))}</small>

@@ -2,15 +2,13 @@
 // plan where the address names one.
 import { html, useState } from "./vendor/htm-preact.js";
 import { download, limits, useOnce } from "./api.js";
+import { Comparison } from "./comparison.js";
 import { saveFile, submit } from "./drafts.js";
-import { visible } from "./form.js";
 import {
   capital,
   duration,
-  figure,
   headline,
   Picture,
-  spaced,
   Status,
   Table,
   Trouble,
@@ -30,7 +28,6 @@ const STOPS = {
   crash: "solver crashed",
 };
 const REASONS = { infeasible: "Why there is no plan", violates_limits: "Violated constraints" };
-const KEY_METRICS = { "tokens/s": "tokens_per_second", "step time": "iteration_time", memory: "peak_memory" };
 const LAUNCHERS = { megatron: "Megatron", torchtitan: "TorchTitan", trl: "TRL" };
 
 export function Look({ job, path, request, draft, points, view: { data, error }, summary, against }) {
@@ -61,7 +58,7 @@ export function Look({ job, path, request, draft, points, view: { data, error },
         ${view.sidecars.map((name) => html`<button class="quiet" aria-label="Download ${name}" onClick=${() => saveFile(draft, name)}>${name}</button>`)}
       </p>`
       }
-      ${view && before.data && earlier.data && html`<${Comparison} jobs=${[earlier.data, job]} view=${view} before=${before.data} outline=${outline} />`}
+      ${view && before.data && earlier.data && html`<${Comparison} jobs=${[earlier.data, job]} view=${view} before=${before.data} />`}
       ${view && html`<${Pictures} id=${job.id} against=${against} isLead />`}
       ${view && !outline && html`<${Facts} rows=${view.answer.question} />`}
       ${view?.answer.fixes.map((fix) => html`<p>It fits ${words(fix.label)}: <code>${fix.command ?? JSON.stringify(fix.overrides)}</code></p>`)}
@@ -137,82 +134,6 @@ function GoOn({ job, draft }) {
   const again = { ...draft, time_limit, previous: job.status === "feasible" ? job.id : null };
   return html`<button onClick=${() => run(() => submit(again, "instance", job))}>Continue for ${duration(time_limit)}</button>
     <${Trouble} error=${error} />`;
-}
-
-/** Only objectives are better or worse; other figures are more or less. */
-function Difference({ old, now }) {
-  if (old?.value == null || now?.value == null) return null;
-  const step = now.value - old.value;
-  if (Math.abs(step) <= 1e-9 * Math.abs(old.value)) return "same";
-  const verdict = now.sense ? (step < 0 === (now.sense === "min") ? "better" : "worse") : "";
-  const size = old.value
-    ? `${figure(Math.abs((100 * step) / old.value), 3)} %`
-    : now.text.replace(/^-/, "");
-  return html`<span class=${verdict}>${step > 0 ? "+" : "−"}${size.replace(" ", "\u00a0")} ${verdict}</span>`;
-}
-
-/** Return label, old value and new value of what the user wrote differently in two solves. */
-function useEdits(jobs, views) {
-  const fields = useOnce("forms").data?.[jobs[1].problem] ?? {};
-  const requests = jobs.map((job) => useOnce(`solves/${job.id}/request`).data);
-  if (!requests.every(Boolean)) return [];
-  const labelOf = (path) => Object.keys(fields).find((label) => fields[label].path === path) ?? path;
-  const written = (view) => view.fields.filter((each) => !each.is_default).map((each) => [labelOf(each.path), each.value]);
-  const [old, now] = requests.every((each) => each.form)
-    ? requests.map((each) => visible(fields, each.form))
-    : views.map((view) => Object.fromEntries(written(view)));
-  return Object.keys({ ...now, ...old })
-    .map((label) => [label, ...[old, now].map((values) => `${values[label] ?? ""}` || "–")])
-    .filter(([, one, other]) => one !== other)
-    .filter(([label], _, all) => !all.some(([inner]) => inner.startsWith(`${label}[`)));
-}
-
-/** Return the plan's figures in the table of a training summary, and then its other metrics. */
-function keyMetrics({ comparison: { head, rows }, metrics }) {
-  const figures = head.slice(1, -1).map((label, at) => ({ label, value: rows[0][at + 1] }));
-  return [...figures, ...metrics.filter(({ label }) => label !== "per GPU")];
-}
-
-function Comparison({ jobs, view, before, outline }) {
-  const earlier = useOnce(outline && `solves/${jobs[0].id}/summary`);
-  const edits = useEdits(jobs, [before, view]);
-  if (outline && !Object.keys(earlier).length) return html`<${Waiting}>Comparing<//>`;
-  const byName = (figures) => new Map(figures.map((each) => [each.name, each]));
-  const [old, now] = [byName(before.figures), byName(view.figures)];
-  const differs = ({ name, is_main }) =>
-    is_main && old.has(name) && now.has(name) && old.get(name).text !== now.get(name).text;
-  const figures = [...new Map([...old, ...now]).values()].filter(
-    (each) => each === view.figures[0] || each === before.figures[0] || differs(each),
-  );
-  const holds = jobs.every((job) => job.status !== "violates_limits");
-  const row = (label, ...cells) =>
-    html`<tr><th scope="row">${label}</th>${[0, 1, 2].map((at) => html`<td>${cells[at]}</td>`)}</tr>`;
-  const difference = (name) => holds && html`<${Difference} old=${old.get(name)} now=${now.get(name)} />`;
-  const outlines = earlier.data && [earlier.data.outline, outline].map(keyMetrics);
-  // Step times of different batches cannot be compared, so a training job shows its key metrics.
-  const trainingRows = outlines && outlines[1].map(({ label }) => {
-    const text = (metric) => (metric ? html`${metric.value} ${label === "cost" && metric.details[0].split(",")[0]}` : "–");
-    const texts = outlines.map((metrics) => text(metrics.find((each) => each.label === label)));
-    return row(label, ...texts, difference(KEY_METRICS[label] ?? label));
-  });
-  return html`<div class="scrolls comparison" tabindex="0" role="group" aria-label="Before and now">
-    <table>
-      <thead><tr>
-        <td><a href="#/solves/${jobs[1].id}">Hide</a></td>
-        <th><a href="#/solves/${jobs[0].id}" title=${jobs[0].changes.map(spaced).join(", ")}>Before</a></th>
-        <th>Now</th><th>Change</th>
-      </tr></thead>
-      <tbody class="edits">
-        ${edits.slice(0, 8).map((cells) => row(...cells))}
-        ${edits.length > 8 && row(`${edits.length - 8} more fields differ`)}
-      </tbody>
-      ${trainingRows ? html`<tbody class="key">${trainingRows}</tbody>` : html`<tbody>
-        ${before.method !== view.method && row("method", before.method, view.method)}
-        ${jobs.some((job) => job.status !== "optimal") && row("status", ...jobs.map((job) => html`<${Status} job=${job} />`))}
-        ${figures.map(({ name, label }) => row(label, old.get(name)?.text ?? "–", now.get(name)?.text ?? "–", difference(name)))}
-      </tbody>`}
-    </table>
-  </div>`;
 }
 
 /** The first plot, which is the most telling, leads the answer; the others follow the plan. */

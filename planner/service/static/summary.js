@@ -11,7 +11,7 @@ const lines = (texts) => texts.map((text) => html`<span class="line">${words(tex
 
 /** The plan, the best possible and current practice; the last column holds their notes. */
 export const Compared = ({ table }) =>
-  table.rows.length > 0 && html`<div class="compared"><${Table} table=${table} label="Comparison" /></div>`;
+  table.rows.length > 0 && html`<div class=${table.head.length > 4 ? "ranking" : "compared"}><${Table} table=${table} label="Comparison" /></div>`;
 
 export const Lead = ({ outline }) => html`${outline.question.length > 0 && html`<p class="faint">${lines(outline.question)}</p>`}
   <h2>${headline(outline.headline)}</h2>

@@ -27,12 +27,11 @@ _LAYERS_DIFFER = (
 )
 
 _FIGURES = {
-    "layer_time": ("MoE layer time", "s"),
+    "layer_time": ("time per MoE layer", "s"),
     "max_to_mean": ("max/mean load", "1"),
-    "peak_activation": ("peak GPU activation", "1"),
+    "peak_activation": ("peak active experts", "1"),
 }
 """The label and the unit of each figure for load objectives; the unit `1` marks a pure number."""
-_HEADINGS = {"layer_time": "time per MoE layer", "peak_activation": "peak active experts"}
 
 
 def figures(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Figures:
@@ -75,7 +74,6 @@ def figures(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Fig
         convert=objective_to_figure if is_proportional else None,
         second=measured[1].name if is_timed else None,  # Shown beside the deciding figure.
         figure_bound=partial(_figure_bound, test_view),
-        headings=_HEADINGS,
         conditions=conditions,
     )
 

@@ -58,15 +58,6 @@ _REPLAYED = "A replay cycles through the matchings of `gossip-schedule`."
 _GREEDY = "With `pairs=greedy`, that export ignores the rates, and may beat both schedules."
 _COSTS = {"fewest_messages": "communication cost", "total_resistance": "total resistance"}
 """The objectives that are compared instead of the time to agree."""
-_HEADINGS = {
-    _TIME: "time to agree",
-    "fmmc": "convergence factor",
-    _ROUNDS: "rounds to agree",
-    "gradient_rate": "gradient steps",
-    "fastest_mixing": "connectivity",
-    "edge_selection": "connectivity",
-    "fewest_messages": "cost per gradient step",
-}
 
 
 def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headline:
@@ -117,12 +108,12 @@ def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figure
         second = None
         if outcome.metrics.get(_ROUNDS):
             second = objective if time is None else _ROUNDS
-        return Figures(plan=summary, figures=[_TIME, _ROUNDS], second=second, headings=_HEADINGS)
+        return Figures(plan=summary, figures=[_TIME, _ROUNDS], second=second)
 
     summary = f"{outcome.metrics['edges_used']:,} of {counted(instance.view.edges, 'edge')}"
-    headings = _HEADINGS
+    headings = {}
     if instance.view.unit != "1/s":  # The rates are then per abstract unit of time.
-        headings = _HEADINGS | {_TIME: "time units to agree"}
+        headings = {_TIME: "time units to agree"}
 
     if time is None or objective in _COSTS:
         return Figures(plan=summary, figures=[objective, _TIME], second=_TIME, headings=headings)

@@ -7,16 +7,16 @@ from pydantic import Field
 
 from planner.api.training.summary.assumptions import how_to_change
 from planner.api.training.summary.outline import outline, plan_outline
-from planner.api.training.summary.text import text
+from planner.api.training.summary.text import text, write_outline
 from planner.catalog import get
 from planner.formats.applicable import refusal_of
 from planner.formats.registry import format_for
 from planner.models.base.record import Record
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.results.html import outline_html
 from planner.results.instance import instance_of
 from planner.results.result import Result
+from planner.results.writing.notebook import as_html
 
 DAY = 86_400
 """Seconds."""
@@ -112,7 +112,7 @@ class TrainingSummary(Record):
 
     def _repr_html_(self) -> str:
         """Return the tables that Jupyter shows."""
-        return outline_html(outline(self))
+        return as_html(write_outline, outline(self))
 
 
 def launch_refusal(result: Result) -> str | None:

@@ -1,58 +1,56 @@
-"""The outline of a training summary as text of 80 columns.
+"""The view of a training summary or a diagnosis, for the command, `print` and notebooks.
 
 An `Outline` has a headline, a comparison table, warnings, the restated question, key metrics, and
 sections on the plan (`answer`) and on its assumptions and proof (`basis`). A text of the class
 `Aside`, a subclass of `str`, is a detail that short answers leave out.
 """
 
-import re
 import shlex
-import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import zip_longest
 
 from planner.loading.words import printable
 from planner.results.outline import KeyMetric, Outline, Row, Section, under, without_asides
-
-WIDTH = 80
+from planner.results.writing.text import PRINT_WIDTH, TextWriter
+from planner.results.writing.writer import Writer
 
 _LABEL_WIDTH = 12
-_GLUE = "\N{NO-BREAK SPACE}"
-"""Stands in for a space at which a line must not be wrapped."""
-_NAMES_OF_NUMBERS = (
-    "TP|PP|CP|DP|EP|±|batch|accumulation|weights|gradients|optimizer|activations|logits|buffers"
-)
-"""What stays with the number after it, as in `TP 8` or `batch 512`."""
-_UNITS = r"[GT]bit/s|[GT]i?B|m?s\b|\(x\d"
-"""What stays with the number before it: a unit, or a repeat count such as `(x30)`."""
+
+
+def write_outline(out: Writer, outline: Outline, *, is_short: bool = False) -> None:
+    """Write an outline; a short one has no asides."""
+    out.headline(outline.headline)
+    out.section(outline.comparison)
+    if outline.comparison.rows and outline.warnings:
+        out.line()
+    out.warnings(outline.warnings)
+
+    if outline.question:
+        out.line()
+    for line in outline.question:
+        out.wrapped(line, indent=2)
+
+    metrics = Section("", rows=list(metric_rows(outline.metrics)))
+    for section in (metrics, *outline.answer, *outline.basis):
+        if section.listing:
+            rows = under(section.title.lower(), section.listing.splitlines())
+            out.section(Section("", rows=rows))
+        elif is_short and not section.is_table:
+            out.section(replace(section, rows=without_asides(section.rows)))
+        else:
+            out.section(section)
 
 
 def text(outline: Outline, *last_rows: Row, is_short: bool = False) -> str:
-    """Return an outline, and further rows directly below it; a short one has no asides."""
-
-    def labelled(rows: Iterable[Sequence[str]]) -> str:
-        return aligned(without_asides(rows) if is_short else rows)
-
-    headline = wrapped(outline.headline, "", indent=0)
-    warnings = [wrapped(warning, "warning: ", indent=2) for warning in outline.warnings]
-    if outline.comparison.rows:
-        # The note of this table is a paragraph of its own.
-        table = "\n".join(_table(replace(outline.comparison, note="")))
-        blocks = [
-            headline,
-            table,
-            wrapped(outline.comparison.note, "", indent=0),
-            "\n".join(warnings),
-        ]
+    """Return an outline, and further rows directly below it."""
+    out = SummaryWriter()
+    write_outline(out, outline, is_short=is_short)
+    if last_rows:
+        out.facts(last_rows)
     else:
-        blocks = ["\n".join([headline, *warnings])]
-
-    blocks.append("\n".join(wrapped(line, "", indent=2) for line in outline.question))
-    blocks.append(labelled(metric_rows(outline.metrics)))
-    for section in (*outline.answer, *outline.basis):
-        blocks.append("\n".join(_table(section)) if section.is_table else labelled(section.rows))
-    return "\n\n".join(filter(None, blocks)) + "\n" + labelled(last_rows)
+        out.line()
+    return "\n".join(out.lines)
 
 
 def metric_rows(metrics: Iterable[KeyMetric]) -> Iterator[Row]:
@@ -64,61 +62,32 @@ def metric_rows(metrics: Iterable[KeyMetric]) -> Iterator[Row]:
         yield from under(metric.label, [first_line, *other_details])
 
 
-def _table(section: Section) -> Iterator[str]:
-    """Yield the lines of a table whose rows have a label and then numbers.
+class SummaryWriter(TextWriter):
+    """Gives labels a fixed width, so that advice aligns with a plan that was printed earlier."""
 
-    A row's description is either its last cell, or stands below it with a command (`details`):
+    def facts(self, pairs: Iterable[Sequence[str]]) -> None:
+        """Write rows with a hanging indent, which sets the entries of a list apart."""
+        for label, line in pairs:
+            self.wrapped(line, f"{label} ".ljust(_LABEL_WIDTH), indent=_LABEL_WIDTH + 2)
 
-        ranking  tokens/s  layout           fits with  tokens/s
-        fastest    20,300  PP 2, DP 2       LoRA          9,100
-                                                micro-batch 2
-                                                planner train ... --lora 16
-    """
-    ends_in_description = not section.details
-    aligned_columns = len(section.head) - 1 if ends_in_description else len(section.head)
-    all_rows = [section.head, *section.rows]
-    widths = [max(len(row[column]) for row in all_rows) for column in range(aligned_columns)]
+    def section(self, section: Section, *, drop: Sequence[int] | None = ()) -> None:
+        """Write a section, with any details and commands below their rows."""
+        if not section.details:
+            super().section(section)
+            return
 
-    def line(row: Sequence[str]) -> str:
-        label = row[0].ljust(widths[0])
-        numbers = [row[column].rjust(widths[column]) for column in range(1, aligned_columns)]
-        start = "  ".join([label, *numbers])
-        if ends_in_description and row[-1]:
-            return wrapped(row[-1], f"{start}  ", indent=len(start) + 4)
-        return start.rstrip()
-
-    yield line(section.head)
-    for row, details, command in zip_longest(section.rows, section.details, section.commands):
-        yield line(row)
-        if details:
-            yield wrapped(details, " " * 4, indent=6)
-        if command:
-            yield _command_lines(command, indent=4)
-    if section.note:
-        yield wrapped(section.note, "", indent=2)
-
-
-def aligned(rows: Iterable[Sequence[str]]) -> str:
-    """Return rows as text, with their labels in one column."""
-    return "\n".join(
-        wrapped(line, f"{label} ".ljust(_LABEL_WIDTH), indent=_LABEL_WIDTH + 2)
-        for label, line in rows
-    )
-
-
-def wrapped(line: str, start: str, indent: int) -> str:
-    """Return a line after the prefix `start`, wrapped to `WIDTH` with a hanging `indent`."""
-    # Keep phrases such as `5 %`, `8 x H100`, `80 GB`, `TP 8` and `--gpus H100:8` on one line.
-    line = printable(line).replace(" %", f"{_GLUE}%").replace(" x ", f"{_GLUE}x{_GLUE}")
-    line = re.sub(rf"(?<=\d) (?={_UNITS})", _GLUE, line)
-    line = re.sub(rf"({_NAMES_OF_NUMBERS}) (?=[\d<])", rf"\1{_GLUE}", line)
-    for option in ("--set", "--gpus", "--save-instance"):
-        line = line.replace(f"{option} ", f"{option}{_GLUE}")
-
-    filled = textwrap.fill(
-        line, WIDTH, initial_indent=start, subsequent_indent=" " * indent, break_on_hyphens=False
-    )
-    return filled.replace(_GLUE, " ")
+        table = TextWriter()
+        table.section(replace(section, note=""))
+        first_row = -len(section.rows)  # Each row is one entry of `lines`, even if it wraps.
+        self.lines += table.lines[:first_row]
+        rows = zip_longest(table.lines[first_row:], section.details, section.commands)
+        for row, details, command in rows:
+            self._emit(row)
+            self.wrapped(details, " " * 4, indent=6)
+            if command:
+                self._emit(_command_lines(command, indent=4))
+        if section.note:
+            self.wrapped(section.note, indent=2)
 
 
 def _command_lines(command: str, indent: int) -> str:
@@ -134,7 +103,7 @@ def _command_lines(command: str, indent: int) -> str:
     # With that space, the first line is indented by `indent`, and the others by two more.
     lines = [" " * (indent - 1) + program]
     for option in options:
-        if len(f"{lines[-1]}{option} \\") > WIDTH:
+        if len(f"{lines[-1]}{option} \\") > PRINT_WIDTH:
             lines.append(" " * (indent + 1))
         lines[-1] += option
     return " \\\n".join(lines)

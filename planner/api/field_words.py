@@ -1,4 +1,4 @@
-"""Describes the type of a pydantic field in words, for the reference of input fields.
+"""Describes the type and the default of a pydantic field in words, for the reference and `help`.
 
 For example, `tuple[str, ...]` becomes "list of texts", and a `float` with `gt=0, le=1` becomes
 "number in (0, 1]". Such constraints, and the dimension of a quantity, are *marks* of `Annotated`.
@@ -154,3 +154,38 @@ def _plain(value: Any) -> str:
     if isinstance(value, float) and value.is_integer() and abs(value) < 1e15:
         value = int(value)
     return f"{value:,}" if isinstance(value, int) else str(value)
+
+
+def default_words(info: FieldInfo, version_2_default: str | None) -> str:
+    """Return a text such as "default `2`" or "default: `4`; in version 1 `2`"."""
+    if not version_2_default:
+        return _default(info)
+    version_1_default = _default(info).removeprefix("default ") or "none"
+    return f"default: {version_2_default}; in version 1 {version_1_default}"
+
+
+def _default(info: FieldInfo) -> str:
+    """Return `required`, the default in words, or an empty text for a default not worth showing."""
+    if info.is_required():
+        return "required"
+    value = info.get_default(call_default_factory=True)
+    if isinstance(value, BaseModel) or value in (None, (), {}):
+        return ""
+
+    quantity = next((mark for mark in info.metadata if isinstance(mark, Quantity)), None)
+    if quantity is not None and isinstance(value, float):
+        return f"default `{value:.10g} {quantity.dimension.unit}`"
+    return f"default `{_as_written(value)}`"
+
+
+def _as_written(value: Any) -> str:
+    """Return a default as a user would write it in YAML."""
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, tuple | list):
+        return f"[{', '.join(map(_as_written, value))}]"
+    if isinstance(value, BaseModel):
+        given = value.model_dump(exclude_defaults=True)
+        pairs = [f"{key}: {_as_written(item)}" for key, item in given.items()]
+        return "{" + ", ".join(pairs) + "}"
+    return f"{value:.10g}" if isinstance(value, float) else str(value)
