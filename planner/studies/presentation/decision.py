@@ -210,7 +210,7 @@ class Decision:
         """Return every choice with the compared values and a verdict."""
         table = self.cases
         verdicts = self._verdicts()
-        metrics = list(self.metrics)
+        metrics = list(self.metrics) or [self.figure]
         if self.has_default_goal and all(each.label != self.figure.label for each in metrics):
             metrics.insert(0, self.figure)
         columns = [

@@ -38,7 +38,8 @@ def pictures(answer: Answer) -> tuple[Picture, ...]:
         if answer.decision:
             plots.append(trade_off(answer.decision))
         asks_only_for_decision = show == Show() and not table.study.fields.baseline
-        if any(plots) and asks_only_for_decision:
+        has_own_goal = answer.decision and not answer.decision.has_default_goal
+        if any(plots) and has_own_goal and asks_only_for_decision:
             metrics = []
 
         if show.pareto:

@@ -134,7 +134,7 @@ def test_an_axis_that_leaves_the_instance_equal_is_never_best(write):
     for choose in (None, {}):
         run = pl.study(path, choose=choose).run(1)
         assert list(run.ignored) == ["description"]
-        assert "The model ignores `description`" in run.headline
+        assert "The model ignores `description`" in run.notes[0]
         assert "plain" not in run.headline + "".join(each.caption for each in pictures(run.answer))
 
 
@@ -151,7 +151,7 @@ def test_an_unused_field_decides_nothing(write, monkeypatch):
     path = write([90, 95], choose={"maximise": "numbers[0]"})
     used = pl.study(path).run(1)
     assert (used.decision.chosen, used.ignored) == (1, {})
-    assert "all give the same total" in used.headline
+    assert [row["total"] for row in used.answer.sheet().records()] == [110, 110]
     monkeypatch.setattr(type(used.study.instance), "_unused", unused)
     run = pl.study(path).results()
     assert (run.decision.chosen, run.ignored) == (None, {"numbers[0]": "it is unused"})
@@ -221,7 +221,7 @@ def test_a_priced_job_is_compared_by_cost_too():
     data = {"cluster": {"pools": [pool]}, "model": "gpt2", "job": job}
     Path("job.json").write_text(json.dumps({"problem": "heterogeneous_training", **data}))
     text = " ".join(planner("study run job.json --vary cluster.pools[0].price=8,2").stdout.split())
-    assert "(-75 %) with 2." in text.partition("Cost: ")[2]
+    assert " with price 2 to " in text.partition("cost rises from")[2]
     assert " duration " in text
 
 

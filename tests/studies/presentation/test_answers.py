@@ -129,8 +129,7 @@ def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
 def test_a_failure_has_a_cost_and_two_axes_make_a_grid(ring):
     one = ring([8], DOWN)
     assert "leaf0 - spine0, takes the bus bandwidth from 360 GB/s to 180 GB/s" in one.headline
-    assert "tuned ECMP can be better" in one.headline
-    assert "The plan loses to tuned ECMP with failed links leaf0 - spine0." in one.notes
+    assert "the plan loses to tuned ECMP with failed links leaf0 - spine0." in one.headline
     run = ring([4, 8, 9, 16], DOWN)
     assert "120 GB/s with 4 spines to 360 GB/s with 9 or 16 spines" in run.headline
     (running,) = (note for note in run.notes if note.startswith("Without replanning"))
@@ -315,6 +314,15 @@ def test_the_name_of_an_axis_does_not_decide_the_ranking(preloaded_workers, tmp_
     assert runs[0].headline == runs[1].headline
     assert runs[0].answer.case == runs[0].best()["case"][0] == 1
     assert runs[0].rows[0].objective < runs[0].rows[1].objective
+
+    def chosen(**goal):
+        return pl.study(job, axes={"size": sizes}, choose=goal).results(tmp_path / "s.db")
+
+    assert "add `maximise: tokens_per_second`" in chosen().notes[0]
+    assert (chosen().decision.chosen, chosen(maximise="tokens_per_second").decision.chosen) == (
+        0,
+        1,
+    )
 
 
 @pytest.mark.exhaustive

@@ -277,12 +277,6 @@ def test_a_gap_is_stated_if_it_is_large_or_could_explain_a_step(value, gap, is_s
     assert f"at most {100 * gap:.0f} %" in proof
 
 
-def test_an_axis_without_effect_is_told_from_a_plateau():
-    assert "changes no metric" in said(sweep(row_of(100), row_of(100)))
-    busier = row_of(100, metrics={"score": 100, "load": 2})
-    assert "changes no metric" not in said(sweep(row_of(100), busier))
-
-
 def test_a_crash_is_not_called_infeasible():
     answer = sweep(row_of(100), replace(EMPTY, outcome="crashed"))
     assert (

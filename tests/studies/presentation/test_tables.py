@@ -57,7 +57,9 @@ def test_seeds_are_averaged_and_a_random_baseline_counts_with_its_mean(write):
     means = [entry.result().baselines["draw"].objective.value for entry in run]
     assert len(set(means)) == 3
     assert run.pivot("numbers[0]")["total"][0] == pytest.approx(sum(means) / 3)
-    assert views.pivot(run.table, "numbers[0]", None, None).text()[1][0][1].endswith("3 of 3)")
+    assert (
+        views.pivot(run.table, "numbers[0]", None, None).text()[1][0][1] == f"{sum(means) / 3:.0f}"
+    )
 
 
 @pytest.mark.exhaustive

@@ -166,6 +166,8 @@ def _bars(
         if baseline := metric.baseline():
             _mark_baseline(axes, baseline.values[first_cases], baseline.series.label)
         metric.mark_limit(axes.axvline)  # The 100 % line, if the metric is a utilisation.
+        _, right = axes.get_xlim()
+        axes.set_xlim(right=max(right, 1.05 * axes.dataLim.x1))
     value_heading, _ = scale
     _label_bars(axes, [row[value_heading] for row in rows], ties)
 
@@ -180,8 +182,6 @@ def _mark_baseline(axes: Axes, values: FloatArray, label: str) -> None:
     height = (1 - charts.GROUP_HEIGHT) / 2
     centres = np.arange(len(values)) + (charts.GROUP_HEIGHT + height) / 2
     axes.barh(centres, np.nan_to_num(values), height, color=GREY, label=label)
-    _, right = axes.get_xlim()
-    axes.set_xlim(right=max(right, 1.05 * np.nanmax([0, *values])))
 
 
 def _label_bars(axes: Axes, value_texts: Sequence[str], ties: Sequence[Tie]) -> None:
