@@ -373,7 +373,7 @@ def test_what_a_headline_has_no_space_for_becomes_a_note():
     kinds = [" ".join([kind] * 9) for kind in "ABC"]
     rows = map(row_of, [400, None, None, 400, 300, 200, 400, 300, 300])
     answer = answer_of({"kind": kinds, "loss": ["none", "M", "N"]}, rows)
-    assert headline(answer) == f"There is no plan with {kinds[0]} after some failures."
+    assert headline(answer) == f"There is no plan with {kinds[0]} after any failure."
     assert scores_in(notes(answer)[0]) == [200, 300]
 
 
@@ -428,3 +428,9 @@ def test_a_choice_among_incomparable_cases_is_not_recommended():
 def test_a_choice_says_that_its_plan_loses():
     answer = answer_of({"racks": [2, 3]}, [row_of(100, 50), row_of(200, 300)], choose={})
     assert headline(answer).endswith("tried; its plan loses to habit.")
+
+
+def test_designs_that_survive_some_failures_are_not_said_to_survive_none():
+    rows = map(row_of, [400, None, 100, 400, None, None])
+    answer = answer_of({"racks": [2, 3], "loss": ["none", "M", "N"]}, rows)
+    assert headline(answer).startswith("There is no plan with 2 or 3 racks after some failures")
