@@ -7,9 +7,9 @@ loader, so that it accepts units and catalog names and reports all errors at onc
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, cast
 
-from planner.api.classes import documentation
+from planner.api.classes import documentation, signature
 from planner.loading import load_document, load_instance
 from planner.loading.documents.document import from_data
 from planner.loading.shared.description_files import read_cluster_file, read_description
@@ -19,8 +19,27 @@ from planner.models.base.instance import Instance
 from planner.models.base.record import Record
 from planner.models.descriptions import cluster, job, transformer
 
+if TYPE_CHECKING:
+    from pydantic._internal._model_construction import ModelMetaclass
+else:
+    ModelMetaclass = type(Record)
 
-class _Checked(Record):
+
+class _ShortHelp(ModelMetaclass):
+    """Keeps pydantic's methods and annotations, hundreds of lines, out of the `help` of a class."""
+
+    def __dir__(cls) -> list[str]:
+        inherited = set(dir(Record))
+        return [name for name in super().__dir__() if name not in inherited and name[0] != "_"]
+
+    def __getattribute__(cls, name: str) -> Any:
+        # Pydantic assigns a signature whenever it builds the class, so ours cannot be stored.
+        if name == "__signature__":
+            return signature(cast("type[Record]", cls))
+        return super().__getattribute__(name)
+
+
+class _Checked(Record, metaclass=_ShortHelp):
     """Reads its fields as a file's are read, and raises `InputError` with every error."""
 
     if not TYPE_CHECKING:
@@ -42,7 +61,8 @@ class _Checked(Record):
     @classmethod
     def __pydantic_init_subclass__(cls, **options: Any) -> None:
         super().__pydantic_init_subclass__(**options)
-        cls.__doc__ = documentation(cls, {})
+        if cls.__module__ == __name__:
+            cls.__doc__ = documentation(cls, {})
 
 
 class Pool(cluster.Pool, _Checked):

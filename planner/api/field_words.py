@@ -6,7 +6,7 @@ For example, `tuple[str, ...]` becomes "list of texts", and a `float` with `gt=0
 
 import re
 import typing
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, NamedTuple
 
@@ -169,7 +169,8 @@ def _default(info: FieldInfo) -> str:
     if info.is_required():
         return "required"
     value = info.get_default(call_default_factory=True)
-    if isinstance(value, BaseModel) or value in (None, (), {}):
+    is_empty = isinstance(value, Sized) and len(value) == 0
+    if value is None or is_empty or isinstance(value, BaseModel):
         return ""
 
     quantity = next((mark for mark in info.metadata if isinstance(mark, Quantity)), None)

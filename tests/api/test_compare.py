@@ -83,7 +83,8 @@ def test_json_and_tables(data: dict[str, Any], tmp_path: Path) -> None:
     values = json.loads(found.model_dump_json())
     assert set(values) == {"problem", "name", "bound", "bound_source", "bound_scope", "rows"}
     assert "<table>" in found._repr_html_()
-    assert str(found) == "sort: optimal, total 8\nfirst: feasible, total 8"
+    assert str(found).startswith("`sort` and `first` reach the same total, 8.")
+    assert str(pl.Comparison.model_validate(values)) == str(found)
 
 
 def test_a_name_that_hands_over_has_no_row_of_its_own() -> None:

@@ -78,3 +78,12 @@ def test_recertify_with_faster_links(planner) -> None:
     assert "no longer holds" not in done.stdout
     assert "The certificate does not hold" not in done.stdout
     assert done.exit_code == 5
+
+
+def test_check_repeats_a_demand_as_the_rate_that_it_is(planner, folder) -> None:
+    (folder / "wan.yaml").write_text(
+        "problem: flow_splitting\n"
+        "topology: {links: [{a: x, b: y, rate: 40 Gbit/s}]}\n"
+        "workload: {demands: {uniform: 10 Gbit/s}}"
+    )
+    assert "workload.demands.uniform  10 Gbit/s" in planner("check", "wan.yaml").stdout

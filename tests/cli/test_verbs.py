@@ -125,14 +125,12 @@ def test_explain_refuses_to_change_a_result(planner, result: Path) -> None:
 
 
 def test_compare_measures_against_the_best_bound(planner, instance: Path) -> None:
-    """Each method has a row; the ratio is to the strongest bound; draws show their spread."""
+    """Each method has a row; so has the strongest bound; draws show their spread."""
     done = planner("compare", instance, "--methods", "stroll, sort,draw", "--set", "choose=1")
-    reached, differences = done.stdout.split("\n\n")[1:3]
-    rows = {line.split()[0]: line.split() for line in reached.splitlines()}
-    assert rows["stroll"][4] == rows["sort"][4] == "1"
-    assert differences.split()[:2] == ["method", "largest"]
-    assert "[" in done.stdout
-    assert " to " in done.stdout
+    table = done.stdout.split("\n\n")[1]
+    rows = {line.split()[0]: line.split() for line in table.splitlines()}
+    assert rows["stroll"][1] == rows["sort"][1] == rows["best"][2] == "3"
+    assert "in 90 % of samples" in " ".join(rows["draw"])
 
 
 def test_compare_goes_on_after_a_refusal(planner, instance: Path) -> None:
@@ -141,7 +139,8 @@ def test_compare_goes_on_after_a_refusal(planner, instance: Path) -> None:
     words = ["--methods", "try_all,sort", "--set", f"numbers=[{numbers}]"]
     done = planner("compare", instance, *words)
     assert done.exit_code == 0
-    assert "try_all did not run" in done.stdout
+    assert "try_all did not run" in " ".join(done.stdout.split())
+    assert "at most 20 numbers" in done.stdout
 
 
 def test_compare_refuses_unknown_methods_first(planner, instance: Path, add_method) -> None:

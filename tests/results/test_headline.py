@@ -216,7 +216,7 @@ def test_names_stay_text_and_views_lead_with_the_headline(tmp_path):
         == f"Split after `{name}`: latency 44 ms, 1.9x faster than all on the device (84 ms)."
     )
     told = pl.explain(result)
-    assert str(told).startswith(headline)
+    assert " ".join(str(told).split()).startswith(headline)
     assert str(told).endswith(told.proof)
     for html in (result._repr_html_(), told._repr_html_()):
         assert html.startswith(f"<p><b>Split after <code>{escape(name)}</code>: latency 44 ms")

@@ -17,6 +17,7 @@ from pages import BLOCK, ROOT
 from serving import CHAIN, CONFIG, FIRST, GRAPHML, PATTERSON, refused
 
 import planner as pl
+from planner.catalog import get
 from planner.pictures import charts
 from planner.pictures.style import canvas
 from planner.service.shared_axes import share_axes
@@ -168,23 +169,47 @@ def test_compared_plots_share_range_unit_and_colours(times):
 
 
 @pytest.fixture
-def curl_example(client, tmp_path):
-    """Run the manual's script for a model and its GPUs."""
+def curl_script(client, tmp_path):
+    """Run the manual's script that has a keyword, with some of its words replaced."""
     if not (shutil.which("curl") and shutil.which("jq")):
         pytest.skip("needs curl and jq")
     page = (ROOT / "docs" / "guides/web_service.md").read_text(encoding="utf-8")
-    (script,) = (block["body"] for block in BLOCK.finditer(page) if block["language"] == "bash")
-    script, replaced = re.subn(r"(?m)^server=.*", f"server={client.url}", script)
-    assert replaced == 1
+    scripts = [block["body"] for block in BLOCK.finditer(page) if block["language"] == "bash"]
 
-    def run(model, gpus):
-        command = ["bash", "-c", script.replace("llama-3-8b", model).replace("H100:16", gpus)]
+    def run(keyword, *replacements):
+        (script,) = (script for script in scripts if keyword in script)
+        script, replaced = re.subn(r"(?m)^server=.*", f"server={client.url}", script)
+        assert replaced == 1
+        for old, new in replacements:
+            script = script.replace(old, new)
+
+        command = ["bash", "-c", script]
         environment = {**os.environ, "no_proxy": "127.0.0.1"}
         return subprocess.run(
             command, cwd=tmp_path, env=environment, capture_output=True, check=False, timeout=120
         )
 
     return run
+
+
+@pytest.fixture
+def curl_example(curl_script):
+    return lambda model, gpus: curl_script("launch.sh", ("llama-3-8b", model), ("H100:16", gpus))
+
+
+@pytest.mark.exhaustive
+def test_the_curl_commands_solve_a_file_and_run_a_study(curl_script, tmp_path):
+    (tmp_path / "fabric.yaml").write_text(get("flow_splitting").template())
+    assert b"ECMP" in curl_script("fabric.result.json").stdout
+    assert pl.verify(tmp_path / "fabric.result.json")
+
+    study = "study: 1\ninstance: fabric.yaml\naxes: {cluster.fabrics.eth.spines: [4, 8]}"
+    (tmp_path / "spines.yaml").write_text(study)
+    assert b"311 GB/s" in curl_script("spines.csv").stdout
+    assert len((tmp_path / "spines.csv").read_text().splitlines()) == 3
+
+    (tmp_path / "fabric.yaml").write_text("problem: flows")
+    assert b"problem-unknown" in curl_script("fabric.result.json").stderr
 
 
 @pytest.mark.exhaustive

@@ -1,5 +1,6 @@
 """The OpenAPI document: what client generators need, and the checks of schemathesis."""
 
+import re
 import subprocess
 import sys
 from collections import Counter
@@ -32,6 +33,16 @@ def test_every_response_body_has_a_schema(client):
             for response in operation["responses"].values():
                 for media_type, body in response.get("content", {}).items():
                     assert body.get("schema"), (path, media_type)
+
+
+def test_the_page_of_the_api_has_every_route_and_links_only_to_itself(client):
+    page = client.get("/docs").text
+    for path, operations in client.get("/v1/openapi.json").json()["paths"].items():
+        assert all(f">{method.upper()} {path}<" in page for method in operations)
+    assert "<code>limit</code> <small>(integer; default <code>100</code>)" in page
+
+    assert set(re.findall('href="#(.*?)"', page)) <= set(re.findall('id="(.*?)"', page))
+    assert not re.search('(href|src)="(http|//)|<script', page)
 
 
 def test_no_two_schemas_would_generate_the_same_class(client):

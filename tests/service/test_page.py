@@ -220,6 +220,38 @@ def test_a_form_gives_the_answer_of_the_command_line(page, tab, tmp_path, proble
     assert sorted(contents) == sorted(each.read_bytes() for each in written)
 
 
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("problem", "common", "change", "verdicts"),
+    [
+        # A larger batch lengthens the step, which is the objective, but raises the throughput.
+        ("hierarchical_sharding", [], "job.global_batch=2048", ["better"]),
+        ("expert_placement", ["model.base=mixtral-8x7b"], "cluster.nodes=2", []),
+    ],
+)
+def test_before_and_now_judges_the_figure(page, client, problem, common, change, verdicts):
+    text = client.get(f"/v1/problems/{problem}/examples").json()[0]["text"]
+    before = client.ended(client.start(instance=text, changes=common))
+    now = client.ended(client.start(instance=text, changes=[*common, change]))
+    page.goto(f"{client.url}/#/solves/{now['id']}?against={before['id']}")
+
+    assert see(page, ".compared tbody td:nth-child(2)") in see(page, ".key td:nth-child(3)")
+    shown = page.locator(".better, .worse").all_text_contents()
+    assert [text.split()[-1] for text in shown] == verdicts
+    assert ("not comparable" in see(page, ".answer")) == (not verdicts)
+
+
+@pytest.mark.exhaustive
+def test_the_start_page_does_not_wait_for_the_methods(page):
+    unanswered = []
+    page.route("**/v1/problems", lambda route: unanswered.append(route))
+    page.reload()
+    see(page, ".core button")
+    assert page.locator(".core button").count() == 6
+    for route in unanswered:
+        route.continue_()
+
+
 def test_several_values_are_read_as_people_mean_them(page):
     texts = {
         "4,8,16": ["4", "8", "16"],

@@ -81,3 +81,24 @@ def test_a_fit_that_needs_sharded_accumulation_says_so(tmp_path):
     )
     verdict = " ".join(str(diagnosed(tmp_path, text, "L40S:2", "sft.yaml")).split())
     assert "Without `sync_each_batch`, FSDP2 also holds all gradients unsharded." in verdict
+
+
+@pytest.mark.exhaustive
+def test_both_layouts_are_rows_of_one_table(tmp_path):
+    script = (
+        "torchrun --nproc_per_node 2 pretrain_gpt.py --num-layers 4 --hidden-size 1024 --bf16 "
+        "--num-attention-heads 8 --seq-length 512 --vocab-size 1024 --micro-batch-size 1 "
+        "--global-batch-size 32 --tensor-model-parallel-size 2"
+    )
+    found = diagnosed(tmp_path, script, "H100:2")
+    head, *lines = str(found).split("\n\n")[1].splitlines()
+    assert head.split() == ["tokens/s", "step", "time", "memory", "layout"]
+
+    rates = {line.split()[0]: line.split()[1] for line in lines if line[0] != " "}
+    for label, result in (("yours", found.current), ("recommended", found.recommended.result)):
+        rate = float(rates[label].replace(",", ""))
+        assert rate == pytest.approx(result.metrics["tokens_per_second"], rel=0.05)
+        assert f"<td>{rates[label]}</td>" in found._repr_html_()
+
+    assert "Bytes per parameter" not in str(found)
+    assert "Bytes per parameter" in str(pl.explain(found.result))

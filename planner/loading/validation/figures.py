@@ -11,7 +11,7 @@ from planner.catalog import get
 from planner.loading.documents.tree import exists
 from planner.loading.shared.keys import shared_paths
 from planner.models.base.instance import Instance
-from planner.models.base.quantities import Dimension, Quantity
+from planner.models.base.quantities import LINK_RATE, Dimension, PerSecond, Quantity
 from planner.models.base.readable import readable
 
 _DIGITS = 6
@@ -88,6 +88,8 @@ def _quantities(records: Iterable[BaseModel], prefix: str) -> Iterable[_FieldVal
             given = [getattr(record, name) for record in group if name in record.model_fields_set]
             values = _flattened(given)
             numbers = [value for value in values if isinstance(value, float)]
+            if any(isinstance(number, PerSecond) for number in numbers):
+                dimension = LINK_RATE  # The field takes sizes or rates.
             if dimension is not None and numbers:
                 yield _FieldValues(path, dimension, numbers)
 
