@@ -7,7 +7,6 @@ the worst failure, ams - lon, takes the max utilisation from 22.2 % to 75 % with
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from planner.models.base.readable import counted
 from planner.studies.definition.figures import RUNNING
 from planner.studies.presentation.naming import named
 from planner.studies.presentation.points import Point, is_flat, severity, ties, worst_points
@@ -93,10 +92,12 @@ def on_failures(
         return Statement(text, text, [intact])
 
     axes = [axis for axis in table.axes if table.lists_failures(axis)]
-    equal = worst_points(table, failed)
-    name = " and ".join(table.label(axis, equal[0].case) for axis in axes)
-    if len(equal) > 1:
-        name += f" or {counted(len(equal) - 1, 'other')}"
+    name, *others = (
+        " and ".join(table.label(axis, point.case) for axis in axes)
+        for point in worst_points(table, failed)
+    )
+    if others:
+        name += f" or {others[0]}" if len(others) == 1 else f" or {len(others):,} others"
 
     which = "the worst failure" if is_complete else "the next worst failure"
     start = f" from {_value(series, intact)}" if intact else ""

@@ -434,3 +434,12 @@ def test_designs_that_survive_some_failures_are_not_said_to_survive_none():
     rows = map(row_of, [400, None, 100, 400, None, None])
     answer = answer_of({"racks": [2, 3], "loss": ["none", "M", "N"]}, rows)
     assert headline(answer).startswith("There is no plan with 2 or 3 racks after some failures")
+
+
+def test_a_headline_gives_its_bad_news_once():
+    rows = [row_of(500), *(row_of(score, warnings=(LATE,)) for score in (100, 300, 100))]
+    answer = answer_of({"loss": ["none", *"MNO"]}, rows)
+    assert headline(answer) == (
+        "The worst failure, M or O, takes the score from 500 to 100 (is late) with replanning."
+    )
+    assert notes(answer) == ["The plan is late with loss M, N or O."]
