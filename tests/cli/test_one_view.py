@@ -8,6 +8,9 @@ from pathlib import Path
 import pytest
 
 import planner as pl
+from planner.api.result_view import titled_list
+from planner.results.writing.text import as_text
+from planner.results.writing.wrapping import wrap
 
 # Without a budget for bandwidth, the rates overload the links, which gives a warning.
 RING = {
@@ -64,14 +67,21 @@ def test_python_has_the_warnings_of_the_command(planner, command, call):
     assert_shown(re.findall("(?m)^warning: .*", planner(*command.split()).stdout), call())
 
 
-@pytest.mark.parametrize(("workers", "listed"), [(7, 7), (23, 20)])
-def test_python_has_the_violations_of_the_command(planner, workers, listed):
-    size = f"topology.size=[{workers}]"
-    pl.solve("ring.yaml", "uniform", overrides=[size]).save("plan.json")
+def test_python_has_the_violations_of_the_command(planner):
+    pl.solve("ring.yaml", "uniform").save("plan.json")
 
-    done = planner("evaluate", "ring.yaml", "plan.json", "--set", size, "--set", TIGHTER)
+    done = planner("evaluate", "ring.yaml", "plan.json", "--set", TIGHTER)
     violations = re.findall(r"(?m)^  \[.*", done.stdout)
     warnings = re.findall("(?m)^warning: .*", done.stdout)
-    assert len(violations) == listed
-    evaluated = pl.evaluate("ring.yaml", "plan.json", overrides=[size, TIGHTER])
-    assert_shown(violations + warnings, evaluated)
+    assert len(violations) == 5
+    assert_shown(violations + warnings, pl.evaluate("ring.yaml", "plan.json", overrides=[TIGHTER]))
+
+
+def test_print_names_no_option_and_hides_no_column():
+    assert as_text(titled_list, "Why:", ["a"] * 23).endswith("... and 3 more")
+    cells = [letter * 25 for letter in "abcd"]
+    assert cells[-1] in as_text(lambda out: out.table(list("wxyz"), [cells]))
+
+
+def test_a_line_breaks_after_a_degree_and_not_inside_it():
+    assert wrap("TP 4, DP 2, ZeRO-1", 9) == ["TP 4,", "DP 2,", "ZeRO-1"]
