@@ -25,12 +25,8 @@ else:
     ModelMetaclass = type(Record)
 
 
-class _ShortHelp(ModelMetaclass):
-    """Keeps pydantic's methods and annotations, hundreds of lines, out of the `help` of a class."""
-
-    def __dir__(cls) -> list[str]:
-        inherited = set(dir(Record))
-        return [name for name in super().__dir__() if name not in inherited and name[0] != "_"]
+class _ShortSignature(ModelMetaclass):
+    """Keeps pydantic's annotations, thousands of characters, out of the signature in `help`."""
 
     def __getattribute__(cls, name: str) -> Any:
         # Pydantic assigns a signature whenever it builds the class, so ours cannot be stored.
@@ -39,7 +35,7 @@ class _ShortHelp(ModelMetaclass):
         return super().__getattribute__(name)
 
 
-class _Checked(Record, metaclass=_ShortHelp):
+class _Checked(Record, metaclass=_ShortSignature):
     """Reads its fields as a file's are read, and raises `InputError` with every error."""
 
     if not TYPE_CHECKING:

@@ -26,12 +26,12 @@ def test_the_default_is_that_of_a_new_instance():
 
 
 @pytest.mark.parametrize("cls", [pl.Cluster, pl.Pool, pl.Job, pl.Transformer])
-def test_a_description_shows_its_fields_and_nothing_of_pydantic(cls):
-    text = help_of(cls)
+def test_a_description_shows_its_fields_before_its_methods(cls):
+    text, _, _ = help_of(cls).partition("Method resolution order")
     assert all(
         f"{name} : " in text for name, info in cls.model_fields.items() if info.is_required()
     )
-    assert not re.search("Annotated|model_dump", text)
+    assert "Annotated" not in text
 
 
 def test_the_example_of_a_training_instance_runs():

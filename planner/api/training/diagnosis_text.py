@@ -85,13 +85,13 @@ def _plan_outline(diagnosis: Diagnosis) -> Outline:
     if diagnosis.recommended:
         layouts.append(_table_row("recommended", diagnosis.recommended.result))
     if repair := _smaller_repair(diagnosis):
-        layouts.append(_table_row("or only", repair.result, repair.slowdown))
+        layouts.append(_table_row("fewer edits", repair.result, repair.slowdown))
 
     facts = under("logged", _log_lines(diagnosis))
     if own.violations and own.value is not None:
         plan = cast("PipelinePlan", own.plan)
         iteration = Iteration(training_instance(own).view, plan, simulate=False)
-        facts.insert(0, ("your memory", breakdown_words(iteration)))
+        facts.insert(0, ("yours", breakdown_words(iteration)))
     sections = [Section("Your layout", rows=facts)] if facts else []
 
     return Outline(
@@ -259,7 +259,7 @@ def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
         yield "change", list(map(str, diagnosis.assumed_settings))
 
     if repair := _smaller_repair(diagnosis):
-        yield "or only", list(_change_lines(diagnosis, repair))
+        yield "fewer edits", list(_change_lines(diagnosis, repair))
 
 
 def _smaller_repair(diagnosis: Diagnosis) -> Proposal | None:
