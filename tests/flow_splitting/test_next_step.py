@@ -76,7 +76,7 @@ def test_the_example_tables_give_the_same_routes_as_options(changes, tmp_path, m
 def test_a_study_says_where_ecmp_beats_the_plans_that_it_compares():
     instance = pl.load(pl.new("flow_splitting"), overrides={"workload.routes": "per_target"})
     run = pl.study(instance, axes={SPINES: [4, 7, 8]}).run(workers=1)
-    assert "With 7 spines, the plan loses to tuned ECMP." in run.headline
+    assert "the plan loses to tuned ECMP with 7 spines." in run.headline
 
 
 def test_a_fabric_of_a_cluster_needs_no_kind():

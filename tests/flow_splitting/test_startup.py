@@ -95,17 +95,17 @@ def test_the_users_own_costs_count_and_a_latency_never_shortens_the_startup():
 
 @pytest.mark.exhaustive
 def test_a_study_suggests_limiting_the_time_with_startup():
-    def headline(metric):
+    def studied(metric):
         spines = "cluster.fabrics.eth.spines"
         study = {"study": 1, "name": "small", "axes": {spines: [4, 8]}}
         study["instance"] = template(operation="all_gather", size="64 MiB")
         study["choose"] = {"minimise": spines, "at_most": {metric: "700 us"}}
-        return pl.study(study).run(1).headline
+        return pl.study(study).run(1)
 
-    assert "limit `alpha_beta_time`" in headline("completion_time")
-    limited = headline("alpha_beta_time")
-    assert limited.startswith("Use 8 spines")
-    assert "to count that" not in limited
+    assert "limit `alpha_beta_time`" in str(studied("completion_time").notes)
+    limited = studied("alpha_beta_time")
+    assert limited.headline.startswith("Use 8 spines")
+    assert "to count that" not in str(limited.notes)
 
 
 def test_compare_states_the_startup_and_adds_it_to_the_mean_of_ecmp(tmp_path):

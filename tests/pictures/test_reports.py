@@ -160,7 +160,7 @@ def test_a_large_study_marks_cases_without_a_plan_and_an_open_end():
     axes = {"name": list("abcdef"), "resources[0].capacity": [1, 2, 4]}
     run = pl.study(PROJECT, axes=axes, show={"columns": "name"}).run(1)
     _, heat_map = pictures(run.answer)
-    assert "3 periods (-50 %) with 4." in run.headline
+    assert "3 periods with 4." in run.headline
     assert heat_map.figure.axes[0].lines[0].get_xydata().tolist() == [[x, 0] for x in range(6)]
     assert "3 solved, 15 the same as another" in pl.report(run)
 
@@ -177,7 +177,7 @@ def test_pictures_of_a_study_hold_its_figures(run):
     )
     assert axes["pareto"].lines[0].get_xydata().tolist() == [[2, 6], [4, 3]]
     assert "$x^$" in found["lines"].svg()
-    assert "(resource capacity 4 or 5), <b>; at worst 12 periods" in run.headline
+    assert "7 periods with $x^$ and 3 periods with <b>" in run.headline
     changes = [row["change of makespan"] for row in found["difference"].table]
     assert changes == ["infeasible", "0 %", "-41.7 %", "-50 %"]
     assert all("2 infeasible" in each.caption for each in found.values())

@@ -244,11 +244,10 @@ def test_study_states_its_first_and_last_case():
     assert study.headline == "The study has not been run."
     run = study.run(1)
     slowest, _, fastest = (shown.quantity(entry.row.objective, "s") for entry in run)
-    ratio = run[2].row.objective / run[0].row.objective
-    assert study.headline.startswith(f"Latency: {slowest} with uplink bandwidth 1 Mbit/s;")
-    assert f"{fastest} ({ratio:.2g}x) with 1 Gbit/s." in study.headline
+    assert study.headline.startswith(f"Latency falls from {slowest} with uplink bandwidth 1 Mbit/s")
+    assert f"to {fastest} with 1 Gbit/s" in study.headline
     assert escape(run.headline) in run._repr_html_()
-    assert str(run).startswith(run.headline)
+    assert " ".join(str(run).split()).startswith(run.headline)
     assert all(rate in str(run) for rate in rates)
 
 

@@ -198,17 +198,17 @@ ONE_GPU = {"Model": "llama-3.2-1b", "GPU count": "1", "Second GPU type": "None"}
         (
             GOSSIP,
             RING | {"Link bandwidth": ["1 Gbps", "10 Gbps"]},
-            "time to 1e-6",
-            "1.08 s (-90 %) with 10 Gbps",
+            "time to agree",
+            "1.08 s with 10 Gbps",
         ),
-        (GOSSIP, RING | {"Workers": ["6", "8"]}, "time to 1e-6", ": 1.08 s with 6"),
+        (GOSSIP, RING | {"Workers": ["6", "8"]}, "time to agree", "from 1.08 s with 6"),
         (TRAINING, ONE_GPU | {"Sequence length": ["512", "1024"]}, "throughput", "tokens/s"),
     ],
 )
 def test_unequal_steps_are_ranked_and_plotted_by_speed(tmp_path, problem, values, metric, start):
     study = checked_study(problem, values)
     run = study.run(workers=1, store=tmp_path / "study.db")
-    assert metric in run.headline
+    assert metric in run.headline.lower()
     assert start in run.headline.partition(". ")[0]
     assert metric in pictures(run.answer)[0].title.lower()
 

@@ -91,18 +91,19 @@ def on_failures(
         )
         return Statement(text, text, [intact])
 
-    axes = [axis for axis in table.axes if table.lists_failures(axis)]
-    name, *others = (
-        " and ".join(table.label(axis, point.case) for axis in axes)
-        for point in worst_points(table, failed)
-    )
-    if others:
-        name += f" or {others[0]}" if len(others) == 1 else f" or {len(others):,} others"
-
-    which = "the worst failure" if is_complete else "the next worst failure"
     start = f" from {_value(series, intact)}" if intact else ""
     effect = f"takes the {subject}{start} to {_value(series, worst)}{replanning}"
     stated = [intact, worst] if intact else [worst]
+    equal = worst_points(table, failed)
+    if is_complete and len(equal) == len(failed) > 1:
+        text = f"any of the {len(failed):,} failures {effect}"
+        return Statement(text, text, stated)
+
+    axes = [axis for axis in table.axes if table.lists_failures(axis)]
+    name, *others = (" and ".join(table.label(axis, each.case) for axis in axes) for each in equal)
+    if others:
+        name += f" or {others[0]}" if len(others) == 1 else f" or {len(others):,} others"
+    which = "the worst failure" if is_complete else "the next worst failure"
     return Statement(f"{which}, {name}, {effect}", f"{which} {effect}", stated)
 
 

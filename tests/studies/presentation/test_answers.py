@@ -370,7 +370,7 @@ EXPERTS = {
 @pytest.mark.exhaustive
 def test_a_failure_has_a_cost_although_it_changes_the_number_of_gpus(preloaded_workers):
     lost = pl.study(EXPERTS, axes={"failure": {"scenario": "gpu_losses"}}).run(1)
-    assert "The worst failure, GPU " in lost.headline
+    assert "Any of the 4 failures takes " in lost.headline
     assert "not comparable" not in str(lost)
 
 

@@ -115,7 +115,7 @@ def test_bad_news_is_never_dropped(seed):
     assert str(late).count("is late") + merged == sum(
         bool(entry.missed_requirement) for entry in answer.table
     )
-    assert ("replanning" in text) == ("worst failure" in text or "failure worsens" in text)
+    assert ("replanning" in text) == bool(re.search("worst failure|worsens|takes", text))
     assert not re.search("best|use |gained|beyond|highest", text)
 
 
