@@ -443,3 +443,10 @@ def test_a_headline_gives_its_bad_news_once():
         "The worst failure, M or O, takes the score from 500 to 100 (is late) with replanning."
     )
     assert notes(answer) == ["The plan is late with loss M, N or O."]
+
+
+def test_many_limits_stand_below_the_table():
+    choose = {"at_least": {"figure": 150, "racks": 2}, "at_most": {"figure": 900, "racks": 3}}
+    answer = answer_of({"racks": [2, 3]}, map(row_of, [100, 200]), choose=choose)
+    assert headline(answer).endswith("of the cases tried that meet the limits.")
+    assert "score at or above 150" in dict(facts(answer, answer.sheet()))["goal"]
