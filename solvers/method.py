@@ -39,15 +39,15 @@ class Method:
     summary: str
     """One line of the form `Algorithm: details`. Answers quote the part before the colon."""
     entry: str
-    """The function that solves, `(instance, run) -> Answer`. The `Run` holds the limits and
-    options, and its `stopping` says when the method must end."""
+    """The `package.module:function` that solves, `(instance, run) -> Answer`. The `Run` holds the
+    limits and options, and its `stopping` says when the method must end."""
     isolated: bool = False
     """Whether it calls native code that may not return, and so runs in the worker process."""
     is_quick: Callable[[Any], bool] = lambda instance: True
     """Whether it takes well under a second on this instance, or polls `Run.stopping` often. If not,
     it runs in the worker process whenever there is a time limit."""
     opening: str | None = None
-    """The function that reports an initial solution, `(instance, run) -> Answer | None`.
+    """The `package.module:function` for an initial solution, `(instance, run) -> Answer | None`.
     That is kept if the worker has no plan at the time limit. If it is provably optimal it is
     returned, and the worker is not started."""
     always_opens: bool = False
@@ -62,8 +62,8 @@ class Method:
     """Whether `auto` continues with it, from the best plan so far, when an earlier method has left
     a gap and time. Such methods run in order."""
     tie_break: str | None = None
-    """The function with which `auto` may exchange the method's plan for an equally good one that is
-    easier to deploy, `(instance, answer, run) -> Answer`."""
+    """The `package.module:function` with which `auto` may exchange the plan for an equally good one
+    that is easier to deploy, `(instance, answer, run) -> Answer`."""
     wins_on: str | None = None
     """Name of an example instance, shipped with the planner, on which it beats all other methods.
     Baselines have none, and nor does the problem's reference formulation."""
