@@ -7,6 +7,7 @@ from collections import Counter
 
 import numpy as np
 import pytest
+from answer_text import said
 from repeats import ALL, all_but, repeated
 from scipy.optimize import linprog
 
@@ -240,7 +241,7 @@ def test_a_budget_on_64_links_of_different_rates_takes_the_fastest():
 def test_explain_does_not_give_the_time_within_servers_as_that_of_nics():
     topology = TWO | {"rails": {"count": 2, "scale_up_rate": 4}}
     result = pl.solve(load(topology, listed([(0, 7, 1)])))
-    assert "0.25; then the links within servers would be the limit" in str(pl.explain(result))
+    assert "0.25; then the links within servers would be the limit" in said(pl.explain(result))
 
 
 @pytest.mark.exhaustive

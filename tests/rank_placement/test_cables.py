@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import yaml
+from answer_text import said
 from click.testing import CliRunner
 from repeats import ALL, repeated
 from scipy.optimize import linprog
@@ -332,7 +333,7 @@ def test_a_leaf_without_uplinks_is_an_input_error():
 
 
 def test_explain_names_the_flows_on_the_busiest_link():
-    told = str(pl.explain(pl.solve(SIX, "by_name")))
+    told = said(pl.explain(pl.solve(SIX, "by_name")))
     assert "from `b` to `s0` carries `b0` to `a0`, `b1` to `c0`" in told
 
 

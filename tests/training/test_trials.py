@@ -225,7 +225,7 @@ def test_a_log_that_ran_out_of_memory_excludes_its_layout(model):
 def test_a_layout_that_ran_is_shown_as_measured_on_an_open_search():
     Path("run.log").write_text(table(use_distributed_optimizer=False) + steps(9, 2, 2))
     found = pl.diagnose("run.log", "H100")
-    assert "8,190 tokens/s" in str(found)
+    assert "yours 8,190" in " ".join(str(found).split())
     kept = found.model_copy(update={"recommended": None}).result
     assert set(training_instance(kept).search.sharding) == {"none", "optimizer"}
     again = pl.diagnose("run.log", "H100", measurements=kept)

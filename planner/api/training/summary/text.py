@@ -83,7 +83,8 @@ class SummaryWriter(TextWriter):
         rows = zip_longest(table.lines[first_row:], section.details, section.commands)
         for row, details, command in rows:
             self._emit(row)
-            self.wrapped(details, " " * 4, indent=6)
+            if details:
+                self.wrapped(details, " " * 4, indent=6)
             if command:
                 self._emit(_command_lines(command, indent=4))
         if section.note:
