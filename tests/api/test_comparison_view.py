@@ -46,3 +46,16 @@ def test_a_faster_plan_that_does_not_fit_comes_last(tmp_path):
     assert re.match(
         r"The throughput is .* with `zero3`.* zero3 .* ddp .* violates lim", said(found)
     )
+
+
+def test_the_gain_is_over_a_baseline_and_a_beaten_bound_is_not_best_possible():
+    def row(method, proves, value):
+        objective = {"name": "makespan", "value": value, "unit": "1"}
+        return {"method": method, "proves": proves, "status": "feasible", "objective": objective}
+
+    rows = [row("a", "exact", 8), row("b", "heuristic", 9), row("<i>c", "baseline", 10)]
+    found = pl.Comparison(problem="rcpsp", name="x", rows=rows, bound=9, bound_scope="few")
+    assert "20 % lower than with `<i>c`" in said(found)
+    assert "best possible" not in said(found)
+    assert "makespan at least 9 periods" in said(found)
+    assert "<i>" not in found._repr_html_()

@@ -119,7 +119,7 @@ def test_idle_gpus_and_the_batch_that_uses_them():
     assert int(re.search(r"(\d+) % more", idle.idle)[1]) <= round(100 * gain)
     assert busy.idle is None
     assert said in idle.result.provenance.notes
-    assert "`training.global_batch=63` uses all" in said(pl.explain(idle.result))
+    assert "`training.global_batch=63` uses all" in " ".join(str(pl.explain(idle.result)).split())
 
 
 @pytest.mark.exhaustive
