@@ -146,6 +146,9 @@ class Headline:
     """The plan is compared with the best feasible one. The first is also named if infeasible."""
     against: str | None = None
     """The name of the baseline that the sentence compares with instead, such as the status quo."""
+    alternative: Baseline | None = None
+    """A better plan that other settings give. Its `name`, `figure`, `second` and `note` make a row
+    of the table, but no gain is measured against it."""
     names_all: bool = False
     baseline_words: str = "{}"
     overhead: float = 0.0

@@ -172,8 +172,7 @@ def _stability_notes(mixing: Spectrum, metropolis: Spectrum) -> tuple[str, ...]:
         return ()
     return (
         "Average after the gradient step: x <- W (x - lr g). If you average before it, the highest "
-        f"stable learning rate is only {share:.2g} times that with Metropolis weights, unless you "
-        "raise `min_eigenvalue`.",
+        f"stable learning rate is only {share:.2g} times that with Metropolis weights.",
     )
 
 

@@ -54,6 +54,10 @@ def comparison_table(result: ResultRecord) -> Section:
         return Section("")
 
     lines = [*_plan_and_bound_lines(result, comparison), *_baseline_lines(comparison)]
+    wording = headline_parts(result)
+    if wording and (other := wording.alternative):
+        lines.append(_Line(other.name, (other.figure, other.second), str(other.note)))
+
     columns = [
         _column(result.problem, comparison, index, lines)
         for index in range(len(comparison.figures))
@@ -183,7 +187,7 @@ def _baseline_sentences(
     baseline = performance.baseline
     if baseline is not None:
         headline_has_other_subject = wording.reason or wording.against or baseline.is_advised
-        if baseline.is_tie and not headline_has_other_subject:
+        if baseline.is_tie and not headline_has_other_subject and not wording.alternative:
             yield f"If you use {baseline.description} today, there is no need to change."
 
         # The headline is about a feasible baseline, so an infeasible one is mentioned here.

@@ -20,7 +20,7 @@ STOPS = {
 }
 """What ended a run, by `Result.stopped_by`."""
 
-NO_BOUND = "No bound is known, so a better plan may exist."
+NO_BOUND = "No bound is known."
 
 STALE = "Its stored values are those of the version that solved it."
 """Replaces the proof of a result that no longer verifies."""

@@ -24,7 +24,7 @@ from planner.solvers.gossip_rates.common import time_estimates
 from planner.solvers.gossip_rates.common.initial_plan import is_quick
 from planner.solvers.gossip_rates.common.refusals import refuses_limits
 from planner.solvers.gossip_rates.formulation.refusals import refuses as refuses_sdp
-from planner.solvers.gossip_rates.search.edges import prune, select_edges
+from planner.solvers.gossip_rates.search.edges import fewer_links, prune, select_edges
 from planner.solvers.gossip_rates.search.exact import iterates, newton
 from planner.solvers.gossip_rates.search.large import unfolding
 from planner.solvers.gossip_rates.search.rounds import matching_rounds
@@ -222,6 +222,14 @@ METHODS = (
         is_quick=is_quick,
         refuses=rules.refuses_rates,
         fits=_fits("no exact method handles these limits on so many edges"),
+    ),
+    Method(
+        name="fewer_links",
+        proves="baseline",
+        summary="Greedy link removal: synchronous weights that trade more rounds for shorter ones.",
+        entry=f"{_PACKAGE}.search.edges.fewer_links:solve",
+        is_quick=is_quick,
+        refuses=fewer_links.refuses,
     ),
     Method(
         name="best_constant",

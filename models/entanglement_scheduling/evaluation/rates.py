@@ -103,10 +103,7 @@ def period_notes(view: View) -> tuple[str, ...]:
         f"{demand.name} at {demand.rate:.6g} instead of {demand.requested_rate:.6g} Hz"
         for demand in faster
     ]
-    notes = [
-        f"Periods are rounded down to whole slots, which puts {_abbreviated(rates)}; "
-        "a shorter `hardware.slot` rounds less."
-    ]
+    notes = [f"Periods are rounded down to whole slots, which puts {_abbreviated(rates)}."]
 
     if view.has_shortened_periods:
         periods = [
@@ -116,8 +113,7 @@ def period_notes(view: View) -> tuple[str, ...]:
         ]
         notes.append(
             f"Periods were shortened ({_abbreviated(periods)}) so that the schedule repeats after "
-            f"{view.hyperperiod} slots, within `limits.hyperperiod`. Rates whose periods divide "
-            "one another need no shortening."
+            f"{view.hyperperiod} slots, within `limits.hyperperiod`."
         )
     return tuple(notes)
 

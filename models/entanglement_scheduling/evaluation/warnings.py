@@ -1,7 +1,7 @@
 """Warnings that a valid schedule will deliver less on real hardware than its objective says.
 
 An instance may ignore decoherence, failed attempts, fibre loss or signal delays. This module checks
-the admitted demands for each of these four effects, and names the worst case with a suggested fix.
+the admitted demands for each of these four effects, and names the worst case.
 A generation is a protocol's `Link` operation, which tries to entangle two neighbouring nodes.
 
 A workload may consist of *rigid tasks* instead of demands. These only occupy given qubits, and have
@@ -145,7 +145,7 @@ def _missed_fidelity(view: View, served: Sequence[ServedDemand]) -> Iterator[Pla
         field="protocols.fidelity",
         message=f"Decoherence takes {len(missed)} of {len(served)} admitted demands below the "
         f"requested fidelity: {worst.spec.name} requests {worst.min_fidelity:g} and gets "
-        f"{worst.quality.decohered:.4g}{remark}. Set `protocols.fidelity: decohered`.",
+        f"{worst.quality.decohered:.4g}{remark}. `protocols.fidelity: decohered` enforces it.",
     )
 
 
@@ -156,17 +156,18 @@ def _low_success(view: View, served: Sequence[ServedDemand]) -> Iterator[PlanWar
         return
 
     worst = min(low, key=lambda demand: demand.share)
-    field, fix = _main_loss(view, worst)
+    field, operation = _main_loss(view, worst)
     yield PlanWarning(
         code="success-low",
         field=field,
         message=f"Failed attempts leave {len(low)} of {len(served)} admitted demands with less "
-        f"than {100 * LOW_SHARE:g} % of the requested rate: {_expectation(worst)}. {fix}",
+        f"than {100 * LOW_SHARE:g} % of the requested rate: {_expectation(worst)}. "
+        f"Most fail in {operation}.",
     )
 
 
 def _main_loss(view: View, served: ServedDemand) -> tuple[str, str]:
-    """Return the field and the fix for the kind of operation that loses most attempts."""
+    """Return the field and the name of the kind of operation that loses most attempts."""
     # The protocol's success probability is the product of those of its generations, swaps and
     # distillations. Compute the first two, and obtain the third by division.
     generations = _generations(served.protocol)
@@ -177,16 +178,13 @@ def _main_loss(view: View, served: ServedDemand) -> tuple[str, str]:
     distillation_success = served.quality.success / known_factors if known_factors else 1.0
 
     if generation_success <= min(swap_success, distillation_success):
-        field = "hardware.link_success"
-        return field, f"Set `{field}` closer to 1, so that links keep trying for longer."
+        return "hardware.link_success", "link generation"
     if swap_success <= distillation_success:
-        field = "hardware.swap_success"
-        return field, f"Most fail at swaps (`{field}`); `limits.rates: delivered` adds attempts."
+        return "hardware.swap_success", "swaps"
 
     # Random demands have no entries of their own, and share the fidelity of the workload.
     owner = "workload" if isinstance(view.instance.workload, Random) else served.spec.field
-    field = f"{owner}.min_fidelity"
-    return field, f"Most fail in distillation; lower `{field}`."
+    return f"{owner}.min_fidelity", "distillation"
 
 
 def _ignored_loss(view: View, generations: Sequence[Link]) -> Iterator[PlanWarning]:
@@ -242,8 +240,7 @@ def _slow_heralding(view: View, generations: Sequence[Link]) -> Iterator[PlanWar
         field="hardware.slot",
         message=f"A generation on link {link_name(view, worst.link)} lasts "
         f"{readable(worst.duration * view.slot, DURATION)}, but its heralding signal needs "
-        f"{readable(float(delay[worst.link]), DURATION)}. Lengthen `hardware.slot`, or correct "
-        "the link's length or rate.",
+        f"{readable(float(delay[worst.link]), DURATION)}.",
     )
 
 

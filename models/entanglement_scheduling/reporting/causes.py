@@ -1,16 +1,14 @@
-"""The cause of a demand's rejection in one line: busy qubits, or a target beyond reach.
+"""The cause of a demand's rejection in one line: other demands, or a target beyond reach.
 
 A plan serves demands either by a timetable of protocols, or by standing reservations, in which each
 demand keeps its own qubits. The protocols or reservations that could serve a demand are its
 candidates. Qubits are counted in pools: pool 2v is the communication qubits of node v, and pool
 2v + 1 its storage qubits.
 
-If a rejected demand has candidates, other demands are in its way. The cause is then the fullest
-pool that it would share with them, and the admitted demands in that pool are called its rivals. If
-it has no candidate, the cause states the rate and fidelity that it could get in an empty network.
+If a rejected demand has candidates, other demands are in its way. Its rivals are the admitted
+demands in the fullest pool that it would share with them. If it has no candidate, the cause states
+the rate and fidelity that it could get in an empty network.
 """
-
-from typing import NamedTuple
 
 import numpy as np
 
@@ -21,12 +19,15 @@ from planner.models.entanglement_scheduling.costs.reservations import candidates
 from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
-from planner.models.entanglement_scheduling.evaluation.warnings import link_name
 from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
 from planner.models.entanglement_scheduling.proofs.diagnosis.alone import (
     Attainable,
     attainable,
     in_words,
+)
+from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import (
+    at_nodes,
+    missing_qubits,
 )
 from planner.models.entanglement_scheduling.protocols.chain import nodes_on
 from planner.models.entanglement_scheduling.protocols.paths import shortest_paths
@@ -40,19 +41,8 @@ REASONS = {
 }
 NAMED_RIVALS = 8
 """The rivals that are named in a long list; the others are counted."""
-TOKEN_NEED = 1e-9
-"""A mean number of qubits that marks a pool as needed, without adding to its utilisation."""
-CUT_SHORT = "the search ended before it tried detours and distillation; allow it more time"
-
-
-class Contention(NamedTuple):
-    """A pool, its utilisation, and the admitted demands that hold it, the heaviest first."""
-
-    pool: int
-    utilisation: float
-    rivals: list[int]
-    has_capacity: bool
-    """Whether the rejected demand would fit on average."""
+CUT_SHORT = "the search ended before it tried detours and distillation"
+NO_PLACE = "it can be served alone, but the search found no place for it beside the others"
 
 
 def mean_use(view: View, plan: EntanglementPlan | ReservationPlan) -> FloatArray:
@@ -97,8 +87,8 @@ def _in_communication_pools(qubits_by_node: IntArray) -> FloatArray:
     return np.kron(qubits_by_node, [1, 0]).astype(float)
 
 
-def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Contention:
-    """Return the fullest shared pool of the candidate that comes nearest to fitting.
+def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> tuple[int, list[int]]:
+    """Return the fullest shared pool of the candidate nearest to fitting, and its holders.
 
     `use` is the plan's `mean_use`, and `needs` has the mean qubits of each candidate by pool.
     """
@@ -118,7 +108,7 @@ def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Content
     if peak:
         heaviest_first = np.argsort(-use[:, pool], kind="stable").tolist()
         rivals = [demand for demand in heaviest_first if use[demand, pool]]
-    return Contention(pool, busy_qubits[pool] / pool_size[pool], rivals, has_capacity=peak <= 1)
+    return pool, rivals
 
 
 def cause_of(view: View, use: FloatArray, demand: int) -> str:
@@ -128,15 +118,18 @@ def cause_of(view: View, use: FloatArray, demand: int) -> str:
     if not paths:
         return "no links join its nodes"
 
-    needs = _needs(view, demand)
-    if not needs:
-        return _cause_without_candidates(view, use, demand, paths[0])
-    return _contention_words(view, use, _contention(view, use, needs))
+    if not _needs(view, demand):
+        return _cause_without_candidates(view, demand, paths[0])
+
+    if view.instance.mode == "reservations" and not view.instance.topology.qubit_budget:
+        held = use[:, COMMUNICATION_POOLS].sum(axis=0).astype(np.int64)
+        missing = missing_qubits(view, demand, held)
+        if missing is not None and missing.any():
+            return f"it fits with more communication qubits: {at_nodes(view, missing)}"
+    return NO_PLACE
 
 
-def _cause_without_candidates(
-    view: View, use: FloatArray, demand: int, path: tuple[int, ...]
-) -> str:
+def _cause_without_candidates(view: View, demand: int, path: tuple[int, ...]) -> str:
     """Return the cause for a demand that has no candidate; `path` is its shortest route."""
     spec = view.demands[demand]
     network = view.network
@@ -153,33 +146,11 @@ def _cause_without_candidates(
         return f"a swap needs two qubits, and {network.names[cannot_swap[0]]} has one"
 
     as_requested = Attainable(spec.requested_rate, fidelity, override="")
-    is_served_alone = reachable == [as_requested]
-    if not is_served_alone:
-        return in_words(view, spec, reachable) + _limit_clause(view, path, reachable, demand)
+    if reachable == [as_requested]:  # It needs a period that does not suit the others.
+        return NO_PLACE
 
-    # The demand could be served alone, but only in a period that does not suit the others. Its
-    # rivals are those that hold communication qubits on its route.
-    is_on_route = np.isin(range(len(view.pools)), 2 * nodes)
-    need = np.where(is_on_route, TOKEN_NEED, 0)
-    return _contention_words(view, use, _contention(view, use, [need]))
-
-
-def _limit_clause(
-    view: View, path: tuple[int, ...], reachable: list[Attainable], demand: int
-) -> str:
-    """Return a clause on what keeps a demand from its targets, or an empty string."""
-    if _search_was_cut_short(view):
-        return f"; {CUT_SHORT}"
-
-    # If the requested rate is reachable at some fidelity, the speed of the links is not the limit.
-    if any(each.rate == view.demands[demand].requested_rate for each in reachable):
-        return ""
-
-    # Each link offers several settings, which trade its rate against its fidelity.
-    best_rates = {link: max(each.rate for each in view.network.settings[link]) for link in path}
-    slowest_rate, slowest_link = min((rate, link) for link, rate in best_rates.items())
-    rounded_rate = float(f"{slowest_rate:.3g}")
-    return f"; the link {link_name(view, slowest_link)} generates {rounded_rate:g} Hz per qubit"
+    cause = in_words(view, spec, reachable)
+    return f"{cause}; {CUT_SHORT}" if _search_was_cut_short(view) else cause
 
 
 def _search_was_cut_short(view: View) -> bool:
@@ -198,32 +169,8 @@ def _search_was_cut_short(view: View) -> bool:
     return view.is_fitted and search_chose_periods
 
 
-def _contention_words(view: View, use: FloatArray, contention: Contention) -> str:
-    """Return the cause for a demand that could be served alone."""
-    node, is_storage = divmod(contention.pool, 2)
-
-    # Under a qubit budget, `spare` communication qubits remain after each node has its minimum.
-    # They may go to any node, so no single pool is the limit.
-    if view.network.spare and use.any() and not is_storage:
-        return "the served demands use up `topology.qubit_budget`"
-    if not contention.rivals:
-        return "it can be served alone, but this search found no place for it"
-
-    count = int(view.capacity[contention.pool])
-    name = view.network.names[node]
-    kind = "storage" if is_storage else "communication"
-    subject = f"the {count:,} {kind} qubits of {name} are"
-    if count == 1:
-        subject = f"the only {kind} qubit of {name} is"
-
-    cause = f"{subject} {100 * contention.utilisation:.0f} % busy"
-    if contention.has_capacity and view.instance.mode != "reservations":
-        cause += "; no gaps were found that are long enough along the whole route"
-    return cause
-
-
 def rival_reasons(view: View, plan: EntanglementPlan | ReservationPlan) -> list[Reason]:
-    """Return the admitted demands on each pool that `cause_of` gives as a cause."""
+    """Return the admitted demands in the fullest pool that each rejected one needs."""
     if view.is_rigid:  # The user gave each task's qubit usage, so there are no candidates.
         return []
     if view.network.spare:  # Under a qubit budget, the communication pools have no fixed size.
@@ -237,7 +184,7 @@ def rival_reasons(view: View, plan: EntanglementPlan | ReservationPlan) -> list[
     for demand in rejected:
         if not (needs := _needs(view, demand)):
             continue
-        pool, _, rivals, _ = _contention(view, use, needs)
+        pool, rivals = _contention(view, use, needs)
         if not rivals:
             continue
 

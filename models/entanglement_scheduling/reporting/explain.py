@@ -157,8 +157,8 @@ def _binding_constraints(view: View, certificate: EntanglementCertificate | None
         if pools:
             gains = ", ".join(f"{duals[pool]:.3g} at {view.pools[pool]}" for pool in pools)
             message = (
-                "These qubits limit the plan. One more would raise the best possible value by at "
-                f"most {gains}, and the plan may gain less."
+                "With these periods and protocols, one more qubit raises the bound by at "
+                f"most {gains}."
             )
             names = [view.pools[pool] for pool in pools]
             return [_binding(pool_field(view, pools[0]), names, message)]

@@ -28,7 +28,6 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import
     lower_targets,
     missing_qubits,
     rejection,
-    routes_hint,
 )
 from planner.models.entanglement_scheduling.reporting.causes import rival_reasons
 from planner.models.entanglement_scheduling.view import View
@@ -97,7 +96,7 @@ def _qubits_needed(view: View, plan: ReservationPlan, demands: list[int]) -> str
 
     needs = " ".join(f"For {' or '.join(names)}: {need}" for need, names in by_need.items())
     cause = "Standing reservations can add each with more communication qubits."
-    return f"{cause} {needs}{routes_hint(view)}"
+    return f"{cause} {needs}"
 
 
 def rejected_demands(view: View, plan: ReservationPlan) -> dict[int, Reason]:

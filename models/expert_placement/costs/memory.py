@@ -29,8 +29,6 @@ from planner.models.expert_placement.view import View
 
 ADVISED_SHARE = 0.8
 """Share of a GPU's memory that the advice fills with weights; the KV cache needs the rest."""
-SMALLEST_WEIGHT = 0.5
-"""Bytes of an FP4 weight."""
 UNQUANTISED_WEIGHT = 2.0
 """Bytes of a BF16 weight."""
 
@@ -50,7 +48,7 @@ def does_not_fit(view: View, expert_memory: object) -> str | None:
     if missing_memory(view, expert_memory) is None:
         return None
     taken = memory_taken(view, expert_memory)
-    return f"The experts do not fit, as they take {taken}: {memory_fix(view)}"
+    return f"The experts do not fit, as they take {taken}. {memory_fix(view)}"
 
 
 def memory_taken(view: View, expert_memory: object) -> str:
@@ -144,19 +142,20 @@ def _other_tensors(name: str) -> tuple[Tensor, ...]:
 
 
 def memory_fix(view: View) -> str:
+    """Return a sentence, without its full stop, on the changes with which the weights fit."""
+    free_percent = 100 * (1 - ADVISED_SHARE)
+    return f"To fit them with {free_percent:.0f} % of the memory free, {_fitting_changes(view)}"
+
+
+def _fitting_changes(view: View) -> str:
     """Return advice on how to fit the weights, such as "use `limits.extra_slots: 1`"."""
     model = view.model
     family = family_of(model.name)
     weight_bytes = model.bytes_per_weight
 
-    # No narrower checkpoint is known, so the advice starts with the size of the deployment.
+    # No narrower checkpoint is known, so the advice concerns the size of the deployment.
     if family is None or family.bytes_per_weight >= weight_bytes:
-        fix = _resize_advice(view)
-        if weight_bytes > SMALLEST_WEIGHT:
-            fix += (
-                f", or set `model.bytes_per_weight` if a weight is smaller than {weight_bytes:g} B"
-            )
-        return fix
+        return _resize_advice(view)
 
     # The published precision may be enough on its own. Otherwise it needs a resize as well.
     setting = f"`model.bytes_per_weight: {family.bytes_per_weight:g}`"

@@ -87,7 +87,7 @@ def unbalanced_steps(view: View, metrics: Mapping[str, Metric]) -> Iterator[Plan
             code="placement-unbalanced",
             field="objective",
             message=f"Max/mean is {total:.2f} for the total load but {per_step:.2f} per step, and "
-            "GPUs wait for the busiest one in every step. Solve with `--set objective=step_load`.",
+            "GPUs wait for the busiest one in every step. `objective: step_load` counts that.",
         )
 
 
@@ -104,7 +104,7 @@ def overfitted_plan(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanW
             code="placement-overfitted",
             field="workload.loads" if view.profile.trace is None else "workload.trace",
             message="The plan beats the contiguous placement on the profile tokens only: on the "
-            f"held-out ones it costs {held_out_ratio:.3g} times as much. Record more tokens.",
+            f"held-out ones it costs {held_out_ratio:.3g} times as much.",
         )
 
 
@@ -173,6 +173,5 @@ def activated_replicas(view: View, plan: Placement) -> Iterator[PlanWarning]:
             code="replicas-activated-together",
             field=view.slots_field,
             message=f"{objective:.4g} activated experts assumes that one replica takes all tokens "
-            f"of a step; an engine that spreads them activates {expected:.4g}. Plan without "
-            "replicas, or use `objective: load`.",
+            f"of a step; an engine that spreads them activates {expected:.4g}.",
         )

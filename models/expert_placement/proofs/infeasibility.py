@@ -115,9 +115,9 @@ def overload(view: View, layer: int) -> Reason | None:
         peak_to_average = min_peak * view.speed.sum() / loads.sum()
         # Round up to four decimals, but not on account of floating-point error.
         ratio = math.ceil(peak_to_average * 1e4 - 1e-6) / 1e4
-        message = f"its busiest GPU receives at least about {ratio:g} times the mean; raise the cap"
+        message = f"its busiest GPU receives at least about {ratio:g} times the mean"
     elif can_pack(view, layer, cap) is False:  # `None` would mean that the search gave up.
-        message = "every packing has a GPU above the cap; `objective: load` finds the minimum peak"
+        message = "every packing has a GPU above the cap"
     else:
         return None
 

@@ -1,8 +1,8 @@
-"""Explains what limits a placement: its least balanced layer, and the input field to change.
+"""Explains what limits a placement: its least balanced layer.
 
 A layer's imbalance is its max / mean ratio: the load of the busiest GPU over the mean load, where a
 GPU's load is its tokens divided by its speed. The explanation names the layer with the highest
-ratio, its busiest GPU and expert, and the setting that most likely keeps the peak high.
+ratio, and its busiest GPU and expert.
 
 If every layer is balanced on the *profile* (the routing that the plan was made for), it looks for
 imbalance in single steps (batches) and in the held-out steps instead.
@@ -11,9 +11,6 @@ Shapes use L layers, G working GPUs and c slots per GPU. An expert in several sl
 The flag `balances` says that the objective is a peak load, rather than the traffic between GPUs.
 """
 
-from dataclasses import replace
-
-from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import Reason
 from planner.models.expert_placement.costs.exchanges import gpu_loads
@@ -23,12 +20,11 @@ from planner.models.expert_placement.evaluation.balance_metrics import peak_to_a
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
-from planner.models.expert_placement.proofs.peaks.layers import peak_bounds
 from planner.models.expert_placement.view import View
 
 REASONS = {
     "least-balanced-layer": (
-        "The most imbalanced layer and the cause of its peak.",
+        "The most imbalanced layer and its peak.",
         "one expert has more tokens than a GPU's share",
     ),
 }
@@ -39,7 +35,7 @@ BALANCED_RATIO = 1.005
 def explain(
     instance: ExpertPlacement, plan: Placement, certificate: Certificate | None
 ) -> list[Reason]:
-    """Return one reason, which names the least balanced layer and the field to change."""
+    """Return one reason, which names the least balanced layer."""
     view = instance.view
     placed = plan.by_gpu(view)  # [L, G, c]: the expert in each slot.
     gpu_tokens = gpu_loads(view, view.profile, placed, plan.shares)  # [L, G]
@@ -68,57 +64,13 @@ def explain(
         expert = placed[layer, gpu, slot_tokens.argmax()]
         percent = 100 * slot_tokens.max() / slot_tokens.sum()
         sentences.append(f"Expert {expert} receives {percent:.0f} % of its tokens.")
-
-    # `view.groups` is 0 unless each group of experts must stay on one node. That rule is blamed if
-    # the node's mean load exceeds the GPU's heaviest replica, since more replicas within the node
-    # could not bring the peak below that mean.
-    node_mean = gpu_tokens[layer, view.node == view.node[gpu]].mean()
-    are_groups_binding = bool(view.groups and node_mean > slot_tokens.max())
-    field, change = _limiting_field(view, placed, layer, gpu, are_groups_binding=are_groups_binding)
-
-    # No change can bring the peak below the mean load.
-    max_saving = 100 * (1 - 1 / ratios[layer])
-    sentences.append(f"{change} could lower that peak by at most {max_saving:.2g} %.")
-    return [_reason(field, f"MoE layer {layer}", " ".join(sentences))]
-
-
-def _limiting_field(
-    view: View, placed: IntArray, layer: int, gpu: int, *, are_groups_binding: bool
-) -> tuple[str, str]:
-    """Return the path of the field that keeps this GPU's load high, and how to change it.
-
-    The change is worded as the subject of a sentence. The first cause that applies is reported.
-    """
-    limits = view.fields.limits
-    if view.fields.balances and _pins_are_binding(view, layer, placed[layer, gpu]):
-        return "pin", "Releasing the pinned experts"
-    if limits.peak_to_average is not None:
-        return "limits.peak_to_average", "A tighter cap on the load"
-
-    # A move copies an expert to a GPU that now lacks it. Moves count if they have a limit or price.
-    if view.counts_moves:
-        if limits.moves is not None:
-            field = "limits.moves"
-        elif view.price:
-            field = "migration.price"
-        else:
-            field = "limits.moves_per_gpu"
-        return field, "More moves"
-
-    if are_groups_binding:
-        return "limits.groups_on_nodes", "Letting groups of experts span nodes"
-    if view.fields.balances:
-        return view.slots_field, "More slots for replicas"
-    return "objective", "Planning for load instead of traffic"
+    return [_reason("workload", f"MoE layer {layer}", " ".join(sentences))]
 
 
 def _explain_balanced_plan(view: View, plan: Placement) -> Reason:
     """Return what still limits a plan whose layers are all balanced on the profile."""
     if not _are_steps_balanced(view, view.profile, plan):
-        message = (
-            "The summed load is balanced, but single steps are not. "
-            "`objective: step_load` balances each step."
-        )
+        message = "The summed load is balanced, but single steps are not."
         return _reason("objective", "all layers", message)
 
     # Held-out steps can test only a plan that was made without them. `scored_pair` returns such a
@@ -126,14 +78,11 @@ def _explain_balanced_plan(view: View, plan: Placement) -> Reason:
     test_view, test_plan = scored_pair(view, plan) or (view, plan)
     held_out = test_view.evaluation
     if held_out and not _are_steps_balanced(view, held_out, test_plan):
-        message = (
-            "The planned steps are balanced, but the loads of the held-out steps differ. "
-            "A longer recording lets the plan anticipate more such changes."
-        )
+        message = "The planned steps are balanced, but the loads of the held-out steps differ."
         return _reason("workload", "all layers", message)
 
-    message = "No GPU is 0.5 % above the mean load, so only more or faster GPUs would help."
-    return _reason("topology.gpus", "all layers", message)
+    message = "No GPU is 0.5 % above the mean load."
+    return _reason("workload", "all layers", message)
 
 
 def _are_steps_balanced(view: View, routing: Routing, plan: Placement) -> bool:
@@ -145,14 +94,3 @@ def _are_steps_balanced(view: View, routing: Routing, plan: Placement) -> bool:
 
 def _reason(field: str, where: str, message: str) -> Reason:
     return Reason(code="least-balanced-layer", constraint=field, where=where, message=message)
-
-
-def _pins_are_binding(view: View, layer: int, experts: IntArray) -> bool:
-    """Return whether one of `experts` is pinned, and pins raise the lower bound on the peak."""
-    # `allowed` [L, G, experts] says where an expert may be; an unpinned one may be on every GPU.
-    if view.allowed is None or view.allowed[layer][:, experts].all():
-        return False
-
-    bound_with_pins = peak_bounds(view)[layer]
-    bound_without_pins = peak_bounds(replace(view, allowed=None))[layer]
-    return bool(bound_with_pins > bound_without_pins)

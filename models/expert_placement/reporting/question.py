@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.expert_placement.costs.layer_time import missing_fields
-from planner.models.expert_placement.input.fields import MOVE_PRICE, Fields
+from planner.models.expert_placement.input.fields import Fields
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.view import View
 
@@ -62,8 +62,7 @@ def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
         saving = f"each must lower the peak by {view.price:,g} {unit}"
         yield "moves", f"{saving}; `migration.price: 0` makes them free"
     elif instance.limits_moves:
-        advice = f"for fewer, set `migration.relative_price: {MOVE_PRICE}`"
-        yield "moves", f"cost nothing within the limit; {advice}"
+        yield "moves", "cost nothing within the limit, as there is no `migration.relative_price`"
 
     assumptions = list(_assumptions(instance, view))
     if assumptions:

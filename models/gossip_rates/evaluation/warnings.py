@@ -1,4 +1,4 @@
-"""Warnings about bandwidth: overloaded links and NICs, ignored rates, a faster all-reduce.
+"""Warnings about bandwidth: overloaded links and NICs, slow rounds, a faster all-reduce.
 
 These warnings concern feasible plans that would disappoint in practice. A plan has a rate or weight
 for each of the m edges of the instance's view. These edges are the physical links if `overlay` is
@@ -29,11 +29,6 @@ WARNINGS = {
         "The planned exchanges send more bytes than a link or a NIC can carry.",
         "`node: 4` for a hub with one NIC",
         "Tighten the `budget`, or divide all rates by the factor in the message.",
-    ),
-    "gossip-bandwidth-ignored": (
-        "Synchronous weights minimise the number of rounds, however slow the links are.",
-        "`algorithm: dsgd` with unequal bandwidths",
-        "Remove slow links, or plan asynchronous rates.",
     ),
     "gossip-slow-round": (
         "Every round waits for a slow link that the network can do without.",
@@ -92,22 +87,9 @@ def bandwidth_warnings(
         message = f"{faster} Use it, unless workers cannot wait for each other."
         yield PlanWarning(code="gossip-all-reduce-faster", field="topology", message=message)
 
-    if instance.objective in SYNCHRONOUS and _has_unequal_bandwidths(instance):
-        message = (
-            "These weights ignore the bandwidths, but each round waits for the worker whose "
-            "exchanges take longest. Fewer links at that worker may be faster, as may "
-            "asynchronous rates (`algorithm: a2cid2`)."
-        )
-        yield PlanWarning(code="gossip-bandwidth-ignored", field="topology", message=message)
-
     if instance.view.is_matching and instance.overlay == "given":
         yield from _slow_rounds(instance)
     yield from overload_warnings(instance, rate)
-
-
-def _has_unequal_bandwidths(instance: GossipRates) -> bool:
-    _, columns = edge_columns(instance)  # One array per attribute of the physical links.
-    return bool(np.ptp(columns["bandwidth"]))
 
 
 def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
@@ -131,10 +113,9 @@ def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
     is_kept = view.usable & ~is_slow & (min(SLOWDOWNS) * seconds <= round_seconds)
     faster_round = readable(float(seconds[is_kept].max()), DURATION)
     message = (
-        f"Every round is planned to last {readable(round_seconds, DURATION)} because of {name}. "
-        f"Links of up to {faster_round} connect the network. "
-        "`max_rate: 0` on slower ones shortens the rounds, but more rounds may then be needed, so "
-        "compare the times to agree."
+        f"Every round is planned to last {readable(round_seconds, DURATION)} because of {name}, "
+        f"the slowest link without `max_rate: 0`. Links of up to {faster_round} connect the "
+        "network."
     )
     yield PlanWarning(code="gossip-slow-round", field="budget.matching", message=message)
 
@@ -161,7 +142,7 @@ def overload_warnings(instance: GossipRates, rate: FloatArray) -> Iterator[PlanW
         f"{utilisation:.{digits}g} times its capacity; "
         f"slowed down to fit, the plan takes that many times as long. {fix}"
     )
-    yield PlanWarning(code="gossip-over-capacity", field=field, message=message)
+    yield PlanWarning(code="gossip-over-capacity", field=field, message=message.rstrip())
 
 
 def _busiest_link(instance: GossipRates, traffic: FloatArray) -> _Usage:
@@ -222,6 +203,4 @@ def suggested_fix(instance: GossipRates) -> tuple[str, str]:
         return "budget.bandwidth", f"Set `budget.bandwidth: true`{objective_advice}."
 
     # The routes of an overlay share physical links, which `budget.bandwidth` does not model.
-    if instance.budget.node is None and not instance.budget.matching:
-        return "budget.node", "Set `budget.node: 1`."
-    return "budget.node", "Lower `budget.node` and any `concurrency` of a worker."
+    return "budget.node", ""

@@ -100,6 +100,7 @@ def _between_nodes(
         "bandwidth": quantity(network.achieved, RATE),
         "latency": quantity(network.nic.one_way_latency, DURATION),
     }
+    expansion.sources["topology.bandwidth"] = nic_rate_path(cluster, network.nic)
     nvlink_spans_nodes = pool.gpus_per_domain > pool.gpus_per_node
     if nvlink_spans_nodes:
         expansion.notes.append("NVLink between nodes is not modelled: exchanges use the NICs.")

@@ -16,6 +16,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Reason
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
 from planner.models.gossip_rates.evaluation.constraints import nic_loads, node_loads
 from planner.models.gossip_rates.evaluation.objectives import MAX_SPARSE_NODES, matching_rates
 from planner.models.gossip_rates.evaluation.slow_links import edge_names
@@ -26,7 +28,8 @@ from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.proofs.certificate import GossipCertificate, MessagesCertificate
-from planner.models.gossip_rates.view import NetworkView
+from planner.models.gossip_rates.reporting.exchange_time import with_exchange_time
+from planner.models.gossip_rates.view import NetworkView, exchange_times
 
 REASONS = {
     "binding-worker": (
@@ -54,58 +57,56 @@ MIN_MULTIPLIER_SHARE = 0.01
 MAX_NAMED = 6
 """Entities that are named; the others are counted."""
 
-_SCALING = "Raising this limit speeds up averaging in proportion, until another one binds."
-
 
 def explain(
     instance: GossipRates, plan: GossipPlan, certificate: GossipCertificate | None
 ) -> list[Reason]:
-    """Return the binding constraints of a plan, followed by its bottleneck cut.
+    """Return the binding constraints of a plan, and its bottleneck cut.
 
-    The list is empty for the objectives of synchronous gossip, which have no budget. It is also
-    empty for very large graphs, and for plans that leave the graph disconnected.
+    The list is empty for very large graphs, and for plans that leave the graph disconnected.
     """
     view = instance.view
-    if view.objective in SYNCHRONOUS or view.nodes > MAX_SPARSE_NODES:
+    if view.nodes > MAX_SPARSE_NODES:
         return []
 
     # A plan gives either the rate of each edge, or rounds of matchings from which these follow.
     rate = matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
+    if view.objective in SYNCHRONOUS:
+        return _longest_round(instance, rate)
+
     used = np.flatnonzero(rate > 0)
     connectivity, vector = fiedler(view.nodes, view.ends[used], rate[used])
     if connectivity <= 0:
         return []
 
-    limits = []
-    for check in (_spent_budget, _saturated_workers, _saturated_nics, _edges_at_limit):
-        if reason := check(instance, rate):
-            limits.append(reason)
-    if len(limits) == 1 and _scales_all_rates(instance, limits[0].constraint):
-        limits[0] = limits[0].model_copy(update={"message": f"{limits[0].message} {_SCALING}"})
-
-    reasons: list[Reason | None] = [*limits]
+    checks = (_spent_budget, _saturated_workers, _saturated_nics, _edges_at_limit)
+    reasons = [check(instance, rate) for check in checks]
     is_accelerated = view.objective in ("fewest_messages", "gradient_rate")
     if is_accelerated:
         reasons.append(_most_resistive_edges(instance, rate, used, certificate))
-    reasons.append(_fiedler_cut(instance, used, vector))
+
+    # A cut that names the rate behind it says more than the limits, which most plans reach.
+    cut = _fiedler_cut(instance, rate, used, vector)
+    reasons = [*reasons, cut] if cut.constraint == "topology" else [cut, *reasons]
     return [reason for reason in reasons if reason is not None]
 
 
-def _scales_all_rates(instance: GossipRates, field: str) -> bool:
-    """Return whether all rates can rise in proportion to a field, if it alone is binding."""
-    # This objective chooses edges, which then run at their maximum rates.
-    if instance.objective == "edge_selection":
-        return False
+def _longest_round(instance: GossipRates, weight: FloatArray) -> list[Reason]:
+    """Name the workers for which a synchronous round waits, and their slowest exchange."""
+    view, names = instance.view, instance.topology.names()
+    if instance.message_size is None or not weight.any():
+        return []
 
-    # `clock` limits how often a worker calls a peer. It is not checked here, and may bind too.
-    if instance.budget.clock:
-        return False
-
-    # `budget.node` is the default limit on a worker's concurrent exchanges. A worker with its own
-    # `concurrency` keeps that limit when the default rises.
-    workers = getattr(instance.topology, "workers", ())
-    has_worker_overrides = any(worker.concurrency for worker in workers)
-    return field == "budget.total" or (field == "budget.node" and not has_worker_overrides)
+    load = node_loads(view, weight != 0)
+    is_busiest = load >= load.max() * (1 - BINDING_TOLERANCE)
+    reason = Reason(
+        code="binding-worker",
+        constraint="topology",
+        where=_listed([names[node] for node in np.flatnonzero(is_busiest).tolist()]),
+        message=f"Each round waits {readable(load.max(), DURATION)} for the exchanges there.",
+    )
+    edges = np.flatnonzero(is_busiest[view.ends].any(axis=1) & (weight != 0))
+    return [with_exchange_time(instance, reason, edges[view.duration[edges].argmax()])]
 
 
 def _spent_budget(instance: GossipRates, rate: FloatArray) -> Reason | None:
@@ -125,12 +126,18 @@ def _saturated_workers(instance: GossipRates, rate: FloatArray) -> Reason | None
     saturated = np.flatnonzero(node_loads(view, rate) >= view.concurrency * (1 - BINDING_TOLERANCE))
     if not len(saturated):
         return None
-    return Reason(
+    reason = Reason(
         code="binding-worker",
         constraint="budget.matching" if view.is_matching else "budget.node",
         where=_listed([names[node] for node in saturated.tolist()]),
         message="These workers are always at their limit of concurrent exchanges.",
     )
+    if not view.is_matching or instance.message_size is None:
+        return reason
+
+    # The slowest link sets the length of every round.
+    slowest = np.where(view.usable, exchange_times(instance), 0).argmax()
+    return with_exchange_time(instance, reason, int(slowest))
 
 
 def _saturated_nics(instance: GossipRates, rate: FloatArray) -> Reason | None:
@@ -158,7 +165,7 @@ def _edges_at_limit(instance: GossipRates, rate: FloatArray) -> Reason | None:
     # `budget.link` limits every edge to one exchange at a time.
     return Reason(
         code="binding-edge",
-        constraint="budget.link" if instance.budget.link else "topology.edges",
+        constraint="budget.link" if instance.budget.link else "topology",
         where=_listed(edge_names(instance, saturated)),
         message="These links are at their maximum rate.",
     )
@@ -195,7 +202,7 @@ def _most_resistive_edges(
         bridge_note = f" The {which}, with no alternative path."
     return Reason(
         code="binding-edge",
-        constraint="topology.edges",
+        constraint="topology",
         where=_listed(edge_names(instance, used[binding])),
         message=(
             "These links join the neighbours with the weakest connection (the largest effective "
@@ -204,21 +211,30 @@ def _most_resistive_edges(
     )
 
 
-def _fiedler_cut(instance: GossipRates, used: IntArray, vector: FloatArray) -> Reason | None:
+def _fiedler_cut(
+    instance: GossipRates, rate: FloatArray, used: IntArray, vector: FloatArray
+) -> Reason:
     """Name the edges across which the Fiedler vector changes sign."""
     view: NetworkView = instance.view
     side = vector > 0
     crossing = used[side[view.ends[used, 0]] != side[view.ends[used, 1]]]
     smaller = int(min(side.sum(), (~side).sum()))
-    return Reason(
+    reason = Reason(
         code="slowest-cut",
-        constraint="topology.edges",
+        constraint="topology",
         where=_listed(edge_names(instance, crossing)),
         message=(
             f"Only these links carry exchanges between the two groups that agree last, of "
             f"{smaller} and {view.nodes - smaller} workers."
         ),
     )
+
+    # Durations matter only where they use up the time of a worker or of a link.
+    is_timed = instance.budget.link or _saturated_workers(instance, rate)
+    if instance.message_size is None or view.is_matching or not is_timed:
+        return reason
+    busiest = crossing[(rate * view.duration)[crossing].argmax()]
+    return with_exchange_time(instance, reason, busiest)
 
 
 def _listed(words: list[str]) -> str:

@@ -96,7 +96,7 @@ def _assumptions(fields: Fields, view: NetworkView) -> Iterator[str]:
 
     if fields.objective in SYNCHRONOUS:
         if fields.message_size is not None:
-            yield "a worker makes one exchange at a time"
+            yield "a worker makes one exchange at a time, and a round waits for the slowest"
         if view.min_eigenvalue is not None:
             yield f"for stability, no eigenvalue of the weights is below {view.min_eigenvalue:.3g}"
         return

@@ -29,6 +29,9 @@ from planner.formats.json_text import json_text
 from planner.formats.options import Options
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+from planner.models.expert_placement.costs.layer_time import layer_times
 from planner.models.expert_placement.input.engine_support import SGLANG, Family, family_of
 from planner.models.expert_placement.input.fields import Split
 from planner.models.expert_placement.instance import ExpertPlacement
@@ -36,6 +39,8 @@ from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.replica_rules import Nearest, Replicas, run_totals
 from planner.models.expert_placement.reporting.engine_advice import sglang_refusal
 from planner.models.expert_placement.view import View
+from planner.solvers.expert_placement.reporting.leakage import is_current_fitted
+from planner.solvers.expert_placement.reporting.rivals import rivals, scored_placement
 
 FORMAT = Format(
     name="sglang",
@@ -130,6 +135,8 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
 
     _state_settings(view, result.plan, launch)
     _state_balances(view, result.plan, launch)
+    if view.gpus > 1 and not launch.has_all_to_all:
+        _state_gain_without_all_to_all(view, result)
     return written
 
 
@@ -174,6 +181,35 @@ def _state_balances(view: View, plan: Placement, launch: Launch) -> None:
         for backend in launch.backends:
             where, split = _BACKENDS[backend]
             state_balance(view, plan, where, split)
+
+
+def _state_gain_without_all_to_all(view: View, result: Any) -> None:
+    """Log what remains of the gain if every GPU sees all tokens, and the outputs are summed."""
+    note = "These flags start no all-to-all, so the placement does not change the traffic."
+    if not view.fields.balances:
+        log.warning("%s The plan's gain needs an all-to-all backend (`--moe-a2a-backend`).", note)
+        return
+    if "layer_time" not in result.metrics:
+        return
+
+    test_view, placed, shares = scored_placement(view, result.plan)
+    routing = test_view.evaluation or test_view.profile
+    planned = layer_times(test_view, routing, placed, shares)
+    note += f" The experts alone take {readable(planned.experts.mean(), DURATION)} per layer."
+
+    # If the current placement was fitted to the recording, no step can test a gain.
+    if not is_current_fitted(test_view):
+        for rival in rivals(view, test_view, result.method):
+            other = layer_times(test_view, routing, rival.placed, rival.shares)
+            change = _change(planned.experts.mean() - other.experts.mean())
+            predicted = _change(planned.mean - other.mean)
+            note += f" Against {rival.baseline.name}, that is {change} ({predicted} in the answer)."
+    log.warning("%s", note)
+
+
+def _change(seconds: float) -> str:
+    direction = "more" if seconds > 0 else "less"
+    return f"{readable(abs(seconds), DURATION)} {direction}"
 
 
 def _lp_shares(view: View, plan: Placement) -> FloatArray:

@@ -27,6 +27,8 @@ class Launch:
     """How to start the server."""
 
     flags: str
+    has_all_to_all: bool
+    """Whether the flags select an all-to-all backend."""
     backends: tuple[str, ...]
     """The values of `--moe-a2a-backend` with which the model can be built on these GPUs."""
     replicates_shared_expert: bool
@@ -77,6 +79,7 @@ def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
     backends = {"deepep": family.has_deepep, "none": not needs_deepep}
     return Launch(
         flags=" ".join(flags),
+        has_all_to_all=uses_deepep,
         backends=tuple(name for name, works in backends.items() if works),
         replicates_shared_expert=not shards_shared_expert and not uses_deepep,
     )

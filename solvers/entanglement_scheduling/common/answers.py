@@ -35,7 +35,6 @@ from planner.solvers.entanglement_scheduling.common.root_bounds import (
     CertifiedBound,
     any_protocol_bound,
 )
-from planner.solvers.entanglement_scheduling.common.sizes import refuses_operations, refusing_budget
 
 MAX_ENUMERATED_CHOICES = 200_000
 """Most combinations of demands and protocols for a certificate, which take a few seconds."""
@@ -148,32 +147,6 @@ def widen_scope(view: View, starts: Starts, proof: CertifiedBound, run: Run) -> 
     return replace(proof, certificate=general.certificate, bound=general.bound)
 
 
-def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
-    """Suggest the method `operations` if demands are rejected and its plans may beat the bound.
-
-    That method times each operation of a protocol freely, so it is not limited to the candidates.
-    """
-    view, plan, certificate = instance.view, answer.plan, answer.certificate
-
-    # Retiming operations resolves contention; it rarely serves a demand that has no protocol.
-    servable = {index for index, candidates in view.known_candidates.items() if candidates}
-    rejects_servable = isinstance(plan, SchedulePlan) and bool(servable - set(plan.demand.tolist()))
-    has_limited_scope = certificate is not None and scope_of_bound(view, certificate) is not None
-    if not (rejects_servable and has_limited_scope):
-        return answer
-
-    # In a fitted instance, the time for generating a pair is chosen to suit each demand's period,
-    # which `operations` cannot do. The second test gives its reason for refusing the instance.
-    if view.is_fitted or refusing_budget(refuses_operations)(instance) is not None:
-        return answer
-
-    note = (
-        "The method `operations` is not limited to the candidate protocols, and may admit more "
-        "if one lane per demand is enough."
-    )
-    return replace(answer, notes=(*answer.notes, note))
-
-
 def admits_mandatory(view: View, starts: Collection[int] | IntArray) -> bool:
     """Return whether every mandatory demand is admitted."""
     return all(index in starts for index, demand in enumerate(view.demands) if demand.mandatory)
@@ -208,7 +181,7 @@ def other_mode_warnings(
         return ()
 
     message = (
-        f"This model plans only {planned}, and `mode: auto` allows another mode that may serve "
-        f"more. Also solve the model of the kind `{other_kind}`."
+        f"This model plans only {planned}, and `mode: auto` also allows the plans of the "
+        f"model of the kind `{other_kind}`."
     )
     return (PlanWarning(code="model-restricted", field="mode", message=message),)

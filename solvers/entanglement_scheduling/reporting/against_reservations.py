@@ -85,7 +85,7 @@ def _with_margin_warning(
         return parts
 
     reached = _amount(outcome, no_margin_value)
-    remark = f"With no margin on their rates, plain reservations may reach {reached}."
+    remark = f"With no margin on their rates, plain reservations reach {reached}."
     parts = with_remark(parts, remark)
 
     # A table of gains would mislead if the plan owes its lead to the margin, so it is dropped.
@@ -135,12 +135,11 @@ def _with_empty_baseline(parts: Headline, outcome: Outcome, baseline: Baseline) 
 
     A gain over zero is undefined, so this baseline can only follow another one in the table.
     """
-    cause = "each demand would need communication qubits of its own"
     if parts.baselines:
-        return replace(parts, baselines=[*parts.baselines, replace(baseline, note=cause)])
+        return replace(parts, baselines=[*parts.baselines, baseline])
     if not outcome.value:  # The plan achieves nothing either, so there is nothing to compare.
         return parts
-    return with_remark(parts, f"Plain reservations serve none: {cause}.")
+    return with_remark(parts, "Plain reservations serve none.")
 
 
 def _with_other_mode(parts: Headline, outcome: Outcome, mode: str, value: float) -> Headline:
@@ -166,7 +165,7 @@ def timetable_remark(view: View, outcome: Outcome) -> str:
     if outcome.objective == "demands":
         requested = counted(len(view.demands), "demand")
 
-    remark = f"A timetable (time slots) might serve more, at most what was requested: {requested}."
+    remark = f"No timetable (time slots) can exceed what was requested, {requested}."
     if tried := _solved_value(outcome, "timetable"):
         best = f"The best timetable (time slots) that was found reaches {_amount(outcome, tried)}"
         remark = f"{best}; none can exceed what was requested, {requested}."

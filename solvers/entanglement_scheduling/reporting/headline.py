@@ -20,7 +20,6 @@ from functools import partial
 from planner.models.base.artefacts import Plan
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, counted, readable
-from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import (
     AllocationPlan,
@@ -52,8 +51,6 @@ NO_BASELINE = (
     "would leave some communication qubits idle."
 )
 """The remark for a timetable that has no fair baseline; the published scheduler is EDF."""
-NOTABLE_GAP = 1.2
-"""Ratio of requested to admitted value above which other protocols are mentioned; tuning value."""
 
 
 def _reservations(
@@ -171,7 +168,7 @@ def _edf_baseline(instance: EntanglementScheduling) -> Baseline:
 
 
 def _caveats(view: View, admitted: int, outcome: Outcome) -> Iterator[str]:
-    """Yield remarks that rates include failed attempts, or that other protocols may serve more."""
+    """Yield remarks that rates include failed attempts, and on what the bound assumes."""
     pairs = outcome.metrics.get("goodput")
     if admitted and not view.counts_pairs and isinstance(pairs, float):
         attempts = outcome.metrics["throughput"]
@@ -184,8 +181,6 @@ def _caveats(view: View, admitted: int, outcome: Outcome) -> Iterator[str]:
         if view.instance.limits.periods:  # The period of each demand has been fixed.
             restriction = f"repeats at the interval chosen here, and {restriction}"
         yield f"The bound assumes that each demand {restriction}."
-    if may_admit_more and demand_values(view).sum() > NOTABLE_GAP * outcome.value:
-        yield "Other choices might serve more."
 
 
 def figures(instance: EntanglementScheduling, plan: Plan, outcome: Outcome) -> Figures:

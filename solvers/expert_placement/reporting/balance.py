@@ -17,6 +17,7 @@ from dataclasses import replace
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.expert_placement.costs.loads import peaks_by_step, shares_of
+from planner.models.expert_placement.costs.memory import slots_setting
 from planner.models.expert_placement.costs.objectives import layer_costs, moves
 from planner.models.expert_placement.evaluation.balance_metrics import step_balance
 from planner.models.expert_placement.evaluation.violations import constraint_violations
@@ -28,6 +29,7 @@ from planner.solvers.expert_placement.reporting.leakage import is_current_fitted
 from planner.solvers.expert_placement.reporting.rivals import (
     CONTIGUOUS,
     CURRENT,
+    TIE,
     Rival,
     eplb_variants,
     is_within_noise,
@@ -46,9 +48,10 @@ NOTICEABLE_GAP = 1e-4
 
 _UNTESTED = "This holds for these loads only; record more steps to test it."
 _NO_TRIAL = "This holds for these loads only; the plan was not tested on held-out steps."
+_UNMEASURED = "its gain cannot be measured on this recording"
 _FITTED = (
-    "The current placement was probably made from this recording, since it fits even its noise. "
-    "No step is therefore held out. To compare with EPLB, import a new recording."
+    "The current placement fits even the noise of this recording, so no step counts as held out. "
+    "A comparison with EPLB needs a new recording."
 )
 
 
@@ -76,7 +79,7 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
 
     # Say on which steps the comparison was made.
     if is_fitted:
-        plan_note = "expect worse on new traffic"
+        plan_note = "not on held-out steps"
         remark = _FITTED
     elif test_view.evaluation is not None:
         plan_note = f"on {counted(test_view.evaluation.step_count, 'held-out step')}"
@@ -106,13 +109,40 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
         return replace(headline, decision=decision, reason=reason, can_run=False)
 
     if is_fitted and outcome.metrics["moves"]:
-        return replace(headline, reason="its gain cannot be measured on this recording")
+        return replace(headline, reason=_UNMEASURED)
+    if reversal := _reversal_remark(view, plan, outcome):
+        return replace(headline, reason=_UNMEASURED, remark=f"{reversal} {headline.remark}".strip())
 
     # The first sentence quotes the baseline named in `against`, or else the best one.
     quoted = next((baseline for baseline in baselines if baseline.name == headline.against), best)
     if quoted and quoted.exempt:  # It lists the limits that the baseline violates.
         return replace(headline, gain=f"{headline.gain}, which violates your limits")
     return headline
+
+
+def _reversal_remark(view: View, plan: Placement, outcome: Outcome) -> str:
+    """Return a remark if the current placement beats the plan on the held-out steps alone.
+
+    That happens if it was made from these steps, which then cannot test it.
+    """
+    test_view, placed, shares = scored_placement(view, plan)
+    if view.current is None or not outcome.metrics["moves"] or not view.held.any(axis=1).all():
+        return ""
+
+    balance = figure_names(outcome)[-1]
+    current = (view.current, shares_of(view, view.current))
+    if score(balance, test_view, placed, shares) <= (1 + TIE) * score(balance, test_view, *current):
+        return ""
+
+    earlier = replace(test_view, evaluation=None)
+    plan_peak = score(balance, earlier, placed, shares)
+    current_peak = score(balance, earlier, *current)
+    if plan_peak >= current_peak:
+        return ""
+    return (
+        "The current placement wins only on the held-out steps. On the others, the plan's peak is "
+        f"{versus(plan_peak, current_peak)} the current one."
+    )
 
 
 def _bound_note(view: View, outcome: Outcome) -> str:
@@ -246,7 +276,6 @@ def _fewer_slots_remark(view: View, plan: Placement, outcome: Outcome) -> str:
     if minimal_time >= (1 - NOTABLE_SAVING) * plan_time:
         return ""
 
-    return (
-        "Replicas slow this workload down, since each one is another read of weights. With only "
-        f"{counted(min_slots, 'slot')} per GPU, even EPLB takes {readable(minimal_time, DURATION)}."
-    )
+    setting = slots_setting(view, view.fields.topology.gpus, min_slots)
+    time = readable(minimal_time, DURATION)
+    return f"Fewer replicas are faster: with {setting}, even EPLB takes {time}."

@@ -25,6 +25,7 @@ from planner.solvers.expert_placement.reporting.rivals import TIE
 from planner.solvers.expert_placement.reporting.traffic import traffic_headline
 from planner.solvers.headline import Headline, Outcome
 
+_ALL_TO_ALL = "The times assume an all-to-all such as DeepEP, which is not SGLang's default."
 _SYNTHETIC = "The loads are synthetic; replace them with `workload.loads.file`."
 
 
@@ -48,10 +49,12 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
             parts,
             decision="The experts do not fit",
             reason=f"they take {memory_taken(view, memory)}",
-            remark=f"The table assumes enough memory. To make the experts fit, {memory_fix(view)}.",
+            remark=f"The table assumes enough memory. {memory_fix(view)}.",
             can_run=False,
         )
 
+    if minimises_peak_load and "layer_time" in outcome.metrics and view.gpus > 1:
+        parts = replace(parts, remark=f"{parts.remark} {_ALL_TO_ALL}".strip())
     if instance.workload.is_synthetic:
         parts = replace(parts, remark=f"{parts.remark} {_SYNTHETIC}".strip())
 
@@ -93,8 +96,11 @@ def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tu
     if family and not (family.sglang == "replicas" and family.has_deepep):
         return
     # Point it out if the nearest replicas give a worse balance than the plan states.
-    if metrics.get("peak_to_average_sglang", 0) > metrics["peak_to_average"] + TIE:
-        yield "with DeepEP", "SGLang uses the nearest replica; `--set split=nearest` plans for that"
+    nearest = metrics.get("peak_to_average_sglang", 0)
+    if nearest > metrics["peak_to_average"] + TIE:
+        rise = f"from {metrics['peak_to_average']:.2f} to {nearest:.2f}"
+        rule = "SGLang uses the nearest replica (`split: nearest`)"
+        yield "with DeepEP", f"{rule}, which raises max/mean of the summed load {rise}"
 
 
 def _migration_rows(view: View, outcome: Outcome) -> Iterator[tuple[str, str]]:

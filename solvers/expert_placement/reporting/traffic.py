@@ -74,14 +74,14 @@ def _remark(view: View, plan: Placement, in_order: Placement, outcome: Outcome) 
 
 
 def _top_k_remark(view: View, plan: Placement, in_order: Placement) -> str:
-    """Return the gain over `in_order` if a token goes from its first expert to all k next ones."""
+    """Return the gain over `in_order` for all k x k pairs of experts, as under `pairs: all`."""
     routing = view.evaluation or view.profile  # The held-out tokens, or else those planned on.
     by_layer = routing.records.swapaxes(0, 1)  # The trace as [layers, tokens, k].
     top_k = by_layer.shape[2]
 
-    # For each pair of layers, count the tokens by [first expert, any expert of the next layer].
+    # For each pair of layers, count the tokens by [any expert, any expert of the next layer].
     transitions = [
-        pair_counts(this_layer[:, :1], next_layer, view.experts)
+        pair_counts(this_layer, next_layer, view.experts)
         for this_layer, next_layer in pairwise(by_layer)
     ]
     top_k_routing = replace(routing, given_transitions=np.array(transitions))

@@ -178,9 +178,8 @@ def _all_reduce_note(view: NetworkView, rate: FloatArray) -> str:
     # the time ln(1e6) / (lambda_2 / 2). An exchange is two messages.
     gossip = 2 * float(rate.sum()) * math.log(1e6) / (lambda_2 / 2)
     better = "fewer" if exact < gossip else "more"
-    advice = "; gossip is the wrong tool unless workers must not wait" if exact < gossip else ""
     return (
         f"A reduce and a broadcast along the tree average exactly with {exact:,} one-way "
         f"messages, {better} than the {gossip:,.0f} that gossip on it needs to guarantee a "
-        f"relative squared error of 1e-6{advice}."
+        f"relative squared error of 1e-6."
     )

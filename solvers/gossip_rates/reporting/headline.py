@@ -13,7 +13,11 @@ the user has added constraints to the optimisation model.
 """
 
 import math
+from collections.abc import Mapping
 from dataclasses import replace
+from typing import Any
+
+import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.quantities import DURATION
@@ -26,7 +30,7 @@ from planner.models.gossip_rates.evaluation.warnings import faster_all_reduce, o
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
-from planner.models.gossip_rates.view import exchange_times
+from planner.models.gossip_rates.view import NetworkView, exchange_times
 from planner.solvers.formulation import ADDED, EXTENDED
 from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_plan
 from planner.solvers.gossip_rates.common.matchings.edge_colouring import shortest_equal_rounds
@@ -37,6 +41,7 @@ from planner.solvers.gossip_rates.reporting.links import (
     rate_range,
     unused_rows,
 )
+from planner.solvers.gossip_rates.search.edges import fewer_links
 from planner.solvers.gossip_rates.search.rounds import cycle, greedy_pairs
 from planner.solvers.headline import FASTER, LOWER, Baseline, Figures, Headline, Outcome
 
@@ -45,17 +50,18 @@ MAX_EDGES = 20_000
 """Sizes up to which the eigenvalues of the baseline are computed."""
 REPLAY_TIE = 1.1
 """Ratio below which two replays tie, since the order of the matchings alone matters as much."""
+NOTABLE_GAIN = 1.05
+"""Speed-up from which a plan on fewer links gets a row."""
 
 # The metrics of the time, and of the synchronous rounds, until the workers agree.
 _TIME = "consensus_time"
 _ROUNDS = "rounds_to_1e-6"
 
-_ROUND_LENGTH = "With fewer links, the workers might agree sooner; that was not tried."
 _AGREEMENT = "the workers agree {difference} than with {baseline}"
 _RANDOM_AGREEMENT = f"if matchings are drawn at random, {_AGREEMENT}"
-_NOT_REPLAYED = "A fixed cycle of matchings was not replayed; in one, uniform rates may be as fast."
+_NOT_REPLAYED = "A fixed cycle of matchings was not replayed."
 _REPLAYED = "A replay cycles through the matchings of `gossip-schedule`."
-_GREEDY = "With `pairs=greedy`, that export ignores the rates, and may beat both schedules."
+_GREEDY = "With `pairs=greedy`, that export ignores the rates."
 _COSTS = {"fewest_messages": "communication cost", "total_resistance": "total resistance"}
 """The objectives that are compared instead of the time to agree."""
 _HEADINGS = {
@@ -83,7 +89,7 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
     # A user who names a training `algorithm` asks about training, but the table compares only the
     # averaging. Plain Metropolis weights are the baseline itself, and claim no gain.
     if instance.algorithm and outcome.method != "metropolis_hastings":
-        remark = f"{parts.remark} The table is about averaging only; training may gain less."
+        remark = f"{parts.remark} The table is about averaging only, not training."
         parts = replace(parts, remark=remark.strip())
 
     if any(overload_warnings(instance, rate)):
@@ -96,6 +102,8 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
 
     if isinstance(plan, MatchingPlan) and outcome.objective not in _COSTS:
         return _rounds_headline(instance, plan, outcome, parts)
+    if outcome.metrics.get(_TIME) and fewer_links.refuses(instance) is None:
+        return replace(parts, refined=lambda: _with_fewer_links(instance, outcome, parts))
     return parts
 
 
@@ -155,7 +163,12 @@ def _rates_headline(
     dropped = list(dropped_rows(instance, plan))
     note = "keeping every link" if dropped else ""
     baselines = [
-        Baseline(name="uniform rates", note=note, method="uniform", plan=lambda: equal_plan(view)),
+        Baseline(
+            name="uniform rates",
+            note=note,
+            method="uniform",
+            plan=lambda: _best_uniform(view, plan),
+        ),
         Baseline(
             name="degree-based rates",
             note=note,
@@ -184,6 +197,20 @@ def _rates_headline(
         exports=["gossip-schedule"] if advises_greedy or view.is_matching else None,
         export_options={"pairs": "greedy"} if advises_greedy else {},
     )
+
+
+def _best_uniform(view: NetworkView, plan: GossipPlan) -> GossipPlan:
+    """Return the baseline of uniform rates, or the plan if its rounds reach higher uniform ones."""
+    uniform = equal_plan(view)
+    if not isinstance(plan, MatchingPlan) or not isinstance(uniform, MatchingPlan):
+        return uniform
+    is_higher = matching_rates(view, plan).sum() > matching_rates(view, uniform).sum()
+    return plan if is_higher and _is_uniform(view, plan) else uniform
+
+
+def _is_uniform(view: NetworkView, plan: MatchingPlan) -> bool:
+    rate = matching_rates(view, plan)[view.usable]
+    return math.isclose(rate.min(), rate.max(), rel_tol=1e-3)
 
 
 def _rounds_headline(
@@ -225,13 +252,15 @@ def _replayed_headline(instance: GossipRates, plan: MatchingPlan, parts: Headlin
         return parts
 
     is_slower = plan_time > REPLAY_TIE * uniform_time
+    is_faster = uniform_time >= REPLAY_TIE * plan_time
+    only_matchings_differ = _is_uniform(instance.view, plan) and (is_slower or is_faster)
     baseline = Baseline(
-        name="uniform rates",
+        name="the rounds of an edge colouring" if only_matchings_differ else "uniform rates",
         note="replayed",
         method="uniform",
         plan=lambda: uniform,
         figure=uniform_time,
-        is_tie=not is_slower and uniform_time < REPLAY_TIE * plan_time,
+        is_tie=not is_slower and not is_faster,
         is_advised=is_slower and not parts.reason,
     )
     remarks = [_REPLAYED, _GREEDY if parts.export_options else "", parts.remark]
@@ -240,7 +269,7 @@ def _replayed_headline(instance: GossipRates, plan: MatchingPlan, parts: Headlin
 
     if baseline.is_advised:
         reason = "in a cycle of matchings, they average faster than this plan"
-        return replace(parts, decision="Use uniform rates", reason=reason, can_run=False)
+        return replace(parts, decision=f"Use {baseline.name}", reason=reason, can_run=False)
     return parts
 
 
@@ -281,7 +310,6 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
         decision=f"Average over {links}, with weights of {rate_range(plan.rate)}",
         baselines=[metropolis] if is_comparable else [],
         gain=_AGREEMENT,
-        remark=_ROUND_LENGTH if seconds else "",
         improvement="converge faster per round",  # The bound is worded as "No plan can ...".
         # The error falls as factor^rounds, so the speed of convergence is -log(factor).
         improvement_scale=lambda factor: -math.log(factor),
@@ -299,6 +327,27 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
         decision = "Use plain Metropolis weights"
         return replace(parts, decision=decision, reason=reason, can_run=False)
     return parts
+
+
+def _with_fewer_links(instance: GossipRates, outcome: Outcome, parts: Headline) -> Headline:
+    """Return `parts` with a row for weights on fewer links, if the workers then agree sooner."""
+    kept = fewer_links.fastest_subgraph(instance.view)
+    if np.array_equal(kept.usable, instance.view.usable):
+        return parts
+
+    plan = fewer_links.weights_on(instance, kept)
+    evaluation = evaluate(instance, plan)
+    metrics: Mapping[str, Any] = evaluation.metrics
+    if evaluation.violations or NOTABLE_GAIN * metrics[_TIME] > outcome.metrics[_TIME]:
+        return parts
+
+    row = Baseline(
+        name=f"on {links_in_use(instance, plan.rate)}",
+        note="--method fewer_links",
+        figure=metrics[_TIME],
+        second=metrics[_ROUNDS],
+    )
+    return replace(parts, alternative=row)
 
 
 def _scope_note(scope: str | None) -> str:

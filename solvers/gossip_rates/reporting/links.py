@@ -53,7 +53,11 @@ def overview_rows(instance: GossipRates, rate: FloatArray) -> Iterator[tuple[str
     """Yield the selected links, or those with the highest and the lowest rate or weight."""
     used = np.flatnonzero(rate)
     if instance.objective == "edge_selection":
-        yield "selected", named(edge_names(instance, used))
+        is_mandatory = instance.view.min_rate[used] > 0
+        text = named(edge_names(instance, used[~is_mandatory])) or "none"
+        if is_mandatory.any():
+            text += f", beside {counted(int(is_mandatory.sum()), 'mandatory link')}"
+        yield "selected", text
         return
     if not len(used):
         return

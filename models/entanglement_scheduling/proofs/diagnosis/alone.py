@@ -6,7 +6,8 @@ the demand is served alone. It also tries other settings:
 
 - the other mode: a timetable (demands share qubits) or reservations (each holds its own);
 - DEJMPS distillation in addition to BBPSSW;
-- other periods, generation times or slots.
+- other periods, generation times or slots;
+- a longer coherence time.
 
 Such a change is an *override*, and is written as the argument of the command-line option `--set`.
 
@@ -16,7 +17,7 @@ demand's period. Instances are immutable: `_with_fields` and `_with_chosen` retu
 
 from collections.abc import Iterator
 from functools import partial
-from itertools import groupby
+from itertools import chain, groupby
 from typing import NamedTuple
 
 from planner.models.base.quantities import DURATION
@@ -28,6 +29,7 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import 
     SEPARABLE_FIDELITY,
     highest_fidelity,
     highest_rate,
+    rounded_down,
 )
 from planner.models.entanglement_scheduling.proofs.diagnosis.single_demand import (
     Targets,
@@ -43,6 +45,8 @@ the length of a slot. A tuning value."""
 SLOW_SHARE = 0.25
 """If both targets must fall, the fidelity is sought at this share of the highest rate that any
 entangled pairs reach. A tuning value."""
+COHERENCE_FACTORS = (10, 100)
+"""Multiples of the coherence time that are tried."""
 WITH_DEJMPS = "protocols.distillation=[bbpssw, dejmps]"
 MAX_THOROUGH = 500
 """Largest product of demands and links for which what-if analyses of a fitted instance also search
@@ -85,6 +89,14 @@ def _timing_overrides(instance: Fields) -> Iterator[tuple[str, Fields]]:
     if slot < instance.hardware.slot and not instance.hardware.fine_slot:
         finer = instance._with_chosen("hardware", slot=slot)
         yield f"hardware.slot={readable(slot, DURATION)}", finer
+
+
+def _coherence_overrides(instance: Fields) -> Iterator[tuple[str, Fields]]:
+    """Yield ever longer coherence times of the communication qubits, each with its instance."""
+    for factor in COHERENCE_FACTORS:
+        seconds = rounded_down(factor * instance.hardware.communication_time)
+        longer = instance._with_chosen("hardware", communication_time=seconds)
+        yield f"hardware.communication_time={seconds:g} s", longer
 
 
 def _variants(view: View, instance: Fields) -> dict[str, Fields]:
@@ -194,8 +206,8 @@ def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
 
     results = _attainable_in_variants(view, demand, instance)
 
-    # Add the first change of timing that meets both targets.
-    for override, variant in _timing_overrides(instance):
+    # Add the first change of timing or coherence that meets both targets.
+    for override, variant in chain(_timing_overrides(instance), _coherence_overrides(instance)):
         if is_served(view, demand, variant, requested):
             results.append(Attainable(requested.rate, requested.fidelity, override))
             break

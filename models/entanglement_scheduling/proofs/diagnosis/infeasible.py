@@ -1,4 +1,4 @@
-"""Messages for infeasibility certificates: the cause, the input field and a suggested fix.
+"""Messages for infeasibility certificates: the cause and the input field.
 
 An instance is infeasible if its mandatory demands cannot all be admitted. There is one function for
 each kind of proof, which `proofs.check` verifies. A demand repeats one of its candidate protocols
@@ -11,7 +11,6 @@ from planner.models.entanglement_scheduling.evaluation.pool_limits import first_
 from planner.models.entanglement_scheduling.evaluation.rates import period_notes
 from planner.models.entanglement_scheduling.proofs.certificate import UnservedCertificate
 from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import (
-    candidate_hint,
     why_unserved,
 )
 from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of
@@ -46,11 +45,6 @@ def _period_hint(view: View) -> str:
     return "".join(f" {note}" for note in period_notes(view))
 
 
-def _hints(view: View) -> str:
-    """Return the sentences on periods, and on the fields that select the candidate protocols."""
-    return _period_hint(view) + candidate_hint(view)
-
-
 def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reason, ...]:
     """Return the reason for a mandatory demand without a usable candidate protocol."""
     demand = view.demands[certificate.demand]
@@ -71,13 +65,10 @@ def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
     is_strict = one.jitter == 0 and other.jitter == 0
     if is_strict:
         field = "limits.jitter"
-        how = (
-            "Strictly periodic starts always collide on a qubit that both need. Allow jitter "
-            "(`limits.jitter: windows`)"
-        )
+        how = "Strictly periodic starts always collide on a qubit that both need"
     else:
         field = one.field
-        how = "A repetition of one blocks every start in a window of the other. Change a rate"
+        how = "A repetition of one blocks every start in a window of the other"
 
     return (
         Reason(
@@ -85,8 +76,7 @@ def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
             constraint=field,
             where=f"{view.described(first)} and {view.described(second)}",
             message=(
-                f"Both are mandatory, and no schedule contains both. {how}, or make one optional."
-                f"{_hints(view)}"
+                f"Both are mandatory, and no schedule contains both. {how}.{_period_hint(view)}"
             ),
         ),
     )
@@ -114,8 +104,8 @@ def overload_reasons(view: View, duals: FloatArray) -> tuple[Reason, ...]:
             constraint=pool_field(view, pools[0]),
             where=", ".join(view.pools[pool] for pool in pools[:_SHOWN]),
             message=(
-                f"The mandatory demands {shown} need more slots than these qubits have. "
-                f"Add qubits, lower rates, or make some of them optional.{_hints(view)}"
+                f"The mandatory demands {shown} need more slots than these qubits have."
+                f"{_period_hint(view)}"
             ),
         ),
     )
@@ -131,8 +121,8 @@ def exhausted_reasons(view: View) -> tuple[Reason, ...]:
             where=first_names(names),
             message=(
                 "No start times of these mandatory demands satisfy all window, jitter and qubit "
-                "limits. Allow more jitter, lower a rate, add qubits, or make one optional."
-                f"{_hints(view)}"
+                "limits."
+                f"{_period_hint(view)}"
             ),
         ),
     )

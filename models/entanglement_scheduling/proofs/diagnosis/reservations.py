@@ -152,14 +152,6 @@ def at_nodes(view: View, qubits: IntArray) -> str:
     return ", ".join(f"{qubits[node]} at {names[node]}" for node in np.flatnonzero(qubits))
 
 
-def routes_hint(view: View) -> str:
-    """Return a sentence on further routes, unless the network has too few links for a cycle."""
-    links, nodes = len(view.network.ends), len(view.network.names)
-    if links < nodes:
-        return ""
-    return " A larger `protocols.routes` may find another route."
-
-
 def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason:
     """Return why a demand has no reservation beside the `held` memories, and what would help.
 
@@ -195,6 +187,4 @@ def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason
         field = "topology.communication_qubits"
         message = f"{tried} can add it with more communication qubits: {at_nodes(view, missing)}."
 
-    if routes:
-        hint += routes_hint(view)
     return reason(constraint=field, message=message + lower_targets(view, demand, held) + hint)

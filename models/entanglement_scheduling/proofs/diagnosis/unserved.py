@@ -2,7 +2,7 @@
 
 A demand must run a protocol that reaches its fidelity once in each period. It is unserved if none
 of its candidate protocols fits into that period and the qubits, even without other demands.
-`why_unserved` finds the cause, and returns a message for the user that suggests a fix.
+`why_unserved` finds the cause, and the changes that were found to serve it.
 
 The shape of a candidate says how many time slots it takes, and which qubits it holds. If the view
 `is_rigid`, the demands are tasks, each with one shape that is given in the input. A rate normally
@@ -13,7 +13,6 @@ protocol's success probability matters too.
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.periods import rate_to_request
 from planner.models.entanglement_scheduling.compiled.shape import levels_of
-from planner.models.entanglement_scheduling.evaluation.warnings import link_name
 from planner.models.entanglement_scheduling.proofs.diagnosis.alone import attainable, in_words
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import (
     highest_fidelity,
@@ -26,17 +25,7 @@ from planner.models.entanglement_scheduling.protocols.candidates import (
     all_candidates,
 )
 from planner.models.entanglement_scheduling.protocols.paths import is_connected
-from planner.models.entanglement_scheduling.protocols.routes import routes_of
 from planner.models.entanglement_scheduling.view import View
-
-_HINT = (
-    " Other protocols may work: `protocols.routes`, `protocols.most`, "
-    "`protocols.schemes` and `protocols.distillation` select the candidates."
-)
-
-HOPELESS_SHARE = 0.01
-"""A link is named as the cause if it generates less than this share of the requested rate. A tuning
-value."""
 
 
 def why_unserved(view: View, demand: int, *, round_down: bool = True) -> str:
@@ -53,10 +42,7 @@ def why_unserved(view: View, demand: int, *, round_down: bool = True) -> str:
     shortest = min(shape.length for shape in shapes)
     if shortest <= spec.period:
         name = _overloaded_pool(view, demand)
-        message = (
-            f"Every protocol that fits into the period needs more of {name} than is available."
-        )
-        return message + candidate_hint(view)
+        return f"Every protocol that fits into the period needs more of {name} than is available."
 
     if view.is_rigid:
         return (
@@ -89,11 +75,6 @@ def _highest_rate(view: View, period: int, round_down: bool) -> float:
     return rate_to_request(period, view.slot) if round_down else 1 / (period * view.slot)
 
 
-def candidate_hint(view: View) -> str:
-    """Return which fields select the candidate protocols; nothing for tasks of given shape."""
-    return "" if view.is_rigid else _HINT
-
-
 def _why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> str:
     """Return why the search found no candidate protocol for a demand, and what would help."""
     # Only rigid tasks may omit these.
@@ -102,7 +83,7 @@ def _why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> st
 
     source, target = view.network.names[demand.source], view.network.names[demand.target]
     if not is_connected(view.network, demand.source, demand.target):
-        return f"No links lead from {source} to {target}. Add some to `topology.links`."
+        return f"No `topology.links` lead from {source} to {target}."
 
     between = f"from {source} to {target}"
 
@@ -111,7 +92,7 @@ def _why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> st
     # this changes nothing, so there are again no candidates.
     without_budget = view.with_qubits(view.network.communication)
     if without_budget.candidates_for(demand, view.instance.protocols):
-        return f"Its protocols {between} need more qubits in all. Raise `topology.qubit_budget`."
+        return f"Its protocols {between} need more qubits in all than `topology.qubit_budget`."
 
     if view.counts_pairs:
         return _why_not_delivered(view, demand, between)
@@ -134,52 +115,23 @@ def _why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> st
             reached = f"; with no limit on duration, a protocol reaches {best:g}"
         message = (
             f"No candidate protocol {between} reaches a fidelity of {demand.min_fidelity:g}"
-            f"{reached}. Lower `min_fidelity`, or give better links under `hardware.capabilities`"
+            f"{reached}"
         )
     return message + _settings_hint(view, demand)
 
 
-def _slow_link(view: View, demand: DemandSpec) -> str:
-    """Return advice on a link of a demand's only route that is far too slow; empty if none is."""
-    network = view.network
-    source, target, _ = demand.ends_and_fidelity
-    routes = routes_of(network, source, target, view.instance.protocols.routes)
-    if len(routes) != 1:
-        return ""
-
-    for link in routes[0]:
-        rate = max(setting.rate for setting in network.settings[link])
-        # Each parallel generation needs a communication qubit at both ends of the link.
-        qubits = network.communication[network.ends[link]].min()
-        if rate * qubits < HOPELESS_SHARE * demand.requested_rate:
-            return (
-                f"The link {link_name(view, link)} generates at most {rate:.2g} pairs per second "
-                "and qubit. Divide it by repeaters, or ask for less"
-            )
-    return ""
-
-
 def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
-    """Return what a demand for delivered pairs can get instead, and what else to change."""
+    """Return what a demand for delivered pairs can get instead."""
     # The demand has no candidate in the period that it was given beside the other demands. This
     # test takes it alone, and leaves the period open unless the user has set it.
     if is_served_under(view, demand, view.instance.protocols):
-        return (
-            "It can be served alone, but the search found no period for it beside the others. "
-            "If a time limit ended the search, raise that."
-        )
-
-    has_budget = bool(view.network.spare)  # Only a budget has spare qubits to distribute.
-    more_qubits = "raise `topology.qubit_budget`" if has_budget else "add qubits"
-    fix = _slow_link(view, demand) or f"Ask for less, improve the links, or {more_qubits}"
-    # `confidence` is the required probability that each `window` of time brings its pairs.
-    if demand.request.confidence is not None:
-        fix += ", or lower `confidence` or lengthen `window`"
-    fix += _settings_hint(view, demand)
+        return "It can be served alone, but the search found no period for it beside the others."
 
     # `attainable` searches for lower rates and fidelities at which the demand is served alone.
     nearest = in_words(view, demand, attainable(view, demand))
-    return f"No candidate protocol {between} meets its targets: {nearest}. {fix}"
+    return f"No candidate protocol {between} meets its targets: {nearest}" + _settings_hint(
+        view, demand
+    )
 
 
 def _candidates_of_any_length(
@@ -193,7 +145,7 @@ def _candidates_of_any_length(
 
 
 def _settings_hint(view: View, demand: DemandSpec) -> str:
-    """Return the end of a list of fixes: the settings under which a demand would be served."""
+    """Return the end of a message: the settings under which a demand would be served."""
     rules = view.instance.protocols
 
     # If rates count runs rather than delivered pairs, any candidate protocol serves the demand, so
@@ -203,4 +155,4 @@ def _settings_hint(view: View, demand: DemandSpec) -> str:
     # Each is a pair: a setting as the user would write it, and the rules with that setting.
     wider_searches = (*more_protocols(rules), *more_distillation(rules))
     helpful = [text for text, wider in wider_searches if is_served(view, demand, wider)]
-    return f", or write {' or '.join(helpful)}." if helpful else "."
+    return f". Alone, it is served with {' or '.join(helpful)}." if helpful else "."

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.periods import rate_to_request
-from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
+from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_words
 from planner.models.entanglement_scheduling.view import View
 
 
@@ -56,28 +56,7 @@ def describe_rejection(view: View, demand: DemandSpec, rejection: Rejection) -> 
     )
     if rejection.fits:
         return f"It fits into the slots that the schedule leaves free. {bottleneck}"
-    message = bottleneck + describe_fixes(view, demand, rejection)
-    if rejection.qubit is not None or view.is_rigid:
-        return message
-
-    # One more qubit did not help in the fixed schedule. It may still help in a new solve, which
-    # also changes protocols and periods, so suggest that.
-    setting = _setting_for_one_more_qubit(view, rejection.pool)
-    return f"{message} To test one more qubit, solve again with `--set '{setting}'`."
-
-
-def _setting_for_one_more_qubit(view: View, pool: int) -> str:
-    """Return the change of the input that enlarges a pool, such as `topology.storage_qubits=5`."""
-    topology = view.instance.topology
-    field = pool_field(view, pool)  # The path of the input field that sets the pool's size.
-    qubits = view.capacity[pool]
-    if field == "topology.qubit_budget":  # A total that the planner divides among the nodes.
-        qubits = topology.qubit_budget
-    elif topology.kind == "graph":
-        # A graph lists its nodes, so the qubit can be added at the pool's node alone.
-        _, _, attribute = field.rpartition(".")
-        field = f"topology.nodes[{view.pool_node[pool]}].{attribute}"
-    return f"{field}={qubits + 1}"
+    return bottleneck + describe_fixes(view, demand, rejection)
 
 
 def _one_more_qubit_in_words(view: View, pool: int) -> str:

@@ -191,11 +191,11 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
 
     notes = answer.notes
     if answer.plan is None and stopped_by is None:
-        notes += ("No schedule with all mandatory demands was found; `windows` may find one.",)
+        notes += ("No schedule with all mandatory demands was found.",)
     elif even.infeasible:
         notes += ("An even allocation has no schedule with all mandatory demands.",)
     elif even.stopped_by == "time":
-        notes += ("With more time, an even allocation may do better than reported.",)
+        notes += ("The time limit ended the search on an even allocation.",)
     return replace(answer, notes=notes, baselines=baselines, deterministic=False)
 
 

@@ -68,7 +68,7 @@ def infeasible_answer(
     """
     backends = result.backends or {}
     if not exact:
-        note = "No strictly periodic schedule has all mandatory demands; `windows` may find one."
+        note = "No strictly periodic schedule has all mandatory demands."
         return Answer(backends=backends, notes=(note,))
 
     # A tiny instance can be enumerated. If that finds no schedule, its certificate has no value.

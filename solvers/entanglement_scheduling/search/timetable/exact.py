@@ -20,7 +20,6 @@ from planner.solvers.entanglement_scheduling.common.answers import (
     admits_mandatory,
     answer_for,
     widen_scope,
-    with_advice,
 )
 from planner.solvers.entanglement_scheduling.common.edf.plans import edf_starts
 from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts, jobs_of
@@ -140,8 +139,7 @@ def _initial_schedule(
 
 def windows(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -> Answer:
     """Return the best schedule, beginning at the best strictly periodic one."""
-    # `with_advice` may add a note that suggests another method for the rejected demands.
-    return with_advice(instance, _solve(instance, run, strict=False, certify=certify))
+    return _solve(instance, run, strict=False, certify=certify)
 
 
 def strict(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -> Answer:
@@ -149,4 +147,4 @@ def strict(instance: EntanglementScheduling, run: Run, *, certify: bool = True) 
 
     The model has only one phase per demand, so it is fast. It is exact if jitter must be zero.
     """
-    return with_advice(instance, _solve(instance, run, strict=True, certify=certify))
+    return _solve(instance, run, strict=True, certify=certify)

@@ -76,7 +76,7 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
         total = len(view.demands)
         note = f"The time limit allowed a protocol search for {reached} of {total} demands."
     elif instance._has_partial_periods:  # The earlier choice of periods was cut short.
-        note = "The time limit ended the choice of periods; a longer one may admit more demands."
+        note = "The time limit ended the choice of periods."
     else:
         return None
     return replace(

@@ -93,8 +93,6 @@ def solve(instance: GossipRates, run: Run) -> Answer:
 
     has_gap = best.gap() > target_gap
     notes: tuple[str, ...] = ()
-    if view.objective == "fewest_messages":
-        notes = ("The method `prune` may find a better plan by dropping links.",)
     # The default search for a large mixing matrix ends once the gap is worth very few rounds.
     if has_gap and iterates.saves_too_few_rounds(view, best, run):
         notes = (NEGLIGIBLE_ROUNDS_NOTE,)

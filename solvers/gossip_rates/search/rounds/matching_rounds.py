@@ -14,6 +14,7 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.evaluation.objectives import matching_rates
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.models.gossip_rates.plan import MatchingPlan
@@ -123,6 +124,12 @@ def _cutting_planes(view: NetworkView, run: Run) -> Answer:
     if view.min_rate.any() and utilisations(view, plan).max() > 1 + ROUNDING:
         minimum_schedule = decompose_rates(view, view.min_rate * view.duration, run)
     plan = repair_rounds(view, plan, minimum_schedule)
+
+    # Of two schedules with the same rates, an edge colouring has the shorter cycle.
+    colouring = equal_rounds(view)
+    rates = matching_rates(view, plan)
+    if not view.min_rate.any() and np.allclose(matching_rates(view, colouring), rates, atol=0):
+        plan = colouring
     return Answer(plan=plan, certificate=solution.proof, stopped_by=run.stopping())
 
 

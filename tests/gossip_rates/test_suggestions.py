@@ -1,0 +1,112 @@
+"""Every suggestion in the answer to a seeded gossip question has its stated effect."""
+
+import itertools
+import random
+
+import pytest
+from answer_text import said
+from repeats import repeated
+from suggestions import Question, apply_suggestions, no_advice
+
+import planner as pl
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+
+KINDS = (
+    {"algorithm": "dsgd"},
+    {"algorithm": "a2cid2", "budget": {"node": 1}},
+    {"objective": "fastest_mixing", "budget": {"node": 4, "bandwidth": False}},
+    {"objective": "fastest_mixing", "budget": {"matching": True}},
+    {"algorithm": "dsgd", "objective": "fmmc"},
+    {"algorithm": "dadao", "budget": {"total": 500}},
+    {"algorithm": "gradient_tracking"},
+)
+
+
+def seeded(seed):
+    """Return a ring with chords; some have a slow NIC, a lone worker or too high a minimum rate."""
+    draw = random.Random(seed)
+    count = draw.randint(5, 9)
+    nodes = [f"w{index}" for index in range(count)]
+    density = draw.choice([0.2, 0.4, 1])
+    edges = []
+    for a, b in itertools.combinations(range(count), 2):
+        edge = {"a": nodes[a], "b": nodes[b]}
+        if b - a in (1, count - 1):
+            edges.append(edge)
+        elif draw.random() < density:
+            edges.append(edge | {"bandwidth": f"{draw.choice([1, 2, 10])} Gbit/s"})
+
+    kind = KINDS[seed % len(KINDS)]
+    latency = draw.choice(["1 ms", "5 ms", "200 ms"])
+    topology = {"kind": "graph", "nodes": nodes, "edges": edges, "latency": latency}
+    topology["bandwidth"] = "10 Gbit/s"
+    if seed % 3 == 1 and kind.get("algorithm") != "dadao":
+        topology["workers"] = [{"node": "w1", "nic_rate": "500 Mbit/s"}]
+    if seed % 10 == 9:
+        nodes.append("lone")
+    elif seed % 14 == 8:
+        edges[0]["min_rate"] = 50
+    return {"problem": "gossip_rates", "message_size": "100 MB", "topology": topology, **kind}
+
+
+def fewer_links(question, match):
+    result = question.improved(method="fewer_links")
+    assert (result.plan.rate != 0).sum() == int(match[1])
+    assert f"this plan {match[2]} " in said(result)
+
+
+def faster_exchange(question, match):
+    reasons = pl.explain(question.result).reasons
+    (field,) = [reason.constraint for reason in reasons if match[0] in reason.message]
+    value = "0.1 ms" if field.endswith("latency") else "100 Gbit/s"
+    question.improved(f"{field}={value}")
+    assert ("latency" in match[0]) == field.endswith("latency")
+    assert ("NIC" in match[0]) == field.endswith("nic_rate")
+
+
+def without_overload(question, setting):
+    result = question.changed(setting)
+    assert "gossip-over-capacity" not in [warning.code for warning in result.warnings]
+    return result
+
+
+def lower_total(question, match):
+    total = question.data["budget"]["total"] / (1.01 * float(match[1]))
+    result = without_overload(question, f"budget.total={total}")
+    assert result.value == pytest.approx(question.result.value, rel=1e-4)
+
+
+def all_reduce(question, match):
+    metrics = question.result.metrics
+    assert min(metrics["ring_all_reduce"], metrics["tree_all_reduce"]) < metrics["consensus_time"]
+
+
+def advised_baseline(question, match):
+    """Each names its price: a worse guarantee, or slower averaging."""
+    baseline = question.result.performance.baseline
+    result = question.changed(method=baseline.method)
+    if baseline.method == "uniform":
+        assert baseline.value < baseline.planned
+        assert f"agree in {readable(baseline.value, DURATION)}" in said(result)
+    else:
+        assert result.performance.figure.value == pytest.approx(baseline.value)
+
+
+RULES = {
+    r"on (\d+) of the \d+ links \| (.+?) \|.*--method fewer_links": fewer_links,
+    r"An exchange on .*": faster_exchange,
+    r"Set `budget.bandwidth: true`": lambda q, _: without_overload(q, "budget.bandwidth=true"),
+    r"([\d.]+) times its capacity.* Lower `budget.total`": lower_total,
+    r"Use an all-reduce|Use it, unless": all_reduce,
+    r"Use (uniform|plain|the rounds)|use the `method`": advised_baseline,
+    r"Add an edge between them, or allow one": lambda q, _: q.changed("topology.edges[0].a=lone"),
+    r"Lower `min_rate` here.*": lambda q, _: q.changed("topology.edges[0].min_rate=0.1"),
+    r"would carry|would have no alternative path": no_advice,
+}
+
+
+@repeated("seed", range(40), quick=1, in_ci=10)
+def test_every_suggestion_has_its_effect(seed):
+    followed = apply_suggestions(Question(seeded(seed)), RULES)
+    assert followed or seed > 0
