@@ -39,10 +39,7 @@ def test_files_of_both_kinds(file: Path, tmp_path: Path) -> None:
 def test_how_far_a_proof_reaches(data: dict[str, Any]) -> None:
     """A solver's word, an open gap and no bound at all are told apart."""
     assert "solver-reported by oracle, not verified" in pl.explain(pl.solve(data, "oracle")).proof
-    assert (
-        pl.explain(pl.solve(data, "first")).proof
-        == "No bound is known, so a better plan may exist."
-    )
+    assert pl.explain(pl.solve(data, "first")).proof == "No bound is known."
     word = pl.explain(pl.solve({**data, "choose": 5}, "oracle"))
     assert "solver-reported by oracle, not verified" in word.proof
     sorted_out = pl.solve(data)

@@ -130,3 +130,11 @@ RULES = {
 def test_every_suggestion_has_its_effect(seed):
     followed = apply_suggestions(Question(seeded(seed)), RULES)
     assert followed or seed > 0
+
+
+def test_a_coherence_time_that_serves_the_demand_is_suggested():
+    data = seeded(0)
+    data["hardware"]["communication_time"] = "10 ms"
+    data["workload"]["demands"] = [{"from": "n0", "to": "n2", "rate": "20 Hz", "min_fidelity": 0.9}]
+    followed = apply_suggestions(Question(data), RULES)
+    assert any("hardware.communication_time=1 s" in suggestion for suggestion in followed)

@@ -3,9 +3,13 @@
 import random
 import re
 
+import numpy as np
+import pytest
 from answer_text import said
 from repeats import repeated
 from suggestions import Question, apply_suggestions, no_advice, settings_in
+
+import planner as pl
 
 
 def seeded(seed):
@@ -38,7 +42,7 @@ def seeded(seed):
         topology["failed_gpus"] = [draw.randrange(4)]
         data["limits"] = {"slots_per_gpu": experts // 4}
     elif kind == 3:
-        model |= {"groups": 4, "groups_per_token": 2}
+        model["groups"] = 4
     else:
         data["objective"] = "load"
     return data
@@ -90,3 +94,35 @@ RULES = {
 def test_every_suggestion_has_its_effect(seed):
     followed = apply_suggestions(Question(seeded(seed), method="quick"), RULES)
     assert followed or seed > 0
+
+
+@pytest.mark.parametrize("split", ["even", "nearest"])
+def test_the_export_gives_the_gain_without_an_all_to_all(split, tmp_path, caplog):
+    settings = [f"split={split}", "workload.held_back=0", "workload.tokens_per_pass=8192"]
+    question = Question(seeded(0), *settings, "model.dense_layers=[]", method="quick")
+    assert "The times assume an all-to-all" in said(question.result)
+    assert "on the planned loads" in said(question.result)
+
+    pl.export(question.result, "sglang", tmp_path / "map.json")
+    if split == "nearest":
+        assert "--moe-a2a-backend deepep" in caplog.text
+        assert "no all-to-all" not in caplog.text
+        return
+
+    eplb = question.changed(method="eplb").metrics
+    stated = re.search(r"Against EPLB, that is (\S+) us less \((\S+) us less", caplog.text)
+    for name, text in zip(("layer_compute_time", "layer_time"), stated.groups(), strict=True):
+        saving = eplb[name] - question.result.metrics[name]
+        assert float(text) == pytest.approx(1e6 * saving, rel=0.005)
+
+
+def test_a_map_made_from_the_held_out_step_does_not_count_as_better():
+    draw = np.random.default_rng(0)
+    loads = (1000 * draw.lognormal(0, 0.6, (2, 32)) * draw.lognormal(0, 0.4, (5, 2, 32))).round()
+    data = {"problem": "expert_placement", "topology": {"gpus": 8}}
+    last = pl.solve(data | {"workload": {"loads": loads[-1:].tolist()}}, "eplb")
+
+    data["migration"] = {"placement": last.plan.experts.tolist()}
+    result = pl.solve(data | {"workload": {"loads": loads.tolist()}}, "quick")
+    assert result.headline.endswith("its gain cannot be measured on this recording.")
+    assert "wins only on the held-out steps" in said(result)

@@ -85,7 +85,7 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
         plan_note = f"on {counted(test_view.evaluation.step_count, 'held-out step')}"
         remark = _single_step_remark(view, test_view, outcome)
     else:
-        plan_note = ""
+        plan_note = "on the planned loads"
         remark = _NO_TRIAL if view.trial else _UNTESTED
 
     # If the plan moves experts, its gain is quoted against the current placement.

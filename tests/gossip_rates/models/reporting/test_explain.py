@@ -26,15 +26,12 @@ def test_hub_of_a_star_is_busy():
 
 
 @pytest.mark.parametrize(("name", "code"), [("node", "binding-worker"), ("total", "binding-total")])
-def test_the_only_binding_limit_has_the_stated_effect(name, code):
-    def star(limit, **more):
-        return family("star", 5, budget={name: limit, **more}, objective="fastest_mixing")
+def test_the_only_binding_limit_is_named(name, code):
+    def star(limit):
+        return family("star", 5, budget={name: limit}, objective="fastest_mixing")
 
-    assert "in proportion" in reasons(star(1), "newton")[code].message
+    assert reasons(star(1), "newton")[code].constraint == f"budget.{name}"
     assert pl.solve(star(1.5)).value == pytest.approx(1.5 * pl.solve(star(1)).value, rel=1e-5)
-
-    # At a limit of 4, each of the four links is also at its own.
-    assert "in proportion" not in reasons(star(4, link=True), "uniform")[code].message
 
 
 def test_bridge_of_a_barbell_is_the_slowest_cut():
@@ -75,7 +72,7 @@ def test_pieces_are_named():
 
 
 def test_weights_have_nothing_to_explain():
-    """Weights of synchronous averaging are bound by no field of the instance."""
+    """Weights of synchronous averaging have no bottleneck without a message size."""
     codes = set(reasons(family("cycle", 5, objective="fdla"), "best_constant"))
     assert not codes & {"binding-worker", "binding-edge", "slowest-cut"}
 

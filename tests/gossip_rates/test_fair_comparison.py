@@ -1,0 +1,114 @@
+"""Gossip is compared in time: with uniform rounds, and with weights on fewer links."""
+
+import networkx as nx
+import numpy as np
+import pytest
+from answer_text import said
+from repeats import ALL, repeated
+
+import planner as pl
+from planner.solvers.gossip_rates.common.matchings.edge_colouring import colour_edges
+from planner.solvers.gossip_rates.search.edges.fewer_links import _subgraphs
+
+HEAD = {"problem": "gossip_rates", "message_size": "125 MB"}  # 0.1 s at 10 Gbit/s.
+
+
+def family(name, size, **more):
+    topology = {"kind": "family", "family": name, "size": size, "bandwidth": "10 Gbit/s"}
+    return {**HEAD, "topology": topology, **more}
+
+
+def rounds(name, size, objective="fastest_mixing"):
+    return pl.solve(family(name, size, objective=objective, budget={"matching": True}))
+
+
+def ring_with_chords(**more):
+    edges = [{"a": f"w{a}", "b": f"w{(a + 1) % 8}"} for a in range(8)]
+    edges += [{"a": f"w{a}", "b": f"w{a + 4}", "bandwidth": "1 Gbit/s"} for a in (0, 2)]
+    return {**HEAD, "topology": {"kind": "graph", "bandwidth": "10 Gbit/s", "edges": edges}, **more}
+
+
+def test_a_bipartite_graph_gets_no_spare_colour():
+    for seed in range(10):
+        ends = np.array(nx.bipartite.random_graph(7, 9, 0.5, seed=seed).edges)
+        ends = np.random.default_rng(seed).permutation(ends)
+        colour = colour_edges(16, ends)
+        assert colour.max() + 1 == np.bincount(ends.ravel()).max()
+        assert all(np.bincount(ends[colour == k].ravel()).max() == 1 for k in set(colour))
+
+
+@pytest.mark.parametrize("objective", ["fastest_mixing", "gradient_rate"])
+@repeated(
+    ("name", "size"),
+    [("cycle", 5), ("cycle", 16), ("torus", [4, 4]), ("torus", [3, 3]), ("hypercube", 4)],
+    quick=1,
+    in_ci=ALL,
+)
+def test_a_uniform_plan_claims_no_gain_over_uniform_rates(name, size, objective):
+    baseline = rounds(name, size, objective).performance.baseline
+    assert baseline.is_tie or baseline.gain < 1
+
+
+def test_a_hypercube_agrees_after_one_round_per_dimension():
+    assert rounds("hypercube", 3).performance.baseline.planned == pytest.approx(0.3)
+
+
+def test_the_row_on_fewer_links_is_what_its_method_gives():
+    data = ring_with_chords(algorithm="dsgd")
+    assert "on 8 of the 10 links 4.4 s 22 --method fewer_links" in said(pl.solve(data))
+
+    result = pl.solve(data, "fewer_links")
+    assert result.metrics["consensus_time"] == pytest.approx(22 * 2 * 0.1)
+    assert "--method fewer_links" not in said(result)
+    assert pl.verify(result)
+
+
+def test_links_that_became_bridges_stay():
+    data = HEAD | {"algorithm": "dsgd"}
+    edges = [{"a": f"w{a}", "b": f"w{b}"} for a, b in nx.complete_graph(4).edges]
+    workers = [{"node": "w0", "nic_rate": "1 Gbit/s"}]
+    data["topology"] = {
+        "kind": "graph",
+        "bandwidth": "10 Gbit/s",
+        "edges": edges,
+        "workers": workers,
+    }
+    view = pl.load(data).view
+    subgraphs = list(_subgraphs(view))
+    assert [kept.usable.sum() for kept in subgraphs[:3]] == [6, 5, 4]
+    for kept in subgraphs:
+        graph = nx.Graph(view.ends[kept.usable].tolist())
+        assert len(graph) == 4
+        assert nx.is_connected(graph)
+
+
+def test_a_tie_does_not_advise_against_the_faster_row():
+    data = HEAD | {"algorithm": "dsgd"}
+    edges = [{"a": f"w{a}", "b": f"w{b}"} for a, b in nx.complete_graph(6).edges][1:]
+    edges[-1]["bandwidth"] = "100 Mbit/s"
+    data["topology"] = {"kind": "graph", "bandwidth": "10 Gbit/s", "edges": edges}
+    result = pl.evaluate(data, pl.solve(data, "metropolis_hastings").plan)
+    assert result.performance.baseline.is_tie
+    assert "--method fewer_links" in said(result)
+    assert "no need to change" not in said(result)
+
+
+@pytest.mark.parametrize(
+    ("algorithm", "setting", "field"),
+    [
+        ("dsgd", "topology.latency=1 ms", "edges[8].bandwidth"),
+        ("dsgd", "topology.latency=2 s", "latency"),
+        ("a2cid2", "topology.workers=[{node: w3, nic_rate: 50 Mbit/s}]", "workers[0].nic_rate"),
+    ],
+)
+def test_a_bottleneck_names_what_sets_its_duration(algorithm, setting, field):
+    data = ring_with_chords(algorithm=algorithm, budget={"node": 1})
+    result = pl.solve(data, overrides=[setting])
+    assert pl.explain(result).reasons[0].constraint == f"topology.{field}"
+
+
+def test_selected_links_are_listed_without_the_mandatory_ones():
+    data = ring_with_chords(objective="edge_selection", budget={"edges": 2})
+    for edge in data["topology"]["edges"]:
+        edge |= {"max_rate": 1, "min_rate": 0 if "bandwidth" in edge else 1}
+    assert "`w0 - w4` and `w2 - w6`, beside 8 mandatory links" in said(pl.solve(data))
