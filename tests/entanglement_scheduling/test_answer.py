@@ -41,10 +41,10 @@ def test_rejections_with_one_cause_share_a_row():
     assert "every demand" not in answer.comparison.rows[1][-1]
     ((label, text),) = answer.metrics
     assert label == "rejected"
-    assert text == "a-b (10 Hz) and a-c (20 Hz): the 2 communication qubits of hub are 100 % busy"
+    assert text == "a-b (10 Hz) and a-c (20 Hz): it fits with more communication qubits: 2 at hub"
     assert answer.comparison.note == (
-        "The bound covers only reservations. A timetable (time slots) might serve more, "
-        "at most what was requested: 60 ebit/s."
+        "The bound covers only reservations. No timetable (time slots) "
+        "can exceed what was requested, 60 ebit/s."
     )
 
 
@@ -111,7 +111,7 @@ def test_explain_gives_the_highest_load_of_a_plan_that_serves_everything():
 
 def test_a_timetable_can_serve_at_most_the_demands_that_are_counted():
     note = answer_of(pl.solve(STAR | {"objective": "demands"})).comparison.note
-    assert note.endswith("at most what was requested: 3 demands.")
+    assert note.endswith("can exceed what was requested, 3 demands.")
 
 
 def test_explain_names_the_qubits_with_the_largest_dual_variable_first():

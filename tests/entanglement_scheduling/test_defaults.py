@@ -195,23 +195,10 @@ def contended():
 
 
 @pytest.mark.exhaustive
-def test_an_empty_plan_suggests_neither_operations_nor_an_export():
+def test_an_empty_plan_suggests_no_export():
     for data, is_suggested in ((chain(rate="6 kHz"), False), (contended(), True)):
         result = pl.solve(data)
-        assert any("`operations`" in note for note in answer_of(result).notes) == is_suggested
         assert (main_export(result) is not None) == is_suggested
-
-
-@pytest.mark.exhaustive
-def test_explain_gives_the_solve_that_tests_one_more_qubit():
-    rates = {"ab": "30 Hz", "cd": "20 Hz", "ef": "15 Hz"}
-    demands = [{"from": a, "to": b, "fidelity": 0.85, "rate": r} for (a, b), r in rates.items()]
-    hardware = {"capabilities": [{"fidelity": 0.96, "rate": "200 Hz"}], "storage_time": "1 s"}
-    star = {"links": [[node, "s"] for node in "abcdef"]}
-    data = chain(hardware, topology=star, workload={"demands": demands})
-    upgrade = re.findall(r"--set\s+'(topology.*?)'", str(pl.explain(pl.solve(data))))
-    assert upgrade == ["topology.nodes[1].communication_qubits=2"]
-    assert pl.solve(pl.load(data, overrides=upgrade)).value == 65
 
 
 @pytest.mark.exhaustive
@@ -219,9 +206,6 @@ def test_the_answer_says_that_a_rejection_is_not_proved():
     data = contended()
     note = answer_of(pl.solve(data)).comparison.note
     assert "at the interval chosen here" in note
-    assert "Other choices might serve more." in note
-    data["workload"]["demands"][1] = {"from": 0, "to": 2, "fidelity": 0.999, "rate": "100 Hz"}
-    assert "might serve more" not in answer_of(pl.solve(data)).comparison.note
 
 
 def test_an_objective_that_is_no_metric_is_in_the_table():

@@ -56,7 +56,7 @@ def test_many_demands_keep_their_detours_unless_routes_are_given(tmp_path):
     assert result.value == pl.solve(pl.load(data).data()).value == 26
     single = pl.solve(result, "reservations", overrides=["protocols.routes=1"])
     assert single.value == 13
-    assert "`protocols.routes`" in messages(single)[0]
+    assert messages(single)[0].endswith(": 2 at b.")
 
 
 @pytest.mark.exhaustive
@@ -78,7 +78,7 @@ def test_infeasibility_leads_with_the_mode_that_serves_each_demand_alone():
     assert "2 at h" in result.why[0].message
     assert "It fits" not in result.why[0].message  # The other demand holds all of h.
     assert [each.where for each in result.why] == ["c-d (50 Hz)", "a-b (100 Hz)"]
-    assert "Ask for less, improve the links, or add qubits" in result.why[1].message
+    assert "`--set 'mode=reservations'`, it can get 100 Hz" in result.why[1].message
     assert pl.verify(result)
 
 
@@ -93,7 +93,7 @@ def test_no_gain_is_claimed_that_rests_on_the_margin():
     result = pl.solve(data, "reservations")
     assert result.value == 100
     assert result.performance.baseline is None
-    assert "may reach 188" in answer_of(result).comparison.note
+    assert "reach 188" in answer_of(result).comparison.note
     (message,) = messages(pl.solve(network("ab", 1, ("ab", 98, 0.8)), "reservations"))
     assert "fits at 95 pairs per second" in message
 
@@ -119,7 +119,7 @@ def test_an_answer_names_the_mode_that_its_proof_leaves_open():
     for overrides, other in (([], "reservations"), (["topology.qubit_budget=3"], "cp")):
         warnings = pl.solve(data, "formulation", overrides=overrides).warnings
         [message] = [each.message for each in warnings if each.code == "model-restricted"]
-        assert f"solve the model of the kind `{other}`" in message
+        assert f"the model of the kind `{other}`" in message
 
 
 def test_the_root_bound_outlasts_an_ilp_that_uses_all_the_time(monkeypatch):

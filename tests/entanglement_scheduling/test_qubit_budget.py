@@ -157,4 +157,4 @@ def test_a_mandatory_demand_beyond_the_budget_names_it():
     demand = {"from": "0", "to": "1", "rate": "150 Hz", "mandatory": True}
     result = pl.solve(line([demand], qubit_budget=6))
     assert result.status == "infeasible"
-    assert "Raise `topology.qubit_budget`" in result.why[0].message
+    assert "more qubits in all than `topology.qubit_budget`" in result.why[0].message

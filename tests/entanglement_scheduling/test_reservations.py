@@ -168,7 +168,7 @@ def test_each_route_of_a_demand_must_reach_its_fidelity_and_the_mean_counts_pair
 def test_a_loss_to_the_margin_is_reported():
     result = pl.solve(triangle(("a", "b", 98)))
     assert result.value == 0
-    assert "plain reservations may reach 98 ebit/s" in answer_of(result).comparison.note
+    assert "plain reservations reach 98 ebit/s" in answer_of(result).comparison.note
     assert "1 at a, 1 at b" in str(pl.explain(result))
 
 

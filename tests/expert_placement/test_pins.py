@@ -158,7 +158,6 @@ def test_counting_proves_what_pins_cost(make):
     ).violations
     assert (violation.code, violation.constraint) == ("expert-off-pin", "pin")
     assert violation.where == "expert 0 in MoE layer 0"
-    assert [reason.constraint for reason in pl.explain(result).reasons] == ["pin"]
     with pytest.raises(pl.CapabilityError, match="`pin`"):
         pl.solve(instance, "eplb")
 

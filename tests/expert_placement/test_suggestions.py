@@ -109,7 +109,7 @@ def test_the_export_gives_the_gain_without_an_all_to_all(split, tmp_path, caplog
         assert "no all-to-all" not in caplog.text
         return
 
-    eplb = question.changed(method="eplb").metrics
+    eplb = question.changed("limits.distinct_gpus=false", method="eplb").metrics
     stated = re.search(r"Against EPLB, that is (\S+) us less \((\S+) us less", caplog.text)
     for name, text in zip(("layer_compute_time", "layer_time"), stated.groups(), strict=True):
         saving = eplb[name] - question.result.metrics[name]

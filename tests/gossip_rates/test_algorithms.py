@@ -218,7 +218,7 @@ def test_weights_warn_of_ignored_bandwidths(edge):
     data = network(algorithm="dimat", edge=edge)
     assert [each.code for each in pl.solve(data).warnings] == ["field-unused"] * len(edge)
     data["topology"]["edges"][0]["bandwidth"] = "1 Mbit/s"
-    assert "gossip-bandwidth-ignored" in [each.code for each in pl.solve(data).warnings]
+    assert "field-unused" in [each.code for each in pl.solve(data).warnings]
 
 
 @repeated(

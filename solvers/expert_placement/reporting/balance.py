@@ -78,14 +78,13 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
         ]
 
     # Say on which steps the comparison was made.
+    plan_note = "on the planned loads"
     if is_fitted:
-        plan_note = "not on held-out steps"
         remark = _FITTED
     elif test_view.evaluation is not None:
         plan_note = f"on {counted(test_view.evaluation.step_count, 'held-out step')}"
         remark = _single_step_remark(view, test_view, outcome)
     else:
-        plan_note = "on the planned loads"
         remark = _NO_TRIAL if view.trial else _UNTESTED
 
     # If the plan moves experts, its gain is quoted against the current placement.

@@ -13,6 +13,7 @@ protocol's success probability matters too.
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.periods import rate_to_request
 from planner.models.entanglement_scheduling.compiled.shape import levels_of
+from planner.models.entanglement_scheduling.evaluation.warnings import link_name
 from planner.models.entanglement_scheduling.proofs.diagnosis.alone import attainable, in_words
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import (
     highest_fidelity,
@@ -25,7 +26,12 @@ from planner.models.entanglement_scheduling.protocols.candidates import (
     all_candidates,
 )
 from planner.models.entanglement_scheduling.protocols.paths import is_connected
+from planner.models.entanglement_scheduling.protocols.routes import routes_of
 from planner.models.entanglement_scheduling.view import View
+
+HOPELESS_SHARE = 0.01
+"""A link is named as the cause if it generates less than this share of the requested rate. A tuning
+value."""
 
 
 def why_unserved(view: View, demand: int, *, round_down: bool = True) -> str:
@@ -120,6 +126,26 @@ def _why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> st
     return message + _settings_hint(view, demand)
 
 
+def _slow_link(view: View, demand: DemandSpec) -> str:
+    """Return a sentence on a link of a demand's only route that is far too slow, if any is."""
+    network = view.network
+    source, target, _ = demand.ends_and_fidelity
+    routes = routes_of(network, source, target, view.instance.protocols.routes)
+    if len(routes) != 1:
+        return ""
+
+    for link in routes[0]:
+        rate = max(setting.rate for setting in network.settings[link])
+        # Each parallel generation needs a communication qubit at both ends of the link.
+        qubits = network.communication[network.ends[link]].min()
+        if rate * qubits < HOPELESS_SHARE * demand.requested_rate:
+            return (
+                f" The link {link_name(view, link)} generates at most {rate:.2g} pairs per second "
+                "and qubit."
+            )
+    return ""
+
+
 def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
     """Return what a demand for delivered pairs can get instead."""
     # The demand has no candidate in the period that it was given beside the other demands. This
@@ -129,9 +155,8 @@ def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
 
     # `attainable` searches for lower rates and fidelities at which the demand is served alone.
     nearest = in_words(view, demand, attainable(view, demand))
-    return f"No candidate protocol {between} meets its targets: {nearest}" + _settings_hint(
-        view, demand
-    )
+    message = f"No candidate protocol {between} meets its targets: {nearest}"
+    return message + _settings_hint(view, demand) + _slow_link(view, demand)
 
 
 def _candidates_of_any_length(

@@ -125,7 +125,7 @@ def test_best_fidelity_counts_every_search(demands):
     """The fidelity that is named is served, and is near the best of the published search."""
     instance = demands(("0", "3", 0.97, 0.01))
     view, want = instance.view, instance.view.demands[0]
-    best = float(why_unserved(view, 0).partition("a protocol reaches ")[2].split(". ")[0])
+    best = float(why_unserved(view, 0).partition("a protocol reaches ")[2].removesuffix("."))
     assert view.candidates_for(
         replace(want, period=10**6, min_fidelity=best), view.instance.protocols
     )

@@ -96,7 +96,7 @@ def test_spare_slots_slow_decoding_and_speed_up_a_skewed_prefill(tokens, skew, h
     loads = np.random.default_rng(0).lognormal(0, skew, (2, 256))
     none, two = (pl.solve(deepseek(loads, tokens, spare), "quick") for spare in (0, 2))
     assert (two.metrics["layer_time"] < none.metrics["layer_time"]) == helps
-    assert ("Replicas slow this workload" in headline_parts(two).remark) != helps
+    assert ("Fewer replicas are faster" in headline_parts(two).remark) != helps
     assert comparison_table(two).head[1:3] == ("time per MoE layer", "max/mean load")
     assert two.performance.baseline.name == "EPLB"
     assert two.metrics["replica_memory"] == 2 * 2 * 3 * 7168 * 2048

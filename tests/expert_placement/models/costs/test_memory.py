@@ -47,7 +47,7 @@ def test_the_answer_says_what_would_fit(make, slots, memory, fix):
     result = placed(make, 2, slots, memory)
     assert result.headline.startswith(f"The experts do not fit: they take {3 * slots}")
     assert fix in remark(result)
-    assert "`model.bytes_per_weight`" in remark(result)
+    assert "with 20 % of the memory free" in remark(result)
 
 
 def test_fp4_weights_cannot_shrink(make):
@@ -139,11 +139,11 @@ def test_experts_that_fit_only_without_the_other_weights_are_not_exported(make):
     ],
 )
 def test_a_narrower_published_precision_comes_first(make, name, gpus, width, fix):
-    assert f"GB: set `model.bytes_per_weight: {fix}" in verdict(served(make, name, gpus, width))
+    assert f"free, set `model.bytes_per_weight: {fix}" in verdict(served(make, name, gpus, width))
 
 
 def test_the_published_precision_is_not_advised_twice(make):
-    assert "GB: use 16 GPUs in 2 nodes with" in verdict(served(make, "deepseek-v3", 8, 1))
+    assert "free, use 16 GPUs in 2 nodes with" in verdict(served(make, "deepseek-v3", 8, 1))
 
 
 @pytest.mark.parametrize("seed", range(12))

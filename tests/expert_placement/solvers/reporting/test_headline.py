@@ -62,11 +62,14 @@ def test_step_balance_divides_the_sums_over_steps_and_layers(make):
 def test_balanced_total_of_unbalanced_steps_gets_a_warning(make):
     result = judged(make(2, TWO_WINDOWS), [[0, 1, 2, 3]])
     assert result.headline.endswith(": a tie with EPLB.")
-    assert table_of(result) == {"this plan": ["1.80", "feasible"], "EPLB": ["1.80", ""]}
+    assert table_of(result) == {
+        "this plan": ["1.80", "feasible; on the planned loads"],
+        "EPLB": ["1.80", ""],
+    }
     assert result.metrics["peak_to_average"] == 1
     (message,) = messages(result, "placement-unbalanced")
     assert "1.80 per step" in message
-    assert "--set objective=step_load" in message
+    assert "`objective: step_load`" in message
     assert not judged(make(2, TWO_WINDOWS, "step_load"), [[0, 1, 2, 3]]).warnings
     assert not judged(make(2, {"loads": [[[52, 48]], [[48, 52]]]}), [[0, 1]]).warnings
 
@@ -93,7 +96,10 @@ def test_missing_or_malformed_trial_leaves_no_held_out_figure(make, trial):
     result = judged(make(2, TWO_WINDOWS, "step_load"), [[0, 3, 1, 2]], trial)
     assert not any(name.startswith("evaluation_") for name in result.metrics)
     assert result.headline.endswith("33 % lower peak load than EPLB.")
-    assert table_of(result) == {"this plan": ["1.20", "feasible"], "EPLB": ["1.80", ""]}
+    assert table_of(result) == {
+        "this plan": ["1.20", "feasible; on the planned loads"],
+        "EPLB": ["1.80", ""],
+    }
     assert below_table(result).endswith("the plan was not tested on held-out steps.")
 
 
@@ -156,7 +162,7 @@ def test_current_placement_and_eplb_are_both_named_with_their_moves(make):
     assert result.headline.endswith("2 moves: 33 % lower peak load than the current placement.")
     assert dict(headline_parts(result).details)["to copy"] == "12 MB of weights"
     assert table_of(result) == {
-        "this plan": ["1.14", "feasible"],
+        "this plan": ["1.14", "feasible; on the planned loads"],
         "EPLB": ["1.05", "2 moves"],
         "current placement": ["1.71", ""],
     }
@@ -209,18 +215,17 @@ def test_a_bound_without_the_held_out_steps_does_not_claim_all_steps(make):
 
 
 @pytest.mark.parametrize(
-    ("steps", "field"),
+    ("steps", "fact"),
     [
-        ([[3, 1, 2, 2]] * 5, "topology.gpus"),
-        ([[3, 1, 2, 2]] * 4 + [[3, 3, 1, 1]], "workload"),
-        ([[3, 3, 1, 1], [1, 1, 3, 3]], "objective"),
+        ([[3, 1, 2, 2]] * 5, "No GPU is 0.5 % above"),
+        ([[3, 1, 2, 2]] * 4 + [[3, 3, 1, 1]], "held-out steps differ"),
+        ([[3, 3, 1, 1], [1, 1, 3, 3]], "single steps are not"),
     ],
 )
-def test_only_more_gpus_help_if_every_step_is_balanced(make, steps, field):
+def test_a_balanced_total_is_explained_by_its_steps(make, steps, fact):
     instance = make(2, {"loads": [[step] for step in steps]})
     (reason,) = explain(instance, plan_of(instance, [[0, 1, 2, 3]]), None)
-    assert reason.constraint == field
-    assert ("only more or faster GPUs" in reason.message) == (field == "topology.gpus")
+    assert fact in reason.message
 
 
 def test_pause_is_set_by_the_gpu_that_receives_most_in_each_layer(make):
@@ -240,7 +245,7 @@ def test_pause_is_set_by_the_gpu_that_receives_most_in_each_layer(make):
 
 
 def test_affinity_says_that_it_counts_first_experts_and_gives_the_cost_of_all(make):
-    """All 12 first experts can stay; of the second ones 8 then cross, and 4 if contiguous."""
+    """All 12 first experts can stay; over all pairs of experts, that gains nothing."""
     trace = [
         [[first, second], [first ^ 2, other]]
         for first in range(4)
@@ -252,10 +257,11 @@ def test_affinity_says_that_it_counts_first_experts_and_gives_the_cost_of_all(ma
     remark = below_table(result)
     assert result.value == 0
     assert "counts only a token's first expert" in remark
-    assert "all 2 experts of each token, the cost is 50 % lower than that of contiguous" in remark
+    assert "all 2 experts of each token, the cost is level with that of contiguous" in remark
     assert "`workload.pairs: all`" in remark
     every_pair = make(2, {"trace": trace, "pairs": "all"}, "affinity", **fields)
     assert "first expert" not in below_table(judged(every_pair, rows))
+    assert judged(every_pair, rows).performance.gain == 1
 
 
 def remote_nodes(result):
@@ -322,7 +328,6 @@ def test_explanation_table_and_export_show_steps_behind_a_balanced_total(make, t
     plan = plan_of(instance, [[0, 1, 2, 3]])
     (reason,) = explain(instance, plan, None)
     assert "the busiest GPU of a step has 1.8 times the mean load" in reason.message
-    assert reason.message.endswith("by at most 44 %.")
     assert "each step" in table(instance, plan).unlisted
     with caplog.at_level(logging.WARNING):
         pl.export(pl.evaluate(instance, plan), "eplb", tmp_path / "map.json")

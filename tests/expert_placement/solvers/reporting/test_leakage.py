@@ -9,7 +9,7 @@ from tests.support.repeats import repeated
 
 LAYERS, EXPERTS, GPUS, SLOTS = 12, 64, 16, 5
 FAILED = {"gpus": GPUS, "failed_gpus": [3, 4]}
-NEW_RECORDING = "import a new recording"
+NEW_RECORDING = "needs a new recording"
 
 
 def recordings(seed):

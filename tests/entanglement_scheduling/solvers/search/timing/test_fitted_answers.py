@@ -176,7 +176,7 @@ def test_a_search_that_ended_early_is_not_blamed_on_the_hardware():
     prepared = pl.load(star((("a", "hub"), 1, 0.955)), overrides=["hardware.storage_time=100 s"])
     result = first_timetable(prepared._prepared(lambda: True))
     assert "can be served alone" in row(result, "rejected")
-    assert "time limit" in pl.explain(result).reasons[0].message
+    assert "the search found no period" in pl.explain(result).reasons[0].message
 
 
 @pytest.mark.exhaustive
@@ -221,8 +221,6 @@ def test_asking_for_a_stated_target_succeeds(rate, fidelity, qubits):
         )
 
     for offer in row(solve(rate * qubits, fidelity), "rejected").split("; ")[1:]:
-        if offer.startswith("the link"):
-            continue
         targets = re.findall(r"(\S+) Hz at fidelity ([\d.]+)", offer)
         assert targets
         for hertz, lower in targets:
@@ -231,13 +229,12 @@ def test_asking_for_a_stated_target_succeeds(rate, fidelity, qubits):
 
 
 @repeated(("mode", "qubits"), [("reservations", 2), ("timetable", 1)], quick=1, in_ci=ALL)
-def test_a_rejection_names_the_busy_qubits_and_explain_the_rivals(mode, qubits):
+def test_a_rejection_blames_no_node_and_explain_names_the_rivals(mode, qubits):
     data = star(("ab", 15, 0.8), ("cd", 14, 0.8), communication_qubits=qubits) | {"mode": mode}
-    expected = r"c-d \(14 Hz\): the (?:only|2) comm.* of hub (?:is|are) (\d+) % busy"
     result = pl.solve(data)
     assert pl.explain(result).reasons[-1].message == "In use by a-b (15 Hz)."
-    busy = int(re.match(expected, row(result, "rejected"))[1])
-    assert busy == round(100 * result.metrics.get("busiest_utilisation", 1))
+    expected = "fits with more communication qubits: 2 at hub" if qubits == 2 else "served alone"
+    assert expected in row(result, "rejected")
 
 
 @repeated(
