@@ -93,7 +93,8 @@ def explain(
 
 def _longest_round(instance: GossipRates, weight: FloatArray) -> list[Reason]:
     """Name the workers for which a synchronous round waits, and their slowest exchange."""
-    view, names = instance.view, instance.topology.names()
+    view = instance.view
+    names = instance.topology.names()
     if instance.message_size is None or not weight.any():
         return []
 

@@ -55,7 +55,10 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     view = instance.view
     share = _budget_option(run)
     listed = run.options.get("matchings")
-    colour = colours_of(view) if listed is None else _given_matchings(instance, str(listed))
+    if listed is None:
+        colour = colours_of(view, koenig=False)  # This baseline uses plain Misra-Gries.
+    else:
+        colour = _given_matchings(instance, str(listed))
     probability = probabilities(view, colour, share, run)  # By colour.
 
     plan: RatesPlan | MatchingPlan
