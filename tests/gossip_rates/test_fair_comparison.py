@@ -8,7 +8,7 @@ from repeats import ALL, repeated
 
 import planner as pl
 from planner.solvers.gossip_rates.common.matchings.edge_colouring import colour_edges
-from planner.solvers.gossip_rates.search.edges.fewer_links import _subgraphs
+from planner.solvers.gossip_rates.search.edges.fewer_links import _subgraphs, weights_on
 
 HEAD = {"problem": "gossip_rates", "message_size": "125 MB"}  # 0.1 s at 10 Gbit/s.
 
@@ -63,6 +63,22 @@ def test_the_row_on_fewer_links_is_what_its_method_gives():
     assert pl.verify(result)
 
 
+def test_weights_on_fewer_links_are_those_of_the_sdp():
+    data = family("grid", [3, 4], algorithm="dsgd")
+    instance = pl.load(data)
+    result = pl.evaluate(instance, weights_on(instance, instance.view))
+    assert result.value == pytest.approx(pl.solve(data).value, rel=1e-4)
+
+
+def test_the_bottleneck_ignores_the_nics_of_other_workers():
+    data = ring_with_chords(algorithm="dsgd")
+    data["topology"]["edges"].append({"a": "w1", "b": "leaf"})
+    data["topology"]["workers"] = [{"node": "leaf", "nic_rate": "900 Mbit/s"}]
+    data["topology"]["edges"][9]["a"] = "w0"  # Both slow chords now start there.
+    (reason,) = pl.explain(pl.solve(data, "metropolis_hastings")).reasons
+    assert (reason.where, reason.constraint) == ("w0", "topology.edges[8].bandwidth")
+
+
 def test_links_that_became_bridges_stay():
     data = HEAD | {"algorithm": "dsgd"}
     edges = [{"a": f"w{a}", "b": f"w{b}"} for a, b in nx.complete_graph(4).edges]
@@ -96,7 +112,7 @@ def test_a_tie_does_not_advise_against_the_faster_row():
 @pytest.mark.parametrize(
     ("algorithm", "setting", "field"),
     [
-        ("dsgd", "topology.latency=1 ms", "edges[8].bandwidth"),
+        ("dsgd", "topology.workers=[{node: w3, nic_rate: 2 Gbit/s}]", "edges[8].bandwidth"),
         ("dsgd", "topology.latency=2 s", "latency"),
         ("a2cid2", "topology.workers=[{node: w3, nic_rate: 50 Mbit/s}]", "workers[0].nic_rate"),
     ],

@@ -81,7 +81,11 @@ def _between_pools(
         expansion.notes.append(
             "Each pool is one worker, whose nodes send equal shares of a message at the same time."
         )
-    expansion.sources["topology.edges"] = "cluster.links" if cluster.links else "cluster.pools"
+
+    source = "cluster.links" if cluster.links else "cluster.pools"
+    expansion.sources["topology.edges"] = source
+    for index, attribute in itertools.product(range(len(edges)), ("bandwidth", "latency")):
+        expansion.sources[f"topology.edges[{index}].{attribute}"] = source
     return {"kind": "graph", "nodes": [pool.name for pool in pools], "edges": edges}
 
 

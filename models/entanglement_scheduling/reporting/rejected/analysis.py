@@ -112,8 +112,8 @@ def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
     reasons = []
     for rejection in analysed:
         field = view.demands[rejection.demand].field
-        if rejection.pool is not None:
-            field = pool_field(view, rejection.pool)
+        if rejection.qubit is not None:  # One more qubit in this pool admits it.
+            field = pool_field(view, rejection.qubit)
         reasons.append(
             Reason(
                 code="demand-rejected",
