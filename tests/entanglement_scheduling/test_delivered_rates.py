@@ -228,10 +228,10 @@ def test_the_rate_suggested_under_a_budget_is_the_highest_admitted():
 
 
 @pytest.mark.exhaustive
-def test_a_budget_that_limits_the_lanes_is_named():
+def test_a_budget_that_limits_the_lanes_gets_an_attainable_rate():
     result = pl.solve(routers(rate="60 Hz"), overrides={"topology.qubit_budget": 12})
     assert result.metrics["admitted"] == 0
-    assert "`topology.qubit_budget`" in reasons(result)
+    assert "it can get 24.1 Hz" in reasons(result)
 
 
 @pytest.mark.exhaustive

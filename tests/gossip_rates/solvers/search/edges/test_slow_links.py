@@ -103,7 +103,8 @@ def test_the_advice_on_slow_rounds_at_least_halves_them():
     """Exchanges take 80 ms on the path, and 157 and 163 ms on the two further links."""
     data = network(nx.path_graph(4), [(0, 2, 51), (1, 3, 49)], budget={"matching": True})
     (warning,) = pl.solve(data, "uniform").warnings
-    assert "163 ms because of 1 - 3. Links of up to 80 ms" in warning.message
+    assert "163 ms because of 1 - 3, the slowest" in warning.message
+    assert "Links of up to 80 ms" in warning.message
 
 
 def test_the_budget_states_the_workers_own_limits():
@@ -117,7 +118,8 @@ def test_the_budget_states_the_workers_own_limits():
 def test_a_round_waits_only_for_usable_links():
     rounds = {"budget.matching": True}
     (warning,) = pl.solve(with_backup(), overrides=rounds).warnings
-    assert "396 ms because of nyc - sea. Links of up to 48.6 ms" in warning.message
+    assert "396 ms because of nyc - sea, the slowest" in warning.message
+    assert "Links of up to 48.6 ms" in warning.message
     forbidden = pl.solve(with_backup(max_rate=0), overrides=rounds)
     assert (forbidden.value, forbidden.warnings) == (pytest.approx(4.971, abs=1e-3), ())
     released = pl.load(with_backup(max_rate=0), overrides=rounds | {"budget.usable_rounds": False})
