@@ -55,6 +55,10 @@ def comparison_table(result: ResultRecord) -> Section:
         return Section("")
 
     lines = [*_plan_and_bound_lines(result, comparison), *_baseline_lines(comparison)]
+    wording = headline_parts(result)
+    if wording and (other := wording.alternative):
+        lines.append(Line(other.name, (other.figure, other.second), str(other.note)))
+
     table = figure_table(result.problem, comparison.figures, comparison.headings, lines)
     return replace(table, note=" ".join(filter(None, _sentences(result, comparison))))
 
@@ -192,7 +196,7 @@ def _baseline_sentences(
     baseline = performance.baseline
     if baseline is not None:
         headline_has_other_subject = wording.reason or wording.against or baseline.is_advised
-        if baseline.is_tie and not headline_has_other_subject:
+        if baseline.is_tie and not headline_has_other_subject and not wording.alternative:
             yield f"If you use {baseline.description} today, there is no need to change."
 
         # The headline is about a feasible baseline, so an infeasible one is mentioned here.
