@@ -1,0 +1,128 @@
+"""Every suggestion in the answer to a seeded question on experts has its stated effect."""
+
+import random
+import re
+
+import numpy as np
+import pytest
+from answer_text import said
+from repeats import repeated
+from suggestions import Question, apply_suggestions, no_advice, settings_in
+
+import planner as pl
+
+
+def seeded(seed):
+    """Return decoding, too little memory, too few slots, expert groups or summed loads."""
+    draw = random.Random(seed)
+    experts = draw.choice([16, 32])
+    sizes = {"hidden": 4096, "intermediate": 2048, "experts_per_token": 4}
+    model = {"layers": 2, "experts": experts, **sizes}
+    topology = {
+        "gpus": 4,
+        "nodes": 2,
+        "gpu_compute": "600 TFLOP/s",
+        "gpu_memory_bandwidth": "3 TB/s",
+        "gpu_bandwidth": "400 GB/s",
+        "node_bandwidth": "100 GB/s",
+    }
+    workload = {
+        "tokens_per_pass": draw.choice([256, 8192]),
+        "synthetic": {"skew": draw.uniform(0.3, 1.2), "drift": draw.uniform(0.1, 0.6)},
+    }
+    data = {"problem": "expert_placement", "model": model, "topology": topology}
+    data |= {"workload": workload, "limits": {"extra_slots": draw.randint(1, 3)}}
+
+    kind = seed % 5
+    if kind == 0:
+        workload["tokens_per_pass"] = 64
+    elif kind == 1:
+        topology["gpu_memory"] = f"{experts * draw.randint(12, 33)} MB"
+    elif kind == 2:
+        topology["failed_gpus"] = [draw.randrange(4)]
+        data["limits"] = {"slots_per_gpu": experts // 4}
+    elif kind == 3:
+        model["groups"] = 4
+    else:
+        data["objective"] = "load"
+    return data
+
+
+def codes(result):
+    return [warning.code for warning in result.warnings]
+
+
+def fewer_replicas(question, match):
+    setting = f"{match[1]}={match[2]}"
+    question.improved(setting)
+    assert f"this plan {match[3]} " in said(question.changed(setting, method="eplb"))
+
+
+def fitting_size(question, match):
+    settings = ["=".join(pair) for pair in re.findall(r"`(\S+): (\d+)`", match[0])]
+    if size := re.search(r"(\d+) GPUs in (\d+) nodes", match[0]):
+        settings += [f"topology.gpus={size[1]}", f"topology.nodes={size[2]}"]
+    memory = 1e6 * int(question.data["topology"]["gpu_memory"].removesuffix(" MB"))
+    assert question.changed(*settings).metrics["memory_per_gpu"] <= 0.8 * memory
+
+
+def groups_on_nodes(question, match):
+    assert "expert-groups-ignored" not in codes(question.changed(*settings_in(match[0])))
+
+
+def balanced_steps(question, match):
+    assert "placement-unbalanced" not in codes(question.changed("objective=step_load"))
+
+
+def whole_recording(question, match):
+    assert "planned without" not in said(question.changed("workload.held_back=0"))
+
+
+RULES = {
+    r"with `(\S+): (\d+)`, even EPLB takes (\S+ \w+)": fewer_replicas,
+    r"To fit them with 20 % of the memory free, use .*": fitting_size,
+    r"this needs `(\S+): (\d+)`": lambda q, match: q.changed(f"{match[1]}={match[2]}"),
+    r"`--set limits.groups_on_nodes=true` gives up balance": groups_on_nodes,
+    r"`objective: step_load` counts that": balanced_steps,
+    r"`workload.held_back: 0` plans on the whole recording": whole_recording,
+    r"Use \w* ?EPLB instead|use the `method` `eplb`": lambda q, _: q.improved(method="eplb"),
+    r"but may be out of reach": no_advice,
+}
+
+
+@repeated("seed", range(40), quick=1, in_ci=5)
+def test_every_suggestion_has_its_effect(seed):
+    followed = apply_suggestions(Question(seeded(seed), method="quick"), RULES)
+    assert followed or seed > 0
+
+
+@pytest.mark.parametrize("split", ["even", "nearest"])
+def test_the_export_gives_the_gain_without_an_all_to_all(split, tmp_path, caplog):
+    settings = [f"split={split}", "workload.held_back=0", "workload.tokens_per_pass=8192"]
+    question = Question(seeded(0), *settings, "model.dense_layers=[]", method="quick")
+    assert "The times assume an all-to-all" in said(question.result)
+    assert "on the planned loads" in said(question.result)
+
+    pl.export(question.result, "sglang", tmp_path / "map.json")
+    if split == "nearest":
+        assert "--moe-a2a-backend deepep" in caplog.text
+        assert "no all-to-all" not in caplog.text
+        return
+
+    eplb = question.changed("limits.distinct_gpus=false", method="eplb").metrics
+    stated = re.search(r"Against EPLB, that is (\S+) us less \((\S+) us less", caplog.text)
+    for name, text in zip(("layer_compute_time", "layer_time"), stated.groups(), strict=True):
+        saving = eplb[name] - question.result.metrics[name]
+        assert float(text) == pytest.approx(1e6 * saving, rel=0.005)
+
+
+def test_a_map_made_from_the_held_out_step_does_not_count_as_better():
+    draw = np.random.default_rng(0)
+    loads = (1000 * draw.lognormal(0, 0.6, (2, 32)) * draw.lognormal(0, 0.4, (5, 2, 32))).round()
+    data = {"problem": "expert_placement", "topology": {"gpus": 8}}
+    last = pl.solve(data | {"workload": {"loads": loads[-1:].tolist()}}, "eplb")
+
+    data["migration"] = {"placement": last.plan.experts.tolist()}
+    result = pl.solve(data | {"workload": {"loads": loads.tolist()}}, "quick")
+    assert result.headline.endswith("its gain cannot be measured on this recording.")
+    assert "wins only on the held-out steps" in said(result)
