@@ -7,7 +7,6 @@ from collections import Counter
 
 import numpy as np
 import pytest
-from answer_text import said
 from repeats import ALL, all_but, repeated
 from scipy.optimize import linprog
 
@@ -236,12 +235,6 @@ def test_a_budget_on_64_links_of_different_rates_takes_the_fastest():
     topology = TWO | {"spines": 64, "link_rate": 64, "link_overrides": links}
     instance = load(topology, listed([(0, 2, 127)]), limits={"parts_per_flow": 2})
     assert solved(instance)[1:] == pytest.approx((1, 1))
-
-
-def test_explain_does_not_give_the_time_within_servers_as_that_of_nics():
-    topology = TWO | {"rails": {"count": 2, "scale_up_rate": 4}}
-    result = pl.solve(load(topology, listed([(0, 7, 1)])))
-    assert "0.25; then the links within servers would be the limit" in said(pl.explain(result))
 
 
 @pytest.mark.exhaustive

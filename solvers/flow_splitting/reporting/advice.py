@@ -21,6 +21,7 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import (
     NEGLIGIBLE_RATIO,
     Tuning,
     format_time,
+    tune_queue_pairs,
 )
 from planner.solvers.flow_splitting.reporting.deployment import (
     SPRAYING,
@@ -37,7 +38,7 @@ MAX_LOSS = 1.01
 """Ratio of completion times above which no job's gain makes a plan worth deploying."""
 
 EXPORT_BOTH = "Export both `frr-policy` and `nccl-env`."
-SMALL_GAIN = "Routes gain under 5 %, so ECMP alone (the export `nccl-env`) may be enough."
+SMALL_GAIN = "Routes gain under 5 % over ECMP alone (the export `nccl-env`)."
 NO_JOB_GAINS = "the plan makes no job faster"
 
 
@@ -152,6 +153,8 @@ def _advising_ecmp(
         exports = []
 
     tuned, *others = summary.baselines
+    if tuning is not tune_queue_pairs(instance):
+        tuned = replace(tuned, method=None)  # `ecmp_tuned` would choose fewer queue pairs.
     baselines = [replace(tuned, is_advised=True), *others]
     return replace(summary, decision=decision, baselines=baselines, exports=exports)
 

@@ -67,8 +67,8 @@ class EqualSplitMilp:
         """The number of variables: u, and for each of a class's P options, one n and P of x."""
         return int((self._path_count * (self._path_count + 1)).sum()) + 1
 
-    def solve(self, run: Run) -> Outcome:
-        """Solve the MILP with HiGHS."""
+    def solve(self, run: Run, max_nodes: int = MAX_NODES) -> Outcome:
+        """Solve the MILP with HiGHS; `max_nodes` applies if there is no time limit."""
         from planner.solvers.engines.highs import solve_linear
         from planner.solvers.engines.linear import make_linear
 
@@ -95,7 +95,7 @@ class EqualSplitMilp:
             make_linear(cost, matrix, row_lower, row_upper, column_lower, column_upper, ~is_u),
             run=run,
             hint=self._hint(),
-            options={"mip_max_nodes": MAX_NODES} if run.budget.time_limit is None else None,
+            options={"mip_max_nodes": max_nodes} if run.budget.time_limit is None else None,
         )
 
     def bound(self, outcome: Outcome) -> float | None:
