@@ -194,8 +194,6 @@ class Headline:
     # `Problem.main_exports` lists those that a problem's answers may offer.
     exports: Sequence[str] | None = None
     """The formats in `Problem.main_exports` that carry out this decision; `None` means all."""
-    export_options: Mapping[str, str] = field(default_factory=dict)
-    """The options that the answer recommends for these exports."""
     needed_exports: Sequence[str] = ()
     """The formats in `Problem.main_exports` that are needed in addition to any other export."""
     can_run: bool = True

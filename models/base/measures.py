@@ -27,6 +27,8 @@ class Measure:
     """Returns the unit for an instance, if the unit depends on the instance."""
     label: str | None = None
     """The text to display, if the metric's own name is not clear enough."""
+    time_label: str | None = None
+    """Replaces `label` for an objective on the instances where it is a time."""
     names: Callable[[Any], Sequence[str]] | None = None
     """Maps an instance to the labels of a list-valued metric; an integer metric is an index into
     them."""

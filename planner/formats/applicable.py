@@ -114,14 +114,12 @@ def _accepted_export(
 
     format_ = format_for(result.problem, name)
     if refusal_of(format_, result) is None:
-        options = advice.export_options if advice else {}
         also_needed = advice.needed_exports if advice else ()
         companions = {other: file_names[other] for other in also_needed if other != name}
         return MainExport(
             name,
             file_name,
             is_example="example" in format_.options,
-            options=options,
             companions=companions,
         )
 

@@ -10,6 +10,7 @@ may differ from the objective. The row `best possible` is the bound, converted t
 it cannot be converted, a sentence below the table gives it.
 """
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
@@ -196,7 +197,9 @@ def _baseline_sentences(
     baseline = performance.baseline
     if baseline is not None:
         headline_has_other_subject = wording.reason or wording.against or baseline.is_advised
-        if baseline.is_tie and not headline_has_other_subject and not wording.alternative:
+        # A tie within the noise of a small sample may hide a real gain.
+        is_level = baseline.is_tie and math.isclose(baseline.planned, baseline.value, rel_tol=0.01)
+        if is_level and not headline_has_other_subject and not wording.alternative:
             yield f"If you use {baseline.description} today, there is no need to change."
 
         # The headline is about a feasible baseline, so an infeasible one is mentioned here.

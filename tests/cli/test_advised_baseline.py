@@ -11,11 +11,6 @@ from planner.cli.main import main
 
 LOADS = [[[4, 3, 2, 1]]] * 8 + [[[900, 131, 0, 100]], [[900, 129, 0, 100]]]
 EXPERTS = {"problem": "expert_placement", "topology": {"gpus": 2}, "workload": {"loads": LOADS}}
-GOSSIP = {
-    "problem": "gossip_rates",
-    "topology": {"kind": "family", "family": "path", "size": 5},
-    "algorithm": "gradient_tracking",
-}
 FABRIC = {"kind": "leaf_spine", "leaves": 8, "spines": 7, "link_rate": "400 Gbit/s"}
 NICS = [{"fabric": "eth", "profile": "RoCE-400", "count": 8}]
 RINGS = {
@@ -39,29 +34,20 @@ def next_commands(command):
     return [line.removeprefix("next: planner ") for line in lines if line.startswith("next: ")]
 
 
-@pytest.mark.parametrize(
-    ("question", "method", "advised", "format"),
-    [
-        (EXPERTS, "contiguous", "eplb", "eplb"),
-        (GOSSIP, "auto", "metropolis_hastings", "gossip-schedule"),
-    ],
-)
-def test_the_next_command_gives_the_baseline(
-    question, method, advised, format, tmp_path, monkeypatch, caplog
-):
+def test_the_next_command_gives_the_baseline(tmp_path, monkeypatch, caplog):
     monkeypatch.chdir(tmp_path)
-    (tmp_path / "a.yaml").write_text(yaml.safe_dump(question))
-    solve, *others = next_commands(f"solve a.yaml --method {method}")
+    (tmp_path / "a.yaml").write_text(yaml.safe_dump(EXPERTS))
+    solve, *others = next_commands("solve a.yaml --method contiguous")
     assert [command.split()[0] for command in others] == ["explain", "report"]
 
     export, *_ = next_commands(solve)
-    assert pl.Result.load(solve.split()[-1]).method == advised
+    assert pl.Result.load(solve.split()[-1]).method == "eplb"
     assert export.startswith("export ")
     run(export)
     assert "Prefer " not in caplog.text
 
-    run(f"export {format} a.result.json -o rejected.json")
-    assert f"use the `method` `{advised}`" in caplog.text
+    run("export eplb a.result.json -o rejected.json")
+    assert "use the `method` `eplb`" in caplog.text
 
 
 @pytest.mark.exhaustive
@@ -75,3 +61,17 @@ def test_an_export_that_sets_up_the_baseline_needs_no_second_solve(tmp_path, mon
 
     run("export plan-csv a.result.json -o paths.csv")
     assert "Prefer tuned ECMP" in caplog.text
+
+
+def test_no_command_is_offered_if_eplb_repeats_an_expert_on_a_gpu(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    loads = [[[8, 3, 1, 3]]] * 8 + [[[4, 8, 5, 1]]] * 2
+    changes = {"workload": {"loads": loads}, "limits": {"redundant_experts": 2}}
+    (tmp_path / "a.yaml").write_text(yaml.safe_dump(EXPERTS | changes))
+    assert pl.solve("a.yaml", method="eplb").violations
+
+    assert [command.split()[0] for command in next_commands("solve a.yaml")] == [
+        "explain",
+        "report",
+    ]
+    assert pl.Result.load("a.result.json").headline.startswith("Use EPLB")

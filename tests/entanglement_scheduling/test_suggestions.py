@@ -138,3 +138,17 @@ def test_a_coherence_time_that_serves_the_demand_is_suggested():
     data["workload"]["demands"] = [{"from": "n0", "to": "n2", "rate": "20 Hz", "min_fidelity": 0.9}]
     followed = apply_suggestions(Question(data), RULES)
     assert any("hardware.communication_time=1 s" in suggestion for suggestion in followed)
+
+
+def test_a_fix_that_was_tried_without_the_other_demands_says_so():
+    data = seeded(0) | {"mode": "auto", "topology": {"links": [["a", "b"], ["b", "c"]]}}
+    data["workload"]["demands"] = [
+        {"from": "a", "to": "c", "rate": "6 Hz", "min_fidelity": 0.5},
+        {"from": "b", "to": "c", "rate": "150 Hz", "min_fidelity": 0.5},
+    ]
+    assert "Without the other demands, standing" in str(pl.explain(pl.solve(data)).reasons)
+
+    for demand in data["workload"]["demands"]:
+        demand["mandatory"] = True
+    result = pl.solve(data | {"mode": "reservations"})
+    assert "leaves out the other demands" in str(pl.explain(result).reasons)

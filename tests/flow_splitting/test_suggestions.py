@@ -6,10 +6,12 @@ import random
 import re
 
 import pytest
+from click.testing import CliRunner
 from repeats import repeated
 from suggestions import Question, apply_suggestions, no_advice
 
 import planner as pl
+from planner.cli.main import main
 from planner.models.flow_splitting.plans.next_hops import next_hops
 from planner.results.instance import instance_of
 
@@ -115,3 +117,27 @@ def test_every_suggestion_has_its_effect(seed):
     question = Question({"problem": "flow_splitting", **draw(random.Random(seed))})
     followed = apply_suggestions(question, RULES)
     assert followed or seed > 0
+
+
+def one_link(**amount):
+    return {
+        "problem": "flow_splitting",
+        "topology": {"links": [{"a": "a", "b": "b", "rate": "20 Gbit/s"}]},
+        "workload": {"demands": [{"from": "a", "to": "b", **amount}]},
+    }
+
+
+@pytest.mark.parametrize("rate", [12, 25, 40])
+def test_an_upgrade_is_suggested_only_for_the_present_demands(rate):
+    old = pl.solve(one_link(rate="25 Gbit/s"))
+    assert bool(pl.recertify(one_link(rate=f"{rate} Gbit/s"), old).warnings) == (rate == 25)
+
+
+@pytest.mark.parametrize(
+    ("amount", "label"), [({"size": "1 GB"}, "transfer time"), ({"rate": "1G"}, "max utilisation")]
+)
+def test_recertify_names_the_objective_by_its_unit(amount, label, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "wan.json").write_text(json.dumps(one_link(**amount)))
+    pl.solve("wan.json").save("old.json")
+    assert label in CliRunner().invoke(main, ["recertify", "wan.json", "old.json"]).output

@@ -30,9 +30,7 @@ def test_only_the_algorithm_has_to_change(algorithm):
     assert result.status == "optimal"
     assert result.value == solve({"algorithm": algorithm}).value
     assert "about averaging only" in comparison_table(result).note
-    is_advised = algorithm == "gradient_tracking"
-    assert result.headline.startswith("Use plain Metropolis weights") == is_advised
-    assert ("metropolis_hastings" in str(answer_of(result).comparison.rows)) == is_advised
+    assert not result.performance.baseline.is_advised
 
 
 @repeated(
@@ -55,7 +53,7 @@ def test_weights_ignore_a_budget_and_say_so(budget):
     assert [each.code for each in result.warnings] == ["field-unused"]
 
 
-def test_the_recommended_method_gives_metropolis_weights():
+def test_the_baseline_method_gives_metropolis_weights():
     result = pl.solve(PATH | {"algorithm": "gradient_tracking"}, method="metropolis_hastings")
     assert result.plan.rate == pytest.approx([1 / 3, 1 / 3])
     assert "Metropolis" not in result.headline  # It is not compared with itself.

@@ -83,14 +83,10 @@ def all_reduce(question, match):
 
 
 def advised_baseline(question, match):
-    """Each names its price: a worse guarantee, or slower averaging."""
     baseline = question.result.performance.baseline
     result = question.changed(method=baseline.method)
-    if baseline.method == "uniform":
-        assert baseline.value < baseline.planned
-        assert f"agree in {readable(baseline.value, DURATION)}" in said(result)
-    else:
-        assert result.performance.figure.value == pytest.approx(baseline.value)
+    assert baseline.value < baseline.planned
+    assert f"agree in {readable(baseline.value, DURATION)}" in said(result)
 
 
 RULES = {
@@ -98,11 +94,11 @@ RULES = {
     r"An exchange on .*": faster_exchange,
     r"Set `budget.bandwidth: true`": lambda q, _: without_overload(q, "budget.bandwidth=true"),
     r"([\d.]+) times its capacity.* Lower `budget.total`": lower_total,
-    r"Use an all-reduce|Use it, unless": all_reduce,
-    r"Use (uniform|plain|the rounds)|use the `method`": advised_baseline,
+    r"Use an all-reduce": all_reduce,
+    r"Use (uniform|the rounds)|use the `method`": advised_baseline,
     r"Add an edge between them, or allow one": lambda q, _: q.changed("topology.edges[0].a=lone"),
     r"Lower `min_rate` here.*": lambda q, _: q.changed("topology.edges[0].min_rate=0.1"),
-    r"would carry|would have no alternative path": no_advice,
+    r"would carry": no_advice,
 }
 
 

@@ -105,7 +105,8 @@ def test_two_baselines_are_listed_and_explain_has_the_others(trained):
     [
         (0.5, {}, "2.0x faster than the rival"),
         (1.0, {"is_tie": True}, "a tie with the rival"),
-        (0.99, {"is_tie": True}, "no measurable difference from the rival"),
+        (0.96, {"is_tie": True}, "no measurable difference from the rival"),
+        (0.995, {"is_tie": True}, "no measurable difference from the rival"),
         (1 / 1.02, {"is_advised": True}, "the plan is only 2 % faster"),
         (1.02, {"is_advised": True}, "the plan is 2 % slower"),
         (1.0, {"is_advised": True, "is_tie": True}, "the plan is no better"),
@@ -117,9 +118,8 @@ def test_the_sentence_is_the_decision_and_its_gain(trained, share, flags, gain):
     )
     assert headline.headline(result) == f"Train: {gain}."
     assert rows(result)["rival"][-1] == ("advised" if flags.get("is_advised") else "")
-    assert ("no need to change" in comparison_table(result).note) == gain.startswith(
-        ("a tie", "no ")
-    )
+    is_level = share in (1.0, 0.995) and "is_advised" not in flags
+    assert ("no need to change" in comparison_table(result).note) == is_level
 
 
 def test_a_reason_replaces_the_gain_and_a_remark_follows_the_table(trained):

@@ -143,7 +143,7 @@ def test_weights_are_compared_in_rounds_or_in_time():
     assert in_time.figure.value == pytest.approx(8 * found.figure.value)  # The hub's exchanges.
     assert in_time.baseline.value == pytest.approx(8 * rounds)
     tracking = pl.solve(gossip("star", 9, algorithm="gradient_tracking")).performance
-    assert tracking.baseline.is_advised
+    assert not tracking.baseline.is_advised
 
 
 def test_balance_of_experts_ranks_only_equal_widths():

@@ -40,14 +40,6 @@ def _rejected(metrics: Mapping[str, Any]) -> str:
     return f"{rejected:,} of {counted(offered, 'demand')} rejected" if rejected else ""
 
 
-def limitation(objective: str | None, metrics: Mapping[str, Any]) -> str:
-    """Suggest another objective if maximising throughput has rejected most demands."""
-    admitted = metrics.get("admitted")
-    if objective == "throughput" and admitted and 2 * admitted < metrics["offered"]:
-        return "`objective: demands` may admit more."
-    return ""
-
-
 METRICS = {
     "throughput": Measure(
         meaning="Requested pairs per second of the admitted demands; attempts in the schedule "

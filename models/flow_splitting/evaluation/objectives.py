@@ -83,6 +83,10 @@ def utilisation_evaluation(
     if warnings and isinstance(busiest.all_loads, np.ndarray):
         metrics["excess_traffic"] = float((busiest.all_loads - context.network.rate).clip(0).sum())
 
+    # A plan made for other demands does not show which link rates these demands need.
+    if any(violation.code in ("flow-unserved", "flow-overserved") for violation in violations):
+        warnings = ()
+
     objectives = _objectives(context, "max_utilisation", busiest.theta, subflows)
     return Evaluation(
         objectives=objectives, metrics=metrics, violations=violations, warnings=warnings

@@ -60,7 +60,9 @@ METRICS = {
         "Time until the last flow completes, summed over steps, without start-up.", "transfer time"
     ),
     "max_utilisation": replace(
-        _time("Load divided by capacity on the busiest link (MLU)."), limit=1.0
+        _time("Load divided by capacity on the busiest link (MLU)."),
+        limit=1.0,
+        time_label="transfer time",
     ),
     "parts": Measure(
         meaning="Subflows (queue pairs) in total; an unsplit or intra-rack flow counts as one.",

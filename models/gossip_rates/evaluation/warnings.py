@@ -84,8 +84,7 @@ def bandwidth_warnings(
 ) -> Iterator[PlanWarning]:
     """Yield the warnings of a plan; `rate` is exchanges per second or weights, shape (m,)."""
     if faster := faster_all_reduce(metrics):
-        message = f"{faster} Use it, unless workers cannot wait for each other."
-        yield PlanWarning(code="gossip-all-reduce-faster", field="topology", message=message)
+        yield PlanWarning(code="gossip-all-reduce-faster", field="topology", message=faster)
 
     if instance.view.is_matching and instance.overlay == "given":
         yield from _slow_rounds(instance)
@@ -184,10 +183,7 @@ def suggested_fix(instance: GossipRates) -> tuple[str, str]:
     """Return the input field that can remove an overload, and a sentence on how to change it."""
     if instance.objective == "edge_selection":
         # A selected edge always runs at its maximum rate.
-        is_listed = isinstance(instance.topology, EdgeList) and instance.topology.edges
-        if is_listed:
-            return "topology.edges[*].max_rate", "Lower `topology.edges[*].max_rate`."
-        return "topology.edge_table", "Lower `max_rate` in `topology.edge_table`."
+        return "topology", "Lower the `max_rate` of the edges."
 
     objective_advice = ""
     if instance.objective == "fewest_messages":

@@ -1,13 +1,10 @@
-"""Bottleneck analysis: saturated workers and edges, largest resistances, and the Fiedler cut.
+"""Bottleneck analysis: saturated workers and edges, and the Fiedler cut.
 
-`explain` tells the user what limits a plan of gossip rates, in three parts:
+`explain` tells the user what limits a plan of gossip rates, by the budgets and rate limits that it
+uses in full, and by the cut between the positive and negative entries of the Fiedler vector. That
+eigenvector of the Laplacian is the disagreement between workers that decays most slowly.
 
-1. The budgets and rate limits that the plan uses in full.
-2. For accelerated gossip, the edges of largest effective resistance, which enters the objective.
-3. The cut between the positive and negative entries of the Fiedler vector. That eigenvector of the
-   Laplacian is the disagreement between workers that decays most slowly.
-
-Each helper returns a `Reason`, or `None` if it has nothing to report. `rate` has one entry per
+Each check returns a `Reason`, or `None` if it has nothing to report. `rate` has one entry per
 edge, and `used` holds the indices of the edges with a positive rate. `view` is the instance as
 arrays, in which a budget that does not apply is `None`.
 """
@@ -25,11 +22,10 @@ from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
-from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
-from planner.models.gossip_rates.proofs.certificate import GossipCertificate, MessagesCertificate
+from planner.models.gossip_rates.proofs.certificate import GossipCertificate
 from planner.models.gossip_rates.reporting.exchange_time import with_exchange_time
-from planner.models.gossip_rates.view import NetworkView, exchange_times
+from planner.models.gossip_rates.view import exchange_times
 
 REASONS = {
     "binding-worker": (
@@ -40,10 +36,7 @@ REASONS = {
         "The exchanges use the whole of `budget.total`.",
         "the default of one exchange per second",
     ),
-    "binding-edge": (
-        "Edges at their maximum rate, or with the largest effective resistance.",
-        "a bridge",
-    ),
+    "binding-edge": ("Edges at their maximum rate.", "a ring with `budget.link`"),
     "slowest-cut": (
         "The edges of the bottleneck cut, across which consensus is slowest.",
         "the bridge of a barbell",
@@ -52,8 +45,6 @@ REASONS = {
 
 BINDING_TOLERANCE = 1e-6
 """Relative distance from a limit at which it counts as met."""
-MIN_MULTIPLIER_SHARE = 0.01
-"""An edge is named if its resistance constraint has this share of all Lagrange multipliers."""
 MAX_NAMED = 6
 """Entities that are named; the others are counted."""
 
@@ -81,13 +72,10 @@ def explain(
 
     checks = (_spent_budget, _saturated_workers, _saturated_nics, _edges_at_limit)
     reasons = [check(instance, rate) for check in checks]
-    is_accelerated = view.objective in ("fewest_messages", "gradient_rate")
-    if is_accelerated:
-        reasons.append(_most_resistive_edges(instance, rate, used, certificate))
 
     # A cut that names the rate behind it says more than the limits, which most plans reach.
     cut = _fiedler_cut(instance, rate, used, vector)
-    reasons = [*reasons, cut] if cut.constraint == "topology" else [cut, *reasons]
+    reasons = [*reasons, *cut] if cut[0].constraint == "topology" else [*cut, *reasons]
     return [reason for reason in reasons if reason is not None]
 
 
@@ -172,51 +160,11 @@ def _edges_at_limit(instance: GossipRates, rate: FloatArray) -> Reason | None:
     )
 
 
-def _most_resistive_edges(
-    instance: GossipRates, rate: FloatArray, used: IntArray, proof: GossipCertificate | None
-) -> Reason | None:
-    """Name the edges whose effective resistance limits the objective, bridges first."""
-    view = instance.view
-    resistance = resistances(view.nodes, view.ends[used], rate[used])
-
-    # A certificate's `theta` holds the Lagrange multiplier of each edge's resistance constraint,
-    # which ranks the edges by importance. Without one, take the edges of largest resistance. In
-    # both cases, `binding` holds positions in `used`.
-    if isinstance(proof, MessagesCertificate) and len(proof.theta) == view.edges:
-        multiplier = proof.theta[used]
-        order = np.argsort(-multiplier, kind="stable")
-        is_significant = multiplier[order] >= MIN_MULTIPLIER_SHARE * proof.theta.sum()
-        binding = order[is_significant]
-    else:
-        binding = np.flatnonzero(resistance >= resistance.max() * (1 - BINDING_TOLERANCE))
-    if not len(binding):
-        return None
-
-    # Rate times resistance is 1 exactly where no other path joins both ends.
-    is_bridge = resistance[binding] * rate[used[binding]] >= 1 - BINDING_TOLERANCE
-    bridges = int(is_bridge.sum())
-    binding = binding[np.argsort(~is_bridge, kind="stable")]
-
-    bridge_note = ""
-    if bridges:
-        which = "first is a bridge" if bridges == 1 else f"first {bridges} are bridges"
-        bridge_note = f" The {which}, with no alternative path."
-    return Reason(
-        code="binding-edge",
-        constraint="topology",
-        where=_listed(edge_names(instance, used[binding])),
-        message=(
-            "These links join the neighbours with the weakest connection (the largest effective "
-            f"resistance), which limits the gradient steps.{bridge_note}"
-        ),
-    )
-
-
 def _fiedler_cut(
     instance: GossipRates, rate: FloatArray, used: IntArray, vector: FloatArray
-) -> Reason:
+) -> list[Reason]:
     """Name the edges across which the Fiedler vector changes sign."""
-    view: NetworkView = instance.view
+    view = instance.view
     side = vector > 0
     crossing = used[side[view.ends[used, 0]] != side[view.ends[used, 1]]]
     smaller = int(min(side.sum(), (~side).sum()))
@@ -233,9 +181,15 @@ def _fiedler_cut(
     # Durations matter only where they use up the time of a worker or of a link.
     is_timed = instance.budget.link or _saturated_workers(instance, rate)
     if instance.message_size is None or view.is_matching or not is_timed:
-        return reason
-    busiest = crossing[(rate * view.duration)[crossing].argmax()]
-    return with_exchange_time(instance, reason, busiest)
+        return [reason]
+
+    # A link's term in the connectivity is also the derivative by the logarithm of its rate.
+    term = rate * np.ptp(vector[view.ends], axis=1) ** 2
+    leading = crossing[np.argsort(-term[crossing], kind="stable")[:2]]
+    first = with_exchange_time(instance, reason, leading[0])
+    same_cut = reason.model_copy(update={"message": "This is the same cut."})
+    second = with_exchange_time(instance, same_cut, leading[-1])
+    return [first] if first.constraint == second.constraint else [first, second]
 
 
 def _listed(words: list[str]) -> str:

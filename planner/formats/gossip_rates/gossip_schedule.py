@@ -109,8 +109,6 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
             # differ in length, so they need each edge's own duration.
             view = replace(view, duration=exchange_times(instance))
             slots = _greedy_if_better(view, solution, slots, length)
-        elif "pairs" not in options:
-            _suggest_greedy_pairs(result, view)
         weights = [[0.5] * len(slot) for slot in slots]  # Two workers average their models.
 
     ranks_of_edge = solution.view.ends  # Shape (edges, 2).
@@ -162,15 +160,6 @@ def _greedy_if_better(
         return greedy
     note(_NO_GAIN)
     return planned_slots
-
-
-def _suggest_greedy_pairs(result: "Result", view: "NetworkView") -> None:
-    """Name the option `pairs=greedy` if greedy pairs would respect all limits of the plan."""
-    from planner.solvers.gossip_rates.search.rounds import greedy_pairs
-
-    # A result `is_extended` if the user changed its model; greedy pairs would ignore the changes.
-    if not result.is_extended and not greedy_pairs.refuses(view):
-        note("Plain SGD usually trains faster with `--option pairs=greedy`.", is_warning=False)
 
 
 def _lockstep_quality(

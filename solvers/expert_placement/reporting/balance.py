@@ -32,6 +32,7 @@ from planner.solvers.expert_placement.reporting.rivals import (
     TIE,
     Rival,
     eplb_variants,
+    is_returned_by_method,
     is_within_noise,
     rivals,
     score,
@@ -205,6 +206,9 @@ def _scored_baselines(view: View, plan: Placement, outcome: Outcome) -> Iterator
         # The peaks leave out the price of moves, so with a price they cannot show that EPLB wins.
         is_eplb = baseline.method == "eplb"
         is_advised = beats_plan and is_eplb and not violations and not view.price
+
+        if is_advised and not is_returned_by_method(test_view, rival):
+            baseline = replace(baseline, method=None)
 
         # The figures are the time of a layer, if it is known, and the balance. `value` is the
         # baseline's objective, and `exempt` has the violations despite which it is still compared.

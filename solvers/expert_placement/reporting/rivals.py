@@ -22,6 +22,7 @@ from planner.models.expert_placement.costs.layer_time import layer_times
 from planner.models.expert_placement.costs.loads import max_to_mean, peaks_by_step, shares_of
 from planner.models.expert_placement.costs.objectives import layer_costs
 from planner.models.expert_placement.evaluate import scored_pair
+from planner.models.expert_placement.evaluation.violations import constraint_violations
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View
 from planner.solvers.expert_placement.common.greedy import eplb_placement
@@ -98,6 +99,14 @@ def engine_eplb(view: View) -> Rival:
     return Rival(baseline, placed, shares=None)
 
 
+def is_returned_by_method(view: View, rival: Rival) -> bool:
+    """Return whether the method `eplb` gives the engine's EPLB as a feasible plan."""
+    if view.has_replicas and view.fields.split == "nearest":  # The engine's EPLB splits evenly.
+        return False
+    placed = eplb_placement(view, view.profile.loads)
+    return np.array_equal(placed, rival.placed) and not any(constraint_violations(view, placed))
+
+
 def _hierarchical_eplb(view: View) -> Rival:
     """Return EPLB's placement with every group of experts on one node, and evenly split tokens."""
     # `node_groups` is the model's number of groups if they divide evenly over the nodes, or else 0.
@@ -127,9 +136,9 @@ def baseline_placement(
     """
     has_load_objective = view.fields.balances
     if has_load_objective:
-        candidates = rivals(view, test_view, method)
-        rival = next(rival for rival in candidates if rival.baseline.method == practice.method)
-        return rival.placed, rival.shares
+        for baseline, placed, shares in rivals(view, test_view, method):
+            if baseline.name == practice.description or baseline.method == practice.method:
+                return placed, shares
 
     # The other objectives minimise traffic, and are not compared with EPLB.
     placed = contiguous(view) if view.current is None else view.current

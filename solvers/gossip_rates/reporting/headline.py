@@ -27,7 +27,7 @@ from planner.models.gossip_rates.evaluation.constraints import node_loads
 from planner.models.gossip_rates.evaluation.objectives import matching_rates
 from planner.models.gossip_rates.evaluation.slow_links import EVERY_EDGE
 from planner.models.gossip_rates.evaluation.warnings import faster_all_reduce, overload_warnings
-from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
 from planner.models.gossip_rates.view import NetworkView, exchange_times
@@ -42,7 +42,7 @@ from planner.solvers.gossip_rates.reporting.links import (
     unused_rows,
 )
 from planner.solvers.gossip_rates.search.edges import fewer_links
-from planner.solvers.gossip_rates.search.rounds import cycle, greedy_pairs
+from planner.solvers.gossip_rates.search.rounds import cycle
 from planner.solvers.headline import FASTER, LOWER, Baseline, Figures, Headline, Outcome
 
 MAX_NODES = 1_000
@@ -59,9 +59,7 @@ _ROUNDS = "rounds_to_1e-6"
 
 _AGREEMENT = "the workers agree {difference} than with {baseline}"
 _RANDOM_AGREEMENT = f"if matchings are drawn at random, {_AGREEMENT}"
-_NOT_REPLAYED = "A fixed cycle of matchings was not replayed."
 _REPLAYED = "A replay cycles through the matchings of `gossip-schedule`."
-_GREEDY = "With `pairs=greedy`, that export ignores the rates."
 _COSTS = {"fewest_messages": "communication cost", "total_resistance": "total resistance"}
 """The objectives that are compared instead of the time to agree."""
 
@@ -77,9 +75,8 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
 
     parts = replace(parts, overview=list(overview_rows(instance, rate)))
 
-    # A user who names a training `algorithm` asks about training, but the table compares only the
-    # averaging. Plain Metropolis weights are the baseline itself, and claim no gain.
-    if instance.algorithm and outcome.method != "metropolis_hastings":
+    # A user who names an `algorithm` asks about training.
+    if instance.algorithm:
         remark = f"{parts.remark} The table is about averaging only, not training."
         parts = replace(parts, remark=remark.strip())
 
@@ -174,9 +171,6 @@ def _rates_headline(
         comparative = LOWER
         gain = f"{{difference}} {_COSTS[outcome.objective]} than with {{baseline}}"
 
-    # Where possible, recommend exporting a schedule of greedily chosen pairs. Gossip with momentum
-    # (`ACCELERATED`) cannot use it: its constants assume the planned rates, from which it departs.
-    advises_greedy = outcome.objective not in ACCELERATED and greedy_pairs.refuses(view) is None
     return Headline(
         decision=decision,
         baselines=baselines if is_small else [],
@@ -185,8 +179,7 @@ def _rates_headline(
         gain=gain,
         scope_note=_scope_note(outcome.bound_scope),
         details=[*dropped, *unused_rows(view, plan)],
-        exports=["gossip-schedule"] if advises_greedy or view.is_matching else None,
-        export_options={"pairs": "greedy"} if advises_greedy else {},
+        exports=["gossip-schedule"] if view.is_matching else None,
     )
 
 
@@ -218,8 +211,7 @@ def _rounds_headline(
         return parts
     if cycle.can_replay(instance):
         return replace(parts, refined=lambda: _replayed_headline(instance, plan, parts))
-    remark = f"{_NOT_REPLAYED} {parts.remark}".strip()
-    return replace(parts, gain=_RANDOM_AGREEMENT, remark=remark)
+    return replace(parts, gain=_RANDOM_AGREEMENT)
 
 
 def _with_replayed_time(instance: GossipRates, plan: MatchingPlan, parts: Headline) -> Headline:
@@ -254,8 +246,7 @@ def _replayed_headline(instance: GossipRates, plan: MatchingPlan, parts: Headlin
         is_tie=not is_slower and not is_faster,
         is_advised=is_slower and not parts.reason,
     )
-    remarks = [_REPLAYED, _GREEDY if parts.export_options else "", parts.remark]
-    remark = " ".join(filter(None, remarks))
+    remark = f"{_REPLAYED} {parts.remark}".strip()
     parts = replace(parts, baselines=[baseline], compared=plan_time, remark=remark)
 
     if baseline.is_advised:
@@ -286,7 +277,6 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
         value=metrics["metropolis_radius"],  # Their convergence factor, which is the objective.
         figure=seconds or rounds,  # The table's leading column.
         second=rounds if seconds else None,
-        is_advised=instance.algorithm == "gradient_tracking",
     )
 
     details = []
@@ -297,7 +287,7 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
     # The table compares rounds or their time, so the plan's own metrics must have rounds too.
     is_comparable = rounds and _ROUNDS in outcome.metrics
     links = links_in_use(instance, plan.rate)
-    parts = Headline(
+    return Headline(
         decision=f"Average over {links}, with weights of {rate_range(plan.rate)}",
         baselines=[metropolis] if is_comparable else [],
         gain=_AGREEMENT,
@@ -306,18 +296,6 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
         improvement_scale=lambda factor: -math.log(factor),
         details=details,
     )
-
-    # For gradient tracking, the answer advises the baseline instead of the plan, and offers no
-    # export. The plan stays if it is that baseline, or if the user has added constraints, which
-    # Metropolis weights might violate.
-    may_replace_plan = outcome.method != metropolis.method and not outcome.options.get(EXTENDED)
-    if metropolis.is_advised and may_replace_plan:
-        reason = (
-            "the optimised weights below average faster, but do not speed up stochastic training"
-        )
-        decision = "Use plain Metropolis weights"
-        return replace(parts, decision=decision, reason=reason, can_run=False)
-    return parts
 
 
 def _with_fewer_links(instance: GossipRates, outcome: Outcome, parts: Headline) -> Headline:

@@ -11,12 +11,11 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from planner.models.base.arrays import BoolArray, FloatArray
+from planner.models.base.arrays import FloatArray
 from planner.models.base.readable import counted
-from planner.models.gossip_rates.evaluation.slow_links import edge_names, slow_sets, subgraph
+from planner.models.gossip_rates.evaluation.slow_links import edge_names, subgraph
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.headline import named
@@ -72,7 +71,7 @@ def overview_rows(instance: GossipRates, rate: FloatArray) -> Iterator[tuple[str
 
 
 def dropped_rows(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str, str]]:
-    """Yield which links a `gradient_rate` plan drops, and which are bridges only because of that.
+    """Yield which links a `gradient_rate` plan drops.
 
     That objective falls as the largest effective resistance of any link in the network grows.
     Unlike a link with a rate of 0, a dropped link leaves the network, so that its effective
@@ -83,19 +82,9 @@ def dropped_rows(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str,
     view = instance.view
     kept = subgraph(view, plan.dropped).usable
     dropped = np.flatnonzero(view.usable & ~kept)
-    if not len(dropped):
-        return
-
-    # `slow_sets` gives masks of the links that are much slower than the rest of the network.
-    links = "link" if len(dropped) == 1 else "links"
-    if any(slow[dropped].all() for slow in slow_sets(view)):
-        links = f"slow {links}"
-    text = f"the {links} {named(edge_names(instance, dropped))}"
-
-    bridges = np.flatnonzero(_bridges(view, kept) & ~_bridges(view, view.usable))
-    if len(bridges):
-        text += f"; then {named(edge_names(instance, bridges))} would have no alternative path"
-    yield "dropped", text
+    if len(dropped):
+        links = "link" if len(dropped) == 1 else "links"
+        yield "dropped", f"the {links} {named(edge_names(instance, dropped))}"
 
 
 def unused_rows(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]]:
@@ -106,14 +95,3 @@ def unused_rows(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]
     kept = subgraph(view, plan.dropped).usable
     if unused := int((kept & (plan.rate == 0)).sum()):
         yield "unused", f"{counted(unused, 'link')}, kept in the network at a rate of 0"
-
-
-def _bridges(view: NetworkView, kept: BoolArray) -> BoolArray:
-    """Return a mask of the kept edges whose removal would disconnect the network.
-
-    At unit rates, a bridge has an effective resistance of 1, and any other edge at most 1 - 1 / n
-    on n nodes. The test uses the midpoint of the two.
-    """
-    resistance = np.zeros(view.edges)
-    resistance[kept] = resistances(view.nodes, view.ends[kept], np.ones(kept.sum()))
-    return resistance > 1 - 0.5 / view.nodes

@@ -82,21 +82,17 @@ def test_rounds_do_not_hide_a_slow_link(schedule):
 )
 def test_limits_on_rates_rule_them_out(schedule, fields, edge):
     result = solve(nx.Graph([(0, 1, edge), (1, 2, {})]), **fields)
-    assert not main_export(result).options
     with pytest.raises(pl.InputError, match="pairs"):
         schedule(result)
 
 
-def test_the_printed_command_writes_them_unless_gossip_has_momentum(
-    schedule, tmp_path, monkeypatch
-):
+def test_the_printed_command_writes_the_planned_pairs(schedule, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    result = solve(nx.petersen_graph())
+    result = solve(nx.path_graph(5), budget={"matching": True})
     result.save("result.json")
     command, _ = next_commands(main_export(result), Path("result.json"))
     assert CliRunner().invoke(main, shlex.split(command)[1:]).exit_code == 0
-    assert json.loads(Path("schedule.json").read_bytes()) == schedule(result)
-    assert not main_export(solve(nx.path_graph(3), objective="gradient_rate")).options
+    assert json.loads(Path("schedule.json").read_bytes()) == schedule(result, "planned")
 
 
 def test_the_disagreement_of_a_ring_by_hand():

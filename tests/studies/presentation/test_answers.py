@@ -398,10 +398,6 @@ def test_sentences_follow_the_axis_whose_cases_are_comparable(preloaded_workers)
         ("hierarchical_sharding", "step_time", {"compute_time": 6, "step_time": 10}, True),
         ("hierarchical_sharding", "step_time", {"compute_time": 9, "step_time": 10}, False),
         ("hierarchical_sharding", "communication_time", {"communication_time": 1}, False),
-        ("entanglement_scheduling", "throughput", {"admitted": 1, "offered": 4}, True),
-        ("entanglement_scheduling", "throughput", {"admitted": 3, "offered": 4}, False),
-        ("entanglement_scheduling", "throughput", {"admitted": 0, "offered": 4}, False),
-        ("entanglement_scheduling", "demands", {"admitted": 1, "offered": 4}, False),
     ],
 )
 def test_what_was_not_tried_is_stated_only_where_it_may_help(name, objective, metrics, is_stated):

@@ -55,7 +55,8 @@ def mandatory_reasons(view: View) -> tuple[Reason, ...]:
     held = memories_held(view, ())  # Zero at every node.
     for j in set(mandatory) - set(blamed):
         held += candidates_of(view, j)[0].held
-    return tuple(rejection(view, demand, held) for demand in blamed)
+    hint = " This leaves out the other demands that do not fit." if len(blamed) > 1 else ""
+    return tuple(rejection(view, demand, held, hint) for demand in blamed)
 
 
 def with_reservation_reasons(view: View, reasons: tuple[Reason, ...]) -> tuple[Reason, ...]:

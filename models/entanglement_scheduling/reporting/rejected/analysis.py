@@ -138,7 +138,9 @@ def _reservation_advice(view: View, demand: int) -> str:
 
     no_qubits_held = np.zeros_like(view.network.minimum)
     reason = reservations.rejection(view, demand, no_qubits_held)
-    return f" {reason.message}"
+    if len(view.demands) == 1:
+        return f" {reason.message}"
+    return f" Without the other demands, {reason.message[0].lower()}{reason.message[1:]}"
 
 
 def _analyse_rejection(

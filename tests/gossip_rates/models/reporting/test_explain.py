@@ -1,4 +1,4 @@
-"""What `explain` names: busy workers, edges that bind, bridges, the slowest cut, the pieces."""
+"""What `explain` names: busy workers, edges that bind, the slowest cut, the pieces."""
 
 import pytest
 
@@ -35,22 +35,27 @@ def test_the_only_binding_limit_is_named(name, code):
 
 
 def test_bridge_of_a_barbell_is_the_slowest_cut():
-    """The bridge is the cut that evens out last, while the triangles have the most resistance."""
+    """The bridge is the cut that evens out last."""
     found = reasons(family("barbell", 3), "newton")
     assert found["slowest-cut"].where == "node2 - node3"
     assert "3 and 3 workers" in found["slowest-cut"].message
-    assert "node2 - node3" not in found["binding-edge"].where
-    assert "ridges" not in found["binding-edge"].message
+    assert "binding-edge" not in found
 
 
-def test_bridges_come_first():
-    """Edges with no way around are named before the others, and counted."""
-    edges = [{"a": f"node{a}", "b": f"node{b}"} for a, b in ("01", "12", "02", "23")]
-    data = {**HEAD, "topology": {"kind": "graph", "nodes": 4, "edges": edges}}
-    found = reasons(data, "newton")["binding-edge"]
-    assert found.where.startswith("node2 - node3")
-    assert found.where.count(" - ") == 4
-    assert "The first is a bridge" in found.message
+def test_the_cut_names_the_rates_of_both_its_links():
+    edges = [{"a": a, "b": b} for a, b in ("ag", "ab", "bc", "ac", "cd", "de", "ef", "df", "fg")]
+    edges[0]["bandwidth"] = "20 Mbit/s"
+    workers = [{"node": "d", "nic_rate": "100 Mbit/s"}]
+    data = {
+        "problem": "gossip_rates",
+        "algorithm": "dadao",
+        "message_size": "100 MB",
+        "budget": {"node": 1},
+        "topology": {"bandwidth": "1 Gbit/s", "edges": edges, "workers": workers},
+    }
+    found = pl.explain(pl.solve(data)).reasons
+    fields = [reason.constraint for reason in found if reason.code == "slowest-cut"]
+    assert fields == ["topology.edges[0].bandwidth", "topology.workers[0].nic_rate"]
 
 
 def test_links_at_their_limit_are_named():

@@ -35,7 +35,7 @@ def solved():
 def test_the_plan_is_as_good_as_without_the_link(solved, tmp_path):
     assert solved.value == pytest.approx(pl.solve(pl.new("gossip_rates")).value, rel=1e-6)
     assert (solved.status, solved.bound_scope) == ("optimal", "every edge but nyc - sea")
-    assert dict(headline_parts(solved).details)["dropped"] == "the slow link `nyc - sea`"
+    assert dict(headline_parts(solved).details)["dropped"] == "the link `nyc - sea`"
     solved.save(tmp_path / "result.json")
     assert pl.verify(tmp_path / "result.json").ok
 
@@ -86,10 +86,10 @@ def test_a_link_with_a_minimum_rate_stays():
     assert not len(pl.solve(with_backup(min_rate=0.01)).plan.dropped)
 
 
-def test_new_bridges_are_named():
+def test_a_dropped_link_is_named():
     result = pl.solve(network(nx.path_graph(4), [(0, 2, 1)]))
     dropped = dict(headline_parts(result).details)["dropped"]
-    assert dropped.startswith("the slow link `0 - 2`; then `0 - 1` and `1 - 2` would have no")
+    assert dropped == "the link `0 - 2`"
 
 
 @pytest.mark.exhaustive
