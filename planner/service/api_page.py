@@ -62,7 +62,7 @@ def api_page(document: Json) -> str:
     if "security" in document:
         parts.append("<p>Send the token as <code>Authorization: Bearer TOKEN</code>.</p>")
 
-    errors = {}
+    errors: dict[str, Json] = {}
     for tag, routes in routes_by_tag(document).items():
         parts.append(f"<h2>{escape(tag.capitalize())}</h2>")
         for route in routes:

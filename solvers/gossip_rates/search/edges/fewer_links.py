@@ -72,7 +72,7 @@ def weights_on(instance: GossipRates, kept: NetworkView) -> RatesPlan:
 def _subgraphs(view: NetworkView) -> Iterator[NetworkView]:
     """Yield the network, and then connected subgraphs with ever shorter rounds."""
     is_kept = view.usable.copy()
-    load = node_loads(view, is_kept)
+    load = node_loads(view, is_kept.astype(float))
     laplacian = dense_laplacian(view.nodes, view.ends, is_kept.astype(float))
     inverse = np.linalg.inv(laplacian + 1 / view.nodes)
     edges_at = [np.flatnonzero((view.ends == node).any(axis=1)) for node in range(view.nodes)]
