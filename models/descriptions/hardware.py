@@ -8,6 +8,7 @@ An `edition` selects the current catalog or a frozen copy. Old results that stor
 the frozen copy, since a corrected data sheet would make their verification fail.
 """
 
+import math
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 
@@ -15,11 +16,13 @@ from pydantic import BeforeValidator, Field
 
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 from planner.models.base.quantities import (
+    RATE,
     AnySize,
     Compute,
     Duration,
     Rate,
     Size,
+    parse,
 )
 from planner.models.base.record import Record, Text
 from planner.models.descriptions import names
@@ -54,6 +57,9 @@ LINK_LIMITS = {
     "mesh": "On a mesh only a group of all GPUs of a node reaches that.",
 }
 """Why `link_bandwidth` is an upper limit, by the kind of link."""
+
+ROUNDING = 0.02
+"""A figure within this fraction of the catalog's is the same figure, rounded otherwise."""
 
 _ENTRY_NOUNS = {"gpus": "GPU", "nics": "NIC", "calibrations": "calibration"}
 _METADATA_KEYS = ("source", "aliases", "is_variant", "node")
@@ -104,6 +110,20 @@ def look_up(
     return {field: value for field, value in entries[key].items() if field not in _METADATA_KEYS}
 
 
+def _has_measured_link(entry: Mapping[str, Any], overrides: Mapping[str, Any]) -> bool:
+    """Return whether the user's `link_bandwidth` is taken to be a measurement.
+
+    For PCIe and meshes, the catalog has only an upper limit, and users are asked to measure.
+    """
+    if "link_bandwidth" not in overrides or entry.get("link") not in LINK_LIMITS:
+        return False
+    try:
+        given = parse(overrides["link_bandwidth"], RATE)
+    except ValueError:
+        return True  # Validation reports an invalid value at its field.
+    return not math.isclose(given, parse(entry["link_bandwidth"], RATE), rel_tol=ROUNDING)
+
+
 def named(section: Section, record: type[Record]) -> BeforeValidator:
     """Return a validator that expands `NAME` or `{base: NAME, ...}` to the fields of `record`."""
 
@@ -116,9 +136,7 @@ def named(section: Section, record: type[Record]) -> BeforeValidator:
         example = GPU_SPECIFICATION if section == "gpus" else ""
         entry = look_up(section, value["base"], example=example)
         overrides = {field: given for field, given in value.items() if field != "base"}
-        if "link_bandwidth" in overrides and entry.get("link") in LINK_LIMITS:
-            # For PCIe and meshes, the catalog's bandwidth is only an upper limit, and users are
-            # asked to measure it. A value of their own is therefore taken to be a measurement.
+        if _has_measured_link(entry, overrides):
             entry["link"] = "measured"
 
         inherited = {field: entry[field] for field in entry if field in record.model_fields}

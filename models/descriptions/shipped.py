@@ -5,7 +5,7 @@ The constants are fitted to published runs, and are "shipped" in `training_const
     constant = common value x factor of the GPU's family x factor of the framework
 
 The table has a section for each term: `common`, `gpus` and `frameworks`. A family is an entry of
-`gpus`, which lists its members and their `factors`. It is recognised by a GPU's data-sheet rates.
+`gpus`, which lists its members and their `factors`. A member with changed figures stays in it.
 For any other GPU, the factors are interpolated by peak FLOP/s. `shipped` is the main function.
 """
 
@@ -13,12 +13,19 @@ import functools
 import math
 import re
 from collections.abc import Mapping
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
-from planner.models.descriptions.hardware import IDEAL_MECHANISMS, Calibration, Gpu, look_up
-from planner.models.descriptions.names import normalised
+from planner.models.descriptions.hardware import (
+    IDEAL_MECHANISMS,
+    ROUNDING,
+    Calibration,
+    Gpu,
+    catalog,
+    look_up,
+)
+from planner.models.descriptions.names import matches, normalised
 from planner.models.descriptions.tables import table
 
 SHIPPED = "shipped"
@@ -56,11 +63,13 @@ _WITHOUT_BF16 = re.compile(r"(nvidia)?(tesla)?(v100|t4)")
 
 
 class DataSheet(Protocol):
-    """The values by which a GPU is recognised; its name is only a label.
+    """The values by which a GPU is recognised.
 
     The peaks are in FLOP/s, and `link` says how the GPUs of a node are connected, such as "pcie".
     """
 
+    @property
+    def name(self) -> str: ...  # noqa: D102
     @property
     def peak(self) -> float | None: ...  # noqa: D102
     @property
@@ -69,6 +78,22 @@ class DataSheet(Protocol):
     def memory_bandwidth(self) -> float | None: ...  # noqa: D102
     @property
     def link(self) -> str: ...  # noqa: D102
+
+
+class _Rates(NamedTuple):
+    """The figures in which the chips of the catalog differ; a missing one is 0."""
+
+    peak: float
+    peak_4bit: float
+    memory_bandwidth: float
+
+    @classmethod
+    def of(cls, gpu: DataSheet) -> "_Rates":
+        return cls(gpu.peak or 0.0, gpu.peak_4bit or 0.0, gpu.memory_bandwidth or 0.0)
+
+    def distance(self, other: "_Rates") -> float:
+        """Return the largest relative difference of a figure."""
+        return max(abs(a - b) / max(a, b, 1.0) for a, b in zip(self, other, strict=True))
 
 
 def shipped_table() -> Mapping[str, Any]:
@@ -82,17 +107,34 @@ def _catalog_gpu(name: str) -> Gpu:
     return Gpu.model_validate(look_up("gpus", name, "current"))
 
 
+@functools.lru_cache(maxsize=256)
+def _catalog_rates(name: str, rates: _Rates) -> _Rates:
+    """Return the rates of the catalog GPU that is meant, or the given ones if there is none.
+
+    Exact rates decide first, then the name, and then rates that differ only by rounding.
+    """
+    entries = catalog("gpus", "current")
+    nearest = min((_Rates.of(_catalog_gpu(key)) for key in entries), key=rates.distance)
+    if nearest == rates:
+        return rates
+    if named := matches(name, entries):
+        return _Rates.of(_catalog_gpu(named[0]))
+    return nearest if rates.distance(nearest) <= ROUNDING else rates
+
+
+def _is_chip_of(gpu: DataSheet, catalog_name: str) -> bool:
+    return _catalog_rates(gpu.name, _Rates.of(gpu)) == _Rates.of(_catalog_gpu(catalog_name))
+
+
 def family_of(gpu: DataSheet, constants: Mapping[str, Any]) -> str | None:
-    """Return the family of a GPU with these rates in the table `constants`; `None` if unknown."""
+    """Return the family of a GPU in the table `constants`; `None` if unknown."""
     if gpu.link == "pcie":
         # No fitted run used PCIe cards. They may have the rates of an SXM module, but less power.
         return None
 
-    rates = (gpu.peak, gpu.peak_4bit, gpu.memory_bandwidth)
     for family, entry in constants["gpus"].items():
-        for known in map(_catalog_gpu, entry["gpus"]):
-            if rates == (known.peak, known.peak_4bit, known.memory_bandwidth):
-                return str(family)
+        if any(_is_chip_of(gpu, member) for member in entry["gpus"]):
+            return str(family)
     return None
 
 
@@ -117,8 +159,7 @@ def _gpu_factors(gpu: DataSheet, constants: Mapping[str, Any]) -> Mapping[str, A
 
     # For some cards, a published benchmark of matrix products corrects the efficiency.
     for name, share in MATMUL_SHARES.items():
-        known = _catalog_gpu(name)
-        if (gpu.peak, gpu.memory_bandwidth) == (known.peak, known.memory_bandwidth):
+        if _is_chip_of(gpu, name):
             factors["matrix_efficiency"] *= share / A100_MATMUL_SHARE
     return factors
 
