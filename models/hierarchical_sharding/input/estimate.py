@@ -37,14 +37,8 @@ from planner.models.descriptions.job import Job
 from planner.models.descriptions.shipped import SHIPPED, completed, validation_notes
 from planner.models.descriptions.transformer import Transformer
 from planner.models.descriptions.variants import FeatureName
+from planner.models.hierarchical_sharding.input.framework import LIBRARIES
 
-LIBRARIES: dict[str | None, list[str]] = {
-    "megatron": ["megatron_fsdp"],
-    "torchtitan": ["fsdp2"],
-    "deepspeed": ["deepspeed"],
-}
-"""The sharding library of each `job.framework`. Only for these frameworks does the estimate follow
-the framework's own loss and activations."""
 _DENSE_FEATURES: tuple[FeatureName, ...] = ("head_size", "window")
 """Features that leave the kernels of a dense layer as they are."""
 _NO_LINKS = Links(inside=1.0, is_mesh=False, domain=1)

@@ -36,7 +36,7 @@ from planner.models.hierarchical_sharding.input.derived.step import (
     named_pool,
     unestimated_notes,
 )
-from planner.models.hierarchical_sharding.input.estimate import LIBRARIES
+from planner.models.hierarchical_sharding.input.framework import LIBRARIES, sole_framework
 from planner.models.hierarchical_sharding.input.model import layer_classes
 from planner.models.hierarchical_sharding.input.training import EXPORTED
 
@@ -53,9 +53,11 @@ def expand(
 ) -> Expansion:
     """Return `topology`, `model`, `training`, `policy`, `limits` and the `objective`."""
     expansion = Expansion(fields={"training": {}})
+    if model is not None and job is not None:
+        job = _with_selected_framework(expansion, job, given)
     job_or_default = job or Job()
     if job_or_default.framework == "transformers":
-        fix = "Use `planner train`, or replace it by `policy.frameworks: [fsdp2]`."
+        fix = "Use `planner train`, or remove it."
         raise ExpansionError("job.framework", "this problem does not price Trainer's FSDP2", fix)
 
     # The hardware; `tiers` are its links inside and between NVLink domains.
@@ -85,6 +87,17 @@ def expand(
     return expansion
 
 
+def _with_selected_framework(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> Job:
+    """Return the job with the only framework that the policy allows, unless it names one."""
+    allowed = given_at(given, "policy.frameworks")
+    framework = sole_framework(allowed if isinstance(allowed, list | tuple) else [allowed])
+    if job.framework or not framework or given_at(given, "policy.selects_framework") is False:
+        return job
+
+    expansion.fields["policy"] = {"selects_framework": True}
+    return job.model_copy(update={"framework": framework})
+
+
 def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None:
     """Default to the plans that an export writes and that fit with their framework's buffers."""
     if (job.parameter_bytes, job.gradient_bytes) not in _EXPORTED_WIDTHS:
@@ -109,7 +122,7 @@ def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> Non
     policy = {
         key: value for key, value in defaults.items() if given_at(given, f"policy.{key}") is None
     }
-    expansion.fields["policy"] = policy
+    expansion.fields.setdefault("policy", {}).update(policy)
     if job.framework in LIBRARIES and "frameworks" in policy:
         expansion.uses.add("job.framework")
 

@@ -247,7 +247,7 @@ class Policy(Record):
     """Allow only plans that one of these frameworks can run. `any` allows every plan;
     `deepspeed_mics` is DeepSpeed up to 0.19.6, the last release with MiCS. With a shared `model`
     and `job`, the default is `fsdp2`, `deepspeed` and `megatron_fsdp`, narrowed by `job.framework`.
-    """
+    Allowing only one of these is the same as setting `job.framework`."""
     as_exported: bool = False
     """Whether the memory includes the buffers of the `frameworks`, and plans keep to the number
     formats of their exports. On by default with a shared `model` and `job`; no effect with `any`.
@@ -261,6 +261,8 @@ class Policy(Record):
     """With `by_framework`, the share added to the step time of plans that shard gradients and that
     only Megatron-FSDP runs. A shared `job` supplies it: by default 5 % with `schema_version: 2`,
     and 0 with `schema_version: 1`."""
+    selects_framework: Correction = None
+    """Whether `frameworks`, if it allows only one, stands for an omitted `job.framework`."""
     exported_causes: Correction = None
     """If no plan fits, whether `frameworks` is named as the cause only if another framework with an
     export would fit. Otherwise it is compared with `any`, which ignores the frameworks' buffers."""

@@ -201,10 +201,9 @@ def _single_relaxations(view: View, allowed_minimum: float | None) -> Iterator[R
         if excludes_all(relaxed, relaxed_minimum):
             continue
 
-        # A solve with the suggested frameworks also uses their own costs, which may be lower.
-        if view.suggests_only_exports and view.priced_frameworks and "frameworks" in change:
-            repriced = dataclasses.replace(relaxed, priced_frameworks=relaxed.frameworks)
-            relaxed_minimum = min_allowed_memory(repriced)
+        # Other frameworks have other byte widths and activations, so this figure is not theirs.
+        if view.suggests_only_exports and "frameworks" in change:
+            relaxed_minimum = None
         yield _policy_reason(view, [field], allowed_minimum, relaxed_minimum)
 
 
@@ -241,23 +240,16 @@ def _policy_reason(
             message += " with the framework's own buffers"
 
     if relaxed_minimum is not None:
-        fix = _relaxation_text(view, first_field)
+        is_framework = first_field == "policy.frameworks"
+        fix = "with `policy.frameworks: [any]`" if is_framework else "without that limit"
         message += f"; {fix} there are plans from {relaxed_minimum / _GIB:.6g} GiB"
 
     return Reason(
         code="policy-excludes",
         constraint=first_field,
         where=_present_value_text(view, first_field),
-        message=f"{message}. Relax {all_fields}",
+        message=message,
     )
-
-
-def _relaxation_text(view: View, field: str) -> str:
-    """Return the words for relaxing a field, as they stand in a message."""
-    if field != "policy.frameworks":
-        return "without that limit"
-    frameworks = ", ".join(EXPORTED) if view.suggests_only_exports else "any"
-    return f"with `{field}: [{frameworks}]`"
 
 
 def _present_value_text(view: View, field: str) -> str:

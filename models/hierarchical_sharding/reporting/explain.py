@@ -20,18 +20,18 @@ from planner.models.descriptions.fabric import Switch
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan
-from planner.models.hierarchical_sharding.proofs.certificate import ShardingCertificate
+from planner.models.hierarchical_sharding.proofs.certificate import (
+    EnumerationCertificate,
+    ShardingCertificate,
+)
 from planner.models.hierarchical_sharding.proofs.infeasible import FIELDS
 from planner.models.hierarchical_sharding.reporting.levels import link_words, unit_names
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
 from planner.models.topologies.hierarchy import Hierarchy
 
-BUSY_SHARE = 0.75
-"""Share of a step spent computing, below which model parallelism is suggested; a tuning value."""
-
 REASONS = {
     "memory-binds": (
-        "The memory limit may rule out faster plans (`planner explain`).",
+        "The memory limit rules out a faster plan, or is nearly reached (`planner explain`).",
         "79.9 of 80 GB in use",
     ),
     "compute-binds": (
@@ -54,6 +54,8 @@ _COLLECTIVES = {
 
 BINDING_HEADROOM = 0.02
 """The memory limit counts as binding if less than this fraction of it is free; a tuning value."""
+NOTABLE_SAVING = 0.02
+"""It also binds if a plan beyond it saves this fraction of the time."""
 
 
 class _Upgrade(NamedTuple):
@@ -74,7 +76,7 @@ def explain(
     if evaluation.objective.value is None:
         return []
     return [
-        *_memory_bottleneck(instance, evaluation),
+        *_memory_bottleneck(instance.view, evaluation, certificate),
         *_time_bottlenecks(instance, plan, evaluation),
     ]
 
@@ -92,11 +94,15 @@ def mean_received(view: View, metrics: Mapping[str, Metric]) -> FloatArray:
     return np.array(metrics["unit_egress_bytes"], dtype=np.float64) / view.machine.unit_devices
 
 
-def _memory_bottleneck(instance: HierarchicalSharding, evaluation: Evaluation) -> Iterator[Reason]:
-    """Yield a reason that names the largest part of the memory, if the limit is nearly reached."""
-    limit = instance.view.memory
+def _memory_bottleneck(
+    view: View, evaluation: Evaluation, certificate: ShardingCertificate | None
+) -> Iterator[Reason]:
+    """Yield the largest part of the memory if the limit binds, and what a higher limit gains."""
+    if view.memory is None:
+        return
     used = float(evaluation.metrics["memory"])  # type: ignore[arg-type]
-    if limit is None or used < limit * (1 - BINDING_HEADROOM):
+    gain = _with_twice_the_memory(view.memory, certificate)
+    if not gain and used < view.memory * (1 - BINDING_HEADROOM):
         return
 
     # `FIELDS` maps each part of the memory, such as `gradients`, to the input field behind it.
@@ -107,11 +113,21 @@ def _memory_bottleneck(instance: HierarchicalSharding, evaluation: Evaluation) -
         constraint="limits.memory",
         where=FIELDS[largest],
         message=(
-            f"Only {readable(limit - used, MEMORY)} of memory is free, so more memory may allow a "
-            f"faster plan. The largest part is {largest.replace('_', ' ')} "
-            f"({readable(kinds[largest], MEMORY)})."
+            f"The plan takes {readable(used, MEMORY)} of {readable(view.memory, MEMORY)}. The "
+            f"largest part is {largest.replace('_', ' ')} ({readable(kinds[largest], MEMORY)}).{gain}"
         ),
     )
+
+
+def _with_twice_the_memory(memory: float, certificate: ShardingCertificate | None) -> str:
+    """Return a sentence on the optimum at twice the limit, read from the verified Pareto front."""
+    if not isinstance(certificate, EnumerationCertificate):
+        return ""
+    fitting = certificate.front_time[certificate.front_memory <= 2 * memory]
+    saving = certificate.value - fitting.min(initial=certificate.value)
+    if saving <= NOTABLE_SAVING * certificate.value:
+        return ""
+    return f" Twice the memory saves the best plan {readable(saving, DURATION)}."
 
 
 def _time_bottlenecks(
@@ -126,15 +142,11 @@ def _time_bottlenecks(
     compute = float(metrics["compute_time"])  # type: ignore[arg-type]
 
     if view.minimises_step_time and compute >= total:
-        exposed = float(metrics["step_time"]) - compute  # type: ignore[arg-type]
         yield Reason(
             code="compute-binds",
             constraint="training",
             where="compute",
-            message=(
-                f"The step is compute-bound: compute takes {readable(compute, DURATION)}, so a "
-                f"faster network could save at most {readable(exposed, DURATION)}."
-            ),
+            message=f"The step is compute-bound: compute takes {readable(compute, DURATION)}.",
         )
 
     if total == 0:
@@ -162,8 +174,7 @@ def _time_bottlenecks(
 
     if upgrade:
         sentences.append(
-            f"Twice the bandwidth would help most {upgrade.links}, where it saves this plan "
-            f"{readable(saving, DURATION)}."
+            f"Twice the bandwidth {upgrade.links} saves at least {readable(saving, DURATION)}."
         )
     yield Reason(
         code="collective-binds",
@@ -226,13 +237,3 @@ def _doubled(switches: tuple[Switch, ...], tiers: Container[str]) -> tuple[Switc
         else switch
         for switch in switches
     )
-
-
-def limitation(_objective: str | None, metrics: Mapping[str, Any]) -> str:
-    """Point to model parallelism if no sharding fits, or if the GPUs wait for much of a step."""
-    compute_time = metrics.get("compute_time")
-    is_waiting = compute_time and compute_time < BUSY_SHARE * metrics["step_time"]
-    has_no_plan = not metrics
-    if is_waiting or has_no_plan:
-        return "Tensor or pipeline parallelism (`planner train`) may do better."
-    return ""

@@ -17,6 +17,7 @@ from planner.models.base.readable import Aside, counted, readable
 from planner.models.descriptions.expansion import given_at
 from planner.models.descriptions.fabric import Switch
 from planner.models.hierarchical_sharding.input.fields import Fields
+from planner.models.hierarchical_sharding.input.framework import framework_of
 from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.reporting.levels import (
@@ -32,10 +33,13 @@ _OVERLAPS = {
     "prefetch": "each micro-batch's collectives overlap with compute",
     "all": "collectives overlap with compute",
 }
-_FRAMEWORK_MEMORY = {
-    "torchtitan": "TorchTitan's activations, and its chunked loss with recomputation",
-    "deepspeed": "TRL's activation memory, with its fused loss",
+_KERNELS = {
+    None: "Megatron-LM's",
+    "megatron": "Megatron-LM's",
+    "torchtitan": "TorchTitan's",
+    "deepspeed": "TRL's",
 }
+_LOSSES = {"torchtitan": "a chunked loss with recomputation", "deepspeed": "a fused loss"}
 
 
 def question(instance: HierarchicalSharding) -> Iterator[tuple[str, str]]:
@@ -46,7 +50,7 @@ def question(instance: HierarchicalSharding) -> Iterator[tuple[str, str]]:
     yield "cluster", _cluster(view, written)
     yield "links", _links(instance, view)
     yield "plans", f"data parallelism only, {_frameworks(view)}"
-    yield "assumed", "; ".join(_assumptions(instance, view, written))
+    yield "assumed", "; ".join(_assumptions(instance, view))
 
     # The margin applies only if costs depend on the framework; `priced_frameworks` is empty if not.
     if view.megatron_margin and "megatron_fsdp" in view.priced_frameworks:
@@ -148,8 +152,8 @@ def _frameworks(view: View) -> str:
     return f"in {', '.join(others)} or {last}" if others else f"in {last}"
 
 
-def _assumptions(instance: Fields, view: View, written: Mapping[str, Any]) -> Iterator[str]:
-    """Yield a phrase each on overlap, on the switches, and on how activations were estimated."""
+def _assumptions(instance: Fields, view: View) -> Iterator[str]:
+    """Yield a phrase each on overlap, on the switches, and on how the step was estimated."""
     if not view.minimises_step_time:
         yield "only communication counts"
     elif view.exposes_fsdp:  # Overlap is on, but none of the per-layer collectives' time is hidden.
@@ -160,15 +164,28 @@ def _assumptions(instance: Fields, view: View, written: Mapping[str, Any]) -> It
     if view.machine.uplinks:
         yield "ranks in the order of the hosts; balanced uplinks (`flow_splitting` prices ECMP)"
 
-    # Activations are estimated only for a `batch` in which the user has not written them.
-    if not instance.training.batch or instance._is_written("training.batch.activations"):
+    if instance.training.batch:
+        yield from _estimates(instance)
+
+
+def _estimates(instance: Fields) -> Iterator[str]:
+    """Yield whose kernels give the compute time and the activations, unless the user gives them."""
+    framework = framework_of(instance)
+    kernels = _KERNELS.get(framework, "fused")
+    estimates_time = not any(map(instance._is_written, ("job.step_time", "training.batch.forward")))
+    estimates_memory = not instance._is_written("training.batch.activations")
+
+    estimated = ["speed"] if estimates_time else []
+    if estimates_memory and framework:
+        estimated.append("memory")
+    if estimated:
+        yield f"the {' and '.join(estimated)} of {kernels} kernels"
+    if not estimates_memory:
         return
 
-    framework = given_at(written, "job.framework")
+    # Stored results without `separate_output` also lack the frameworks' own losses.
     has_default_loss = not any(map(instance._is_written, ("job.loss", "job.loss_chunks")))
-    # `separate_output` says that an untied output layer is gathered apart from the embedding. That
-    # is the default for a model that is given by name or by its architecture.
     if framework is None:
-        yield "no fused kernels, which would save activation memory (see `job.framework`)"
-    elif has_default_loss and view.separate_output and framework in _FRAMEWORK_MEMORY:
-        yield _FRAMEWORK_MEMORY[framework]
+        yield "the memory of unfused kernels, as `job.framework` is not set"
+    elif has_default_loss and instance.model.separate_output and framework in _LOSSES:
+        yield _LOSSES[framework]

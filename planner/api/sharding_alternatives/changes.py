@@ -52,6 +52,23 @@ def other_settings(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
             yield fix
 
 
+def other_framework(instance: "HierarchicalSharding", run: Run) -> Iterator[Fix]:
+    """Yield the first `job.framework` in which the job fits."""
+    from planner.models.hierarchical_sharding.input.framework import LIBRARIES, framework_of
+
+    written = for_change(instance)
+    if "job" not in written:
+        return
+
+    for framework, libraries in LIBRARIES.items():
+        overrides: dict[str, Any] = {"job.framework": framework}
+        if given_at(written, "policy.frameworks"):
+            overrides["policy.frameworks"] = libraries
+        if framework != framework_of(instance) and _try_change(instance, overrides, run) == "fits":
+            yield Fix(label=f"in the framework `{framework}`", overrides=overrides)
+            return
+
+
 def _candidate_settings(instance: "HierarchicalSharding") -> list[Fix]:
     """Return the changes to precision, recomputation and the memory limit that may help."""
     from planner.models.hierarchical_sharding.proofs.infeasible import precision_changes

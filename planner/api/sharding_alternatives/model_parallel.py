@@ -48,9 +48,12 @@ def faster_training(
     instance: "HierarchicalSharding", step_time: float, run: Run
 ) -> FasterLayout | None:
     """Return a layout that beats the sharding's `step_time` by `LEAST_SPEEDUP`, if one is found."""
-    # Only step times are compared, and training would ignore the user's sharding `policy`.
+    # Only step times are compared. Of a sharding's `policy`, training obeys only the framework.
     written = for_change(instance)
-    if instance.objective != "step_time" or "policy" in written:
+    restrictions = set(written.get("policy") or ())
+    if instance.policy.selects_framework:
+        restrictions.discard("frameworks")
+    if instance.objective != "step_time" or restrictions:
         return None
     if given_at(written, "job.step_time"):  # A prediction cannot be compared with a measured step.
         return None
@@ -123,6 +126,8 @@ def _restated_jobs(
 
     `resized` has overrides that enlarge the cluster, and `where` says so in the fix's label.
     """
+    from planner.models.hierarchical_sharding.input.framework import framework_of
+
     written = for_change(load_instance(instance, overrides=resized) if resized else instance)
     # Training needs a `job`, and would ignore these fields on the machine and on the step.
     if "job" not in written or written.keys() & {"topology", "limits", "training"}:
@@ -130,8 +135,8 @@ def _restated_jobs(
 
     kept = {name: value for name, value in written.items() if name not in _SHARDING_ONLY_FIELDS}
     drops_fields = len(kept) < len(written)
-    job = written["job"]
-    frameworks = [job["framework"]] if job.get("framework") else TRAINING_FRAMEWORKS
+    own_framework = framework_of(instance)
+    frameworks = [own_framework] if own_framework else TRAINING_FRAMEWORKS
 
     for framework in frameworks:
         run.check()

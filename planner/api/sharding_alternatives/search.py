@@ -12,7 +12,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Any, cast
 
-from planner.api.sharding_alternatives.changes import more_nodes, other_settings
+from planner.api.sharding_alternatives.changes import more_nodes, other_framework, other_settings
 from planner.api.sharding_alternatives.fix import FasterLayout, Fix
 from planner.api.sharding_alternatives.model_parallel import (
     faster_training,
@@ -72,6 +72,7 @@ def _search_alternatives(result: Result) -> list[Fix]:
             return [faster] if faster else []
 
         fixes += other_settings(sharding, run)
+        fixes += other_framework(sharding, run)
         fixes += more_nodes(sharding, run)
         fixes += model_parallelism(sharding, run)
         if not fixes:

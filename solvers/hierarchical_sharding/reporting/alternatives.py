@@ -16,6 +16,7 @@ from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, readable
 from planner.models.hierarchical_sharding.costs.uniform import uniform_plan_count
 from planner.models.hierarchical_sharding.evaluate import evaluate
+from planner.models.hierarchical_sharding.input.framework import framework_of
 from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan, UniformPlan
@@ -90,15 +91,18 @@ def custom_code_remark(instance: HierarchicalSharding, plan: ShardingPlan) -> st
     # The comparison is made only among uniform plans, and only if it is quick. `view.mixed` means
     # that layers may differ in their sharding.
     if view.mixed or uniform_plan_count(unrestricted) > MAX_COMPARED:
-        return Aside("`policy.frameworks: [any]` also tries shardings that need custom code.")
+        return ""
 
     optimum = find_optimum(unrestricted)  # Its `best` is `None` if no plan fits into memory.
     if optimum is None or optimum.best is None or optimum.time >= time * (1 - TIE):
         return Aside("No sharding is faster, even with custom code.")
     if optimum.time >= time * (1 - NEGLIGIBLE):
         return Aside(f"No sharding is over {100 * NEGLIGIBLE:g} % faster, even with custom code.")
-    best = readable(optimum.time, DURATION)
-    return f"With no limit on frameworks (`policy.frameworks: [any]`), a step takes {best}."
+
+    settings = "`policy.frameworks: [any]`"
+    if framework := framework_of(instance):  # Its kernels still apply.
+        settings += f" and `job.framework: {framework}`"
+    return f"With custom code ({settings}), a step takes {readable(optimum.time, DURATION)}."
 
 
 def _time_without_margin(instance: HierarchicalSharding, plan: ShardingPlan) -> float:

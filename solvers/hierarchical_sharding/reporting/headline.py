@@ -64,13 +64,14 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
     details = {
         "secondary": _secondary_copy(shardings),
         "settings": _settings(instance, plan),
+        "per GPU": _per_gpu(instance, outcome),
         "memory": _memory(view, outcome, peaks),
     }
 
     # Whoever asks for a step time or names a framework would otherwise tune plain FSDP.
     if view.minimises_step_time or "any" not in view.frameworks:
         lower_stages = [each for each in baselines if each.method in ("ddp", "zero1", "zero2")]
-        baselines, reason = _single_baseline(instance, plan, baselines)
+        baselines, reason = _fsdp_baselines(instance, plan, baselines)
         if not frameworks:
             baselines += lower_stages
             reason = ""
@@ -132,10 +133,10 @@ def _other_standards(instance: HierarchicalSharding, shardings: set[Sharding]) -
     ]
 
 
-def _single_baseline(
+def _fsdp_baselines(
     instance: HierarchicalSharding, plan: ShardingPlan, standards: list[Baseline]
 ) -> tuple[list[Baseline], str]:
-    """Return at most one baseline, tuned FSDP or else ZeRO-3, and any reason for having none."""
+    """Return tuned FSDP and plain ZeRO-3, unless they are the plan, and any reason for neither."""
     view = instance.view
     zero3 = [baseline for baseline in standards if baseline.method == "zero3"]
 
@@ -154,7 +155,7 @@ def _single_baseline(
     # Another framework may need another time for the same sharding, so it is still compared.
     if best.plan == plan and _allows_fsdp2(view):
         return zero3, "" if zero3 else "this is itself the best plain FSDP or HSDP"
-    return [_tuned_fsdp(instance, best.plan)], ""
+    return [_tuned_fsdp(instance, best.plan), *zero3], ""
 
 
 def _allows_fsdp2(view: View) -> bool:
@@ -192,6 +193,15 @@ def _settings(instance: HierarchicalSharding, plan: ShardingPlan) -> str:
     recomputation = chosen.name if drops_activations else "no"
     size = batch.sequences // schedule.microbatches
     return f"micro-batch size {size}, {recomputation} recomputation"
+
+
+def _per_gpu(instance: HierarchicalSharding, outcome: Outcome) -> str:
+    """Return the tokens per second of one GPU, to three digits, if they are known."""
+    tokens = _tokens(instance, outcome)
+    if tokens is None:
+        return ""
+    rate = float(f"{tokens / outcome.metrics['devices']:.3g}")
+    return f"{rate:,.12g} tokens/s"
 
 
 def _memory(view: View, outcome: Outcome, peaks: dict[str, float]) -> str:

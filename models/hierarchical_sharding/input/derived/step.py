@@ -27,7 +27,8 @@ from planner.models.descriptions.tiers import Tiers
 from planner.models.descriptions.transformer import Transformer
 from planner.models.hierarchical_sharding.input.derived.hardware import add_memory, uses_flat_rings
 from planner.models.hierarchical_sharding.input.derived.overlap import add_buckets
-from planner.models.hierarchical_sharding.input.estimate import LIBRARIES, estimated_step
+from planner.models.hierarchical_sharding.input.estimate import estimated_step
+from planner.models.hierarchical_sharding.input.framework import LIBRARIES
 from planner.models.topologies.hierarchy import Machine, NamedCluster
 
 _EXPLICIT_STEP_FIELDS = ("schedules", "microbatches", "activations", "forward", "backward")

@@ -1,0 +1,87 @@
+"""A plan is priced for the framework that its answer names, whichever field selects it."""
+
+import pytest
+from repeats import repeated
+from sharding_jobs import seeded_job
+
+import planner as pl
+from planner.api.answer import answer_of, closing_rows
+from planner.models.hierarchical_sharding.reporting.question import question
+
+LIBRARIES = {"deepspeed": "deepspeed", "torchtitan": "fsdp2", "megatron": "megatron_fsdp"}
+NAMES = {"DeepSpeed": "deepspeed", "FSDP2": "torchtitan", "Megatron-FSDP": "megatron"}
+TIGHT = {
+    "problem": "hierarchical_sharding",
+    "name": "tight",
+    "cluster": "RTX-4090:8",
+    "model": "qwen3-4b",
+    "job": {"sequence": 2048, "global_batch": 64},
+}
+
+
+def shown(result):
+    answer = answer_of(result)
+    rows = [row for row in closing_rows(answer) if row[0] != "method"]
+    fixes = [fix.label for fix in (*answer.fixes, answer.faster) if fix]
+    return result.status, result.value, result.plan, answer.comparison.rows, rows, fixes
+
+
+@repeated("seed", range(30), quick=0, in_ci=3)
+def test_either_field_gives_the_same_answer(seed):
+    framework = list(LIBRARIES)[seed % 3]
+    by_job = pl.solve(seeded_job(seed), overrides={"job.framework": framework})
+    by_policy = pl.solve(seeded_job(seed), overrides={"policy.frameworks": [LIBRARIES[framework]]})
+    assert shown(by_policy) == shown(by_job)
+
+
+@repeated("seed", range(30), quick=0, in_ci=4)
+def test_a_default_plan_fits_in_the_framework_that_it_names(seed):
+    result = pl.solve(seeded_job(seed))
+    decision = result.headline.partition(":")[0]
+    (framework,) = (each for name, each in NAMES.items() if f", in {name}" in decision)
+    named = pl.evaluate(seeded_job(seed), result.plan, overrides={"job.framework": framework})
+    assert not named.violations
+
+
+def test_deepspeed_fits_with_its_own_gradients_and_loss():
+    data = TIGHT | {"policy": {"frameworks": ["deepspeed"]}}
+    assert pl.solve(data).is_optimal
+    assert pl.solve(data, overrides={"policy.selects_framework": False}).is_infeasible
+
+
+@pytest.mark.parametrize(
+    ("changes", "gradient_bytes"),
+    [
+        ({"policy.frameworks": ["deepspeed_mics"]}, 2),
+        ({"policy.frameworks": ["DeepSpeed"]}, 2),
+        ({"policy.frameworks": ["deepspeed", "fsdp2"]}, 4),
+        ({"policy.frameworks": ["deepspeed"], "job.framework": "other"}, 4),
+        ({"policy.frameworks": ["deepspeed"], "job.gradient_bytes": 4}, 4),
+    ],
+)
+def test_only_a_single_framework_selects_and_the_job_wins(changes, gradient_bytes):
+    assert pl.load(TIGHT, overrides=changes).model.gradient_bytes == gradient_bytes
+
+
+UNFUSED = "the memory of unfused kernels, as `job.framework` is not set"
+
+
+@pytest.mark.parametrize(
+    ("changes", "assumed"),
+    [
+        ({}, ["the speed of Megatron-LM's kernels", UNFUSED]),
+        ({"job.step_time": "5 s"}, [UNFUSED]),
+        ({"training.batch.activations": "1 GB"}, ["the speed of Megatron-LM's kernels"]),
+        (
+            {"policy.frameworks": ["deepspeed"]},
+            ["the speed and memory of TRL's kernels", "a fused loss"],
+        ),
+        (
+            {"policy": {"frameworks": ["deepspeed"], "selects_framework": False}},
+            ["the speed of Megatron-LM's kernels", UNFUSED],
+        ),
+    ],
+)
+def test_the_assumed_kernels_of_time_and_memory(changes, assumed):
+    rows = dict(question(pl.load(TIGHT, overrides=changes)))
+    assert rows["assumed"].split("; ")[1:] == assumed
