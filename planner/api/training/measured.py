@@ -74,11 +74,10 @@ def measured(
     was_corrected = latest.provenance.corrects == trial_digest
     instance = training_instance(latest if was_corrected else last_trial)
 
-    # A ratio to the prediction for a wrong description would count its error a second time.
-    known = training_instance(latest)
-    if correct or known.links != instance.links:
-        known = without_own_records(known)
-    runs_by_plan = _runs_by_plan(instance) | _runs_by_plan(known)
+    # The runs are predicted anew. A ratio to the prediction for a wrong description, or by earlier
+    # constants, would count its error a second time.
+    runs_by_plan = _runs_by_plan(without_own_records(instance))
+    runs_by_plan |= _runs_by_plan(without_own_records(training_instance(latest)))
     if correct:
         unmeasured = load_instance(instance, overrides={"measurements": []})
         instance = load_instance(unmeasured, overrides=correct)

@@ -19,7 +19,7 @@ from typing import Any, cast
 from planner.api.evaluate import evaluate
 from planner.api.sources import ResultSource, result_of
 from planner.api.training.advice.runners_up import ranking_fields
-from planner.api.training.diagnosis_text import layout_words
+from planner.api.training.diagnosis_text import layout_words, training_instance
 from planner.api.training.summary.key_metrics import summarised_instance
 from planner.api.training.summary.words import partition_words
 from planner.formats.applicable import without_logging
@@ -80,13 +80,15 @@ def trials(
         if layout in seen_layouts:
             continue
 
-        next_number = max(numbers.values(), default=0) + 1
-        number = numbers.get(plan, next_number)
-        script = folder / f"trial-{number}.sh"
+        # A trial is rewritten only under its own digest, so that its logs stay valid.
         trial = evaluate(instance, plan)
+        digest = identity(trial, plan)
+        next_number = max(numbers.values(), default=0) + 1
+        number = numbers.get(digest, next_number)
+        script = folder / f"trial-{number}.sh"
         try:
             with without_logging():  # The notes of the exports are about full runs.
-                write_trial(trial, instance, script, identity(trial, plan), options, slurm=slurm)
+                write_trial(trial, instance, script, digest, options, slurm=slurm)
         except CapabilityError:  # The framework cannot launch this plan.
             if plan == own_plan:
                 raise
@@ -94,15 +96,15 @@ def trials(
 
         trial.save(script.with_suffix(".json"))
         seen_layouts.add(layout)
-        numbers[plan] = number
+        numbers[digest] = number
         written[script] = trial
     return written
 
 
-def _prepare_folder(folder: Path, result: Result) -> dict[object, int]:
-    """Create the folder for a result's trials; return the number of each plan that it holds."""
+def _prepare_folder(folder: Path, result: Result) -> dict[str, int]:
+    """Create the folder for a result's trials; return the number of each earlier `identity`."""
     earlier = stored_trials(folder)
-    if any(identity(trial, None) != identity(result, None) for trial in earlier.values()):
+    if any(_job_of(trial) != _job_of(result) for trial in earlier.values()):
         message = f"`{folder}` holds the trials of another job"
         raise refuse("log-mismatch", message, "Choose another folder.")
 
@@ -110,7 +112,7 @@ def _prepare_folder(folder: Path, result: Result) -> dict[object, int]:
         folder.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise unwritable(folder, error) from None
-    return {trial.plan: number for number, trial in earlier.items()}
+    return {identity(trial, trial.plan): number for number, trial in earlier.items()}
 
 
 def trial_words(instance: HeterogeneousTraining, plan: object) -> str:
@@ -140,10 +142,26 @@ def stored_trials(folder: Path) -> dict[int, Result]:
 def identity(result: Result, plan: Any) -> str:
     """Return a digest of a plan and of what it runs on, which no measurement changes.
 
-    A trial prints it, so that its log can be recognised. Without a plan, it identifies the job.
+    A trial prints it, so that its log can be matched to the stored trial.
     """
     data = result.instance.data
+    job = [data.get("clusters"), data.get("model"), _recipe_of(data)]
+    text = json.dumps([job, plan.model_dump(mode="json")], sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()[:12]
 
+
+def _job_of(result: Result) -> list[object]:
+    """Return what runs on which nodes, without the constants by which its time is predicted."""
+    data = result.instance.data
+    pools = []
+    for pool in training_instance(result).clusters:
+        nics = [nic.description for nic in pool.nics]
+        pools.append((pool.name, pool.nodes, pool.gpus_per_node, pool.gpu.name, nics))
+    return [pools, data.get("model"), _recipe_of(data)]
+
+
+def _recipe_of(data: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of an instance's `training` that decide what runs."""
     # These fields of `training` tune the prediction, and do not change what runs. Earlier releases
     # lacked them, so they are left out to keep the digests in old logs valid.
     corrections = (
@@ -153,12 +171,7 @@ def identity(result: Result, plan: Any) -> str:
         "chosen_expert_load",
         "paired_passes",
     )
-    training = {name: value for name, value in data["training"].items() if name not in corrections}
-    job = [data.get("clusters"), data.get("model"), training]
-
-    plan_data = None if plan is None else plan.model_dump(mode="json")
-    text = json.dumps([job, plan_data], sort_keys=True)
-    return hashlib.sha256(text.encode()).hexdigest()[:12]
+    return {name: value for name, value in data["training"].items() if name not in corrections}
 
 
 def open_choices(view: View) -> dict[str, Sequence[object]]:

@@ -1,0 +1,58 @@
+"""Trials, their logs and their measurements outlast a change of the planner's constants."""
+
+import copy
+import re
+
+import pytest
+
+import planner as pl
+from planner.models.descriptions import nics, shipped
+
+POOL = {"name": "a", "gpu": "H100", "nodes": 2, "gpus_per_node": 1}
+JOB = {
+    "problem": "heterogeneous_training",
+    "cluster": {"pools": [POOL | {"nics": [{"fabric": "efa", "profile": "EFA-400"}]}]},
+    "model": "gpt2",
+    "job": {"sequence": 1024, "global_batch": 8},
+    "search": {"tensor": [1], "pipeline": [1], "context": [1], "sharding": ["optimizer"]},
+}
+
+
+def refit(monkeypatch):
+    table = copy.deepcopy(shipped.shipped_table())
+    table["common"]["matrix_efficiency"] *= 0.8
+    monkeypatch.setattr(shipped, "shipped_table", lambda: table)
+    monkeypatch.setitem(nics.CLOUD_RING_STEP, "efa", 9e-6)
+
+
+def write_log(script, milliseconds):
+    mark = re.search(r"topoplan trial \w+", script.read_text())[0]
+    steps = f" elapsed time per iteration (ms): {milliseconds}.0 |\n" * 4
+    script.with_suffix(".log").write_text(f"{mark}\n{steps}")
+
+
+def test_a_folder_keeps_its_trials_logs_and_times(tmp_path, monkeypatch):
+    written = pl.trials(pl.solve(JOB), tmp_path)
+    first, second, _ = written
+    write_log(first, 70)
+    pl.measured(tmp_path).save(tmp_path / "measured.result.json")
+    write_log(second, 90)
+
+    refit(monkeypatch)
+    assert pl.evaluate(JOB, written[first].plan).value > written[first].value
+    pl.trials(pl.solve(JOB), tmp_path)
+    result = pl.measured(tmp_path)
+
+    assert pl.evaluate(result.instance, written[first].plan).value == pytest.approx(0.07)
+    assert pl.evaluate(result.instance, written[second].plan).value == pytest.approx(0.09)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    "change",
+    ["cluster.pools[0].gpu=A100-80G", "cluster.pools[0].nics[0].count=2", "job.global_batch=16"],
+)
+def test_other_hardware_or_another_batch_is_another_job(tmp_path, change):
+    pl.trials(pl.solve(JOB), tmp_path)
+    with pytest.raises(pl.InputError, match="another job"):
+        pl.trials(pl.solve(JOB, overrides=[change]), tmp_path)
