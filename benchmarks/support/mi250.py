@@ -1,4 +1,4 @@
-"""Fits three constants of the MI250 to runs on LUMI, and tests them on runs on Frontier."""
+"""Fits two constants of the MI250 to runs on LUMI, and tests them on runs on Frontier."""
 
 import math
 from typing import NamedTuple
@@ -23,7 +23,6 @@ HELD_OUT = "Frontier"
 FACTORS = (
     Factor(GPU, "matrix_efficiency", 0.3),
     Factor(GPU, "link_efficiency", 0.15),
-    Factor(GPU, "network_efficiency", 0.4),
     # Not shipped: it keeps the slower GEMMs of older ROCm out of the constants for today's.
     Factor(OLD_SOFTWARE, "matrix_efficiency", 0.15),
 )
@@ -47,8 +46,7 @@ class Fit(NamedTuple):
             f"The constants of MI250 GCDs are fitted to only {len(self.left_out)} dense runs on "
             f"LUMI (held-out error {np.abs(self.left_out).mean() * 100:.0f} %, and up to "
             f"{np.abs(self.held_out).max() * 100:.0f} % on {len(self.held_out)} runs on Frontier). "
-            "FSDP across nodes is fitted to one published ratio. Activation memory and experts are "
-            "not validated."
+            "FSDP runs, activation memory and experts are not validated."
         )
 
 

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from benchmarks.support import mi250
+from benchmarks.support import mi250, slingshot
 from benchmarks.support.driver import DATA, ROOT
 from planner.formats.heterogeneous_training.run_rows import read_runs
 from planner.formats.heterogeneous_training.training_runs import FORMAT
@@ -277,6 +277,7 @@ def refit_pre_training() -> None:
         if sum(run.kind == "fsdp" for run in own) < FEWEST_FSDP_RUNS:
             factors["fsdp_error"] = max(common["dense_error"] / common["fsdp_error"], 1.0)
         sections[f"frameworks.{framework}.factors"] = factors
+    sections["nics.slingshot"] = {"gather_step": slingshot.gather_step()}
     top = {"references": REFERENCES, "unmeasured_error": round(unseen_gpu[is_current].mean(), 3)}
     lines = [_HEADER, *assignments(top)]
     for name, values in sections.items():

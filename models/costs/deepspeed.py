@@ -1,4 +1,4 @@
-"""GPU memory of the communication buckets and temporary copies of DeepSpeed ZeRO.
+"""DeepSpeed ZeRO: the GPU memory of its buckets and copies, and the calls of its collectives.
 
 The terms are those of DeepSpeed 0.20.3 with its default settings. ZeRO stage 0 replicates all
 state, stage 1 shards the optimizer state, stage 2 also the gradients, and stage 3 also the weights.
@@ -10,6 +10,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.costs.layout import Values
+from planner.models.costs.widths import Widths
 
 FLOAT32 = 4
 """Bytes of a 32-bit number."""
@@ -17,6 +18,8 @@ FLOAT32 = 4
 # Defaults of DeepSpeed, in parameters.
 BUCKET = 500_000_000
 """Gradients that are reduced in one collective."""
+PREFETCH_BUCKET = 50_000_000
+"""Parameters from which ZeRO-3 ends an all-gather."""
 LIVE_PARAMETERS = 1_000_000_000
 """The most parameters that ZeRO-3 keeps gathered."""
 SUB_GROUP = 1_000_000_000
@@ -32,6 +35,27 @@ class Buffers(NamedTuple):
     """In addition, during the backward pass."""
     update: Values = 0.0
     """In addition, during the optimizer step."""
+
+
+def gathers_per_layer(widths: Widths) -> float:
+    """Return the mean number of all-gathers in which ZeRO-3 fetches a layer for one pass.
+
+    It adds whole matrices to a call until they fill a prefetch bucket, even across layers.
+    """
+    experts = widths.experts.total if widths.experts else 1
+    matrices = [
+        matrix.inputs * matrix.outputs * (experts if matrix.kind == "experts" else 1)
+        for matrix in widths.projections
+    ]
+
+    calls = 0
+    waiting = 0
+    for parameters in matrices * len(widths.layers):
+        waiting += parameters
+        if waiting >= PREFETCH_BUCKET:
+            calls += 1
+            waiting = 0
+    return (calls + waiting / PREFETCH_BUCKET) / len(widths.layers)
 
 
 def zero_buffers(

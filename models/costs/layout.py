@@ -130,6 +130,11 @@ class Layout:
         return self.zero_stage >= min_zero_stage or self.follows_torchtitan
 
     @property
+    def uses_prefetch_buckets(self) -> bool:
+        """Whether collectives follow the buckets of DeepSpeed's ZeRO-3 instead of the layers."""
+        return self.framework == "deepspeed" and self.uses_fsdp and bool(self.recipe.zero3_buckets)
+
+    @property
     def margin(self) -> float:
         """The safety margin on all predicted times, as a fraction; only Megatron-FSDP has one."""
         if self.framework == "megatron" and self.uses_fsdp:

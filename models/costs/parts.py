@@ -60,8 +60,6 @@ class Links(NamedTuple):
     """Under hybrid sharding, the GPUs that hold the same shard of the dense state."""
     expert_copies: Ring = Ring()
     """Under hybrid sharding, the GPUs that hold the same shard of a routed expert."""
-    fsdp_latency_factor: float = 1.0
-    """Multiplies the latency of the rings where FSDP runs them for each layer."""
     package: Package | None = None
     """The package of several GPU dies with a link between them, as in an MI250X; else `None`."""
     uplinks: Callable[[Pattern, Values, Values], Values] = lambda *_: 0.0

@@ -20,6 +20,7 @@ from planner.models.costs import groups
 from planner.models.costs.activations.layer import whole_layer
 from planner.models.costs.activations.recomputation import kept_bytes
 from planner.models.costs.compute import Device
+from planner.models.costs.deepspeed import gathers_per_layer
 from planner.models.costs.end_layers import embedding_costs, output_costs, table_states
 from planner.models.costs.layout import Layout, Values, only_if
 from planner.models.costs.overlap import part_costs
@@ -193,7 +194,9 @@ def _layer_state(setting: Setting, widths: Widths) -> State:
     # A GPU has dense parameters, and possibly those of routed experts and of LoRA adapters.
     routed = setting.routed_parameters(widths) if widths.experts else None
     adapters = setting.adapter_parameters(widths)
-    state = state_of(setting, setting.dense_parameters(widths), routed, adapters=adapters)
+    dense = setting.dense_parameters(widths)
+    gathers = gathers_per_layer(widths) if setting.layout.uses_prefetch_buckets else 1.0
+    state = state_of(setting, dense, routed, adapters=adapters, gathers=gathers)
 
     # The Muon optimizer also orthogonalises its updates; for any other, that time is 0.
     return state._replace(update=state.update + muon_seconds(setting, widths))

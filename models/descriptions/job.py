@@ -176,6 +176,9 @@ class Recipe(Record):
     paired_passes: Correction = None
     """With `overlap_experts` and one stage, each backward pass runs beside the next forward pass.
     If true, the first and the last pass, which have no such partner, hide no all-to-all."""
+    zero3_buckets: Correction = None
+    """DeepSpeed: whether ZeRO-3 pays the latency of a ring for each of its buckets, instead of for
+    each layer."""
     adapter: Adapter | None = None
     """LoRA; without it, all parameters are trained."""
     frozen_precision: Literal["bf16", "nf4", "int8"] = "bf16"

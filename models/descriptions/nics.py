@@ -7,11 +7,12 @@ collective is one transfer from each GPU to the next.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Literal, Self
+from typing import Annotated, Any, Literal, Self
 
 from pydantic import ConfigDict, model_serializer
 
 from planner.models.base.errors import Issue
+from planner.models.base.former import FORMER
 from planner.models.base.quantities import (
     LINK_RATE,
     Duration,
@@ -21,6 +22,7 @@ from planner.models.base.readable import readable
 from planner.models.base.record import Name, Record
 from planner.models.descriptions.hardware import Amount, Efficiency, look_up
 from planner.models.descriptions.preset import Preset
+from planner.models.descriptions.shipped import shipped_table
 
 INPUT_ERRORS = {
     "protocols-differ": (
@@ -42,10 +44,11 @@ CLOUD_RING_STEP = {"efa": 2e-6, "tcpx": 5e-6}
 They are below `LATENCY` because only one step in eight leaves a node. TCPX's value is an eighth of
 its latency, and EFA's is the one with which nanotron's runs on AWS were fitted."""
 
-SLINGSHOT_RING_STEP = 134e-6
-"""Seconds per step of a layer's ring on Slingshot, where RCCL scales poorly (arXiv 2504.18658).
-Fitted to ZeRO-3 on 384 GCDs of Frontier (arXiv 2501.04266) in
-`benchmarks/subjects/sharding/frontier.py`. Stored results depend on it."""
+SLINGSHOT_SETTINGS = (
+    "The prediction assumes the libfabric plugin (Frontier: module load rccl-net-plugin), with "
+    "FI_CXI_RDZV_THRESHOLD=0, FI_CXI_RDZV_GET_MIN=0 and FI_CXI_RDZV_EAGER_SIZE=0."
+)
+"""The settings under which Slingshot's collectives were measured; exports repeat them."""
 
 
 class Nic(Preset):
@@ -73,7 +76,11 @@ class Nic(Preset):
     latency: Duration | None = None
     """One-way latency; the default is 2 us (ib), 4 us (roce, slingshot), 20 us (efa) or 40 us
     (tcp, tcpx). When a layout or sharding is planned, it counts in every step of a ring, even
-    within a node, so the default is then only 2 us for efa and 5 us for tcpx."""
+    within a node, so the default is then only 2 us for efa and 5 us for tcpx. For slingshot, it
+    also replaces the measured time of a step of all-gathers and reduce-scatters."""
+    gather_step: Annotated[Duration | None, FORMER] = None
+    """Slingshot: time of a ring step of all-gathers and reduce-scatters, unless `latency` is given.
+    A new solve sets it; stored results without it charge 134 us, and only to FSDP."""
     devices: tuple[Name, ...] = ()
     """Device names on a node (`mlx5_0`, `eth0`), for the NCCL settings of ib, roce and tcp."""
 
@@ -110,14 +117,9 @@ class Nic(Preset):
             return self.model_copy(update={"efficiency": min(share, self.efficiency)})
         if self.protocol in CLOUD_RING_STEP and self.latency is None:
             return self.model_copy(update={"latency": CLOUD_RING_STEP[self.protocol]})
+        if self.protocol == "slingshot" and self.latency is None and self.gather_step is None:
+            return self.model_copy(update=shipped_table()["nics"]["slingshot"])
         return self
-
-    @property
-    def fsdp_latency_factor(self) -> float:
-        """Time of a step of FSDP's rings, as a multiple of the latency."""
-        # Only Slingshot has a fitted time per step, and a latency given by the user overrides it.
-        is_fitted = self.protocol == "slingshot" and self.latency is None
-        return SLINGSHOT_RING_STEP / LATENCY[self.protocol] if is_fitted else 1.0
 
     @property
     def nccl_network(self) -> str | None:

@@ -7,6 +7,7 @@ The constants are fitted to published runs, and are "shipped" in `training_const
 The table has a section for each term: `common`, `gpus` and `frameworks`. A family is an entry of
 `gpus`, which lists its members and their `factors`. A member with changed figures stays in it.
 For any other GPU, the factors are interpolated by peak FLOP/s. `shipped` is the main function.
+The section `nics` holds fields of NICs that are fitted to measured collectives.
 """
 
 import functools

@@ -20,7 +20,7 @@ from planner.models.costs.layout import Values
 from planner.models.hierarchical_sharding.hierarchy.machine import MachineArrays, compile_machine
 from planner.models.hierarchical_sharding.input.fields import Fields
 from planner.models.hierarchical_sharding.input.model import LayerClass
-from planner.models.hierarchical_sharding.input.training import Buckets, Precision, Schedule
+from planner.models.hierarchical_sharding.input.training import Buckets, Calls, Precision, Schedule
 from planner.models.topologies.hierarchy import NamedCluster
 
 COLLECTIVES = ("forward", "backward", "gradients", "sync", "update")
@@ -80,6 +80,10 @@ class View:
     """Fraction of the collectives' time that compute can hide."""
     buckets: Buckets | None
     """How the lowest ZeRO stages send gradient buckets; `None` if all stages send per layer."""
+    bucket_calls: Calls | None
+    """The calls of the collectives if they send buckets; `None` if they follow the layers."""
+    all_reduce_latency: float | None
+    """Upper limit on the seconds of a ring step of an all-reduce."""
     hybrid_rings: bool
     """Whether collectives use separate rings inside and between shard groups, as in HSDP."""
     calls: int
@@ -184,19 +188,24 @@ class View:
         return microbatches * hidden_per_pass + np.minimum(window_for_once, self.coverable * once)
 
     def in_buckets(self) -> "View":
-        """Return the view for the ZeRO stages that send gradient buckets instead of layers.
-
-        Such a stage makes `buckets.count` calls per collective, but the cost formulas charge the
-        latency `calls` times. The latency is therefore multiplied by `buckets.count / calls`.
-        """
+        """Return the view for the ZeRO stages that send gradient buckets instead of layers."""
         assert self.buckets is not None
-        latency = self.machine.latency
+        machine = self.machine
         if self.buckets.latency is not None:
-            # The machine's latency may be fitted to FSDP, so buckets have their own cap on it.
-            latency = np.minimum(latency, self.buckets.latency)
+            machine = replace(machine, latency=np.minimum(machine.latency, self.buckets.latency))
 
-        machine = replace(self.machine, latency=latency * self.buckets.count / max(self.calls, 1))
-        return replace(self, machine=machine, buckets=None)
+        calls = Calls(gathers=self.buckets.count, reductions=self.buckets.count)
+        return replace(self, machine=machine, buckets=None, bucket_calls=calls)
+
+    def machine_for(self, operation: str) -> MachineArrays:
+        """Return the machine with the latencies that an operation pays for each of `calls`."""
+        latency = self.machine.latency
+        if operation == "all_reduce" and self.all_reduce_latency is not None:
+            latency = np.minimum(latency, self.all_reduce_latency)
+        if buckets := self.bucket_calls:
+            count = buckets.gathers if operation == "all_gather" else buckets.reductions
+            latency = latency * count / max(self.calls, 1)
+        return replace(self.machine, latency=latency)
 
     def bits(self, collective: str) -> tuple[int, ...]:
         """Return the allowed bit widths of a collective."""
@@ -216,6 +225,8 @@ def compile_view(instance: Fields) -> View:
     model = instance.model
     policy = instance.policy
     batch = instance.training.batch
+    buckets = instance.training.buckets
+    is_flat = machine.algorithm == "flat_ring"
 
     layers = [_compile_layers(layer, machine) for layer in model.layers()]
     parameters = sum(layer.count * layer.parameters for layer in layers)
@@ -236,8 +247,10 @@ def compile_view(instance: Fields) -> View:
         exposed=instance.training.exposed if instance.training.overlap == "all" else None,
         covering=instance.training.covering,
         coverable=instance.training.coverable,
-        buckets=instance.training.buckets,
-        hybrid_rings=instance.training.hybrid_rings and machine.algorithm == "flat_ring",
+        buckets=buckets,
+        bucket_calls=buckets.zero3 if buckets else None,
+        all_reduce_latency=instance.training.all_reduce_latency if is_flat else None,
+        hybrid_rings=instance.training.hybrid_rings and is_flat,
         calls=sum(layer.count * layer.buckets for layer in layers),
         optimizer_time=batch.optimizer / parameters if batch else 0.0,
         separate_output=bool(model.separate_output),

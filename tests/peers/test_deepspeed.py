@@ -4,6 +4,9 @@ import json
 
 import pytest
 
+import planner as pl
+from planner.models.costs.deepspeed import LIVE_PARAMETERS
+
 pytest.importorskip("deepspeed")
 
 STAGES = {"ddp": 0, "zero1": 1, "zero2": 2, "zero3": 3}
@@ -18,3 +21,37 @@ def test_a_step_of_every_stage(sharding, run_worker, method):
     for path in paths:
         assert json.loads(path.read_text())["zero_optimization"]["stage"] == STAGES[method]
     run_worker("deepspeed_step.py", *paths)
+
+
+SHAPES = {
+    "gpt-neox-20b": ("gpt_neox", 6144, 24576, 50432, 1),
+    "llama-2-13b": ("llama", 5120, 13824, 32000, 1),
+    "llama-3-8b": ("llama", 4096, 14336, 128256, 4),
+}
+"""Type, hidden size, feed-forward width, vocabulary, and query heads per key."""
+LAYERS = 12
+
+
+def test_zero_3_makes_the_priced_calls(run_worker, tmp_path):
+    views = {}
+    for name, shape in SHAPES.items():
+        instance = pl.instance(
+            "hierarchical_sharding",
+            cluster="frontier:2",
+            model={"base": name, "layers": LAYERS},
+            job={"sequence": 1024, "global_batch": 16, "framework": "deepspeed"},
+        )
+        (path,) = pl.export(pl.solve(instance, "zero3"), "deepspeed", tmp_path / f"{name}.json")
+        path.with_suffix(".shape").write_text(json.dumps([*shape, LAYERS]))
+        views[path] = instance.view
+    run_worker("deepspeed_calls.py", *views)
+
+    for path, view in views.items():
+        issued = json.loads(path.with_suffix(".report").read_text())
+        priced = view.buckets.zero3
+        assert issued["forward"] == pytest.approx(priced.gathers, rel=0.1), path
+        assert issued["reductions"] == pytest.approx(priced.reductions, abs=2), path
+
+        # The last parameters stay gathered for the backward pass, which is not credited.
+        freed = 1 - LIVE_PARAMETERS / view.parameters
+        assert 0.9 * freed * priced.gathers <= issued["backward"] <= 1.1 * priced.gathers, path

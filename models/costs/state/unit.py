@@ -17,6 +17,7 @@ condition holds, and otherwise 0.
 
 from typing import NamedTuple
 
+from planner.models.costs.deepspeed import BUCKET
 from planner.models.costs.layout import Values, only_if
 from planner.models.costs.parts import Memory, Ring
 from planner.models.costs.schedule import (
@@ -58,7 +59,13 @@ def _seconds_per_byte(setting: Setting, ring: Ring) -> Values:
 
 
 def _transfers(
-    setting: Setting, unit: Unit, weights: Weights, shards: Values, ring: Ring, copies: Ring
+    setting: Setting,
+    unit: Unit,
+    weights: Weights,
+    shards: Values,
+    ring: Ring,
+    copies: Ring,
+    gathers: float,
 ) -> Transfers:
     """Return the seconds of a unit's collectives in its shard group (`ring`) and among `copies`."""
     layout = setting.layout
@@ -67,12 +74,11 @@ def _transfers(
 
     if layout.uses_fsdp:
         # FSDP runs separate collectives for every unit, and each pays the latency.
-        latency = ring.latency * setting.links.fsdp_latency_factor
-        outer_latency = copies.latency * setting.links.fsdp_latency_factor
+        latency = ring.latency
         # Among the copies, a GPU exchanges only its own shard: 1 / `shards` of the bytes.
         outer_per_byte = _seconds_per_byte(setting, copies) / shards
-        outer_gather = outer_latency + outer_per_byte * gathered_bytes
-        outer_reduction = outer_latency + outer_per_byte * reduced_bytes
+        outer_gather = copies.latency + outer_per_byte * gathered_bytes
+        outer_reduction = copies.latency + outer_per_byte * reduced_bytes
     else:
         # Gradients that overlap with the backward pass are reduced in buckets, and each bucket pays
         # the latency. Otherwise it is paid once per pipeline stage, and so is no cost of a unit.
@@ -80,16 +86,27 @@ def _transfers(
         latency = only_if(layout.recipe.overlap_gradients, ring.latency * buckets)
         outer_gather = outer_reduction = 0.0
 
+    gather_latency = reduction_latency = latency
+    if layout.uses_prefetch_buckets:
+        gather_latency = latency * gathers
+        reduction_latency = latency * weights.trained / BUCKET
+
     per_byte = _seconds_per_byte(setting, ring)
-    gather = latency + per_byte * gathered_bytes
-    reduction = latency + per_byte * reduced_bytes
+    gather = gather_latency + per_byte * gathered_bytes
+    reduction = reduction_latency + per_byte * reduced_bytes
 
     # Assign these collectives to the passes in which they run.
     return scheduled(layout, unit, gather, reduction, outer_gather, outer_reduction)
 
 
 def _sharded_state(
-    setting: Setting, unit: Unit, weights: Weights, shards: Values, ring: Ring, copies: Ring
+    setting: Setting,
+    unit: Unit,
+    weights: Weights,
+    shards: Values,
+    ring: Ring,
+    copies: Ring,
+    gathers: float,
 ) -> State:
     """Return the costs of some weights whose state is divided among the `shards` GPUs of `ring`."""
     layout = setting.layout
@@ -111,7 +128,7 @@ def _sharded_state(
         trained=weights.trained,
         gathered=COMPUTED_BYTES * weights.trained + weights.frozen,
         update=update,
-        transfers=_transfers(setting, unit, weights, shards, ring, copies),
+        transfers=_transfers(setting, unit, weights, shards, ring, copies, gathers),
     )
 
 
@@ -121,16 +138,20 @@ def state_of(
     routed: Values | None = None,
     unit: Unit = "layer",
     adapters: Values = 0.0,
+    gathers: float = 1.0,
 ) -> State:
     """Return the memory, collectives and update time of one unit on one GPU.
 
     `dense`, `routed` and `adapters` are the numbers of parameters that the GPU computes with,
     before sharding: outside routed experts, inside them (`None` without any), and in LoRA adapters.
+    DeepSpeed's ZeRO-3 fetches them all in `gathers` calls.
     """
     layout = setting.layout
     links = setting.links
     weights = Weights.of(layout, dense, adapters, is_quantisable=unit == "layer")
-    state = _sharded_state(setting, unit, weights, layout.shards, links.shard, links.copies)
+    state = _sharded_state(
+        setting, unit, weights, layout.shards, links.shard, links.copies, gathers
+    )
     if routed is None:
         return state
 
@@ -141,7 +162,13 @@ def state_of(
     gpus_of_shard_groups = layout.shards * layout.tensor
     expert_shards = gpus_of_shard_groups / layout.expert_gpus
     experts = _sharded_state(
-        setting, unit, expert_weights, expert_shards, links.expert_shard, links.expert_copies
+        setting,
+        unit,
+        expert_weights,
+        expert_shards,
+        links.expert_shard,
+        links.expert_copies,
+        gathers=0,
     )
     return State(
         memory=Memory.total([state.memory, experts.memory]),

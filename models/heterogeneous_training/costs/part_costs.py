@@ -23,6 +23,7 @@ from planner.models.costs.compute import Device
 from planner.models.costs.layout import Layout, Values
 from planner.models.costs.parts import Links, ModelCosts, PartCosts, Ring
 from planner.models.costs.pricing import layer_kinds, model_costs
+from planner.models.descriptions.nics import LATENCY
 from planner.models.heterogeneous_training.costs.base_view import BaseView
 from planner.models.heterogeneous_training.costs.degrees import block_gpus
 from planner.models.heterogeneous_training.costs.interconnect.rings import ALONE, Sharing
@@ -34,6 +35,8 @@ from planner.models.heterogeneous_training.costs.places import Part, Place, faci
 
 EMBEDDING, OUTPUT = -2, -1
 """The indices of the embedding and the output in an array of parts, after the kinds of layers."""
+_FORMER_FSDP_STEP = 134e-6
+"""Seconds per step of FSDP's rings on Slingshot in stored results, which lack `gather_step`."""
 
 
 class Rings(NamedTuple):
@@ -83,14 +86,11 @@ class PartCostModel:
             # Without NICs no group leaves a domain (see `can_run`), so these values are not used.
             outside_rate = cluster.gpu.link_bandwidth
             latency = 0.0
-            fsdp_latency_factor = 1.0
         else:
             (node_nic_rate,) = hop.cards  # Bytes per second of all NICs of one node.
             nodes_per_domain = cluster.gpus_per_domain // cluster.gpus_per_node
             outside_rate = node_nic_rate * nodes_per_domain
             latency = hop.latency
-            nic = self.view.network.nics[cluster_index][hop.fabric]
-            fsdp_latency_factor = nic.fsdp_latency_factor
 
         return Links(
             inside=cluster.gpu.link_bandwidth,
@@ -99,7 +99,6 @@ class PartCostModel:
             is_one_domain=cluster.gpus <= cluster.gpus_per_domain,
             outside=outside_rate,
             latency=latency,
-            fsdp_latency_factor=fsdp_latency_factor,
             package=cluster.gpu.package,
             uplinks=functools.partial(group_uplink_time, self.view.network, cluster_index),
             # The formulas need the cluster's size only to price groups that domain boundaries split
@@ -108,10 +107,36 @@ class PartCostModel:
             **rings._asdict(),
         )
 
+    def with_gather_steps(self, cluster_index: int, layout: Layout, rings: Rings) -> Rings:
+        """Return the rings with the NICs' `gather_step` as latency, except for all-reduces."""
+        hop = self.view.network.hop((cluster_index,))
+        if hop is None:
+            return rings
+        nic = self.view.network.nics[cluster_index][hop.fabric]
+        if nic.protocol != "slingshot" or nic.latency is not None:
+            return rings
+
+        latency = LATENCY[nic.protocol]
+        if nic.gather_step is None:
+            inner = outer = _FORMER_FSDP_STEP if layout.uses_fsdp else latency
+        else:
+            inner = nic.gather_step if layout.zero_stage else latency
+            outer = nic.gather_step if layout.has_outer_sharding else latency
+
+        def at(step: float, ring: Ring) -> Ring:
+            return ring._replace(latency=ring.latency * (step / latency))
+
+        return Rings(
+            shard=at(inner, rings.shard),
+            expert_shard=at(inner, rings.expert_shard),
+            copies=at(outer, rings.copies),
+            expert_copies=at(outer, rings.expert_copies),
+        )
+
     def costs(self, cluster_index: int, layout: Layout, rings: Rings) -> ModelCosts:
         """Return the time and memory that each part of the model costs one GPU of a cluster."""
         cluster = self.view.clusters[cluster_index]
-        links = self.links(cluster_index, rings)
+        links = self.links(cluster_index, self.with_gather_steps(cluster_index, layout, rings))
         device = self._devices[cluster_index]
         costs = model_costs(self.view.transformer, self.sequence, layout, device, links)
         if cluster.speed == 1:

@@ -64,6 +64,8 @@ def _relevant_switches(
 
     if training.effective_framework == "megatron":
         yield "reduction_queue"  # The memory of gradient buckets that wait for their reduction.
+    if training.effective_framework == "deepspeed" and has_several_nodes:
+        yield "zero3_buckets"
     if training.overlap_experts and model.experts:
         yield "paired_passes"  # The first and the last pass have no partner to overlap with.
 
@@ -79,7 +81,7 @@ def _with_nccl_performance(given: Given) -> Given:
     def corrected(nic: Nic) -> Nic:
         # A `profile` names a standard NIC, such as `TCP-25`. In a file of schema version 1, a NIC
         # without one may come from a stored result, whose value must not change.
-        if given.schema_version == 1 and nic.profile is None:
+        if given.schema_version == 1 and nic.profile is None and nic.protocol != "slingshot":
             return nic
         return nic.under_nccl()
 

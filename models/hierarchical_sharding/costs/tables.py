@@ -175,6 +175,7 @@ class CostTables:
         """
         view = self.view
         vectors = self.vectors
+        machine = view.machine_for(operation)
         shard_counts = shards.prod(axis=1)
         outermost_degrees = shards[:, -1]
         element_bytes = view.parameter_bytes if operation == "all_gather" else view.gradient_bytes
@@ -194,7 +195,7 @@ class CostTables:
                 # crosses oversubscribed switches.
                 strides = outermost_degrees * layer.experts[-1]
                 seconds = collective_times(
-                    view.machine, vectors, volumes, layer.buckets, operation, strides
+                    machine, vectors, volumes, layer.buckets, operation, strides
                 )
                 # Widths below 16 bits need quantisation, unless the group is a single device.
                 if bits < 16:

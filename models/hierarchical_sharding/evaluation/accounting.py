@@ -156,7 +156,8 @@ class CostAccumulator:
         payload = width * layer.parameters / self._shard_count(layer, coarse)
         sent = view.wire_share(bits) * payload  # Bytes after quantisation, with its scales.
         # A layer's collective is split into `layer.buckets` calls, each of which pays the latency.
-        traffic = count_traffic(view.machine, group_of_device, sent, layer.buckets, operation)
+        machine = view.machine_for(operation)
+        traffic = count_traffic(machine, group_of_device, sent, layer.buckets, operation)
 
         # Data is quantised each time that it is sent, which is twice in an all-reduce.
         seconds_per_byte = getattr(view.precision.kernel, collective) if bits < 16 else 0.0
@@ -183,8 +184,7 @@ class CostAccumulator:
 
     def _view_for(self, sharding: Sharding) -> View:
         """Return the instance, with the latencies that apply to the collectives of a sharding."""
-        # The ZeRO stages below `bucket_stages` send gradient buckets instead of single layers. That
-        # changes the number of calls, so `in_buckets` scales the latency per call to match.
+        # The ZeRO stages below `bucket_stages` send gradient buckets instead of single layers.
         sends_buckets = zero_stage(sharding) < self.view.bucket_stages
         return self.view.in_buckets() if sends_buckets else self.view
 

@@ -125,6 +125,15 @@ class Batch(Record):
         )
 
 
+class Calls(Record):
+    """The calls in which a collective covers the whole model; each pays the latency."""
+
+    gathers: Annotated[float, Field(ge=0, le=1e9), NUMBER]
+    """Calls that gather the parameters."""
+    reductions: Annotated[float, Field(ge=0, le=1e9), NUMBER]
+    """Calls that reduce the gradients."""
+
+
 class Buckets(Record):
     """How the ZeRO stages that run without FSDP communicate: in buckets, not layer by layer."""
 
@@ -133,9 +142,10 @@ class Buckets(Record):
     exposed: tuple[Share, ...] = Field(min_length=1, max_length=3)
     """One fraction for each ZeRO stage that uses buckets, starting with stage 0. It replaces
     `training.exposed` for that stage."""
-    latency: Duration | None = None
-    """Upper limit on the latency of a ring step for these stages. It applies where the latency in
-    `topology`, which may be fitted to FSDP, is higher."""
+    zero3: Calls | None = None
+    """The calls of the remaining stages if they do not follow the layers, as in DeepSpeed."""
+    latency: Annotated[Duration | None, FORMER] = None
+    """Upper limit on the latency of a ring step for the stages that use buckets."""
 
 
 class Training(Record):
@@ -172,6 +182,9 @@ class Training(Record):
     otherwise all stages communicate alike."""
     collectives: Literal["sequential", "pipelined", "flat_ring"] = "sequential"
     """How a collective crosses the levels: sequentially, pipelined, or as one flat ring."""
+    all_reduce_latency: Duration | None = None
+    """With `flat_ring`, an upper limit on the latency of a step of an all-reduce. A `cluster` with
+    Slingshot supplies it."""
     hybrid_rings: bool = False
     """With `flat_ring`, whether there are separate rings inside and between shard groups, as in
     HSDP. Replicated weights are then gathered in two steps, first between the groups and then

@@ -59,7 +59,10 @@ def question(instance: HierarchicalSharding) -> Iterator[tuple[str, str]]:
 
     if latency := float(view.machine.latency[-1]):  # That of the outermost level.
         links = link_words(view.machine, len(view.machine.names) - 1)
-        yield "", Aside(f"Each step of a ring {links} adds {readable(latency, DURATION)}.")
+        step = f"Each step of a ring {links} adds {readable(latency, DURATION)}"
+        if view.all_reduce_latency is not None and view.all_reduce_latency < latency:
+            step += f", or {readable(view.all_reduce_latency, DURATION)} in an all-reduce"
+        yield "", Aside(f"{step}.")
 
     sizes = f"{view.parameter_bytes:g} bytes, its gradient {view.gradient_bytes:g}"
     yield "", Aside(f"A parameter takes {sizes} and its optimizer state {view.optimizer_bytes:g}.")

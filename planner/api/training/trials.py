@@ -170,6 +170,7 @@ def _recipe_of(data: Mapping[str, Any]) -> dict[str, Any]:
         "shared_ring_nics",
         "chosen_expert_load",
         "paired_passes",
+        "zero3_buckets",
     )
     return {name: value for name, value in data["training"].items() if name not in corrections}
 

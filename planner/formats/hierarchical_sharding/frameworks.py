@@ -93,6 +93,20 @@ def _log_warnings(framework: str, instance: "HierarchicalSharding", nearest: "Ne
     if framework.startswith("deepspeed") or not recomputes_layers(instance, nearest.plan):
         for note in recomputation_notes(instance, nearest.plan.schedule):
             log.warning("%s", note)
+    for note in _network_notes(instance):
+        log.warning("%s", note)
+
+
+def _network_notes(instance: "HierarchicalSharding") -> list[str]:
+    """Return the settings that the network of the described `cluster` is assumed to have."""
+    from planner.catalog import get
+    from planner.loading.shared.expand import descriptions_in
+    from planner.models.descriptions.nics import SLINGSHOT_SETTINGS
+
+    cluster = descriptions_in(instance._written or {}, get(instance.problem)).cluster
+    pools = cluster.selected if cluster else ()
+    has_slingshot = any(nic.protocol == "slingshot" for pool in pools for nic in pool.nics)
+    return [SLINGSHOT_SETTINGS] if has_slingshot and sum(pool.nodes for pool in pools) > 1 else []
 
 
 def recomputes_layers(instance: "HierarchicalSharding", plan: "ShardingPlan") -> bool:
@@ -226,6 +240,7 @@ def python_head(
     about = [
         f"{' '.join(result.instance.name.split())}: {describe(plan, view)}.",
         f"Expected: {losses(nearest)}.",
+        *_network_notes(instance),
     ]
     if nearest.overhead:
         about.append(f"The framework's own buffers add about {nearest.overhead / 1e9:.3g} GB.")

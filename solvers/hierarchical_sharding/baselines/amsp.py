@@ -104,7 +104,9 @@ def _times(view: View, vectors: DegreeVectors, factors: Factors, schedule: int) 
             # `sizes` lists the distinct shard counts, and `size_index` locates each vector's there.
             # The table has the seconds by [shard count, vector of the communicating group].
             volumes = view.parameter_bytes * layer.parameters / vectors.sizes
-            table = collective_times(view.machine, vectors, volumes, layer.buckets, operation)
+            table = collective_times(
+                view.machine_for(operation), vectors, volumes, layer.buckets, operation
+            )
             total += layer.count * table[vectors.size_index[inner], group]
         return total
 

@@ -20,7 +20,7 @@ from planner.models.descriptions.expansion import Expansion, common_path, given_
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.node_network import Network, switches_of
-from planner.models.descriptions.shipped import completed, validation_notes
+from planner.models.descriptions.shipped import completed
 from planner.models.descriptions.tiers import Tiers, tiers_of
 
 NOTABLE_LOSS = 0.01
@@ -56,7 +56,8 @@ def framework_calibration(pool: Pool, job: Job) -> Calibration:
 def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[str, Any]) -> None:
     """Add the levels of the cluster with their achieved bandwidths, and the memory limit."""
     pool = tiers.pool
-    calibration = _link_calibration(pool, job)
+    # Without a sequence length no training step is estimated, so the framework plays no part.
+    calibration = framework_calibration(pool, job) if job.sequence else pool.fit
 
     levels: list[dict[str, Any]] = [
         {
@@ -76,6 +77,12 @@ def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[st
     if tiers.network is not None:
         levels.append(_network_level(tiers, tiers.network, calibration.network_efficiency))
 
+        # The level has the latency of gathers, which may exceed that of all-reduces.
+        nic = tiers.network.nic.under_nccl()
+        if nic.gather_step and uses_flat_rings(given) and "topology" not in given:
+            latency = quantity(nic.one_way_latency, DURATION)
+            expansion.fields["training"]["all_reduce_latency"] = latency
+
     expansion.fields["topology"] = {"kind": "hierarchy", "levels": levels}
     add_memory(expansion, pool, job, given)
     if given_at(given, "topology.kind") != "torus":
@@ -84,22 +91,6 @@ def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[st
     expansion.sources |= {"topology": "cluster", "limits": "cluster"}
     expansion.uses.add("cluster")
     expansion.notes += tiers.notes
-
-
-def _link_calibration(pool: Pool, job: Job) -> Calibration:
-    """Return the calibration that gives the efficiencies of the links."""
-    default_calibration = pool.fit  # It does not depend on the job's framework.
-
-    # Without a sequence length no training step is estimated, so the framework plays no part.
-    if not job.sequence:
-        return default_calibration
-    if job.framework:
-        return framework_calibration(pool, job)
-
-    # The user named no framework, so the job's default one applies. The exception is a GPU with
-    # few published runs, such as the MI250X: its ring latency was fitted with `pool.fit`.
-    has_few_runs = bool(validation_notes(pool.gpu))
-    return default_calibration if has_few_runs else framework_calibration(pool, job)
 
 
 def _network_level(tiers: Tiers, network: Network, network_efficiency: float) -> dict[str, Any]:
@@ -113,7 +104,8 @@ def _network_level(tiers: Tiers, network: Network, network_efficiency: float) ->
     is_single_number = isinstance(efficiency, float)
     if is_single_number:
         efficiency *= network_efficiency
-        latency *= nic.fsdp_latency_factor  # The time of a ring step of FSDP.
+        if nic.latency is None and nic.gather_step is not None:
+            latency = nic.gather_step
 
     return {
         "name": tiers.outer_name,

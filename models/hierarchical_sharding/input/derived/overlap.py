@@ -9,14 +9,16 @@ A `Pool` is a set of identical nodes, and its `Tiers` are its links. The functio
 fields that the user wrote.
 """
 
+import math
 from collections.abc import Mapping
 from typing import Any
 
-from planner.models.base.quantities import DURATION
+from planner.models.costs.deepspeed import BUCKET, gathers_per_layer
 from planner.models.costs.setting import constants_of
 from planner.models.costs.state.buckets import bucket_count
+from planner.models.costs.widths import widths_of
 from planner.models.descriptions.cluster import Pool
-from planner.models.descriptions.expansion import Expansion, given_at, quantity
+from planner.models.descriptions.expansion import Expansion, given_at
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.tiers import Tiers
 from planner.models.descriptions.transformer import Transformer
@@ -108,10 +110,16 @@ def add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Job
     if not _forbids_overlap(job):
         gradient_bytes = job.gradient_bytes * model.parameters
         count += bucket_count(constants, framework, gradient_bytes, pool.gpus)
-    buckets = {"count": count, "exposed": exposed}
+    buckets: dict[str, Any] = {"count": count, "exposed": exposed}
 
-    # On some NICs, a ring step of FSDP is modelled as `fsdp_latency_factor` times the NIC's
-    # latency. That factor does not apply to buckets, so they get the plain latency.
-    if tiers.network and tiers.network.nic.fsdp_latency_factor > 1:
-        buckets["latency"] = quantity(tiers.network.nic.one_way_latency, DURATION)
+    expansion.uses.add("job.zero3_buckets")
+    if framework == "deepspeed" and tiers.network and job.zero3_buckets is not False:
+        buckets["zero3"] = _zero3_calls(model)
     expansion.fields["training"]["buckets"] = buckets
+
+
+def _zero3_calls(model: Transformer) -> dict[str, float]:
+    """Return the calls of one pass in DeepSpeed's ZeRO-3, which `tests/peers` counts."""
+    in_layers = sum(len(kind.layers) * gathers_per_layer(kind) for kind in widths_of(model).kinds)
+    tables = 1 if model.tied else 2
+    return {"gathers": in_layers + tables, "reductions": math.ceil(model.parameters / BUCKET)}

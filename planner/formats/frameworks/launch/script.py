@@ -24,6 +24,7 @@ from planner.formats.frameworks.megatron.job import VERSION
 from planner.formats.frameworks.megatron.layout import arguments, comment
 from planner.models.descriptions import hardware, names
 from planner.models.descriptions.hostlist import hostlist
+from planner.models.descriptions.nics import SLINGSHOT_SETTINGS
 
 if TYPE_CHECKING:
     from planner.models.heterogeneous_training.input.machines import Cluster, Gpu
@@ -161,7 +162,7 @@ def launch_script(launch: Launch, command: Command, usage: str = _USAGE, start: 
 
     has_slingshot = any(nic.protocol == "slingshot" for pool in pool_of_node for nic in pool.nics)
     if has_slingshot and len(nodes) > 1:
-        notes.append("Without its libfabric plugin (Frontier: rccl-net-plugin), RCCL uses TCP.")
+        notes.append(SLINGSHOT_SETTINGS)
 
     argument_lines = "".join(
         f"  {arguments({name: value}).rstrip()} \\\n" for name, value in command.settings.items()

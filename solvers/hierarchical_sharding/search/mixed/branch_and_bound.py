@@ -217,18 +217,14 @@ def _infeasible_answer(view: View, best: MixedIncumbent, solver: str) -> Answer:
     if (infeasible := excluded_by_policy(view)) is not None:
         return infeasible
 
-    fitting = ""
-    other_limit = ""
-    if view.memory is not None:
-        fitting = " that fits the memory"
-        other_limit = " or limits.memory"
+    fitting = "" if view.memory is None else " that fits the memory"
     reason = Reason(
         code="policy-excludes",
         constraint="limits.communicators",
         where=str(view.communicators),
         message=(
             f"{solver} reports that no plan{fitting} uses at most {view.communicators} distinct "
-            f"groups (not independently verified). Raise limits.communicators{other_limit}"
+            "groups (not independently verified)"
         ),
     )
     return Answer(infeasible=True, solver=solver, backends=best.backends, reasons=(reason,))
