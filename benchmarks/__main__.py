@@ -41,6 +41,7 @@ def main() -> None:
     )
     parser.add_argument("--record", action="store_true", help="write pages in benchmarks/results")
     parser.add_argument("--refit", action="store_true", help="fit a subject's constants again")
+    parser.add_argument("--refit-constant", metavar="NAME", help="first fit one training constant")
     options = parser.parse_args()
     if unknown := sorted(set(options.subjects) - set(names)):
         parser.error(f"no subject {', '.join(unknown)}; there are {', '.join(names)}")
@@ -49,6 +50,10 @@ def main() -> None:
         parser.error(f"the README quotes {' and '.join(shown)}: record without --quick")
     if options.refit and not set(subjects) <= set(FITTED):
         parser.error(f"--refit is for {' and '.join(FITTED)} alone")
+    if options.refit_constant:
+        from benchmarks.support.training_fit import refit_constant
+
+        refit_constant(options.refit_constant)
     failed = []
     for name in subjects:
         print(f"## {name}\n", flush=True)

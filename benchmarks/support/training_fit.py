@@ -4,6 +4,7 @@ import csv
 import math
 import re
 from collections import Counter
+from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -56,7 +57,7 @@ PRIORS = {
     "score_bytes": Prior(14, 0.3),
     "logit_bytes": Prior(12, 0.2, by_framework=0.45),
     "update_bytes": Prior(40, 0.3, by_framework=0.4),
-    "launch_time": Prior(7e-4, 0.3, by_generation=0.3, by_framework=0.4),
+    "launch_time": Prior(7e-4, 0.3, by_framework=0.4),  # The host launches kernels, not the GPU.
     "collective_launch": Prior(1e-4, 0.5),
     "batch_time": Prior(1e-3, 0.5),
     "link_efficiency": Prior(0.8, 0.1, by_generation=0.15, by_framework=0.1),
@@ -180,8 +181,11 @@ def thinned(runs: list[Run]) -> list[Run]:
     return [run for at, run in enumerate(runs) if run.kind != "vTrain, one node" or at % 5 == 0]
 
 
-def regression_of(runs: list[Run]) -> Regression:
-    """Return the fit of all constants. Runs of a group share their errors, so each counts less."""
+def regression_of(runs: list[Run], only: str | None = None) -> Regression:
+    """Return the fit of all constants, or of `only` one with the others as shipped.
+
+    Runs of a group share their errors, so each counts less.
+    """
     generations = dict.fromkeys(generation for generation, *_ in FAMILIES.values())
     factors = [
         Factor(owner, name, spread)
@@ -193,7 +197,7 @@ def regression_of(runs: list[Run]) -> Regression:
             (FRAMEWORKS, prior.by_framework),
         )
         for owner in owners
-        if spread
+        if spread and only in (None, name)
     ]
     start = Calibration().model_copy(update={name: x.value for name, x in PRIORS.items()})
     sizes = Counter(run.measurement.group for run in runs)
@@ -203,6 +207,9 @@ def regression_of(runs: list[Run]) -> Regression:
         weight = math.sqrt(min(size, LARGEST_GROUP)) / size
         weight *= WEIGHTS.get(run.kind, 1.0)
         owners = {EVERY, FAMILIES[run.family][0], run.family, run.framework}
+        if only:
+            shipped = run.measurement.instance.view.constants[0]
+            start = shipped.model_copy(update={only: PRIORS[only].value})
         samples.append(Sample(run.measurement, start, owners, weight))
     return Regression(samples, factors)
 
@@ -242,6 +249,38 @@ def reserved_share(logs: list[MemoryLog], reserved_size: float) -> float:
     return float(np.mean([(log.reserved - reserved_size) / log.allocated - 1 for log in logs]))
 
 
+def _product(regression: Regression, logs: FloatArray, *owners: str) -> dict[str, float]:
+    """Return the product of some owners' fitted factors on each constant."""
+    found: dict[str, float] = {}
+    for factor, log in zip(regression.factors, logs.tolist(), strict=True):
+        if factor.owner in owners and abs(log) > 1e-4:
+            found[factor.constant] = found.get(factor.constant, 1.0) * math.exp(log)
+    return found
+
+
+def refit_constant(name: str) -> None:
+    """Fit one constant with all others as shipped, and rewrite its lines of the table."""
+    regression = regression_of(thinned(public_runs()), only=name)
+    logs, _ = regression.fit()
+    product = partial(_product, regression, logs)
+
+    fitted = {"[common]": {name: PRIORS[name].value * product(EVERY).get(name, 1.0)}}
+    for family, (generation, *_) in FAMILIES.items():
+        fitted[f"[gpus.{family}.factors]"] = product(generation, family)
+    for framework in FRAMEWORKS:
+        fitted[f"[frameworks.{framework}.factors]"] = product(framework)
+
+    sections = []
+    for section in TABLE.read_text("utf-8").split("\n\n"):
+        heading, *lines = section.splitlines()
+        if heading in fitted:
+            lines = [line for line in lines if not line.startswith(f"{name} =")]
+            lines += assignments(fitted[heading])
+        sections.append("\n".join([heading, *lines]))
+    TABLE.write_text("\n\n".join(sections) + "\n", "utf-8")
+    forget_tables()
+
+
 def refit_pre_training() -> None:
     """Fit all constants but those of Trainer, and write their table."""
     runs = thinned(public_runs())
@@ -250,13 +289,7 @@ def refit_pre_training() -> None:
     unseen = np.abs(np.expm1(groups_left_out(runs, regression)[:, 0]))
     unseen_gpu = np.abs(np.expm1(gpus_left_out(runs, regression)[:, 0]))
     is_current = np.array([run.kind in KINDS for run in runs])
-
-    def product(*owners: str) -> dict[str, float]:
-        found: dict[str, float] = {}
-        for factor, log in zip(regression.factors, logs.tolist(), strict=True):
-            if factor.owner in owners and abs(log) > 1e-4:
-                found[factor.constant] = found.get(factor.constant, 1.0) * math.exp(log)
-        return found
+    product = partial(_product, regression, logs)
 
     common = {name: prior.value * product(EVERY).get(name, 1.0) for name, prior in PRIORS.items()}
     common |= {name: getattr(Calibration(), name) for name in ("eager_bytes", "adapter_bytes")}
@@ -297,7 +330,7 @@ def mi250_entry() -> str:
 
 
 _HEADER = """\
-# Written by `python -m benchmarks training_accuracy --refit`.
+# Written by `python -m benchmarks training_accuracy --refit` or `--refit-constant NAME`.
 # A constant of `Calibration`, in seconds and bytes, is its common value times the factors of the
 # GPU and of the framework. A GPU with few runs has a `validation`, which results repeat.
 """

@@ -87,7 +87,8 @@ class RunSurrogate:
         links = view.prices.links(0, rings)
         costs = model_costs(view.transformer, view.prices.sequence, layout, device, links)
         parts = (*costs.layers, costs.embedding, costs.output)
-        zero = np.zeros_like(link_slowdown)  # Adding it gives a scalar cost one entry per set.
+        # Adding this gives a scalar cost one entry per set.
+        zero = np.zeros_like(next(iter(constants.values())))
 
         # Seconds of each stage per micro-batch, as [stage, set]. A stage has `interleave` chunks
         # with two passes each, and every pass adds the overhead `handoff`.
