@@ -164,6 +164,7 @@ else:
             bandwidth: _input.Quantity = ...,
             efficiency: float | str = ...,
             latency: _input.Quantity | None = ...,
+            gather_step: _input.Quantity | None = ...,
             devices: _abc.Sequence[str | int] | _input.Array = ...,
         ) -> None: ...
 
@@ -455,6 +456,7 @@ else:
             native_loss: bool | None = ...,
             reduction_queue: bool | None = ...,
             paired_passes: bool | None = ...,
+            zero3_buckets: bool | None = ...,
             adapter: _Adapter | _input.Fields | None = ...,
             frozen_precision: _typing.Literal["bf16", "nf4", "int8"] = ...,
             optimizer: _typing.Literal["adamw", "adamw_8bit", "muon"] = ...,

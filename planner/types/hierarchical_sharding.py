@@ -26,6 +26,7 @@ else:
     from planner.models.hierarchical_sharding.input.model import Model as _Model
     from planner.models.hierarchical_sharding.input.training import Batch as _Batch
     from planner.models.hierarchical_sharding.input.training import Buckets as _Buckets
+    from planner.models.hierarchical_sharding.input.training import Calls as _Calls
     from planner.models.hierarchical_sharding.input.training import KernelCost as _KernelCost
     from planner.models.hierarchical_sharding.input.training import Limits as _Limits
     from planner.models.hierarchical_sharding.input.training import Policy as _Policy
@@ -224,6 +225,7 @@ else:
             coverable: float | str = ...,
             buckets: _Buckets | _input.Fields | None = ...,
             collectives: _typing.Literal["sequential", "pipelined", "flat_ring"] = ...,
+            all_reduce_latency: _input.Quantity | None = ...,
             hybrid_rings: bool = ...,
             layer_overlap: bool | None = ...,
         ) -> None: ...
@@ -288,12 +290,25 @@ else:
     class Buckets(_Buckets):
         """How the ZeRO stages that run without FSDP communicate: in buckets, not layer by layer."""
 
+        zero3: Calls | None
+
         def __init__(
             self,
             *,
             count: float,
             exposed: _abc.Sequence[float | str] | _input.Array,
+            zero3: _Calls | _input.Fields | None = ...,
             latency: _input.Quantity | None = ...,
+        ) -> None: ...
+
+    class Calls(_Calls):
+        """The calls in which a collective covers the whole model; each pays the latency."""
+
+        def __init__(
+            self,
+            *,
+            gathers: float,
+            reductions: float,
         ) -> None: ...
 
     class Precision(_Precision):
@@ -340,6 +355,7 @@ else:
             as_exported: bool = ...,
             by_framework: bool = ...,
             megatron_fsdp_margin: float | str = ...,
+            selects_framework: bool | None = ...,
             exported_causes: bool | None = ...,
             precision_causes: bool | None = ...,
         ) -> None: ...

@@ -11,10 +11,13 @@ from repeats import ALL, repeated
 import planner as pl
 from benchmarks.subjects.sharding import frontier
 from benchmarks.subjects.sharding.frontier import share_of_peak
-from benchmarks.support import mi250
+from benchmarks.support import mi250, slingshot
 from benchmarks.support.training_fit import mi250_entry
+from planner.models.costs.layout import Layout
+from planner.models.costs.parts import Ring
 from planner.models.descriptions.hardware import look_up
 from planner.models.descriptions.shipped import shipped_table
+from planner.models.heterogeneous_training.costs.part_costs import Rings
 from planner.models.heterogeneous_training.costs.places import Part, Place
 
 NICS = [{"fabric": "hsn", "profile": "Slingshot-200", "count": 4, "efficiency": 1}]
@@ -24,6 +27,7 @@ IDEAL = {
 JOB = {"sequence": 2048, "global_batch": 1536}
 NAMED = {"kind": "cluster", "cluster": "frontier"}
 VALIDATION = shipped_table()["gpus"]["MI250"]["validation"]
+STEP = shipped_table()["nics"]["slingshot"]["gather_step"]
 
 
 def sharding(**fields):
@@ -76,7 +80,7 @@ def test_sharding_gathers_at_the_same_rates(group, gb_per_s):
     states = dict.fromkeys(("parameters", "secondary", "gradients", "optimizer"), group)
     metrics = pl.evaluate(instance, {"kind": "uniform", "sharding": states}).metrics
     size = np.prod(group)
-    latency = (size - 1) * 134e-6 * (group[2] > 1)
+    latency = (size - 1) * STEP * (group[2] > 1)
     seconds = 2e9 * (1 - 1 / size) / (gb_per_s * 1e9)
     assert metrics["forward_time"] == pytest.approx(seconds + latency)
 
@@ -163,26 +167,76 @@ def test_the_held_out_runs_are_the_published_shares_and_are_predicted():
     )
 
 
-@pytest.mark.exhaustive
-def test_the_ring_step_is_the_fit_to_zero_3_on_frontier():
-    """Three levels are 2.40 times as fast as ZeRO-3 in Xu et al. (arXiv 2501.04266).
-
-    The step was fitted with 45 calls per pass. The separate output layer is a 46th.
-    """
-    assert frontier._ratios(frontier.FITTED_MICROBATCHES)[1] == pytest.approx(2.43, abs=0.01)
+@pytest.mark.skipif(not slingshot.TIMES.is_file(), reason="needs PLANNER_DATA")
+def test_the_shipped_step_is_the_fit_to_the_collectives():
+    assert slingshot.gather_step() == pytest.approx(STEP, rel=1e-3)
 
 
-def test_train_gives_fsdp_the_same_ring_step():
-    cluster, job = {"base": "frontier", "nodes": 128}, {"sequence": 4096, "global_batch": 1024}
+@pytest.mark.parametrize(
+    ("operation", "gpus", "measured"),
+    [("all_gather", 256, 8.81e-3), ("reduce_scatter", 16, 3.31e-3), ("all_reduce", 256, 9.08e-3)],
+)
+def test_collectives_of_256_mib_take_their_measured_time(operation, gpus, measured):
+    """The sources are those of the benchmark `frontier`."""
+    collective = slingshot.Collective(operation, gpus, 2**28, measured)
+    assert frontier.priced_seconds(collective) == pytest.approx(measured, rel=0.15)
 
-    def seconds(*changes):
-        question = pl.instance(
-            "heterogeneous_training", cluster=cluster, model="llama-3-8b", job=job
-        )
-        plan = pipeline([32], data=1024, sharding="parameters")
-        plan["stages"][0]["hosts"][0]["cluster"] = "frontier"
-        return pl.evaluate(question, plan, overrides=changes).value
 
-    # 32 layers have three rings of 1,023 steps each, and embedding and output layer two.
-    waits = (32 * 3 + 2 * 2) * 1023 * 134e-6
-    assert waits < seconds() < waits + seconds("cluster.pools[0].nics[0].latency=0 s")
+def ring_steps(state, *changes, **job):
+    """Return the seconds that latency adds to a step of training, per hop of its rings."""
+    job |= {"sequence": 1024, "global_batch": 64, "overlap_gradients": False}
+    question = pl.instance(
+        "heterogeneous_training", cluster="frontier:8", model="gpt-neox-20b", job=job
+    )
+    plan = pipeline([44], data=64, sharding=state)
+    plan["stages"][0]["hosts"][0]["cluster"] = "frontier"
+    changes = ["cluster.pools[0].gpu.memory=1 TB", *changes]
+    instant = pl.evaluate(question, plan, overrides=[*changes, f"{LATENCY}=0 s"])
+    return (pl.evaluate(question, plan, overrides=changes).value - instant.value) / 63
+
+
+LATENCY = "cluster.pools[0].nics[0].latency"
+
+
+def test_train_charges_the_measured_step_to_gathers_and_scatters_only():
+    assert ring_steps("none") == pytest.approx(2 * 4e-6)
+    assert ring_steps("optimizer") == pytest.approx(2 * STEP)
+    assert ring_steps("optimizer", f"{LATENCY}=7 us") == pytest.approx(2 * 7e-6)
+
+
+def test_zero_3_of_deepspeed_pays_the_step_for_each_bucket():
+    # A layer's matrices have 113M, 38M, 151M and 151M parameters, so the second joins the third.
+    gathers, reductions = 44 * 3 + 2, 42
+    job = JOB | {"framework": "deepspeed"}
+    instance = sharding(cluster="frontier:8", job=job)
+    usual, instant = (
+        pl.solve(instance, "zero3", overrides=changes).metrics
+        for changes in ([], [f"{LATENCY}=0 s"])
+    )
+    per_call = usual["microbatches"] * 63 * STEP
+    for metric, calls in (("forward_time", gathers), ("gradients_time", reductions)):
+        assert usual[metric] - instant[metric] == pytest.approx(calls * per_call)
+
+    in_training = ring_steps("parameters", framework="deepspeed")
+    assert in_training == pytest.approx((2 * gathers + reductions) * STEP, rel=0.01)
+    former = ring_steps("parameters", framework="deepspeed", zero3_buckets=False)
+    assert former == pytest.approx(3 * 46 * STEP, rel=0.01)
+
+
+def test_a_stored_training_plan_keeps_its_former_step():
+    job = {"sequence": 1024, "global_batch": 16}
+    instance = pl.instance("heterogeneous_training", cluster="frontier:2", model="gpt2", job=job)
+    (pool,) = instance.clusters
+    nic = pool.nics[0].model_copy(update={"gather_step": None})
+    stored = instance.model_copy(update={"clusters": (pool.model_copy(update={"nics": (nic,)}),)})
+    rings = Rings(*[Ring(latency=4e-6)] * 4)
+    for state, step in (("parameters", 134e-6), ("optimizer", 4e-6)):
+        priced = stored.view.prices.with_gather_steps(0, Layout(sharding=state), rings)
+        assert [ring.latency for ring in priced] == pytest.approx([step] * 4)
+
+
+@repeated("cluster", ["frontier:2", "frontier:1", "dgx_h100:2"], quick=1, in_ci=ALL)
+def test_an_export_names_the_settings_of_slingshot(cluster, tmp_path):
+    result = pl.solve(sharding(cluster=cluster, model="llama-2-7b"), "zero3")
+    (path,) = pl.export(result, "fsdp2", tmp_path / "shard.py")
+    assert ("FI_CXI_RDZV_THRESHOLD=0" in path.read_text()) == (cluster == "frontier:2")

@@ -1,4 +1,4 @@
-"""Plans of hierarchical sharding for two nodes of two ranks, priced and then carried out."""
+"""Plans of hierarchical sharding for nodes of two ranks, priced and then carried out."""
 
 import json
 from pathlib import Path
@@ -25,7 +25,7 @@ class Plan(NamedTuple):
     is_tied: bool = True
 
 
-def evaluated(plan):
+def evaluated(plan, nodes=2):
     """Return the instance, and the result for micro-batches of two sequences."""
     ways = [("none", 1, 0), ("full", 0.1, 1)]
     batch = {"sequences": 2 * MICROBATCHES, "activations": "1 kB", "forward": "1 s"}
@@ -40,6 +40,7 @@ def evaluated(plan):
         {"name": "embedding", **embedding},
     ]
     levels = [{"name": name, "fanout": 2, "unit_bandwidth": "1 GB/s"} for name in ("gpu", "node")]
+    levels[1]["fanout"] = nodes
     widths = {"parameter_bytes": plan.parameter_bytes, "gradient_bytes": 4}
     instance = pl.load(
         {
@@ -72,16 +73,16 @@ def priced(instance, result):
     return {"calls": calls, "bytes": sent, "node_bytes": result.metrics["unit_egress_bytes"][1]}
 
 
-def carried_out(format, plans, run_worker, folder):
+def carried_out(format, plans, run_worker, folder, nodes=2):
     """Train with the export of each plan, check the weights; yield priced and issued traffic."""
     options = {"device": "cpu"} if format == "fsdp2" else {}
     paths, prices = [], []
     for number, plan in enumerate(plans.values()):
-        instance, result = evaluated(plan)
+        instance, result = evaluated(plan, nodes)
         path = folder / f"{number}_{'tied' if plan.is_tied else 'untied'}.py"
         paths += pl.export(result, format, path, options=options)
         prices.append(priced(instance, result))
-    run_worker("sharded_training.py", format, *paths)
+    run_worker("sharded_training.py", format, 2 * nodes, *paths)
     for (name, plan), path, price in zip(plans.items(), paths, prices, strict=True):
         report = json.loads(Path(f"{path}.report").read_text(encoding="utf-8"))
         is_mixed = plan.parameter_bytes == 2

@@ -52,3 +52,12 @@ def test_weights_and_collectives(run_worker, record_figures, tmp_path):
         assert figures["issued_calls"] == calls, figures
         assert figures["issued_bytes"] == figures["priced_bytes"], figures
         assert figures["issued_node_bytes"] == figures["priced_node_bytes"], figures
+
+
+def test_shard_groups_with_a_secondary_copy(run_worker, tmp_path):
+    """The template's kind of plan: two groups of two nodes, with hpZ in each node."""
+    group = (2, 2)
+    plans = {"HSDP with hpZ": Plan(group, group, group, secondary=NODE, is_tied=False)}
+    (figures,) = carried_out("fsdp2", plans, run_worker, tmp_path, nodes=4)
+    for key in ("calls", "bytes", "node_bytes"):
+        assert figures[f"issued_{key}"] == figures[f"priced_{key}"], figures

@@ -127,7 +127,7 @@ def _with_twice_the_memory(memory: float, certificate: ShardingCertificate | Non
     saving = certificate.value - fitting.min(initial=certificate.value)
     if saving <= NOTABLE_SAVING * certificate.value:
         return ""
-    return f" Twice the memory saves the best plan {readable(saving, DURATION)}."
+    return f" Twice the usable memory saves the best plan {readable(saving, DURATION)}."
 
 
 def _time_bottlenecks(

@@ -5,7 +5,7 @@
 - {set: {cluster.nodes: 48}, objective: refused, says: job.pad}
 - {set: {cluster.nodes: 48, job.pad: true}, objective: falls}
 - {set: {"cluster.pools[0].nics[0].count": 1}, objective: rises}
-- {set: {"cluster.pools[0].nics[0].latency": 500 us}, objective: rises}  # replaces the fitted 134 us
+- {set: {"cluster.pools[0].nics[0].latency": 500 us}, objective: rises}  # replaces the fitted 21 us
 - {set: {"cluster.pools[0].gpu.link_bandwidth": 50 GB/s}, objective: rises}
 - {set: {"cluster.pools[0].gpu.memory": 32 GB}, objective: rises}
 - {set: {"cluster.pools[0].speed": 0.8}, objective: rises}

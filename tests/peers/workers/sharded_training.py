@@ -1,6 +1,6 @@
-"""Trains a small language model on two nodes of two CPU ranks with each exported file.
+"""Trains a small language model on nodes of two CPU ranks with each exported file.
 
-Arguments: `fsdp2` or `megatron-fsdp`, then the files. FILE.report gets what rank 0 saw as JSON.
+Arguments: `fsdp2` or `megatron-fsdp`, the ranks, and the files. FILE.report gets what rank 0 saw.
 The output layer is tied to the embedding, unless the name of the file ends in `_untied`.
 """
 
@@ -17,7 +17,7 @@ from torch import distributed, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
-RANKS, NODE, STEPS = 4, 2, 3
+NODE, STEPS = 2, 3
 WIDTH, VOCABULARY, SEQUENCE = 32, 16, 8
 
 
@@ -130,7 +130,8 @@ def train(framework, path):
         optimizer = make_optimizer(wrapped)
     else:
         wrapped, optimizer = script.shard(model, classes, make_optimizer)
-    shape = STEPS, RANKS, script.MICROBATCHES, script.MICROBATCH_SIZE, SEQUENCE
+    ranks = distributed.get_world_size()
+    shape = STEPS, ranks, script.MICROBATCHES, script.MICROBATCH_SIZE, SEQUENCE
     batches = torch.randint(VOCABULARY, shape)
     for batch in batches:
         with Traffic() as traffic:
@@ -157,4 +158,4 @@ def train_each(framework, *paths):
 if __name__ == "__main__":
     if sys.argv[1] == "megatron-fsdp":
         import megatron_fsdp_cpu  # noqa: F401
-    run_ranks(train_each, RANKS, *sys.argv[1:])
+    run_ranks(train_each, int(sys.argv[2]), sys.argv[1], *sys.argv[3:])

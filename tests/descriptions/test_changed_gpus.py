@@ -1,0 +1,69 @@
+"""A catalog GPU with a changed figure keeps its constants and its warning."""
+
+import pytest
+from launch_plans import pipeline
+from repeats import repeated
+
+import planner as pl
+from planner.models.descriptions.cluster import Pool
+from planner.models.descriptions.hardware import catalog, look_up
+from planner.models.descriptions.shipped import family_of, shipped_table
+
+FIGURES = ("peak", "peak_8bit", "peak_4bit", "memory", "memory_bandwidth", "link_bandwidth")
+STATES = ("parameters", "secondary", "gradients", "optimizer")
+
+
+def pool_of(gpu):
+    return {"name": "a", "nodes": 1, "gpus_per_node": 4, "gpu": gpu}
+
+
+def step_times(gpu):
+    """Return the seconds of ZeRO-3 in the two training problems."""
+    job = {"sequence": 1024, "global_batch": 4}
+    shared = {"cluster": {"pools": [pool_of(gpu)]}, "model": "qwen3-0.6b", "job": job}
+    sharding = pl.instance("hierarchical_sharding", **shared)
+    zero3 = {"kind": "uniform", "sharding": dict.fromkeys(STATES, sharding.view.machine.fanout)}
+
+    training = pl.instance("heterogeneous_training", **shared)
+    layout = pipeline([28], data=4, sharding="parameters")
+    layout["stages"][0]["hosts"][0]["cluster"] = "a"
+    results = pl.evaluate(sharding, zero3), pl.evaluate(training, layout)
+    return [float(result.objectives[0].value) for result in results]
+
+
+@repeated("name", list(catalog("gpus")), quick=0, in_ci=["MI250X-GCD", "RTX-4090", "B300-270G"])
+def test_half_a_percent_of_a_figure_changes_the_time_by_at_most_one(name):
+    entry = look_up("gpus", name)
+    expected = step_times(name)
+    for figure in entry.keys() & FIGURES:
+        value, unit = entry[figure].split()
+        for factor in (0.995, 1.005):
+            changed = {"base": name, figure: f"{float(value) * factor} {unit}"}
+            assert step_times(changed) == pytest.approx(expected, rel=0.01), changed
+
+
+@pytest.mark.parametrize(
+    ("changes", "family"),
+    [
+        ({"peak": "192 TFLOP/s"}, "MI250"),
+        ({"peak": "250 TFLOP/s"}, "MI250"),
+        ({"peak": "192 TFLOP/s", "name": "ours"}, "MI250"),
+        ({"peak": "250 TFLOP/s", "name": "ours"}, None),
+        ({"peak": "312 TFLOP/s", "memory_bandwidth": "2000 GB/s"}, "A100"),
+    ],
+)
+def test_the_family_follows_the_name_or_the_rates(changes, family):
+    pool = Pool.model_validate(pool_of({"base": "MI250X"} | changes))
+    assert family_of(pool.gpu, shipped_table()) == family
+
+
+@pytest.mark.parametrize(("rate", "link"), [("32 GB/s", "pcie"), ("25 GB/s", "measured")])
+def test_a_rounded_line_rate_is_no_measurement(rate, link):
+    pool = Pool.model_validate(pool_of({"base": "RTX-4090", "link_bandwidth": rate}))
+    assert pool.gpu.link == link
+
+
+def test_a_rounded_peak_keeps_the_warning():
+    changes = ["cluster.pools[0].gpu.peak=192 TFLOP/s"]
+    instance = pl.load(pl.new("hierarchical_sharding"), overrides=changes)
+    assert instance.training.batch.caveats == (shipped_table()["gpus"]["MI250"]["validation"],)

@@ -1,0 +1,101 @@
+"""Each suggestion of `solve` and `explain` is accepted, and has the effect that it states."""
+
+import re
+import shlex
+
+import pytest
+from click.testing import CliRunner
+from repeats import repeated
+from sharding_jobs import seeded_job
+from suggestions import Question, apply_suggestions, no_advice, settings_in
+
+import planner as pl
+from planner.cli.main import main
+from planner.models.base.quantities import DURATION, parse
+from planner.models.hierarchical_sharding.reporting.levels import link_words
+
+TIME = r"(?P<time>[\d.]+ \w+)"
+ROUNDING = 0.005
+"""Of a figure with three digits."""
+SETTINGS = [
+    [],
+    ["policy.frameworks=[deepspeed]"],
+    ["job.framework=megatron"],
+    ["policy.frameworks=[any]"],
+    ["policy.frameworks=[fsdp2]", "policy.keep=[true]"],
+    ["precision.gradients=4"],
+    ["limits.memory=20 GB"],
+]
+
+
+def seconds(match):
+    return parse(match["time"], DURATION)
+
+
+def quoted_settings(question, match):
+    pairs = re.findall(r"`([\w.]+): ([^`]+)`", match[0])
+    return question.changed(*map("=".join, pairs))
+
+
+def custom_code(question, match):
+    assert quoted_settings(question, match).value == pytest.approx(seconds(match), rel=ROUNDING)
+
+
+def standard_plan(question, match):
+    assert question.changed(method=match[1]).value <= 1.01 * question.result.value
+
+
+def more_memory(question, match):
+    metrics = question.result.metrics
+    result = question.improved(
+        f"limits.memory={2 * (metrics['memory'] + metrics['memory_headroom'])} B"
+    )
+    assert question.result.value - result.value == pytest.approx(seconds(match), rel=ROUNDING)
+
+
+def more_bandwidth(question, match):
+    instance = pl.load(question.data, overrides=question.overrides)
+    machine = instance.view.machine
+    level = [link_words(machine, at) for at in range(len(machine.names))].index(match[1])
+    change = f"topology.levels[{level}].unit_bandwidth={2 * machine.unit_bandwidth[level]} B/s"
+    faster = pl.solve(question.result.instance.data, overrides=[change])
+    assert question.result.value - faster.value >= seconds(match) * (1 - ROUNDING)
+
+
+def fix(question, match):
+    question.improved(*settings_in(match[0]))
+
+
+def train(question, match):
+    command = [*shlex.split(match[1]), "-o", "trained.json"]
+    assert CliRunner().invoke(main, command, catch_exceptions=False).exit_code == 0
+    if stated := re.search(rf"{TIME} per step", match[0]):
+        assert pl.load_result("trained.json").value <= seconds(stated) * (1 + ROUNDING)
+
+
+RULES = {
+    rf"With custom code \(.*\), a step takes {TIME}": custom_code,
+    r"within 1 %: `--method (\w+)`": standard_plan,
+    rf"Twice the usable memory saves the best plan {TIME}": more_memory,
+    rf"Twice the bandwidth (.*) saves at least {TIME}": more_bandwidth,
+    r"[Ss]et `[\w.]+: [^`]+`": quoted_settings,
+    r"^.*: --set .*": fix,
+    r"^.*: planner (train .*)": train,
+    r"^Use ": no_advice,  # The decision itself.
+}
+
+
+@repeated("seed", range(40), quick=0, in_ci=3)
+def test_every_suggestion_has_its_effect(seed, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    is_overloaded = seed % 3 == 2
+    data = seeded_job(seed + 100, state_share=1.0 if is_overloaded else None)
+    assert apply_suggestions(Question(data, *SETTINGS[seed % len(SETTINGS)]), RULES)
+
+
+@pytest.mark.exhaustive
+def test_the_memory_limit_is_a_bottleneck_although_some_is_free():
+    job = {"sequence": 4096, "global_batch": 128}
+    data = seeded_job(0) | {"cluster": "p4d.24xlarge:4", "model": "qwen3-32b", "job": job}
+    followed = apply_suggestions(Question(data, "policy.secondary=true"), RULES)
+    assert any("usable memory" in suggestion for suggestion in followed)
