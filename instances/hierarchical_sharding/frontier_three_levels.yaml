@@ -1,10 +1,10 @@
 # The 20B model of the paper on three-level sharding, on 384 GCDs of Frontier.
 # Published: three levels (2, 8 and 384 shards, as we read it) train 1.71 times as fast as ZeRO++.
-# Ours: 1.16 times, with 13.7 s per step (`--method frontier_3level`) against 15.8 s. Here each plan
+# Ours: 1.09 times, with 16.2 s per step (`--method frontier_3level`) against 17.8 s. Here each plan
 #   gets its best micro-batch; with one sequence and full recomputation for both, the benchmark
-#   `frontier` finds 1.52. No supported framework runs three levels, so the answer is ZeRO++.
-# Assumed: the model's shape, the job and the bits. The latency of Frontier's rings in the catalog
-#   is fitted to this paper. The example `frontier_20b_quantised` derives the paper's plan.
+#   `frontier` finds 1.29. No supported framework runs three levels, so the answer is ZeRO++.
+# Assumed: the model's shape, the job and the bits.
+# The example `frontier_20b_quantised` derives the paper's plan.
 problem: hierarchical_sharding
 schema_version: 2
 name: frontier_three_levels
@@ -12,5 +12,5 @@ source: Xu et al. (arXiv 2501.04266), of which we could read the abstract but no
 
 cluster: {base: frontier, nodes: 48}
 model: gpt-neox-20b
-job: {sequence: 2048, global_batch: 1536, gradient_bytes: 2}
+job: {sequence: 2048, global_batch: 1536, framework: deepspeed}
 precision: {forward: 8, gradients: 4, sync: 4}  # bits, as in ZeRO++

@@ -5,6 +5,7 @@ state, stage 1 shards the optimizer state, stage 2 also the gradients, and stage
 `Values` are numbers, or arrays that evaluate many configurations at once.
 """
 
+from collections import deque
 from typing import NamedTuple
 
 import numpy as np
@@ -40,7 +41,8 @@ class Buffers(NamedTuple):
 def gathers_per_layer(widths: Widths) -> float:
     """Return the mean number of all-gathers in which ZeRO-3 fetches a layer for one pass.
 
-    It adds whole matrices to a call until they fill a prefetch bucket, even across layers.
+    Prefetching runs ahead until `LIVE_PARAMETERS` are gathered, and then refills what each used
+    matrix frees. A call takes whole matrices until it has that much, or a prefetch bucket.
     """
     experts = widths.experts.total if widths.experts else 1
     matrices = [
@@ -48,14 +50,19 @@ def gathers_per_layer(widths: Widths) -> float:
         for matrix in widths.projections
     ]
 
+    in_order = matrices * len(widths.layers)
+    waiting = deque(in_order)
+    free = LIVE_PARAMETERS
     calls = 0
-    waiting = 0
-    for parameters in matrices * len(widths.layers):
-        waiting += parameters
-        if waiting >= PREFETCH_BUCKET:
+    for used in in_order:
+        while waiting and free > 0:
+            fetched = 0
+            while waiting and fetched < min(free, PREFETCH_BUCKET):
+                fetched += waiting.popleft()
+            free -= fetched
             calls += 1
-            waiting = 0
-    return (calls + waiting / PREFETCH_BUCKET) / len(widths.layers)
+        free += used
+    return calls / len(widths.layers)
 
 
 def zero_buffers(

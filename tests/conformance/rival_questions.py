@@ -141,7 +141,11 @@ def sharding(rng: random.Random) -> Question:
             policy={"frameworks": frameworks},
         ),
         reordered={"policy.frameworks": shuffled(rng, frameworks)},
-        narrower={name: {"policy.frameworks": [name]} for name in frameworks}
+        # With its own kernels, a single framework would be another job, not a narrower one.
+        narrower={
+            name: {"policy": {"frameworks": [name], "selects_framework": False}}
+            for name in frameworks
+        }
         | {"less memory": {"limits.memory": f"{rng.randint(30, 55)} GiB"}},
         baselines=("zero1", "zero2", "zero3", "hpz", "mics"),
     )

@@ -99,7 +99,8 @@ def evaluated(data, result, quoted):
     if baseline.plan is None:
         return pl.solve(data, baseline.method, options=baseline.options)
     if "in FSDP2" in quoted.description:
-        return pl.evaluate(data, baseline.plan(), overrides={"policy.frameworks": ["fsdp2"]})
+        changes = {"policy.frameworks": ["fsdp2"], "job.framework": "megatron"}  # Its kernels stay.
+        return pl.evaluate(data, baseline.plan(), overrides=changes)
     return pl.evaluate(baseline.instance or result.instance, baseline.plan())
 
 

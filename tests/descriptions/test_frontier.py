@@ -223,6 +223,14 @@ def test_zero_3_of_deepspeed_pays_the_step_for_each_bucket():
     assert former == pytest.approx(3 * 46 * STEP, rel=0.01)
 
 
+def test_deepspeed_fetches_single_matrices_once_it_is_far_enough_ahead():
+    """It made 203 calls on CPU ranks; full prefetch buckets would be 98."""
+    instance = sharding(
+        cluster="frontier:2", model="llama-2-7b", job=JOB | {"framework": "deepspeed"}
+    )
+    assert instance.training.buckets.zero3.gathers == pytest.approx(203, rel=0.02)
+
+
 def test_a_stored_training_plan_keeps_its_former_step():
     job = {"sequence": 1024, "global_batch": 16}
     instance = pl.instance("heterogeneous_training", cluster="frontier:2", model="gpt2", job=job)

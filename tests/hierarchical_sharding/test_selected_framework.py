@@ -43,6 +43,25 @@ def test_a_default_plan_fits_in_the_framework_that_it_names(seed):
     assert not named.violations
 
 
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("policy", [{}, {"frameworks": ["megatron_fsdp"]}])
+def test_a_framework_in_which_the_job_fits_is_offered(policy):
+    data = TIGHT | {"policy": policy, "job": {"sequence": 16384, "global_batch": 8}}
+    fix = pl.explain(data).fixes[0]
+    assert fix.label == "in the framework `torchtitan`"
+    assert ", in FSDP2" in pl.solve(data, overrides=fix.overrides).headline
+
+
+@pytest.mark.exhaustive
+def test_the_answer_shows_plain_zero_3_and_the_rate_per_gpu():
+    template = pl.new("hierarchical_sharding")
+    result = pl.solve(template)
+    (plain,) = result.performance.other_baselines
+    assert (plain.name, plain.objective) == ("plain ZeRO-3", pl.solve(template, "zero3").value)
+    rows = dict(closing_rows(answer_of(result)))
+    assert rows["per GPU"] == f"{512 * 4096 / 128 / result.value:.0f} tokens/s"
+
+
 def test_deepspeed_fits_with_its_own_gradients_and_loss():
     data = TIGHT | {"policy": {"frameworks": ["deepspeed"]}}
     assert pl.solve(data).is_optimal

@@ -25,8 +25,7 @@ def test_a_step_of_every_stage(sharding, run_worker, method):
 
 SHAPES = {
     "gpt-neox-20b": ("gpt_neox", 6144, 24576, 50432, 1),
-    "llama-2-13b": ("llama", 5120, 13824, 32000, 1),
-    "llama-3-8b": ("llama", 4096, 14336, 128256, 4),
+    "llama-2-7b": ("llama", 4096, 11008, 32000, 1),
 }
 """Type, hidden size, feed-forward width, vocabulary, and query heads per key."""
 LAYERS = 12

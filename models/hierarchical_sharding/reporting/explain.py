@@ -29,6 +29,9 @@ from planner.models.hierarchical_sharding.reporting.levels import link_words, un
 from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
 from planner.models.topologies.hierarchy import Hierarchy
 
+BUSY_SHARE = 0.75
+"""Share of a step spent computing, below which a study states its scope; a tuning value."""
+
 REASONS = {
     "memory-binds": (
         "The memory limit rules out a faster plan, or is nearly reached (`planner explain`).",
@@ -237,3 +240,13 @@ def _doubled(switches: tuple[Switch, ...], tiers: Container[str]) -> tuple[Switc
         else switch
         for switch in switches
     )
+
+
+def limitation(_objective: str | None, metrics: Mapping[str, Any]) -> str:
+    """State the scope if no sharding fits, or if the GPUs wait for much of a step."""
+    compute_time = metrics.get("compute_time")
+    is_waiting = compute_time and compute_time < BUSY_SHARE * metrics["step_time"]
+    has_no_plan = not metrics
+    if is_waiting or has_no_plan:
+        return "Tensor or pipeline parallelism (`planner train`) was not tried."
+    return ""

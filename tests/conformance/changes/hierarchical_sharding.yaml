@@ -23,7 +23,7 @@
 - {set: {job.framework: torchtitan}, objective: differs}
 - {set: {job.framework: deepspeed}, objective: differs}
 - {set: {job.framework: other}, objective: differs}
-- {set: {job.framework: transformers}, objective: refused, says: policy.frameworks}
+- {set: {job.framework: transformers}, objective: refused, says: planner train}
 - {set: {job.optimizer: muon}, objective: refused, says: heterogeneous_training}
 - {set: {job.precision: fp8}, objective: unused, says: job.precision}
 - {set: {job.expert_load: 2}, objective: unused, says: job.expert_load}
