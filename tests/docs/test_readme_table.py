@@ -14,7 +14,7 @@ ROWS = {problem: cells for problem, *cells in ROW.findall((ROOT / "README.md").r
 FORMATS = {
     "routes for FRR": "frr-policy",
     "a Megatron-LM script": "megatron",
-    "Megatron-FSDP settings": "megatron-fsdp",
+    "FSDP2 settings": "fsdp2",
     "a map for SGLang": "sglang",
     "rates or weights": "peer-probabilities",
     "a SeQUeNCe script": "sequence",

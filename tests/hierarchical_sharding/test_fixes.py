@@ -50,7 +50,11 @@ CASES = {
     "few GPUs": (LARGE | {"cluster": "A100-40G:16"}, [{"cluster.nodes": 16}]),
     "buffers": (
         LARGE | {"cluster": "A100-40G:64"},
-        [{"cluster.nodes": 16}, TRAIN | {"job.framework": "megatron"}],
+        [
+            {"job.framework": "deepspeed"},
+            {"cluster.nodes": 16},
+            TRAIN | {"job.framework": "megatron"},
+        ],
     ),
     # The activations of one sequence exceed a GPU, and its states exceed two nodes.
     "both": (

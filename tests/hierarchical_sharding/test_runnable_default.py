@@ -37,7 +37,7 @@ GCD = {
     "memory_bandwidth": "1600 GB/s",
     "link_bandwidth": "50 GB/s",
 }
-NIC = {"fabric": "slingshot", "protocol": "roce", "bandwidth": "200 Gbit/s", "count": 4}
+NIC = {"fabric": "slingshot", "protocol": "roce", "bandwidth": "100 Gbit/s", "count": 4}
 NEOX = HEAD | {
     "cluster": {
         "pools": [{"name": "a", "nodes": 48, "gpus_per_node": 8, "gpu": GCD, "nics": [NIC]}]
@@ -152,7 +152,8 @@ def test_the_stated_peak_is_that_of_the_named_framework(seed):
         return
 
     named = headline_parts(result).exports[0].replace("-", "_")
-    alone = pl.evaluate(question | {"policy": {"frameworks": [named]}}, result.plan)
+    policy = {"frameworks": [named], "selects_framework": False}
+    alone = pl.evaluate(question | {"policy": policy}, result.plan)
     assert stated_peak(result) == readable(alone.metrics["memory"], MEMORY)
 
 
@@ -177,7 +178,7 @@ def llama_70b(nodes, sequence, batch, *frameworks, method="auto"):
         "schema_version": 2,
         "cluster": {"base": "dgx_h100", "nodes": nodes},
         "model": "llama-3-70b",
-        "job": {"sequence": sequence, "global_batch": batch},
+        "job": {"sequence": sequence, "global_batch": batch, "framework": "megatron"},
     }
     return solve(question, method, policy={"frameworks": list(frameworks)})
 
@@ -193,10 +194,10 @@ def test_the_same_sharding_in_fsdp2_is_a_baseline_for_another_framework():
 
 
 @pytest.mark.exhaustive
-def test_the_suggested_frameworks_need_the_stated_memory():
+def test_no_memory_is_stated_for_frameworks_that_price_the_job_otherwise():
     refused = llama_70b(3, 4096, 96, "deepspeed")
-    relaxed = llama_70b(3, 4096, 96, "fsdp2", "deepspeed", "megatron_fsdp")
-    assert f"there are plans from {relaxed.metrics['memory'] / 2**30:.6g} GiB" in refused.headline
+    assert [reason.constraint for reason in refused.why] == ["policy.frameworks"]
+    assert "there are plans" not in refused.headline
 
 
 def test_memory_of_the_framework_counts(build):
@@ -231,7 +232,8 @@ def test_another_framework_fits(build, is_corrected, words):
 def test_zero1_with_float32_gradients_is_not_given_to_deepspeed():
     """DeepSpeed would send twice the priced bytes."""
     assert "ZeRO-1 on 64 GPUs, in Megatron-FSDP" in solve(LLAMA, "zero1", limits=UNLIMITED).headline
-    result = solve(LLAMA, "zero1", limits=UNLIMITED, policy={"frameworks": ["deepspeed"]})
+    job = LLAMA["job"] | {"framework": "deepspeed", "gradient_bytes": 4}
+    result = solve(LLAMA, "zero1", limits=UNLIMITED, job=job)
     assert "`gradient_bytes: 2`" in result.violations[0].where
 
 

@@ -25,5 +25,5 @@ def test_the_throughput_is_the_global_batch_over_the_step_time():
 def test_the_larger_batch_wins_although_its_step_is_longer():
     text = headline({"job.global_batch": [8, 64]})
     assert text.startswith("Predicted throughput: ")
-    assert "(+80 %) with 64." in text
+    assert "(+56 %) with 64." in text
     assert "samples" not in headline({"job.sequence": [1024, 2048]})

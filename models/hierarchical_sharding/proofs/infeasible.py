@@ -201,8 +201,8 @@ def _single_relaxations(view: View, allowed_minimum: float | None) -> Iterator[R
         if excludes_all(relaxed, relaxed_minimum):
             continue
 
-        # Other frameworks have other byte widths and activations, so this figure is not theirs.
-        if view.suggests_only_exports and "frameworks" in change:
+        # A job has other byte widths and activations in other frameworks; its fixes try those.
+        if "frameworks" in change and (view.priced_frameworks or view.mixed) and view.as_exported:
             relaxed_minimum = None
         yield _policy_reason(view, [field], allowed_minimum, relaxed_minimum)
 
@@ -240,8 +240,10 @@ def _policy_reason(
             message += " with the framework's own buffers"
 
     if relaxed_minimum is not None:
-        is_framework = first_field == "policy.frameworks"
-        fix = "with `policy.frameworks: [any]`" if is_framework else "without that limit"
+        fix = "without that limit"
+        if first_field == "policy.frameworks":
+            frameworks = ", ".join(EXPORTED) if view.suggests_only_exports else "any"
+            fix = f"with `policy.frameworks: [{frameworks}]`"
         message += f"; {fix} there are plans from {relaxed_minimum / _GIB:.6g} GiB"
 
     return Reason(

@@ -117,7 +117,8 @@ def _memory_bottleneck(
         where=FIELDS[largest],
         message=(
             f"The plan takes {readable(used, MEMORY)} of {readable(view.memory, MEMORY)}. The "
-            f"largest part is {largest.replace('_', ' ')} ({readable(kinds[largest], MEMORY)}).{gain}"
+            f"largest part is {largest.replace('_', ' ')} ({readable(kinds[largest], MEMORY)})."
+            f"{gain}"
         ),
     )
 
@@ -227,7 +228,7 @@ def _upgrades(topology: Hierarchy, view: View) -> Iterator[_Upgrade]:
                 links = f"on the {' and '.join(tiers)} uplinks"
                 yield _Upgrade(links, position, {"switches": _doubled(level.switches, tiers)})
         if present:
-            links = f"{own_links}, on the NICs and uplinks together"
+            links = f"{own_links} (NICs and uplinks together)"
             fields = {**rates, "switches": _doubled(level.switches, present)}
             yield _Upgrade(links, position, fields, is_joint=True)
 

@@ -165,12 +165,14 @@ def _allows_fsdp2(view: View) -> bool:
 def _tuned_fsdp(instance: HierarchicalSharding, best: ShardingPlan) -> Baseline:
     """Return plain FSDP or HSDP at its best group and micro-batch size, as users would run it."""
     name = "the best plain FSDP or HSDP"
+    note = ""
     if not _allows_fsdp2(instance.view):
         # The baseline is evaluated with FSDP2's costs, not those of the instance's frameworks.
         name += " in FSDP2"
+        note = "with the same kernels"
         policy = instance.policy.model_copy(update={"frameworks": ("fsdp2",)})
         instance = instance.model_copy(update={"policy": policy})
-    return Baseline(name=name, short="plain FSDP", plan=lambda: best, instance=instance)
+    return Baseline(name=name, note=note, short="plain FSDP", plan=lambda: best, instance=instance)
 
 
 def _secondary_copy(shardings: set[Sharding]) -> str:

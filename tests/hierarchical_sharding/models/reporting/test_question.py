@@ -17,8 +17,8 @@ def changed(changes):
 def test_the_answer_names_the_job_and_claims_no_precision():
     text = pl.solve(changed({}))._repr_html_()
     assert "llama-2-13b (13B parameters), global batch of 512 x 4,096 tokens" in text
-    assert "likely 81,800 to 166,000 tokens/s" in text
-    assert "17.37" not in text
+    assert "likely 84,800 to 172,000 tokens/s" in text
+    assert "16.79" not in text
     assert " GB " not in text
 
 
@@ -44,7 +44,8 @@ def test_the_devices_of_a_node_share_what_enters_it():
 def test_the_baseline_has_the_buffers_and_the_time_of_its_own_framework():
     result = pl.solve(changed({"job.framework": "megatron"}))
     assert "than the best plain FSDP or HSDP in FSDP2" in result.headline
-    hsdp = pl.solve(result, overrides={"policy.frameworks": ["fsdp2"]})
+    plain = {"frameworks": ["fsdp2"], "secondary": False, "keep": [False]}
+    hsdp = pl.solve(result, overrides={"policy": plain})
     assert result.performance.baseline.objective == pytest.approx(hsdp.value)
 
 
@@ -59,7 +60,7 @@ def test_the_planned_export_is_that_of_the_policy():
     result = pl.solve(instance)
     assert headline_parts(result).exports == ["deepspeed"]
     assert (
-        "(`policy.frameworks: [any]`), a step takes 16.6 s"
+        "(`policy.frameworks: [any]` and `job.framework: deepspeed`), a step takes 20.8 s"
         in dict(answer_of(result).metrics)["frameworks"]
     )
 

@@ -18,7 +18,7 @@ UPGRADES = {
     "on the leaf uplinks": {"leaf"},
     "on the pod uplinks": {"pod"},
     "on the leaf and pod uplinks": {"leaf", "pod"},
-    "between nodes, on the NICs and uplinks together": {"node", "leaf"},
+    "between nodes (NICs and uplinks together)": {"node", "leaf"},
 }
 NICS = [{"count": 2, "fabric": "eth", "profile": "RoCE-200"}]
 FABRIC = {"kind": "leaf_spine", "leaves": 4, "spines": 2, "link_rate": "100 Gbit/s"}
@@ -68,7 +68,7 @@ def test_the_named_links_are_those_whose_doubling_saves_most(seed, links):
     states = dict.fromkeys(("parameters", "secondary", "gradients", "optimizer"), (2, 8))
     (reason,) = explain(tree(rates), UniformPlan(sharding=Sharding(**states)), None)
     saved = readable(seconds / 2, DURATION)
-    assert reason.message.endswith(f"most {links}, where it saves this plan {saved}.")
+    assert reason.message.endswith(f"bandwidth {links} saves at least {saved}.")
     assert reason.constraint.endswith("switches") == links.endswith("uplinks")
 
 

@@ -48,4 +48,4 @@ def test_the_stated_saving_is_that_of_twice_the_bandwidth():
     faster = evaluated((2, 4, 1), **{"topology.levels[2].unit_bandwidth": "2 GB/s"})
     saving = result.value - faster.value
     (reason,) = pl.explain(result).reasons
-    assert f"most between nodes, where it saves this plan {saving:.3g} s." in reason.message
+    assert f"between nodes saves at least {saving:.3g} s." in reason.message
