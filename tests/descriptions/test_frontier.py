@@ -27,6 +27,7 @@ IDEAL = {
 JOB = {"sequence": 2048, "global_batch": 1536}
 NAMED = {"kind": "cluster", "cluster": "frontier"}
 VALIDATION = shipped_table()["gpus"]["MI250"]["validation"]
+LATENCY = "cluster.pools[0].nics[0].latency"
 STEP = shipped_table()["nics"]["slingshot"]["gather_step"]
 
 
@@ -195,9 +196,6 @@ def ring_steps(state, *changes, **job):
     return (pl.evaluate(question, plan, overrides=changes).value - instant.value) / 63
 
 
-LATENCY = "cluster.pools[0].nics[0].latency"
-
-
 def test_train_charges_the_measured_step_to_gathers_and_scatters_only():
     assert ring_steps("none") == pytest.approx(2 * 4e-6)
     assert ring_steps("optimizer") == pytest.approx(2 * STEP)
@@ -229,6 +227,15 @@ def test_deepspeed_fetches_single_matrices_once_it_is_far_enough_ahead():
         cluster="frontier:2", model="llama-2-7b", job=JOB | {"framework": "deepspeed"}
     )
     assert instance.training.buckets.zero3.gathers == pytest.approx(203, rel=0.02)
+
+
+@pytest.mark.parametrize(("outer_sharding", "step"), [(True, STEP), (False, 4e-6)])
+def test_shard_groups_pay_the_measured_step_unless_they_all_reduce(outer_sharding, step):
+    view = pl.instance("heterogeneous_training", cluster="frontier:2", model="gpt2", job=JOB).view
+    layout = Layout(data=16, sharding="parameters", shard_group=8)
+    layout = layout.with_recipe(outer_sharding=outer_sharding)
+    priced = view.prices.with_gather_steps(0, layout, Rings(*[Ring(latency=4e-6)] * 4))
+    assert (priced.shard.latency, priced.copies.latency) == pytest.approx((STEP, step))
 
 
 def test_a_stored_training_plan_keeps_its_former_step():

@@ -195,7 +195,9 @@ def test_the_same_sharding_in_fsdp2_is_a_baseline_for_another_framework():
 
 @pytest.mark.exhaustive
 def test_no_memory_is_stated_for_frameworks_that_price_the_job_otherwise():
-    refused = llama_70b(3, 4096, 96, "deepspeed")
+    job = {"sequence": 4096, "global_batch": 96}
+    policy = {"frameworks": ["deepspeed"], "selects_framework": False}
+    refused = solve(LLAMA, cluster="dgx_h100:3", model="llama-3-70b", job=job, policy=policy)
     assert [reason.constraint for reason in refused.why] == ["policy.frameworks"]
     assert "there are plans" not in refused.headline
 

@@ -54,6 +54,7 @@ OTHER_VALUES = {
     "even_shards": False,
     "reduction_queue": False,
     "paired_passes": False,
+    "zero3_buckets": False,
     "wide_adapters": True,
     "fused_deltanet": False,
 }
@@ -66,6 +67,7 @@ EVERYWHERE = {
     "expert_load": "limits the memory; only Megatron-LM's full CUDA graphs have buffers for it",
     "reduction_queue": "changes the prices alone",
     "paired_passes": "changes the prices alone",
+    "zero3_buckets": "changes the prices alone",
     "sequence_variation": "describes the data",
     "packing": "without `mean_sequence`, sequences are full anyway",
     "megatron_fsdp_margin": "changes the prices alone",
