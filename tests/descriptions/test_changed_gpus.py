@@ -48,7 +48,7 @@ def test_half_a_percent_of_a_figure_changes_the_time_by_at_most_one(name):
         ({"peak": "192 TFLOP/s"}, "MI250"),
         ({"peak": "250 TFLOP/s"}, "MI250"),
         ({"peak": "192 TFLOP/s", "name": "ours"}, "MI250"),
-        ({"peak": "250 TFLOP/s", "name": "ours"}, None),
+        ({"peak": "200 TFLOP/s", "name": "ours"}, None),
         ({"peak": "312 TFLOP/s", "memory_bandwidth": "2000 GB/s"}, "A100"),
     ],
 )

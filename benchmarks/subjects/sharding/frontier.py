@@ -26,9 +26,10 @@ are shown. The ratios to ZeRO-3 are from a summary (sciencestack.ai).
 We take DeepSpeed's ZeRO-3 to hide no transfers, and price the calls that it made on CPU ranks
 (`tests/peers/workers/deepspeed_calls.py`): for this model, 135 and 128 gathers in the two passes
 and 46 reductions, where we count 134, 134 and 42.
-**This explanation was chosen with the paper's result known**, so
-it is no test of the model, and it explains only a part of the gain. The last column prices the same
-plans with FSDP's overlap and one call per layer.
+
+**This explanation was chosen with the paper's result known**, so it is no test of the model, and it
+explains only a part of the gain. The last column prices the same plans with FSDP's overlap, one
+call per layer and Megatron-LM's kernels.
 
 ## Running it
 
