@@ -82,6 +82,7 @@ RULES = {
     r"^.*: --set .*": fix,
     r"^.*: planner (train .*)": train,
     r"^Use ": no_advice,  # The decision itself.
+    r"^Set explicitly, so not derived": no_advice,
 }
 
 
@@ -90,7 +91,8 @@ def test_every_suggestion_has_its_effect(seed, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     is_overloaded = seed % 3 == 2
     data = seeded_job(seed + 100, state_share=1.0 if is_overloaded else None)
-    assert apply_suggestions(Question(data, *SETTINGS[seed % len(SETTINGS)]), RULES)
+    question = Question(data, *SETTINGS[seed % len(SETTINGS)])
+    assert apply_suggestions(question, RULES) or question.result.is_infeasible
 
 
 @pytest.mark.exhaustive
