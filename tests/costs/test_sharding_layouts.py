@@ -16,7 +16,7 @@ CLUSTERS = ["dgx_h100", "dgx_a100", "aws_p4de", "frontier"]
 TIED = ["llama-3.2-1b", "qwen3-0.6b", "qwen3-4b", "gemma-3-27b"]
 UNTIED = ["llama-3-8b", "llama-2-7b", "llama-2-13b", "llama-3-70b", "qwen3-14b", "qwen2.5-7b"]
 UNTIED += ["pythia-1.4b", "mixtral-8x7b"]
-OTHER_TIME = {10, 19}
+OTHER_TIME = {19}
 """Seeds with a tied table, whose collectives in the chunked loss only `train` counts."""
 OTHER_BUFFERS = {25, 28}
 """Seeds for which only sharding adds FSDP2's gradient of a large table to the activations."""

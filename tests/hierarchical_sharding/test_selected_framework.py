@@ -82,7 +82,7 @@ def test_only_a_single_framework_selects_and_the_job_wins(changes, gradient_byte
     assert pl.load(TIGHT, overrides=changes).model.gradient_bytes == gradient_bytes
 
 
-UNFUSED = "the memory of unfused kernels, as `job.framework` is not set"
+UNFUSED = "the memory of unfused kernels (no `job.framework`)"
 
 
 @pytest.mark.parametrize(

@@ -70,7 +70,7 @@ def train(question, match):
     command = [*shlex.split(match[1]), "-o", "trained.json"]
     assert CliRunner().invoke(main, command, catch_exceptions=False).exit_code == 0
     if stated := re.search(rf"{TIME} per step", match[0]):
-        assert pl.load_result("trained.json").value <= seconds(stated) * (1 + ROUNDING)
+        assert pl.Result.load("trained.json").value <= seconds(stated) * (1 + ROUNDING)
 
 
 RULES = {

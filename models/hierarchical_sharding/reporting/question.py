@@ -49,7 +49,7 @@ def question(instance: HierarchicalSharding) -> Iterator[tuple[str, str]]:
     yield "job", _job(instance, view, written)
     yield "cluster", _cluster(view, written)
     yield "links", _links(instance, view)
-    yield "plans", f"data parallelism only, {_frameworks(view)}"
+    yield "plans", Aside(f"data parallelism only, {_frameworks(view)}")
     yield "assumed", "; ".join(_assumptions(instance, view))
 
     # The margin applies only if costs depend on the framework; `priced_frameworks` is empty if not.
@@ -189,6 +189,6 @@ def _estimates(instance: Fields) -> Iterator[str]:
     # Stored results without `separate_output` also lack the frameworks' own losses.
     has_default_loss = not any(map(instance._is_written, ("job.loss", "job.loss_chunks")))
     if framework is None:
-        yield "the memory of unfused kernels, as `job.framework` is not set"
+        yield "the memory of unfused kernels (no `job.framework`)"
     elif has_default_loss and instance.model.separate_output and framework in _LOSSES:
         yield _LOSSES[framework]

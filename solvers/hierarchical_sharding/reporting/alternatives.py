@@ -28,6 +28,8 @@ from planner.solvers.hierarchical_sharding.reporting.verdict import framework_op
 
 NEGLIGIBLE = 0.01
 """Relative time difference within which a standard plan is suggested."""
+NOTABLE = 0.05
+"""Relative saving of custom code from which the short answer shows it."""
 MAX_COMPARED = 5_000_000
 """Up to this many plans, finding the unrestricted optimum takes under a second."""
 
@@ -102,7 +104,8 @@ def custom_code_remark(instance: HierarchicalSharding, plan: ShardingPlan) -> st
     settings = "`policy.frameworks: [any]`"
     if framework := framework_of(instance):  # Its kernels still apply.
         settings += f" and `job.framework: {framework}`"
-    return f"With custom code ({settings}), a step takes {readable(optimum.time, DURATION)}."
+    remark = f"With custom code ({settings}), a step takes {readable(optimum.time, DURATION)}."
+    return remark if optimum.time < time * (1 - NOTABLE) else Aside(remark)
 
 
 def _time_without_margin(instance: HierarchicalSharding, plan: ShardingPlan) -> float:

@@ -14,7 +14,7 @@ from functools import partial
 from pydantic import TypeAdapter
 
 from planner.models.base.quantities import MEMORY
-from planner.models.base.readable import readable
+from planner.models.base.readable import Aside, readable
 from planner.models.base.record import Count
 from planner.models.descriptions.expansion import given_at
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
@@ -179,7 +179,7 @@ def _secondary_copy(shardings: set[Sharding]) -> str:
     """Explain the row `secondary` of the printed plan, if the plan has such a copy."""
     if all(sharding.secondary == sharding.parameters for sharding in shardings):
         return ""
-    return "a second copy of the parameters in fewer shards, for the backward pass (hpZ)"
+    return Aside("a second copy of the parameters in fewer shards, for the backward pass (hpZ)")
 
 
 def _settings(instance: HierarchicalSharding, plan: ShardingPlan) -> str:

@@ -78,6 +78,8 @@ def short_label(view: View, shardings: set[Sharding]) -> str:
     (sharding,) = shardings
     states = (sharding.parameters, sharding.gradients, sharding.optimizer)
     label = "params/grads/opt {}/{}/{}-way".format(*map(math.prod, states))
+    if sharding.parameters == sharding.optimizer:
+        label = f"all states {math.prod(sharding.parameters)}-way"
     if sharding.secondary != sharding.parameters:
         label += f", hpZ over {math.prod(sharding.secondary)}"
     return label
