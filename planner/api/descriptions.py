@@ -1,4 +1,4 @@
-"""`Cluster`, `Transformer`, `Job` and `instance`: describe once, then ask any problem.
+"""`Cluster`, `Pool`, `Transformer`, `Job` and `instance`: describe once, then ask any problem.
 
 Each class extends the plain record of the same name with a constructor that goes through the file
 loader, so that it accepts units and catalog names and reports all errors at once. The blocks under
@@ -7,8 +7,9 @@ loader, so that it accepts units and catalog names and reports all errors at onc
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, cast
 
+from planner.api.classes import documentation, signature
 from planner.loading import load_document, load_instance
 from planner.loading.documents.document import from_data
 from planner.loading.shared.description_files import read_cluster_file, read_description
@@ -18,8 +19,23 @@ from planner.models.base.instance import Instance
 from planner.models.base.record import Record
 from planner.models.descriptions import cluster, job, transformer
 
+if TYPE_CHECKING:
+    from pydantic._internal._model_construction import ModelMetaclass
+else:
+    ModelMetaclass = type(Record)
 
-class _Checked(Record):
+
+class _ShortSignature(ModelMetaclass):
+    """Keeps pydantic's annotations, thousands of characters, out of the signature in `help`."""
+
+    def __getattribute__(cls, name: str) -> Any:
+        # Pydantic assigns a signature whenever it builds the class, so ours cannot be stored.
+        if name == "__signature__":
+            return signature(cast("type[Record]", cls))
+        return super().__getattribute__(name)
+
+
+class _Checked(Record, metaclass=_ShortSignature):
     """Reads its fields as a file's are read, and raises `InputError` with every error."""
 
     if not TYPE_CHECKING:
@@ -38,14 +54,36 @@ class _Checked(Record):
         _, record = validate_record(from_data(fields), cls)
         return record
 
+    @classmethod
+    def __pydantic_init_subclass__(cls, **options: Any) -> None:
+        super().__pydantic_init_subclass__(**options)
+        if cls.__module__ == __name__:
+            cls.__doc__ = documentation(cls, {})
+
+
+class Pool(cluster.Pool, _Checked):
+    """Identical nodes of a `Cluster`.
+
+    Examples
+    --------
+    >>> Pool(name="hopper", nodes=2, gpu="H100-80G").gpus
+    16
+    """
+
+    if TYPE_CHECKING:
+
+        def __init__(
+            self, *, name: str, gpu: str | Mapping[str, Any] | Record, **fields: Any
+        ) -> None: ...
+
 
 class Cluster(cluster.Cluster, _Checked):
     """The machines of a site: pools of identical nodes, their fabrics and the links between them.
 
     Examples
     --------
-    >>> pool = {"name": "hopper", "hosts": "gpu[01-08]", "gpu": "H100-80G"}
-    >>> Cluster(pools=[pool | {"nics": [{"fabric": "ib", "profile": "NDR", "count": 8}]}]).gpus
+    >>> nics = [{"fabric": "ib", "profile": "NDR", "count": 8}]
+    >>> Cluster(pools=[Pool(name="hopper", hosts="gpu[01-08]", gpu="H100-80G", nics=nics)]).gpus
     64
     """
 

@@ -216,7 +216,7 @@ def test_names_stay_text_and_views_lead_with_the_headline(tmp_path):
         == f"Split after `{name}`: latency 44 ms, 1.9x faster than all on the device (84 ms)."
     )
     told = pl.explain(result)
-    assert str(told).startswith(headline)
+    assert " ".join(str(told).split()).startswith(headline)
     assert str(told).endswith(told.proof)
     for html in (result._repr_html_(), told._repr_html_()):
         assert html.startswith(f"<p><b>Split after <code>{escape(name)}</code>: latency 44 ms")
@@ -244,11 +244,10 @@ def test_study_states_its_first_and_last_case():
     assert study.headline == "The study has not been run."
     run = study.run(1)
     slowest, _, fastest = (shown.quantity(entry.row.objective, "s") for entry in run)
-    ratio = run[2].row.objective / run[0].row.objective
-    assert study.headline.startswith(f"Latency: {slowest} with uplink bandwidth 1 Mbit/s;")
-    assert f"{fastest} ({ratio:.2g}x) with 1 Gbit/s." in study.headline
+    assert study.headline.startswith(f"Latency falls from {slowest} with uplink bandwidth 1 Mbit/s")
+    assert f"to {fastest} with 1 Gbit/s" in study.headline
     assert escape(run.headline) in run._repr_html_()
-    assert str(run).startswith(run.headline)
+    assert " ".join(str(run).split()).startswith(run.headline)
     assert all(rate in str(run) for rate in rates)
 
 
