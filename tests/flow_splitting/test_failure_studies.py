@@ -147,8 +147,8 @@ def test_each_design_has_its_own_running_routes_which_are_stored(tmp_path):
     for (intact, *failures), time in ((rows[:7], 2), (rows[7:], 1)):
         assert {x.running_under(intact).values["completion_time"] for x in failures} == {time}
     assert rows[1].running_under(rows[7]) is None
-    assert "from 2 s with link rate 1 GB/s to 1 s" in str(run.notes).partition("Without replan")[2]
-    assert "running routes" in str(run.answer.sheet().for_people().text())
+    assert "from 2 s (link rate 1 GB/s) to 1 s" in str(run.notes).partition("Without replan")[2]
+    assert "without replanning" in str(run.answer.sheet().for_people().text())
 
 
 @pytest.mark.exhaustive
@@ -164,10 +164,9 @@ def test_the_answer_gives_both_figures_and_singles_out_no_equal_link():
     run = pl.study(fabric(), axes=FAILURES).run(1)
     assert run.series("running").values == [1] + [2] * 6
     assert run.series("figure").values == pytest.approx([1] + [1.598] * 6, abs=0.01)
-    assert "time from 1 s to 1.60 s with replanning" in run.headline
+    assert "time from 1 s to 1.60 s even after replanning" in run.headline
     assert (
-        run.notes[0]
-        == "Without replanning: any of the 6 failures takes the transfer time from 1 s to 2 s."
+        run.notes[0] == "Without replanning: each failure takes the transfer time from 1 s to 2 s."
     )
     assert "spine" not in run.headline
     assert "NCCL's default of 1 queue pair" in " ".join(str(run).split())

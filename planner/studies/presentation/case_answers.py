@@ -32,9 +32,7 @@ MAX_FURTHER_METRICS = 4
 def with_answers(table: CaseTable, sheet: Sheet, asked: Sequence[Series]) -> Sheet:
     """Return a sheet of some cases with their answers. This runs the baselines of the rows shown.
 
-    `table` holds the results of all cases, and a `Series` is one metric over them. `sheet` is the
-    output so far: the rows to show, and any columns of its own, which will follow the figure. The
-    `asked` metrics come first.
+    The `asked` metrics come first, and any columns of `sheet` follow the figure.
     """
     performances = table.performances
     performances.run_baselines(sheet.shown_rows())

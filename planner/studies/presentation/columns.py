@@ -1,9 +1,5 @@
 """The columns that identify and describe the cases of a study, and the export of all of them.
 
-A case is one combination of values of the study's axes. Its `Entry` has its label on each axis, and
-its stored `row`, which is `None` until it has run. A `Column` has a value for every case, and
-optionally `words`, which gives the text to show for a case number.
-
 `everything` collects all that is known of the cases, for CSV files and DataFrames.
 """
 
@@ -68,7 +64,7 @@ def running_columns(table: CaseTable, series: Series) -> list[Column]:
     # It is shown in the unit of the replanned values.
     column = replace(
         running.column(),
-        label="running routes",
+        label="without replanning",
         words=lambda case: series.number(running.values[case]),
         shown_unit=series.shown_unit,
     )

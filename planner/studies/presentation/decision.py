@@ -168,19 +168,15 @@ class Decision:
 
     def deciding_case(self, choice: int) -> int:
         """Return the worst case of a choice, by the metric with the tightest limit."""
-        metric = self._deciding_metric(choice)
-        directed_name = f"{metric.sense}:{metric.name}"  # `min:` or `max:` says what is better.
-        return self.choices.worst_member(choice, self._case_costs(directed_name))
-
-    def _deciding_metric(self, choice: int) -> Series:
-        """Return the metric with the tightest limit, or else the goal, or else the objective."""
         tightest_first = sorted(self.limits, key=lambda limit: -limit.excess(choice))
         objective = self.cases.series()
         candidates = [*(limit.series for limit in tightest_first), self.goal, objective]
 
         # A goal or limit may be on an axis, which has the same value in all cases of the choice.
         metrics = (series for series in candidates if series.name not in self.axes)
-        return next(metrics, self.goal)
+        metric = next(metrics, self.goal)
+        directed_name = f"{metric.sense}:{metric.name}"  # `min:` or `max:` says what is better.
+        return self.choices.worst_member(choice, self._case_costs(directed_name))
 
     def without_replanning(self) -> list[tuple[Series, Limit | None]]:
         """Return each limited metric, with its limit, if nobody replans after a failure.
@@ -271,7 +267,10 @@ class Decision:
     def _baseline_and_plan(self, shown_rows: Sequence[int]) -> Iterator[Column]:
         """Yield the baseline in a compared metric, and the plan, of each row's deciding case."""
         performances = self.cases.performances
-        case_by_row = self._case_by_row(shown_rows)
+        case_by_row = list(range(len(self.cases)))
+        if self.choices.adverse_axes:
+            for choice in set(shown_rows) & set(self.known):
+                case_by_row[choice] = self.deciding_case(choice)
 
         if series := next(filter(performances.has_baseline, self.compared), None):
             performances.run_baselines(case_by_row[row] for row in shown_rows)
@@ -281,15 +280,3 @@ class Decision:
 
         plan_by_case = training.as_layouts(self.cases, performances.plans())
         yield plan_by_case.picked(case_by_row)
-
-    def _case_by_row(self, shown_rows: Sequence[int]) -> list[int]:
-        """Return the case whose baseline and plan each row shows.
-
-        A row has the number of its choice, and by default shows that choice's first case. With
-        adverse axes, it shows the worst case instead.
-        """
-        case_by_row = list(range(len(self.cases)))
-        if self.choices.adverse_axes:
-            for choice in set(shown_rows) & set(self.known):
-                case_by_row[choice] = self.deciding_case(choice)
-        return case_by_row

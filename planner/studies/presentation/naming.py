@@ -3,13 +3,9 @@
 For example:
 
     8 or 16 spines                  a few labels on one axis
-    2 to 32 spines (5 values)       an unbroken range of a numeric axis
+    2 to 32 spines                  an unbroken range of a numeric axis
     H100, (8 or 16 nodes)           all combinations of some labels on two axes
     (H100, 8 nodes) or 3 others     any other set on two axes
-
-A case is given by its number in the `table`. It has one label on each axis, and
-`table.study.axes[axis]` lists all labels of an axis. The *title* of an axis is its display name,
-such as `spines`.
 """
 
 import math
@@ -86,18 +82,12 @@ def _named_on_axis(table: CaseTable, cases: Sequence[int], axis: str, *, is_titl
     if names != full_names and (is_titled or lists_failures):
         prefix = title
 
-    # A title may also follow a number, as in `16 queue pairs`. If it has several words and the
-    # sentence has already given it, the bare numbers are enough.
-    is_long_title = " " in table.titles[axis]
-    if not is_titled and is_long_title and all(map(str.isdecimal, case_by_label)):
-        names = list(case_by_label)
-
     if len(names) <= MOST_NAMES:
         return prefix + listed(names, "or")
     if lists_failures and _are_all_failures(table, axis, case_by_label):
         return f"any of the {len(names):,} failures"
     if table.is_numeric(axis) and _is_unbroken_range(table, axis, case_by_label.values()):
-        return f"{prefix}{listed([names[0], names[-1]], 'to')} ({len(names):,} values)"
+        return f"{prefix}{listed([names[0], names[-1]], 'to')}"
     return f"{prefix}{names[0]} or {counted(len(names) - 1, 'other')}"
 
 

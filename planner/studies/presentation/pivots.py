@@ -66,7 +66,7 @@ def _columns_without_replanning(
     for column in pivot_sheet(table, running, row_axis=row_axis, column_axis=column_axis).columns:
         is_already_shown = column.role == "key" or column.name == intact_label
         if not is_already_shown:
-            heading = f"{column.title}, running routes"
+            heading = f"{column.title} without replanning"
             yield replace(column, name=f"{column.name}, running", label=heading)
 
 

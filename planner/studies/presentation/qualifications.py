@@ -2,8 +2,7 @@
 
 - `accuracy` gives the error of predicted values.
 - `baseline` says where the baselines differ between the cases, or are missing.
-- `running` says how the plan of the intact system is assumed to react to a failure, in the values
-  without replanning.
+- `failover` says how the intact system's plan is assumed to react to a failure without replanning.
 """
 
 from collections.abc import Sequence
@@ -26,7 +25,7 @@ def qualifications(
     lines = {
         "accuracy": error_words(*series),
         "baseline": "; ".join(baseline_clauses),
-        "running": _running_words(table),
+        "failover": _running_words(table),
     }
     return [(label, text) for label, text in lines.items() if text]
 

@@ -1,10 +1,11 @@
 """What a metric does along one axis, in at most two values.
 
-bus bandwidth rises from 167 GB/s with 4 spines to 311 GB/s with 8 or 16 spines
-the worst failure, ams - lon, takes the max utilisation from 22.2 % to 75 % with replanning
+bus bandwidth rises from 167 GB/s (4 spines) to 311 GB/s (8 or 16 spines)
+the worst failure, ams - lon, takes the max utilisation from 22.2 % to 75 % even after replanning
 """
 
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 from planner.studies.definition.figures import RUNNING
@@ -13,6 +14,7 @@ from planner.studies.presentation.points import Point, is_flat, severity, ties, 
 from planner.studies.presentation.ranking import TIE_TOLERANCE, is_tie
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
+from planner.studies.presentation.training import idle_gpus
 
 
 class Statement(NamedTuple):
@@ -26,13 +28,15 @@ class Statement(NamedTuple):
 def on_sweep(
     table: CaseTable, series: Series, points: Sequence[Point], axis: str, fixed_axes: Sequence[str]
 ) -> Statement:
-    """State the extremes of some points that differ only in a design axis."""
+    """State where a design axis starts to miss a requirement, or else its extremes."""
     is_numeric = table.is_numeric(axis)
     if is_numeric:
         positions = table.axis_series(axis).values
-        points = sorted(points, key=lambda point: positions[point.case])
+        is_descending = positions[points[0].case] > positions[points[-1].case]
+        points = sorted(points, key=lambda point: positions[point.case], reverse=is_descending)
     best = min(points, key=lambda point: point.cost)
     worst = max(points, key=lambda point: point.cost)
+    subject = _subject(table, series)
 
     def with_name(point: Point, *, is_titled: bool) -> str:
         tied = ties(point, points)
@@ -40,21 +44,32 @@ def on_sweep(
             tied = [each for each in tied if point is best or not is_tie(each.value, best.value)]
         names = named(table, [each.case for each in tied], [axis], is_titled=is_titled)
         is_exact = all(series.text(each.value) == series.text(point.value) for each in tied)
-        text = f"{_value(series, point)} with {names}"
+        text = _value(series, point, names)
         return text if is_exact else f"about {text}"
 
-    if is_flat(points):
+    if is_numeric and (stated := _threshold(table, points)):
+        good, bad = stated
+        text = (
+            f"requirements are met with {table.name_of(good.case, [axis])} ({subject} "
+            f"{_value(series, good)}), but not with "
+            f"{named(table, [bad.case], [axis], is_titled=False)} ({bad.note})"
+        )
+    elif is_flat(points):
         stated = [best]
-        text = f"{_subject(table, series)} is {with_name(best, is_titled=True)}"
+        if len(ties(best, points)) == len(table.study.axes[axis]):
+            verb = "does not change" if best.cost == worst.cost else "hardly changes"
+            subject += f" {verb} with the {table.titles[axis]}: it"
+        text = f"{subject} is {with_name(best, is_titled=True)}"
     else:
         trend = _trend(points) if is_numeric else None
-        stated = sorted([worst, best], key=points.index) if trend else [worst, best]
+        stated = sorted([worst, best], key=points.index)
         start = with_name(stated[0], is_titled=True)
-        end = with_name(stated[1], is_titled=False)
+        # A bare number needs its title, unless the words on failures leave no space for it.
+        end = with_name(stated[1], is_titled=best.is_intact and table.axis_series(axis).unit == "1")
         if trend or len(points) > 2:
-            text = f"{_subject(table, series)} {trend or 'ranges'} from {start} to {end}"
+            text = f"{subject} {trend or 'ranges'} from {start} to {end}"
         else:
-            text = f"{_subject(table, series)} is {start} and {end}"
+            text = f"{subject} is {start} and {end}"
 
     if axis in table.performances.incomparable and len(points) > 1:
         text += ", but these cases are not comparable"
@@ -65,8 +80,18 @@ def on_sweep(
         return Statement(text, text, stated)
 
     full = f"with {table.name_of(best.case, fixed_axes)}, {text}"
-    brief = f"in one setting, {text}" if len(fixed_axes) > 1 else full
-    return Statement(full, brief, stated)
+    return Statement(full, f"in one setting, {text}", stated)
+
+
+def _threshold(table: CaseTable, points: Sequence[Point]) -> list[Point]:
+    """Return the last good and the first bad point, if a sweep has exactly one such step."""
+    steps = [(old, new) for old, new in pairwise(points) if bool(old.note) != bool(new.note)]
+    if len(steps) != 1:
+        return []
+
+    # Every caveat but that on idle GPUs means that a requirement is missed.
+    good, bad = sorted(steps[0], key=lambda point: bool(point.note))
+    return [good, bad] if table.caveat(bad.case) and not idle_gpus(table[bad.case]) else []
 
 
 def on_failures(
@@ -83,28 +108,32 @@ def on_failures(
         return Statement(text, text, points)
 
     worst = max(failed, key=severity)
-    replanning = "" if series.name == RUNNING else " with replanning"
+    replanning = "" if series.name == RUNNING else " even after replanning"
     if intact and (severity(worst) < severity(intact) or ties(intact, [worst])):
-        text = (
-            f"{'no' if is_complete else 'no other'} failure worsens the {subject} of "
-            f"{_value(series, intact)} by over {100 * TIE_TOLERANCE:g} %{replanning}"
-        )
+        which = "no" if is_complete else "no other"
+        text = f"{which} failure worsens the {subject} of {_value(series, intact)}"
+        text += f" by over {100 * TIE_TOLERANCE:g} %{replanning.removeprefix(' even')}"
         return Statement(text, text, [intact])
 
     start = f" from {_value(series, intact)}" if intact else ""
     effect = f"takes the {subject}{start} to {_value(series, worst)}{replanning}"
-    stated = [intact, worst] if intact else [worst]
-    equal = worst_points(table, failed)
-    if is_complete and len(equal) == len(failed) > 1:
-        text = f"any of the {len(failed):,} failures {effect}"
-        return Statement(text, text, stated)
+    if worst.note == table[worst.case].missed_requirement and not (intact and intact.note):
+        effect = f"{worst.note}{replanning}: {subject} goes{start} to {series.text(worst.value)}"
 
-    axes = [axis for axis in table.axes if table.lists_failures(axis)]
-    name, *others = (" and ".join(table.label(axis, each.case) for axis in axes) for each in equal)
-    if others:
-        name += f" or {others[0]}" if len(others) == 1 else f" or {len(others):,} others"
-    which = "the worst failure" if is_complete else "the next worst failure"
+    stated = [intact, worst] if intact else [worst]
+    equal = [point.case for point in worst_points(table, failed)]
+    if is_complete and len(equal) == len(failed) > 1:
+        return Statement(f"each failure {effect}", f"each failure {effect}", stated)
+    which = "the worst failure" if is_complete else "the next worst"
+    name = failure_names(table, equal)
     return Statement(f"{which}, {name}, {effect}", f"{which} {effect}", stated)
+
+
+def failure_names(table: CaseTable, cases: Sequence[int]) -> str:
+    """Return what has failed in some cases, as in `ams - lon or 3 others`."""
+    axes = [axis for axis in table.axes if table.lists_failures(axis)]
+    names = [" and ".join(table.label(axis, case) for axis in axes) for case in cases]
+    return " or ".join(names) if len(names) <= 2 else f"{names[0]} or {len(names) - 1:,} others"
 
 
 def _trend(points: Sequence[Point]) -> str | None:
@@ -128,6 +157,7 @@ def _subject(table: CaseTable, series: Series) -> str:
     return f"{subject} (mean over seeds)" if averages_seeds else subject
 
 
-def _value(series: Series, point: Point) -> str:
+def _value(series: Series, point: Point, setting: str = "") -> str:
     text = series.text(point.value)
-    return f"{text} ({point.note})" if point.note else text
+    remark = ": ".join(filter(None, [setting, point.note]))
+    return f"{text} ({remark})" if remark else text

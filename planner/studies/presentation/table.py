@@ -171,7 +171,7 @@ class CaseTable:
             for case, planned in enumerate(series.values)
         ]
         return replace(
-            series, name=RUNNING, label=f"{series.label} with running routes", values=values
+            series, name=RUNNING, label=f"{series.label} without replanning", values=values
         )
 
     def are_comparable(self, case: int, other: int | None) -> bool:
@@ -296,7 +296,7 @@ class CaseTable:
         if name in self.study.axes:
             return self.axis_series(name)
         if name == RUNNING:
-            label = "figure with running routes"
+            label = "figure without replanning"
             unknown = Series(name, label, unit="1", sense="min", values=[None] * len(self))
             return self.running(self.performances.main_figure) or unknown
         if name in NAMES:  # `figure`, `baseline` or `gain`.

@@ -1,9 +1,5 @@
 """What a study of training jobs shows besides the compared values: duration, cost and idle GPUs.
 
-A study solves one *case* for each combination of the values on its *axes*. A `CaseTable` has an
-`Entry` per case, whose `row` holds the metrics, or is `None` if the case has not run. A `Series` is
-one metric over all cases, and `table.metrics` names the metrics that occur.
-
 A training study is recognised by its metrics, above all `idle_gpus`. For any other study, these
 functions add nothing. The modules of the training problem are imported only when they are needed.
 """

@@ -1,14 +1,10 @@
 """The tables that users can ask of a study.
 
-They show all cases, a pivot, the best cases, a Pareto front, the differences from a reference case,
-or the cases without an answer. Each function selects and orders case numbers as the rows of a
-`Sheet`, to which `with_answers` adds the usual columns:
+They show a pivot, the best cases, a Pareto front, the differences from a reference, or the cases
+without an answer. Each function selects the rows, and `with_answers` adds the usual columns:
 
     case    spines    bus bandwidth (GB/s)    tuned ECMP (GB/s)    gain
     0       4         167                     138                  1.21x
-
-`value` names the metric to show. `FIGURE` is the problem's main metric, such as bus bandwidth. The
-*cost* of a case is its value, signed so that less is better, and infinite without a feasible plan.
 """
 
 import math
@@ -20,26 +16,11 @@ from planner.studies.definition.figures import FIGURE
 from planner.studies.presentation import ranking
 from planner.studies.presentation.case_answers import with_answers
 from planner.studies.presentation.columns import keys_and_status, stored_column
-from planner.studies.presentation.differences import (
-    difference_columns,
-    reference_cases,
-    with_change,
-)
+from planner.studies.presentation.differences import difference_columns, reference_cases
 from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.pivots import pivot_sheet
 from planner.studies.presentation.sheet import Sheet
 from planner.studies.presentation.table import CaseTable
-
-
-def cases(table: CaseTable, value: str | None, named_cases: Collection[int]) -> Sheet:
-    """Return every case with its figure, its baseline and its plan.
-
-    The `named_cases`, which the headline mentions, are shown even if the table is cut short.
-    """
-    series = table.series(value) if value else table.performances.main_figure
-    sheet = Sheet(title="", columns=[], rows=range(len(table)), pinned_rows=named_cases)
-    sheet = with_answers(table, sheet, asked=[series])
-    return replace(sheet, display=with_change(table, sheet.for_people(), series))
 
 
 def failed(table: CaseTable) -> Sheet:

@@ -27,7 +27,7 @@ def run(preloaded_workers):
 
 def test_an_invalid_combination_is_a_row_beside_the_answers(run):
     assert [entry.status for entry in run] == ["optimal", "refused", "optimal", "optimal"]
-    assert "no result (refused) with 2 leaves, leaf2;" in run.headline
+    assert "no result (refused) with 2 leaves, leaf2." in run.headline
     reason = " ".join(str(run).partition("\nrefused")[2].partition("\nproof")[0].split())
     assert "2 leaves, leaf2: `workload.flows[0].to`: " in reason
     assert reason.endswith("`skip` leaves a case out.")

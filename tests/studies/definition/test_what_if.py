@@ -182,7 +182,7 @@ def test_a_plan_that_misses_its_own_requirements_is_passed_over():
 
     ranked, decided = run([1, 4]), run([1, 4], choose={})
     assert (decided.decision.eligible, len(ranked.best())) == ([0], 1)
-    assert "overloads a link) with 4." in ranked.headline
+    assert "but not with 4 (overloads a link)." in ranked.headline
     assert "Passed over because the plan overloads a link: budget node 4." in decided.notes
     assert "ms (overloads a link)." in run([4]).headline
     assert run([4], choose={}).headline.startswith("Nothing can be chosen: every case misses")
@@ -221,7 +221,7 @@ def test_a_priced_job_is_compared_by_cost_too():
     data = {"cluster": {"pools": [pool]}, "model": "gpt2", "job": job}
     Path("job.json").write_text(json.dumps({"problem": "heterogeneous_training", **data}))
     text = " ".join(planner("study run job.json --vary cluster.pools[0].price=8,2").stdout.split())
-    assert " with price 2 to " in text.partition("cost rises from")[2]
+    assert " (price 2) to " in text.partition("cost rises from")[2]
     assert " duration " in text
 
 
@@ -239,7 +239,7 @@ def test_a_rise_from_zero_is_an_effect():
     project = {"problem": "rcpsp", "activities": [{"name": x, "duration": 0} for x in "ab"]}
     axes = {"activities[a].duration": [0, 3], "activities[b].duration": [0, 5]}
     run = pl.study(project, axes=axes).run()
-    assert "rises from 0 periods with activity a duration 0 to 3 periods" in run.headline
+    assert "rises from 0 periods (activity a duration 0) to 3 periods" in run.headline
 
 
 def test_a_long_value_is_shown_by_its_position():

@@ -98,7 +98,7 @@ def test_idle_gpus_do_not_make_a_case_the_best_per_gpu(preloaded_workers):
     run = pl.study(data, axes={"cluster.pools[1].speed": [0.001, 1]}).run(1)
     assert [case.row.metrics["idle_gpus"] for case in run] == [1, 0]
     assert "per GPU" not in run.headline
-    assert "(1 GPU idle) with" in run.headline
+    assert "0.001: 1 GPU idle) to" in run.headline
     axes = {"cluster.pools[1].speed": [0.001, 1]}
     chosen = pl.study(data, axes=axes, choose={"minimise": "cluster.pools[1].speed"}).run(1)
     assert "leaves 1 GPU idle" in str(chosen.notes)
@@ -108,7 +108,7 @@ def test_idle_gpus_do_not_make_a_case_the_best_per_gpu(preloaded_workers):
 def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
     run = ring([4, 8, 16])
     assert run.headline == (
-        "Bus bandwidth rises from 180 GB/s with 4 spines to 360 GB/s with 8 or 16 spines."
+        "Bus bandwidth rises from 180 GB/s (4 spines) to 360 GB/s (8 or 16 spines)."
     )
     frame, own = run.to_frame(), run[1].result().performance
     assert list(frame["figure [B/s]"]) == pytest.approx([180e9, 360e9, 360e9])
@@ -129,14 +129,15 @@ def test_a_row_has_the_figure_current_practice_and_the_plan(ring):
 def test_a_failure_has_a_cost_and_two_axes_make_a_grid(ring):
     one = ring([8], DOWN)
     assert "leaf0 - spine0, takes the bus bandwidth from 360 GB/s to 180 GB/s" in one.headline
-    assert "the plan loses to tuned ECMP with failed links leaf0 - spine0." in one.headline
+    assert one.headline.endswith("; tuned ECMP can be better.")
+    assert "The plan loses to tuned ECMP with failed links leaf0 - spine0." in one.notes
     run = ring([4, 8, 9, 16], DOWN)
-    assert "120 GB/s with 4 spines to 360 GB/s with 9 or 16 spines" in run.headline
+    assert "120 GB/s (4 spines) to 360 GB/s with 9 or 16 spines" in run.headline
     (running,) = (note for note in run.notes if note.startswith("Without replanning"))
     assert "360" not in running
     head, lines, _ = run.answer.sheet().for_people().text()
     assert head[:3] == ["spines", "intact", "leaf0 - spine0"]
-    assert head[3:] == ["leaf0 - spine0, running routes"]
+    assert head[3:] == ["leaf0 - spine0 without replanning"]
     assert [cell.partition(" (")[0] for cell in lines[1][:3]] == ["8", "360", "180"]
     assert len(run.answer.sheet().records()) == 8
     assert run.to_frame()[FAILED][0] == "[]"
@@ -370,7 +371,7 @@ EXPERTS = {
 @pytest.mark.exhaustive
 def test_a_failure_has_a_cost_although_it_changes_the_number_of_gpus(preloaded_workers):
     lost = pl.study(EXPERTS, axes={"failure": {"scenario": "gpu_losses"}}).run(1)
-    assert "Any of the 4 failures takes " in lost.headline
+    assert "Each failure takes " in lost.headline
     assert "not comparable" not in str(lost)
 
 
@@ -389,7 +390,7 @@ def test_sentences_follow_the_axis_whose_cases_are_comparable(preloaded_workers)
     axes = {"workload.tokens_per_pass": [256, 512, 1024, 2048], "limits.extra_slots": [0, 1]}
     text = pl.study(EXPERTS, axes=axes).run(1).headline
     assert text.startswith("With tokens per pass ")
-    assert "with extra slots limit 0" in text
+    assert "(extra slots limit 0)" in text
 
 
 @pytest.mark.parametrize(
@@ -426,7 +427,7 @@ def test_an_infeasible_case_is_named_and_close_options_are_called_so(preloaded_w
     memory = {"limits.memory": ["1 GB", "70 GiB"]}
     frameworks = {"policy.frameworks": [["fsdp2"], ["deepspeed"], ["megatron_fsdp"]]}
     run = pl.study(job, axes=memory).run(1)
-    assert "no plan with memory limit 1 GB;" in run.headline
+    assert "no plan is feasible with memory limit 1 GB." in run.headline
     assert "Tensor or pipeline parallelism" in str(run.notes)
     assert "are uncertain" in str(pl.study(job, axes=frameworks).run(1).notes)
 

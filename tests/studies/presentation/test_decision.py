@@ -112,7 +112,8 @@ def test_limits_are_judged_at_the_slow_end_of_the_range(buyer):
 def test_without_an_eligible_case_the_closest_is_named(buyer):
     run = by_deadline(buyer, 60)
     assert run.decision.chosen is None
-    assert "can finish within 60 s; the closest is H200, XDR, 32 nodes" in run.headline
+    assert "can finish within 60 s; the closest is " in run.headline
+    assert run.headline.endswith(" days, with H200, XDR, 32 nodes.")
 
 
 @pytest.mark.exhaustive
@@ -171,8 +172,10 @@ def test_a_choice_takes_the_mean_over_seeds(write):
 def test_effects_compare_cases_that_differ_in_one_axis(write):
     path = write([10, 25], axes={"choose": [1, 2]})  # Totals: 10, 60; 25, 75.
     run = pl.study(path).run(1)
-    assert run.headline == "With numbers[0] 10, total rises from 10 with choose 1 to 60 with 2."
-    assert run.notes == ["With choose 1, total rises from 10 with numbers[0] 10 to 25 with 25."]
+    assert run.headline.endswith("numbers[0] 10, total rises from 10 (choose 1) to 60 (choose 2).")
+    assert run.notes == [
+        "With choose 1, total rises from 10 (numbers[0] 10) to 25 (numbers[0] 25)."
+    ]
     assert pl.study(path, choose={}).results().notes == [run.headline, *run.notes]
 
 

@@ -107,7 +107,9 @@ def test_a_headline_is_one_short_sentence_with_at_most_two_cells_of_the_table(se
 def test_bad_news_is_never_dropped(seed):
     answer = generated(seed)
     text = said(answer).lower()
-    assert text.startswith("there is no plan") == ("infeasible" in answer.table.statuses)
+    assert bool(re.search("feasible|cannot survive", headline(answer))) == (
+        "infeasible" in answer.table.statuses
+    )
     assert ("is late" in text) == any(entry.missed_requirement for entry in answer.table)
     _, lines, _ = answer.sheet().for_people().text(100)
     late = [str(line) for line in lines if "is late" in str(line)]
@@ -115,7 +117,9 @@ def test_bad_news_is_never_dropped(seed):
     assert str(late).count("is late") + merged == sum(
         bool(entry.missed_requirement) for entry in answer.table
     )
-    assert ("replanning" in text) == bool(re.search("worst failure|worsens|takes", text))
+    assert ("replanning" in text) == bool(
+        re.search("after the worst failure|worsens|takes|goes", text)
+    )
     assert not re.search("best|use |gained|beyond|highest", text)
 
 
@@ -124,7 +128,8 @@ def test_each_value_holds_for_the_cases_that_it_names(seed):
     rng = random.Random(seed)
     scores = {kind: rng.choice([200, 203, 206, 400]) for kind in "ABCD"}
     text = headline(answer_of({"kind": "ABCD"}, map(row_of, scores.values())))
-    claims = re.findall(r"(about )?(\d{3}) with ((?:[A-D]|, | or )+)", text)
+    claims = re.findall(r"(about )?(\d{3}) \((.+?)\)", text)
+    claims.sort(key=lambda claim: claim[1])
     assert int(claims[-1][1]) == max(scores.values())
     assert int(claims[0][1]) == pytest.approx(min(scores.values()), rel=0.02)
     for about, score, kinds in claims:
@@ -136,15 +141,15 @@ def test_each_value_holds_for_the_cases_that_it_names(seed):
 @pytest.mark.parametrize("row", [row_of(None), row_of(400, warnings=(LATE,))])
 def test_bad_news_keeps_the_name_of_its_case(row):
     answer = answer_of({"racks": [2, 3], "kind": "AB"}, [*map(row_of, [100, 200, 300]), row])
-    assert " with 3 racks, B; " in headline(answer)
+    assert " with 3 racks, B." in headline(answer)
 
 
 def test_the_two_worst_failures_are_named_and_equal_ones_share_a_row():
     values = [500, 300, 500, 100, 300, None, 200, 400, 300]
     answer = answer_of({"loss": ["none", *"MNOPQRST"]}, map(row_of, values))
     assert headline(answer) == (
-        "There is no plan with loss Q; the next worst failure, O, takes the score from 500 to 100 "
-        "with replanning."
+        "The worst failure, Q, leaves no feasible plan; the next worst, O, takes the score "
+        "from 500 to 100 even after replanning."
     )
     _, lines, _ = answer.sheet().for_people().text()
     assert [line[1] for line in lines] == ["none", "Q", "O", "R", "M and 2 more", "S", "N"]
@@ -154,7 +159,7 @@ def test_the_two_worst_failures_are_named_and_equal_ones_share_a_row():
 @pytest.mark.parametrize("score", [495, 600])
 def test_a_harmless_failure_is_not_called_the_worst(score):
     answer = answer_of({"loss": ["none", "M"]}, map(row_of, [500, score]))
-    assert headline(answer) == "No failure worsens the score of 500 by over 2 % with replanning."
+    assert headline(answer) == "No failure worsens the score of 500 by over 2 % after replanning."
 
 
 def test_equal_failures_share_a_row_of_a_grid():
@@ -170,18 +175,18 @@ def test_a_failure_with_bad_news_shares_no_row_with_one_without():
     assert [line[1] for line in lines] == ["none", "N", "M"]
 
 
-def test_a_long_title_stands_once():
+def test_a_count_keeps_its_title():
     answer = answer_of({"spare racks": [2, 3]}, map(row_of, [100, 200]))
-    assert headline(answer) == "Score rises from 100 with 2 spare racks to 200 with 3."
+    assert headline(answer) == "Score rises from 100 (2 spare racks) to 200 (3 spare racks)."
 
 
 @pytest.mark.parametrize(
     ("scores", "text"),
     [
-        ([110, 440, 60], "ranges from 60 with 4 racks to 440 with 3 racks"),
-        ([300, 200, 100], "falls from 300 with 2 racks to 100 with 4 racks"),
-        ([100, 201, 200], "rises from 100 with 2 racks to about 201 with 3 or 4 racks"),
-        ([100, 101], "is about 101 with 2 or 3 racks"),
+        ([110, 440, 60], "ranges from 440 (3 racks) to 60 (4 racks)"),
+        ([300, 200, 100], "falls from 300 (2 racks) to 100 (4 racks)"),
+        ([100, 201, 200], "rises from 100 (2 racks) to about 201 (3 or 4 racks)"),
+        ([100, 101], "hardly changes with the racks: it is about 101 (2 or 3 racks)"),
     ],
 )
 def test_the_verb_follows_all_values_of_a_sweep(scores, text):
@@ -194,15 +199,15 @@ def test_a_slow_drift_is_no_plateau():
 
 def test_names_are_ranked_with_their_ties():
     answer = answer_of({"kind": "ABC"}, map(row_of, [100, 200, 200.01]))
-    assert headline(answer) == "Score ranges from 100 with A to 200 with B or C."
+    assert headline(answer) == "Score ranges from 100 (A) to 200 (B or C)."
     assert answer.case == 1
 
 
 def test_cases_are_not_ranked_across_an_incomparable_axis():
     rows = map(row_of, [100, 400, 200, 300])
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, rows, ["racks"])
-    assert headline(answer) == "With 3 racks, score is 300 with B and 400 with A."
-    assert notes(answer)[0].endswith("400 with 3 racks, but these cases are not comparable.")
+    assert headline(answer) == "With 3 racks, score is 400 (A) and 300 (B)."
+    assert notes(answer)[0].endswith("400 (3 racks), but these cases are not comparable.")
     assert cells(answer.cases(), "change") == ["", "", "+100 %", ""]
     assert cells(answer.against(0), "change").count("not comparable") == 2
 
@@ -227,29 +232,29 @@ def test_the_axis_of_the_largest_factor_leads_and_each_other_has_a_note(seed):
 
 def test_axes_that_replace_each_other_both_have_an_effect():
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [100, 200, 200, 201]))
-    assert headline(answer) == "With 2 racks, score is 100 with A and 200 with B."
-    assert notes(answer) == ["With A, score rises from 100 with 2 racks to 200 with 3 racks."]
+    assert headline(answer) == "With 2 racks, score is 100 (A) and 200 (B)."
+    assert notes(answer) == ["With A, score rises from 100 (2 racks) to 200 (3 racks)."]
 
 
 def test_large_factors_are_told_apart():
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [1, 100, 20, 2000]))
-    assert headline(answer).endswith("20 with 2 racks to 2,000 with 3 racks.")
+    assert headline(answer).endswith("20 (2 racks) to 2,000 (3 racks).")
 
 
 def test_an_incomparable_axis_does_not_matter_most():
     axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
     rows = map(row_of, [100, 500, 100, 500, 120, 600, 120, 600])
-    assert answer_of(axes, rows, ["site"]).conclusion.text.endswith("500 with A and 600 with B.")
+    assert answer_of(axes, rows, ["site"]).conclusion.text.endswith("500 (A) and 600 (B).")
 
 
 def test_each_design_is_stated_with_its_own_worst_failure():
     axes = {"racks": [2, 3], "loss": ["none", "M", "N"]}
     answer = answer_of(axes, map(row_of, [400, None, 100, 400, 300, 200]))
     assert headline(answer) == (
-        "There is no plan with 2 racks, loss M; after the worst failure and replanning, score is "
-        "200 with 3 racks."
+        "With 3 racks, the worst failure, N, takes the score from 400 to 200 even after "
+        "replanning; 2 racks cannot survive the worst failure."
     )
-    assert "With 3 racks, the worst failure, N, takes the score from 400 to 200" in notes(answer)[0]
+    assert notes(answer) == ["After the worst failure and replanning, score is 200 (3 racks)."]
 
 
 def test_a_baseline_in_another_figure_has_a_gain_but_no_value():
@@ -279,9 +284,7 @@ def test_a_gap_is_stated_if_it_is_large_or_could_explain_a_step(value, gap, is_s
 
 def test_a_crash_is_not_called_infeasible():
     answer = sweep(row_of(100), replace(EMPTY, outcome="crashed"))
-    assert (
-        headline(answer) == "There is no result (crashed) with 3 racks; score is 100 with 2 racks."
-    )
+    assert headline(answer) == "Score is 100 (2 racks); there is no result (crashed) with 3 racks."
 
 
 def test_different_baselines_are_named():
@@ -312,9 +315,7 @@ def test_each_reason_for_no_plan_is_given_once():
 
 def test_a_range_of_an_axis_spans_only_cases_of_which_it_is_true():
     answer = answer_of({"racks": [9, 2, 4, 3, 7, 5]}, map(row_of, [200, *[100] * 5]))
-    assert (
-        headline(answer) == "Score rises from 100 with 2 to 7 racks (5 values) to 200 with 9 racks."
-    )
+    assert headline(answer) == "Score falls from 200 (9 racks) to 100 (7 to 2 racks)."
     beaten = sweep(*(row_of(100, usual) for usual in [104, 104, 100, 104, 104, 104]))
     assert "the plan loses to habit with 2 racks or 4 others" in headline(beaten)
 
@@ -373,8 +374,8 @@ def test_what_a_headline_has_no_space_for_becomes_a_note():
     kinds = [" ".join([kind] * 9) for kind in "ABC"]
     rows = map(row_of, [400, None, None, 400, 300, 200, 400, 300, 300])
     answer = answer_of({"kind": kinds, "loss": ["none", "M", "N"]}, rows)
-    assert headline(answer) == f"There is no plan with {kinds[0]} after any failure."
-    assert scores_in(notes(answer)[0]) == [200, 300]
+    assert headline(answer) == f"{kinds[0]} cannot survive any failure."
+    assert list(map(scores_in, notes(answer))) == [[400, 300], [200, 300]]
 
 
 @pytest.mark.parametrize(("spread", "cell"), [({}, "200 (110 to 290)"), ({"score_p5": 1}, "200")])
@@ -409,11 +410,14 @@ def with_speed(score, speed):
     return row_of(score, performance=Performance(figure=figure, plan="plan"))
 
 
-@pytest.mark.parametrize(("speed", "end"), [(9, "; but 3 racks has the highest speed"), (5, "")])
-def test_a_choice_without_a_goal_names_a_better_figure(speed, end):
+@pytest.mark.parametrize(("speed", "is_better"), [(9, True), (5, False)])
+def test_a_choice_without_a_goal_names_a_better_figure(speed, is_better):
     answer = answer_of({"racks": [2, 3]}, [with_speed(200, 5), with_speed(100, speed)], choose={})
-    assert headline(answer) == f"Use 2 racks: the highest score of the cases tried{end}."
-    assert ("add `maximise: speed`" in said(answer)) == bool(end)
+    assert (
+        headline(answer) == "Use 2 racks: the highest score (the default goal) of the cases tried."
+    )
+    assert ("highest speed comes with 3 racks" in said(answer)) == is_better
+    assert ("add `maximise: speed`" in said(answer)) == is_better
     assert cells(answer.sheet(), "speed") == ["5", str(speed)]
 
 
@@ -433,14 +437,14 @@ def test_a_choice_says_that_its_plan_loses():
 def test_designs_that_survive_some_failures_are_not_said_to_survive_none():
     rows = map(row_of, [400, None, 100, 400, None, None])
     answer = answer_of({"racks": [2, 3], "loss": ["none", "M", "N"]}, rows)
-    assert headline(answer).startswith("There is no plan with 2 or 3 racks after some failures")
+    assert headline(answer).startswith("2 or 3 racks cannot survive the worst failure")
 
 
 def test_a_headline_gives_its_bad_news_once():
     rows = [row_of(500), *(row_of(score, warnings=(LATE,)) for score in (100, 300, 100))]
     answer = answer_of({"loss": ["none", *"MNO"]}, rows)
     assert headline(answer) == (
-        "The worst failure, M or O, takes the score from 500 to 100 (is late) with replanning."
+        "The worst failure, M or O, is late even after replanning: score goes from 500 to 100."
     )
     assert notes(answer) == ["The plan is late with loss M, N or O."]
 
@@ -450,3 +454,37 @@ def test_many_limits_stand_below_the_table():
     answer = answer_of({"racks": [2, 3]}, map(row_of, [100, 200]), choose=choose)
     assert headline(answer).endswith("of the cases tried that meet the limits.")
     assert "score at or above 150" in dict(facts(answer, answer.sheet()))["goal"]
+
+
+@pytest.mark.parametrize(
+    ("scores", "is_dominant"),
+    [([100, 300, 110, 330], True), ([100, 110, 105, 330], False), ([100, 201, 200, 402], False)],
+)
+def test_an_axis_matters_more_only_if_it_clearly_does_in_every_setting(scores, is_dominant):
+    text = headline(answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, scores)))
+    assert text.startswith("Racks matter more than kind here: ") == is_dominant
+
+
+@pytest.mark.parametrize("racks", [[2, 3, 4, 5], [5, 4, 3, 2]])
+def test_a_sweep_names_the_step_at_which_a_requirement_is_missed(racks):
+    rows = [row_of(100 * count, warnings=(LATE,) if count < 4 else ()) for count in racks]
+    assert headline(answer_of({"racks": racks}, rows)) == (
+        "Requirements are met with 4 racks (score 400), but not with 3 racks (is late)."
+    )
+
+
+def test_a_sweep_runs_in_the_listed_direction():
+    answer = answer_of({"racks": [3, 2]}, map(row_of, [200, 100]))
+    assert headline(answer) == "Score falls from 200 (3 racks) to 100 (2 racks)."
+    assert cells(answer.sheet(), "change") == ["", "-50 %"]
+
+
+def test_an_axis_has_no_effect_only_if_every_case_has_the_value():
+    assert "does not change with the racks" in headline(sweep(*map(row_of, [100, 100])))
+    assert "change" not in headline(sweep(*map(row_of, [100, 100, None])))
+
+
+def test_all_equally_close_choices_are_named():
+    rows = map(row_of, [100, 200, 200])
+    answer = answer_of({"racks": [2, 3, 4]}, rows, choose={"at_least": {"figure": 300}})
+    assert headline(answer).endswith("the closest is 200, with 3 or 4 racks.")
