@@ -146,7 +146,7 @@ def test_the_study_names_a_cable_that_cuts_the_job_off(tmp_path):
     study = {"study": 1, "name": "x", "instance": "job.json", "axes": axes}
     (tmp_path / "study.json").write_text(json.dumps(study))
     headline = pl.study(tmp_path / "study.json").run().headline
-    assert "; no plan with cable b - s1;" in headline
+    assert "b - s1, leaves no feasible plan;" in headline
 
 
 def test_tables_of_a_fat_tree_choose_the_core():

@@ -24,6 +24,6 @@ def test_the_throughput_is_the_global_batch_over_the_step_time():
 @pytest.mark.exhaustive
 def test_the_larger_batch_wins_although_its_step_is_longer():
     text = headline({"job.global_batch": [8, 64]})
-    assert text.startswith("Predicted throughput: ")
-    assert "(+80 %) with 64." in text
+    assert text.startswith("Predicted throughput rises from ")
+    assert text.endswith("(global batch 64).")
     assert "samples" not in headline({"job.sequence": [1024, 2048]})

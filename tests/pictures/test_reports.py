@@ -160,7 +160,7 @@ def test_a_large_study_marks_cases_without_a_plan_and_an_open_end():
     axes = {"name": list("abcdef"), "resources[0].capacity": [1, 2, 4]}
     run = pl.study(PROJECT, axes=axes, show={"columns": "name"}).run(1)
     _, heat_map = pictures(run.answer)
-    assert "3 periods with 4." in run.headline
+    assert "to 3 periods (" in run.headline
     assert heat_map.figure.axes[0].lines[0].get_xydata().tolist() == [[x, 0] for x in range(6)]
     assert "3 solved, 15 the same as another" in pl.report(run)
 

@@ -199,9 +199,9 @@ ONE_GPU = {"Model": "llama-3.2-1b", "GPU count": "1", "Second GPU type": "None"}
             GOSSIP,
             RING | {"Link bandwidth": ["1 Gbps", "10 Gbps"]},
             "time to agree",
-            "1.08 s with 10 Gbps",
+            "1.08 s (10 Gbps)",
         ),
-        (GOSSIP, RING | {"Workers": ["6", "8"]}, "time to agree", "from 1.08 s with 6"),
+        (GOSSIP, RING | {"Workers": ["6", "8"]}, "time to agree", "from 1.08 s (6 "),
         (TRAINING, ONE_GPU | {"Sequence length": ["512", "1024"]}, "throughput", "tokens/s"),
     ],
 )

@@ -87,7 +87,7 @@ def test_what_ifs_share_their_cases_and_keep_the_files_of_the_user():
     # A leaf sends 8 x 40 x 10 MB over links of 50 GB/s.
     assert first["rows"][1]["completion_time [s]"] == pytest.approx(0.032)
     # That is 47/48 of 480 MB in that time and a start-up of 0.1 to 0.3 ms.
-    assert "14.6 GB/s with 2 spines" in first["headline"]
+    assert "14.6 GB/s (2 spines)" in first["headline"]
     assert pl.study("racks.yaml", axes={SPINES: [1, 2]}).run(1).headline == first["headline"]
     assert answer(f"{first['file']} --vary {SPINES}=1,2,3")["run"]["reused"] == 3
 
@@ -221,7 +221,7 @@ def test_a_priced_job_is_compared_by_cost_too():
     data = {"cluster": {"pools": [pool]}, "model": "gpt2", "job": job}
     Path("job.json").write_text(json.dumps({"problem": "heterogeneous_training", **data}))
     text = " ".join(planner("study run job.json --vary cluster.pools[0].price=8,2").stdout.split())
-    assert " (price 2) to " in text.partition("cost rises from")[2]
+    assert " (price 8) to " in text.lower().partition("cost falls from")[2]
     assert " duration " in text
 
 

@@ -132,7 +132,7 @@ def test_a_failure_has_a_cost_and_two_axes_make_a_grid(ring):
     assert one.headline.endswith("; tuned ECMP can be better.")
     assert "The plan loses to tuned ECMP with failed links leaf0 - spine0." in one.notes
     run = ring([4, 8, 9, 16], DOWN)
-    assert "120 GB/s (4 spines) to 360 GB/s with 9 or 16 spines" in run.headline
+    assert "120 GB/s (4 spines) to 360 GB/s (9 or 16 spines)" in run.headline
     (running,) = (note for note in run.notes if note.startswith("Without replanning"))
     assert "360" not in running
     head, lines, _ = run.answer.sheet().for_people().text()
