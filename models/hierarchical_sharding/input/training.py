@@ -125,6 +125,15 @@ class Batch(Record):
         )
 
 
+class Calls(Record):
+    """The calls in which a collective covers the whole model; each pays the latency."""
+
+    gathers: Annotated[float, Field(ge=0, le=1e9), NUMBER]
+    """Calls that gather the parameters."""
+    reductions: Annotated[float, Field(ge=0, le=1e9), NUMBER]
+    """Calls that reduce the gradients."""
+
+
 class Buckets(Record):
     """How the ZeRO stages that run without FSDP communicate: in buckets, not layer by layer."""
 
@@ -133,9 +142,10 @@ class Buckets(Record):
     exposed: tuple[Share, ...] = Field(min_length=1, max_length=3)
     """One fraction for each ZeRO stage that uses buckets, starting with stage 0. It replaces
     `training.exposed` for that stage."""
-    latency: Duration | None = None
-    """Upper limit on the latency of a ring step for these stages. It applies where the latency in
-    `topology`, which may be fitted to FSDP, is higher."""
+    zero3: Calls | None = None
+    """The calls of the remaining stages if they do not follow the layers, as in DeepSpeed."""
+    latency: Annotated[Duration | None, FORMER] = None
+    """Upper limit on the latency of a ring step for the stages that use buckets."""
 
 
 class Training(Record):
@@ -172,6 +182,9 @@ class Training(Record):
     otherwise all stages communicate alike."""
     collectives: Literal["sequential", "pipelined", "flat_ring"] = "sequential"
     """How a collective crosses the levels: sequentially, pipelined, or as one flat ring."""
+    all_reduce_latency: Duration | None = None
+    """With `flat_ring`, an upper limit on the latency of a step of an all-reduce. A `cluster` with
+    Slingshot supplies it."""
     hybrid_rings: bool = False
     """With `flat_ring`, whether there are separate rings inside and between shard groups, as in
     HSDP. Replicated weights are then gathered in two steps, first between the groups and then
@@ -247,7 +260,7 @@ class Policy(Record):
     """Allow only plans that one of these frameworks can run. `any` allows every plan;
     `deepspeed_mics` is DeepSpeed up to 0.19.6, the last release with MiCS. With a shared `model`
     and `job`, the default is `fsdp2`, `deepspeed` and `megatron_fsdp`, narrowed by `job.framework`.
-    """
+    Allowing only one of these is the same as setting `job.framework`."""
     as_exported: bool = False
     """Whether the memory includes the buffers of the `frameworks`, and plans keep to the number
     formats of their exports. On by default with a shared `model` and `job`; no effect with `any`.
@@ -261,6 +274,8 @@ class Policy(Record):
     """With `by_framework`, the share added to the step time of plans that shard gradients and that
     only Megatron-FSDP runs. A shared `job` supplies it: by default 5 % with `schema_version: 2`,
     and 0 with `schema_version: 1`."""
+    selects_framework: Correction = None
+    """Whether `frameworks`, if it allows only one, stands for an omitted `job.framework`."""
     exported_causes: Correction = None
     """If no plan fits, whether `frameworks` is named as the cause only if another framework with an
     export would fit. Otherwise it is compared with `any`, which ignores the frameworks' buffers."""
