@@ -1,5 +1,7 @@
 """Steps of unequal batches compare by throughput."""
 
+import re
+
 import pytest
 
 import planner as pl
@@ -26,4 +28,6 @@ def test_the_larger_batch_wins_although_its_step_is_longer():
     text = headline({"job.global_batch": [8, 64]})
     assert text.startswith("Predicted throughput rises from ")
     assert text.endswith("(global batch 64).")
+    small, large = map(float, re.findall(r"([\d.]+) \w+/s", text.replace(",", "")))
+    assert large / small == pytest.approx(1.56, abs=0.01)
     assert "samples" not in headline({"job.sequence": [1024, 2048]})

@@ -177,7 +177,7 @@ def test_pictures_of_a_study_hold_its_figures(run):
     )
     assert axes["pareto"].lines[0].get_xydata().tolist() == [[2, 6], [4, 3]]
     assert "$x^$" in found["lines"].svg()
-    assert "7 periods ($x^$) and 3 periods (<b>" in run.headline
+    assert "3 periods (<b>) and 7 periods ($x^$)" in run.headline
     changes = [row["change of makespan"] for row in found["difference"].table]
     assert changes == ["infeasible", "0 %", "-41.7 %", "-50 %"]
     assert all("2 infeasible" in each.caption for each in found.values())

@@ -176,7 +176,7 @@ def test_effects_compare_cases_that_differ_in_one_axis(write):
     assert run.notes == [
         "With choose 1, total rises from 10 (numbers[0] 10) to 25 (numbers[0] 25)."
     ]
-    assert pl.study(path, choose={}).results().notes == [run.headline, *run.notes]
+    assert pl.study(path, choose={}).results().notes == run.answer.conclusion.effects
 
 
 def test_axes_with_the_same_title_keep_their_paths():
