@@ -26,7 +26,7 @@ from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results.outline import Section
 from planner.solvers.heterogeneous_training.search.layouts.alternatives import SIMPLICITY_MARGIN
 from planner.solvers.heterogeneous_training.search.layouts.final_choice import KEPT_MEASURED
-from planner.solvers.heterogeneous_training.search.layouts.parameters import OUT_OF_SCOPE_MARGIN
+from planner.solvers.heterogeneous_training.search.layouts.parameters import SPREAD_MARGIN
 
 if TYPE_CHECKING:
     from planner.api.training.summary.records import TrainingSummary
@@ -46,11 +46,11 @@ def ranking_table(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
     fastest_plan = ranked[0]
 
     # The search may choose a slower plan for three reasons: it is simpler (`margin`), its stages
-    # are on consecutive GPUs (`OUT_OF_SCOPE_MARGIN`), or the user has measured it.
+    # are on consecutive GPUs (at most `SPREAD_MARGIN`), or the user has measured it.
     margin = _simplicity_margin(result, view)
     seconds = cast("float", result.value)
     simplicity_cutoff = times[fastest_plan] * (1 + margin)
-    is_within_both_margins = seconds <= simplicity_cutoff * (1 + OUT_OF_SCOPE_MARGIN)
+    is_within_both_margins = seconds <= simplicity_cutoff * (1 + SPREAD_MARGIN)
     is_kept_as_measured = KEPT_MEASURED in result.provenance.notes
 
     def role_of(listed: PipelinePlan) -> str:

@@ -26,8 +26,10 @@ from planner.models.heterogeneous_training.proofs.certificate import (
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.layouts.exhaustion import fastest_plan
 from planner.models.heterogeneous_training.proofs.layouts.slots.positions import COARSE, FINE
+from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.models.heterogeneous_training.search_space.families import Configurations
 from planner.solvers.heterogeneous_training.search.layouts import parameters
+from planner.solvers.heterogeneous_training.search.layouts.best_first import RANKING_STAGES
 from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
 
 _PERIOD_BACKOFF_GROWTH = 4
@@ -116,6 +118,25 @@ def _some_open_configurations(
     if len(still_open.bound):
         return still_open
     return search.table.open_configurations(seconds, search.tick)
+
+
+def certify_contiguous(search: LayoutSearch) -> None:
+    """Bound the contiguous plans, unless the best plan is spread and so outside that proof."""
+    if not search.may_spread:
+        certify_by_exhaustion(search)
+        return
+    if search.is_closed or (search.solution and search.solution.spread):
+        return
+
+    # The bounds so far allow for spread stages. Those for contiguous plans alone are tighter.
+    search.may_spread = False
+    search.table = table_of(search.view)
+    try:
+        stages = (*RANKING_STAGES, certify_period_bound, certify_by_exhaustion)
+        search.run_stages(stages, search.budget)
+    finally:
+        search.may_spread = True
+        search.table = search.table.for_all_placements
 
 
 def certify_by_exhaustion(search: LayoutSearch) -> None:

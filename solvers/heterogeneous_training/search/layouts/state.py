@@ -82,6 +82,8 @@ class LayoutState(PipelineSearch):
 
         It lies above `objective`, since a plan in scope may replace a slightly faster one outside.
         """
+        if self.solution and self.solution.spread:
+            return self.objective * (1 + parameters.SPREAD_MARGIN)
         return self.objective * (1 + parameters.OUT_OF_SCOPE_MARGIN)
 
     @property
@@ -102,9 +104,7 @@ class LayoutState(PipelineSearch):
     def submit(self, solution: PipelinePlan, objective: float, *, in_scope: bool = True) -> bool:
         """Keep and report a plan if it is the best so far; return whether it is."""
         objective = self.corrected(solution, objective)
-        if objective >= self._time_to_beat(in_scope) * (
-            1 - self.tolerance / 2
-        ):  # Slower, or a tie.
+        if objective >= self._time_to_beat(solution, in_scope) * (1 - self.tolerance / 2):
             return False
 
         self.solution = solution
@@ -116,14 +116,16 @@ class LayoutState(PipelineSearch):
         self.report("search")
         return True
 
-    def _time_to_beat(self, in_scope: bool) -> float:
+    def _time_to_beat(self, plan: PipelinePlan, in_scope: bool) -> float:
         """Return the time below which a new plan, in scope or not, replaces the best one."""
         if self.solution is None or in_scope == self.best_in_scope:
             return self.objective
 
         # Of the two plans, the one in scope has the stronger bound, and may be slightly slower.
-        allowance = 1 + parameters.OUT_OF_SCOPE_MARGIN
-        return self.objective * allowance if in_scope else self.objective / allowance
+        if in_scope:
+            return self.cutoff
+        margin = parameters.SPREAD_MARGIN if plan.spread else parameters.OUT_OF_SCOPE_MARGIN
+        return self.objective / (1 + margin)
 
     def corrected(self, plan: PipelinePlan, seconds: float) -> float:
         """Return the time that counts for a plan whose candidate took `seconds`.
