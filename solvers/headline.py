@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from planner.models.base.artefacts import Certificate, Plan
+from planner.models.base.evaluation import PlanWarning
 from planner.models.base.instance import Instance
 from planner.models.base.performance import Condition, Figure
 
@@ -56,6 +57,8 @@ class Outcome:
     """The proof of the verified bound, if there is one."""
     options: Mapping[str, Any] = field(default_factory=dict)
     """The options of the run; their entry `method` is the method or scheme that the user named."""
+    is_stopped: bool = False
+    """Whether a limit or an interrupt ended the search."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -180,6 +183,8 @@ class Headline:
     refined: Callable[[], "Headline"] | None = None
     """Returns a replacement headline that needs a baseline's result. The call counts towards
     the time limit for baselines."""
+    warnings: Callable[[], Sequence[PlanWarning]] = tuple
+    """Returns the warnings that need a baseline's plan. It is called after the baselines ran."""
 
     # The description of the plan.
     overview: Sequence[tuple[str, str]] = ()

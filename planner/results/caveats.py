@@ -8,7 +8,7 @@ from planner.models.base.evaluation import PlanWarning
 from planner.models.base.readable import Aside
 from planner.results.messages import UNVALIDATED, range_remark, warnings_of
 from planner.results.outline import Row, under
-from planner.results.performance import ADVISED
+from planner.results.performance import ADVISED, shown_warnings
 from planner.results.records import ResultRecord
 from planner.results.shown import time_range
 
@@ -26,7 +26,7 @@ def decisive_warnings(result: ResultRecord) -> list[PlanWarning]:
     # The advice to use a baseline is left out too, because the headline gives it.
     return [
         warning
-        for warning in warnings_of(result)
+        for warning in shown_warnings(result)
         if warning.code != ADVISED and not is_caveat(result, warning)
     ]
 

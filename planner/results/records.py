@@ -47,6 +47,8 @@ class Memo:
 
     performance: Performance | None = None
     """The comparison of the plan with baselines."""
+    warnings: tuple[PlanWarning, ...] = ()
+    """The warnings that this comparison gave."""
     headline: Headline | None = None
     """The problem's wording for the first sentence of the answer."""
     seconds: float = 0.0
@@ -58,7 +60,7 @@ class Memo:
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Only the comparison is pickled. `headline` holds closures, which cannot be.
-        return Memo, (self.performance,)
+        return Memo, (self.performance, self.warnings)
 
 
 class InstanceRecord(Record):

@@ -126,6 +126,34 @@ def training(rng: random.Random) -> Question:
     )
 
 
+def more_hardware(rng: random.Random) -> tuple[Data, dict[str, Data]]:
+    """Return a job on two rooms that Ethernet joins, and overrides that each add hardware."""
+    gbits = rng.choice([10, 25, 50, 100])
+
+    def room(name: str) -> Data:
+        profile, count = rng.choice([("NDR", 8), ("HDR", 4), ("RoCE-200", 2)])
+        nics = [
+            {"fabric": name, "profile": profile, "count": count},
+            {"fabric": "eth", "protocol": "tcp", "bandwidth": f"{gbits} Gbit/s"},
+        ]
+        gpu = rng.choice(["H100-80G", "A100-80G", "A100-40G"])
+        return {"name": name, "nodes": rng.choice([2, 2, 3, 4]), "gpu": gpu, "nics": nics}
+
+    pools = [room("a"), room("b")]
+    data = question(
+        "heterogeneous_training",
+        cluster={"pools": pools},
+        model=rng.choice(["llama-3-8b", "llama-2-13b", "qwen2.5-32b"]),
+        job={"sequence": 4096, "global_batch": rng.choice([192, 256, 512])},
+    )
+    return data, {
+        "a further pool": {"cluster.pools": [*pools, room("c")]},
+        "a further node": {"cluster.pools[0].nodes": pools[0]["nodes"] + 1},
+        "faster NICs": {"cluster.pools[*].nics[1].bandwidth": f"{1.2 * gbits} Gbit/s"},
+        "more memory": {"cluster.pools[1].gpu": {"base": pools[1]["gpu"], "memory": "96 GiB"}},
+    }
+
+
 def sharding(rng: random.Random) -> Question:
     model, fewest_nodes = rng.choice([("llama-3-8b", 1), ("llama-2-13b", 2), ("llama-3-70b", 8)])
     nodes = fewest_nodes * rng.choice([2, 3, 4])

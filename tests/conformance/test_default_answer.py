@@ -1,4 +1,4 @@
-"""The default answer loses to no baseline, no narrower question and no other order of its input."""
+"""The default answer loses to no baseline, narrower question, other order or less hardware."""
 
 import math
 import random
@@ -10,6 +10,7 @@ from repeats import repeated
 from rival_questions import Question
 
 import planner as pl
+from planner.api import anytime
 from planner.solvers import isolation
 from planner.solvers.entanglement_scheduling.common.edf.plans import tuned_edf_plan
 from planner.solvers.entanglement_scheduling.search.timetable import patience
@@ -17,6 +18,7 @@ from planner.solvers.flow_splitting.search.fabric.equal import equal_search
 
 QUESTIONS = ("flows", "training", "sharding", "experts", "gossip", "quantum")
 REORDERING_TOLERANCE = 0.01
+HARDWARE_TOLERANCE = 0.02
 
 
 @pytest.fixture(autouse=True)
@@ -109,3 +111,13 @@ IN_CI = [
 )
 def test_auto_loses_to_no_baseline_narrower_question_or_order(name, seed):
     assert list(violations(name, seed)) == []
+
+
+@repeated("seed", range(40), quick=0, in_ci=1)
+def test_more_hardware_gives_no_slower_training_plan(seed, monkeypatch):
+    monkeypatch.setattr(anytime, "CUTOFF", 1e6)  # Only the counted work ends a search.
+    data, upgrades = rival_questions.more_hardware(random.Random(seed))
+    before = pl.solve(data)
+
+    losses = {name: loss(pl.solve(data, overrides=more), before) for name, more in upgrades.items()}
+    assert {name: share for name, share in losses.items() if share > HARDWARE_TOLERANCE} == {}

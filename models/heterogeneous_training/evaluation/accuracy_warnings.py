@@ -95,9 +95,8 @@ def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
         yield PlanWarning(
             code="pipelines-share-nics",
             field="search.tensor",
-            message="A step may take 10 to 65 % longer than predicted, because several pipelines "
-            "share the NICs of a node. That happened in 9 of 22 runs published with vTrain. Runs "
-            "in which a TP group filled the node were predicted within 7 %.",
+            message="Several pipelines share the NICs of a node. Of 22 such runs published with "
+            "vTrain, 9 took 10 to 65 % longer than predicted.",
         )
 
     # The costs of mixture-of-experts layers depend on how evenly tokens are routed to the experts.

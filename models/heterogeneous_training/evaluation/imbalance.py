@@ -71,12 +71,7 @@ def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[P
     # A tolerated load below 1 means that not even balanced routing fits.
     lacks_headroom = iteration.view.training.chooses_expert_load and 1 <= tolerated < USUAL_LOAD
     if lacks_headroom:
-        recomputes_all = all(stage.recompute == "full" for stage in iteration.plan.stages)
-        remedy = "GPUs" if recomputes_all else "GPUs or recomputation"
-        message = (
-            f"{_tolerance_sentence(tolerated)} Real routing often reaches {USUAL_LOAD:g}. "
-            f"Add {remedy}, or state the load that you expect."
-        )
+        message = f"{_tolerance_sentence(tolerated)} Real routing often reaches {USUAL_LOAD:g}."
         yield PlanWarning(code="expert-headroom-low", field="job.expert_load", message=message)
 
     if is_calibrated:
@@ -90,10 +85,7 @@ def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[P
     if fits and math.isinf(tolerated):
         message += " The memory suffices for any routing."
     elif fits and tolerated >= 1 and not lacks_headroom:
-        message += (
-            f" {_tolerance_sentence(tolerated)} Routing is least even in the first few hundred "
-            "steps; for more headroom, raise `training.expert_load`."
-        )
+        message += f" {_tolerance_sentence(tolerated)}"
     yield PlanWarning(code="even-routing-assumed", field="training.expert_load", message=message)
 
 

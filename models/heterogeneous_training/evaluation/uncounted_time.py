@@ -80,7 +80,7 @@ def unpaired_pass_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
             field="training.overlap_experts",
             message=f"{100 * unpaired_share:.0f} % of the passes have no other micro-batch to "
             f"overlap their expert exchanges with, so a step may take {100 * slowdown:.0f} % "
-            "longer than predicted. Use more micro-batches, or measure the plan.",
+            "longer than predicted.",
         )
 
 
@@ -111,5 +111,5 @@ def tied_embedding_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
         code="tied-embedding-uncounted",
         field="model.tied",
         message="The first and last stage exchange the gradient of the tied embedding, "
-        f"{consequence}. `model.tied: false` or `search.pipeline: 1` avoids this.",
+        f"{consequence}.",
     )

@@ -72,6 +72,11 @@ WARNINGS = {
         "tensor parallelism on PCIe GPUs without `link_bandwidth`",
         "Set `gpu.link_bandwidth` of the cluster.",
     ),
+    "tcp-rate-assumed": (
+        "At half the assumed rate of TCP between pools, the plan loses to the best pool alone.",
+        "an interleaved pipeline across two rooms that `TCP-100` joins",
+        "Measure the rate with nccl-tests, and give its share as the `efficiency` of the NICs.",
+    ),
     "sends-may-block": (
         "Sends between profiled stages are assumed to overlap with compute; blocking adds over 2 "
         "%.",
@@ -131,9 +136,8 @@ def _outliers(view: View) -> Iterator[PlanWarning]:
     slowdown = view.corrections.link_slowdown()
     if slowdown is not None and slowdown > SUSPECT_LINK:
         message = f"Relative to their predictions, the runs across pools took {slowdown:.2f} times "
-        message += "as long as those within one. The link between the pools may be slower than "
-        message += "described, or else another pool. Give the link's real `trunk` with "
-        message += "`planner measured --correct`: `--set` would count the slow link twice."
+        message += "as long as those within one. Give a measured `trunk` between the pools with "
+        message += "`planner measured --correct`: `--set` would count a slow link twice."
         yield PlanWarning(code="slow-across-pools", field="links", message=message)
 
 

@@ -123,7 +123,8 @@ def _add_sources(expansion: Expansion, cluster: Cluster, links: list[Link]) -> N
         sources[entry] = source
         sources[f"{entry}.nodes"] = size_path(cluster, pool)
         # The interface that `_connect_to_trunks` assumes follows the pool's own NICs.
-        sources[f"{entry}.nics[{len(pool.nics)}].bandwidth"] = f"{source}.nics"
+        for field in ("bandwidth", "efficiency"):
+            sources[f"{entry}.nics[{len(pool.nics)}].{field}"] = f"{source}.nics"
 
 
 def _connect_to_trunks(expansion: Expansion, cluster: Cluster, links: list[Link]) -> None:

@@ -171,9 +171,7 @@ def has_faster(instance: HeterogeneousTraining, value: float, effort: Effort) ->
 def infeasibility_reasons(instance: HeterogeneousTraining) -> tuple[Reason, ...]:
     """Return why an instance has no plan, once that has been proved."""
     if instance.graph is not None:
-        message = (
-            "The layers do not fit into any stages. Add devices, memory, micro-batches or variants."
-        )
+        message = "The layers do not fit into any stages."
         where = instance.summary()
         return (Reason(code="nothing-fits", constraint="graph", where=where, message=message),)
 
@@ -183,7 +181,7 @@ def infeasibility_reasons(instance: HeterogeneousTraining) -> tuple[Reason, ...]
             code="no-setting",
             constraint="scattered.regions",
             where=instance.summary(),
-            message=f"{needed} devices are needed; add some, or lower the degrees.",
+            message=f"{needed} devices are needed.",
         )
         return (reason,)
 

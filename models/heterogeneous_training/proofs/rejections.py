@@ -20,7 +20,6 @@ from typing import NamedTuple
 from planner.models.base.evaluation import Reason
 from planner.models.base.quantities import MEMORY, SIZE
 from planner.models.base.readable import counted, readable
-from planner.models.descriptions.job import Recipe
 from planner.models.heterogeneous_training.proofs.layouts.infeasibility import (
     closest,
     obstacles,
@@ -121,7 +120,7 @@ def per_layer_reasons(view: View) -> tuple[Reason, ...]:
             code="no-setting",
             constraint="search",
             where=f"{count} of {len(results)} configurations",
-            message=f"In these, {reason}. Allow other values in `search`.",
+            message=f"In these, {reason}.",
         )
         for reason, count in commonest
     )
@@ -136,17 +135,13 @@ def layout_reasons(view: View) -> tuple[Reason, ...]:
 
     shortfall, degrees = nearest_to_fitting
     if shortfall:
-        out_of_memory = _out_of_memory(view, shortfall, degrees, _remedies(view.training))
-        return out_of_memory, *_missing_fabrics(view)
+        return _out_of_memory(view, shortfall, degrees), *_missing_fabrics(view)
 
     # Some configuration may fit, but a measured run that failed lowers the memory limits.
     # `common_share` is the share of memory that such runs leave usable, and infinite without any.
     has_failed_run = math.isfinite(view.corrections.common_share)
     if has_failed_run:
-        message = (
-            "The remaining plans need about as much memory as one that ran out of it. Add "
-            f"nodes, or allow more values in `search`.{_remedies(view.training)}"
-        )
+        message = "The remaining plans need about as much memory as one that ran out of it."
         reason = Reason(
             code="nothing-fits", constraint="measurements", where=str(degrees), message=message
         )
@@ -175,7 +170,7 @@ def _invalid_degree_reasons(view: View) -> tuple[Reason, ...]:
         message = (
             "No configuration meets all of these: enough GPUs, groups that fit the nodes, a layer "
             "for each chunk, and a global batch divisible by DP x micro-batch size (x PP with "
-            "interleaving). Allow other values in `search`."
+            "interleaving)."
         )
         where = "all configurations"
         reasons.append(Reason(code="no-setting", constraint="search", where=where, message=message))
@@ -187,45 +182,18 @@ def _invalid_degree_reasons(view: View) -> tuple[Reason, ...]:
 
 
 def _broken_rule(field: str, text: str, where: str) -> Reason:
-    """Return the reason for a rule that changing `field` would satisfy."""
-    message = f"In these, {text}. Change `{field}`"
-    if field == "search":
-        message += "."
-    else:
-        message += ", or allow other values in `search`."
-    return Reason(code="no-setting", constraint=field, where=where, message=message)
+    """Return the reason for a rule that the value of `field` breaks."""
+    return Reason(code="no-setting", constraint=field, where=where, message=f"In these, {text}.")
 
 
-def _remedies(recipe: Recipe) -> str:
-    """Return a sentence on the options that would save memory, to append to another one."""
-    # The optimizer state on a GPU is large unless only an adapter is trained, or it is offloaded.
-    has_large_state = recipe.adapter is None and recipe.offload == "none"
-    has_adamw = has_large_state and recipe.optimizer == "adamw"
-    would_help = {
-        "a lower `training.expert_load`": (recipe.expert_load or 1) > 1,
-        "`training.loss: fused`": recipe.loss not in (None, "fused"),
-        "`training.offload: optimizer`": has_adamw and recipe.master_weights,
-        "`training.optimizer: adamw_8bit`": has_adamw,
-        "`training.master_weights: false`": has_large_state and recipe.master_weights,
-        "`training.adapter: {rank: 16}` (LoRA)": recipe.adapter is None,
-        "`training.frozen_precision: nf4` for an adapter (QLoRA)": (
-            recipe.frozen_precision == "bf16"
-        ),
-        "a shorter `model.sequence`": True,
-    }
-    options = [text for text, helps in would_help.items() if helps]
-    return f" Or change the job: {', '.join(options)}."
-
-
-def _out_of_memory(view: View, shortfall: float, config: object, remedies: str = "") -> Reason:
+def _out_of_memory(view: View, shortfall: float, config: object) -> Reason:
     """Return the reason if even the closest `config` lacks `shortfall` bytes per GPU."""
     # `MEMORY` prints GiB, and `SIZE` prints GB. Instances without the setting `limits.reserved`
     # include older stored results, whose messages were written in GB.
     unit = SIZE if view.given.limits.reserved is None else MEMORY
     message = (
         "Every configuration runs out of memory; the closest is short by at least "
-        f"{readable(shortfall, unit)} per GPU. Add nodes, or allow more values in `search`."
-        f"{remedies}"
+        f"{readable(shortfall, unit)} per GPU."
     )
     return Reason(code="nothing-fits", constraint="clusters", where=str(config), message=message)
 
@@ -242,8 +210,7 @@ def _missing_fabrics(view: View) -> Iterator[Reason]:
                 code="no-common-fabric",
                 constraint=f"clusters[{members[-1]}].nics",
                 where=" and ".join(view.clusters[cluster].name for cluster in members),
-                message="Their nodes have no working fabric in common, and every plan needs one. "
-                "Give them all a NIC on the same fabric, such as Ethernet.",
+                message="Their nodes have no working fabric in common.",
             )
 
 
@@ -257,15 +224,13 @@ def _placement_reasons(view: View) -> tuple[Reason, ...]:
             code="no-setting",
             constraint="search.every_cluster",
             where="all clusters",
-            message="No feasible plan uses all clusters. Set `search.every_cluster: false`, or "
-            "allow more stages.",
+            message="No feasible plan uses all clusters.",
         )
     else:
         reason = Reason(
             code="nothing-fits",
             constraint="clusters",
             where="all configurations",
-            message="Too few GPUs have enough memory for a stage. Add nodes, or allow more values "
-            "in `search`.",
+            message="Too few GPUs have enough memory for a stage.",
         )
     return (reason,)

@@ -14,7 +14,7 @@ import numpy as np
 
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import Reason
-from planner.models.base.quantities import DURATION, MEMORY
+from planner.models.base.quantities import DURATION, LINK_RATE, MEMORY
 from planner.models.base.readable import readable
 from planner.models.heterogeneous_training.costs.graph import stage_loads
 from planner.models.heterogeneous_training.costs.grid import stage_seconds
@@ -37,7 +37,7 @@ REASONS = {
     "fullest-stage": ("The stage with the least memory headroom.", "71 of 73.2 GiB"),
     "uplink-time": ("The time that oversubscribed uplinks add to the plan.", "13 s of 15 s"),
     "link-worth": (
-        "The time that NICs or a trunk of twice the rate would save with the same plan.",
+        "NICs or a trunk at twice whose rate the same plan is faster.",
         "1.2 s per step",
     ),
     "under-noise": (
@@ -47,6 +47,8 @@ REASONS = {
 }
 NOTABLE_SAVING = 0.001
 """Share of the step from which the saving of a faster link is reported."""
+_FULL_SHARE = 2 / 3
+"""Share of its memory limit from which a stage is reported as a bottleneck; a tuning value."""
 
 
 def report(instance: HeterogeneousTraining, plan: AnyPlan) -> dict[str, Any]:
@@ -126,11 +128,7 @@ def _uplink_time(instance: HeterogeneousTraining, iteration: Iteration) -> Itera
     added = iteration.time - Iteration(view, iteration.plan).time
 
     if added > 1e-9 * iteration.time:
-        message = (
-            f"They add {_time(added)} to each step of this layout; another layout may gain more "
-            "from a non-blocking fabric. Add uplinks and solve again, or keep the busiest groups "
-            "below one leaf; the export `flow-splitting` times each phase."
-        )
+        message = f"They add {_time(added)} to each step of this layout."
         where = "oversubscribed uplinks"
         yield Reason(code="uplink-time", constraint="cluster.fabrics", where=where, message=message)
 
@@ -151,11 +149,11 @@ def _slowest_stage(iteration: Iteration) -> Reason:
 
 
 def _fullest_stage(iteration: Iteration) -> Iterator[Reason]:
-    """Yield the free memory of the stage that has the least, unless its memory is unknown."""
+    """Yield the free memory of the stage that has the least, if that stage is nearly full."""
     free_memory = [stage.memory_limit - stage.memory for stage in iteration.stages]
     index = free_memory.index(min(free_memory))
     stage = iteration.stages[index]
-    if not stage.memory:
+    if stage.memory < _FULL_SHARE * stage.memory_limit:
         return
 
     # A GPU may allocate `whole_limit` bytes. Of these, `headroom` is set aside for uneven routing
@@ -192,11 +190,16 @@ def _faster_links(instance: HeterogeneousTraining, iteration: Iteration) -> Iter
     for name, saved in sorted(savings.items(), key=lambda item: -item[1]):
         if saved <= NOTABLE_SAVING * iteration.time:
             break
+
+        message = f"Twice the achieved rate saves at least {_time(saved)} per step."
+        if name.endswith(".trunk"):  # The plan was built to hide it, so its saving says little.
+            rate = readable(2 * links[name].rate, LINK_RATE)
+            message = f"To plan for twice the rate, solve with `--set '{name}={rate}'`."
         yield Reason(
             code="link-worth",
             constraint=name if name in links else "clusters",
             where=links[name].description if name in links else name,
-            message=f"At twice the rate, this plan would take {_time(saved)} less per step.",
+            message=message,
         )
 
 

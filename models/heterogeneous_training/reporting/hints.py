@@ -1,4 +1,4 @@
-"""Hints on a plan's unused potential: idle GPUs, and a bubble that interleaving would shorten."""
+"""Hints on a plan's unused potential: idle GPUs, and a bubble without interleaving."""
 
 from collections.abc import Iterator
 
@@ -71,6 +71,5 @@ def hints(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterator[Reaso
             constraint="search.interleave",
             where="pipeline bubble",
             message=f"Filling and draining the pipeline takes about {100 * bubble:.0f} % of the "
-            "iteration. `search.interleave: [1, 2, 4, 8]` allows interleaved schedules, which "
-            "may shorten this bubble.",
+            "iteration, and `search.interleave` lists no interleaved schedule.",
         )

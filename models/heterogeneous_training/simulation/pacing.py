@@ -1,8 +1,7 @@
 """Bottleneck analysis of the pipeline sends that cross from one cluster to another.
 
 A link between clusters *paces* the pipeline if it needs longer to transfer a micro-batch than the
-stages at its ends need to compute one. This module finds such links, the nodes at their ends, and
-the iteration time that would remain if the sends took no time.
+stages at its ends need to compute one. This module finds such links, and the nodes at their ends.
 
 An `Iteration` has the GPUs of each stage in `places`, and the transfers between consecutive chunks
 of layers in `boundaries`. With interleaving, a stage has several chunks, and otherwise one. A
@@ -13,9 +12,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from planner.models.heterogeneous_training.costs.places import Part, facing
-from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.models.heterogeneous_training.view import View
 
 _MIN_STEP_SHARE = 1 / 3
 """The share of the step time for which the slowest pacing link must be sending to be reported.
@@ -71,17 +68,6 @@ def border_nodes(iteration: Iteration) -> set[tuple[int, int]]:
         for place, part in ((places[stage], senders), (places[next_stage], receivers)):
             nodes.update((part.cluster, node) for node in network.nodes(place, part))
     return nodes
-
-
-def time_with_free_links(view: View, plan: PipelinePlan) -> float:
-    """Return the seconds of an iteration in which the sends between clusters take no time."""
-    iteration = Iteration(view, plan, simulate=False)
-    crossing_stages = {crossing.stage for crossing in _crossings(iteration)}
-
-    for chunk, boundary in enumerate(iteration.boundaries):
-        if chunk % len(plan.stages) in crossing_stages:
-            iteration.boundaries[chunk] = boundary._replace(busy=0.0, delay=0.0)
-    return iteration.simulate()
 
 
 def pacing_links(iteration: Iteration, step_time: float) -> list[PacingLink]:

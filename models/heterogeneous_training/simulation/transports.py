@@ -52,19 +52,19 @@ class Transports:
         self._places = tuple(places)
         self.members = clusters_of(places)
 
-        self.names = [[self._network(a, b) for b in self.members] for a in self.members]
+        self.names = [[self.network(a, b) for b in self.members] for a in self.members]
         self.is_mixed = len({name for row in self.names for name in row}) > 1
 
         # `stage_pairs` lists consecutive stages, and `facing` their parts that send to each other.
         self.sends: set[str | None] = set()
         for sender, receiver in stage_pairs(places, is_interleaved=is_interleaved):
             for source, target in facing(sender, receiver):
-                self.sends.add(self._network(source.cluster, target.cluster))
+                self.sends.add(self.network(source.cluster, target.cluster))
 
         self.reductions: set[str | None] = set()
         for place in places:
             for part, other_part in combinations(place.parts, 2):
-                self.reductions.add(self._network(part.cluster, other_part.cluster))
+                self.reductions.add(self.network(part.cluster, other_part.cluster))
 
         gpu_names = [view.clusters[cluster].gpu.name for cluster in self.members]
         self.mixes_vendors = mixes_vendors(gpu_names)
@@ -78,7 +78,7 @@ class Transports:
             return []
         return [network.nics[a][hop.fabric], network.nics[b][hop.fabric]]
 
-    def _network(self, a: int, b: int) -> str | None:
+    def network(self, a: int, b: int) -> str | None:
         """Return the network between two clusters: sockets, unless their NICs share a protocol."""
         nics = self._nics_between(a, b)
         if len({nic.protocol for nic in nics}) == 1:
@@ -108,7 +108,7 @@ class Transports:
         for peer in peers:
             if nics := self._nics_between(cluster, peer):
                 local_nic, _ = nics
-                used_nics[self._network(cluster, peer), local_nic.fabric] = local_nic
+                used_nics[self.network(cluster, peer), local_nic.fabric] = local_nic
         return used_nics
 
     def conflicts(self) -> Iterator[tuple[str, str]]:

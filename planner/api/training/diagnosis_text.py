@@ -332,7 +332,8 @@ def _software_assumptions(diagnosis: Diagnosis) -> Iterator[str]:
 
 def _plan_assumptions(diagnosis: Diagnosis) -> Iterator[str]:
     """Yield the assumptions of the plan to run, and those of the search for a better layout."""
-    of_file = assumptions(training_instance(_bare_prediction(diagnosis)))
+    prediction = _bare_prediction(diagnosis)
+    of_file = assumptions(training_instance(prediction), prediction.plan)
     search = diagnosis.summary
     if diagnosis.recommended:
         of_plan = search.assumptions

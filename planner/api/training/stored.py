@@ -75,7 +75,7 @@ def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSumma
     return TrainingSummary(
         result=result,
         instance_text=text_of(open_instance, is_assumed=False),
-        assumptions=assumptions(open_instance),
+        assumptions=assumptions(open_instance, result.plan),
         tokens=instance.view.run_tokens,
         launch_refusal=launch_refusal(result),
         **fields,

@@ -267,7 +267,7 @@ def solve_draft(
             result=result,
             launch_refusal=launch_refusal(result),
             instance_text=text,
-            assumptions=assumptions(instance),
+            assumptions=assumptions(instance, result.plan),
             tokens=instance.view.run_tokens,
         )
         return Draft(

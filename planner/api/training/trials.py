@@ -23,6 +23,7 @@ from planner.api.training.diagnosis_text import layout_words, training_instance
 from planner.api.training.summary.key_metrics import summarised_instance
 from planner.api.training.summary.words import partition_words
 from planner.formats.applicable import without_logging
+from planner.formats.frameworks.launch.ranks import save
 from planner.formats.heterogeneous_training.trial import write_trial
 from planner.loading.output import unwritable
 from planner.models.base.errors import CapabilityError, refuse
@@ -40,6 +41,8 @@ from planner.solvers.heterogeneous_training.search.layouts.one_cluster import in
 
 TRIALS = 3
 """The trials of one round, unless measuring the pools takes more."""
+HOSTS = "trial-hosts.txt"
+"""The file in a folder of trials that keeps the option `hosts` for later rounds."""
 
 log = logging.getLogger(__name__)
 
@@ -56,12 +59,14 @@ def trials(
     Across pools, the plan is followed by one trial for each pool whose speed is not yet known, and
     by the best pool alone, which tells slow GPUs from a slow link; other layouts fill up to three.
     `slurm` makes them batch jobs, and `options` are those of the exports, such as `hosts`. Earlier
-    trials in the folder keep their numbers. Raises as `export` does.
+    trials in the folder keep their numbers, and their `hosts` apply unless others are given. Raises
+    as `export` does.
     """
     source = result_of(result)
     folder = Path(folder)
     instance = measurable_instance(source)
     numbers = _prepare_folder(folder, source)
+    options = {**_earlier_hosts(folder), **(options or {})}
 
     # The required plans are tried even if they exceed `TRIALS`. Each of the `loading_plans` makes
     # one pool the bottleneck, so that its step time measures that pool's speed.
@@ -98,6 +103,9 @@ def trials(
         seen_layouts.add(layout)
         numbers[digest] = number
         written[script] = trial
+
+    if written and options.get("hosts"):
+        save(folder / HOSTS, f"{options['hosts']}\n")
     return written
 
 
@@ -113,6 +121,12 @@ def _prepare_folder(folder: Path, result: Result) -> dict[str, int]:
     except OSError as error:
         raise unwritable(folder, error) from None
     return {identity(trial, trial.plan): number for number, trial in earlier.items()}
+
+
+def _earlier_hosts(folder: Path) -> dict[str, str]:
+    """Return the option `hosts` of the folder's last round, if it had one."""
+    path = folder / HOSTS
+    return {"hosts": path.read_text("utf-8", "replace").strip()} if path.is_file() else {}
 
 
 def trial_words(instance: HeterogeneousTraining, plan: object) -> str:

@@ -7,6 +7,9 @@ holds the plan's step time as `value`, its bound and its metrics.
 A remark or a detail is an empty string if it has nothing to say.
 """
 
+from dataclasses import replace
+from functools import partial
+
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -14,7 +17,11 @@ from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan, GridP
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.solvers.headline import Figures, Headline, Outcome, throughput
-from planner.solvers.heterogeneous_training.reporting.comparisons import baselines_for
+from planner.solvers.heterogeneous_training.reporting.comparisons import (
+    baselines_for,
+    tcp_rate_warnings,
+    with_faster_baseline,
+)
 from planner.solvers.heterogeneous_training.reporting.decision import (
     decision_sentence,
     degree_terms,
@@ -55,7 +62,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     details = {
         "nodes": spreading_detail(iteration),
         "bottleneck": slow_link_detail(iteration, outcome.value),
-        "network": socket_detail(iteration),
+        "network": socket_detail(instance, iteration),
     }
 
     # `is_too_large` says that there are no baselines because of the size of the job.
@@ -73,7 +80,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     is_measured = outcome.metrics.get("time_source") == "measured"
     bounds_only_contiguous_placements = outcome.bound_scope == SCOPE
     has_fixed_degrees = instance.search.is_pinned
-    return Headline(
+    draft = Headline(
         decision=decision_sentence(instance, plan),
         baselines=baselines,
         is_too_large=is_too_large,
@@ -84,7 +91,11 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
         bound_note="at these degrees" if has_fixed_degrees else "",
         details=[(label, text) for label, text in details.items() if text],
         exports=[instance.launch_format],
+        warnings=partial(tcp_rate_warnings, instance, iteration, outcome.value, baselines),
     )
+    if outcome.is_stopped:
+        return replace(draft, refined=partial(with_faster_baseline, instance, outcome.value, draft))
+    return draft
 
 
 def figures(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -> Figures | None:

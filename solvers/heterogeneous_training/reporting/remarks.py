@@ -11,13 +11,15 @@ stages do so.
 
 import math
 
+from planner.models.base.quantities import LINK_RATE
+from planner.models.base.readable import readable
 from planner.models.heterogeneous_training.input.machines import needs_fp16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.reporting.tcp import assumed_tcp_nics, tcp_traffic
 from planner.models.heterogeneous_training.search_space.placements import used_nodes
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.simulation.pacing import border_nodes, pacing_links
-from planner.models.heterogeneous_training.simulation.transports import SOCKET
 from planner.solvers.headline import Outcome, joined
 from planner.solvers.heterogeneous_training.methods import (
     WITH_FLASH_ATTENTION,
@@ -48,10 +50,7 @@ def weak_bound_remark(plan: PipelinePlan, outcome: Outcome) -> str:
     has_wide_gap = outcome.bound is not None and outcome.value > WIDE_GAP * outcome.bound
     if not (plan.spread and has_wide_gap):
         return ""
-    return (
-        "Only a weak bound is known for stages that are spread over nodes, so the best possible "
-        "may be far out of reach."
-    )
+    return "Only a weak bound is known for stages that are spread over nodes."
 
 
 def measurement_remark(outcome: Outcome) -> str:
@@ -98,7 +97,7 @@ def flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) ->
         time_on_newer_gpus = outcome.baselines.get(WITH_FLASH_ATTENTION) or math.inf
         expected_error = outcome.metrics.get("expected_error") or 0  # A share of the step time.
         if time_on_newer_gpus < (1 + expected_error) * outcome.value:
-            remark += " Their gain is within the expected error, so consider leaving them out."
+            remark += " Their gain is within the expected error."
         return remark
 
     comparison = ""
@@ -136,22 +135,23 @@ def slow_link_detail(iteration: Iteration, step_time: float) -> str:
     pairs = dict.fromkeys(tuple(sorted((link.sender, link.receiver))) for link in links)
     if len(pairs) == 1:
         ((a, b),) = pairs
-        cause = f"The link between `{a}` and `{b}` slows the pipeline: its sends take {share}."
-    else:
-        names = joined([f"`{a}`-`{b}`" for a, b in pairs])
-        cause = f"The links {names} slow the pipeline: the sends on each take {share}."
-    return f"{cause} To see what faster links gain, solve again with them."
+        return f"The link between `{a}` and `{b}` slows the pipeline: its sends take {share}."
+    names = joined([f"`{a}`-`{b}`" for a, b in pairs])
+    return f"The links {names} slow the pipeline: the sends on each take {share}."
 
 
-def socket_detail(iteration: Iteration) -> str:
-    """Return which transfers use TCP sockets in a job that also has RDMA."""
-    # `sends` and `reductions` are the sets of NCCL networks that carry each kind of traffic.
-    transports = iteration.transports
-    networks_by_traffic = {"activations": transports.sends, "gradients": transports.reductions}
-    over_tcp = [traffic for traffic, networks in networks_by_traffic.items() if SOCKET in networks]
-
-    # `is_mixed` says that the pools are joined by several NCCL networks. With a conflict, NCCL
-    # cannot be configured to use the networks that the plan assumes, so nothing is claimed.
-    if not transports.is_mixed or not over_tcp or any(transports.conflicts()):
+def socket_detail(instance: HeterogeneousTraining, iteration: Iteration) -> str:
+    """Return which transfers between pools use TCP, and at which rate if that is assumed."""
+    # With a conflict, NCCL cannot use the networks that the plan assumes, so nothing is claimed.
+    traffic = list(tcp_traffic(iteration))
+    if not traffic or any(iteration.transports.fabric_conflicts()):
         return ""
-    return f"Between pools, {joined(over_tcp)} travel over TCP."
+
+    sentence = f"Between pools, {joined(traffic)} travel over TCP"
+    nics = assumed_tcp_nics(instance, iteration).values()
+    if not nics:  # TCP is then worth a remark only in a job that also has RDMA.
+        return f"{sentence}." if iteration.transports.is_mixed else ""
+
+    rates = sorted({nic.bandwidth * nic.efficiency for nic in nics})
+    assumed = joined([readable(rate, LINK_RATE) for rate in rates])
+    return f"{sentence}, at an assumed {assumed} per NIC."

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from planner.api.training.summary.hardware import hardware_assumptions
 from planner.models.base.readable import Aside, counted
 from planner.models.descriptions.variants import FeatureName
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 
 _WITHOUT_RUNS: tuple[FeatureName, ...] = (
@@ -26,11 +27,11 @@ _WITHOUT_RUNS: tuple[FeatureName, ...] = (
 """Features of a model that none of the published runs has."""
 
 
-def assumptions(instance: HeterogeneousTraining) -> tuple[str, ...]:
-    """Return the assumptions of an instance with a `model`, as it is after all overrides."""
+def assumptions(instance: HeterogeneousTraining, plan: object = None) -> tuple[str, ...]:
+    """Return the assumptions of an instance with a `model`, and of its plan if there is one."""
     return (
         *hardware_assumptions(instance),
-        *_software(instance),
+        *_software(instance, plan),
         *without_published_runs(instance),
         *_measurements(instance),
     )
@@ -125,7 +126,7 @@ def how_to_change(instance: HeterogeneousTraining) -> str:
     return examples
 
 
-def _optimisations(instance: HeterogeneousTraining) -> Iterator[str]:
+def _optimisations(instance: HeterogeneousTraining, plan: object) -> Iterator[str]:
     """Yield which optimisations of a framework such as Megatron-LM are on, and which are off."""
     training = instance.view.training
     has_experts = bool(instance.view.transformer.moe_layers)
@@ -134,6 +135,9 @@ def _optimisations(instance: HeterogeneousTraining) -> Iterator[str]:
         switches.append("overlap_experts")
 
     on = [name for name in switches if getattr(training, name)]
+    if isinstance(plan, PipelinePlan) and all(stage.tensor == 1 for stage in plan.stages):
+        # These two act only within a TP group.
+        on = [name for name in on if name not in ("sequence_parallel", "overlap_tensor")]
     off = [name for name in switches if name not in on]
     if training.cuda_graphs == "none":
         off.append("cuda_graphs")
@@ -159,7 +163,7 @@ def _samples(instance: HeterogeneousTraining) -> str:
     return f"Batches padded to their longest sample, lengths that vary by {spread}"
 
 
-def _software(instance: HeterogeneousTraining) -> Iterator[str]:
+def _software(instance: HeterogeneousTraining, plan: object) -> Iterator[str]:
     """Yield the settings of the framework that decide time and memory."""
     training = instance.view.training
     if training.uses_trainer:  # That is Hugging Face's Trainer.
@@ -171,7 +175,7 @@ def _software(instance: HeterogeneousTraining) -> Iterator[str]:
         if size := training.frozen_encoder:  # Its number of parameters.
             yield f"A frozen encoder adds {size / 1e6:,.0f}M weights, but no time or activations."
     else:
-        yield from map(Aside, _optimisations(instance))
+        yield from map(Aside, _optimisations(instance, plan))
 
     yield from expert_headroom(instance)
     margin = training.megatron_fsdp_margin

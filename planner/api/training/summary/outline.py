@@ -65,7 +65,7 @@ def outline(summary: TrainingSummary) -> Outline:
 
     # `Aside` is a subclass of `str` for sentences that short answers omit. The summary stores plain
     # strings, so look each up among the newly generated sentences to recover its class.
-    with_class = {sentence: sentence for sentence in assumptions(instance)}
+    with_class = {sentence: sentence for sentence in assumptions(instance, result.plan)}
     assumed = [with_class.get(sentence, sentence) for sentence in summary.assumptions]
     basis = [
         *under("job", head_lines(instance, iteration)),
@@ -146,7 +146,7 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
             "plan that with `--set job.sharded_loading=true`.",
         )
     elif closest and not summary.remedies and summary.enough is None:
-        yield "no plan", "No change that fits was found. Try more GPUs or a shorter sequence."
+        yield "no plan", "No change that fits was found."
 
     # The key metrics already show the memory of the closest layout.
     reasons = list(reasons_of(summary.result))
