@@ -19,6 +19,11 @@ WARNINGS = {
         "an all-reduce without `algorithm`",
         "Write `schema_version: 2`, or give the field.",
     ),
+    "tcp-rate-assumed": (
+        "At half the assumed rate of TCP between pools, the plan loses to the best pool alone.",
+        "an interleaved pipeline across two rooms that `TCP-100` joins",
+        "Measure the rate with nccl-tests, and give its share as the `efficiency` of the NICs.",
+    ),
     "baseline-advised": (
         "The answer advises current practice instead of the plan.",
         "8 rings on 7 spines, where tuned ECMP is faster than pinned paths",

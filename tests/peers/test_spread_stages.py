@@ -84,6 +84,20 @@ def test_megatron_trains_spread_stages_like_consecutive_ones(tmp_path):
 
 
 @needs("megatron-core", "0.21")
+def test_megatron_trains_interleaved_spread_stages_with_uneven_layers(tmp_path):
+    """This is the shape of the template's plan: PP 4 and VPP 2, spread in both pools."""
+    instance = two_pools()
+    instance["model"]["layers"] = 12
+    plan = across_sites(pipeline([2, 2, 4, 4], data=2, interleave=2, spread=["east", "west"]))
+    reports = run_megatron(instance, plan, tmp_path)
+
+    assert groups(reports) == SPREAD
+    assert [report["chunks"] for report in reports] == [2] * 8
+    first, second, third = reports[-1]["losses"]
+    assert first > second > third
+
+
+@needs("megatron-core", "0.21")
 def test_tensor_groups_stay_inside_their_nodes(tmp_path):
     """Two stages are spread in the east; the third fills one node in the west."""
     plan = across_sites(pipeline([1, 2, 1], tensor=2, data=2, spread=["east"]))

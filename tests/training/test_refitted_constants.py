@@ -22,7 +22,6 @@ def refit(monkeypatch):
     table = copy.deepcopy(shipped.shipped_table())
     table["common"]["matrix_efficiency"] *= 0.8
     monkeypatch.setattr(shipped, "shipped_table", lambda: table)
-    monkeypatch.setitem(nics.CLOUD_RING_STEP, "efa", 9e-6)
 
 
 def write_log(script, milliseconds):
@@ -31,6 +30,7 @@ def write_log(script, milliseconds):
     script.with_suffix(".log").write_text(f"{mark}\n{steps}")
 
 
+@pytest.mark.exhaustive
 def test_a_folder_keeps_its_trials_logs_and_times(tmp_path, monkeypatch):
     written = pl.trials(pl.solve(JOB), tmp_path)
     first, second, _ = written
@@ -39,12 +39,25 @@ def test_a_folder_keeps_its_trials_logs_and_times(tmp_path, monkeypatch):
     write_log(second, 90)
 
     refit(monkeypatch)
+    monkeypatch.setitem(nics.CLOUD_RING_STEP, "efa", 9e-6)
     assert pl.evaluate(JOB, written[first].plan).value > written[first].value
     pl.trials(pl.solve(JOB), tmp_path)
     result = pl.measured(tmp_path)
 
     assert pl.evaluate(result.instance, written[first].plan).value == pytest.approx(0.07)
     assert pl.evaluate(result.instance, written[second].plan).value == pytest.approx(0.09)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("calibration", [None, {"matrix_efficiency": 0.5}])
+def test_a_stored_result_keeps_its_times_when_it_is_changed(tmp_path, monkeypatch, calibration):
+    first = pl.solve(JOB, overrides={"cluster.pools[0].calibration": calibration})
+    pl.measured(first, "70ms").save(tmp_path / "measured.json")
+
+    refit(monkeypatch)
+    stored = pl.Result.load(tmp_path / "measured.json")
+    result = pl.evaluate(pl.load(stored.instance, overrides={"name": "later"}), first.plan)
+    assert (result.value, result.metrics["time_source"]) == (pytest.approx(0.07), "measured")
 
 
 @pytest.mark.exhaustive

@@ -130,3 +130,12 @@ def test_more_gpus_are_not_advised_for_a_model_that_cannot_be_loaded():
     text = str(pl.train("llama-3.3-70b", "RTX-4090:2", batch=2, sequence=512, qlora=16))
     assert "loads the whole 4-bit model" in text
     assert "Add nodes" not in text
+
+
+@pytest.mark.exhaustive
+def test_another_framework_comes_before_offloading_and_more_gpus():
+    summary = pl.train("llama-3.1-70b", "H100:16", batch=64, sequence=4096)
+    first, second, *_ = summary.remedies
+    assert (first.label, second.label) == ("TorchTitan", "optimizer offload")
+    assert first.command.endswith("--framework torchtitan")
+    assert first.result.value < second.result.value

@@ -160,6 +160,17 @@ def test_batch_jobs_of_torchtitan_take_options_and_their_logs_are_read():
         measure(result, f"{first}, 4096 tokens per train step,")
 
 
+@pytest.mark.exhaustive
+def test_later_rounds_keep_the_hosts_until_others_are_given():
+    result = pl.train(MODEL, "H100:2", batch=8, sequence=1024).result
+    pl.trials(result, slurm=True, options={"hosts": "gpu7"})
+    result = pl.measured("trials", "1=0.3", "2=0.3", "3=0.3")
+
+    for options, host in ({}, "gpu7"), ({"hosts": "gpu8"}, "gpu8"), ({}, "gpu8"):
+        pl.trials(result, slurm=True, options=options)
+        assert f"--nodelist={host}" in Path("trials/trial-4.sh").read_text()
+
+
 def test_trainers_clock_and_progress_bar():
     line = "{{'loss': '2', 'num_input_tokens_seen': {}, 'train_runtime': '{}', 'x': '1'}}\n"
     text = "".join(line.format(200 * step, 60 + 5 * step) for step in range(1, 5))

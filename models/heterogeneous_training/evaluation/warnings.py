@@ -72,11 +72,6 @@ WARNINGS = {
         "tensor parallelism on PCIe GPUs without `link_bandwidth`",
         "Set `gpu.link_bandwidth` of the cluster.",
     ),
-    "tcp-rate-assumed": (
-        "At half the assumed rate of TCP between pools, the plan loses to the best pool alone.",
-        "an interleaved pipeline across two rooms that `TCP-100` joins",
-        "Measure the rate with nccl-tests, and give its share as the `efficiency` of the NICs.",
-    ),
     "sends-may-block": (
         "Sends between profiled stages are assumed to overlap with compute; blocking adds over 2 "
         "%.",

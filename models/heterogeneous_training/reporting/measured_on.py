@@ -10,13 +10,15 @@ from typing import Any, cast
 
 from planner.models.base.errors import Issue
 from planner.models.base.evaluation import Evaluation, Violation
+from planner.models.descriptions.shipped import SHIPPED
 from planner.models.heterogeneous_training.costs.measured.corrections import at_speeds
 from planner.models.heterogeneous_training.costs.measured.trials import applicable_trials, system_of
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.evaluation.conditions import conditions_of
 from planner.models.heterogeneous_training.evaluation.plausible_mfu import mfu_at_peak
 from planner.models.heterogeneous_training.input.fields import Training
-from planner.models.heterogeneous_training.input.measurement_fields import MeasuredOn
+from planner.models.heterogeneous_training.input.machines import Cluster
+from planner.models.heterogeneous_training.input.measurement_fields import MeasuredOn, Measurement
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
@@ -122,6 +124,47 @@ def without_own_records(instance: HeterogeneousTraining) -> HeterogeneousTrainin
     return instance.model_copy(update={"measurements": runs})
 
 
+def after_refit(instance: HeterogeneousTraining) -> tuple[Measurement, ...]:
+    """Return the runs of a stored instance, with predictions by the constants that ship today."""
+    calibrations = "clusters[*].calibration", "cluster.pools[*].calibration"
+    if any(instance._is_written(f"{path}.name") for path in calibrations):
+        return instance.measurements  # The input holds its constants, and so keeps them.
+
+    clusters = []
+    for cluster in instance.clusters:
+        is_shipped = cluster.calibration is not None and cluster.calibration.name == SHIPPED
+        clusters.append(cluster.model_copy(update={"calibration": None}) if is_shipped else cluster)
+    old = instance.model_copy(update={"measurements": ()})
+    new_view = old.view.with_fields(clusters=tuple(clusters))
+    renamed = {system_of(old.view, i): system_of(new_view, i) for i in range(len(clusters))}
+
+    runs = []
+    for run in instance.measurements:
+        record = run.measured_on
+        if record and any(renamed.get(system, system) != system for system in record.systems):
+            record = _refitted(next(old._preparations_for(run.plan)), clusters, run.plan, record)
+            systems = sorted(renamed.get(system, system) for system in record.systems)
+            record = record.model_copy(update={"systems": tuple(systems)})
+        runs.append(run.model_copy(update={"measured_on": record}))
+    return tuple(runs)
+
+
+def _refitted(
+    old: HeterogeneousTraining, clusters: list[Cluster], plan: PipelinePlan, record: MeasuredOn
+) -> MeasuredOn:
+    """Return a record for the constants of `clusters`; a run of another job keeps its ratio."""
+    evaluation = evaluate(old, plan)
+    if _launch_violation(evaluation) or evaluation.objective.value is None:
+        return record
+
+    old_view = old.view.uncorrected
+    new_view = old_view.with_fields(clusters=tuple(clusters))
+    changes = _rescaled_times(old_view, new_view, plan, record)
+    if record.conditions == conditions_of(Iteration(old_view, plan, simulate=False)):
+        changes["conditions"] = conditions_of(Iteration(new_view, plan, simulate=False))
+    return record.model_copy(update=changes)
+
+
 def _launch_violation(evaluation: Evaluation) -> Violation | None:
     """Return the first violation with which the plan could not have been launched, if any."""
     return next((each for each in evaluation.violations if each.code in _CANNOT_START), None)
@@ -142,32 +185,33 @@ def _error_of_run(
 
 
 def _converted(view: View, plan: PipelinePlan, record: MeasuredOn) -> MeasuredOn:
-    """Return a record whose predictions follow the formulas that the instance uses.
+    """Return a record whose predictions follow the formulas that the instance uses."""
+    new = view.uncorrected
+    old = new.with_fields(training=new.training.model_copy(update=_formula_switches(record)))
+    changes = _formula_switches(new.training) | _rescaled_times(old, new, plan, record)
+    return record.model_copy(update=changes)
+
+
+def _rescaled_times(old: View, new: View, plan: PipelinePlan, record: MeasuredOn) -> dict[str, Any]:
+    """Return the predicted times of a record, converted from one cost model to another.
 
     They are scaled rather than replaced, because the instance may have changed since the run. If
-    the plan now takes 11 s by the instance's formulas and 10 s by the record's, the recorded time
-    is multiplied by 1.1.
+    the plan now takes 11 s by the `new` model and 10 s by the `old`, they are multiplied by 1.1.
     """
-    unmeasured = view.uncorrected
-    old_training = unmeasured.training.model_copy(update=_formula_switches(record))
 
     def growth(speeds: Mapping[str, float]) -> float:
-        """Return the time by the instance's formulas over that by the record's.
-
-        `speeds` has a factor on the speed of some clusters, by name.
-        """
-        new_formulas = unmeasured.with_fields(clusters=at_speeds(unmeasured.clusters, speeds))
-        old_formulas = new_formulas.with_fields(training=old_training)
-        return float(Iteration(new_formulas, plan).time / Iteration(old_formulas, plan).time)
-
-    changes = _formula_switches(unmeasured.training)
-    changes["predicted_time"] = record.predicted_time * growth(speeds={})
+        """Return that factor if the named clusters run at these multiples of their speed."""
+        before, after = (
+            Iteration(view.with_fields(clusters=at_speeds(view.clusters, speeds)), plan).time
+            for view in (old, new)
+        )
+        return float(after / before)
 
     # `fitted_time` is a second prediction, at the cluster speeds that were fitted to the runs.
-    changes["fitted_time"] = record.fitted_time
+    times = {"predicted_time": record.predicted_time * growth(speeds={})}
     if record.fitted_time:
-        changes["fitted_time"] = record.fitted_time * growth(record.speeds)
-    return record.model_copy(update=changes)
+        times["fitted_time"] = record.fitted_time * growth(record.speeds)
+    return times
 
 
 def _impossible_time(

@@ -29,21 +29,25 @@ def tcp_traffic(iteration: Iteration) -> dict[str, list[tuple[int, int]]]:
 
 
 def assumed_tcp_nics(instance: HeterogeneousTraining, iteration: Iteration) -> dict[str, Nic]:
-    """Return the NICs that carry `tcp_traffic` at the default efficiency, by their path."""
+    """Return the NICs that limit `tcp_traffic` at the default efficiency, by their path."""
     nics = {}
     for pair in sorted({pair for pairs in tcp_traffic(iteration).values() for pair in pairs}):
         hop = iteration.view.network.hop(pair)
-        for index in pair:
+        if hop is None:  # The bandwidth curves of Sailor need no fabric.
+            continue
+        for index, node_rate in zip(pair, hop.cards, strict=True):
             pool = instance.clusters[index]
-            for position, nic in enumerate(pool.nics):
-                if hop and nic.fabric == hop.fabric and is_assumed(instance, pool, nic):
-                    nics[f"clusters[{index}].nics[{position}]"] = nic
+            nic = iteration.view.network.nics[index][hop.fabric]
+            # The slower end sets the rate.
+            if node_rate == min(hop.cards) and _is_assumed(instance, pool, nic):
+                nics[f"clusters[{index}].nics[{pool.nics.index(nic)}]"] = nic
     return nics
 
 
-def is_assumed(instance: HeterogeneousTraining, pool: Cluster, nic: Nic) -> bool:
+def _is_assumed(instance: HeterogeneousTraining, pool: Cluster, nic: Nic) -> bool:
     """Return whether a pool's NIC uses TCP at an efficiency that the user has not given."""
-    if nic.protocol != "tcp" or nic.efficiency != default_efficiency(nic.bandwidth):
+    default = Nic.model_construct(fabric=nic.fabric, protocol="tcp", bandwidth=nic.bandwidth)
+    if nic.protocol != "tcp" or nic.efficiency != default.under_nccl().efficiency:
         return False
 
     # Loading fills in the default, so only the input shows whether the user measured that value.
@@ -53,12 +57,3 @@ def is_assumed(instance: HeterogeneousTraining, pool: Cluster, nic: Nic) -> bool
                 path = f"{section}[{index}].nics[{pool.nics.index(nic)}].efficiency"
                 return not instance._is_written(path)
     return True
-
-
-def default_efficiency(bandwidth: float) -> float:
-    """Return the share of a NIC's B/s that NCCL's sockets are assumed to reach."""
-    return (
-        Nic.model_construct(fabric="tcp", protocol="tcp", bandwidth=bandwidth)
-        .under_nccl()
-        .efficiency
-    )

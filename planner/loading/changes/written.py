@@ -53,7 +53,7 @@ def for_change(instance: Instance, *paths: Path) -> dict[str, Any]:
     `gpu: H100-80G` has no field `memory` to change, but its canonical form has.
     """
     data = instance.data()
-    written = unabridged(instance._written, data)
+    written = unabridged(instance._written, data) | instance._updated_input()
     problem = get(instance.problem)
 
     # A shared description (`cluster`, `model` or `job`) stays as written. The canonical form holds

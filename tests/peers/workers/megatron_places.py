@@ -25,8 +25,14 @@ def train(args, model, groups):
     """Return the mean loss of this replica in each SGD step; only the last stage has any."""
     # Weights depend on the stage and tokens on the replica, as Megatron's groups give them.
     torch.manual_seed(groups.pp.rank())
-    chunk = Float16Module(model.transformer, model.get_builder_cls()(model).build_model(groups))
-    optimizer = torch.optim.SGD(chunk.parameters(), LEARNING_RATE)
+    builder = model.get_builder_cls()(model)
+    turns = args.virtual_pipeline_model_parallel_size
+    chunks = [
+        Float16Module(model.transformer, builder.build_model(groups, vp_stage=turn))
+        for turn in (range(turns) if turns else [None])
+    ]
+    weights = [weight for chunk in chunks for weight in chunk.parameters()]
+    optimizer = torch.optim.SGD(weights, LEARNING_RATE)
     shape = args.micro_batch_size, args.seq_length
     torch.manual_seed(groups.dp.rank())
     tokens = torch.randint(args.vocab_size, shape)
@@ -40,8 +46,8 @@ def train(args, model, groups):
     for _ in range(STEPS):
         micro_batches = get_forward_backward_func()(
             forward_step_func=forward,
-            data_iterator=[None],
-            model=[chunk],
+            data_iterator=[None] * len(chunks),
+            model=chunks,
             num_microbatches=args.global_batch_size // shape[0] // args.data_parallel_size,
             seq_length=args.seq_length,
             micro_batch_size=args.micro_batch_size,
@@ -50,7 +56,7 @@ def train(args, model, groups):
         if micro_batches:
             losses.append(sum(each["loss"] for each in micro_batches) / len(micro_batches))
 
-        for weight in chunk.parameters():
+        for weight in weights:
             distributed.all_reduce(weight.grad, group=groups.dp)
         optimizer.step()
         optimizer.zero_grad()
@@ -62,13 +68,16 @@ def main():
     distributed.init_process_group("gloo", rank=args.rank, world_size=args.world_size)
     model = with_plain_layers(args)
     groups = parallel_state.initialize_model_parallel(
-        args.tensor_model_parallel_size, args.pipeline_model_parallel_size
+        args.tensor_model_parallel_size,
+        args.pipeline_model_parallel_size,
+        args.virtual_pipeline_model_parallel_size,
     )
 
     report = {
         "tensor": members(groups.tp),
         "data": members(groups.dp),
         "pipeline": members(groups.pp),
+        "chunks": args.virtual_pipeline_model_parallel_size,
     }
     with OnCpu():
         report["losses"] = train(args, model, groups)

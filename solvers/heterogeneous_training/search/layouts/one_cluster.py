@@ -51,16 +51,17 @@ def _search_each_cluster(overall: LayoutSearch) -> None:
             continue
 
         lower_bound = overall.table.single_cluster_bounds[cluster]
-        if lower_bound >= overall.objective:
+        if lower_bound >= overall.time_to_beat():
             continue
 
         restricted = on_clusters(instance, {cluster})
-        alone = LayoutSearch(restricted, overall.run.part(), cutoff=overall.objective)
+        alone = LayoutSearch(restricted, overall.run.part(), cutoff=overall.time_to_beat())
         try:
             stages = (*INITIAL_STAGES, *HEURISTIC_STAGES)
             alone.run_stages(stages, StepBudget(exploration=ALONE_STEPS))
             alone.table.release_costs()
         finally:  # Keep the plan even if the run is stopped.
+            overall.stopped_by = alone.stopped_by or overall.stopped_by
             if alone.solution:
                 overall.submit(alone.solution, alone.objective)
         overall.tick()

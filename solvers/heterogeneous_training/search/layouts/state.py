@@ -32,6 +32,13 @@ from planner.solvers.heterogeneous_training.common.pipeline_search import Pipeli
 from planner.solvers.heterogeneous_training.search.layouts import parameters
 
 
+def _required_gain(plan: PipelinePlan, in_scope: bool) -> float:
+    """Return the share by which a plan must beat one in scope, which has the stronger bound."""
+    if in_scope:
+        return 0.0
+    return parameters.SPREAD_MARGIN if plan.spread else parameters.OUT_OF_SCOPE_MARGIN
+
+
 class LayoutState(PipelineSearch):
     """The best plan so far, its bound, and the effort that has been spent.
 
@@ -82,9 +89,7 @@ class LayoutState(PipelineSearch):
 
         It lies above `objective`, since a plan in scope may replace a slightly faster one outside.
         """
-        if self.solution and self.solution.spread:
-            return self.objective * (1 + parameters.SPREAD_MARGIN)
-        return self.objective * (1 + parameters.OUT_OF_SCOPE_MARGIN)
+        return max(self.time_to_beat(), self.objective * (1 + parameters.OUT_OF_SCOPE_MARGIN))
 
     @property
     def steps(self) -> int:
@@ -104,7 +109,8 @@ class LayoutState(PipelineSearch):
     def submit(self, solution: PipelinePlan, objective: float, *, in_scope: bool = True) -> bool:
         """Keep and report a plan if it is the best so far; return whether it is."""
         objective = self.corrected(solution, objective)
-        if objective >= self._time_to_beat(solution, in_scope) * (1 - self.tolerance / 2):
+        time_to_beat = self.time_to_beat(_required_gain(solution, in_scope))
+        if objective >= time_to_beat * (1 - self.tolerance / 2):
             return False
 
         self.solution = solution
@@ -116,16 +122,12 @@ class LayoutState(PipelineSearch):
         self.report("search")
         return True
 
-    def _time_to_beat(self, plan: PipelinePlan, in_scope: bool) -> float:
-        """Return the time below which a new plan, in scope or not, replaces the best one."""
-        if self.solution is None or in_scope == self.best_in_scope:
+    def time_to_beat(self, margin: float = 0.0) -> float:
+        """Return the time below which a plan with this required gain replaces the best one."""
+        if self.solution is None:
             return self.objective
-
-        # Of the two plans, the one in scope has the stronger bound, and may be slightly slower.
-        if in_scope:
-            return self.cutoff
-        margin = parameters.SPREAD_MARGIN if plan.spread else parameters.OUT_OF_SCOPE_MARGIN
-        return self.objective / (1 + margin)
+        own_margin = _required_gain(self.solution, self.best_in_scope)
+        return self.objective * ((1 + own_margin) / (1 + margin))
 
     def corrected(self, plan: PipelinePlan, seconds: float) -> float:
         """Return the time that counts for a plan whose candidate took `seconds`.

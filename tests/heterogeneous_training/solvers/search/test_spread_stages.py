@@ -312,20 +312,28 @@ def test_a_room_with_fast_nics_returns_to_consecutive_stages():
     built = search.factory.build(Degrees.of(plan), search.view.places(plan))
     start = search.simulate(Candidate(0.0, built, np.array([4, 4, 4, 4])))
 
-    found = spreading._spread_only_where_needed(search, start, math.inf)
+    found = spreading._spread_only_where_needed(search, start)
     assert found.plan().spread == ("a",)
 
 
 @pytest.mark.exhaustive
 def test_a_gain_within_the_margin_keeps_consecutive_stages(monkeypatch):
-    monkeypatch.setattr(spreading.parameters, "OUT_OF_SCOPE_MARGIN", 1.0)
+    monkeypatch.setattr(spreading.parameters, "SPREAD_MARGIN", 1.0)
     result = pl.solve(SLOW)
     assert result.plan.spread == ()
     assert result.bound_scope == "clusters filled in turn"
 
 
-def test_spreading_is_not_tried_if_every_node_sends_and_keeps_up(monkeypatch):
-    monkeypatch.delattr(spreading, "LayoutSearch")
+@pytest.mark.parametrize(("gain", "is_spread"), [(1.008, False), (1.012, True)])
+@pytest.mark.parametrize("order", [list, reversed])
+def test_a_spread_plan_must_gain_one_percent(gain, is_spread, order):
+    search = LayoutSearch(pl.load(SLOW), Run())
+    for spread, seconds in order([("", gain), ("ab", 1.0)]):
+        search.submit(pipeline("aabb", spread), seconds, in_scope=not spread)
+    assert bool(search.solution.spread) == is_spread
+
+
+def test_a_consecutive_plan_keeps_its_proof_if_spreading_gains_nothing():
     result = pl.solve(rooms(2, 2, ethernet=50e9, search=SLOW["search"] | {"data": 16}))
     assert (result.status, result.plan.gpus) == ("optimal", 32)
 

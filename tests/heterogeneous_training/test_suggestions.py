@@ -1,0 +1,98 @@
+"""Every suggestion of a training answer is accepted, and has the effect that it states."""
+
+import random
+
+import pytest
+from narrow_search import NARROW
+from repeats import repeated
+from suggestions import Question, apply_suggestions, no_advice, settings_in
+
+import planner as pl
+from planner.models.base.quantities import DURATION, parse
+
+TIME = r"([\d.]+ (?:ms|s|min))"
+ROUNDING = 0.006
+"""Times are printed with three digits."""
+
+
+def seeded_data(seed):
+    """Return a job on one or two rooms; some do not fit, or leave GPUs idle."""
+    rng = random.Random(seed)
+    ethernet = {"fabric": "eth", "profile": rng.choice(["TCP-10", "TCP-25", "TCP-100"])}
+    pools = []
+    for name in "ab"[: rng.choice([1, 2, 2, 2])]:
+        own = {"fabric": name, "profile": rng.choice(["HDR", "RoCE-100"]), "count": 2}
+        gpu = rng.choice(["H100-80G", "A100-80G", "A100-40G"])
+        pools.append(
+            {"name": name, "gpu": gpu, "nodes": rng.randint(1, 3), "nics": [own, ethernet]}
+        )
+
+    links = []
+    if len(pools) > 1 and rng.random() < 0.4:
+        links.append({"a": "a", "b": "b", "trunk": "5 Gbit/s"})
+    return {
+        "problem": "heterogeneous_training",
+        "cluster": {"pools": pools, "links": links},
+        "model": rng.choice(["llama-3.2-3b", "llama-3-8b", "llama-2-13b", "mixtral-8x7b"]),
+        "job": {"sequence": 2048, "global_batch": rng.choice([64, 100, 128])},
+        "search": NARROW | {"pipeline": [1, 2, 4], "tensor": [1, 2, 4]},
+    }
+
+
+def nics_of(question):
+    """Yield the path, the pool and the record of each NIC."""
+    for index, pool in enumerate(pl.load(question.data).clusters):
+        for position, nic in enumerate(pool.nics):
+            yield f"cluster.pools[{index}].nics[{position}]", pool, nic
+
+
+def faster_trunk(question, match):
+    assert question.improved(*settings_in(match.string)).value < question.result.value
+
+
+def faster_nics(question, match):
+    reasons = pl.explain(question.result).reasons
+    where = next(reason.where for reason in reasons if reason.message == match.string)
+    settings = []
+    for path, pool, nic in nics_of(question):
+        names = f"all NICs on {nic.fabric}", f"the NICs of {pool.name} on the fabric {nic.fabric}"
+        if where in names:
+            settings.append(f"{path}.bandwidth={2 * nic.bandwidth} B/s")
+            settings.append(f"{path}.efficiency={nic.efficiency}")
+
+    saved = question.result.value - question.improved(*settings).value
+    assert saved >= (1 - ROUNDING) * parse(match[1], DURATION)
+
+
+def slower_tcp(question, match):
+    halved = {
+        f"{path}.efficiency": nic.efficiency / 2
+        for path, _, nic in nics_of(question)
+        if nic.protocol == "tcp"
+    }
+    result = pl.evaluate(pl.load(question.data, overrides=halved), question.result.plan)
+    assert result.value == pytest.approx(parse(match[1], DURATION), rel=ROUNDING)
+    assert result.performance.gain < 1
+
+
+def other_batch(question, match):
+    result = question.improved(match[1])
+    gain = result.metrics["tokens_per_second"] / question.result.metrics["tokens_per_second"] - 1
+    assert round(100 * gain) >= int(match[2])
+
+
+RULES = {
+    r"To plan for twice the rate, solve with `--set": faster_trunk,
+    rf"saves at least {TIME} per step": faster_nics,
+    rf"At half the assumed TCP rate, a step takes {TIME}.* Give the measured": slower_tcp,
+    r"`(\w+\.global_batch=\d+)`.* gives (\d+) % more samples": other_batch,
+    r"may allocate(, above which its reserved memory would not fit)?": no_advice,
+    r"a mixed one may be slower": no_advice,
+    r"Dividing the layers again would then gain": no_advice,
+}
+
+
+@repeated("seed", range(40), quick=0, in_ci=4)
+def test_every_suggestion_has_its_effect(seed):
+    followed = apply_suggestions(Question(seeded_data(seed)), RULES)
+    assert followed or seed != 0
