@@ -41,7 +41,7 @@ def exhaustive(*values: object) -> object:
         ("flow_splitting", "311 GB/s", "per leaf"),
         ("gossip_rates", "3.45 s", "lists 14"),
         ("hierarchical_sharding", "120,000", "A parameter takes 2 bytes"),
-        exhaustive("heterogeneous_training", "134,000", "Bytes per parameter"),
+        exhaustive("heterogeneous_training", "141,000", "Bytes per parameter"),
         exhaustive("expert_placement", "892 us", "most replicas"),
         exhaustive("entanglement_scheduling", "33", "smallest surplus in rate"),
     ],

@@ -12,7 +12,7 @@ import networkx as nx
 import numpy as np
 from narrow_search import NARROW_OVERRIDES
 from overloaded_networks import cities, switch
-from seeded_questions import Data, question
+from seeded_questions import question
 
 from benchmarks.support.metro import metro_network
 

@@ -6,6 +6,7 @@ import re
 import pytest
 
 import planner as pl
+from planner.api.sources import asked_in
 from planner.models.descriptions import nics, shipped
 
 POOL = {"name": "a", "gpu": "H100", "nodes": 2, "gpus_per_node": 1}
@@ -56,8 +57,9 @@ def test_a_stored_result_keeps_its_times_when_it_is_changed(tmp_path, monkeypatc
 
     refit(monkeypatch)
     stored = pl.Result.load(tmp_path / "measured.json")
-    result = pl.evaluate(pl.load(stored.instance, overrides={"name": "later"}), first.plan)
-    assert (result.value, result.metrics["time_source"]) == (pytest.approx(0.07), "measured")
+    for instance in pl.load(stored.instance, overrides={"name": "later"}), asked_in(stored):
+        result = pl.evaluate(instance, first.plan)
+        assert (result.value, result.metrics["time_source"]) == (pytest.approx(0.07), "measured")
 
 
 @pytest.mark.exhaustive

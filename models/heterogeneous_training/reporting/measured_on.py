@@ -126,8 +126,7 @@ def without_own_records(instance: HeterogeneousTraining) -> HeterogeneousTrainin
 
 def after_refit(instance: HeterogeneousTraining) -> tuple[Measurement, ...]:
     """Return the runs of a stored instance, with predictions by the constants that ship today."""
-    calibrations = "clusters[*].calibration", "cluster.pools[*].calibration"
-    if any(instance._is_written(f"{path}.name") for path in calibrations):
+    if instance._is_written("clusters[*].calibration.name"):
         return instance.measurements  # The input holds its constants, and so keeps them.
 
     clusters = []

@@ -115,7 +115,7 @@ class Question:
             source = result_of(file)
         holder = load_instance(source.instance if isinstance(source, Result) else source)
 
-        runs = holder.data().get("measurements")
+        runs = (holder.data() | holder._updated_input()).get("measurements")
         if not runs:
             message = f"{quote(file or holder.name)} has none"
             fix = "Give the result of `planner measured`, or an instance with `measurements`."
