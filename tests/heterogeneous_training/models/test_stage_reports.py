@@ -27,7 +27,10 @@ def result():
 def test_the_fullest_stage_is_the_one_that_needs_most_memory(result):
     memory = list(result.metrics["stage_memory"])
     reasons = explain(pl.load(result.instance), result.plan, None)
+    assert "fullest-stage" not in {reason.code for reason in reasons}  # The GPUs are nearly empty.
 
+    tight = pl.load(result.instance, overrides={"job.memory_share": 1.2 * max(memory) / 80e9})
+    reasons = explain(tight, result.plan, None)
     (fullest,) = (reason for reason in reasons if reason.code == "fullest-stage")
     assert fullest.where == f"stage {memory.index(max(memory))} on p"
 

@@ -8,7 +8,12 @@ Several climbs share the effort by successive halving (Karnin et al. 2013). They
 different *families*: choices of parallelism degrees that differ in more than their number of
 stages. At the default effort, the climbs end after their first round if none gains fast enough to
 overtake the best plan. Effort is counted in steps of about a microsecond.
+
+Two neighbourhoods of the best plan are also scanned in turn: other degrees on its GPUs, and other
+orders of its clusters.
 """
+
+from itertools import islice
 
 import numpy as np
 
@@ -17,9 +22,12 @@ from planner.models.heterogeneous_training.search_space.pipeline import Candidat
 from planner.solvers.heterogeneous_training.common.proof import TIE
 from planner.solvers.heterogeneous_training.search.layouts import parameters
 from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger import (
+    Arrangement,
+    Arranger,
     allows_stage_count,
     arrangement_of,
 )
+from planner.solvers.heterogeneous_training.search.layouts.arrangements.greedy import other_orders
 from planner.solvers.heterogeneous_training.search.layouts.arrangements.moves import (
     random_neighbour,
 )
@@ -59,6 +67,41 @@ def climb_placements(search: LayoutSearch) -> None:
             return
 
         survivors = sorted(climbed, key=by_time)[: max(len(climbed) // 2, 1)]
+
+
+def try_sibling_degrees(search: LayoutSearch) -> None:
+    """Keep the best plan's GPUs in each stage, and try the other degrees that fill them."""
+    if search.cluster_count == 1 or search.is_closed or not search.simulated:
+        return
+
+    places = min(search.simulated.values(), key=by_time).pipeline.places
+    stage_gpus = places[0].tensor * sum(part.replicas for part in places[0].parts)
+    configs = search.shortlist.take(search.shortlist.bound < search.target)
+    has_same_size = search.table.families.stage_gpus[configs.family] == stage_gpus
+    siblings = configs.take(has_same_size & (configs.stages == len(places)))
+
+    for degrees, _ in islice(search.by_bound(siblings), parameters.SIBLINGS):
+        for may_spread in sorted({False, search.may_spread}):
+            arranger = search.arranger(degrees)
+            arranger.may_spread = may_spread
+            _submit_if_promising(search, arranger, arranger.on_gpus_of(places))
+
+
+def try_cluster_orders(search: LayoutSearch) -> None:
+    """Try the stages of the best plan in the other orders of their clusters."""
+    if search.cluster_count == 1 or search.is_closed or not search.simulated:
+        return
+
+    best = min(search.simulated.values(), key=by_time).pipeline
+    arranger = search.arranger(best.degrees)
+    for arrangement in other_orders(arrangement_of(best.places)):
+        _submit_if_promising(search, arranger, arrangement)
+
+
+def _submit_if_promising(search: LayoutSearch, arranger: Arranger, stages: Arrangement) -> None:
+    candidate = candidate_on(search, arranger, stages)
+    if candidate and candidate.time < parameters.PROMISING_RATIO * search.objective:
+        search.improve_and_submit(candidate)
 
 
 def _starting_plans(search: LayoutSearch) -> list[Candidate]:

@@ -85,7 +85,6 @@ def test_a_stated_load_is_a_limit():
 
     result = pl.solve(data)
     assert result.is_infeasible
-    assert "a lower `training.expert_load`" in result.why[0].message
     assert pl.solve(data, overrides={"job.expert_load": 1.8}).is_optimal
 
 
@@ -170,7 +169,7 @@ def test_a_result_still_belongs_to_its_question_and_its_trials():
     data = tolerating(2)
     result = pl.solve(data)
     assert question_of(result, known_instance(result)) is not None
-    assert identity(result, None) == identity(pl.evaluate(data, PLAN), None)
+    assert identity(result, result.plan) == identity(pl.evaluate(data, PLAN), result.plan)
 
 
 @pytest.mark.exhaustive

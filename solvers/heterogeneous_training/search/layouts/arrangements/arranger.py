@@ -168,6 +168,16 @@ class Arranger:
                 missing -= replicas
         return Allocation(tensor, () if missing else tuple(sorted(parts)))
 
+    def on_gpus_of(self, places: Sequence[Place]) -> Arrangement:
+        """Return stages of these degrees, each with at most the GPUs of one of `places`."""
+        stages = []
+        for place in places:
+            gpus = np.zeros(len(self.view.clusters), int)
+            for part in place.parts:
+                gpus[part.cluster] += part.replicas * place.tensor
+            stages.append(self.mixed_stage(self.degrees.tensors[0], self.clusters, gpus))
+        return tuple(stages)
+
     def available_stages(
         self, tensor: int, order: Sequence[int], may_mix: bool
     ) -> list[Allocation]:
