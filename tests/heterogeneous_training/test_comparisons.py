@@ -89,7 +89,7 @@ def test_a_search_that_stops_behind_the_best_pool_advises_it(monkeypatch):
     with monkeypatch.context() as patch:
         assert method.ROUND_STAGES[0] is one_cluster.try_single_clusters
         patch.setattr(one_cluster, "HEURISTIC_STAGES", [stop])
-        result = pl.solve(instance, "chain", previous=slow)
+        result = pl.solve(rooms("TCP-10"), "chain", previous=slow)
 
     advised = result.performance.baseline
     assert (result.stopped_by, advised.is_advised) == ("time", True)

@@ -108,7 +108,9 @@ def test_a_gain_within_the_expected_error_is_called_so(short):
     for factor, is_close in ((1 + error / 2, True), (1 + 2 * error, False)):
         known = {"metrics": short.metrics, "baselines": {"with_flash_attention": factor * 2.0}}
         outcome = Outcome(method="chain", objective="iteration_time", value=2.0, **known)
-        assert ("leaving them out" in headline(instance, short.plan, outcome).remark) == is_close
+        assert (
+            "within the expected error" in headline(instance, short.plan, outcome).remark
+        ) == is_close
 
 
 def test_a_proof_for_the_newer_gpus_does_not_end_the_search():

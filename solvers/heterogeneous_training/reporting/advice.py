@@ -48,29 +48,40 @@ def mixing_advice(
     fastest = max((pool.gpu for pool in pools), key=lambda gpu: (gpu.peak or 0, gpu.memory)).name
     fast_pools = frozenset(i for i in view.alive if view.clusters[i].gpu.name == fastest)
 
-    # `alone` is the instance with only those pools. A GPU without bf16 cannot run FlashAttention.
-    alone = on_clusters(instance, fast_pools)._with_flash_attention(not lacks_bf16(fastest))
-    search = quick_search(alone, run, ALONE_STEPS)
-    gpus = f"{alone.view.gpus:,} {fastest} alone"
-    if search.solution is None:
+    gpus = f"{sum(view.clusters[index].gpus for index in fast_pools):,} {fastest} alone"
+    # A GPU without bf16 cannot run FlashAttention.
+    time_alone = _time_on(instance._with_flash_attention(not lacks_bf16(fastest)), fast_pools, run)
+    if time_alone is None:
         return f"No plan was found on the {gpus}."
+
+    gain = time_alone / seconds - 1
+    if gain < 0:
+        return f"The {gpus} give {100 * (seconds / time_alone - 1):.0f} % more throughput."
+    return f"{100 * gain:.0f} % more throughput than the best plan found on the {gpus}."
+
+
+def _time_on(instance: HeterogeneousTraining, pools: frozenset[int], run: Run) -> float | None:
+    """Return the time of the best plan found on some pools alone; `None` without a plan."""
+    if pools in instance.view.best_alone:
+        _, seconds = instance.view.best_alone[pools]
+        return seconds
+
+    search = quick_search(on_clusters(instance, pools), run, ALONE_STEPS)
+    if search.solution is None:
+        return None
 
     # This is the full instance, with the FlashAttention setting that suits the new plan's GPUs.
     full_view = next(instance._preparations_for(search.solution)).view
 
     # Measured runs scale the predicted times. Which runs apply depends on the number of GPUs, which
-    # is smaller in `alone`. For a fair comparison, the new plan is timed on the full instance.
+    # is smaller there. For a fair comparison, the new plan is timed on the full instance.
     has_measured_runs = bool(full_view.corrections.ran)
     if has_measured_runs:
         search.objective = Iteration(full_view, search.solution).time
 
     # Cache the plan, since the summary of the result also compares with these pools alone.
-    full_view.best_alone[fast_pools] = search.solution, search.objective
-
-    gain = search.objective / seconds - 1
-    if gain < 0:
-        return f"The {gpus} give {100 * (seconds / search.objective - 1):.0f} % more throughput."
-    return f"{100 * gain:.0f} % more throughput than the best plan found on the {gpus}."
+    full_view.best_alone[pools] = search.solution, search.objective
+    return search.objective
 
 
 def _nearby_batches(batch: int, gpus: int) -> list[int]:

@@ -66,6 +66,11 @@ def _search_each_cluster(overall: LayoutSearch) -> None:
                 overall.submit(alone.solution, alone.objective)
         overall.tick()
 
+        # The answer's baseline and advice need this plan too, unless a gap ended its search early.
+        if alone.solution and not alone.gap:
+            seconds = overall.corrected(alone.solution, alone.objective)
+            instance.view.best_alone[frozenset({cluster})] = alone.solution, seconds
+
 
 def _peak_flops(cluster: Cluster) -> float:
     return cluster.gpus * (cluster.gpu.peak or 0)
