@@ -105,7 +105,7 @@ def test_what_is_too_large(options):
     assert min(sizes) >= 0
     assert max(sizes) == sizes.optimizer
     assert sum(sizes) == pytest.approx(found.metrics["peak_memory"])
-    assert "(QLoRA)" in infeasibility_reasons(instance)[0].message
+    assert infeasibility_reasons(instance)[0].code == "nothing-fits"
 
 
 def test_short_sequences_are_offered_ddp_and_large_micro_batches():

@@ -1,0 +1,81 @@
+"""Jobs on three or four pools, in which weak bounds hide the best plan."""
+
+import pytest
+
+import planner as pl
+from planner.api import anytime
+
+
+@pytest.fixture(autouse=True)
+def limited_by_work(monkeypatch):
+    monkeypatch.setattr(anytime, "CUTOFF", 1e6)
+
+
+def job(model, batch, ethernet, **rooms):
+    pools = []
+    for name, (gpu, nodes, profile, count) in rooms.items():
+        own = {"fabric": name, "profile": profile, "count": count}
+        nics = [own, {"fabric": "eth", "profile": ethernet}]
+        pools.append({"name": name, "gpu": gpu, "nodes": nodes, "nics": nics})
+    return {
+        "problem": "heterogeneous_training",
+        "cluster": {"pools": pools},
+        "model": model,
+        "job": {"sequence": 4096, "global_batch": batch},
+    }
+
+
+@pytest.mark.exhaustive
+def test_two_of_four_pools_beat_one_and_all():
+    data = job(
+        "llama-3.1-8b",
+        768,
+        "TCP-25",
+        a=("H200-141G", 3, "RoCE-400", 8),
+        b=("H100-80G", 2, "RoCE-200", 4),
+        c=("H100-80G", 3, "NDR", 8),
+        d=("A100-40G", 4, "HDR", 4),
+    )
+    result = pl.solve(data)
+    assert result.plan.clusters == {"a", "c"}
+    assert result.value < 8.5
+
+
+@pytest.mark.slow
+def test_the_fastest_gpus_stay_idle_if_their_pool_has_few_nics():
+    data = job(
+        "qwen3-14b",
+        384,
+        "TCP-25",
+        a=("A100-80G", 8, "RoCE-200", 4),
+        b=("A100-40G", 4, "HDR", 4),
+        c=("A100-40G", 8, "HDR", 4),
+        d=("H100-80G", 2, "NDR", 8),
+    )
+    result = pl.solve(data)
+    assert result.plan.clusters == {"a", "b", "c"}
+    assert result.value < 6.7
+
+
+@pytest.mark.slow
+def test_a_climbed_placement_is_tried_with_other_degrees_and_in_other_orders():
+    data = job(
+        "llama-3.1-8b",
+        256,
+        "TCP-25",
+        a=("H100-80G", 2, "RoCE-200", 4),
+        b=("A100-80G", 4, "HDR", 4),
+        c=("A100-80G", 4, "HDR", 4),
+        d=("A100-80G", 6, "RoCE-100", 2),
+    )
+    assert pl.solve(data).value < 4.46
+
+
+@pytest.mark.exhaustive
+def test_faster_ethernet_speeds_up_the_template():
+    template = pl.new("heterogeneous_training")
+    slower, faster = (
+        pl.solve(template, overrides={"cluster.pools[*].nics[1].bandwidth": rate})
+        for rate in ("50 Gbit/s", "60 Gbit/s")
+    )
+    assert faster.value < slower.value
