@@ -137,10 +137,6 @@ class Instance(Record):
         """
         yield from ()
 
-    def _updated_input(self) -> dict[str, Any]:
-        """Return the fields of the user's input that must change for it to be loaded again."""
-        return {}
-
     def _is_written(self, path: str) -> bool:
         """Return whether the user gave a field; `[*]` in its path stands for any entry."""
         steps = steps_of(path)  # The keys and indices along the path.

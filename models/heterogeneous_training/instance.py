@@ -220,17 +220,6 @@ class HeterogeneousTraining(Fields):
         model = self.model and self.model.model_copy(update={"architecture": None})
         return {"clusters": tuple(clusters), "model": model}
 
-    def _updated_input(self) -> dict[str, Any]:
-        """Return the measurements for today's constants, if a stored instance has other ones."""
-        if not self.measurements:
-            return {}
-        from planner.models.heterogeneous_training.reporting.measured_on import after_refit
-
-        runs = after_refit(self)
-        if runs == self.measurements:
-            return {}
-        return {"measurements": [run.model_dump(mode="json") for run in runs]}
-
     def _unused(self) -> Iterator[tuple[str, str]]:
         """Yield the fields that have no effect on this instance, each with the reason."""
         yield "job.step_time", "each layout has its own time; give it in `measurements`"

@@ -23,7 +23,7 @@ from planner.formats.frameworks.huggingface import config as hf_config
 from planner.formats.yaml_writer import InstanceData, instance_text
 from planner.loading import load_instance
 from planner.loading.changes.overrides import Overrides, parse_overrides
-from planner.loading.changes.written import for_result, unabridged
+from planner.loading.changes.written import for_result, refitted_fields, unabridged
 from planner.loading.documents.paths import format_path
 from planner.loading.shared.gpus import Gpus, check_precision, cluster_of, read_gpus, resized
 from planner.loading.validation.notes import without_notes
@@ -115,7 +115,7 @@ class Question:
             source = result_of(file)
         holder = load_instance(source.instance if isinstance(source, Result) else source)
 
-        runs = (holder.data() | holder._updated_input()).get("measurements")
+        runs = (holder.data() | refitted_fields(holder)).get("measurements")
         if not runs:
             message = f"{quote(file or holder.name)} has none"
             fix = "Give the result of `planner measured`, or an instance with `measurements`."

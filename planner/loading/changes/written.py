@@ -12,6 +12,7 @@ from typing import Any
 from pydantic_core import to_json
 
 from planner.catalog import get
+from planner.catalog.problem import resolve
 from planner.loading.changes.entries import parent_paths
 from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, exists, inside, put
@@ -47,13 +48,24 @@ def for_result(instance: Instance) -> dict[str, Any]:
     return written
 
 
+def refitted_fields(instance: Instance) -> dict[str, Any]:
+    """Return the field `measurements` if the constants have changed since it was stored."""
+    hook = get(instance.problem).after_refit
+    stored = getattr(instance, "measurements", ())
+    if not hook or not stored:
+        return {}
+
+    runs = resolve(hook)(instance)
+    return {} if runs == stored else {"measurements": [run.model_dump(mode="json") for run in runs]}
+
+
 def for_change(instance: Instance, *paths: Path) -> dict[str, Any]:
     """Return what the user wrote, with any shorthand on the way to `paths` written out.
 
     `gpu: H100-80G` has no field `memory` to change, but its canonical form has.
     """
     data = instance.data()
-    written = unabridged(instance._written, data) | instance._updated_input()
+    written = unabridged(instance._written, data) | refitted_fields(instance)
     problem = get(instance.problem)
 
     # A shared description (`cluster`, `model` or `job`) stays as written. The canonical form holds
