@@ -50,7 +50,7 @@ def test_a_gain_that_half_the_tcp_rate_undoes_gets_one_warning(tmp_path):
     with_performance(result).save(tmp_path / "plan.json")
     stored = pl.Result.load(tmp_path / "plan.json")
     for answer in text(result), text(stored):
-        assert "travel over TCP, at an assumed 40 Gbit/s per NIC." in answer
+        assert "use TCP at an assumed 40 Gbit/s per NIC." in answer
         assert answer.count(f"half the assumed TCP rate, a step takes {halved.value:.1f} s") == 1
         assert EFFICIENCY in answer
     assert not pl.verify(stored).warnings_differ
@@ -73,7 +73,7 @@ def test_a_verdict_that_half_the_rate_keeps_gets_no_warning(ethernet, plan):
 def test_a_given_efficiency_is_not_assumed_even_if_it_equals_the_default():
     instance = pl.load(rooms(), overrides={"cluster.pools[*].nics[1].efficiency": 0.4})
     answer = text(pl.evaluate(instance, across(interleave=2)))
-    assert "activations travel over TCP." in answer
+    assert "activations use TCP." in answer
     assert "half the assumed" not in answer
 
 

@@ -92,7 +92,7 @@ RULES = {
 }
 
 
-@repeated("seed", range(40), quick=0, in_ci=4)
+@repeated("seed", range(40), quick=0, in_ci=[0, 1, 3, 38])
 def test_every_suggestion_has_its_effect(seed):
     followed = apply_suggestions(Question(seeded_data(seed)), RULES)
     assert followed or seed != 0

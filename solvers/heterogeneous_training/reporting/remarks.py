@@ -147,11 +147,11 @@ def socket_detail(instance: HeterogeneousTraining, iteration: Iteration) -> str:
     if not traffic or any(iteration.transports.fabric_conflicts()):
         return ""
 
-    sentence = f"Between pools, {joined(traffic)} travel over TCP"
+    sentence = f"Between pools, {joined(traffic)} use TCP"
     nics = assumed_tcp_nics(instance, iteration).values()
     if not nics:  # TCP is then worth a remark only in a job that also has RDMA.
         return f"{sentence}." if iteration.transports.is_mixed else ""
 
     rates = sorted({nic.bandwidth * nic.efficiency for nic in nics})
     assumed = joined([readable(rate, LINK_RATE) for rate in rates])
-    return f"{sentence}, at an assumed {assumed} per NIC."
+    return f"{sentence} at an assumed {assumed} per NIC."

@@ -90,9 +90,9 @@ def test_one_fabric_needs_no_entry_point(tmp_path):
 @pytest.mark.exhaustive
 def test_the_answer_names_what_takes_sockets():
     by_stage = pl.evaluate(narrow_sites(), stages())
-    assert "Between pools, activations travel over TCP," in " ".join(str(by_stage).split())
+    assert "Between pools, activations use TCP" in " ".join(str(by_stage).split())
     by_replica = pl.evaluate(narrow_sites(), across_sites(pipeline([16, 16], data=16), True))
-    assert "Between pools, gradients travel over TCP," in " ".join(str(by_replica).split())
+    assert "Between pools, gradients use TCP" in " ".join(str(by_replica).split())
     assert FORK not in [each.code for each in (*by_stage.warnings, *by_replica.warnings)]
 
 
