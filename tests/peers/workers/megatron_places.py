@@ -18,7 +18,8 @@ from places import members, write_report
 from torch import distributed
 
 STEPS = 3
-LEARNING_RATE = 0.5
+LEARNING_RATE = 2
+"""It is divided by the number of layers, so that a deeper model does not overshoot."""
 
 
 def train(args, model, groups):
@@ -32,7 +33,7 @@ def train(args, model, groups):
         for turn in (range(turns) if turns else [None])
     ]
     weights = [weight for chunk in chunks for weight in chunk.parameters()]
-    optimizer = torch.optim.SGD(weights, LEARNING_RATE)
+    optimizer = torch.optim.SGD(weights, LEARNING_RATE / args.num_layers)
     shape = args.micro_batch_size, args.seq_length
     torch.manual_seed(groups.dp.rank())
     tokens = torch.randint(args.vocab_size, shape)
