@@ -20,7 +20,7 @@ from itertools import takewhile
 
 from planner.solvers.headline import joined
 from planner.studies.definition.fields import Choose
-from planner.studies.definition.figures import RUNNING
+from planner.studies.definition.figures import FIGURE, RUNNING
 from planner.studies.presentation import ranking, training
 from planner.studies.presentation.choices import Choices
 from planner.studies.presentation.columns import axis_column, case_column
@@ -50,6 +50,8 @@ class Decision:
         self._case_costs = functools.cache(lambda name: ranking.costs(table, table.series(name)))
 
         self.goal = self.choices.pooled(choose.goal)
+        self.has_default_goal = not (choose.minimise or choose.maximise)
+        self.figure = self.choices.pooled(FIGURE)
         self.limits = list(read_limits(choose, self.choices))
         self.limits_unknown_to_solver = [
             limit for limit in self.limits if limit.is_unknown_to_solver(table)
@@ -58,6 +60,8 @@ class Decision:
         limited = [limit.series for limit in self.limits]
         self.compared = list({series.name: series for series in (self.goal, *limited)}.values())
         """The goal and the limited metrics, each once."""
+        self.metrics = [series for series in self.compared if series.name not in self.axes]
+        """Those of them that are no axes."""
         self.ignored_titles = self._ignored_titles()
 
         # The four steps of the module's docstring. The lists after `known` have the best first.
@@ -138,6 +142,18 @@ class Decision:
         """
         return any(limit.is_doubtful(choice) for limit in self.limits)
 
+    def answer(self) -> str:
+        """Return the choice and its reason, or else the closest choice."""
+        from planner.studies.presentation.recommendation import recommendation
+
+        return recommendation(self)
+
+    def remarks(self) -> Iterator[str]:
+        """Yield the notes on the choice and its alternatives."""
+        from planner.studies.presentation.recommendation import justification
+
+        return justification(self)
+
     def name(self, case: int) -> str:
         """Return the display name of a choice."""
         return self.cases.name_of(case, self.axes)
@@ -194,10 +210,13 @@ class Decision:
         """Return every choice with the compared values and a verdict."""
         table = self.cases
         verdicts = self._verdicts()
+        metrics = list(self.metrics) or [self.figure]
+        if self.has_default_goal and all(each.label != self.figure.label for each in metrics):
+            metrics.insert(0, self.figure)
         columns = [
             case_column(table),
             *(axis_column(table, axis) for axis in self.axes),
-            *(series.column() for series in self.compared if series.name not in self.axes),
+            *(series.column() for series in metrics),
             Column("verdict", verdicts),
             *(series.column() for series, _ in self.without_replanning()),
             *training.columns(table, without=[series.name for series in self.compared]),
@@ -210,7 +229,8 @@ class Decision:
             rows = list(dict.fromkeys(best_first))  # Each choice keeps its first position.
 
         sheet = Sheet(self._title(verdicts), columns, rows)
-        return replace(sheet, columns=[*columns, *self._baseline_and_plan(sheet.shown_rows())])
+        sheet = replace(sheet, columns=[*columns, *self._baseline_and_plan(sheet.shown_rows())])
+        return replace(sheet, display=replace(sheet, title="", facts=[("goal", sheet.title)]))
 
     def _verdicts(self) -> list[str]:
         """Return a verdict for each case number."""

@@ -38,7 +38,8 @@ def pictures(answer: Answer) -> tuple[Picture, ...]:
         if answer.decision:
             plots.append(trade_off(answer.decision))
         asks_only_for_decision = show == Show() and not table.study.fields.baseline
-        if any(plots) and asks_only_for_decision:
+        has_own_goal = answer.decision and not answer.decision.has_default_goal
+        if any(plots) and has_own_goal and asks_only_for_decision:
             metrics = []
 
         if show.pareto:
@@ -70,7 +71,7 @@ def _plotted_metrics(answer: Answer) -> list[PlottedMetric]:
         name = show.value
     elif show.pareto:
         _, name = show.pareto
-    elif len(table.objectives) == 1 and not answer.decision:
+    elif len(table.objectives) == 1:
         name = FIGURE
     if name and (metric := PlottedMetric.of(table, name)).has_values:
         return [metric]

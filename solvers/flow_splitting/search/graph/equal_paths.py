@@ -17,14 +17,17 @@ import math
 
 import numpy as np
 
-from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import precheck
 from planner.solvers.flow_splitting.common.search_state import bound_by_enumeration
 from planner.solvers.flow_splitting.search.graph import equal_heuristics, exact_paths
-from planner.solvers.flow_splitting.search.graph.equal_milp import MAX_VARIABLES, EqualSplitMilp
+from planner.solvers.flow_splitting.search.graph.equal_milp import (
+    MAX_NODES,
+    MAX_VARIABLES,
+    EqualSplitMilp,
+)
 from planner.solvers.flow_splitting.search.graph.equal_routing import EqualSplitRouting
 from planner.solvers.flow_splitting.search.graph.exact_paths import MAX_FLOWS
 from planner.solvers.flow_splitting.search.graph.flow_lp import bound_by_column_generation
@@ -37,11 +40,15 @@ from planner.solvers.flow_splitting.search.graph.path_set import PathSet
 from planner.solvers.flow_splitting.search.graph.rerouting import PATIENCE
 from planner.solvers.flow_splitting.search.graph.state import GraphState, in_any_step, solve_steps
 
-# The shares below are tuning values.
+# The shares and limits below are tuning values.
 LP_TIME_SHARE = 0.4
 """Share of the remaining time for the flow LP."""
 RECREATE_TIME_SHARE = 0.9
 """Share of the remaining time for ruin and recreate; the rest is for reducing the subflows."""
+MAX_QUICK_VARIABLES = 1_000
+"""Variables up to which the MILP takes only a few seconds."""
+ROOT_GAP = 0.001
+"""Relative gap that the heuristics at the root node of a larger MILP can still close."""
 
 
 @in_any_step
@@ -102,7 +109,7 @@ def bisect_by_insertion(state: GraphState) -> None:
     routing = state.equal_splits
     assert routing is not None
 
-    target = _target(state)
+    target = state.sufficient_utilisation
     routing.relieve(target, state.run)
     equal_heuristics.bisect_on_utilisation(routing, state.bound, state.run)
     routing.relieve(target, state.run)
@@ -126,7 +133,7 @@ def split_single_paths(state: GraphState) -> None:
     # A new routing is needed, since the old one has cached the candidates without these paths.
     state.equal_splits = EqualSplitRouting(state.flows, routing.paths)
     state.equal_splits.restore(chosen)  # Routes all flows as `chosen` says.
-    state.equal_splits.relieve(_target(state), state.run)
+    state.equal_splits.relieve(state.sufficient_utilisation, state.run)
     state.submit_plan(state.equal_splits.plan())
 
 
@@ -138,7 +145,14 @@ def solve_milp_if_small(state: GraphState) -> None:
     if program.columns > MAX_VARIABLES:
         return
 
-    outcome = program.solve(state.run)
+    # With a negligible gap, all that the MILP can add is a quick proof of optimality.
+    max_nodes = MAX_NODES
+    if state.is_nearly_closed and program.columns > MAX_QUICK_VARIABLES:
+        if state.objective > state.bound * (1 + ROOT_GAP):
+            return
+        max_nodes = 1
+
+    outcome = program.solve(state.run, max_nodes)
     state.record(outcome)
     if outcome.values is not None:
         old_utilisation = routing.utilisation()
@@ -163,7 +177,9 @@ def ruin_and_recreate(state: GraphState) -> None:
     # Without a time limit, the search ends after `PATIENCE` failed tries in a row.
     tries = PATIENCE if state.run.budget.time_limit is None else math.inf
     run = state.run.part(RECREATE_TIME_SHARE)
-    for _ in equal_heuristics.recreate(routing, _target(state), run, run.rng("equal paths"), tries):
+    for _ in equal_heuristics.recreate(
+        routing, state.sufficient_utilisation, run, run.rng("equal paths"), tries
+    ):
         state.submit_plan(routing.plan())
     state.stopped_by = state.stopped_by or run.stopping()
 
@@ -173,11 +189,6 @@ def merge_subflows(state: GraphState) -> None:
     if state.equal_splits is not None:
         equal_heuristics.reduce_subflows(state.equal_splits, state.run)
         state.submit_plan(state.equal_splits.plan())
-
-
-def _target(state: GraphState) -> float:
-    """Return the utilisation at which a search may end: the bound, plus rounding errors."""
-    return state.bound * (1 + COMBINATORIAL)
 
 
 # The two `clos` stages apply only to a Clos network (tiers of switches), and use shortest paths.

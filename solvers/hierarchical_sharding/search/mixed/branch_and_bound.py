@@ -22,6 +22,7 @@ from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.contract import Answer, Run, StopReason
+from planner.solvers.engines.usage import SOLVER_NAMES
 from planner.solvers.hierarchical_sharding.common.branches import Branches, branches_of
 from planner.solvers.hierarchical_sharding.common.limits import INITIAL_SECONDS
 from planner.solvers.hierarchical_sharding.common.options import all_options, why_no_mixed
@@ -40,7 +41,6 @@ from planner.solvers.hierarchical_sharding.search.relaxation import solve_relaxa
 
 BRANCH_GAP_SHARE = 0.25
 """Branches are solved to this fraction of the requested gap, so that tolerances do not add up."""
-SOLVER_NAMES = {"highs": "HiGHS", "cbc": "CBC"}
 
 
 @dataclass(slots=True)
@@ -217,18 +217,14 @@ def _infeasible_answer(view: View, best: MixedIncumbent, solver: str) -> Answer:
     if (infeasible := excluded_by_policy(view)) is not None:
         return infeasible
 
-    fitting = ""
-    other_limit = ""
-    if view.memory is not None:
-        fitting = " that fits the memory"
-        other_limit = " or limits.memory"
+    fitting = "" if view.memory is None else " that fits the memory"
     reason = Reason(
         code="policy-excludes",
         constraint="limits.communicators",
         where=str(view.communicators),
         message=(
             f"{solver} reports that no plan{fitting} uses at most {view.communicators} distinct "
-            f"groups (not independently verified). Raise limits.communicators{other_limit}"
+            "groups (not independently verified)"
         ),
     )
     return Answer(infeasible=True, solver=solver, backends=best.backends, reasons=(reason,))
