@@ -27,6 +27,13 @@ def sentence(*clauses: str) -> str:
     return capitalised("; ".join(filter(None, clauses))) + "."
 
 
+def any_one_of(names: Sequence[str]) -> str:
+    """Return `a or b or c`, or only the first of many or long names, with a count of the others."""
+    if len(names) <= 2 or len(" ".join(names).split()) <= MOST_NAMES:
+        return " or ".join(names)
+    return f"{names[0]} or {len(names) - 1:,} others"
+
+
 def is_short(text: str) -> bool:
     """Return whether a text is short enough for a headline."""
     return len(text.split()) <= HEADLINE_WORDS
