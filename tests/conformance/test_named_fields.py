@@ -132,7 +132,7 @@ VARIANTS = [
     Variant(
         "quantised",
         SHARDING,
-        {"precision.gradients": [4]},
+        {"precision.gradients": [4], "policy.frameworks": ["fsdp2", "deepspeed"]},
         "job.gradient_bytes",
         "precision-excludes",
     ),
@@ -141,7 +141,6 @@ VARIANTS = [
         SHARDING,
         {"policy.frameworks": ["any"], "model": "llama-2-70b", "cluster.nodes": 16},
         "policy.frameworks",
-        "no-framework",
     ),
     Variant("experts", EXPERTS, names="limits.extra_slots"),
     Variant(

@@ -132,16 +132,13 @@ def test_buffers_that_no_framework_avoids_are_a_lack_of_memory():
 def test_long_sequences_and_large_vocabularies_have_plans(data):
     result = pl.solve(data)
     assert result.status == "optimal"
-    assert (
-        "ZeRO-3 (FSDP) is simpler and within 1 %: `--method zero3`"
-        in answer_of(result).comparison.note
-    )
+    assert "A standard plan is within 1 %: `--method zero3`" in answer_of(result).comparison.note
 
 
 QUANTISED = JOB | {
     "cluster": "A100-40G:16",
     "model": "llama-2-7b",
-    "job": {"sequence": 1024, "global_batch": 16},
+    "job": {"sequence": 1024, "global_batch": 16, "gradient_bytes": 4},
     "precision": {"gradients": 4},
 }
 
@@ -177,5 +174,7 @@ def test_the_fixes_of_a_precision_have_plans(changes, fixes):
 
 
 def test_a_precision_is_not_blamed_in_older_results():
-    former = pl.solve(QUANTISED | {"policy": {"precision_causes": False}})
+    former = pl.solve(
+        QUANTISED | {"policy": {"precision_causes": False, "selects_framework": False}}
+    )
     assert [each.code for each in former.why] == ["memory-too-small"]

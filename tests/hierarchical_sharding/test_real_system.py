@@ -66,7 +66,7 @@ def test_deepspeed_keeps_a_second_copy_of_the_gradients(build, tmp_path, caplog)
         caplog.clear()
         pl.export(each, "deepspeed", tmp_path / "out")
         assert "84.8 GiB of 74.5" in caplog.text
-        assert "reserve: 16" in caplog.text
+        assert "Solve again" not in caplog.text
     job["limits"]["reserve"] = "16 GB"
     result = pl.solve(build(**job, policy=policy))
     assert not result.warnings

@@ -158,7 +158,7 @@ def test_the_stated_peak_is_that_of_the_named_framework(seed):
 
 
 @pytest.mark.exhaustive
-def test_the_peak_of_a_leaner_framework_is_named_as_such():
+def test_the_peak_is_that_of_the_named_framework():
     racks = HEAD | {
         "schema_version": 2,
         "cluster": {"base": "gb200_nvl72", "nodes": 54},
@@ -166,7 +166,7 @@ def test_the_peak_of_a_leaner_framework_is_named_as_such():
         "job": {"sequence": 8192, "global_batch": 432},
     }
     memory = dict(headline_parts(solve(racks)).details)["memory"]
-    assert memory == "169 GiB at the peak in FSDP2, or 160 GiB in DeepSpeed"
+    assert memory == "169 GiB at the peak in FSDP2"
 
     # A framework's buffers use the reserve first, so a small one does not raise FSDP2's peak.
     reserved = solve(racks, limits={"reserve": "4 GiB"})
@@ -248,7 +248,7 @@ def test_headline_names_framework_recomputation_and_alternatives():
     answer = answer_of(result)
     assert "over all 384 GPUs, in Megatron-FSDP" in answer.headline
     assert "faster than the best plain FSDP or HSDP" in answer.headline
-    assert "ZeRO-2 is simpler and within 1 %" in answer.comparison.note
+    assert "within 1 %: `--method zero2`" in answer.comparison.note
     assert dict(answer.metrics)["settings"] == "micro-batch size 4, full recomputation"
     assert "No sharding is over 1 % faster" in str(pl.explain(result))
     assert [each.code for each in free.warnings] == ["estimate-uncertain", "no-framework"]
@@ -298,18 +298,18 @@ def test_a_mixed_plan_fits_with_the_buffers_of_fsdp2():
 
 
 @pytest.mark.exhaustive
-def test_hpz_is_not_called_simpler_than_hpz():
+def test_standard_hpz_is_offered_beside_another_degree():
     pool = {"name": "a", "nodes": 4, "gpu": "A100-40G"}
     cluster = {"pools": [pool | {"nics": [{"fabric": "eth", "profile": "TCP-25"}]}]}
     job = {"sequence": 2048, "global_batch": 256, "framework": "deepspeed"}
     result = solve(HEAD, schema_version=2, cluster=cluster, model="llama-2-13b", job=job)
     assert "with hpZ" in result.headline
     assert math.prod(result.plan.sharding.secondary) == 4
-    assert "Standard hpZ, 8-way, is within 1 %: `--method hpz`" in answer_of(result).comparison.note
+    assert "A standard plan is within 1 %: `--method hpz`" in answer_of(result).comparison.note
     assert main_export(result).format == "deepspeed"
 
 
-def test_hsdp_is_not_called_simpler_than_hsdp(build, hierarchy):
+def test_standard_hsdp_is_offered_beside_another_degree(build, hierarchy):
     """Only the latency between the nodes counts, and DDP does not fit."""
     topology = hierarchy((4, 1e6), (2, 1e6))
     topology["levels"][1]["latency"] = "1 s"
@@ -321,4 +321,4 @@ def test_hsdp_is_not_called_simpler_than_hsdp(build, hierarchy):
     )
     pairs = dict.fromkeys(("parameters", "secondary", "gradients", "optimizer"), (2, 1))
     result = pl.evaluate(instance, {"kind": "uniform", "sharding": pairs})
-    assert "Standard HSDP, 4-way, is within 1 %" in answer_of(result).comparison.note
+    assert "within 1 %: `--method mics`" in answer_of(result).comparison.note

@@ -82,6 +82,24 @@ def test_only_a_single_framework_selects_and_the_job_wins(changes, gradient_byte
     assert pl.load(TIGHT, overrides=changes).model.gradient_bytes == gradient_bytes
 
 
+@pytest.mark.parametrize(
+    ("changes", "framework"),
+    [
+        ({"precision.forward": 8}, "deepspeed"),
+        ({"precision.gradients": [16, 4]}, "deepspeed"),
+        ({"precision.forward": [16]}, None),
+        ({"precision.forward": 8, "policy.frameworks": ["any"]}, None),
+        ({"precision.forward": 8, "policy.selects_framework": False}, None),
+        ({"precision.forward": [16, 8], "job.framework": "megatron"}, "megatron"),
+    ],
+)
+def test_a_quantised_job_is_priced_for_deepspeed(changes, framework):
+    quantised = pl.load(TIGHT, overrides=changes)
+    named = pl.load(TIGHT, overrides={"job.framework": framework})
+    assert quantised.training == named.training
+    assert dict(question(quantised))["assumed"] == dict(question(named))["assumed"]
+
+
 UNFUSED = "the memory of unfused kernels (no `job.framework`)"
 
 

@@ -8,11 +8,10 @@ each with its meaning, an example and a fix.
 from collections.abc import Iterator, Mapping, Sequence
 
 from planner.models.base.evaluation import PlanWarning
-from planner.models.base.quantities import MEMORY, SIZE
-from planner.models.base.readable import limit, readable
+from planner.models.base.quantities import MEMORY
+from planner.models.base.readable import readable
 from planner.models.hierarchical_sharding.frameworks import peak_memory
 from planner.models.hierarchical_sharding.frameworks.overhead import has_no_framework, overheads
-from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Share
 from planner.models.hierarchical_sharding.view import View
@@ -41,26 +40,25 @@ WARNINGS = {
     "framework-out-of-memory": (
         "The plan exceeds the memory limit once a framework of the policy adds its own buffers.",
         "ZeRO stage 1 with float32 gradients in DeepSpeed",
-        "Raise `limits.reserve` as the message says, and solve again.",
+        "With `policy.as_exported`, the search counts these buffers.",
     ),
     "framework-sends-more": (
         "DeepSpeed all-reduces gradients that the plan reduce-scatters.",
         "ZeRO stage 1 with `gradient_bytes: 4`",
-        "Set `model.gradient_bytes: 2`, or use stage 2.",
+        "With `policy.as_exported`, the search excludes such plans.",
     ),
 }
 
 NO_FRAMEWORK = PlanWarning(
     code="no-framework",
     field="policy.frameworks",
-    message="This plan cannot be exported to a framework. For the best plan that can, set "
-    f"`policy.frameworks: [{', '.join(EXPORTED)}]`.",
+    message="This plan cannot be exported to a framework.",
 )
 SENDS_MORE = PlanWarning(
     code="framework-sends-more",
     field="model.gradient_bytes",
     message="At stage 1 DeepSpeed all-reduces the float32 gradients of a 16-bit model, which sends "
-    "twice what `sync_time` counts. Set `model.gradient_bytes: 2`, or use `--method zero2`.",
+    "twice what `sync_time` counts.",
 )
 
 
@@ -151,17 +149,9 @@ def out_of_memory(view: View, framework: str, planned: float, extra: float) -> P
     # framework may use those for its `extra`.
     needed = planned - view.reserve + extra
 
-    # Suggest the settings under which the next search leaves enough memory for this framework.
-    changes = []
-    if view.frameworks != (framework,):
-        changes.append(f"`policy.frameworks: [{framework}]`")
-    if extra > view.reserve:
-        changes.append(f"`limits.reserve: {limit(extra, SIZE, upper=False)}`")
-
     return PlanWarning(
         code="framework-out-of-memory",
         field="limits.reserve",
         message=f"With its own copies and buffers, {framework} needs about "
-        f"{readable(needed, MEMORY)} of {readable(view.memory, MEMORY)} per device. "
-        f"Solve again with {' and '.join(changes) or '`--method auto`'}.",
+        f"{readable(needed, MEMORY)} of {readable(view.memory, MEMORY)} per device.",
     )

@@ -88,14 +88,30 @@ def expand(
 
 
 def _with_selected_framework(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> Job:
-    """Return the job with the only framework that the policy allows, unless it names one."""
-    allowed = given_at(given, "policy.frameworks")
-    framework = sole_framework(allowed if isinstance(allowed, list | tuple) else [allowed])
-    if job.framework or not framework or given_at(given, "policy.selects_framework") is False:
+    """Return the job with the framework that the policy or precision implies, if it names none."""
+    if job.framework or given_at(given, "policy.selects_framework") is False:
+        return job
+
+    allowed = _listed(given, "policy.frameworks")
+    bits = _listed(given, "precision.forward") + _listed(given, "precision.gradients")
+    if not allowed and any(width != 16 for width in bits):
+        allowed = LIBRARIES["deepspeed"]
+        expansion.notes.append("The job is planned for DeepSpeed, which alone quantises.")
+
+    framework = sole_framework(allowed)
+    if framework is None:
         return job
 
     expansion.fields["policy"] = {"selects_framework": True}
     return job.model_copy(update={"framework": framework})
+
+
+def _listed(given: Mapping[str, Any], path: str) -> list[Any]:
+    """Return the values of a field that takes one value or several."""
+    value = given_at(given, path)
+    if value is None:
+        return []
+    return list(value) if isinstance(value, list | tuple) else [value]
 
 
 def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None:

@@ -39,6 +39,7 @@ REASONS = {
 
 FIELDS = {
     "parameters": "model.parameters",
+    "secondary": "policy.secondary",
     "gradients": "model.gradient_bytes",
     "optimizer": "model.optimizer_bytes",
     "kept": "policy.keep",
@@ -68,7 +69,7 @@ def memory_reason(view: View) -> Reason:
         where=FIELDS[minimum.largest_kind],
         message=(
             f"every plan takes at least {minimum.total / _GIB:.6g} GiB per device, and "
-            f"the limit is {limit / _GIB:.6g} GiB. Its parts are {listed}"
+            f"the limit is {limit / _GIB:.6g} GiB. That minimum consists of {listed}"
         ),
     )
 

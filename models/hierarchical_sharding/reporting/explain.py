@@ -51,7 +51,7 @@ _COLLECTIVES = {
     "forward": "the forward all-gather",
     "backward": "the backward all-gather",
     "gradients": "the gradient reduction",
-    "sync": "the all-reduce between replicas",
+    "sync": "the reduction between replicas",
     "update": "the all-gather after the update",
 }
 

@@ -33,12 +33,7 @@ _OVERLAPS = {
     "prefetch": "each micro-batch's collectives overlap with compute",
     "all": "collectives overlap with compute",
 }
-_KERNELS = {
-    None: "Megatron-LM's",
-    "megatron": "Megatron-LM's",
-    "torchtitan": "TorchTitan's",
-    "deepspeed": "TRL's",
-}
+_KERNELS = {"megatron": "Megatron-LM's", "torchtitan": "TorchTitan's", "deepspeed": "TRL's"}
 _LOSSES = {"torchtitan": "a chunked loss with recomputation", "deepspeed": "a fused loss"}
 
 
@@ -174,7 +169,7 @@ def _assumptions(instance: Fields, view: View) -> Iterator[str]:
 def _estimates(instance: Fields) -> Iterator[str]:
     """Yield whose kernels give the compute time and the activations, unless the user gives them."""
     framework = framework_of(instance)
-    kernels = _KERNELS.get(framework, "fused")
+    kernels = _KERNELS.get(framework or "megatron", "fused")
     estimates_time = not any(map(instance._is_written, ("job.step_time", "training.batch.forward")))
     estimates_memory = not instance._is_written("training.batch.activations")
 

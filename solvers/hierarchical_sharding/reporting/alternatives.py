@@ -2,14 +2,9 @@
 
 A *standard* plan is a published one, such as ZeRO-2 or HSDP. `EXPORTED` maps the frameworks for
 which the planner writes configuration files to their display names; a plan that no framework runs
-needs custom code. A secondary copy (hpZ) is a second, more local sharding of the parameters for the
-backward pass. An `Aside` is a detail that the short answer leaves out.
-
-A *uniform* plan gives all layers the same `Sharding`. Each field of a sharding has one factor per
-level of the network, and their product is the number of shards.
+needs custom code. An `Aside` is a detail that the short answer leaves out.
 """
 
-import math
 from dataclasses import replace
 
 from planner.models.base.quantities import DURATION
@@ -19,8 +14,8 @@ from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.input.framework import framework_of
 from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan, UniformPlan
-from planner.models.hierarchical_sharding.view import TIE, View
+from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan
+from planner.models.hierarchical_sharding.view import View
 from planner.solvers.hierarchical_sharding.baselines.fixed import fitting_plan
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import find_optimum
 from planner.solvers.hierarchical_sharding.reporting.names import STANDARD_NAMES, standard_name
@@ -55,34 +50,11 @@ def simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time: 
         return ""
 
     for method in STANDARD_NAMES:
-        standard = fitting_plan(instance, method)
-        evaluation = evaluate(instance, standard)
+        evaluation = evaluate(instance, fitting_plan(instance, method))
         is_as_fast = abs((evaluation.objective.value or 0) - time) <= NEGLIGIBLE * time
-        if evaluation.violations or not is_as_fast:
-            continue
-
-        claim = _opening_words(method, standard, chosen)
-        return f"{claim} within {100 * NEGLIGIBLE:g} %: `--method {method}`."
+        if is_as_fast and not evaluation.violations:
+            return f"A standard plan is within {100 * NEGLIGIBLE:g} %: `--method {method}`."
     return ""
-
-
-def _opening_words(method: str, standard: UniformPlan, chosen: set[Sharding]) -> str:
-    """Name a standard plan, and call it simpler unless the chosen plan is of the same kind."""
-    # Without a secondary copy, `secondary` equals `parameters`.
-    uses_hpz = any(sharding.secondary != sharding.parameters for sharding in chosen)
-    if method == "hpz" and uses_hpz:
-        return f"Standard hpZ, {math.prod(standard.sharding.secondary):,}-way, is"
-
-    is_hsdp = all(map(_shards_all_states_alike, chosen))
-    if method == "mics" and is_hsdp:  # `mics` is the name of the method for standard HSDP.
-        return f"Standard HSDP, {math.prod(standard.sharding.parameters):,}-way, is"
-    return f"{STANDARD_NAMES[method]} is simpler and"
-
-
-def _shards_all_states_alike(sharding: Sharding) -> bool:
-    # The secondary copy has the fewest shards, and the optimizer state the most. If these two are
-    # equal, so are the parameters and gradients between them.
-    return sharding.secondary == sharding.optimizer
 
 
 def custom_code_remark(instance: HierarchicalSharding, plan: ShardingPlan) -> str:
@@ -96,9 +68,7 @@ def custom_code_remark(instance: HierarchicalSharding, plan: ShardingPlan) -> st
         return ""
 
     optimum = find_optimum(unrestricted)  # Its `best` is `None` if no plan fits into memory.
-    if optimum is None or optimum.best is None or optimum.time >= time * (1 - TIE):
-        return Aside("No sharding is faster, even with custom code.")
-    if optimum.time >= time * (1 - NEGLIGIBLE):
+    if optimum is None or optimum.best is None or optimum.time >= time * (1 - NEGLIGIBLE):
         return Aside(f"No sharding is over {100 * NEGLIGIBLE:g} % faster, even with custom code.")
 
     settings = "`policy.frameworks: [any]`"

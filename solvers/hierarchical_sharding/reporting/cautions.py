@@ -81,7 +81,7 @@ def _misaligned_shards(layer: Layers, share: Share) -> Iterator[Caution]:
             "quantised-length",
             f"{name} sends {bits} bits, but the {layer.parameters:.15g} parameters of a "
             f"`{layer.name}` layer do not split into {shards} shards with a multiple of "
-            f"{ALIGNMENT} values each; pad the layer, or send 16 bits",
+            f"{ALIGNMENT} values each",
         )
 
 
@@ -92,8 +92,7 @@ def _copy_on_one_level(layer: Layers, share: Share) -> Iterator[Caution]:
     if has_copy and len(levels_in_use) == 1:
         yield Caution(
             "copy-one-level",
-            f"`{layer.name}` has a secondary parameter copy, but all devices are on one level: "
-            "shard the primary copy like the secondary one instead",
+            f"`{layer.name}` has a secondary parameter copy, but all devices are on one level",
         )
 
 

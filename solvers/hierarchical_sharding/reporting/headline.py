@@ -35,17 +35,15 @@ from planner.solvers.hierarchical_sharding.reporting.alternatives import (
     runnable_remark,
     simpler_remark,
 )
-from planner.solvers.hierarchical_sharding.reporting.names import decision_words, short_label
+from planner.solvers.hierarchical_sharding.reporting.names import (
+    ABBREVIATIONS,
+    decision_words,
+    short_label,
+)
 from planner.solvers.hierarchical_sharding.reporting.verdict import framework_optimum
 
 # The standard shardings with which a plan is compared if no framework is recommended.
-_BASELINES = {
-    "ddp": "DDP",
-    "zero1": "ZeRO-1",
-    "zero2": "ZeRO-2",
-    "zero3": "plain ZeRO-3",
-    "mics": "HSDP",
-}
+_BASELINES = ABBREVIATIONS | {"zero3": "plain ZeRO-3"}
 
 
 def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome) -> Headline:
@@ -214,11 +212,7 @@ def _memory(view: View, outcome: Outcome, peaks: dict[str, float]) -> str:
         recommended = next(iter(peaks))
         peak = readable(peaks[recommended], MEMORY)
         if peak != least:
-            leanest = min(peaks, key=peaks.__getitem__)
-            text = f"{peak} at the peak in {EXPORTED[recommended]}"
-            if leanest != recommended:
-                text += f", or {readable(peaks[leanest], MEMORY)} in {EXPORTED[leanest]}"
-            return text
+            return f"{peak} at the peak in {EXPORTED[recommended]}"
 
     if not view.minimises_step_time:
         return ""  # The table of the communication objective shows the memory.

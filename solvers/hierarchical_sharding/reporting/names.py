@@ -24,7 +24,7 @@ STANDARD_NAMES = {
     "hpz": "ZeRO-3 with a secondary parameter shard (ZeRO++ hpZ)",
     "mics": "hybrid sharding (HSDP, MiCS)",
 }
-_ABBREVIATIONS = {
+ABBREVIATIONS = {
     "ddp": "DDP",
     "zero1": "ZeRO-1",
     "zero2": "ZeRO-2",
@@ -73,7 +73,7 @@ def short_label(view: View, shardings: set[Sharding]) -> str:
     if len(shardings) > 1:
         return f"{len(shardings)} shardings"
     if name := standard_name(view, shardings):
-        return _ABBREVIATIONS.get(name, name)
+        return ABBREVIATIONS.get(name, name)
 
     (sharding,) = shardings
     states = (sharding.parameters, sharding.gradients, sharding.optimizer)

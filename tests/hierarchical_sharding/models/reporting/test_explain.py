@@ -25,6 +25,16 @@ def test_memory_binds_where_it_is_full(build) -> None:
     assert reasons[0].where == "model.optimizer_bytes"
 
 
+def test_the_secondary_copy_can_be_the_largest_part(build, hierarchy) -> None:
+    """The copy takes 2 / 2 bytes per parameter, and the optimizer 12 / 32."""
+    model = {"parameters": 2**30, "unit_parameters": 0}
+    instance = build(hierarchy((2, 100), (16, 10)), model=model, limits={"memory": "1.5 GiB"})
+    plan = UniformPlan(sharding=sharding((2, 16), secondary=(2, 1)))
+    reason = explain(instance, plan, None)[0]
+    assert reason.where == "policy.secondary"
+    assert "largest part is secondary (1" in reason.message
+
+
 def test_slow_level_is_named(build) -> None:
     """The outer level has a tenth of the rate; ZeRO-3 spends its time there."""
     instance = build(training={"microbatches": 4})
