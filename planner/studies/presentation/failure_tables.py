@@ -4,12 +4,13 @@ In a symmetric system, many failures have the same outcome. They share one row, 
 `leaf0 - spine0 and 31 more`. The intact system always has a row of its own.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 
 from planner.studies.presentation import ranking
 from planner.studies.presentation.case_answers import with_answers
 from planner.studies.presentation.differences import with_change
+from planner.studies.presentation.naming import any_one_of
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import Column, Sheet
 from planner.studies.presentation.table import CaseTable
@@ -27,7 +28,7 @@ def failures(table: CaseTable, series: Series) -> Sheet:
         cells = [metric.number(metric.values[case]) for metric in compared]
         outcome = (table.is_intact(case), entry.status, table.caveat(case), *cells)
         by_outcome.setdefault(outcome, []).append(case)
-    repeats = _repeats_by_first_row(by_outcome.values())
+    repeats = {rows[0]: rows for rows in by_outcome.values()}
 
     costs = ranking.costs(table, series)
 
@@ -52,20 +53,11 @@ def without_repeats(sheet: Sheet) -> Sheet:
         cells = [column.text(row) for column in value_columns]
         by_outcome.setdefault((is_first, *cells), []).append(row)
 
-    repeats = _repeats_by_first_row(by_outcome.values())
+    repeats = {rows[0]: rows for rows in by_outcome.values()}
     columns = [_with_repeats(failure_names, repeats), *value_columns]
     return replace(sheet, columns=columns, rows=list(repeats))
 
 
-def _repeats_by_first_row(groups: Iterable[list[int]]) -> dict[int, int]:
-    """Return, for the first row of each group, how many further rows the group has."""
-    return {first: len(further) for first, *further in groups}
-
-
-def _with_repeats(names: Column, repeats: Mapping[int, int]) -> Column:
-    def words(row: int) -> str:
-        if repeats[row]:
-            return f"{names.text(row)} and {repeats[row]:,} more"
-        return names.text(row)
-
-    return replace(names, words=words)
+def _with_repeats(names: Column, repeats: Mapping[int, list[int]]) -> Column:
+    """Return a column that names all the equal failures for which each row stands."""
+    return replace(names, words=lambda row: any_one_of(list(map(names.text, repeats[row]))))

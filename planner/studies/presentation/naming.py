@@ -12,6 +12,7 @@ import math
 from collections.abc import Collection, Sequence
 
 from planner.models.base.readable import counted
+from planner.solvers.headline import joined
 from planner.studies.definition.labels import capitalised
 from planner.studies.presentation.entries import grouped
 from planner.studies.presentation.table import CaseTable
@@ -25,6 +26,13 @@ HEADLINE_WORDS = 30
 def sentence(*clauses: str) -> str:
     """Return some clauses as one sentence, without the empty ones."""
     return capitalised("; ".join(filter(None, clauses))) + "."
+
+
+def any_one_of(names: Sequence[str]) -> str:
+    """Return `a, b or c`, or only the first of many or long names, with a count of the others."""
+    if len(names) <= 2 or len(" ".join(names).split()) <= MOST_NAMES:
+        return joined(list(names), "or")
+    return f"{names[0]} or {len(names) - 1:,} others"
 
 
 def is_short(text: str) -> bool:

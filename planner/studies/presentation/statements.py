@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from planner.studies.definition.figures import RUNNING
-from planner.studies.presentation.naming import named
+from planner.studies.presentation.naming import any_one_of, named
 from planner.studies.presentation.points import Point, is_flat, severity, ties, worst_points
 from planner.studies.presentation.ranking import TIE_TOLERANCE, is_tie
 from planner.studies.presentation.series import Series
@@ -130,10 +130,10 @@ def on_failures(
 
 
 def failure_names(table: CaseTable, cases: Sequence[int]) -> str:
-    """Return what has failed in some cases, as in `ams - lon or 3 others`."""
+    """Return what has failed in some cases, as in `ams - lon or fra - par`."""
     axes = [axis for axis in table.axes if table.lists_failures(axis)]
     names = [" and ".join(table.label(axis, case) for axis in axes) for case in cases]
-    return " or ".join(names) if len(names) <= 2 else f"{names[0]} or {len(names) - 1:,} others"
+    return any_one_of(names)
 
 
 def _trend(points: Sequence[Point]) -> str | None:

@@ -152,7 +152,7 @@ def test_the_two_worst_failures_are_named_and_equal_ones_share_a_row():
         "from 500 to 100 even after replanning."
     )
     _, lines, _ = answer.sheet().for_people().text()
-    assert [line[1] for line in lines] == ["none", "Q", "O", "R", "M and 2 more", "S", "N"]
+    assert [line[1] for line in lines] == ["none", "Q", "O", "R", "M, P or T", "S", "N"]
     assert len(answer.sheet().records()) == len(answer.cases().for_people().rows) == len(values)
 
 
@@ -166,7 +166,7 @@ def test_equal_failures_share_a_row_of_a_grid():
     axes = {"racks": [2, 3], "loss": ["none", *"MNOPQRS"]}
     answer = answer_of(axes, map(row_of, [400] * 8 + [500, 500, 300, *[200] * 5]))
     _, lines, _ = answer.sheet().for_people().text()
-    assert [line[0] for line in lines] == ["none", "M", "N", "O and 4 more"]
+    assert [line[0] for line in lines] == ["none", "M", "N", "O or 4 others"]
 
 
 def test_a_failure_with_bad_news_shares_no_row_with_one_without():
