@@ -3,19 +3,16 @@
 For example:
 
     8 or 16 spines                  a few labels on one axis
-    2 to 32 spines (5 values)       an unbroken range of a numeric axis
+    2 to 32 spines                  an unbroken range of a numeric axis
     H100, (8 or 16 nodes)           all combinations of some labels on two axes
     (H100, 8 nodes) or 3 others     any other set on two axes
-
-A case is given by its number in the `table`. It has one label on each axis, and
-`table.study.axes[axis]` lists all labels of an axis. The *title* of an axis is its display name,
-such as `spines`.
 """
 
 import math
 from collections.abc import Collection, Sequence
 
 from planner.models.base.readable import counted
+from planner.solvers.headline import joined
 from planner.studies.definition.labels import capitalised
 from planner.studies.presentation.entries import grouped
 from planner.studies.presentation.table import CaseTable
@@ -29,6 +26,13 @@ HEADLINE_WORDS = 30
 def sentence(*clauses: str) -> str:
     """Return some clauses as one sentence, without the empty ones."""
     return capitalised("; ".join(filter(None, clauses))) + "."
+
+
+def any_one_of(names: Sequence[str]) -> str:
+    """Return `a, b or c`, or only the first of many or long names, with a count of the others."""
+    if len(names) <= 2 or len(" ".join(names).split()) <= MOST_NAMES:
+        return joined(list(names), "or")
+    return f"{names[0]} or {len(names) - 1:,} others"
 
 
 def is_short(text: str) -> bool:
@@ -86,18 +90,12 @@ def _named_on_axis(table: CaseTable, cases: Sequence[int], axis: str, *, is_titl
     if names != full_names and (is_titled or lists_failures):
         prefix = title
 
-    # A title may also follow a number, as in `16 queue pairs`. If it has several words and the
-    # sentence has already given it, the bare numbers are enough.
-    is_long_title = " " in table.titles[axis]
-    if not is_titled and is_long_title and all(map(str.isdecimal, case_by_label)):
-        names = list(case_by_label)
-
     if len(names) <= MOST_NAMES:
         return prefix + listed(names, "or")
     if lists_failures and _are_all_failures(table, axis, case_by_label):
         return f"any of the {len(names):,} failures"
     if table.is_numeric(axis) and _is_unbroken_range(table, axis, case_by_label.values()):
-        return f"{prefix}{listed([names[0], names[-1]], 'to')} ({len(names):,} values)"
+        return f"{prefix}{listed([names[0], names[-1]], 'to')}"
     return f"{prefix}{names[0]} or {counted(len(names) - 1, 'other')}"
 
 
