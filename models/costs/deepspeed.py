@@ -1,15 +1,17 @@
-"""GPU memory of the communication buckets and temporary copies of DeepSpeed ZeRO.
+"""DeepSpeed ZeRO: the GPU memory of its buckets and copies, and the calls of its collectives.
 
 The terms are those of DeepSpeed 0.20.3 with its default settings. ZeRO stage 0 replicates all
 state, stage 1 shards the optimizer state, stage 2 also the gradients, and stage 3 also the weights.
 `Values` are numbers, or arrays that evaluate many configurations at once.
 """
 
+from collections import deque
 from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.costs.layout import Values
+from planner.models.costs.widths import Widths
 
 FLOAT32 = 4
 """Bytes of a 32-bit number."""
@@ -17,6 +19,8 @@ FLOAT32 = 4
 # Defaults of DeepSpeed, in parameters.
 BUCKET = 500_000_000
 """Gradients that are reduced in one collective."""
+PREFETCH_BUCKET = 50_000_000
+"""Parameters from which ZeRO-3 ends an all-gather."""
 LIVE_PARAMETERS = 1_000_000_000
 """The most parameters that ZeRO-3 keeps gathered."""
 SUB_GROUP = 1_000_000_000
@@ -32,6 +36,33 @@ class Buffers(NamedTuple):
     """In addition, during the backward pass."""
     update: Values = 0.0
     """In addition, during the optimizer step."""
+
+
+def gathers_per_layer(widths: Widths) -> float:
+    """Return the mean number of all-gathers in which ZeRO-3 fetches a layer for one pass.
+
+    Prefetching runs ahead until `LIVE_PARAMETERS` are gathered, and then refills what each used
+    matrix frees. A call takes whole matrices until it has that much, or a prefetch bucket.
+    """
+    experts = widths.experts.total if widths.experts else 1
+    matrices = [
+        matrix.inputs * matrix.outputs * (experts if matrix.kind == "experts" else 1)
+        for matrix in widths.projections
+    ]
+
+    in_order = matrices * len(widths.layers)
+    waiting = deque(in_order)
+    free = LIVE_PARAMETERS
+    calls = 0
+    for used in in_order:
+        while waiting and free > 0:
+            fetched = 0
+            while waiting and fetched < min(free, PREFETCH_BUCKET):
+                fetched += waiting.popleft()
+            free -= fetched
+            calls += 1
+        free += used
+    return calls / len(widths.layers)
 
 
 def zero_buffers(

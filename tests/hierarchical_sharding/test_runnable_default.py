@@ -37,7 +37,7 @@ GCD = {
     "memory_bandwidth": "1600 GB/s",
     "link_bandwidth": "50 GB/s",
 }
-NIC = {"fabric": "slingshot", "protocol": "roce", "bandwidth": "200 Gbit/s", "count": 4}
+NIC = {"fabric": "slingshot", "protocol": "roce", "bandwidth": "100 Gbit/s", "count": 4}
 NEOX = HEAD | {
     "cluster": {
         "pools": [{"name": "a", "nodes": 48, "gpus_per_node": 8, "gpu": GCD, "nics": [NIC]}]
@@ -152,12 +152,13 @@ def test_the_stated_peak_is_that_of_the_named_framework(seed):
         return
 
     named = headline_parts(result).exports[0].replace("-", "_")
-    alone = pl.evaluate(question | {"policy": {"frameworks": [named]}}, result.plan)
+    policy = {"frameworks": [named], "selects_framework": False}
+    alone = pl.evaluate(question | {"policy": policy}, result.plan)
     assert stated_peak(result) == readable(alone.metrics["memory"], MEMORY)
 
 
 @pytest.mark.exhaustive
-def test_the_peak_of_a_leaner_framework_is_named_as_such():
+def test_the_peak_is_that_of_the_named_framework():
     racks = HEAD | {
         "schema_version": 2,
         "cluster": {"base": "gb200_nvl72", "nodes": 54},
@@ -165,7 +166,7 @@ def test_the_peak_of_a_leaner_framework_is_named_as_such():
         "job": {"sequence": 8192, "global_batch": 432},
     }
     memory = dict(headline_parts(solve(racks)).details)["memory"]
-    assert memory == "169 GiB at the peak in FSDP2, or 160 GiB in DeepSpeed"
+    assert memory == "169 GiB at the peak in FSDP2"
 
     # A framework's buffers use the reserve first, so a small one does not raise FSDP2's peak.
     reserved = solve(racks, limits={"reserve": "4 GiB"})
@@ -177,7 +178,7 @@ def llama_70b(nodes, sequence, batch, *frameworks, method="auto"):
         "schema_version": 2,
         "cluster": {"base": "dgx_h100", "nodes": nodes},
         "model": "llama-3-70b",
-        "job": {"sequence": sequence, "global_batch": batch},
+        "job": {"sequence": sequence, "global_batch": batch, "framework": "megatron"},
     }
     return solve(question, method, policy={"frameworks": list(frameworks)})
 
@@ -193,10 +194,12 @@ def test_the_same_sharding_in_fsdp2_is_a_baseline_for_another_framework():
 
 
 @pytest.mark.exhaustive
-def test_the_suggested_frameworks_need_the_stated_memory():
-    refused = llama_70b(3, 4096, 96, "deepspeed")
-    relaxed = llama_70b(3, 4096, 96, "fsdp2", "deepspeed", "megatron_fsdp")
-    assert f"there are plans from {relaxed.metrics['memory'] / 2**30:.6g} GiB" in refused.headline
+def test_no_memory_is_stated_for_frameworks_that_price_the_job_otherwise():
+    job = {"sequence": 4096, "global_batch": 96}
+    policy = {"frameworks": ["deepspeed"], "selects_framework": False}
+    refused = solve(LLAMA, cluster="dgx_h100:3", model="llama-3-70b", job=job, policy=policy)
+    assert [reason.constraint for reason in refused.why] == ["policy.frameworks"]
+    assert "there are plans" not in refused.headline
 
 
 def test_memory_of_the_framework_counts(build):
@@ -231,7 +234,8 @@ def test_another_framework_fits(build, is_corrected, words):
 def test_zero1_with_float32_gradients_is_not_given_to_deepspeed():
     """DeepSpeed would send twice the priced bytes."""
     assert "ZeRO-1 on 64 GPUs, in Megatron-FSDP" in solve(LLAMA, "zero1", limits=UNLIMITED).headline
-    result = solve(LLAMA, "zero1", limits=UNLIMITED, policy={"frameworks": ["deepspeed"]})
+    job = LLAMA["job"] | {"framework": "deepspeed", "gradient_bytes": 4}
+    result = solve(LLAMA, "zero1", limits=UNLIMITED, job=job)
     assert "`gradient_bytes: 2`" in result.violations[0].where
 
 
@@ -244,7 +248,7 @@ def test_headline_names_framework_recomputation_and_alternatives():
     answer = answer_of(result)
     assert "over all 384 GPUs, in Megatron-FSDP" in answer.headline
     assert "faster than the best plain FSDP or HSDP" in answer.headline
-    assert "ZeRO-2 is simpler and within 1 %" in answer.comparison.note
+    assert "within 1 %: `--method zero2`" in answer.comparison.note
     assert dict(answer.metrics)["settings"] == "micro-batch size 4, full recomputation"
     assert "No sharding is over 1 % faster" in str(pl.explain(result))
     assert [each.code for each in free.warnings] == ["estimate-uncertain", "no-framework"]
@@ -294,18 +298,18 @@ def test_a_mixed_plan_fits_with_the_buffers_of_fsdp2():
 
 
 @pytest.mark.exhaustive
-def test_hpz_is_not_called_simpler_than_hpz():
+def test_standard_hpz_is_offered_beside_another_degree():
     pool = {"name": "a", "nodes": 4, "gpu": "A100-40G"}
     cluster = {"pools": [pool | {"nics": [{"fabric": "eth", "profile": "TCP-25"}]}]}
     job = {"sequence": 2048, "global_batch": 256, "framework": "deepspeed"}
     result = solve(HEAD, schema_version=2, cluster=cluster, model="llama-2-13b", job=job)
     assert "with hpZ" in result.headline
     assert math.prod(result.plan.sharding.secondary) == 4
-    assert "Standard hpZ, 8-way, is within 1 %: `--method hpz`" in answer_of(result).comparison.note
+    assert "A standard plan is within 1 %: `--method hpz`" in answer_of(result).comparison.note
     assert main_export(result).format == "deepspeed"
 
 
-def test_hsdp_is_not_called_simpler_than_hsdp(build, hierarchy):
+def test_standard_hsdp_is_offered_beside_another_degree(build, hierarchy):
     """Only the latency between the nodes counts, and DDP does not fit."""
     topology = hierarchy((4, 1e6), (2, 1e6))
     topology["levels"][1]["latency"] = "1 s"
@@ -317,4 +321,4 @@ def test_hsdp_is_not_called_simpler_than_hsdp(build, hierarchy):
     )
     pairs = dict.fromkeys(("parameters", "secondary", "gradients", "optimizer"), (2, 1))
     result = pl.evaluate(instance, {"kind": "uniform", "sharding": pairs})
-    assert "Standard HSDP, 4-way, is within 1 %" in answer_of(result).comparison.note
+    assert "within 1 %: `--method mics`" in answer_of(result).comparison.note

@@ -131,9 +131,8 @@ def _outliers(view: View) -> Iterator[PlanWarning]:
     slowdown = view.corrections.link_slowdown()
     if slowdown is not None and slowdown > SUSPECT_LINK:
         message = f"Relative to their predictions, the runs across pools took {slowdown:.2f} times "
-        message += "as long as those within one. The link between the pools may be slower than "
-        message += "described, or else another pool. Give the link's real `trunk` with "
-        message += "`planner measured --correct`: `--set` would count the slow link twice."
+        message += "as long as those within one. Give a measured `trunk` between the pools with "
+        message += "`planner measured --correct`: `--set` would count a slow link twice."
         yield PlanWarning(code="slow-across-pools", field="links", message=message)
 
 

@@ -36,7 +36,7 @@ from planner.models.hierarchical_sharding.input.derived.step import (
     named_pool,
     unestimated_notes,
 )
-from planner.models.hierarchical_sharding.input.estimate import LIBRARIES
+from planner.models.hierarchical_sharding.input.framework import LIBRARIES, sole_framework
 from planner.models.hierarchical_sharding.input.model import layer_classes
 from planner.models.hierarchical_sharding.input.training import EXPORTED
 
@@ -53,9 +53,11 @@ def expand(
 ) -> Expansion:
     """Return `topology`, `model`, `training`, `policy`, `limits` and the `objective`."""
     expansion = Expansion(fields={"training": {}})
+    if model is not None and job is not None:
+        job = _with_selected_framework(expansion, job, given)
     job_or_default = job or Job()
     if job_or_default.framework == "transformers":
-        fix = "Use `planner train`, or replace it by `policy.frameworks: [fsdp2]`."
+        fix = "Use `planner train`, or remove it."
         raise ExpansionError("job.framework", "this problem does not price Trainer's FSDP2", fix)
 
     # The hardware; `tiers` are its links inside and between NVLink domains.
@@ -85,6 +87,33 @@ def expand(
     return expansion
 
 
+def _with_selected_framework(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> Job:
+    """Return the job with the framework that the policy or precision implies, if it names none."""
+    if job.framework or given_at(given, "policy.selects_framework") is False:
+        return job
+
+    allowed = _listed(given, "policy.frameworks")
+    bits = _listed(given, "precision.forward") + _listed(given, "precision.gradients")
+    if not allowed and any(width != 16 for width in bits):
+        allowed = LIBRARIES["deepspeed"]
+        expansion.notes.append("The job is planned for DeepSpeed, which alone quantises.")
+
+    framework = sole_framework(allowed)
+    if framework is None:
+        return job
+
+    expansion.fields["policy"] = {"selects_framework": True}
+    return job.model_copy(update={"framework": framework})
+
+
+def _listed(given: Mapping[str, Any], path: str) -> list[Any]:
+    """Return the values of a field that takes one value or several."""
+    value = given_at(given, path)
+    if value is None:
+        return []
+    return list(value) if isinstance(value, list | tuple) else [value]
+
+
 def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None:
     """Default to the plans that an export writes and that fit with their framework's buffers."""
     if (job.parameter_bytes, job.gradient_bytes) not in _EXPORTED_WIDTHS:
@@ -109,7 +138,7 @@ def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> Non
     policy = {
         key: value for key, value in defaults.items() if given_at(given, f"policy.{key}") is None
     }
-    expansion.fields["policy"] = policy
+    expansion.fields.setdefault("policy", {}).update(policy)
     if job.framework in LIBRARIES and "frameworks" in policy:
         expansion.uses.add("job.framework")
 

@@ -19,10 +19,11 @@ from typing import Any, cast
 from planner.api.evaluate import evaluate
 from planner.api.sources import ResultSource, result_of
 from planner.api.training.advice.runners_up import ranking_fields
-from planner.api.training.diagnosis_text import layout_words
+from planner.api.training.diagnosis_text import layout_words, training_instance
 from planner.api.training.summary.key_metrics import summarised_instance
 from planner.api.training.summary.words import partition_words
 from planner.formats.applicable import without_logging
+from planner.formats.frameworks.launch.ranks import save
 from planner.formats.heterogeneous_training.trial import write_trial
 from planner.loading.output import unwritable
 from planner.models.base.errors import CapabilityError, refuse
@@ -40,6 +41,8 @@ from planner.solvers.heterogeneous_training.search.layouts.one_cluster import in
 
 TRIALS = 3
 """The trials of one round, unless measuring the pools takes more."""
+HOSTS = "trial-hosts.txt"
+"""The file in a folder of trials that keeps the option `hosts` for later rounds."""
 
 log = logging.getLogger(__name__)
 
@@ -56,12 +59,14 @@ def trials(
     Across pools, the plan is followed by one trial for each pool whose speed is not yet known, and
     by the best pool alone, which tells slow GPUs from a slow link; other layouts fill up to three.
     `slurm` makes them batch jobs, and `options` are those of the exports, such as `hosts`. Earlier
-    trials in the folder keep their numbers. Raises as `export` does.
+    trials in the folder keep their numbers, and their `hosts` apply unless others are given. Raises
+    as `export` does.
     """
     source = result_of(result)
     folder = Path(folder)
     instance = measurable_instance(source)
     numbers = _prepare_folder(folder, source)
+    options = {**_earlier_hosts(folder), **(options or {})}
 
     # The required plans are tried even if they exceed `TRIALS`. Each of the `loading_plans` makes
     # one pool the bottleneck, so that its step time measures that pool's speed.
@@ -80,13 +85,15 @@ def trials(
         if layout in seen_layouts:
             continue
 
-        next_number = max(numbers.values(), default=0) + 1
-        number = numbers.get(plan, next_number)
-        script = folder / f"trial-{number}.sh"
+        # A trial is rewritten only under its own digest, so that its logs stay valid.
         trial = evaluate(instance, plan)
+        digest = identity(trial, plan)
+        next_number = max(numbers.values(), default=0) + 1
+        number = numbers.get(digest, next_number)
+        script = folder / f"trial-{number}.sh"
         try:
             with without_logging():  # The notes of the exports are about full runs.
-                write_trial(trial, instance, script, identity(trial, plan), options, slurm=slurm)
+                write_trial(trial, instance, script, digest, options, slurm=slurm)
         except CapabilityError:  # The framework cannot launch this plan.
             if plan == own_plan:
                 raise
@@ -94,15 +101,18 @@ def trials(
 
         trial.save(script.with_suffix(".json"))
         seen_layouts.add(layout)
-        numbers[plan] = number
+        numbers[digest] = number
         written[script] = trial
+
+    if written and options.get("hosts"):
+        save(folder / HOSTS, f"{options['hosts']}\n")
     return written
 
 
-def _prepare_folder(folder: Path, result: Result) -> dict[object, int]:
-    """Create the folder for a result's trials; return the number of each plan that it holds."""
+def _prepare_folder(folder: Path, result: Result) -> dict[str, int]:
+    """Create the folder for a result's trials; return the number of each earlier `identity`."""
     earlier = stored_trials(folder)
-    if any(identity(trial, None) != identity(result, None) for trial in earlier.values()):
+    if any(_job_of(trial) != _job_of(result) for trial in earlier.values()):
         message = f"`{folder}` holds the trials of another job"
         raise refuse("log-mismatch", message, "Choose another folder.")
 
@@ -110,7 +120,13 @@ def _prepare_folder(folder: Path, result: Result) -> dict[object, int]:
         folder.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise unwritable(folder, error) from None
-    return {trial.plan: number for number, trial in earlier.items()}
+    return {identity(trial, trial.plan): number for number, trial in earlier.items()}
+
+
+def _earlier_hosts(folder: Path) -> dict[str, str]:
+    """Return the option `hosts` of the folder's last round, if it had one."""
+    path = folder / HOSTS
+    return {"hosts": path.read_text("utf-8", "replace").strip()} if path.is_file() else {}
 
 
 def trial_words(instance: HeterogeneousTraining, plan: object) -> str:
@@ -140,10 +156,26 @@ def stored_trials(folder: Path) -> dict[int, Result]:
 def identity(result: Result, plan: Any) -> str:
     """Return a digest of a plan and of what it runs on, which no measurement changes.
 
-    A trial prints it, so that its log can be recognised. Without a plan, it identifies the job.
+    A trial prints it, so that its log can be matched to the stored trial.
     """
     data = result.instance.data
+    job = [data.get("clusters"), data.get("model"), _recipe_of(data)]
+    text = json.dumps([job, plan.model_dump(mode="json")], sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()[:12]
 
+
+def _job_of(result: Result) -> list[object]:
+    """Return what runs on which nodes, without the constants by which its time is predicted."""
+    data = result.instance.data
+    pools = []
+    for pool in training_instance(result).clusters:
+        nics = [nic.description for nic in pool.nics]
+        pools.append((pool.name, pool.nodes, pool.gpus_per_node, pool.gpu.name, nics))
+    return [pools, data.get("model"), _recipe_of(data)]
+
+
+def _recipe_of(data: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of an instance's `training` that decide what runs."""
     # These fields of `training` tune the prediction, and do not change what runs. Earlier releases
     # lacked them, so they are left out to keep the digests in old logs valid.
     corrections = (
@@ -152,13 +184,9 @@ def identity(result: Result, plan: Any) -> str:
         "shared_ring_nics",
         "chosen_expert_load",
         "paired_passes",
+        "zero3_buckets",
     )
-    training = {name: value for name, value in data["training"].items() if name not in corrections}
-    job = [data.get("clusters"), data.get("model"), training]
-
-    plan_data = None if plan is None else plan.model_dump(mode="json")
-    text = json.dumps([job, plan_data], sort_keys=True)
-    return hashlib.sha256(text.encode()).hexdigest()[:12]
+    return {name: value for name, value in data["training"].items() if name not in corrections}
 
 
 def open_choices(view: View) -> dict[str, Sequence[object]]:

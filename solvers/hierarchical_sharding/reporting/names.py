@@ -24,7 +24,7 @@ STANDARD_NAMES = {
     "hpz": "ZeRO-3 with a secondary parameter shard (ZeRO++ hpZ)",
     "mics": "hybrid sharding (HSDP, MiCS)",
 }
-_ABBREVIATIONS = {
+ABBREVIATIONS = {
     "ddp": "DDP",
     "zero1": "ZeRO-1",
     "zero2": "ZeRO-2",
@@ -73,11 +73,13 @@ def short_label(view: View, shardings: set[Sharding]) -> str:
     if len(shardings) > 1:
         return f"{len(shardings)} shardings"
     if name := standard_name(view, shardings):
-        return _ABBREVIATIONS.get(name, name)
+        return ABBREVIATIONS.get(name, name)
 
     (sharding,) = shardings
     states = (sharding.parameters, sharding.gradients, sharding.optimizer)
     label = "params/grads/opt {}/{}/{}-way".format(*map(math.prod, states))
+    if sharding.parameters == sharding.optimizer:
+        label = f"all states {math.prod(sharding.parameters)}-way"
     if sharding.secondary != sharding.parameters:
         label += f", hpZ over {math.prod(sharding.secondary)}"
     return label

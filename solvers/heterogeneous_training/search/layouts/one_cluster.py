@@ -51,19 +51,25 @@ def _search_each_cluster(overall: LayoutSearch) -> None:
             continue
 
         lower_bound = overall.table.single_cluster_bounds[cluster]
-        if lower_bound >= overall.objective:
+        if lower_bound >= overall.time_to_beat():
             continue
 
         restricted = on_clusters(instance, {cluster})
-        alone = LayoutSearch(restricted, overall.run.part(), cutoff=overall.objective)
+        alone = LayoutSearch(restricted, overall.run.part(), cutoff=overall.time_to_beat())
         try:
             stages = (*INITIAL_STAGES, *HEURISTIC_STAGES)
             alone.run_stages(stages, StepBudget(exploration=ALONE_STEPS))
             alone.table.release_costs()
         finally:  # Keep the plan even if the run is stopped.
+            overall.stopped_by = alone.stopped_by or overall.stopped_by
             if alone.solution:
                 overall.submit(alone.solution, alone.objective)
         overall.tick()
+
+        # The answer's baseline and advice need this plan too, unless a gap ended its search early.
+        if alone.solution and not alone.gap:
+            seconds = overall.corrected(alone.solution, alone.objective)
+            instance.view.best_alone[frozenset({cluster})] = alone.solution, seconds
 
 
 def _peak_flops(cluster: Cluster) -> float:
