@@ -79,6 +79,7 @@ nav:
   - Benchmarks:
       - Summary: benchmarks/README.md
       - benchmarks/results/README.md
+      - benchmarks/data_sets.md
       - benchmarks/running.md
   - Development:
       - docs/development/architecture.md

@@ -12,6 +12,7 @@ from pathlib import Path
 from types import ModuleType
 
 from benchmarks.support.driver import REPEATS, report
+from benchmarks.support.outside_data import missing_data
 from benchmarks.support.pages import SUBJECTS, describe, record
 from planner.results.version import VERSION
 from planner.solvers.resources import cores
@@ -57,6 +58,12 @@ def main() -> None:
     failed = []
     for name in subjects:
         print(f"## {name}\n", flush=True)
+        if missing := missing_data(name, is_recorded=options.record):
+            print(f"{name} lacks data:", *missing, sep="\n  ", file=sys.stderr)
+            print("See benchmarks/data_sets.md for `PLANNER_DATA` and sources.", file=sys.stderr)
+            failed.append(name)
+            continue
+
         try:
             if options.refit:
                 load(name).refit()

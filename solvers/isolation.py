@@ -108,7 +108,7 @@ def parts_isolated(entry: str, instance: Any, run: Run) -> Iterator[Any]:
 
 
 def run_within(entry: str, instance: Any, run: Run) -> Answer:
-    """Run a method like `run_isolated`, but in this process, which is already a worker."""
+    """Run a method like `run_isolated`, but in this process, which is usually a worker."""
     from planner.solvers.worker import answer_of
 
     reason = run.stopping()

@@ -168,6 +168,7 @@ def _run_in_worker(method: Method, instance: Instance, run: Run, *, is_in_worker
             verify_seconds = slowdown * expected_seconds(instance, run.incumbent)
             run.reserve = min(verify_seconds, VERIFICATION_SHARE * (run.remaining() or 0.0))
 
-    if is_in_worker:
+    # The variable is for debuggers and profilers, which do not follow a method into a worker.
+    if is_in_worker or os.environ.get("PLANNER_IN_PROCESS") == "1":
         return run_within(method.entry, instance, run)
     return run_isolated(method.entry, instance, run)

@@ -3,13 +3,13 @@
 import re
 
 import pytest
-from suite import KINDS, PROBLEMS, SOLVES, result_of, run_with
+from suite import CORE, KINDS, PROBLEMS, SOLVES, result_of, run_with
 
 import planner as pl
 from planner.results.performance import declares_figures, headline_parts
 
-OURS = {each.name for each in PROBLEMS if each.models.startswith("planner.")}
-"""Our own problems must have the hook, those of other packages may."""
+WITH_HOOK = {each.name for each in PROBLEMS if each.name in CORE or each.solver.headline}
+"""The core problems must have the hook `headline`; the others may."""
 LONGEST = 330
 
 
@@ -23,7 +23,7 @@ def check(result):
     )
     assert headline.startswith("Infeasible: ") == result.is_infeasible
     assert headline.startswith("The plan is not feasible") == bool(result.violations)
-    if result.status in ("optimal", "feasible") and result.problem in OURS:
+    if result.status in ("optimal", "feasible") and result.problem in WITH_HOOK:
         parts = headline_parts(result)
         assert headline.startswith(parts.decision)
         assert len(headline) <= LONGEST

@@ -10,6 +10,7 @@ from repeats import repeated
 from suite import CORE, KINDS, Run, result_of, run_with
 
 import planner as pl
+from planner.catalog import get
 from planner.results.document import document, seal
 
 FIRST_KIND = dict(reversed(KINDS))
@@ -141,10 +142,18 @@ def test_broken_plan_is_refused(run: Run, tmp_path: Path) -> None:
         edited = copy.deepcopy(values)
         del column_at(edited["plan"], place)[-1]
         refused.append(bool(verdict(path, edited, run)))
-    if not refused:  # all columns lie in the side file
-        side = path.with_suffix(".npz")
+
+    side = path.with_suffix(".npz")
+    if not refused and side.exists():  # all columns lie in the side file
         side.write_bytes(side.read_bytes()[:-100] + bytes(100))
         refused.append(bool(verdict(path, values, run)))
+
+    if not refused:  # the plan has only scalars
+        for key in values["plan"].keys() - {"kind"}:
+            edited = copy.deepcopy(values)
+            edited["plan"][key] = changed(edited["plan"][key])
+            refused.append(bool(verdict(path, edited, run)))
+    assert refused
     assert all(refused)
 
 
@@ -171,10 +180,10 @@ def test_broken_certificate_is_refused(run: Run, tmp_path: Path) -> None:
 
 def checked_bounds(run: Run, path: Path) -> dict[str, float]:
     """Return what the certificate of a stored result proves."""
-    package = pl.problems()[[p.name for p in pl.problems()].index(run.problem)].model_package()
+    model = get(run.problem).model
     stored_result = pl.Result.load(path)
     instance = pl.load(dict(stored_result.instance.data), folder=run.folder)
-    return dict(package.check_certificate(instance, stored_result.certificate).bounds)
+    return dict(model.check_certificate(instance, stored_result.certificate).bounds)
 
 
 def numbers(value: Any, place: tuple[Any, ...] = ()) -> Any:

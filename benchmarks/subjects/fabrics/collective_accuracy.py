@@ -8,6 +8,8 @@ median ratio, and the share of times within 30 %. `simai` is a simulator's table
 
 ## Running it
 
+[Data sets](../data_sets.md#collectives) lists the sources of the outside data.
+
 The times are read from `collectives/times.csv` in `PLANNER_DATA`, with the columns `source`, `gpu`,
 `nodes`, `gpus_per_node`, `nodes_per_domain`, `nics`, `nic_gbps`, `operation`, `bytes` and
 `time_us`. Their sources are docs.nebius.com and, on GitHub, coreweave/nccl-tests,
@@ -19,17 +21,15 @@ aliyun/SimAI.
 import csv
 import functools
 import itertools
-import os
-from pathlib import Path
 
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import table
+from benchmarks.support.driver import DATA, table
 from planner.models.flow_splitting.evaluation.startup import nccl_startup
 from planner.models.flow_splitting.input.workload import Startup
 
-TIMES = Path(os.environ.get("PLANNER_DATA", "data"), "collectives", "times.csv")
+TIMES = DATA / "collectives/times.csv"
 SYSTEM = ("gpu", "nodes", "gpus_per_node", "nodes_per_domain", "nics", "nic_gbps", "operation")
 GRID = [
     Startup().model_copy(update={"network_step": 1e-6 * network, "tree_efficiency": tenths / 10})
@@ -64,8 +64,6 @@ def ratios(runs: list[dict[str, str]], costs: Startup | None) -> np.ndarray:
 
 def report(*, quick: bool, repeats: int) -> str:
     """Return the errors by size and by source; `repeats` is ignored."""
-    if not TIMES.exists():
-        return "Not run: `PLANNER_DATA` lacks collectives/times.csv."
     runs = list(csv.DictReader(TIMES.read_text("utf-8").splitlines()))
     runs = [run for run in runs if not quick or int(run["nodes"]) <= 4]
     source = np.array([run["source"] for run in runs])

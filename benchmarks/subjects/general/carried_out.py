@@ -34,6 +34,8 @@ repeaters have one communication qubit, which is too few for any reservation.
 
 ## Running it
 
+[Data sets](../data_sets.md#experts) lists the sources of the outside data.
+
 ```sh
 .venv/bin/python -m benchmarks carried_out --record
 ```

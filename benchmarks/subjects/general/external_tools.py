@@ -7,6 +7,8 @@ has the largest instance of each comparison, whatever its outcome.
 
 ## Running it
 
+[Data sets](../data_sets.md) lists the sources of the outside data.
+
 ```sh
 git clone https://github.com/calculon-ai/calculon ../calculon && git -C ../calculon checkout caa4b11
 export PLANNER_DATA=FOLDER PYTHONPATH=../calculon OPENBLAS_NUM_THREADS=1

@@ -11,6 +11,8 @@ METIS is ours.
 
 ## Running it
 
+[Data sets](../data_sets.md#experts) lists the sources of the outside data.
+
 vLLM's EPLB is included if the subject runs in the environment of
 [`expert_replay`](expert_replay.md#running-it), and METIS if `pymetis` is installed there.
 

@@ -27,6 +27,8 @@ of the same recordings; two rules were also checked on all layers of shifting tr
 
 ## Running it
 
+[Data sets](../data_sets.md#experts) lists the sources of the outside data.
+
 ```sh
 tests/peers/run server_flags # builds .peers/vllm, with vLLM, SGLang and vLLM-Ascend
 export PLANNER_DATA=FOLDER OPENBLAS_NUM_THREADS=1

@@ -10,6 +10,8 @@ so the lead over them is not due to the solver alone.
 
 ## Running it
 
+[Data sets](../data_sets.md#experts) lists the sources of the outside data.
+
 The data is read from the folder `moe_serving` in `PLANNER_DATA`:
 
 - `expert_kernels.csv` holds the kernel times of alibaba/InferSim f2293da, deepseek-ai/DeepGEMM

@@ -6,6 +6,10 @@ closed a project is not run on it again with a longer limit.
 
 "random" projects come from our own generator. `PROJECTS` names a folder with further files of
 PSPLIB (.sm), Patterson (.rcp) and ProGen/max (.sch).
+
+## Running it
+
+[Data sets](../data_sets.md#networks-and-schedules) lists the sources of the outside data.
 """
 
 import compileall

@@ -33,6 +33,8 @@ call per layer and Megatron-LM's kernels.
 
 ## Running it
 
+[Data sets](../data_sets.md#frontier-and-lumi) lists the sources of the outside data.
+
 The published runs are in `benchmarks/data/mi250x_runs.csv`. The table of collectives needs
 `measured_truth/collectives.csv` in `PLANNER_DATA`, with the columns `eager` (`off` for the
 recommended settings), `operation`, `gpus`, `mib` (of the whole buffer) and `ms`.

@@ -4,6 +4,10 @@ The factors of `transformers` are fitted to its runs on A100, with all other con
 group is a source, a model and a method; each is left out of the fit in turn. Allocated memory is
 not fitted, but its terms were chosen with these runs in view. They are read from `PLANNER_DATA`;
 `--quick` lists each of them.
+
+## Running it
+
+[Data sets](../data_sets.md#fine-tuning) lists the sources of the outside data.
 """
 
 import csv
@@ -186,8 +190,6 @@ def refit() -> None:
 def report(*, quick: bool, repeats: int) -> str:
     """Return the errors; with `quick` those of each run, which need no fit."""
     del repeats  # Nothing is timed.
-    if not RUNS.is_file():
-        return "Not run: `PLANNER_DATA` lacks fine_tuning_runs/runs.csv."
     runs = public_runs()
     if quick:
         return by_run(runs)

@@ -7,6 +7,8 @@ own cost model.
 
 ## Running it
 
+[Data sets](../data_sets.md#training) lists the sources of the outside data.
+
 The page of [`external_tools`](external_tools.md#running-it) says where to get Calculon and AMP's
 trials.
 """

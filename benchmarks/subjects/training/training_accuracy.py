@@ -2,6 +2,10 @@
 
 An error is |predicted / measured - 1|. A group is a source, a model and a GPU family or job size;
 groups are left out of the fit in five folds. The runs are read from `PLANNER_DATA`.
+
+## Running it
+
+[Data sets](../data_sets.md#training) lists the sources of the outside data.
 """
 
 from collections import defaultdict
@@ -9,9 +13,8 @@ from collections import defaultdict
 import numpy as np
 
 from benchmarks.subjects.training import fine_tuning_accuracy
-from benchmarks.support.driver import DATA, table
+from benchmarks.support.driver import table
 from benchmarks.support.training_fit import (
-    FILES,
     Run,
     gpus_left_out,
     groups_left_out,
@@ -23,7 +26,7 @@ from benchmarks.support.training_fit import (
     summary,
     thinned,
 )
-from benchmarks.support.training_ranges import MIXED_RUNS, USER_RUNS, range_table
+from benchmarks.support.training_ranges import range_table
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.pricing import OUTSIDE_ALLOCATOR, reserved_bytes
 from planner.models.descriptions.shipped import shipped_table
@@ -44,9 +47,6 @@ def refit() -> None:
 def report(*, quick: bool, repeats: int) -> str:
     """Return the tables; with `quick` only what needs no fit."""
     del repeats  # Nothing is timed.
-    files = *FILES.values(), MIXED_RUNS, USER_RUNS
-    if missing := [str(path.relative_to(DATA)) for path in files if not path.is_file()]:
-        return f"Not run: `PLANNER_DATA` lacks {', '.join(missing)}."
     runs = public_runs()
     played = [run.measurement.simulate() for run in runs]
     columns = {"shipped constants": _column(runs, shipped_errors(runs, played))}

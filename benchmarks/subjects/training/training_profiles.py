@@ -5,6 +5,10 @@ The instances are public: the profiles of Sailor (arXiv 2504.17096), the BERT of
 "First plan" is the wall time from the call of `solve`, and "CPU s" includes the check. No other
 planner is run. "Reference" is what Sailor's or Piper's planner returned for the instance, or a plan
 that Sailor's authors ran on the same GPUs, priced in Sailor's form.
+
+## Running it
+
+[Data sets](../data_sets.md#training) lists the sources of the outside data.
 """
 
 import json
@@ -122,7 +126,5 @@ def _line(row: Row, repeats: int) -> tuple[str, ...]:
 
 def report(*, quick: bool, repeats: int) -> str:
     """Return one row per instance."""
-    if not FOLDER.is_dir():
-        return "The public data is missing; set `PLANNER_DATA`."
     columns = "instance", "value", "reference", *COLUMNS
     return table(columns, [_line(row, repeats) for row in _rows(quick)])

@@ -15,6 +15,10 @@ Gains over 20 %, as the model explains them:
   layer unbalances the pipeline less. The published layout took 11 % less than predicted.
 
 Our layouts often allocate nearly 92 % of the memory, where vendors leave more room.
+
+## Running it
+
+[Data sets](../data_sets.md#training) lists the sources of the outside data.
 """
 
 import planner as pl
@@ -88,8 +92,6 @@ def _line(run: Measurement, cells: dict[str, str]) -> list[str]:
 def report(*, quick: bool, repeats: int) -> str:
     """Return a row per run; with `quick` only the first."""
     del repeats  # Nothing is timed.
-    if not FILES["runs"].is_file():
-        return "Not run: `PLANNER_DATA` lacks runs.csv."
     published = read_runs(FILES["runs"], Options(FORMAT))
     numbers = {cells["id"]: at for at, cells in enumerate(published.cells)}
     chosen = [numbers[name] for name in RUNS[: 1 if quick else None]]

@@ -10,6 +10,10 @@ The last table is simulated: random mixed clusters whose pools are each 1 to 1.4
 described, with 2 % noise on each trial. A slow link carries 25 to 200 Gbit/s and is not described.
 The loss is against the planner's own plan for the real cluster. The clusters differ from their
 description in nothing else, so this is a best case.
+
+## Running it
+
+[Data sets](../data_sets.md#training) lists the sources of the outside data.
 """
 
 import json
@@ -154,8 +158,6 @@ def _simulated_table(*, quick: bool) -> str:
 def report(*, quick: bool, repeats: int) -> str:
     """Return the loss in each sweep, and the error of the scaled times."""
     del repeats  # Nothing is timed.
-    if missing := [path.name for path in (*TABLES, MIXED) if not path.is_file()]:
-        return f"Not run: `PLANNER_DATA` lacks {', '.join(missing)}."
     all_jobs = jobs()
     sweeps = list(filter(is_sweep, all_jobs))
     replays = [[replay(x, trials_of(x, count)) for count in (0, 1, TRIALS)] for x in sweeps]

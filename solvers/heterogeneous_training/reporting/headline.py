@@ -87,7 +87,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
         failures={"memory-over-limit": "does not fit in memory"},
         remark=" ".join(filter(None, remarks)),
         plan_note="measured" if is_measured else "",
-        scope_note="for stages on adjacent GPUs" if bounds_only_contiguous_placements else "",
+        scope_note="for stages on consecutive GPUs" if bounds_only_contiguous_placements else "",
         bound_note="at these degrees" if has_fixed_degrees else "",
         details=[(label, text) for label, text in details.items() if text],
         exports=[instance.launch_format],
