@@ -51,7 +51,7 @@ def test_a_gain_that_half_the_tcp_rate_undoes_gets_one_warning(tmp_path):
     stored = pl.Result.load(tmp_path / "plan.json")
     for answer in text(result), text(stored):
         assert "use TCP at an assumed 40 Gbit/s per NIC." in answer
-        assert answer.count(f"half the assumed TCP rate, a step takes {halved.value:.1f} s") == 1
+        assert answer.count(f"assumed TCP rate, this plan takes {halved.value:.1f} s") == 1
         assert EFFICIENCY in answer
     assert not pl.verify(stored).warnings_differ
     assert "an assumed" not in text(halved)

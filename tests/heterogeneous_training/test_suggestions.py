@@ -50,6 +50,11 @@ def faster_trunk(question, match):
     assert question.improved(*settings_in(match.string)).value < question.result.value
 
 
+def unlimited_trunk(question, match):
+    result = question.improved("cluster.links[0].trunk=null")
+    assert result.value <= (1 + ROUNDING) * parse(match[1], DURATION)
+
+
 def faster_nics(question, match):
     reasons = pl.explain(question.result).reasons
     where = next(reason.where for reason in reasons if reason.message == match.string)
@@ -83,8 +88,9 @@ def other_batch(question, match):
 
 RULES = {
     r"To plan for twice the rate, solve with `--set": faster_trunk,
+    rf"If no `trunk` limits .* at most {TIME}": unlimited_trunk,
     rf"saves at least {TIME} per step": faster_nics,
-    rf"At half the assumed TCP rate, a step takes {TIME}.* Give the measured": slower_tcp,
+    rf"At half the assumed TCP rate, this plan takes {TIME}.* Give the measured": slower_tcp,
     r"`(\w+\.global_batch=\d+)`.* gives (\d+) % more samples": other_batch,
     r"may allocate(, above which its reserved memory would not fit)?": no_advice,
     r"a mixed one may be slower": no_advice,

@@ -107,6 +107,13 @@ def test_enough_nodes_have_a_plan_and_one_fewer_has_none():
 
 
 @pytest.mark.exhaustive
+def test_a_job_that_does_not_fit_lists_only_changes_that_were_tried():
+    answer = str(pl.train("llama-3-8b", "H100:1", batch=8, sequence=1024))
+    assert "Each change below makes it fit." in " ".join(answer.split())
+    assert "to change" not in answer
+
+
+@pytest.mark.exhaustive
 def test_idle_gpus_and_the_batch_that_uses_them():
     def on(batch):
         plain = {"search.pipeline": 1, "search.micro_batch": 1}
@@ -119,7 +126,7 @@ def test_idle_gpus_and_the_batch_that_uses_them():
     assert int(re.search(r"(\d+) % more", idle.idle)[1]) <= round(100 * gain)
     assert busy.idle is None
     assert said in idle.result.provenance.notes
-    assert "`training.global_batch=63` uses all" in " ".join(str(pl.explain(idle.result)).split())
+    assert "`job.global_batch=63` uses all" in " ".join(str(pl.explain(idle.result)).split())
 
 
 @pytest.mark.exhaustive

@@ -1,4 +1,4 @@
-"""What-if searches around a training plan: only its fastest GPU type, or a nearby global batch.
+"""What-if searches around a training plan: its fastest GPU type, a nearby batch, or no trunks.
 
 Each piece of advice solves a modified instance briefly, and returns a sentence that compares the
 throughputs. `seconds` is always the iteration time of the given plan. A *pool* is one of the
@@ -9,6 +9,8 @@ instance's clusters, and `view.alive` has the indices of those with nodes.
 is over.
 """
 
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
 from planner.models.descriptions.shipped import lacks_bf16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -27,11 +29,11 @@ from planner.solvers.heterogeneous_training.search.layouts.parameters import ALO
 MAX_BATCH_CHANGE = 0.15
 """Share by which a suggested batch may differ from the given one."""
 MIN_GAIN_FROM_IDLE_GPUS = 0.02
-"""Minimum gain in samples per second for suggesting a batch that uses idle GPUs."""
+"""Minimum gain in samples per second for naming a change that uses idle GPUs."""
 MIN_GAIN = 0.05
 """The same for any other batch."""
 _STEPS = 300_000
-"""Search steps for each batch that is tried."""
+"""Search steps for each change that is tried."""
 
 
 def mixing_advice(
@@ -150,10 +152,37 @@ def batch_advice(
 
 
 def idle_gpu_advice(instance: HeterogeneousTraining, plan: PipelinePlan) -> str | None:
-    """Return which GPUs are idle and, where possible, a batch that uses them."""
+    """Return which GPUs are idle and, where possible, a change that uses them."""
     # `quick_search` is for a described `model` under the current cost model, not for profiles.
     can_search = instance.view.costs.prices_layouts
     if not can_search:
         return idle_words(instance, plan)
+
     seconds = Iteration(instance.view, plan).time
-    return batch_advice(instance, plan, seconds, Run(), field="training.global_batch=")
+    if trunk_sentence := _trunk_advice(instance, plan, seconds):
+        return f"{idle_words(instance, plan)} {trunk_sentence}"
+
+    section = "training" if instance._is_written("training.global_batch") else "job"
+    return batch_advice(instance, plan, seconds, Run(), field=f"{section}.global_batch=")
+
+
+def _trunk_advice(
+    instance: HeterogeneousTraining, plan: PipelinePlan, seconds: float
+) -> str | None:
+    """Return the step time with unlimited trunks to the unused pools, if that is faster."""
+    used_pools = set(plan.clusters)
+    links = tuple(
+        link if {link.a, link.b} <= used_pools else link.model_copy(update={"trunk": None})
+        for link in instance.links
+    )
+    if links == tuple(instance.links):
+        return None
+
+    cutoff = seconds / (1 + MIN_GAIN_FROM_IDLE_GPUS)
+    search = quick_search(varied(instance, links=links), Run(), _STEPS, cutoff)
+    if search.solution is None or set(search.solution.clusters) <= used_pools:
+        return None
+    return (
+        "If no `trunk` limits the links to the unused pools, a step takes at most "
+        f"{readable(search.objective, DURATION)} instead of {readable(seconds, DURATION)}."
+    )

@@ -13,7 +13,7 @@ from planner.solvers.heterogeneous_training.reporting.advice import idle_gpu_adv
 def explain(
     instance: HeterogeneousTraining, plan: AnyPlan, certificate: Certificate | None
 ) -> list[Reason]:
-    """Return a plan's bottlenecks, then its hints; idle GPUs get a batch that would use them."""
+    """Return a plan's bottlenecks, then its hints; idle GPUs get a change that would use them."""
     binding = bottlenecks(instance, plan, certificate)
     if not binding or not isinstance(plan, PipelinePlan):
         return binding

@@ -61,7 +61,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     iteration = Iteration(instance.view, plan, simulate=False)
     details = {
         "nodes": spreading_detail(iteration),
-        "bottleneck": slow_link_detail(iteration, outcome.value),
+        "link load": slow_link_detail(iteration, outcome.value),
         "network": socket_detail(instance, iteration),
     }
 

@@ -124,7 +124,7 @@ def spreading_detail(iteration: Iteration) -> str:
 
 
 def slow_link_detail(iteration: Iteration, step_time: float) -> str:
-    """Return which links between pools set the pace of the pipeline, if any do."""
+    """Return the load of the links between pools that are slower than the stages at their ends."""
     links = pacing_links(iteration, step_time)
     if not links:
         return ""
@@ -135,9 +135,9 @@ def slow_link_detail(iteration: Iteration, step_time: float) -> str:
     pairs = dict.fromkeys(tuple(sorted((link.sender, link.receiver))) for link in links)
     if len(pairs) == 1:
         ((a, b),) = pairs
-        return f"The link between `{a}` and `{b}` slows the pipeline: its sends take {share}."
+        return f"The link between `{a}` and `{b}` is in use for {share}."
     names = joined([f"`{a}`-`{b}`" for a, b in pairs])
-    return f"The links {names} slow the pipeline: the sends on each take {share}."
+    return f"The links {names} are each in use for {share}."
 
 
 def socket_detail(instance: HeterogeneousTraining, iteration: Iteration) -> str:

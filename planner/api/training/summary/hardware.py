@@ -158,5 +158,7 @@ def _connection(instance: HeterogeneousTraining, pair: tuple[int, int]) -> str:
         return f"share the fabric `{hop.fabric}`, {limit}"
 
     # A trunk is the bandwidth that all transfers between the two pools share; it may be infinite.
-    trunk = f"a trunk of {readable(hop.trunk, LINK_RATE)}, " if hop.trunk < float("inf") else ""
+    trunk = ""
+    if hop.trunk < float("inf"):
+        trunk = f"a trunk that delivers its full {readable(hop.trunk, LINK_RATE)}, "
     return f"are linked on `{hop.fabric}`: {trunk}{readable(hop.latency, DURATION)} one way"

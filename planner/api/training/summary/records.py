@@ -97,6 +97,9 @@ class TrainingSummary(Record):
         return self.tokens / rate / DAY
 
     def __str__(self) -> str:
+        if self.result.status == "infeasible":  # The outline lists the changes that were tried.
+            return text(outline(self)).rstrip()
+
         instance = cast("HeterogeneousTraining", instance_of(self.result))
         # This row tells the user how to change the assumptions.
         last_row = ("to change", how_to_change(instance))

@@ -1,5 +1,6 @@
 """Sites whose links set the pace: further sites are left out, and the answer names the link."""
 
+import re
 from itertools import combinations
 from types import SimpleNamespace
 
@@ -141,8 +142,8 @@ def test_latency_sets_the_pace_only_where_sends_block(interleave, sets_the_pace)
 @pytest.mark.parametrize(
     ("trunks", "words"),
     [
-        ((0.1, 0.1), "The links `s0`-`s1` and `s1`-`s2` slow the pipeline"),
-        ((1, 0.1), "The link between `s1` and `s2` slows the pipeline"),
+        ((0.1, 0.1), "The links `s0`-`s1` and `s1`-`s2` are each in use for"),
+        ((1, 0.1), "The link between `s1` and `s2` is in use for"),
         ((100, 100), None),
     ],
 )
@@ -151,7 +152,24 @@ def test_the_answer_names_all_links_that_set_the_pace(trunks, words):
         f"cluster.links[{at}].trunk": f"{x} Gbit/s" for at, x in zip((0, 2), trunks, strict=True)
     }
     answer = " ".join(str(pl.evaluate(sites(3), chain([11, 11, 10]), overrides=rates)).split())
-    assert words in answer if words else "the pace" not in answer
+    assert words in answer if words else "in use for" not in answer
+    assert "bottleneck" not in answer
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("nic_rate", "is_named"), [("100 Gbit/s", True), ("100 Mbit/s", False)])
+def test_a_trunk_is_named_if_it_keeps_a_site_idle(nic_rate, is_named):
+    nodes = {"cluster.pools[*].gpus_per_node": 4, "cluster.pools[*].nics[0].bandwidth": nic_rate}
+    instance = pl.load(sites(2, "100 Mbit/s"), overrides=nodes)
+    result = pl.solve(instance)
+    unlimited = pl.solve(instance, overrides=["cluster.links[0].trunk=null"])
+
+    (idle,) = (each.message for each in pl.explain(result).reasons if each.code == "gpus-idle")
+    assert ("`trunk`" in idle) == is_named
+    if is_named:
+        promised = float(re.search(r"at most ([\d.]+) s", idle)[1])
+        assert round(unlimited.value, 2) <= promised < 0.7 * result.value
+    assert "a trunk that delivers its full 100 Mbit/s" in " ".join(str(result).split())
 
 
 @pytest.mark.exhaustive
