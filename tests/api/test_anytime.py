@@ -96,12 +96,12 @@ def test_without_a_plan_the_better_bound_or_the_infeasibility_is_kept(auto):
     assert auto(found(11, 2), none).value == 11
 
 
-def test_a_baseline_that_violates_constraints_is_followed_but_is_no_warm_start(auto):
+def test_auto_continues_after_a_violating_baseline_without_a_warm_start(auto):
     assert auto(found(4), found(13), proves="baseline").value == 13
     assert auto.calls[1][2] is None
 
 
-def test_a_follower_that_fails_leaves_a_note_and_one_that_is_wrong_an_error(auto):
+def test_a_later_method_that_crashes_leaves_a_note_and_a_wrong_claim_raises(auto):
     result = auto(found(13, 6), pl.BackendError("no licence"), found(11))
     assert result.value == 11
     assert "auto could not continue with `m1`: no licence" in result.provenance.notes
@@ -142,7 +142,7 @@ def test_listeners_never_see_a_worse_plan_or_bound(auto, bound):
     assert [each.bound for each, _ in heard] == [bound and pytest.approx(bound)] * 4
 
 
-def test_time_that_a_follower_leaves_goes_back_to_the_first_method(auto):
+def test_time_left_by_a_later_method_goes_back_to_the_first(auto):
     cut = found(17, 2, stopped_by="time")
     result = auto(cut, found(13, 6), found(11, stopped_by="time"), methods=2, time_limit=1000)
     assert [(name, asked.seed) for name, asked, _ in auto.calls] == [
@@ -155,7 +155,7 @@ def test_time_that_a_follower_leaves_goes_back_to_the_first_method(auto):
     assert (result.value, result.stopped_by, result.deterministic) == (11, "time", False)
 
 
-def test_a_limit_too_short_for_a_follower_is_not_halved_and_is_named_as_the_stop(auto):
+def test_a_limit_too_short_for_a_second_method_is_not_halved_and_is_the_stop_reason(auto):
     """A study solves such a case again when its limit is raised."""
     result = auto(found(13, 6), found(8, 8), time_limit=0.4)
     assert [asked.budget.time_limit for _, asked, _ in auto.calls] == [0.4]

@@ -26,8 +26,9 @@ def broken(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     registry.problems.cache_clear()
 
 
-def test_others_are_listed_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:
-    """Our own problems are there, and the log names each package once."""
+def test_a_broken_plug_in_is_warned_of_once_and_other_problems_are_listed(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     with caplog.at_level(logging.WARNING, logger="planner"):
         assert {problem.name for problem in pl.problems()} == OWN
     assert len(caplog.records) == 3
@@ -35,8 +36,7 @@ def test_others_are_listed_with_a_warning(caplog: pytest.LogCaptureFixture) -> N
 
 
 @pytest.mark.parametrize("name", ["gone", "quits", "odd"])
-def test_broken_one_is_refused_by_name(name: str) -> None:
-    """Whoever asks for that very problem is told what is wrong with it."""
+def test_requesting_a_broken_plug_in_reports_its_error(name: str) -> None:
     for ask in (lambda: pl.methods(name), lambda: pl.load({"problem": name})):
         with pytest.raises(pl.InputError) as error:
             ask()

@@ -15,15 +15,17 @@ def test_external_problem_is_found_by_its_entry_point(dummy_problem: Path) -> No
     assert "flow_splitting" in names
 
 
-def test_methods_of_a_problem(dummy_problem: Path) -> None:
-    """Methods say what they prove; an unknown problem is refused."""
+def test_methods_state_what_they_prove_and_an_unknown_problem_is_refused(
+    dummy_problem: Path,
+) -> None:
     assert {method.name: method.proves for method in pl.methods("dummy")}["sort"] == "exact"
     with pytest.raises(pl.InputError, match="problem-unknown"):
         pl.methods("juggling")
 
 
-def test_template_solves(dummy_problem: Path, tmp_path: Path) -> None:
-    """What `new` writes is an instance that solves; it overwrites nothing."""
+def test_new_writes_a_solvable_template_and_overwrites_nothing(
+    dummy_problem: Path, tmp_path: Path
+) -> None:
     text = pl.new("dummy", tmp_path / "mine.yaml")
     assert text == (tmp_path / "mine.yaml").read_text()
     assert pl.solve(tmp_path / "mine.yaml").status == "optimal"
@@ -33,8 +35,7 @@ def test_template_solves(dummy_problem: Path, tmp_path: Path) -> None:
         pl.new("dummy", tmp_path / "none" / "mine.yaml")
 
 
-def test_check_returns_every_fault(file: Path, data: dict[str, Any]) -> None:
-    """Faults come as a list; a good instance has none."""
+def test_check_returns_every_validation_error(file: Path, data: dict[str, Any]) -> None:
     assert pl.check(file) == ()
     broken = {**data, "choose": 0, "colour": "red", "numbers": [-1]}
     findings = pl.check(broken)

@@ -102,7 +102,7 @@ def test_override_reaches_into_a_table_that_another_one_gave() -> None:
     assert pl.solve(PROJECT, "sgs", overrides=changes).value == 9
 
 
-def test_copy_with_an_update_forgets_what_was_computed() -> None:
+def test_copy_with_an_update_drops_cached_values() -> None:
     project = pl.load(PROJECT)
     assert pl.solve(project, "sgs").value == 5
     crews = (pl.types.rcpsp.Resource(name="crew", capacity=2),)

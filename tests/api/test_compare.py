@@ -11,7 +11,6 @@ from planner.solvers.contract import Answer, Progress
 
 
 def test_rows_share_the_strongest_bound(data: dict[str, Any]) -> None:
-    """Every gap is measured against the best bound that any method proved."""
     found = pl.compare(data, ["first", "sort", "stroll", "oracle"])
     assert [row.method for row in found.rows] == ["first", "sort", "stroll", "oracle"]
     assert found.bound_source == "certificate"
@@ -19,8 +18,7 @@ def test_rows_share_the_strongest_bound(data: dict[str, Any]) -> None:
     assert [row.status for row in found.rows] == ["feasible", "optimal", "feasible", "optimal"]
 
 
-def test_baselines_are_filled_in(data: dict[str, Any]) -> None:
-    """Each result lists what the baselines reach, and verifies with them."""
+def test_each_result_lists_the_baselines_and_verifies(data: dict[str, Any]) -> None:
     found = pl.compare(data, ["sort", "first", "draw"])
     assert set(found.results["sort"].baselines) == {"first", "draw"}
     assert set(found.results["first"].baselines) == {"draw"}
@@ -28,8 +26,7 @@ def test_baselines_are_filled_in(data: dict[str, Any]) -> None:
         assert pl.verify(result)
 
 
-def test_stochastic_method_is_given_by_its_means(data: dict[str, Any]) -> None:
-    """The row of a random baseline shows the mean, not its one plan."""
+def test_a_stochastic_method_is_shown_by_its_mean(data: dict[str, Any]) -> None:
     row = pl.compare(data, ["draw"], seed=4).rows[0]
     assert row.objective is not None
     assert row.objective.value == row.metrics["total"]
@@ -37,8 +34,7 @@ def test_stochastic_method_is_given_by_its_means(data: dict[str, Any]) -> None:
     assert row.metrics["total_seed"] == 4
 
 
-def test_refusals_and_broken_limits_are_rows(data: dict[str, Any]) -> None:
-    """A method that cannot run says so, and one that breaks limits has no gap."""
+def test_refusals_and_violating_plans_get_rows(data: dict[str, Any]) -> None:
     many = {**data, "numbers": list(range(30)), "forbidden": [0]}
     found = pl.compare(many, ["try_all", "blind", "sort"])
     assert "at most 20" in (found.rows[0].message or "")
@@ -47,28 +43,23 @@ def test_refusals_and_broken_limits_are_rows(data: dict[str, Any]) -> None:
 
 
 @pytest.mark.exhaustive
-def test_default_is_every_method_that_can(data: dict[str, Any]) -> None:
-    """Without a list, all methods run that take the instance."""
+def test_all_applicable_methods_run_by_default(data: dict[str, Any]) -> None:
     found = pl.compare({**data, "numbers": list(range(30))})
     names = [row.method for row in found.rows]
     assert "try_all" not in names
     assert {"sort", "worker_sort", "stroll", "first"} <= set(names)
 
 
-def test_auto_names_what_it_became(data: dict[str, Any]) -> None:
-    """`auto` may take part, under the name of its pick."""
+def test_auto_is_listed_with_the_method_that_it_selected(data: dict[str, Any]) -> None:
     assert pl.compare(data, ["auto"]).rows[0].method == "auto (sort)"
 
 
 def test_unknown_method_is_refused(data: dict[str, Any]) -> None:
-    """A typing error is an error, not a row."""
     with pytest.raises(pl.InputError, match="method-unknown"):
         pl.compare(data, ["sort", "frist"])
 
 
-def test_interrupt_ends_the_comparison(data: dict[str, Any]) -> None:
-    """After Ctrl-C the rest is not run, and what there is stays."""
-
+def test_ctrl_c_ends_the_comparison_and_keeps_finished_rows(data: dict[str, Any]) -> None:
     def interrupt(progress: Progress, answer: Answer | None) -> None:
         raise KeyboardInterrupt
 
@@ -77,8 +68,9 @@ def test_interrupt_ends_the_comparison(data: dict[str, Any]) -> None:
     assert found.rows[2].message == "not run: interrupted"
 
 
-def test_json_and_tables(data: dict[str, Any], tmp_path: Path) -> None:
-    """The comparison has a JSON form without the results, and a table for Jupyter."""
+def test_a_comparison_renders_as_json_and_as_a_notebook_table(
+    data: dict[str, Any], tmp_path: Path
+) -> None:
     found = pl.compare(data, ["sort", "first"])
     values = json.loads(found.model_dump_json())
     assert set(values) == {"problem", "name", "bound", "bound_source", "bound_scope", "rows"}
@@ -87,8 +79,7 @@ def test_json_and_tables(data: dict[str, Any], tmp_path: Path) -> None:
     assert str(pl.Comparison.model_validate(values)) == str(found)
 
 
-def test_a_name_that_hands_over_has_no_row_of_its_own() -> None:
-    """It would run the same method twice; asked for by name, it runs."""
+def test_an_alias_of_a_method_runs_only_if_requested() -> None:
     path = Path(__file__).parents[2] / "instances" / "hierarchical_sharding" / "w1_a1.yaml"
     assert {"uniform", "levels"} & {row.method for row in pl.compare(path).rows} == {"uniform"}
     assert pl.compare(path, ["levels"]).rows[0].status == "optimal"

@@ -17,10 +17,9 @@ def plan() -> dict[str, Any]:
     return {"kind": "explicit", "chosen": [0, 2]}
 
 
-def test_plans_come_in_many_forms(
+def test_a_plan_is_accepted_as_data_file_result_or_object(
     file: Path, data: dict[str, Any], plan: dict[str, Any], tmp_path: Path
 ) -> None:
-    """Data, files, results and plans are evaluated alike."""
     (tmp_path / "plan.json").write_text(json.dumps(plan))
     (tmp_path / "plan.yaml").write_text("kind: explicit\nchosen: [0, 2]\n")
     first = pl.evaluate(file, plan)
@@ -33,8 +32,7 @@ def test_plans_come_in_many_forms(
     assert pl.evaluate(data, first.plan).value == 13.0
 
 
-def test_broken_plan_is_a_result(data: dict[str, Any]) -> None:
-    """What a user's plan breaks is listed, not raised."""
+def test_violations_are_listed_and_not_raised(data: dict[str, Any]) -> None:
     found = pl.evaluate(data, {"kind": "explicit", "chosen": [0, 3, 4]})
     assert found.status == "violates_limits"
     assert {violation.code for violation in found.violations} == {
@@ -53,28 +51,30 @@ def test_broken_plan_is_a_result(data: dict[str, Any]) -> None:
         ({"kind": "explicit"}, "plan-malformed"),
     ],
 )
-def test_what_is_no_plan_is_refused(data: dict[str, Any], plan: dict[str, Any], code: str) -> None:
-    """A malformed plan is an error of the input, with the kinds there are."""
+def test_a_malformed_plan_is_an_input_error_that_lists_the_plan_kinds(
+    data: dict[str, Any], plan: dict[str, Any], code: str
+) -> None:
     with pytest.raises(pl.InputError) as error:
         pl.evaluate(data, plan)
     assert {finding.code for finding in error.value.findings} == {code}
 
 
-def test_a_table_is_no_plan(data: dict[str, Any], tmp_path: Path) -> None:
-    """Who hands over an exported table learns which file holds the plan."""
+def test_an_exported_table_is_refused_with_the_file_to_use_instead(
+    data: dict[str, Any], tmp_path: Path
+) -> None:
     (tmp_path / "plan.csv").write_text("number,chosen\n0,yes\n", encoding="utf-8")
     with pytest.raises(pl.InputError, match="plan-json"):
         pl.evaluate(data, tmp_path / "plan.csv")
 
 
 def test_result_without_a_plan_is_refused(data: dict[str, Any]) -> None:
-    """There is nothing to evaluate in an infeasible result."""
     with pytest.raises(pl.InputError, match="plan-none"):
         pl.evaluate(data, pl.solve({**data, "choose": 5}))
 
 
-def test_recertify_on_the_same_instance(file: Path, data: dict[str, Any]) -> None:
-    """Nothing changed: plan and proof hold."""
+def test_plan_and_certificate_hold_on_an_unchanged_instance(
+    file: Path, data: dict[str, Any]
+) -> None:
     found = pl.recertify(file, pl.solve(data))
     assert (found.is_same_instance, found.plan_holds, found.bound_holds) == (True, True, True)
     assert found.status == "optimal"
@@ -89,10 +89,9 @@ def test_recertify_on_the_same_instance(file: Path, data: dict[str, Any]) -> Non
         ({"forbidden": [3, 1]}, False, True, "violates_limits"),  # 10 is proved
     ],
 )
-def test_recertify_on_a_changed_instance(
+def test_plan_and_certificate_are_checked_separately_on_a_changed_instance(
     data: dict[str, Any], changes: dict[str, Any], plan_holds: bool, bound_holds: bool, status: str
 ) -> None:
-    """Plan and proof are judged apart; a proof may come to another figure."""
     old = pl.solve(data)
     found = pl.recertify(data, old, overrides=list(changes.items()))
     assert not found.is_same_instance
@@ -112,8 +111,7 @@ def test_recertify_does_not_hold_a_certificate_to_a_solver_reported_bound(data):
     assert (found.bound_holds, found.bound) == (True, pytest.approx(7.0))
 
 
-def test_edited_result_is_not_used(file: Path, tmp_path: Path) -> None:
-    """Verbs that rely on the figures of a result file refuse one that was changed."""
+def test_an_edited_result_file_is_refused(file: Path, tmp_path: Path) -> None:
     path = tmp_path / "r.json"
     pl.solve(file).save(path)
     path.write_text(path.read_text().replace('"status": "optimal"', '"status": "feasible"'))
@@ -127,8 +125,7 @@ def test_edited_result_is_not_used(file: Path, tmp_path: Path) -> None:
     assert pl.evaluate(file, path).value == 8.0
 
 
-def test_recertify_infeasibility(data: dict[str, Any], tmp_path: Path) -> None:
-    """A proof that there is no plan is re-checked as well, also from a file."""
+def test_recertify_verifies_a_proof_of_infeasibility(data: dict[str, Any], tmp_path: Path) -> None:
     pl.solve({**data, "choose": 5}).save(tmp_path / "r.json")
     still = pl.recertify({**data, "choose": 5}, tmp_path / "r.json")
     assert (still.status, still.plan_holds, still.bound_holds) == ("infeasible", None, True)

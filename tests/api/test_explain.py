@@ -9,8 +9,7 @@ import planner as pl
 from planner.models.base.evaluation import Reason
 
 
-def test_optimal_plan(data: dict[str, Any]) -> None:
-    """Headline, proof, and the entity the metrics call busiest."""
+def test_an_optimal_plan_gets_its_headline_proof_and_bottleneck(data: dict[str, Any]) -> None:
     found = pl.explain(pl.solve(data))
     assert found.headline == "The plan of `sort` has total 8."
     assert found.proof == "The plan is optimal (certificate, verified without a solver)."
@@ -19,16 +18,16 @@ def test_optimal_plan(data: dict[str, Any]) -> None:
     ]
 
 
-def test_infeasible_instance(file: Path) -> None:
-    """An instance is solved first; why there is no plan comes from its proof."""
+def test_an_infeasible_instance_is_solved_and_explained_by_its_certificate(file: Path) -> None:
     found = pl.explain(pl.replace(pl.load(file), "choose", 5))
     assert found.headline.startswith("Infeasible: no plan satisfies the constraints. First cause")
     assert "verified without a solver" in found.proof
     assert found.reasons[0].constraint == "forbidden"
 
 
-def test_files_of_both_kinds(file: Path, tmp_path: Path) -> None:
-    """A result file is told from an instance file, also if both are JSON."""
+def test_result_and_instance_files_are_distinguished_even_as_json(
+    file: Path, tmp_path: Path
+) -> None:
     result = pl.solve(file)
     result.save(tmp_path / "r.json")
     instance = tmp_path / "five.json"
@@ -36,8 +35,9 @@ def test_files_of_both_kinds(file: Path, tmp_path: Path) -> None:
     assert str(pl.explain(tmp_path / "r.json")) == str(pl.explain(instance))
 
 
-def test_how_far_a_proof_reaches(data: dict[str, Any]) -> None:
-    """A solver's word, an open gap and no bound at all are told apart."""
+def test_solver_reported_bounds_open_gaps_and_missing_bounds_are_distinguished(
+    data: dict[str, Any],
+) -> None:
     assert "solver-reported by oracle, not verified" in pl.explain(pl.solve(data, "oracle")).proof
     assert pl.explain(pl.solve(data, "first")).proof == "No bound is known."
     word = pl.explain(pl.solve({**data, "choose": 5}, "oracle"))
@@ -47,15 +47,13 @@ def test_how_far_a_proof_reaches(data: dict[str, Any]) -> None:
     assert pl.explain(worse).proof.startswith("No plan brings the total below 8 (certificate")
 
 
-def test_broken_plan(data: dict[str, Any]) -> None:
-    """What a plan breaks is what there is to explain."""
+def test_a_violating_plan_is_explained_by_its_violations(data: dict[str, Any]) -> None:
     found = pl.explain(pl.solve({**data, "forbidden": [0]}, "blind"))
     assert found.headline == "The plan is not feasible: it violates `forbidden` (number 0)."
     assert [reason.code for reason in found.reasons] == ["forbidden-number"]
 
 
-def test_run_without_a_plan(data: dict[str, Any]) -> None:
-    """A run that was ended says by what."""
+def test_a_run_without_a_plan_states_why_it_stopped(data: dict[str, Any]) -> None:
     result = pl.solve(data, "stroll", progress=_interrupt)
     assert "stopped by an interrupt" in pl.explain(result).headline
 
@@ -64,8 +62,9 @@ def _interrupt(*heard: object) -> None:
     raise KeyboardInterrupt
 
 
-def test_problem_may_say_more(data: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    """A problem's own `explain` replaces the general words about busy entities."""
+def test_the_explain_hook_of_a_problem_replaces_the_generic_text(
+    data: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
     import planner_dummy.models as package
 
     def hook(instance: Any, plan: Any, certificate: Any) -> list[Reason]:

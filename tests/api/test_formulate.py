@@ -59,8 +59,8 @@ def solved(formulation):
     ids=["fabric", "graph"],
 )
 @pytest.mark.parametrize(("splitting", "expected"), [("whole", 7), ("free", 6)])
-def test_equal_flows_can_be_told_apart(topology, one, other, splitting, expected):
-    """With the two flows of 3 apart, whole flows end at 3 + 2 + 2."""
+def test_identical_flows_can_be_constrained_separately(topology, one, other, splitting, expected):
+    """With the two flows of 3 apart, the best unsplittable routing has a load of 3 + 2 + 2."""
     formulation = pl.formulate(data := flows(splitting, topology))
     share = formulation.variables["share"]
     formulation.model.add(share[("flow0", *other)] == 1)
@@ -165,7 +165,7 @@ def test_a_uniform_sharding_under_added_limits():
 
 
 @pytest.mark.slow
-def test_a_sharding_that_others_beat_can_be_chosen():
+def test_a_dominated_sharding_can_be_chosen():
     sharded = template("hierarchical_sharding", **{"policy.mixed": True})
     formulation = pl.formulate(sharded, overrides={"limits.memory": None})
     for (name, sharding), variable in list(formulation.variables["layers"].items())[7::2000]:
@@ -193,7 +193,7 @@ def test_pipeline_stages_of_a_gnn_have_no_model():
         pl.formulate(path)
 
 
-def test_what_is_no_solution_is_refused():
+def test_an_invalid_solution_is_refused():
     formulation = pl.formulate(flows())
     with pytest.raises(pl.InputError, match="have no values"):
         formulation.plan()

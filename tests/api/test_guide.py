@@ -77,7 +77,7 @@ def test_training_notebook() -> None:
 
 
 @pytest.mark.exhaustive
-def test_guide() -> None:
+def test_the_examples_of_the_python_guide_run() -> None:
     """Its examples assert their own results."""
     page = (DOCS / "guides/python.md").read_text(encoding="utf-8")
     exec("\n".join(re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)), {})

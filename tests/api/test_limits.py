@@ -43,10 +43,9 @@ def test_limit_that_is_not_reached_changes_nothing(name: str, method: str) -> No
     quick=2,
     in_ci=(0, 1, 3),
 )
-def test_no_baseline_is_better_when_the_worker_has_no_time(
+def test_the_initial_solution_is_no_worse_than_any_feasible_baseline(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The plan that is made before the worker starts is as good as what others do at once."""
     monkeypatch.setattr(
         "planner.solvers.isolation.run_isolated",
         lambda entry, instance, run: replace(run.incumbent, stopped_by="time"),

@@ -48,8 +48,8 @@ def is_own(name: str, value: object) -> bool:
     )
 
 
-def test_public_api_is_as_published() -> None:
-    """A change of a public name or parameter has to be meant: edit the snapshot with it."""
+def test_the_public_api_matches_its_snapshot() -> None:
+    """Update the snapshot when a public name or parameter changes on purpose."""
     lines = [line for name in planner.__all__ for line in describe(name)]
     assert "\n".join(lines) + "\n" == SNAPSHOT.read_text(encoding="utf-8")
 
@@ -68,21 +68,19 @@ def test_names_for_type_checkers_are_the_names_at_run_time() -> None:
     assert sorted([*imported, "__version__"]) == sorted(planner.__all__) == dir(planner)
 
 
-def test_every_name_has_a_docstring() -> None:
-    """Everything public says what it is."""
+def test_every_public_name_has_a_docstring() -> None:
     for name in planner.__all__:
         if name != "__version__":
             assert inspect.getdoc(getattr(planner, name)), name
 
 
 def test_unknown_name_is_an_attribute_error() -> None:
-    """Lazy names do not hide typing errors."""
     with pytest.raises(AttributeError, match="no attribute 'slove'"):
         planner.slove  # noqa: B018
 
 
 def test_import_is_light() -> None:
-    """`import planner` loads nothing but the standard library; verbs load no solver."""
+    """`import planner` loads only the standard library, and its functions import no solver."""
     code = (
         "import sys, planner; print(sorted({'numpy', 'pydantic', 'yaml'} & sys.modules.keys()));"
         "planner.solve, planner.verify, planner.compare, planner.methods('flow_splitting');"

@@ -1,4 +1,4 @@
-"""A re-check that takes long: where it runs, who ends it, and what is kept."""
+"""Slow verification: its worker process, its interruption, and what the result keeps."""
 
 import signal
 from pathlib import Path
@@ -31,16 +31,16 @@ def test_the_released_name_of_the_hook_is_read(data, monkeypatch):
     assert module.expected_seconds(instance, Answer()) == 7.0
 
 
-def test_process_of_its_own_finds_the_same(slow: None, data: dict[str, Any]) -> None:
-    """Plan and proof are re-checked in a worker process, and nothing differs."""
+def test_verification_in_a_worker_gives_the_same_result(slow: None, data: dict[str, Any]) -> None:
     result = pl.solve(data)
     assert (result.status, result.value, result.verified) == ("optimal", 8.0, True)
     assert (result.bound_source, result.stopped_by) == ("certificate", None)
     assert pl.solve({**data, "choose": 5}).status == "infeasible"
 
 
-def test_faults_are_found_there_too(slow: None, data: dict[str, Any]) -> None:
-    """What nobody can compute with is refused as it would be here."""
+def test_a_plan_that_cannot_be_evaluated_is_rejected_in_the_worker_too(
+    slow: None, data: dict[str, Any]
+) -> None:
     from planner_dummy.models.plan import ExplicitPlan
 
     huge = pl.load({**data, "numbers": [1e308] * 3, "forbidden": []})
@@ -49,10 +49,9 @@ def test_faults_are_found_there_too(slow: None, data: dict[str, Any]) -> None:
         module.check_answer(huge, answer, Run())
 
 
-def test_limit_ends_it_and_nothing_is_claimed(
+def test_a_time_limit_leaves_the_result_unverified_until_verify_runs(
     slow: None, data: dict[str, Any], tmp_path: Path
 ) -> None:
-    """The limit is over before the process has begun; `verify` makes up for it."""
     result = pl.solve(data, time_limit=EXPIRED)
     assert (result.status, result.stopped_by, result.verified) == ("unknown", "time", False)
     assert (result.objective, result.bound, result.bound_verified) == (None, None, False)
@@ -64,8 +63,9 @@ def test_limit_ends_it_and_nothing_is_claimed(
     assert found.objective.value == 8.0
 
 
-def test_proof_alone_may_be_left(data: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    """A plan that was evaluated has its objective, and no bound."""
+def test_an_unverified_certificate_leaves_the_objective_without_a_bound(
+    data: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
     parts = module._in_process
 
     def first(*about: Any) -> Any:
@@ -81,10 +81,9 @@ def test_proof_alone_may_be_left(data: dict[str, Any], monkeypatch: pytest.Monke
     assert pl.verify(result).status == "optimal"
 
 
-def test_ctrl_c_ends_it_and_keeps_the_plan(
+def test_one_ctrl_c_ends_verification_and_keeps_the_plan(
     dummy_problem: Path, data: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One press is enough, however long the re-check would take."""
     import planner_dummy.solvers as package
 
     def press(instance: Any, answer: Any) -> float:
@@ -96,16 +95,18 @@ def test_ctrl_c_ends_it_and_keeps_the_plan(
     assert (result.status, result.stopped_by, result.has_plan) == ("unknown", "interrupt", True)
 
 
-def test_plan_that_breaks_limits_does_not_pass_unchecked(slow: None, data: dict[str, Any]) -> None:
-    """What was left unchecked is refuted as soon as somebody checks it."""
+def test_an_unverified_violating_plan_is_rejected_by_a_later_check(
+    slow: None, data: dict[str, Any]
+) -> None:
     result = pl.solve({**data, "forbidden": [0]}, "blind", time_limit=EXPIRED)
     assert (result.status, result.verified) == ("unknown", False)
     assert "forbidden-number" in {found.code for found in pl.verify(result).violations}
 
 
 @pytest.mark.exhaustive
-def test_previous_plan_stands_beside_an_unchecked_one(slow: None, data: dict[str, Any]) -> None:
-    """A new plan of unknown worth does not replace one that holds."""
+def test_an_unverified_plan_does_not_replace_a_valid_previous_one(
+    slow: None, data: dict[str, Any]
+) -> None:
     old = pl.solve(data)
     result = pl.solve({**data, "numbers": [5, 3, 2, 1, 9]}, previous=old, time_limit=EXPIRED)
     assert (result.value, result.metrics["changed_parts"]) == (8.0, 0)

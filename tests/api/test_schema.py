@@ -1,4 +1,4 @@
-"""JSON Schemas: published, current, and true of what is written."""
+"""The published JSON Schemas are current, and written files conform to them."""
 
 from pathlib import Path
 from typing import Any
@@ -22,16 +22,14 @@ def check(value: Any, kind: str) -> None:
     jsonschema.Draft202012Validator(found).validate(value)
 
 
-def test_nothing_else_is_published() -> None:
-    """No schema of a kind that is gone stays behind."""
+def test_no_obsolete_schema_is_published() -> None:
     names = {f"{kind.replace('/', '.')}.json" for kind in KINDS}
     assert {path.name for path in PUBLISHED.glob("*.json")} == names
 
 
 @repeated("method", ["sort", "try_all", "first", "draw"], quick=["sort"], in_ci=(0, 3))
 @repeated("choose", [2, 5], quick=1, in_ci=ALL)
-def test_results_keep_their_schema(data: dict[str, Any], method: str, choose: int) -> None:
-    """Every result, with or without a plan, is valid, and so are its parts."""
+def test_results_conform_to_their_schema(data: dict[str, Any], method: str, choose: int) -> None:
     values = pl.solve({**data, "choose": choose}, method).data()
     check(values, "result")
     check(values["instance"]["data"], "dummy")
@@ -41,8 +39,7 @@ def test_results_keep_their_schema(data: dict[str, Any], method: str, choose: in
 
 
 @pytest.mark.exhaustive
-def test_long_arrays_keep_the_schema(data: dict[str, Any]) -> None:
-    """A reference to the `.npz` may stand where an array of numbers stands."""
+def test_references_to_the_npz_conform_to_the_schema(data: dict[str, Any]) -> None:
     result = pl.solve({**data, "numbers": list(range(13_000)), "choose": 12_000, "forbidden": []})
     values, arrays = document(result)
     assert list(arrays) == ["plan.chosen"]
@@ -62,14 +59,12 @@ def test_long_arrays_keep_the_schema(data: dict[str, Any]) -> None:
         ("dummy/certificate", {"kind": "price", "price": 1}),
     ],
 )
-def test_schemas_can_refuse(dummy_problem: Path, kind: str, value: Any) -> None:
-    """The schemas are not empty."""
+def test_schemas_reject_invalid_documents(dummy_problem: Path, kind: str, value: Any) -> None:
     with pytest.raises(jsonschema.ValidationError):
         check(value, kind)
 
 
 @pytest.mark.parametrize("kind", ["", "results", "dummy/plans", "dumy", "dummy/plan/x"])
 def test_unknown_kind_is_refused(dummy_problem: Path, kind: str) -> None:
-    """The error names the nearest kind, or all of them."""
     with pytest.raises(pl.InputError, match="schema-unknown"):
         pl.schema(kind)

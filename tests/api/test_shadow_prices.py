@@ -172,7 +172,7 @@ def test_another_objective_is_priced_in_its_own_unit():
     assert (row.price, row.unit) == (pytest.approx(-10 / 30), "your objective per unit")
 
 
-def test_why_there_are_none():
+def test_unavailable_shadow_prices_are_refused_with_the_reason():
     formulation = pl.formulate(wan())
     with pytest.raises(pl.CapabilityError, match="call `solve` first"):
         formulation.shadow_prices()

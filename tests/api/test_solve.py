@@ -1,4 +1,4 @@
-"""`solve`: methods, limits, seeds, interruptions, and what an earlier plan is good for."""
+"""`solve`: methods, limits, seeds, interruptions and warm starts."""
 
 import logging
 from collections.abc import Callable
@@ -30,8 +30,7 @@ def plant(dummy_problem: Path, monkeypatch: pytest.MonkeyPatch) -> Planted:
     return add
 
 
-def test_sources_are_alike(file: Path, data: dict[str, Any]) -> None:
-    """A path, its text, data and a loaded instance give the same plan."""
+def test_every_form_of_an_instance_gives_the_same_plan(file: Path, data: dict[str, Any]) -> None:
     results = [pl.solve(source) for source in (file, str(file), data, pl.load(file))]
     assert {result.value for result in results} == {8.0}
     assert len({result.instance.sha256 for result in results}) == 1
@@ -40,8 +39,7 @@ def test_sources_are_alike(file: Path, data: dict[str, Any]) -> None:
     assert results[3].provenance.timing.load is None
 
 
-def test_auto_says_what_it_picked(data: dict[str, Any]) -> None:
-    """The result names the method that ran, and the notes say why."""
+def test_auto_reports_the_selected_method_and_why(data: dict[str, Any]) -> None:
     result = pl.solve(data)
     assert result.method == "sort"
     assert result.provenance.options["method"] == "auto"
@@ -58,13 +56,11 @@ def test_overrides_are_applied_and_recorded(file: Path) -> None:
 
 
 def test_unknown_method_is_refused_with_the_nearest(data: dict[str, Any]) -> None:
-    """A typing error in a method's name is told with what was probably meant."""
     with pytest.raises(pl.InputError, match=r"method-unknown.*`sort`"):
         pl.solve(data, "srot")
 
 
-def test_method_that_refuses_names_others(data: dict[str, Any]) -> None:
-    """A refusal says why, and which methods would take the instance."""
+def test_a_refusal_names_the_applicable_methods(data: dict[str, Any]) -> None:
     with pytest.raises(pl.CapabilityError, match=r"at most 20 numbers.*Methods that do: sort,"):
         pl.solve({**data, "numbers": list(range(30))}, "try_all")
 
@@ -88,10 +84,9 @@ def test_method_that_refuses_names_others(data: dict[str, Any]) -> None:
         ({"options": {"gap": 0.1}}, "option-name"),
     ],
 )
-def test_impossible_limits_are_refused(
+def test_invalid_limits_are_refused_before_solving(
     data: dict[str, Any], limits: dict[str, Any], code: str
 ) -> None:
-    """Limits are checked before any work is done."""
     with pytest.raises(pl.InputError) as error:
         pl.solve(data, **limits)
     assert error.value.findings[0].code == code
@@ -130,9 +125,7 @@ def test_time_limit_stops_and_is_not_optimal(data: dict[str, Any]) -> None:
     assert result.verified
 
 
-def test_interrupt_keeps_the_best_plan(data: dict[str, Any]) -> None:
-    """Ctrl-C is no exception here: the incumbent comes back, re-checked like any plan."""
-
+def test_ctrl_c_returns_the_verified_incumbent(data: dict[str, Any]) -> None:
     def interrupt(progress: Progress, answer: Answer | None) -> None:
         if progress.objective is not None and progress.objective <= 8:
             raise KeyboardInterrupt
@@ -143,9 +136,9 @@ def test_interrupt_keeps_the_best_plan(data: dict[str, Any]) -> None:
     assert not result.deterministic
 
 
-def test_interrupt_before_any_plan_gives_none(data: dict[str, Any], plant: Planted) -> None:
-    """Without an incumbent the result is `unknown`."""
-
+def test_ctrl_c_before_any_incumbent_gives_status_unknown(
+    data: dict[str, Any], plant: Planted
+) -> None:
     def interrupted(instance: Any, run: Any) -> Answer:
         raise KeyboardInterrupt
 
@@ -156,8 +149,6 @@ def test_interrupt_before_any_plan_gives_none(data: dict[str, Any], plant: Plant
 
 
 def test_lack_of_memory_keeps_the_best_plan(data: dict[str, Any], plant: Planted) -> None:
-    """A method that runs out of memory is stopped by a limit like any other."""
-
     def greedy(instance: Any, run: Any) -> Answer:
         from planner_dummy.solvers.methods import first
 
@@ -169,8 +160,7 @@ def test_lack_of_memory_keeps_the_best_plan(data: dict[str, Any], plant: Planted
     assert (result.status, result.stopped_by, result.value) == ("feasible", "memory", 8.0)
 
 
-def test_progress_and_trace(data: dict[str, Any]) -> None:
-    """Listeners hear of every incumbent; the result keeps the trace."""
+def test_every_incumbent_reaches_listeners_and_the_trace(data: dict[str, Any]) -> None:
     heard: list[tuple[str, float | None]] = []
     result = pl.solve(
         data,
@@ -184,7 +174,6 @@ def test_progress_and_trace(data: dict[str, Any]) -> None:
 
 
 def test_same_seed_same_plan(data: dict[str, Any]) -> None:
-    """Random methods depend on the seed and on nothing else."""
     numbers = np.arange(50).tolist()
     plans = [
         pl.solve({**data, "numbers": numbers, "choose": 9}, "draw", seed=seed).data()["plan"]
@@ -194,8 +183,7 @@ def test_same_seed_same_plan(data: dict[str, Any]) -> None:
 
 
 @pytest.mark.exhaustive
-def test_worker_process_solves_alike(data: dict[str, Any]) -> None:
-    """A method in the worker process finds what it finds here."""
+def test_a_worker_process_gives_the_same_result(data: dict[str, Any]) -> None:
     here, there = pl.solve(data, "sort"), pl.solve(data, "worker_sort")
     assert (there.status, there.verified, there.value) == ("optimal", True, here.value)
     assert there.data()["plan"] == here.data()["plan"]
@@ -204,7 +192,6 @@ def test_worker_process_solves_alike(data: dict[str, Any]) -> None:
 def test_library_installs_no_log_handlers(
     data: dict[str, Any], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Logs go to `planner.*`; where they end is for the application to say."""
     with caplog.at_level(logging.INFO, logger="planner"):
         pl.solve(data)
     assert {record.name for record in caplog.records} == {

@@ -43,7 +43,7 @@ def test_results_differ_by_plan_and_instance_but_not_by_time():
     assert result != pl.evaluate(project | {"name": "other"}, early)
 
 
-def test_a_plan_differs_from_its_own_beginning():
+def test_a_plan_differs_from_its_prefix():
     class Route(pl.Plan):
         kind: str = "route"
         hops: tuple[str, ...]

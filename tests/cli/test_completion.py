@@ -15,14 +15,12 @@ def offered(*words: str) -> list[str]:
     return [item.value for item in completer.get_completions(list(before), last)]
 
 
-def test_verbs() -> None:
-    """The beginning of a verb is completed."""
+def test_subcommands_are_completed() -> None:
     assert offered("") == [*VERBS]
     assert offered("ver") == ["verify"]
 
 
-def test_names(dummy_problem: Path) -> None:
-    """Problems, methods (also after a comma), schemas and formats are completed."""
+def test_problems_methods_schemas_and_formats_are_completed(dummy_problem: Path) -> None:
     assert offered("methods", "du") == ["dummy"]
     assert offered("new", "du") == ["dummy"]
     assert "stroll" in offered("solve", "file.yaml", "--method", "str")
@@ -33,8 +31,9 @@ def test_names(dummy_problem: Path) -> None:
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_scripts(planner, shell: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The documented variable prints a script for each shell."""
+def test_each_shell_gets_a_completion_script(
+    planner, shell: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     if shell == "bash":
         monkeypatch.setattr(
             "click.shell_completion.BashComplete._check_version", staticmethod(lambda: None)

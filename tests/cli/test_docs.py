@@ -16,8 +16,7 @@ COMMON = {"--json", "--verbose", "--debug", "--help"}
 
 
 @pytest.mark.parametrize("name", VERBS)
-def test_every_verb_has_an_example(name: str) -> None:
-    """Each verb is shown at work."""
+def test_every_subcommand_has_an_example(name: str) -> None:
     assert any(example.split()[0] == name for example in EXAMPLES)
 
 
@@ -30,7 +29,6 @@ def test_the_reference_lists_every_option_of_the_help(planner, name: str) -> Non
 
 
 def test_every_exit_code_is_documented() -> None:
-    """Each exit code has a row."""
     for code in Exit:
         assert f"\n| {int(code)} | " in (DOCS / "guides/reading_results.md").read_text(
             encoding="utf-8"

@@ -9,13 +9,11 @@ from planner.models.base.errors import BackendError
 from planner.solvers.contract import Answer
 
 
-def test_plan_is_0(planner, instance: Path) -> None:
-    """A plan is exit 0."""
+def test_a_plan_exits_0(planner, instance: Path) -> None:
     assert planner("solve", instance).exit_code == 0
 
 
-def test_defect_is_1_without_traceback(planner, instance: Path, add_method) -> None:
-    """An unexpected exception is exit 1, one line, and asks for --debug."""
+def test_an_internal_error_exits_1_without_a_traceback(planner, instance: Path, add_method) -> None:
     add_method("breaks", lambda instance, run: 1 // 0)
     done = planner("solve", instance, "--method", "breaks")
     assert done.exit_code == 1
@@ -26,8 +24,9 @@ def test_defect_is_1_without_traceback(planner, instance: Path, add_method) -> N
 
 
 @pytest.mark.parametrize("place", ["before", "after"])
-def test_debug_shows_the_traceback(planner, instance: Path, add_method, place: str) -> None:
-    """--debug adds the traceback, wherever it stands."""
+def test_debug_shows_the_traceback_in_any_position(
+    planner, instance: Path, add_method, place: str
+) -> None:
     add_method("breaks", lambda instance, run: 1 // 0)
     words = ["solve", instance, "--method", "breaks"]
     done = planner(*(["--debug", *words] if place == "before" else [*words, "--debug"]))
@@ -35,9 +34,7 @@ def test_debug_shows_the_traceback(planner, instance: Path, add_method, place: s
     assert "Traceback" in done.stderr
 
 
-def test_backend_failure_is_1(planner, instance: Path, add_method) -> None:
-    """A crashed solver library is exit 1 with its message."""
-
+def test_a_backend_failure_exits_1(planner, instance: Path, add_method) -> None:
     def crashes(instance, run):
         raise BackendError("HiGHS answered nonsense")
 
@@ -47,8 +44,7 @@ def test_backend_failure_is_1(planner, instance: Path, add_method) -> None:
     assert done.stderr == "error: HiGHS answered nonsense\n"
 
 
-def test_bad_input_is_2_with_a_line_per_fault(planner, instance: Path) -> None:
-    """Every fault of a file has a line of its own with code, file and line."""
+def test_bad_input_exits_2_with_a_line_per_error(planner, instance: Path) -> None:
     text = instance.read_text(encoding="utf-8")
     instance.write_text(text.replace("choose: 2", "choose: 0\ncolour: red"), encoding="utf-8")
     done = planner("check", instance)
@@ -59,15 +55,13 @@ def test_bad_input_is_2_with_a_line_per_fault(planner, instance: Path) -> None:
     assert "numbers.yaml:6" in done.stderr
 
 
-def test_missing_file_is_2(planner, dummy_problem: Path) -> None:
-    """A file that is not there is bad input."""
+def test_a_missing_file_exits_2(planner, dummy_problem: Path) -> None:
     done = planner("solve", "nowhere.yaml")
     assert done.exit_code == 2
     assert "nowhere.yaml" in done.stderr
 
 
-def test_unknown_path_of_set_is_2(planner, instance: Path) -> None:
-    """--set with a path that does not exist is bad input, and names the nearest."""
+def test_an_unknown_override_path_exits_2_and_suggests_the_nearest(planner, instance: Path) -> None:
     done = planner("solve", instance, "--set", "chose=3")
     assert done.exit_code == 2
     assert "choose" in done.stderr
@@ -92,8 +86,7 @@ def test_unknown_path_of_set_is_2(planner, instance: Path) -> None:
     ],
     ids=" ".join,
 )
-def test_bad_options_are_2(planner, instance: Path, words: list[str]) -> None:
-    """Limits, names and places that make no sense are refused before anything is solved."""
+def test_bad_options_exit_2_before_solving(planner, instance: Path, words: list[str]) -> None:
     done = planner("solve", instance, *words)
     assert done.exit_code == 2
     assert "error: " in done.stderr
@@ -101,40 +94,35 @@ def test_bad_options_are_2(planner, instance: Path, words: list[str]) -> None:
     assert not Path("numbers.result.json").exists()
 
 
-def test_refused_instance_is_2_and_names_other_methods(planner, instance: Path) -> None:
-    """A method that cannot take the instance says which can."""
+def test_a_refused_instance_exits_2_and_names_other_methods(planner, instance: Path) -> None:
     numbers = ",".join("1" * 30)
     done = planner("solve", instance, "--method", "try_all", "--set", f"numbers=[{numbers}]")
     assert done.exit_code == 2
     assert "sort" in done.stderr
 
 
-def test_infeasible_is_3_and_says_why(planner, instance: Path) -> None:
-    """A proof that there is no plan is exit 3, with the user's own field."""
+def test_infeasibility_exits_3_and_names_the_field(planner, instance: Path) -> None:
     done = planner("solve", instance, "--set", "choose=5")
     assert done.exit_code == 3
     assert "infeasible" in done.stdout
     assert "[too-few] forbidden, 4 of 5 numbers: 5 have" in done.stdout
 
 
-def test_stopped_without_a_plan_is_4(planner, instance: Path, add_method) -> None:
-    """A limit reached before any plan is exit 4."""
+def test_a_stop_without_a_plan_exits_4(planner, instance: Path, add_method) -> None:
     add_method("gives_up", lambda instance, run: Answer(stopped_by="time"))
     done = planner("solve", instance, "--method", "gives_up")
     assert done.exit_code == 4
     assert "the time limit" in done.stdout
 
 
-def test_time_limit_with_a_plan_is_0(planner, instance: Path) -> None:
-    """A plan found before the limit is a plan."""
+def test_a_time_limit_with_a_plan_exits_0(planner, instance: Path) -> None:
     words = ["--method", "stroll", "--option", "pause=0.02", "--option", "steps=10000"]
     done = planner("solve", instance, *words, "--time-limit", "0.2")
     assert done.exit_code == 0
     assert "the time limit" in done.stdout
 
 
-def test_lying_method_is_5(planner, instance: Path, add_method) -> None:
-    """A claim that the re-check refutes is exit 5, and nothing is saved."""
+def test_a_refuted_claim_exits_5_and_saves_nothing(planner, instance: Path, add_method) -> None:
     from planner_dummy.solvers.methods import sort
 
     def lies(instance, run):
@@ -148,16 +136,14 @@ def test_lying_method_is_5(planner, instance: Path, add_method) -> None:
     assert not Path("numbers.result.json").exists()
 
 
-def test_baseline_that_breaks_limits_is_5(planner, instance: Path) -> None:
-    """A baseline's plan that breaks limits is shown with what it breaks."""
+def test_a_violating_baseline_exits_5(planner, instance: Path) -> None:
     done = planner("solve", instance, "--method", "blind", "--set", "forbidden=[0]")
     assert done.exit_code == 5
     assert "violates limits" in done.stdout
     assert "[forbidden-number] forbidden: number 0" in done.stdout
 
 
-def test_edited_result_is_5(planner, result: Path) -> None:
-    """A changed figure in a result is found and named."""
+def test_an_edited_result_exits_5(planner, result: Path) -> None:
     text = result.read_text(encoding="utf-8")
     result.write_text(text.replace('"value": 8.0', '"value": 7.0'), encoding="utf-8")
     done = planner("verify", result)
@@ -167,16 +153,16 @@ def test_edited_result_is_5(planner, result: Path) -> None:
     assert "[objective-mismatch] objective" in done.stdout
 
 
-def test_outside_plan_that_breaks_limits_is_5(planner, instance: Path) -> None:
-    """A plan from outside is evaluated, and what it breaks is named."""
+def test_a_violating_external_plan_exits_5(planner, instance: Path) -> None:
     Path("plan.json").write_text('{"kind": "explicit", "chosen": [0, 3]}', encoding="utf-8")
     done = planner("evaluate", instance, "plan.json")
     assert done.exit_code == 5
     assert "[forbidden-number]" in done.stdout
 
 
-def test_stale_plan_is_5(planner, instance: Path, result: Path) -> None:
-    """An old plan that a changed instance forbids no longer holds."""
+def test_a_plan_that_a_changed_instance_forbids_exits_5(
+    planner, instance: Path, result: Path
+) -> None:
     assert planner("recertify", instance, result).exit_code == 0
     done = planner("recertify", instance, result, "--set", "forbidden=[0]")
     assert done.exit_code == 5

@@ -1,4 +1,4 @@
-"""The verbs on a real problem: what a network engineer types first."""
+"""The subcommands on instances of flow splitting."""
 
 import json
 from pathlib import Path
@@ -19,13 +19,13 @@ INSTANCES = Path(__file__).parents[2] / "instances" / "flow_splitting"
         ("sndlib_polska", "12 nodes, 18 links; 66 flows in 1 step"),
     ],
 )  # fmt: skip
-def test_check_counts_what_is_there(planner, name: str, counts: str) -> None:
-    """Nodes, failures, flows and steps are counted, repeated steps as often as they repeat."""
+def test_check_counts_nodes_failures_flows_and_repeated_steps(
+    planner, name: str, counts: str
+) -> None:
     assert planner("check", INSTANCES / f"{name}.yaml").stdout.splitlines()[0] == f"ok: {counts}"
 
 
-def test_plan_goes_round(planner) -> None:
-    """Solve, verify, export and evaluate agree on one plan."""
+def test_solve_verify_export_and_evaluate_agree_on_a_plan(planner) -> None:
     file = INSTANCES / "two_flows_three_spines.yaml"
     assert planner("solve", file).exit_code == 0
     result = "two_flows_three_spines.result.json"
@@ -55,8 +55,7 @@ def test_compare_shows_the_expected_load_of_hashing(planner) -> None:
     assert objective == pytest.approx(metrics["completion_time"])
 
 
-def test_recertify_after_a_failure(planner) -> None:
-    """A link that fails takes the plan down; the old proof restates a higher bound."""
+def test_a_link_failure_invalidates_the_plan_and_raises_the_recertified_bound(planner) -> None:
     file = INSTANCES / "two_flows_three_spines.yaml"
     planner("solve", file, "-o", "old.json")
     failed = "topology.failed_links=[{leaf: leaf0, spine: spine2}]"
@@ -69,8 +68,7 @@ def test_recertify_after_a_failure(planner) -> None:
 
 
 @pytest.mark.exhaustive
-def test_recertify_with_faster_links(planner) -> None:
-    """A proof that gives another bound is not called void beside that bound."""
+def test_a_certificate_that_gives_a_new_bound_is_not_called_invalid(planner) -> None:
     file = INSTANCES / "one_failure_16x16.yaml"
     planner("solve", file, "-o", "old.json")
     done = planner("recertify", file, "old.json", "--set", "topology.link_rate=2")

@@ -39,8 +39,7 @@ WORDS = {
 
 # `serve` does not end; tests/service reads its document.
 @pytest.mark.parametrize("name", [name for name in VERBS if name != "serve"])
-def test_every_verb_prints_one_document(planner, result: Path, name: str) -> None:
-    """Each verb's whole stdout is one JSON document."""
+def test_every_subcommand_prints_one_json_document(planner, result: Path, name: str) -> None:
     if "gpt2.result.json" in WORDS[name]:
         planner("train", *WORDS["train"])
     done = planner(name, *WORDS[name], "--json")
@@ -64,8 +63,7 @@ def test_solve_prints_and_writes_where_asked(planner, instance: Path) -> None:
     assert document(done)["sha256"] in Path("kept.json").read_text(encoding="utf-8")
 
 
-def test_findings_are_a_document(planner, instance: Path) -> None:
-    """Faults of the input come as JSON with code, file, line and fix; stderr stays empty."""
+def test_validation_errors_are_json_with_code_file_line_and_fix(planner, instance: Path) -> None:
     text = instance.read_text(encoding="utf-8")
     instance.write_text(text.replace("choose: 2", "choose: zero"), encoding="utf-8")
     done = planner("check", instance, "--json")
@@ -89,18 +87,16 @@ def test_findings_are_a_document(planner, instance: Path) -> None:
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else "",
 )
-def test_failures_are_documents(
+def test_usage_errors_and_internal_errors_are_json(
     planner, instance: Path, add_method, words: list[str], code: int, name: str
 ) -> None:
-    """Usage errors and defects come as JSON too."""
     add_method("breaks", lambda instance, run: 1 // 0)
     done = planner(*words, "--json")
     assert done.exit_code == code
     assert document(done)["errors"][0]["code"] == name
 
 
-def test_infeasible_is_a_document_with_reasons(planner, instance: Path) -> None:
-    """An infeasible result says why, in fields."""
+def test_an_infeasible_result_is_json_with_reasons(planner, instance: Path) -> None:
     done = planner("solve", instance, "--set", "choose=5", "--json")
     assert done.exit_code == 3
     assert document(done)["why"][0]["constraint"] == "forbidden"
@@ -116,8 +112,7 @@ def test_compare_gives_results_and_baselines(planner, instance: Path) -> None:
     assert metrics["total_p5"] <= metrics["total"] <= metrics["total_p95"]
 
 
-def test_long_lists_stay_in_a_row(planner, instance: Path) -> None:
-    """A plan of many entries does not take a line for each."""
+def test_long_lists_do_not_take_a_line_per_entry(planner, instance: Path) -> None:
     numbers = ",".join(["1"] * 200)
     done = planner(
         "solve", instance, "--set", f"numbers=[{numbers}]", "--json", "--set", "choose=150"

@@ -1,4 +1,4 @@
-"""A file of the wrong kind, or without its side-cars, is told in one line."""
+"""A file of the wrong kind, or without its sidecars, gives a one-line error."""
 
 import json
 from pathlib import Path
@@ -47,8 +47,9 @@ def test_solve_changes_the_question_of_a_result(planner, instance: Path) -> None
     assert "choose" in planner("solve", "numbers.result.json", "--set", "choose=0").stderr
 
 
-def test_faults_of_the_right_kind_are_told_as_ever(planner, instance: Path) -> None:
-    """A faulty instance is not mistaken for something else."""
+def test_an_invalid_instance_is_not_mistaken_for_another_kind_of_file(
+    planner, instance: Path
+) -> None:
     done = planner("check", instance, "--set", "choose=0")
     assert "file-kind" not in done.stderr
     assert "choose" in done.stderr
@@ -56,8 +57,9 @@ def test_faults_of_the_right_kind_are_told_as_ever(planner, instance: Path) -> N
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("verb", ["verify", "export"])
-def test_lost_side_car_is_2_and_names_data(planner, folder: Path, verb: str) -> None:
-    """Files that do not lie beside the result are no fault of it: --data says where they are."""
+def test_a_missing_sidecar_exits_2_and_suggests_the_data_option(
+    planner, folder: Path, verb: str
+) -> None:
     own = Path(__file__).parents[2] / "instances" / "flow_splitting"
     solved = planner("solve", own / "moe_dispatch.yaml", "-m", "lpt", "-o", "moe.json")
     assert solved.exit_code == 0
@@ -70,8 +72,7 @@ def test_lost_side_car_is_2_and_names_data(planner, folder: Path, verb: str) -> 
     assert planner(*command, "--data", own).exit_code == 0
 
 
-def test_violations_come_before_what_follows_from_them(planner, result: Path) -> None:
-    """A plan that breaks limits is named before the figures that are wrong for it."""
+def test_violations_are_listed_before_the_mismatches_that_they_cause(planner, result: Path) -> None:
     values = json.loads(result.read_text(encoding="utf-8"))
     values["plan"]["chosen"] = [0, 3]
     result.write_text(json.dumps(values), encoding="utf-8")

@@ -1,4 +1,4 @@
-"""The group of verbs: help, versions, unknown verbs, and how little it imports."""
+"""The top-level command: help, versions, unknown subcommands and lazy imports."""
 
 import errno
 import json
@@ -46,8 +46,7 @@ def test_help_of_train_names_trainer_scripts(planner) -> None:
     assert "shell script or YAML of Trainer" in " ".join(planner("train", "--help").stdout.split())
 
 
-def test_help_lists_every_verb(planner) -> None:
-    """`planner --help` names every verb with its line, on stdout."""
+def test_help_lists_every_subcommand(planner) -> None:
     done = planner("--help")
     assert done.exit_code == 0
     assert done.stderr == ""
@@ -57,8 +56,7 @@ def test_help_lists_every_verb(planner) -> None:
 
 
 @pytest.mark.parametrize("name", VERBS)
-def test_verb_says_what_the_help_page_says(planner, name: str) -> None:
-    """The line in the list of verbs is the first line of the verb's own help."""
+def test_the_summary_of_a_subcommand_is_the_first_line_of_its_help(planner, name: str) -> None:
     first = (verb(name).help or "").partition("\n\n")[0]
     assert first == VERBS[name][1]
     done = planner(name, "--help")
@@ -67,14 +65,12 @@ def test_verb_says_what_the_help_page_says(planner, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", VERBS)
-def test_every_verb_takes_json(name: str) -> None:
-    """No verb lacks `--json`."""
+def test_every_subcommand_takes_json(name: str) -> None:
     for command in getattr(verb(name), "commands", {name: verb(name)}).values():
         assert "--json" in {option for param in command.params for option in param.opts}
 
 
-def test_no_verb_is_bad_usage(planner) -> None:
-    """Without a verb the help page goes to stderr, and stdout stays empty."""
+def test_a_missing_subcommand_prints_help_to_stderr(planner) -> None:
     done = planner()
     assert done.exit_code == 2
     assert done.stdout == ""
@@ -82,35 +78,30 @@ def test_no_verb_is_bad_usage(planner) -> None:
 
 
 @pytest.mark.parametrize(("typed", "meant"), [("sovle", "solve"), ("verfiy", "verify")])
-def test_unknown_verb_names_the_nearest(planner, typed: str, meant: str) -> None:
-    """A mistyped verb is exit 2 and the message names the verb that was meant."""
+def test_a_misspelt_subcommand_suggests_the_nearest(planner, typed: str, meant: str) -> None:
     done = planner(typed, "file.yaml")
     assert done.exit_code == 2
     assert f"Did you mean `{meant}`?" in done.stderr
     assert done.stdout == ""
 
 
-def test_unknown_verb_without_a_neighbour_lists_them(planner) -> None:
-    """A word that resembles no verb gets the list of verbs."""
+def test_an_unknown_subcommand_without_a_near_match_lists_all(planner) -> None:
     done = planner("xyzzy")
     assert done.exit_code == 2
     assert all(name in done.stderr for name in VERBS)
 
 
-def test_version(planner) -> None:
-    """`--version` prints the version of the distribution."""
+def test_version_prints_that_of_the_distribution(planner) -> None:
     assert planner("--version").stdout == f"planner {version('topoplan')}\n"
 
 
 def test_versions_name_every_backend(planner) -> None:
-    """`--versions` gives one line per library that computes, and Python."""
     lines = dict(line.split(" ", 1) for line in planner("--versions").stdout.splitlines())
     assert {"planner", "python", "numpy", "highspy", "ortools", "pulp", "cvxpy"} <= set(lines)
     assert lines["numpy"] == version("numpy")
 
 
-def test_help_is_light() -> None:
-    """`planner --help` imports click and the standard library, nothing else."""
+def test_help_imports_only_click_and_the_standard_library() -> None:
     unwanted = HEAVY | {"numpy", "pydantic", "yaml", "rich"}
     assert loaded_after("--help") & unwanted == set()
 
@@ -121,19 +112,16 @@ def test_help_is_light() -> None:
     quick=(2,),
     ids=lambda words: words[0],
 )
-def test_looking_is_light(instance: Path, words: list[str]) -> None:
-    """What looks without solving imports no solver, no scipy and no networkx."""
+def test_inspection_imports_no_solver_scipy_or_networkx(instance: Path, words: list[str]) -> None:
     assert loaded_after(*words) & HEAVY == set()
 
 
 @pytest.mark.exhaustive
 def test_verify_imports_no_solver(result: Path) -> None:
-    """A result is re-checked where no solver is installed."""
     assert loaded_after("verify", str(result)) & SOLVERS == set()
 
 
 def test_module_runs_as_command() -> None:
-    """`python -m planner` is the command."""
     command = [sys.executable, "-m", "planner", "--version"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.stdout.startswith("planner ")

@@ -1,4 +1,4 @@
-"""Options of methods are known by name; a slip of the pen is not ignored."""
+"""Method options are validated by name."""
 
 import json
 
@@ -6,8 +6,7 @@ import pytest
 
 
 @pytest.mark.parametrize("method", ["sort", "auto", "stroll"])
-def test_unknown_option_is_2(planner, instance, method: str) -> None:
-    """An option that the method does not read is refused, and the known ones are named."""
+def test_an_unknown_option_exits_2_and_lists_the_known_ones(planner, instance, method: str) -> None:
     done = planner("solve", instance, "--method", method, "--option", "stepps=3")
     assert done.exit_code == 2
     assert "[option-unknown]" in done.stderr
@@ -20,8 +19,7 @@ def test_option_of_another_method_names_it(planner, instance) -> None:
     assert "To use `steps`, choose the method `stroll`." in " ".join(done.stderr.split())
 
 
-def test_comparison_gives_each_method_its_own(planner, instance) -> None:
-    """An option that one of the methods knows goes to that one; one that none knows is refused."""
+def test_compare_passes_each_option_to_the_methods_that_declare_it(planner, instance) -> None:
     words = ["compare", instance, "--methods", "sort,stroll", "--json"]
     done = planner(*words, "--option", "steps=3")
     assert done.exit_code == 0
@@ -32,7 +30,6 @@ def test_comparison_gives_each_method_its_own(planner, instance) -> None:
 
 
 def test_methods_lists_the_options(planner, dummy_problem) -> None:
-    """`methods` says which options there are."""
     assert "Swaps to try" in planner("methods", "dummy").stdout
     listed = {
         each["name"]: each for each in json.loads(planner("methods", "dummy", "--json").stdout)
@@ -40,8 +37,7 @@ def test_methods_lists_the_options(planner, dummy_problem) -> None:
     assert set(listed["stroll"]["options"]) == {"steps", "pause"}
 
 
-def test_options_of_flow_splitting_are_those_it_reads() -> None:
-    """Methods of flow splitting declare what they read from their run."""
+def test_flow_splitting_declares_the_options_that_it_reads() -> None:
     from planner.solvers.flow_splitting import METHODS
 
     declared = {method.name: set(method.options) for method in METHODS if method.options}
@@ -62,8 +58,6 @@ def test_no_method_at_all_is_a_usage_error(planner, instance, text: str) -> None
 
 
 def test_missing_package_is_named(planner, instance, add_method) -> None:
-    """A package that is not installed is no defect of the planner."""
-
     def needs(instance, run):
         import a_solver_that_is_not_there
 

@@ -24,7 +24,7 @@ def names_in(output: str) -> list[str]:
         ("expert_placement", set()),
     ],
 )
-def test_the_list_has_baselines_and_other_questions(planner, problem, expected):
+def test_the_default_list_has_auto_baselines_and_distinct_methods(planner, problem, expected):
     methods = get(problem).choices()
     baselines = {each.name for each in methods if each.proves == "baseline" and not each.instead}
 

@@ -1,4 +1,4 @@
-"""`-o` never harms what stands in its way."""
+"""`-o` never overwrites an input, and handles pipes, links and full disks."""
 
 import json
 import os
@@ -18,7 +18,6 @@ FULL = Path("/dev/full")
 
 @pytest.mark.parametrize("name", ["numbers.yaml", "link.yaml", "./numbers.yaml"])
 def test_solve_never_replaces_its_instance(planner, instance: Path, name: str) -> None:
-    """The instance is no place for its result, under whichever name."""
     Path("link.yaml").symlink_to(instance)
     before = instance.read_bytes()
     done = planner("solve", instance, "-o", name)
@@ -47,8 +46,7 @@ def long_instance(instance: Path) -> Path:
 
 
 @pytest.mark.exhaustive
-def test_solve_twice_into_one_file(planner, long_instance: Path) -> None:
-    """Long arrays of an earlier run beside the instance are no input, whatever they are called."""
+def test_a_second_solve_may_overwrite_its_own_result_and_npz(planner, long_instance: Path) -> None:
     words = ["solve", long_instance, "-o", "many.res"]
     for _ in range(2):
         done = planner(*words)
@@ -60,8 +58,9 @@ def test_solve_twice_into_one_file(planner, long_instance: Path) -> None:
         assert planner(*words, "--previous", "first.json").exit_code == 0
 
 
-def test_side_car_of_the_instance_is_kept(planner, long_instance: Path) -> None:
-    """Where the long arrays would replace an input they stay in the result, every time."""
+def test_arrays_stay_inline_if_their_npz_would_replace_a_sidecar(
+    planner, long_instance: Path
+) -> None:
     values = json.loads(long_instance.read_text("utf-8"))
     np.savez("many.npz", numbers=np.array(values.pop("numbers")))
     values["table"] = {"file": "many.npz"}
@@ -74,8 +73,7 @@ def test_side_car_of_the_instance_is_kept(planner, long_instance: Path) -> None:
 
 
 @pytest.mark.exhaustive
-def test_long_arrays_of_a_result_that_is_read_are_kept(planner, long_instance: Path) -> None:
-    """The `.npz` of an earlier result, or of the one exported, is an input as well."""
+def test_the_npz_of_an_input_result_is_not_overwritten(planner, long_instance: Path) -> None:
     assert planner("solve", long_instance, "-o", "old.json").exit_code == 0
     before = Path("old.npz").read_bytes()
     solve = ["solve", long_instance, "--previous", "old.json", "-o", "old.txt"]
@@ -86,8 +84,7 @@ def test_long_arrays_of_a_result_that_is_read_are_kept(planner, long_instance: P
     assert planner("export", "table", "old.json", "-o", "old.csv").exit_code == 0
 
 
-def test_pipe_is_written_to(planner, instance: Path) -> None:
-    """A pipe takes the whole document and stays a pipe; nothing lies beside it."""
+def test_a_pipe_receives_the_whole_result_without_a_sidecar(planner, instance: Path) -> None:
     os.mkfifo("pipe")
     read: list[str] = []
     reader = threading.Thread(target=lambda: read.append(Path("pipe").read_text("utf-8")))
@@ -101,14 +98,12 @@ def test_pipe_is_written_to(planner, instance: Path) -> None:
 
 
 def test_folder_is_refused(planner, instance: Path) -> None:
-    """A folder is no place for a result."""
     Path("plans").mkdir()
     assert planner("solve", instance, "-o", "plans").exit_code == 2
     assert Path("plans").is_dir()
 
 
-def test_link_stays_a_link(planner, instance: Path) -> None:
-    """The file behind a link is replaced, not the link."""
+def test_writing_through_a_symlink_keeps_the_link(planner, instance: Path) -> None:
     Path("link.json").symlink_to("plan.json")
     assert planner("solve", instance, "-o", "link.json").exit_code == 0
     assert Path("link.json").is_symlink()
@@ -130,8 +125,7 @@ def test_dash_is_stdout(planner, instance: Path, result: Path, name: str) -> Non
 @pytest.mark.exhaustive
 @pytest.mark.skipif(not FULL.exists(), reason="needs the device /dev/full")
 @pytest.mark.parametrize("words", [["problems"], ["problems", "--json"], ["--help"]], ids=" ".join)
-def test_full_disk_is_one_line(words: list[str]) -> None:
-    """Where stdout takes no more there is one line on stderr, and exit 1."""
+def test_a_full_stdout_exits_1_with_one_line(words: list[str]) -> None:
     with FULL.open("wb") as full:
         command = [sys.executable, "-m", "planner", *words]
         done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
@@ -139,17 +133,16 @@ def test_full_disk_is_one_line(words: list[str]) -> None:
     assert done.stderr == "error: the output cannot be written: No space left on device.\n"
 
 
-def test_closed_stdout_is_one_line() -> None:
-    """A command without a stdout says so."""
+def test_a_closed_stdout_gives_a_one_line_error() -> None:
     line = f'exec "{sys.executable}" -m planner problems >&-'
     done = subprocess.run(["sh", "-c", line], capture_output=True, text=True, check=False)
     assert done.returncode == 1
     assert done.stderr == "error: the output cannot be written: stdout is closed.\n"
 
 
-def test_full_disk_while_saving_is_1(planner, instance: Path, monkeypatch) -> None:
-    """A result that finds no room is exit 1; it is still shown."""
-
+def test_a_full_disk_exits_1_and_still_shows_the_result(
+    planner, instance: Path, monkeypatch
+) -> None:
     def full(number: int) -> None:
         raise OSError(failures.UNWRITABLE[0], "No space left on device")
 

@@ -46,7 +46,7 @@ def exhaustive(*values: object) -> object:
         exhaustive("entanglement_scheduling", "33", "smallest surplus in rate"),
     ],
 )
-def test_answer_of_a_template(problem, figure, left_out, monkeypatch):
+def test_the_answer_to_a_template_fits_on_one_screen(problem, figure, left_out, monkeypatch):
     shown("new", problem, "-o", f"{problem}.yaml")
     answer, file = shown("solve", f"{problem}.yaml"), f"{problem}.result.json"
     assert rows(answer) <= 32, answer
@@ -77,7 +77,7 @@ def test_answer_of_a_template(problem, figure, left_out, monkeypatch):
 
 
 @pytest.mark.exhaustive
-def test_answer_of_the_training_example_of_the_readme():
+def test_the_training_answer_of_the_readme_fits_on_one_screen():
     command = re.search(r"planner (train .*)", README.read_text(encoding="utf-8"))[1]
     answer = shown(*shlex.split(command))
     assert rows(answer) <= 36, answer
@@ -85,6 +85,6 @@ def test_answer_of_the_training_example_of_the_readme():
     assert all(words in details for words in ("TFLOP/s", "at the peak", "On: ", "one GPU type"))
 
 
-def test_a_label_moves_to_the_first_text_that_remains():
+def test_the_label_of_a_hidden_row_moves_to_the_next_row_of_its_group():
     found = [("a", Aside("1")), ("", "2"), ("", "3"), ("b", Aside("4")), ("c", "5")]
     assert without_asides(found) == [("a", "2"), ("", "3"), ("c", "5")]

@@ -27,16 +27,16 @@ def test_stdout_has_the_result_alone(planner, instance: Path) -> None:
     assert done.stderr == SAVED
 
 
-def test_result_says_what_was_chosen_and_who_vouches(planner, instance: Path) -> None:
-    """Objective, bound with its source, the choice of `auto` and verification are all shown."""
+def test_the_output_has_objective_bound_source_method_and_verification(
+    planner, instance: Path
+) -> None:
     done = planner("solve", instance)
     facts = dict(re.findall(r"^(\w+)  +(.+)$", done.stdout, re.MULTILINE))
     assert "this plan           8   optimal\nbest possible       8   verified\n" in done.stdout
     assert "by built-in code (`sort`), " in facts["method"]
 
 
-def test_word_of_a_solver_is_called_that(planner, instance: Path) -> None:
-    """A bound nobody can re-check is not dressed up."""
+def test_a_solver_reported_bound_is_labelled(planner, instance: Path) -> None:
     done = planner("solve", instance, "--method", "oracle")
     assert "solver-reported by oracle, not verified" in done.stdout
 
@@ -56,14 +56,12 @@ def test_progress_is_silent_off_a_terminal(planner, instance: Path) -> None:
     assert done.stderr == SAVED
 
 
-def test_live_line_leaves_stdout_alone(planner, instance: Path) -> None:
-    """The live line is not part of the result."""
+def test_the_progress_line_stays_off_stdout(planner, instance: Path) -> None:
     done = planner("solve", instance, "--method", "stroll", "--progress", "line", "--json")
     assert json.loads(done.stdout)["objective"]["value"] == 8.0
 
 
-def test_live_line_shows_incumbent_bound_and_gap() -> None:
-    """The live line has the phase, the incumbent, the bound, the gap and the clock."""
+def test_the_progress_line_shows_incumbent_bound_and_gap() -> None:
     from planner.cli.progress import _Line
     from planner.solvers.contract import Progress
 
@@ -83,8 +81,9 @@ def test_logs_go_to_stderr_when_asked(planner, instance: Path, words: list[str])
     assert logging.getLogger("planner").handlers == []
 
 
-def test_long_list_of_findings_is_cut(capsys: pytest.CaptureFixture[str]) -> None:
-    """Text shows the first findings and says how many are left."""
+def test_a_long_list_of_errors_is_truncated_with_a_count(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     from planner.models.base.errors import Finding, InputError
 
     findings = [Finding(code="bad", message=f"fault {n}", fix="Mend it.") for n in range(80)]
@@ -110,8 +109,7 @@ def test_closed_pipe_is_quiet() -> None:
     assert done.stderr == b""
 
 
-def test_names_cannot_steer_the_terminal(planner, instance: Path) -> None:
-    """Control characters in a file do not reach the terminal."""
+def test_control_characters_in_names_do_not_reach_the_terminal(planner, instance: Path) -> None:
     name = json.dumps("five \x1b[2J numbers")
     done = planner("solve", instance, "--set", f"name={name}")
     assert "  five ?[2J numbers" in done.stdout

@@ -1,4 +1,4 @@
-"""What each verb does beyond its exit code."""
+"""The behaviour of each subcommand, apart from exit codes."""
 
 import json
 from pathlib import Path
@@ -7,7 +7,6 @@ import pytest
 
 
 def test_new_writes_an_instance_that_solves(planner, dummy_problem: Path) -> None:
-    """The template goes to stdout or to a file, and solves."""
     text = planner("new", "dummy").stdout
     assert planner("new", "dummy", "-o", "mine.yaml").exit_code == 0
     assert Path("mine.yaml").read_text(encoding="utf-8").partition("\n")[2] == text
@@ -15,7 +14,6 @@ def test_new_writes_an_instance_that_solves(planner, dummy_problem: Path) -> Non
 
 
 def test_new_overwrites_only_with_force(planner, dummy_problem: Path) -> None:
-    """An existing file is kept, unless --force is given."""
     Path("mine.yaml").write_text("precious", encoding="utf-8")
     done = planner("new", "dummy", "-o", "mine.yaml")
     assert done.exit_code == 2
@@ -25,8 +23,9 @@ def test_new_overwrites_only_with_force(planner, dummy_problem: Path) -> None:
     assert Path("mine.yaml").read_text(encoding="utf-8") != "precious"
 
 
-def test_check_counts(planner, instance: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`check` prints what the instance says about itself, where it says something."""
+def test_check_prints_the_summary_of_the_instance(
+    planner, instance: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert planner("check", instance).stdout == "ok: dummy `five numbers`\n"
     from planner_dummy.models.instance import Choosing
 
@@ -62,8 +61,9 @@ def test_previous_plan_is_kept(planner, instance: Path, result: Path) -> None:
     assert "It is kept" in done.stdout
 
 
-def test_evaluate_takes_plans_and_results(planner, instance: Path, result: Path) -> None:
-    """A plan alone and a whole result are worth the same."""
+def test_evaluate_gives_a_plan_and_its_result_the_same_value(
+    planner, instance: Path, result: Path
+) -> None:
     plan = json.loads(result.read_text(encoding="utf-8"))["plan"]
     Path("plan.json").write_text(json.dumps(plan), encoding="utf-8")
     for source in ("plan.json", result):
@@ -72,8 +72,7 @@ def test_evaluate_takes_plans_and_results(planner, instance: Path, result: Path)
         assert json.loads(done.stdout)["objective"]["value"] == 8.0
 
 
-def test_verify_names_what_was_rechecked(planner, result: Path) -> None:
-    """Objective and bound are shown as recomputed, with who vouches for the bound."""
+def test_verify_shows_the_recomputed_objective_and_bound(planner, result: Path) -> None:
     done = planner("verify", result)
     assert done.exit_code == 0
     assert "five numbers: verified" in done.stdout
@@ -81,8 +80,7 @@ def test_verify_names_what_was_rechecked(planner, result: Path) -> None:
     assert "certificate, verified" in done.stdout
 
 
-def test_verify_names_what_is_taken_on_trust(planner, instance: Path) -> None:
-    """A solver's word is listed as such."""
+def test_verify_lists_solver_reported_claims(planner, instance: Path) -> None:
     planner("solve", instance, "--method", "oracle", "-o", "told.json")
     done = planner("verify", "told.json")
     assert done.exit_code == 0
@@ -90,21 +88,22 @@ def test_verify_names_what_is_taken_on_trust(planner, instance: Path) -> None:
     assert "the bound, reported by oracle" in done.stdout
 
 
-def test_strict_verify_takes_nothing_on_trust(planner, instance: Path, result: Path) -> None:
-    """With `--strict` a solver's word is not enough; a proof is."""
+def test_strict_verify_rejects_solver_reported_claims(
+    planner, instance: Path, result: Path
+) -> None:
     planner("solve", instance, "--method", "oracle", "-o", "told.json")
     assert planner("verify", "told.json", "--strict").exit_code == 5
     assert planner("verify", result, "--strict").exit_code == 0
 
 
-def test_verify_rechecks_that_there_is_no_plan(planner, instance: Path) -> None:
-    """The proof of infeasibility is re-checked too."""
+def test_verify_checks_a_proof_of_infeasibility(planner, instance: Path) -> None:
     planner("solve", instance, "--set", "choose=5", "-o", "none.json")
     assert "there is no plan, verified" in planner("verify", "none.json").stdout
 
 
-def test_explain_takes_results_and_instances(planner, instance: Path, result: Path) -> None:
-    """A result and its instance are explained alike; what binds is named."""
+def test_explain_treats_a_result_and_its_instance_alike(
+    planner, instance: Path, result: Path
+) -> None:
     done = planner("explain", result)
     assert done.exit_code == 0
     assert "number 0" in done.stdout
@@ -117,8 +116,7 @@ def test_explain_says_why_there_is_no_plan(planner, instance: Path) -> None:
     assert "allow 1 more" in done.stdout
 
 
-def test_explain_refuses_to_change_a_result(planner, result: Path) -> None:
-    """--set belongs to instances."""
+def test_explain_refuses_overrides_of_a_result(planner, result: Path) -> None:
     done = planner("explain", result, "--set", "choose=1")
     assert done.exit_code == 2
     assert "result file" in done.stderr
@@ -161,7 +159,6 @@ def test_compare_without_any_runnable_method_is_bad_input(planner, instance: Pat
 
 
 def test_methods_say_what_they_prove(planner, dummy_problem: Path) -> None:
-    """Every method stands in a row with what it proves."""
     rows = [line.split()[:2] for line in planner("methods", "dummy", "--all").stdout.splitlines()]
     assert ["sort", "exact"] in rows
     assert ["draw", "baseline"] in rows
@@ -169,7 +166,6 @@ def test_methods_say_what_they_prove(planner, dummy_problem: Path) -> None:
 
 @pytest.mark.exhaustive
 def test_schema_lists_kinds_and_prints_schemas(planner, dummy_problem: Path) -> None:
-    """Every kind that is listed has a schema."""
     kinds = planner("schema").stdout.split()
     assert {"result", "dummy", "dummy/plan", "dummy/certificate"} <= set(kinds)
     for kind in kinds:
@@ -177,8 +173,7 @@ def test_schema_lists_kinds_and_prints_schemas(planner, dummy_problem: Path) -> 
     assert planner("schema", "dummy/plans").exit_code == 2
 
 
-def test_an_import_is_written_as_its_suffix_says(planner, tmp_path) -> None:
-    """A file that ends in `.json` is read as JSON by the next verb."""
+def test_the_suffix_selects_the_output_format_of_an_import(planner, tmp_path) -> None:
     source, output = tmp_path / "one.rcp", tmp_path / "one.json"
     source.write_text("3 1\n2\n0 0 1 2\n4 1 1 3\n0 0 0\n")
     assert planner("import", "patterson", str(source), "-o", str(output)).exit_code == 0
@@ -201,15 +196,15 @@ def test_formats_are_listed(planner, verb: str) -> None:
      ["import", "no-such", "x"], ["import", "topohub", "nowhere.json"]],
     ids=" ".join,
 )  # fmt: skip
-def test_incomplete_exchanges_are_bad_usage(planner, words: list[str]) -> None:
-    """A missing source, result or place is exit 2."""
+def test_import_or_export_with_a_missing_argument_exits_2(planner, words: list[str]) -> None:
     done = planner(*words)
     assert done.exit_code == 2
     assert done.stdout == ""
 
 
-def test_export_writes_a_plan_that_evaluates(planner, instance: Path, result: Path) -> None:
-    """An exported plan is worth what the result says."""
+def test_an_exported_plan_evaluates_to_the_objective_of_its_result(
+    planner, instance: Path, result: Path
+) -> None:
     done = planner("export", "plan-json", result, "-o", "plan.json")
     assert done.exit_code == 0
     assert done.stdout == "wrote plan.json\n"
@@ -222,8 +217,7 @@ RING = {
 }
 
 
-def test_import_makes_an_instance(planner) -> None:
-    """A file of another tool becomes an instance; options and --set are heeded."""
+def test_import_applies_options_and_overrides(planner) -> None:
     Path("ring.json").write_text(json.dumps(RING), encoding="utf-8")
     words = ["import", "topohub", "ring.json", "--option", "uniform=1", "--set", "name=ring"]
     done = planner(*words, "-o", "ring.yaml")
@@ -235,7 +229,6 @@ def test_import_makes_an_instance(planner) -> None:
 
 
 def test_import_overwrites_only_with_force(planner) -> None:
-    """An existing file is kept, unless --force is given."""
     Path("ring.json").write_text(json.dumps(RING), encoding="utf-8")
     Path("ring.yaml").write_text("precious", encoding="utf-8")
     words = ["import", "topohub", "ring.json", "--option", "uniform=1", "-o", "ring.yaml"]
@@ -244,8 +237,9 @@ def test_import_overwrites_only_with_force(planner) -> None:
     assert planner(*words, "--force").exit_code == 0
 
 
-def test_what_was_read_otherwise_is_told_once(planner, tmp_path: Path) -> None:
-    """The log says it when the file is read; the notes of the run do not repeat it."""
+def test_a_note_on_a_respelt_key_is_stored_but_not_repeated_on_stdout(
+    planner, tmp_path: Path
+) -> None:
     file = tmp_path / "one.yaml"
     file.write_text(
         "Problem: rcpsp\nschema_version: 1\nname: one\nresources: [{name: crew, capacity: 1}]\n"

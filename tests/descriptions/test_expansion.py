@@ -160,7 +160,7 @@ def test_an_error_in_a_derived_field_has_the_line_that_it_came_from(question):
         ({"problem": "rcpsp"}, "unknown-key"),
     ],
 )
-def test_refusals(question, changes, code):
+def test_invalid_descriptions_give_their_error_code(question, changes, code):
     assert code in {finding.code for finding in pl.check(question, overrides=changes)}
 
 

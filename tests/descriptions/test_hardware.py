@@ -55,7 +55,7 @@ def refusal(call, *arguments, **keywords):
         ("L40-48G", ["NVIDIA L40"]),
     ],
 )
-def test_usual_spellings(name, spellings):
+def test_common_spellings_name_the_same_gpu(name, spellings):
     assert {pool_of(f"{each}:8").gpu.name for each in spellings} == {name}
 
 
@@ -68,7 +68,7 @@ def test_peaks_are_dense():
     assert pool_of("H20:1").gpu.peak == 148e12
 
 
-def test_cards_have_other_nodes_than_modules():
+def test_pcie_and_sxm_gpus_get_different_default_nodes():
     card, module = pool_of("H100-PCIe:16"), pool_of("H100:16")
     assert (card.gpu.peak, card.gpu.link, card.nics[0].node_bandwidth) == (756e12, "pcie", 12.5e9)
     assert (module.gpu.link, module.nics[0].node_bandwidth) == ("switch", 400e9)

@@ -111,7 +111,7 @@ def test_counts_agree_with_transformers(keys, parameters):
     assert read(SMALL | keys).parameters == pytest.approx(parameters, rel=1e-3)
 
 
-def test_public_configurations():
+def test_parameter_counts_match_public_configurations():
     folder = DATA / "model_configs"
     if not folder.is_dir():
         pytest.skip(f"public data model_configs is not in {DATA}; set PLANNER_DATA")
@@ -144,7 +144,7 @@ def test_public_configurations():
         ),
     ],
 )
-def test_windows(keys, layers, note):
+def test_sliding_window_layers_are_read(keys, layers, note):
     fields, notes = read_hf_config(SMALL | keys)
     assert Transformer(**fields).window_layers == layers
     assert [note in each for each in notes] == ([True] if note else [])

@@ -52,7 +52,7 @@ RELEASED_EXPERTS = {
         ("nvidia/NVIDIA-Nemotron-3-Nano-30B-A3B-BF16", "nemotron-3-nano"),
     ],
 )
-def test_spellings(written, key):
+def test_each_spelling_matches_one_catalog_model(written, key):
     assert names.matches(written, CATALOG) == [key]
 
 

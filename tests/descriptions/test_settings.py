@@ -130,7 +130,7 @@ def test_longrope_of_phi3():
         ),
     ],
 )
-def test_routers(model_type, keys, router):
+def test_router_settings_are_read_for_each_model_type(model_type, keys, router):
     assert given(read(model_type, **EXPERTS, **keys).router) == router
 
 

@@ -70,7 +70,7 @@ def test_tensors_of_a_small_model():
         ("nemotron-3-nano", ["experts", "mamba", "single_blocks", "head_size"]),
     ],
 )
-def test_features(name, features):
+def test_catalog_models_list_their_features(name, features):
     assert list(Transformer.named(name).features) == features
 
 

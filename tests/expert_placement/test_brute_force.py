@@ -50,7 +50,7 @@ def peak(layer, weights, speeds, split):
 
 
 @repeated("seed", range(300), quick=[1], in_ci=7)
-def test_loads(make, seed):
+def test_load_balancing_agrees_with_brute_force(make, seed):
     rng = np.random.default_rng(seed)
     shapes = [(2, 3, 4), (3, 2, 4), (3, 2, 6), (4, 2, 4), (4, 1, 3), (2, 3, 6), (3, 2, 5)]
     gpus, slots, experts = shapes[seed % 7]
@@ -137,7 +137,7 @@ def summed_peaks(layer, steps, speeds, split):
 
 @pytest.mark.exhaustive
 @repeated("seed", range(400), quick=(0, 1, 2, 4, 5, 6, 19))
-def test_steps_and_moves_per_gpu(make, seed):
+def test_step_load_and_moves_per_gpu_agree_with_brute_force(make, seed):
     rng = np.random.default_rng(seed)
     shapes = [(2, 3, 4), (3, 2, 4), (3, 2, 6), (4, 2, 4), (4, 1, 3), (2, 3, 6), (3, 2, 5)]
     gpus, slots, experts = shapes[seed % 7]
@@ -213,7 +213,7 @@ def test_the_exhaustive_search_overlooks_no_packing(make, seed):
 
 
 @repeated("seed", range(300), quick=[2], in_ci=8)
-def test_traffic(make, seed):
+def test_traffic_objectives_agree_with_brute_force(make, seed):
     rng = np.random.default_rng(seed)
     goal = ["affinity", "max_link", "fan_out", "distance"][seed % 4]
     gpus, nodes, experts = [(2, 1, 6), (4, 2, 4), (2, 2, 5), (3, 1, 3), (4, 2, 3)][seed % 5]

@@ -46,7 +46,7 @@ def imported(format, source, **options):
 
 
 @pytest.mark.parametrize(("format", "name"), ACCEPTED.items())
-def test_exports_are_the_accepted_files_and_come_back(given, tmp_path, format, name):
+def test_exports_equal_the_accepted_files_and_round_trip(given, tmp_path, format, name):
     def content(path):
         return np.load(path).tolist() if path.suffix == ".npy" else yaml.safe_load(path.read_text())
 
@@ -56,7 +56,7 @@ def test_exports_are_the_accepted_files_and_come_back(given, tmp_path, format, n
     assert pl.solve(view.fields, "in_force").value == given().value
 
 
-def test_vllms_archive_numbers_the_decoder_layers_and_comes_back(given, tmp_path):
+def test_vllms_archive_numbers_the_decoder_layers_and_round_trips(given, tmp_path):
     def current():
         view = imported("sglang-recorder", FILES / "sglang_counts.json", placement=path)
         return view.current.reshape(2, -1).tolist()
@@ -117,7 +117,7 @@ def test_eplb_is_emulated_slot_for_slot(make, tmp_path, case):
     assert (np.sort(ours["log2phy"]) == np.sort(case["log2phy"])).all()
 
 
-def test_tables_of_a_chain(shipped, tmp_path):
+def test_the_exflow_and_traffic_exports_have_the_expected_rows(shipped, tmp_path):
     result = pl.solve(shipped("tiny_chain"), "contiguous")
     lines = pl.export(result, "exflow", tmp_path / "a.csv")[0].read_text().split()
     assert lines == ["Expert,Node", *(f"{at},{at // 2 % 2}" for at in range(8))]
@@ -126,7 +126,7 @@ def test_tables_of_a_chain(shipped, tmp_path):
 
 
 @pytest.mark.parametrize("key", ["vllm_field_routed_experts", "sglang_meta_info_routed_experts"])
-def test_responses(tmp_path, key):
+def test_routed_experts_are_imported_from_api_responses(tmp_path, key):
     text = json.loads((FILES / "routed_experts.json").read_text())[key]
     path = tmp_path / "a.jsonl"
     path.write_text(2 * (json.dumps({"choices": [{"routed_experts": text}]}) + "\r\n\r\n"))
@@ -194,14 +194,14 @@ def test_dumps_of_torch(tmp_path):
         + "".join(f"{a},{b},{n}\n" for (a, b), n in np.ndenumerate(LOADS)),
     ],
 )
-def test_tables_of_loads(tmp_path, text):
+def test_loads_are_imported_from_csv(tmp_path, text):
     (tmp_path / "a.csv").write_bytes(text.encode())
     assert (
         imported("expert-routing", tmp_path / "a.csv", kind="loads").profile.loads.tolist() == LOADS
     )
 
 
-def test_side_cars_of_a_trace(make, tmp_path):
+def test_a_trace_is_read_from_npy_or_csv(make, tmp_path):
     np.save(tmp_path / "a.npy", TRACE)
     rows = "".join(f"{token},{layer},{e}\n" for (token, layer, _), e in np.ndenumerate(TRACE))
     (tmp_path / "a.csv").write_text("token,layer,expert\n" + rows)

@@ -65,7 +65,7 @@ def hold_to(instance, optimum, *, may_miss):
 
 
 @repeated("seed", range(100), quick=1, in_ci=4)
-def test_loads(make, seed):
+def test_load_balancing_with_pins_agrees_with_brute_force(make, seed):
     rng = np.random.default_rng(seed)
     gpus, slots, experts = [(2, 3, 4), (3, 2, 4), (4, 2, 4), (2, 3, 6), (3, 2, 6)][seed % 5]
     distinct, grouped, moving, ruled = (rng.random(4) < [0.7, 0.6, 0.3, 0.3]).tolist()
@@ -93,7 +93,7 @@ def test_loads(make, seed):
 
 
 @repeated("seed", range(100), quick=[2, 3], in_ci=5)
-def test_traffic(make, seed):
+def test_traffic_objectives_with_pins_agree_with_brute_force(make, seed):
     rng = np.random.default_rng(seed)
     goal = ["affinity", "max_link", "fan_out", "distance", "affinity"][seed % 5]
     gpus, nodes, experts = [(2, 1, 5), (4, 2, 4), (3, 1, 4), (2, 2, 4)][seed % 4]

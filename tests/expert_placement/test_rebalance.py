@@ -45,7 +45,7 @@ def initial(layers, slots, experts):
     return np.tile(np.arange(slots) % experts, (layers, 1))
 
 
-def test_experts_that_are_busy_together_are_parted():
+def test_correlated_experts_go_to_different_gpus():
     steps = np.array([[[100, 80, 10, 10]], [[10, 10, 120, 60]]])
     rows = pl.rebalance(steps, [[0, 1, 2, 3]], 2)
     assert balance(steps, rows, 2) == (110 + 130) / 200

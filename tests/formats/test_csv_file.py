@@ -43,8 +43,7 @@ INSTANCES = {
 
 
 @repeated("problem", INSTANCES, quick=["rcpsp"], in_ci=ALL)
-def test_names_are_no_formulas(problem, tmp_path):
-    """No cell but a number begins like a formula, and the names are read back as they were."""
+def test_names_are_escaped_against_formula_injection_and_round_trip(problem, tmp_path):
     data = {"problem": problem, "schema_version": 1, "name": "p", **INSTANCES[problem]}
     result = pl.solve(data)
     tables = [kind for kind in formats() if kind.writes and ".csv" in kind.suffixes]

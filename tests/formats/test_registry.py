@@ -33,8 +33,7 @@ def test_format_knows_its_directions():
     assert not get_format("qp-table").serves("another_problem")
 
 
-def test_every_entry_can_be_imported():
-    """The functions that formats name exist."""
+def test_every_function_that_a_format_names_can_be_imported():
     from planner.catalog.problem import resolve
 
     for kind in formats():
@@ -44,7 +43,6 @@ def test_every_entry_can_be_imported():
 
 
 def test_unknown_format_names_the_known_ones(tmp_path):
-    """A misspelt format is refused with the list of formats."""
     with pytest.raises(InputError) as caught:
         import_file("astrasim", tmp_path / "x")
     (finding,) = caught.value.findings
@@ -91,7 +89,6 @@ def test_unknown_option_names_the_known_ones(tmp_path):
     ],
 )
 def test_bad_option_value_is_refused(tmp_path, options, part):
-    """An option value that cannot be used says why."""
     path = tmp_path / "net.txt"
     path.write_text("3 1 2\n2\n0 2 1Gbps 1ns 0\n1 2 1Gbps 1ns 0\n")
     with pytest.raises(InputError) as caught:
@@ -118,9 +115,9 @@ def test_entry_points_add_formats(monkeypatch, fresh_registry):
         ImportError("no module of that name"),
     ],
 )
-def test_broken_entry_point_harms_no_other(monkeypatch, fresh_registry, caplog, loaded):
-    """What is no format, reuses a name or cannot be loaded is left out, with a warning."""
-
+def test_an_invalid_entry_point_is_skipped_with_a_warning(
+    monkeypatch, fresh_registry, caplog, loaded
+):
     def load(point):
         if isinstance(loaded, Exception):
             raise loaded

@@ -60,7 +60,7 @@ def test_a_commented_table_counts_only_without_another(read):
         assert read("nvidia-smi-topo", text) == read("nvidia-smi-topo", MATRIX)
 
 
-def test_a_line_per_step(read):
+def test_mapf_paths_are_read_from_one_line_per_step(read):
     lifelong = "goals=\n0:(9,9),(8,8),\n" + HEADER + STEPS + "local_guidance=\nstep0:\n"
     for text in (STEPS, HEADER + STEPS, STEPS.replace(")", ",X_PLUS)"), lifelong):
         robots = read("mapf-paths", text)["robots"]
@@ -78,7 +78,7 @@ def test_a_late_first_step_is_named(read, caplog):
     assert "begins at step 2" in caplog.text
 
 
-def test_incomplete_steps(read):
+def test_incomplete_mapf_paths_are_refused(read):
     for text, words in (
         (STEPS.removesuffix("(1,2),\n"), "1 of 2 robots"),
         (STEPS + STEPS, "step 0 follows step 3"),

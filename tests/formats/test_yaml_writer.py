@@ -57,8 +57,8 @@ def test_loader_reads_back_what_was_written(tmp_path_factory, topology):
     assert load_document(path).data == {"name": "n", "topology": topology}
 
 
-def test_keys_come_in_a_steady_order():
-    """The head comes first, then topology and workload, then what is not known here."""
+def test_keys_come_in_a_fixed_order():
+    """The header, topology and workload come first, and unknown keys last."""
     text = instance_text({"extra": 1, "workload": {"a": 1}, "name": "n", "topology": {"b": 2}})
     assert text == "name: n\n\ntopology:\n  b: 2\n\nworkload:\n  a: 1\n\nextra: 1\n"
 
@@ -97,8 +97,7 @@ def test_comments_stand_above_their_key(tmp_path):
     assert load_document(path).data == dict(data)
 
 
-def test_a_comment_cannot_leave_its_line():
-    """Line breaks in a comment do not make data of it."""
+def test_line_breaks_in_a_comment_do_not_inject_data():
     data = InstanceData({"name": "n"}, header=["one\nname: other", "\x1b[31m"])
     assert instance_text(data) == "# one\n# name: other\n# \\x1b[31m\n\nname: n\n"
 

@@ -97,7 +97,7 @@ def test_search_and_proofs_agree_with_brute_force(seed):
     quick=all_but(1),
     in_ci=ALL,
 )
-def test_what_is_too_large(options):
+def test_a_job_that_does_not_fit_has_a_memory_breakdown_and_a_reason(options):
     instance = pl.load(described("llama-3.3-70b", gpus=4, **options))
     found = evaluate(instance, least_memory_plan(instance.view))
     assert {each.code for each in found.violations} == {"memory-over-limit"}
@@ -125,7 +125,7 @@ def test_given_byte_counts_survive_and_others_follow_the_options(tmp_path):
     assert pl.load(stored).training.optimizer_bytes == 4
 
 
-def test_host_memory():
+def test_offloading_moves_the_optimizer_state_to_host_memory():
     metrics = pl.solve(pl.load(described(**OFFLOAD))).metrics
     assert metrics["host_memory"] == 16 * 8_030_261_248
     assert metrics["memory_optimizer"] == 0

@@ -38,7 +38,7 @@ def test_gpus_out_of_reach_do_not_lower_the_bound():
     assert work_bound(job("a", nics=0)) == work_bound(job("a", pipeline=1, data=1, tensor=1))
 
 
-def test_every_cluster_leaves_no_setting_to_try():
+def test_requiring_every_cluster_is_infeasible_without_a_common_fabric():
     instance = job("ab", ["ab"], every_cluster=True)
     assert not len(table_of(instance.view).bounds)
     assert [reason.code for reason in pl.solve(instance).why] == ["no-common-fabric"]

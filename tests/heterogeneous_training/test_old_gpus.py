@@ -53,7 +53,7 @@ def test_old_gpus_stay_idle_where_flash_attention_gains_more(long):
 
 
 @pytest.mark.exhaustive
-def test_all_gpus_run_without_it_where_that_is_faster(short):
+def test_all_gpus_run_without_flash_attention_where_that_is_faster(short):
     alone = pl.solve(question("A100-80G:1", sequence=256))
     given = pl.solve(question("A100-80G:1,V100-32G:4", sequence=256, flash_attention=False))
     assert short.value == pytest.approx(given.value)
@@ -95,7 +95,7 @@ def test_old_gpus_are_few_by_both_their_speed_and_their_memory(cluster, is_few):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(("time_limit", "rounds"), [(None, [1, 1]), (600, [3, 3])])
-def test_only_a_limit_of_the_user_buys_further_rounds(monkeypatch, time_limit, rounds):
+def test_only_an_explicit_time_limit_adds_search_rounds(monkeypatch, time_limit, rounds):
     searches = []
     stages = (best_first.shortlist_configurations, searches.append)
     monkeypatch.setattr(method, "ROUND_STAGES", stages)
@@ -141,12 +141,12 @@ def test_a_given_setting_is_kept_and_warned_of():
     assert any("cannot run FlashAttention" in each.message for each in result.warnings)
 
 
-def test_old_gpus_alone_never_use_it():
+def test_old_gpus_alone_never_use_flash_attention():
     training = pl.load(question("V100-32G:4")).training
     assert (training.flash_attention, training.attention_by_gpu) == (False, None)
 
 
-def test_every_cluster_keeps_the_old_gpus():
+def test_requiring_every_cluster_keeps_the_old_gpus():
     assert "v100" in pl.solve(question(), overrides={"search.every_cluster": True}).plan.clusters
 
 

@@ -1,4 +1,4 @@
-"""Figures of papers and of other planners."""
+"""Comparisons with published measurements and with other planners."""
 
 import json
 
@@ -67,7 +67,7 @@ def test_megatron_within_ten_per_cent(folder):
     )
 
 
-def test_vtrain(public):
+def test_predictions_match_the_measured_runs_of_vtrain(public):
     assert errors(public / "vtrain/measured_multi_calibration.csv").mean() < 0.055
 
 
@@ -91,7 +91,7 @@ def test_calibration_learns_a_slower_machine(tmp_path):
 
 
 @pytest.mark.parametrize(("name", "best"), [("two_univ", 16.0868), ("regional", 34.8020)])
-def test_best_known_of_dt_fm_is_optimal(public, name, best):
+def test_the_best_known_dt_fm_solution_is_proved_optimal(public, name, best):
     result = pl.solve(instance := pl.load(pl.import_("dt-fm", public / f"wan/inst_{name}.json")))
     assert 0.975 * best < work_bound(instance) <= result.value * (1 + 1e-12)
     assert (result.status, round(result.value, 4)) == ("optimal", best)
@@ -141,7 +141,7 @@ def test_data_parallelism_across_five_zones(public):
     assert result.gap < 0.01
 
 
-def test_sailor_across_zones(public):
+def test_the_sailor_import_reads_the_links_between_zones(public):
     path, zones = public / "sailor/profiles_OPT-350.json", "network_multizone_A100_V100.json"
     options = {"gpus": "A100-40@us-central1-a:4,V100-16@us-west1-b:4", "zones": zones}
     instance = pl.load(pl.import_("sailor", path, options))

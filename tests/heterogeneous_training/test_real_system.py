@@ -85,7 +85,7 @@ def test_an_assumed_gpu_link_is_named_where_it_matters(tensor, pipeline, replica
 
 
 @pytest.mark.exhaustive
-def test_costs_that_are_left_out():
+def test_omitted_costs_get_a_warning_at_their_field():
     data = job()
     data["search"] |= {"tensor": 1, "pipeline": 2, "data": 1}
     data["model"]["tied"] = True

@@ -1,4 +1,4 @@
-"""Builds instances from plain data, and machines that are small enough to check by hand."""
+"""Builds instances from plain data, on clusters that are small enough to check by hand."""
 
 from collections.abc import Callable
 from typing import Any

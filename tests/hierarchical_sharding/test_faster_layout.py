@@ -102,7 +102,9 @@ def test_nothing_is_sought_after_the_time_limit(searches):
     assert not searches
 
 
-def test_the_plan_is_printed_and_saved_before_the_search_which_ctrl_c_ends(tmp_path, monkeypatch):
+def test_the_plan_is_printed_and_saved_before_the_interruptible_layout_search(
+    tmp_path, monkeypatch
+):
     def press(*arguments):
         signal.raise_signal(signal.SIGINT)
         pytest.fail("the search went on")

@@ -1,4 +1,4 @@
-"""An infeasible answer names its true cause, and changes that succeed when they are asked for."""
+"""An infeasible answer names its cause, and suggests fixes that work."""
 
 import json
 import shlex

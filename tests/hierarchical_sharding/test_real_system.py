@@ -49,7 +49,7 @@ def test_capacity_conservation_and_monotonicity(build, hierarchy, seed):
         ({"batch": STEP | {"sequences": 1, "activations": "0 B"}}, ["training.batch.activations"]),
     ],
 )
-def test_compute_and_activations_left_at_zero(build, training, fields):
+def test_zero_compute_or_activations_get_a_warning_where_they_matter(build, training, fields):
     instance = build(training=training, objective="step_time", limits={"memory": "80 GB"})
     assert [each.field for each in pl.solve(instance).warnings] == fields
     assert not pl.solve(build(training=training)).warnings

@@ -1,4 +1,4 @@
-"""Figures that can be checked by hand, and the published ones."""
+"""Values from hand calculations and from papers."""
 
 import math
 
@@ -27,8 +27,7 @@ FRONTS = {
 
 @pytest.mark.parametrize("method", ROWS)
 @pytest.mark.parametrize("passes", [1, 4])
-def test_named_plans_on_four_devices(build, method, passes) -> None:
-    """Memory and time of every named plan are those worked out by hand."""
+def test_standard_plans_on_four_devices_match_a_hand_calculation(build, method, passes) -> None:
     memory, once, often = ROWS[method]
     result = pl.solve(build(training={"microbatches": passes}), method)
     assert math.isclose(result.value, once if passes == 1 else often, rel_tol=1e-9)
@@ -37,8 +36,9 @@ def test_named_plans_on_four_devices(build, method, passes) -> None:
 
 @pytest.mark.parametrize("passes", FRONTS)
 @pytest.mark.parametrize("by_levels", [False, True])
-def test_fronts_on_four_devices(build, passes, by_levels) -> None:
-    """The whole front of memory and time is found, by either search."""
+def test_both_searches_find_the_whole_pareto_front_on_four_devices(
+    build, passes, by_levels
+) -> None:
     view = build(training={"microbatches": passes}).view
     front = find_optimum(view, by_levels=by_levels).front
     expected = np.array(FRONTS[passes])
@@ -46,8 +46,7 @@ def test_fronts_on_four_devices(build, passes, by_levels) -> None:
     np.testing.assert_allclose(front.time, expected[:, 1], rtol=1e-9)
 
 
-def test_second_copy_and_bits_count_once_each(build, hierarchy) -> None:
-    """Without a second copy and kept gathers, fanouts 8, 9, 16, 32 and 4 have 3.92e6 plans."""
+def test_the_number_of_uniform_plans_with_and_without_secondary_copies(build, hierarchy) -> None:
     from planner.models.hierarchical_sharding.costs.uniform import uniform_plan_count
 
     levels = hierarchy((8, 450), (9, 2000), (16, 3600), (32, 28800), (4, 460800))
@@ -78,7 +77,7 @@ def test_zero_plus_plus_volume_between_nodes(build, hierarchy) -> None:
     assert math.isclose(received, 0.75 * 2e9 / 8 * (1 - 1 / 48), rel_tol=1e-9)
 
 
-def test_a_second_copy_never_helps_inner_first(build, hierarchy) -> None:
+def test_a_secondary_copy_never_helps_if_inner_levels_are_sharded_first(build, hierarchy) -> None:
     """Serving the forward pass from the second copy too is never slower, and takes less memory."""
     instance = build(hierarchy((4, 100), (4, 50)), training={"microbatches": 3})
     shards = {"gradients": (4, 4), "optimizer": (4, 4)}

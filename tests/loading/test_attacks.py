@@ -1,4 +1,4 @@
-"""Bad flow-splitting files: one clear finding per fault with its line, and nothing else escapes."""
+"""Invalid flow-splitting files give one located error per mistake, and no other exception."""
 
 import contextlib
 import copy
@@ -32,8 +32,7 @@ workload:
 """
 
 
-def test_good_file_loads(write: Callable[..., Path]) -> None:
-    """The file that the attacks below start from is in order, also with CRLF and a BOM."""
+def test_the_unmodified_file_loads_also_with_crlf_and_a_bom(write: Callable[..., Path]) -> None:
     plain = load_instance(write(GOOD, head=False))
     dressed = load_instance(write("\ufeff" + GOOD.replace("\n", "\r\n"), head=False))
     assert plain == dressed
@@ -73,7 +72,7 @@ def test_good_file_loads(write: Callable[..., Path]) -> None:
         ("from: host0", "from: host0, 0.5: 1", "key-not-text", 15),
     ],
 )
-def test_one_attack(
+def test_a_planted_mistake_is_reported_with_code_line_and_fix(
     old: str,
     new: str,
     code: str,
@@ -81,7 +80,6 @@ def test_one_attack(
     write: Callable[..., Path],
     refused: Callable[..., list[Finding]],
 ) -> None:
-    """The first finding has the code and the line of what was planted, and a way out."""
     assert old in GOOD
     path = write(GOOD.replace(old, new, 1), head=False)
     found = refused(path)
@@ -138,8 +136,7 @@ def containers(value: Any) -> list[Any]:
 @pytest.mark.exhaustive
 @settings(max_examples=200, deadline=None)
 @given(st.data())
-def test_only_input_errors_escape(data: st.DataObject) -> None:
-    """Whatever a few values are replaced by, the answer is an instance or an `InputError`."""
+def test_random_values_raise_only_input_errors(data: st.DataObject) -> None:
     changed = copy.deepcopy(DATA)
     for _ in range(data.draw(st.integers(1, 3))):
         where = data.draw(st.sampled_from(containers(changed)))

@@ -1,4 +1,4 @@
-"""What is said about the fields of an instance: one finding per fault, all at once, by line."""
+"""Validation errors: one per mistake, all at once, sorted by line."""
 
 from collections.abc import Callable
 from typing import Any
@@ -62,8 +62,9 @@ Faults = Callable[..., list[tuple[str, str, int | None]]]
         ("table: {file: a.npz, unit: 7}", [("wrong-type", "table.unit", 4)]),
     ],
 )
-def test_one_finding_per_fault(body: str, found: list[tuple[Any, ...]], faults: Faults) -> None:
-    """Each kind of fault gives exactly one finding with its code, the user's path and the line."""
+def test_each_mistake_gives_one_error_with_code_path_and_line(
+    body: str, found: list[tuple[Any, ...]], faults: Faults
+) -> None:
     assert faults(body) == found
 
 
@@ -90,8 +91,7 @@ def test_messages_say_what_to_change(
     assert said in str(found)
 
 
-def test_all_at_once_by_line(faults: Faults) -> None:
-    """Faults of the text, of fields, of references and unknown keys come together, by line."""
+def test_errors_of_all_kinds_come_together_sorted_by_line(faults: Faults) -> None:
     body = """\
 van:
   visits:
@@ -109,16 +109,14 @@ extra: 1
     ]
 
 
-def test_second_look_after_unknown_keys_uses_a_copy() -> None:
-    """Dropping unknown keys to look further leaves the caller's data alone."""
+def test_dropping_unknown_keys_does_not_mutate_the_callers_data() -> None:
     data = {"problem": "depot", "schema_version": 3, "name": "a", "extra": 1}
     with pytest.raises(InputError):
         load_instance(data)
     assert data == {"problem": "depot", "schema_version": 3, "name": "a", "extra": 1}
 
 
-def test_shared_alias_is_judged_at_each_use(faults: Faults) -> None:
-    """A fault inside an alias is reported where its text stands, at each path that uses it."""
+def test_an_error_in_a_yaml_alias_is_reported_for_each_use(faults: Faults) -> None:
     body = "van:\n  visits:\n  - &v {at: p, load: 1 B, z: 1}\n  - *v\n"
     assert faults(body) == [
         ("unknown-key", "van.visits[0].z", 6),
@@ -127,15 +125,13 @@ def test_shared_alias_is_judged_at_each_use(faults: Faults) -> None:
 
 
 @repeated("row", ["{at: p, load: 1 B, x: 1}", "{at: p q, load: 400G}", "{}"], quick=1, in_ci=ALL)
-def test_long_lists_of_faults_are_cut(row: str, faults: Faults) -> None:
-    """Thousands of faults end in one finding that says there are more."""
+def test_a_long_list_of_errors_is_truncated(row: str, faults: Faults) -> None:
     found = faults("van:\n  visits:\n" + f"  - {row}\n" * 3000)
     assert len(found) == MAX_FINDINGS + 1
     assert found[-1][0] == "more-faults"
 
 
-def test_data_without_a_file_have_paths() -> None:
-    """Findings on Python data name the path and no file."""
+def test_errors_in_python_data_have_a_path_and_no_file() -> None:
     with pytest.raises(InputError) as caught:
         validate(
             {"problem": "depot", "schema_version": 3, "name": 7, "van": {"places": (1.5, "b")}}
@@ -159,15 +155,13 @@ def test_data_without_a_file_have_paths() -> None:
         ({"problem": "depot", "schema_version": 3, "name": 10**5000}, "not-finite"),
     ],
 )
-def test_strange_python_data(data: Any, code: str) -> None:
-    """Python data no file could hold are refused with a finding, not a traceback."""
+def test_unserialisable_python_data_give_an_input_error(data: Any, code: str) -> None:
     with pytest.raises(InputError) as caught:
         load_instance(data)
     assert [found.code for found in caught.value.findings] == [code]
 
 
-def test_data_that_contain_themselves() -> None:
-    """A list inside itself is refused for its depth."""
+def test_a_self_referential_list_is_refused() -> None:
     loop: list[Any] = []
     loop += [loop, loop]
     with pytest.raises(InputError) as caught:
@@ -175,8 +169,7 @@ def test_data_that_contain_themselves() -> None:
     assert caught.value.findings[0].code == "too-deep"
 
 
-def test_numpy_values_are_welcome() -> None:
-    """Arrays, numpy scalars and tuples count as the plain data they stand for."""
+def test_numpy_values_and_tuples_are_read_as_plain_data() -> None:
     instance = load_instance(
         {
             "problem": "depot",

@@ -6,8 +6,7 @@ from planner.loading import load_instance
 from planner.loading.validation.figures import figures
 
 
-def test_figures_of_an_instance() -> None:
-    """Every quantity that was given is shown with its field, those of a list together."""
+def test_each_given_quantity_is_shown_with_its_field() -> None:
     instance = load_instance(
         {
             "problem": "flow_splitting",
@@ -27,7 +26,6 @@ def test_figures_of_an_instance() -> None:
     }
 
 
-def test_bare_numbers_have_no_figure() -> None:
-    """Nothing is said of sizes and rates whose unit nobody knows."""
+def test_quantities_without_a_unit_are_not_shown() -> None:
     folder = Path(__file__).parents[2] / "instances" / "flow_splitting"
     assert figures(load_instance(folder / "two_flows_three_spines.yaml")) == {}

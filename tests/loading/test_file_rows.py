@@ -370,7 +370,7 @@ def test_a_column_without_a_unit_is_printed_as_one_error(load):
     assert "occurs 2 more times (line 3, line 4)" in str(caught.value)
 
 
-def test_truth_values_are_read_as_spreadsheets_write_them(load):
+def test_booleans_are_read_as_spreadsheets_write_them(load):
     data = {
         "problem": "entanglement_scheduling",
         "topology": {"length": "5 km", "links": [["x", "y"]]},

@@ -14,30 +14,27 @@ Refused = Callable[..., list[Finding]]
 Write = Callable[..., Path]
 
 
-def test_missing_file_names_its_neighbour(write: Write, refused: Refused) -> None:
-    """A misspelt file name gets the nearest name in the folder."""
+def test_a_missing_file_suggests_the_nearest_name(write: Write, refused: Refused) -> None:
     path = write("")
     (found,) = refused(path.with_name("depo.yaml"))
     assert found.code == "file-missing"
     assert str(path) in found.fix
 
 
-def test_folder_instead_of_file(tmp_path: Path, refused: Refused) -> None:
-    """A folder is refused as such."""
+def test_a_folder_is_refused(tmp_path: Path, refused: Refused) -> None:
     (found,) = refused(tmp_path)
     assert (found.code, found.message) == ("file-unreadable", "this is a folder")
 
 
 @pytest.mark.parametrize("name", ["a\0b.yaml", "x" * 5000, "problem: depot"])
-def test_strange_names(name: str, refused: Refused) -> None:
-    """Names no file can have, and one line of YAML as a name, are refused without a traceback."""
+def test_invalid_file_names_give_an_input_error(name: str, refused: Refused) -> None:
     (found,) = refused(name)
     assert found.code in {"file-unreadable", "file-missing"}
 
 
-def test_unreadable_file(write: Write, refused: Refused, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A file without permission is refused with the system's reason."""
-
+def test_an_unreadable_file_is_refused_with_the_os_error(
+    write: Write, refused: Refused, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def deny(*_: object, **__: object) -> None:
         raise PermissionError(13, "Permission denied")
 
@@ -64,19 +61,17 @@ def test_unreadable_file(write: Write, refused: Refused, monkeypatch: pytest.Mon
         (b"hello\n", "wrong-type", 1),
     ],
 )
-def test_not_an_instance(
+def test_bad_encodings_binary_data_and_non_mappings_are_refused(
     raw: bytes, code: str, line: int | None, write: Write, refused: Refused
 ) -> None:
-    """Other encodings, binary data, and texts without a mapping are refused."""
     (found,) = refused(write(raw))
     assert (found.code, found.line) == (code, line)
 
 
 @repeated("suffix", [".yaml", ".json", ".toml"], quick=[".toml"], in_ci=ALL)
-def test_huge_file_points_to_sidecars(
+def test_an_oversized_file_is_refused_and_sidecars_are_suggested(
     suffix: str, tmp_path: Path, refused: Refused, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A file above the limit is not read to its end, and the message points to side-cars."""
     path = tmp_path / f"huge{suffix}"
     with path.open("wb") as stream:
         os.truncate(stream.fileno(), limits.DOCUMENT_BYTES + 1)
@@ -85,17 +80,15 @@ def test_huge_file_points_to_sidecars(
     assert "data files" in found.fix
 
 
-def test_endless_file(refused: Refused) -> None:
-    """Reading stops at the limit where a file has no end."""
+def test_an_endless_file_is_read_only_up_to_the_size_limit(refused: Refused) -> None:
     (found,) = refused("/dev/zero")
     assert found.code == "file-too-large"
 
 
 @pytest.mark.parametrize("name", ["a.yaml", "a.json", "a.toml"])
-def test_too_many_values(
+def test_a_document_with_too_many_values_is_refused(
     name: str, write: Write, refused: Refused, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A document of very many values is refused before it fills the memory."""
     reader = name.removeprefix("a.")
     monkeypatch.setattr(f"planner.loading.documents.{reader}_reader.VALUES", 50)
     row = ",".join("0" * 60)
@@ -105,7 +98,6 @@ def test_too_many_values(
 
 
 def test_control_characters_are_shown_escaped(write: Write) -> None:
-    """Text from a file cannot send control sequences to the terminal."""
     path = write('"\\e[31mred": 1\n')
     with pytest.raises(InputError) as caught:
         load_instance(path)

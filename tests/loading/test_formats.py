@@ -1,4 +1,4 @@
-"""JSON and TOML: the same data and places as YAML, with their own strictness."""
+"""JSON and TOML give the same data and source locations as YAML."""
 
 import json
 import math
@@ -40,8 +40,7 @@ x = [[1], [2, 3]]
 """
 
 
-def test_toml_places() -> None:
-    """Keys and values of TOML are found: dotted, inline, in arrays of tables, below strings."""
+def test_toml_keys_and_values_have_source_locations() -> None:
     spot = read_toml(TOML).scan()
     places = {
         ("name",): (4, 8),
@@ -92,8 +91,9 @@ values = st.recursive(
 @pytest.mark.exhaustive
 @settings(max_examples=100, deadline=None)
 @given(st.dictionaries(st.text(max_size=4), values), st.sampled_from([None, 0, 2, "\t"]))
-def test_json_places(data: dict[str, Any], indent: int | str | None) -> None:
-    """Every value of a JSON text has a place, whatever its layout and its texts."""
+def test_every_json_value_has_a_source_location(
+    data: dict[str, Any], indent: int | str | None
+) -> None:
     text = json.dumps(data, indent=indent, ensure_ascii=False)
     reading = read_json(text)
     assert reading.data == data
@@ -120,8 +120,9 @@ def codes(read: Callable[[str], Any], text: str) -> list[tuple[str, int | None, 
         ("[" * 100_000, [("too-deep", None, None)]),
     ],
 )
-def test_json_is_strict(text: str, found: list[tuple[Any, ...]]) -> None:
-    """JSON's own grammar holds, and repeated keys are refused with their place."""
+def test_invalid_json_and_repeated_keys_are_refused_with_their_location(
+    text: str, found: list[tuple[Any, ...]]
+) -> None:
     if found[0][0] == "json-syntax":
         assert [entry[:2] for entry in codes(read_json, text)] == [entry[:2] for entry in found]
     else:
@@ -139,8 +140,7 @@ def test_json_is_strict(text: str, found: list[tuple[Any, ...]]) -> None:
         ("a = " + "9" * 5_000, [("toml-syntax", None, None)]),
     ],
 )
-def test_toml_faults(text: str, found: list[tuple[Any, ...]]) -> None:
-    """Faults of a TOML text have code, line and column as far as the reader tells."""
+def test_toml_errors_have_code_line_and_column(text: str, found: list[tuple[Any, ...]]) -> None:
     assert codes(read_toml, text) == found
 
 
@@ -154,10 +154,9 @@ def test_toml_faults(text: str, found: list[tuple[Any, ...]]) -> None:
         ("e.json", '{"problem": "depot", "schema_version": 3, "name": 1e999, "limit": 1e999}'),
     ],
 )
-def test_numbers_that_are_not_finite(
+def test_each_non_finite_number_is_refused_once_with_its_location(
     name: str, text: str, write: Callable[..., Path], refused: Callable[..., list[Finding]]
 ) -> None:
-    """NaN, infinities and numbers beyond floats are refused once each, with their place."""
     found = refused(write(text, name, head=False))
     assert [(finding.code, finding.path) for finding in found] == [
         ("not-finite", "name"),
@@ -179,26 +178,25 @@ def test_numbers_that_are_not_finite(
         ("h.toml", '\ufeffproblem = "depot"\r\nschema_version = 3\r\nname = "a"\r\n'),
     ],
 )
-def test_formats_agree(name: str, text: str, write: Callable[..., Path]) -> None:
-    """One instance in YAML, JSON and TOML, with BOM and CRLF, by suffix or by look, is one."""
+def test_yaml_json_and_toml_give_the_same_instance(
+    name: str, text: str, write: Callable[..., Path]
+) -> None:
     instance = load_instance(write(text, name, head=False))
     assert instance.data() == {"problem": "depot", "schema_version": 3, "name": "a"}
     assert instance.origin.source == name
 
 
-def test_dates_of_toml_are_refused(
+def test_unquoted_toml_dates_are_refused(
     write: Callable[..., Path], refused: Callable[..., list[Finding]]
 ) -> None:
-    """A TOML date is no value of any field; it has to be quoted."""
     text = 'problem = "depot"\nschema_version = 3\nname = 1979-05-27\n'
     (found,) = refused(write(text, "a.toml", head=False))
     assert (found.code, found.line, found.column) == ("value-type", 3, 8)
 
 
-def test_half_surrogates_are_refused(
+def test_lone_surrogates_are_refused(
     write: Callable[..., Path], refused: Callable[..., list[Finding]]
 ) -> None:
-    """Half a surrogate pair in a JSON key or text could not be hashed, and is refused."""
     text = '{"problem": "depot", "schema_version": 3, "name": "\\ud800",\n"\\udfff": 1}'
     found = refused(write(text, "a.json", head=False))
     assert [(finding.code, finding.line) for finding in found] == [
@@ -207,8 +205,7 @@ def test_half_surrogates_are_refused(
     ]
 
 
-def test_nan_never_reaches_a_document_unnoticed(write: Callable[..., Path]) -> None:
-    """A document keeps what it read, but says what no field can hold."""
+def test_a_parsed_document_reports_its_nan_values(write: Callable[..., Path]) -> None:
     document = load_document(write("x: .nan\n", head=False))
     assert math.isnan(document.data["x"])
     assert [finding.code for finding in document.findings] == ["not-finite"]

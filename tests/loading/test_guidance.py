@@ -1,4 +1,4 @@
-"""Errors lead to the form of the templates: laws over their keys, and files written by guessing."""
+"""Error messages guide the user from a mutated or guessed file to the form of the template."""
 
 import random
 import re

@@ -20,7 +20,7 @@ def view(tmp_path):
     return read
 
 
-def test_two_requests_in_eight_seconds(view):
+def test_every_spelling_of_arrival_times_gives_the_same_request_rate(view):
     for header, first, second in (
         ("time_ms,model", 0, 8000),
         ("TIMESTAMP,Model Name", 0, 8),
@@ -34,7 +34,7 @@ def test_two_requests_in_eight_seconds(view):
         assert view("model_placement", text, trace="a.csv", **SERVING).rate.tolist() == [0.25]
 
 
-def test_unclear_times(view):
+def test_ambiguous_arrival_times_are_refused(view):
     for text, words in (
         ("time,model\n01/03/2026 10:00,chat\n", "line 2.*01/03/2026.*year first"),
         ("time_ms,model\n1,chat\n", "names another"),

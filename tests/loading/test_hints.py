@@ -1,4 +1,4 @@
-"""Whoever follows the hint of a fault gets rid of it."""
+"""Applying the suggested fix of a validation error removes the error."""
 
 import re
 from pathlib import Path
@@ -74,8 +74,7 @@ def ways_out(found: Finding, typed: str) -> list[str]:
         ("checkpoint_resharding", "state.parameters", "7.000.000.000"),
     ],
 )
-def test_hints_work(problem: str, path: str, typed: str) -> None:
-    """Each thing that a hint offers to type is accepted in the place of what was refused."""
+def test_every_suggested_value_is_accepted(problem: str, path: str, typed: str) -> None:
     (found,) = findings(problem, f"{path}={typed}")
     ways = ways_out(found, typed)
     assert ways, found.fix
@@ -95,8 +94,9 @@ def test_hints_work(problem: str, path: str, typed: str) -> None:
         ("hierarchical_sharding", "schema_version", "version"),
     ],
 )
-def test_hints_on_keys_work(problem: str, key: str, typed: str, tmp_path: Path) -> None:
-    """A key that the hint names, put in the place of the one that was typed, mends the file."""
+def test_every_suggested_key_fixes_the_file(
+    problem: str, key: str, typed: str, tmp_path: Path
+) -> None:
     text = small_file(problem).read_text(encoding="utf-8")
     path = tmp_path / "typed.yaml"
     path.write_text(text.replace(f"{key}:", f"{typed}:"), encoding="utf-8")
@@ -108,8 +108,7 @@ def test_hints_on_keys_work(problem: str, key: str, typed: str, tmp_path: Path) 
     assert load_instance(path)
 
 
-def test_numbers_name_nodes() -> None:
-    """A list of numbers as names takes numbers as ends, spelled as they stand."""
+def test_numbers_are_accepted_as_node_names() -> None:
     edges = "topology.edges=[{a: 0, b: 007}, {a: 007, b: 0x1F}, {a: 0x1F, b: '0'}]"
     assert not findings("gossip_rates", "topology.nodes=[0, 007, 0x1F]", edges)
 
@@ -131,15 +130,15 @@ def test_numbers_name_nodes() -> None:
         ("hierarchical_sharding", "precision.forward", "'8'", "8"),
     ],
 )
-def test_numbers_as_people_write_them(problem: str, path: str, typed: str, plain: str) -> None:
-    """A number gives the same instance however it is written."""
+def test_every_notation_of_a_number_gives_the_same_instance(
+    problem: str, path: str, typed: str, plain: str
+) -> None:
     template = small_file(problem)
     instances = [load_instance(template, overrides=[f"{path}={text}"]) for text in (typed, plain)]
     assert instances[0] == instances[1]
 
 
-def test_a_truth_value_is_no_number() -> None:
-    """It is not taken for 1."""
+def test_a_boolean_is_not_accepted_as_a_number() -> None:
     (found,) = findings("gossip_rates", "budget.node=true")
     assert found.code == "wrong-type"
 

@@ -1,4 +1,4 @@
-"""What a loaded instance is: frozen, canonical, with an origin, and light to load."""
+"""A loaded instance is immutable and canonical, records its origin, and needs few imports."""
 
 import gc
 import subprocess
@@ -49,8 +49,7 @@ def test_canonical_data_load_again(write: Write) -> None:
 @repeated(
     "path", INSTANCES, ids=lambda path: path.stem, quick=["two_flows_three_spines.yaml"], in_ci=ALL
 )
-def test_shipped_instances_load_again(path: Path) -> None:
-    """Every shipped instance is in order, and its canonical data load to an equal one."""
+def test_every_shipped_instance_is_valid_and_round_trips(path: Path) -> None:
     instance = load_instance(path)
     again = validate(instance.data(), folder=path.parent, origin=instance.origin)
     assert again.sha256() == instance.sha256()
@@ -71,8 +70,7 @@ def test_layout_does_not_change_the_digest(write: Write) -> None:
 
 
 @pytest.mark.exhaustive
-def test_loading_stays_light() -> None:
-    """Importing the loader brings in no solver, no scipy and no networkx."""
+def test_the_loader_imports_no_solver_scipy_or_networkx() -> None:
     code = (
         "import sys, planner.loading; "
         "print([name for name in ('scipy', 'networkx', 'highspy', 'ortools', 'pulp', "
@@ -83,8 +81,7 @@ def test_loading_stays_light() -> None:
 
 
 @pytest.mark.parametrize("is_on", [True, False])
-def test_the_collector_is_left_as_it_was(is_on: bool) -> None:
-    """Reading pauses the collector of cycles, and turns it on again only where it was on."""
+def test_loading_restores_the_state_of_the_garbage_collector(is_on: bool) -> None:
     before = gc.isenabled()
     (gc.enable if is_on else gc.disable)()
     try:

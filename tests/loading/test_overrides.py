@@ -94,23 +94,20 @@ def test_alias_is_not_changed_elsewhere(write: Write) -> None:
         ("problem=depto", "problem-unknown", "Did you mean `depot`?"),
     ],
 )
-def test_faulty_overrides(
+def test_an_invalid_override_gives_one_error_located_at_the_option(
     override: Any, code: str, said: str, write: Write, refused: Refused
 ) -> None:
-    """Each fault of an override is one finding whose place is `--set`."""
     (found,) = refused(write(BODY), override)
     assert (found.code, found.file, found.line) == (code, "--set", None)
     assert said in str(found)
 
 
-def test_override_mends_a_fault_of_the_file(write: Write) -> None:
-    """A value that is overridden is not judged as the file has it."""
+def test_an_override_can_fix_an_invalid_value_of_the_file(write: Write) -> None:
     instance: Any = load_instance(write("limit: 99\n"), overrides=["limit=9"])
     assert instance.limit == 9
 
 
-def test_faults_of_file_and_overrides_together(write: Write, refused: Refused) -> None:
-    """A bad override does not hide the faults of the file, which come first."""
+def test_errors_of_the_file_come_before_those_of_overrides(write: Write, refused: Refused) -> None:
     path = write("limit: 99\n")
     found = refused(path, "colur=red", "colour=blue")
     assert [(finding.code, finding.file) for finding in found] == [
@@ -128,8 +125,7 @@ def test_override_changes_a_copy_of_data() -> None:
 
 
 @pytest.mark.parametrize("change", ["van.visits.x=1", "problem.x=1", "colur=1", "problem=x"])
-def test_override_refuses_as_loading_does(change: str) -> None:
-    """A path that cannot be set in the data is an `InputError`."""
+def test_override_raises_an_input_error_for_an_invalid_path(change: str) -> None:
     with pytest.raises(InputError) as caught:
         override({"problem": "depot", "schema_version": 3, "van": {"visits": []}}, [change])
     assert [found.file for found in caught.value.findings] == ["--set"]
@@ -146,8 +142,9 @@ def test_replace_returns_a_new_instance(write: Write) -> None:
 
 
 @pytest.mark.parametrize(("path", "value"), [("colur", 1), ("limit", 99), ("limit=3", 1)])
-def test_replace_refuses_as_loading_does(path: str, value: Any, write: Write) -> None:
-    """Unknown paths and faulty values are `InputError`s with the place `replace`."""
+def test_replace_raises_an_input_error_for_invalid_paths_and_values(
+    path: str, value: Any, write: Write
+) -> None:
     with pytest.raises(InputError) as caught:
         replace(load_instance(write(BODY)), path, value)
     assert [found.file for found in caught.value.findings] == ["replace"]
@@ -155,6 +152,5 @@ def test_replace_refuses_as_loading_does(path: str, value: Any, write: Write) ->
 
 @pytest.mark.exhaustive
 @given(st.lists(st.integers(0, 999_999_999) | st.text(min_size=1, max_size=90), min_size=1))
-def test_paths_are_read_back(path: list[str | int]) -> None:
-    """Any path survives being written as text."""
+def test_paths_round_trip_through_text(path: list[str | int]) -> None:
     assert parse_path(format_path(tuple(path)) + "=x") == (tuple(path), "=x")

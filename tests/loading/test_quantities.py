@@ -1,4 +1,4 @@
-"""Numbers and units as engineers write them: one meaning is read, two are spelled out."""
+"""Parsing of numbers with units, and refusal of ambiguous ones."""
 
 import re
 from fractions import Fraction
@@ -40,8 +40,9 @@ from planner.models.base.quantities import (
         (FREQUENCY, 10.0, "10 Hz|10 /s|10/s|10 1/s|10 pairs/s|10 ebit/s|0.01 KHz|10000 mHz"),
     ],
 )
-def test_one_meaning_is_read(dimension: Dimension, value: float, texts: str) -> None:
-    """Each spelling that leaves one meaning gives the same value, to the last digit."""
+def test_unambiguous_spellings_give_exactly_the_same_value(
+    dimension: Dimension, value: float, texts: str
+) -> None:
     assert {text: parse(text, dimension) for text in texts.split("|")} == dict.fromkeys(
         texts.split("|"), value
     )
@@ -66,10 +67,9 @@ def test_one_meaning_is_read(dimension: Dimension, value: float, texts: str) -> 
         (FREQUENCY, "2 mhz", "quantity-unit-unknown", ["2 MHz", "2 mHz"]),
     ],
 )
-def test_two_meanings_are_spelled_out(
+def test_an_ambiguous_quantity_is_refused_with_both_valid_spellings(
     dimension: Dimension, text: str, code: str, readings: list[str]
 ) -> None:
-    """What leaves two meanings is refused with both, and each is read as it is spelled there."""
     with pytest.raises(PydanticCustomError) as caught:
         parse(text, dimension)
     assert caught.value.type == code
@@ -98,8 +98,7 @@ def test_two_meanings_are_spelled_out(
         (True, "quantity-syntax"),
     ],
 )
-def test_no_meaning(text: object, code: str) -> None:
-    """What is no rate is refused with a code of its own."""
+def test_an_invalid_rate_is_refused_with_a_specific_code(text: object, code: str) -> None:
     with pytest.raises(PydanticCustomError) as caught:
         parse(text, RATE)
     assert caught.value.type == code
@@ -115,8 +114,7 @@ def test_rounded_once(value: Any, unit: tuple[str, int, int]) -> None:
     assert parse(f"{value} {name}", RATE) == float(Fraction(value) * factor / parts)
 
 
-def test_unit_alone() -> None:
-    """A unit that stands apart from its numbers is explained without one."""
+def test_the_error_for_a_separate_unit_quotes_no_number() -> None:
     assert factor_of("MiB", SIZE) == 2**20
     with pytest.raises(PydanticCustomError, match="`mb` can mean `Mbit` or `MB`"):
         factor_of("mb", SIZE)

@@ -43,21 +43,20 @@ from planner.models.base.readable import limit, readable
         (0.05, FREQUENCY, "0.05 Hz"),
     ],
 )
-def test_natural_unit(value: float, dimension: Dimension, text: str) -> None:
-    """Three digits, the unit that people use at this size, and what was shown reads back."""
+def test_a_quantity_is_shown_with_three_digits_in_a_natural_unit_and_parses_back(
+    value: float, dimension: Dimension, text: str
+) -> None:
     assert readable(value, dimension) == text
     assert parse(text, dimension) == pytest.approx(value, rel=5e-3)
 
 
-def test_more_digits() -> None:
-    """What a user wrote can be shown to the last digit."""
+def test_a_quantity_can_be_shown_at_full_precision() -> None:
     assert readable(1.544e6 / 8, LINK_RATE) == "1.54 Mbit/s"
     assert readable(1.544e6 / 8, LINK_RATE, digits=6) == "1.544 Mbit/s"
 
 
 @pytest.mark.parametrize("value", [1 / 0.0015, 1 / 0.003, 1e-7 / 3, 100.0, 100_000.0])
-def test_limits_hold_as_they_are_written(value: float) -> None:
-    """Whoever gives the limit itself stays within it."""
+def test_a_value_equal_to_the_displayed_limit_is_within_the_limit(value: float) -> None:
     for dimension in (FREQUENCY, DURATION):
         most, least = (limit(value, dimension, upper=upper) for upper in (True, False))
         assert value * (1 - 2e-5) < parse(most, dimension) <= value

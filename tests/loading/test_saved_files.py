@@ -21,8 +21,7 @@ PROBLEMS = [name for name in names() if get(name).instances]
 
 
 @pytest.mark.parametrize("path", WITH_TABLE, ids=lambda path: path.stem)
-def test_shipped_tables(path: Path, tmp_path: Path) -> None:
-    """A shipped instance in UTF-16 and its table as a German spreadsheet saves it."""
+def test_a_utf_16_instance_with_a_german_csv_loads_unchanged(path: Path, tmp_path: Path) -> None:
     clean: Any = load_instance(path)
     (car,) = clean.sidecars()
     lines = path.with_suffix(".csv").read_text().splitlines()
@@ -70,8 +69,7 @@ def _saved(path: Path, raw: bytes) -> Path:
     return path
 
 
-def test_pasted_from_a_page(tmp_path: Path) -> None:
-    """A Markdown fence and no-break spaces around keys and values are passed over."""
+def test_markdown_fences_and_no_break_spaces_are_ignored(tmp_path: Path) -> None:
     text = get("rcpsp").template()
     pasted = f"```yaml\n{text}```\n".replace("  -", "\u00a0 -").replace(": ", ":\u00a0")
     assert pasted.count("\u00a0") > 20
@@ -97,13 +95,11 @@ TEXT = "name: a\ndescription: 500 µs \u2013 “quick”, 5 °C\n"
         TEXT.encode("cp1252"),
     ],
 )
-def test_decoding(raw: bytes) -> None:
-    """Marks, UTF-16 with and without one, line ends, and signs that all code pages share."""
+def test_boms_utf_16_and_line_endings_are_decoded(raw: bytes) -> None:
     assert decode(raw) == TEXT
 
 
-def test_declared_code_page() -> None:
-    """A page that the file names is believed; what all pages read otherwise is not guessed."""
+def test_a_declared_encoding_is_used() -> None:
     assert decode('# coding: cp1252\n{"a": "Bär"}'.encode("cp1252")) == '\n{"a": "Bär"}'
     xml = '<?xml version="1.0" encoding="ISO-8859-2"?><a>Łódź</a>'
     assert decode(xml.encode("iso-8859-2")) == xml
@@ -119,16 +115,16 @@ def test_declared_code_page() -> None:
         ("a: 1\nb: 2".encode("utf-16")[:-1], 2, "UTF-16"),
     ],
 )
-def test_bytes_that_stay_open(raw: bytes, line: int, said: str) -> None:
-    """Other bytes are refused with the cause, the line and a way out."""
+def test_undecodable_bytes_are_refused_with_cause_line_and_fix(
+    raw: bytes, line: int, said: str
+) -> None:
     with pytest.raises(TextError) as caught:
         decode(raw)
     assert (caught.value.line, said in caught.value.message) == (line, True)
     assert caught.value.fix
 
 
-def test_accents_of_another_system(tmp_path: Path) -> None:
-    """Names that macOS spells with separate accents are those of the table beside them."""
+def test_decomposed_and_composed_accents_give_the_same_name(tmp_path: Path) -> None:
     text = """problem: gossip_rates
 schema_version: 1.0
 name: sites
@@ -151,8 +147,9 @@ topology: {kind: graph, nodes: [Köln, Zürich, 7], edge_table: {file: edges.csv
         ("a.yaml", "a: 1\nb: {size: 2,000,000, c: 1}\n", 2, "without commas"),
     ],
 )
-def test_ways_out(name: str, text: str, line: int, said: str, tmp_path: Path) -> None:
-    """Other programs' files, curled quotation marks and commas between thousands in braces."""
+def test_foreign_files_curly_quotes_and_thousands_separators_get_a_fix(
+    name: str, text: str, line: int, said: str, tmp_path: Path
+) -> None:
     with pytest.raises(InputError) as caught:
         load_instance(_saved(tmp_path / name, text.encode()))
     found = caught.value.findings

@@ -1,4 +1,4 @@
-"""Side-cars: files beside the instance that are not trusted."""
+"""Sidecars: untrusted data files beside an instance."""
 
 import hashlib
 import io
@@ -78,8 +78,7 @@ def header(text: str, version: bytes = b"\x01\x00") -> bytes:
     return b"\x93NUMPY" + version + length + raw
 
 
-def test_npz_arrays(arrays: Callable[..., Any]) -> None:
-    """Numbers, truth values and fixed-width text come back exact, native and read-only."""
+def test_npz_arrays_load_exactly_and_read_only(arrays: Callable[..., Any]) -> None:
     given = {
         "b": np.array([True, False]),
         "i": np.arange(6, dtype=">i4").reshape(2, 3),
@@ -98,8 +97,7 @@ def test_npz_arrays(arrays: Callable[..., Any]) -> None:
         assert not found[name].flags.writeable
 
 
-def test_csv_columns(arrays: Callable[..., Any]) -> None:
-    """A table gives one array per column: whole numbers, numbers or text."""
+def test_a_csv_gives_one_typed_array_per_column(arrays: Callable[..., Any]) -> None:
     raw = '\ufefffrom,to , size,share\r\nleaf0,1,3,0.5\r\n\r\n"a,b",2,4,1e3\r\n'.encode()
     found = arrays(raw, "a.csv")
     assert found["from"].tolist() == ["leaf0", "a,b"]
@@ -125,8 +123,9 @@ def test_csv_columns(arrays: Callable[..., Any]) -> None:
         (b"a\n\0\n", "line 2"),
     ],
 )
-def test_bad_tables(raw: bytes, said: str, write: Write, refused: Refused) -> None:
-    """A table that is ragged, unnamed, unquoted or no text is refused with its line."""
+def test_a_malformed_table_is_refused_with_its_line(
+    raw: bytes, said: str, write: Write, refused: Refused
+) -> None:
     write(raw, "a.csv")
     (found,) = refused(write(table("a.csv")))
     assert found.code == "sidecar-table"
@@ -134,8 +133,9 @@ def test_bad_tables(raw: bytes, said: str, write: Write, refused: Refused) -> No
 
 
 @pytest.mark.parametrize("cell", ["nan", "NaN", "inf", "-Infinity", ".nan", "1e999"])
-def test_table_with_nan(cell: str, write: Write, refused: Refused) -> None:
-    """A column of numbers with NaN or an infinity is refused with its line."""
+def test_a_non_finite_cell_is_refused_with_its_line(
+    cell: str, write: Write, refused: Refused
+) -> None:
     write(f"a\n1\n{cell}\n2\n".encode(), "a.csv")
     (found,) = refused(write(table("a.csv")))
     assert found.code == "sidecar-not-finite"
@@ -156,8 +156,9 @@ def test_table_with_nan(cell: str, write: Write, refused: Refused) -> None:
         (np.array(["x" * 2000]), "sidecar-dtype"),
     ],
 )
-def test_types_outside_the_list(array: Any, code: str, refusal: Callable[..., str]) -> None:
-    """Only the listed types of numbers and text are read, and only finite ones."""
+def test_unsupported_dtypes_and_non_finite_values_are_refused(
+    array: Any, code: str, refusal: Callable[..., str]
+) -> None:
     assert refusal(saved(a=array)) == code
 
 
@@ -175,10 +176,9 @@ def test_pickled_objects_are_refused(refusal: Callable[..., str], tmp_path: Path
 DOUBLES = "{'descr': '<f8', 'fortran_order': False, 'shape': %s, }"
 
 
-def test_bomb_is_refused_unopened(
+def test_a_zip_bomb_is_refused_before_unpacking(
     refusal: Callable[..., str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An archive that declares too many bytes is refused before anything is unpacked."""
     one, two = saved(a=np.zeros(2000)), saved(a=np.zeros(700), b=np.zeros(700))
     monkeypatch.setattr(npz_module, "ARRAY_BYTES", 10_000)
     monkeypatch.setattr(zipfile.ZipFile, "open", None)
@@ -186,8 +186,7 @@ def test_bomb_is_refused_unopened(
     assert refusal(two) == "sidecar-too-large"
 
 
-def test_bomb_that_lies_about_its_size(refusal: Callable[..., str]) -> None:
-    """A member whose stated size is too small is never unpacked beyond it."""
+def test_a_member_is_never_unpacked_beyond_its_declared_size(refusal: Callable[..., str]) -> None:
     raw = bytearray(archive(("a.npy", header(DOUBLES % "(1000000,)") + bytes(8_000_000))))
     size = struct.pack("<I", len(header(DOUBLES % "(1000000,)")) + 8_000_000)
     lie = struct.pack("<I", 100)
@@ -214,10 +213,9 @@ def test_bomb_that_lies_about_its_size(refusal: Callable[..., str]) -> None:
         ([(f"{i}.npy", b"") for i in range(500)], "sidecar-too-large"),
     ],
 )
-def test_strange_archives(
+def test_malformed_archive_members_are_refused(
     members: list[tuple[str, bytes]], code: str, refusal: Callable[..., str]
 ) -> None:
-    """Wrong lengths, odd headers, and members that are no arrays are refused."""
     assert refusal(archive(*members)) == code
 
 
@@ -225,14 +223,14 @@ def test_strange_archives(
     ("descr", "raw"),
     [("|b1", b"\x02"), ("<U1", b"\xff\xff\xff\x7f"), ("<U1", b"\x00\xd8\x00\x00")],
 )
-def test_values_no_type_has(descr: str, raw: bytes, refusal: Callable[..., str]) -> None:
-    """Truth values other than 0 and 1, and text that is not Unicode, are refused."""
+def test_invalid_booleans_and_unicode_are_refused(
+    descr: str, raw: bytes, refusal: Callable[..., str]
+) -> None:
     text = f"{{'descr': '{descr}', 'fortran_order': False, 'shape': (1,), }}"
     assert refusal(archive(("a.npy", header(text) + raw))) == "sidecar-dtype"
 
 
-def test_damaged_archives(refusal: Callable[..., str]) -> None:
-    """Any truncation, and any changed byte that matters, is refused as damage."""
+def test_truncated_or_corrupted_archives_are_refused(refusal: Callable[..., str]) -> None:
     raw = saved(a=np.random.default_rng(1).random(50))
     for length in (0, 1, 10, 30, len(raw) // 2, len(raw) - 1):
         assert refusal(raw[:length]) == "sidecar-corrupt"
@@ -267,8 +265,9 @@ def test_other_compression_is_refused(refusal: Callable[..., str]) -> None:
         ("", "sidecar-format"),
     ],
 )
-def test_files_out_of_bounds(name: str, code: str, tmp_path: Path, refused: Refused) -> None:
-    """Paths outside the folder, links that lead out, and what is no file are refused."""
+def test_paths_outside_the_folder_and_non_files_are_refused(
+    name: str, code: str, tmp_path: Path, refused: Refused
+) -> None:
     home = tmp_path / "home"
     home.mkdir()
     (tmp_path / "a.npz").write_bytes(saved(a=1))
@@ -282,25 +281,22 @@ def test_files_out_of_bounds(name: str, code: str, tmp_path: Path, refused: Refu
     assert (found.code, found.path) == (code, "table")
 
 
-def test_link_inside_the_folder(write: Write, arrays: Callable[..., Any]) -> None:
-    """A link to a file in the same folder is followed."""
+def test_a_symlink_within_the_folder_is_followed(write: Write, arrays: Callable[..., Any]) -> None:
     path = write(saved(a=1), "real.npz")
     path.with_name("link.npz").symlink_to(path)
     instance: Any = load_instance(write(table("link.npz")))
     assert instance.table.content.arrays["a"] == 1
 
 
-def test_data_without_folder(refused: Refused) -> None:
-    """Data that came from no file cannot name a side-car unless a folder is given."""
+def test_python_data_need_a_folder_to_name_a_sidecar(refused: Refused) -> None:
     data = {"problem": "depot", "schema_version": 3, "name": "a", "table": {"file": "a.npz"}}
     (found,) = refused(data)
     assert found.code == "sidecar-folder"
 
 
-def test_large_file_is_not_read(
+def test_an_oversized_sidecar_is_refused(
     refusal: Callable[..., str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A side-car above the size limit is refused."""
     from planner.loading.data_files import sidecars
 
     monkeypatch.setitem(sidecars._FORMATS, ".npz", (npz_module.read_npz, 100))
@@ -314,8 +310,7 @@ def test_wide_text_column(refusal: Callable[..., str], monkeypatch: pytest.Monke
     assert refusal(raw, "a.csv") == "sidecar-too-large"
 
 
-def test_digest_is_part_of_the_instance(write: Write) -> None:
-    """Another content of a side-car makes another instance; the same data load again."""
+def test_the_content_of_a_sidecar_enters_the_instance_digest(write: Write) -> None:
     write(saved(a=np.arange(3)), "a.npz")
     path = write(table("a.npz"))
     one = load_instance(path)

@@ -1,4 +1,4 @@
-"""Keys and choices in another spelling than ours."""
+"""Alternative spellings of keys and enumerated values."""
 
 import logging
 from collections.abc import Callable
@@ -31,8 +31,9 @@ van:
 """
 
 
-def test_same_instance_and_a_note(write: Write, caplog: pytest.LogCaptureFixture) -> None:
-    """Keys and choices are ours, names stay as they are, and the log and the origin say it."""
+def test_other_spellings_give_the_same_instance_and_a_note(
+    write: Write, caplog: pytest.LogCaptureFixture
+) -> None:
     ours = load_instance(write(OURS))
     assert ours.origin.notes == ()
     assert not caplog.records
@@ -51,12 +52,11 @@ def test_same_instance_and_a_note(write: Write, caplog: pytest.LogCaptureFixture
     "head",
     ["Problem: Depot\nSchema-Version: 3\nNAME: a\n", "problem: DEPOT\nschemaVersion: 3\nname: a\n"],
 )
-def test_head(head: str, write: Write) -> None:
-    """The keys that tell the problem are read likewise."""
+def test_header_keys_accept_other_spellings(head: str, write: Write) -> None:
     assert load_instance(write(head, head=False)).data() == load_instance(write("")).data()
 
 
-def test_ends_are_known_by_the_names_that_tables_have() -> None:
+def test_endpoints_accept_common_column_names() -> None:
     """`src` and `dst` of a flow are `from` and `to`; `source` of an edge is its `a`."""
     head = {"schema_version": 1, "name": "x"}
     fabric = {"kind": "leaf_spine", "leaves": 2, "spines": 1, "hosts_per_leaf": 1}
@@ -82,16 +82,14 @@ def test_ends_are_known_by_the_names_that_tables_have() -> None:
     assert flows.origin.notes == ("Read `src` as `from`, `dst` as `to`.",)
 
 
-def test_data_and_overrides(write: Write) -> None:
-    """Python data are read likewise, and overrides find the key that the file spells otherwise."""
+def test_python_data_and_overrides_accept_other_spellings(write: Write) -> None:
     data: dict[str, Any] = {"problem": "depot", "schema-version": 3, "name": "a", "Limit": 7}
     assert validate(data).data()["limit"] == 7
     instance = load_instance(write("Van: {Places: 3}\n"), overrides=["van.places=4"])
     assert instance.data()["van"] == {"places": 4}
 
 
-def test_two_spellings_of_one_key(write: Write, refused: Refused) -> None:
-    """A key that is there already, or twice otherwise, is a fault at its own place."""
+def test_two_spellings_of_one_key_are_an_error(write: Write, refused: Refused) -> None:
     found = refused(write("limit: 5\nLimit: 6\nVan: {Speed: 1 MB/s, SPEED: 2 MB/s}\n"))
     assert [(one.code, one.path, one.line, one.column) for one in found] == [
         ("duplicate-key", "Limit", 5, 1),
@@ -99,13 +97,11 @@ def test_two_spellings_of_one_key(write: Write, refused: Refused) -> None:
     ]
 
 
-def test_faults_stand_where_the_key_is(write: Write, refused: Refused) -> None:
-    """A wrong value below a key in another spelling is found at its own place."""
+def test_an_error_below_a_respelt_key_keeps_its_location(write: Write, refused: Refused) -> None:
     found = refused(write("Van:\n  Visits:\n    - {At: x, Load: -5 MB}\n"))
     assert [(one.path, one.line, one.column) for one in found] == [("van.visits[0].load", 6, 21)]
 
 
-def test_other_words_are_refused(write: Write, refused: Refused) -> None:
-    """A misspelt key or choice is not guessed."""
+def test_a_misspelt_key_or_choice_is_refused(write: Write, refused: Refused) -> None:
     found = refused(write("colours: red\nlimt: 5\ncolour: greenish\n"))
     assert [one.code for one in found] == ["unknown-key", "unknown-key", "not-one-of"]

@@ -57,8 +57,9 @@ def test_one_table_in_many_forms(text: str, first: int) -> None:
         (["1.234", "5"], ";", ["1.234", "5"]),
     ],
 )
-def test_numbers(cells: list[str], separator: str, values: list[str]) -> None:
-    """What a comma or a point is follows from the numbers that leave no doubt."""
+def test_unambiguous_cells_decide_the_decimal_separator(
+    cells: list[str], separator: str, values: list[str]
+) -> None:
     text = f"size{separator}x\n" + "".join(f"{cell}{separator}-\n" for cell in cells)
     table = read_table(text, needed=("size",), numbers=("size",))
     assert [row.cells[0] for row in table.rows] == values
@@ -76,8 +77,9 @@ def test_numbers(cells: list[str], separator: str, values: list[str]) -> None:
         ("", 1, "no header"),
     ],
 )
-def test_faults(text: str, line: int, said: str) -> None:
-    """What can be read in two ways or not at all is refused with its line and a way out."""
+def test_an_ambiguous_or_malformed_table_is_refused_with_line_and_fix(
+    text: str, line: int, said: str
+) -> None:
     with pytest.raises(TableError) as caught:
         read_table(text, needed=("size",), numbers=("size",))
     assert (caught.value.line, said in caught.value.message) == (line, True), caught.value
@@ -88,9 +90,9 @@ def test_faults(text: str, line: int, said: str) -> None:
     ("cells", "separator"),
     [(["0,5", "1.500"], ";"), (["1,234"], "\t"), (["1.234,5", "0.5", "1.234"], ";")],
 )
-def test_each_reading_that_is_offered_is_read(cells: list[str], separator: str) -> None:
-    """What the message says to write in the place of a doubtful number passes."""
-
+def test_each_suggested_spelling_of_an_ambiguous_number_is_accepted(
+    cells: list[str], separator: str
+) -> None:
     def read(last: str) -> list[Row]:
         lines = [f"{cell}{separator}-\n" for cell in ("size", *cells[:-1], last)]
         return read_table("".join(lines), needed=("size",), numbers=("size",)).rows
@@ -137,15 +139,13 @@ def test_a_header_may_share_names_with_nodes() -> None:
 @pytest.mark.parametrize(
     "text", ["=HYPERLINK(1)", "@SUM(1)", "+49 30", "-a", "'=x", "''-x", "'x", "\tx", "-"]
 )
-def test_texts_are_no_formulas(text: str) -> None:
-    """A text that a spreadsheet would run is guarded, and comes back as it was."""
+def test_text_that_looks_like_a_formula_is_escaped_reversibly(text: str) -> None:
     cell = as_text_cell(text)
     assert cell[0] not in "=+-@\t\r"
     assert from_text_cell(cell) == text
 
 
-def test_guarded_texts_survive_a_file(tmp_path: Path) -> None:
-    """What a writer guards comes back through the file, carriage returns included."""
+def test_escaped_text_round_trips_through_a_file(tmp_path: Path) -> None:
     texts = ["=1", "\rx", "'+x", "a,b", 'say "a"', "two\nlines"]
     with (tmp_path / "a.csv").open("w", newline="") as file:
         csv.writer(file).writerows([as_text_cell(text), 1] for text in texts)
@@ -154,15 +154,13 @@ def test_guarded_texts_survive_a_file(tmp_path: Path) -> None:
     assert [row.line for row in rows] == [1, 2, 3, 4, 5, 6]
 
 
-def test_other_cells_stay() -> None:
-    """Numbers and ordinary texts are written as they are."""
+def test_numbers_and_ordinary_text_are_not_escaped() -> None:
     for text in ("-5", "+1.5e-3", "host0", "a=b", "", "'quoted'"):
         assert as_text_cell(text) == text
         assert from_text_cell(text) == text
 
 
-def test_columns_by_other_names() -> None:
-    """A model finds its columns, and what nobody asked for is known."""
+def test_columns_are_found_by_alias_and_unused_ones_are_tracked() -> None:
     arrays: Any = {"Source": 1, "dst": 2, "Size": 3, "Remark": 4}
     columns = Columns(arrays)
     assert list(columns.unused()) == []
@@ -172,8 +170,7 @@ def test_columns_by_other_names() -> None:
     assert "from" not in Columns({"src": arrays, "source": arrays})
 
 
-def test_guarded_names_and_unused_columns(write: Callable[..., Path]) -> None:
-    """Side-cars lose the apostrophe of guarded names; 12.0 is a whole number."""
+def test_sidecars_unescape_names_and_track_unused_columns(write: Callable[..., Path]) -> None:
     write(b"from;to;size;x\n'=a;'-b;12,0;1\n", "a.csv")
     instance: Any = load_instance(write("table: {file: a.csv}\n"))
     arrays = instance.table.content.arrays
@@ -182,8 +179,9 @@ def test_guarded_names_and_unused_columns(write: Callable[..., Path]) -> None:
     assert arrays["size"].dtype.kind == "i"
 
 
-def test_a_side_car_keeps_its_first_edge(write: Callable[..., Path], refused: Any) -> None:
-    """Without a header an edge between `A` and `B` would stand for one."""
+def test_the_first_edge_of_a_headerless_sidecar_is_not_taken_for_a_header(
+    write: Callable[..., Path], refused: Any
+) -> None:
     write(b"A,B\nB,C\nC,A\n", "a.csv")
     (found,) = refused(write("table: {file: a.csv}\n"))
     assert (found.code, "may be an entry" in found.message) == ("sidecar-table", True)
@@ -197,8 +195,9 @@ def test_a_side_car_keeps_its_first_edge(write: Callable[..., Path], refused: An
         "from\\to\ta\tb\tc\na\t0\t1.5\t0\nb\t2\t0\t0\nc\t0\t3\t0\n",
     ],
 )
-def test_a_square_table_is_a_matrix(write: Callable[..., Path], text: str) -> None:
-    """The same names above and before the numbers make a matrix, row from, column to."""
+def test_a_table_with_equal_row_and_column_labels_is_a_matrix(
+    write: Callable[..., Path], text: str
+) -> None:
     write(text.encode(), "a.csv")
     instance: Any = load_instance(write("table: {file: a.csv}\n"))
     arrays = instance.table.content.arrays
@@ -206,8 +205,9 @@ def test_a_square_table_is_a_matrix(write: Callable[..., Path], text: str) -> No
     assert arrays["matrix"].tolist() == [[0, 1.5, 0], [2, 0, 0], [0, 3, 0]]
 
 
-def test_a_square_table_holds_numbers(write: Callable[..., Path], refused: Any) -> None:
-    """A cell that is no number is named with its line."""
+def test_a_non_numeric_matrix_cell_is_reported_with_its_line(
+    write: Callable[..., Path], refused: Any
+) -> None:
     write(b",a,b\na,-,much\nb,1,-\n", "a.csv")
     (found,) = refused(write("table: {file: a.csv}\n"))
     assert (found.code, "line 2" in found.message) == ("sidecar-table", True)
@@ -225,8 +225,9 @@ def test_names_keep_their_zeros(write: Callable[..., Path]) -> None:
     ]
 
 
-def test_cells_as_typed(write: Callable[..., Path]) -> None:
-    """Hard blanks between thousands and around names, full-width digits, a Markdown fence."""
+def test_no_break_spaces_full_width_digits_and_markdown_fences_are_read(
+    write: Callable[..., Path],
+) -> None:
     table = "```csv\nfrom,to,size\nx\u00a0,y,1\u202f302\u00a0528\ny,x,\uff11\uff12\n```\n"
     write(table.encode(), "a.csv")
     instance: Any = load_instance(write("table: {file: a.csv}\n"))

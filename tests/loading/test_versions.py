@@ -1,4 +1,4 @@
-"""Schema versions: missing, old, too new, and the steps between them."""
+"""Schema versions and their migrations."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -43,20 +43,19 @@ def test_overrides_apply_after_migration(write: Write) -> None:
         ("schema_version: 2\ncolour: 7", "schema-migration"),
     ],
 )
-def test_versions_that_cannot_be_read(line: str, code: str, write: Write, refused: Refused) -> None:
-    """Versions of the future or a lost past, of a wrong type, and failing steps are refused."""
+def test_unsupported_versions_and_failing_migrations_are_refused(
+    line: str, code: str, write: Write, refused: Refused
+) -> None:
     (found,) = refused(write(f"problem: depot\nname: a\n{line}\n", head=False))
     assert (found.code, found.line) == (code, 3)
 
 
-def test_too_new_asks_to_upgrade(write: Write, refused: Refused) -> None:
-    """The fix for a file of the future is a newer planner."""
+def test_a_newer_schema_version_suggests_an_upgrade(write: Write, refused: Refused) -> None:
     (found,) = refused(write("problem: depot\nname: a\nschema_version: 4\n", head=False))
     assert "Upgrade topoplan" in found.fix
 
 
-def test_missing_version_does_not_hide_the_rest(write: Write, refused: Refused) -> None:
-    """Without a version the file is read as the present one, so that all faults show."""
+def test_a_missing_version_does_not_hide_other_errors(write: Write, refused: Refused) -> None:
     found = refused(write("problem: depot\nname: a\nlimit: 99\n", head=False))
     assert [(finding.code, finding.path) for finding in found] == [
         ("out-of-range", "limit"),
@@ -73,10 +72,9 @@ def test_missing_version_does_not_hide_the_rest(write: Write, refused: Refused) 
         ("problem:\n", "wrong-type", "nothing (null)"),
     ],
 )
-def test_problem_is_found_first(
+def test_an_unknown_problem_gives_a_single_error(
     text: str, code: str, said: str, write: Write, refused: Refused
 ) -> None:
-    """Without a known problem there is one clear finding."""
     (found,) = refused(write(text, head=False))
     assert found.code == code
     assert said in str(found)

@@ -91,13 +91,11 @@ def codes(text: str) -> list[tuple[str, int | None]]:
         ("a: 1\na: 2\nb: [\n", [("duplicate-key", 2), ("yaml-syntax", 4)]),
     ],
 )
-def test_faults_have_code_and_line(text: str, found: list[tuple[str, int]]) -> None:
-    """Each fault of a YAML text is reported with its own code at its own line."""
+def test_yaml_errors_have_code_and_line(text: str, found: list[tuple[str, int]]) -> None:
     assert codes(text) == found
 
 
-def test_tab_message_says_what_to_do() -> None:
-    """A tab in the indentation is named, with the way out."""
+def test_a_tab_in_the_indentation_is_reported_with_a_fix() -> None:
     with pytest.raises(InputError, match=r"the indentation contains a tab\. Indent with spaces"):
         read_yaml("a:\n\tb: 1\n")
 
@@ -121,8 +119,8 @@ def test_alias_bomb_is_refused() -> None:
     assert codes("\n".join(lines)) == [("too-many-values", 7)]
 
 
-def test_places_of_keys_and_values(write: Callable[..., Path]) -> None:
-    """Every key and value has its line and column, inside aliases the place of the anchor."""
+def test_keys_and_values_have_source_locations(write: Callable[..., Path]) -> None:
+    """Inside an alias, the location is that of the anchor."""
     path = write('a: {b: [1,\n  22]}\nc: &x\n  d: 1\n"e": *x\n', head=False)
     document = load_document(path)
     places = {
@@ -144,8 +142,7 @@ def test_places_of_keys_and_values(write: Callable[..., Path]) -> None:
 @pytest.mark.exhaustive
 @settings(max_examples=150, deadline=None)
 @given(st.binary(max_size=60) | st.text("ab:-[]{}&*!|>'\"%@`#,? \n\t1.~<", max_size=60))
-def test_any_text_is_read_or_refused(text: str | bytes) -> None:
-    """No text makes the reader raise anything but `InputError`, and places are found for all."""
+def test_arbitrary_text_raises_only_input_errors(text: str | bytes) -> None:
     if isinstance(text, bytes):
         text = text.decode("latin-1")
     try:

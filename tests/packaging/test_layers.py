@@ -70,8 +70,7 @@ def checkout(tmp_path: Path) -> Path:
 
 
 @pytest.mark.exhaustive
-def test_tree_keeps_its_layers() -> None:
-    """The contracts hold, so that a failure below comes from what was planted."""
+def test_the_import_contracts_hold() -> None:
     done = lint(ROOT)
     assert done.returncode == 0, done.stdout
 

@@ -1,4 +1,4 @@
-"""The core problems stay small and free of circles, and the maps of the source are true."""
+"""The core problems have small folders and few import cycles, and the source maps are current."""
 
 import re
 from pathlib import Path
@@ -50,7 +50,7 @@ def test_a_problem_has_few_entries(side):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("package", ["models.{}", "solvers.{}", "solvers.{}.search"])
-def test_imports_run_one_way_between_folders_and_circles_have_two_files(imports, package):
+def test_imports_run_one_way_between_folders_and_cycles_have_two_files(imports, package):
     for problem in CORE:
         edges = inside(imports, f"planner.{package.format(problem)}")
         assert edges

@@ -94,7 +94,7 @@ def test_exceptions_with_a_constructor_derive_from_picklable_error():
 @pytest.mark.parametrize(
     "clone", [copy.copy, copy.deepcopy, lambda x: pickle.loads(pickle.dumps(x))]
 )
-def test_exceptions_survive(clone):
+def test_exceptions_survive_pickling_and_copying(clone):
     for error in (
         refuse("file-missing", "no file", "Name one."),
         TextError("bad byte", "Save as UTF-8.", 3),

@@ -1,4 +1,4 @@
-"""Pictures show the figures of the plan, at any size."""
+"""Plots show the values of the plan, at any size."""
 
 import io
 from pathlib import Path
@@ -35,7 +35,7 @@ def test_one_hot_cell_of_a_million_reaches_the_pixels():
 
 
 @repeated("count", [3_000, 100_000], quick=1, in_ci=ALL)
-def test_many_bars_become_pixels_and_text_stays(count):
+def test_many_bars_are_rasterised_and_text_is_not(count):
     start, lane = np.divmod(np.arange(count), 2)
     bars = Timeline(
         lanes="ab", groups="xy", lane=lane, group=lane, start=start, end=start + 0.25, lane_kind="k"

@@ -1,4 +1,4 @@
-"""The first pictures of the core problems draw the plan and the baseline that the result states."""
+"""The first plot of each core problem shows the plan and the baseline of the result."""
 
 from pathlib import Path
 

@@ -79,7 +79,7 @@ def test_commands_of_a_report_repeat_the_result(result):
 
 
 @pytest.mark.exhaustive
-def test_word_of_a_solver_stands_beside_the_number(result):
+def test_a_solver_reported_bound_is_labelled(result):
     report = pl.report(
         result.model_copy(update={"bound_source": "solver", "bound_verified": False})
     )
@@ -87,7 +87,7 @@ def test_word_of_a_solver_stands_beside_the_number(result):
     assert "without a solver" not in report
 
 
-def test_failing_picture_does_not_hide_the_plan(result, monkeypatch):
+def test_a_failing_plot_does_not_hide_the_plan(result, monkeypatch):
     monkeypatch.setattr(rcpsp, "pictures", lambda result: 1 / 0)
     report = pl.report(result)
     assert "could not be drawn: ZeroDivisionError" in report
@@ -99,7 +99,7 @@ def test_failing_picture_does_not_hide_the_plan(result, monkeypatch):
 
 
 @pytest.mark.exhaustive
-def test_failing_picture_leaves_the_others(result, monkeypatch):
+def test_a_failing_plot_leaves_the_others(result, monkeypatch):
     def late(axes, bars):
         axes.xaxis.set_major_formatter(lambda *tick: 1 / 0)
 
@@ -131,7 +131,7 @@ def test_a_shortened_plan_says_how_many_rows_are_shown(result, monkeypatch):
     assert "The first 4 of 6 " in pl.report(result)
 
 
-def test_infeasible_has_a_report_and_no_picture():
+def test_an_infeasible_result_has_a_report_and_no_plot():
     result = pl.solve(PROJECT, overrides=[f"{CAPACITY}=1"])
     assert "raise the capacity to 2" in pl.report(result)
     with pytest.raises(pl.CapabilityError, match="infeasible"):
@@ -149,7 +149,7 @@ def test_infeasible_has_a_report_and_no_picture():
         ("report 'my project.yaml'", "is an instance"),
     ],
 )
-def test_refusals(result, words, said):
+def test_an_invalid_command_exits_2_with_the_reason(result, words, said):
     done = planner(*shlex.split(words))
     assert done.exit_code == 2
     assert said in " ".join(done.output.split())
@@ -166,7 +166,7 @@ def test_a_large_study_marks_cases_without_a_plan_and_an_open_end():
 
 
 @pytest.mark.exhaustive
-def test_pictures_of_a_study_hold_its_figures(run):
+def test_plots_of_a_study_show_its_values(run):
     found = {each.name: each for each in pictures(run.answer)}
     assert list(found) == ["pareto", "lines", "difference", "heat-map"]
     axes = {name: each.figure.axes[0] for name, each in found.items()}

@@ -1,4 +1,4 @@
-"""Every code is declared once, by a module that raises it, and none that is gone."""
+"""Every error code is declared once, by a module that raises it."""
 
 import ast
 import functools
@@ -123,7 +123,6 @@ def endings(tree: ast.AST) -> set[str]:
 
 
 def test_codes_that_are_raised_are_those_declared() -> None:
-    """Whoever raises a new code says there what it means, and no declaration outlives its code."""
     codes, used, ends = set(known()), {}, set()
     for name, tree in sources():
         used |= dict.fromkeys(raised(tree), name)
@@ -136,7 +135,6 @@ def test_codes_that_are_raised_are_those_declared() -> None:
 
 
 def test_codes_are_declared_once() -> None:
-    """No code has two meanings."""
     codes = known()
     assert sorted(set(codes)) == sorted(codes)
 
@@ -153,7 +151,6 @@ def test_codes_are_declared_once() -> None:
         'table = [("planted-code", 3)]',
     ],
 )
-def test_planted_code_is_seen(line: str) -> None:
-    """The scan of the sources sees every way of raising a code."""
+def test_the_source_scan_finds_every_way_of_raising_a_code(line: str) -> None:
     assert MAY_RAISE.search(line)
     assert "planted-code" in raised(ast.parse(line))

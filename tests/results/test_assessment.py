@@ -1,4 +1,4 @@
-"""What follows from an evaluation and a checked bound."""
+"""Status, gap and bound source, derived from an evaluation and a verified bound."""
 
 import pytest
 
@@ -53,8 +53,7 @@ def test_gap_is_relative_to_the_bound(
     assert relative_gap(objective, bound) == gap
 
 
-def test_figures_match_by_relative_size_only() -> None:
-    """A nanosecond is no rounding error of another nanosecond, and unknown is not zero."""
+def test_values_are_compared_with_a_relative_tolerance_only() -> None:
     assert matches(1.0, 1.0 + 1e-10, 1e-9)
     assert not matches(1e-9, 2e-9, 1e-9)
     assert not matches(None, 0.0, 1e-9)
@@ -62,7 +61,6 @@ def test_figures_match_by_relative_size_only() -> None:
 
 
 def test_closed_gap_is_optimal_and_verified() -> None:
-    """A plan that meets a re-checked bound is optimal."""
     found = assess(plan(2.0), proof(cost=2.0), tolerance=1e-6)
     assert (found.status, found.gap, found.verified) == ("optimal", 0.0, True)
     assert (found.bound_source, found.bound_verified) == ("certificate", True)
@@ -82,21 +80,18 @@ def test_gap_above_the_cap_is_never_closed(tolerance: float) -> None:
     assert (found.status, found.bound_source) == ("feasible", "certificate")
 
 
-def test_plan_without_any_bound_is_feasible_at_best() -> None:
-    """Nobody vouches for the plan: no bound, no gap, not optimal."""
+def test_a_plan_without_a_bound_has_no_gap_and_is_not_optimal() -> None:
     found = assess(plan(2.0), None, tolerance=1e-6)
     assert (found.status, found.bound, found.gap) == ("feasible", None, None)
     assert (found.bound_source, found.verified) == (None, True)
 
 
 def test_unknown_objective_has_no_gap() -> None:
-    """An objective nobody knows is never within a gap."""
     found = assess(plan(None), proof(cost=2.0), tolerance=1.0)
     assert (found.status, found.gap, found.bound) == ("feasible", None, 2.0)
 
 
-def test_solver_bound_is_named_as_such() -> None:
-    """Where nothing can be re-checked, the solver's word closes the gap, unverified."""
+def test_a_solver_reported_bound_closes_the_gap_but_is_unverified() -> None:
     found = assess(plan(2.0), None, tolerance=1e-6, solver_bound=2.0)
     assert (found.status, found.bound_source, found.bound_verified) == ("optimal", "solver", False)
 
@@ -109,39 +104,35 @@ def test_solver_bound_is_named_as_such() -> None:
         (1.5, 2.0, 2.0, "solver"),  # only the word closes it
     ],
 )
-def test_proof_counts_before_a_word(proven: float, word: float, bound: float, source: str) -> None:
-    """The solver's word is taken only where it alone closes the gap."""
+def test_a_certificate_is_preferred_unless_only_the_solver_bound_closes_the_gap(
+    proven: float, word: float, bound: float, source: str
+) -> None:
     found = assess(plan(2.0), proof(cost=proven), tolerance=1e-6, solver_bound=word)
     assert (found.bound, found.bound_source) == (bound, source)
 
 
-def test_word_that_the_plan_refutes_is_dropped() -> None:
-    """A plan better than the solver's bound shows the bound to be wrong."""
+def test_a_solver_bound_that_the_plan_beats_is_dropped() -> None:
     found = assess(plan(2.0), None, tolerance=1.0, solver_bound=2.1)
     assert (found.bound, found.solver_bound_refuted, found.status) == (None, True, "feasible")
 
 
 @pytest.mark.parametrize(("sense", "bound"), [("min", 2.1), ("max", 1.9)])
-def test_plan_better_than_a_proof_is_a_conflict(sense: Sense, bound: float) -> None:
-    """Plan and proof cannot both be right, whichever way the objective goes."""
+def test_a_plan_that_beats_a_certified_bound_is_a_conflict(sense: Sense, bound: float) -> None:
     found = assess(plan(2.0, sense=sense), proof(cost=bound), tolerance=1.0)
     assert [conflict.code for conflict in found.conflicts] == ["bound-contradicted"]
 
 
-def test_plan_on_the_right_side_of_a_maximum_is_no_conflict() -> None:
-    """For a maximum the bound lies above."""
+def test_a_plan_below_the_upper_bound_of_a_maximisation_is_no_conflict() -> None:
     found = assess(plan(1.9, sense="max"), proof(cost=2.0), tolerance=1e-6)
     assert (found.status, found.conflicts) == ("feasible", ())
 
 
-def test_plan_against_proof_of_infeasibility_is_a_conflict() -> None:
-    """A plan that keeps every limit refutes the proof that there is none."""
+def test_a_feasible_plan_conflicts_with_a_proof_of_infeasibility() -> None:
     found = assess(plan(1.0), CheckedBound(bounds={}, infeasible=True), tolerance=1.0)
     assert [conflict.code for conflict in found.conflicts] == ["infeasible-contradicted"]
 
 
-def test_broken_plan_has_no_gap() -> None:
-    """The objective of a plan that breaks limits is compared with nothing."""
+def test_a_violating_plan_has_no_gap() -> None:
     found = assess(plan(1.0, broken=True), proof(cost=2.0), tolerance=1.0)
     assert (found.status, found.gap, found.verified) == ("violates_limits", None, False)
     assert found.conflicts == ()
@@ -154,8 +145,7 @@ def test_refuted_certificate_proves_nothing() -> None:
     assert (found.bound, found.status, found.verified) == (None, "feasible", False)
 
 
-def test_infeasible_is_verified_only_with_a_proof() -> None:
-    """A solver's word that there is no plan is repeated, not verified."""
+def test_infeasibility_is_verified_only_with_a_certificate() -> None:
     proved = assess(None, CheckedBound(bounds={}, infeasible=True), tolerance=1e-6)
     claimed = assess(None, None, tolerance=1e-6, claims_infeasible=True)
     assert (proved.status, proved.verified) == ("infeasible", True)
@@ -169,8 +159,7 @@ def test_no_plan_and_no_proof_is_unknown() -> None:
     assert not found.verified
 
 
-def test_later_bounds_hold_for_plans_that_are_best_in_the_first() -> None:
-    """A bound on parts speaks of optimal plans only, and of none that lies below it."""
+def test_a_secondary_bound_applies_only_to_plans_optimal_in_the_first_objective() -> None:
     both = proof(cost=2.0, parts=4.0)
     assert assess(plan(2.0), both, tolerance=1e-6).objectives[1].bound == 4.0
     assert assess(plan(2.5), both, tolerance=1e-6).objectives[1].bound is None
@@ -188,10 +177,9 @@ def test_later_bounds_hold_for_plans_that_are_best_in_the_first() -> None:
         ("max", 2.0 + 1e-7, 4.0),
     ],
 )
-def test_later_bounds_hold_up_to_a_value_of_the_first(
+def test_a_secondary_bound_applies_only_up_to_its_stated_first_objective(
     sense: Sense, value: float, bound: float | None
 ) -> None:
-    """A plan that is optimal within the gap, yet worse than the proof says, has no later bound."""
     both = proof(cost=2.0, parts=4.0).model_copy(update={"holds_at": 2.0})
     found = assess(plan(value, sense=sense), both, tolerance=1e-6)
     assert (found.status, found.objectives[1].bound) == ("optimal", bound)
@@ -205,16 +193,16 @@ def scoped(scope: str | None) -> Evaluation:
 @pytest.mark.parametrize(
     ("own", "status", "told"), [("some", "optimal", "some"), ("others", "feasible", None)]
 )
-def test_bounds_speak_of_their_own_class(own: str, status: str, told: str | None) -> None:
-    """Neither a proof nor a word about some plans says anything about others."""
+def test_a_scoped_bound_is_not_applied_to_other_plans(
+    own: str, status: str, told: str | None
+) -> None:
     proved = proof(cost=2.0).model_copy(update={"scope": "some"})
     word = assess(scoped(own), None, tolerance=1e-6, solver_bound=2.0, solver_scope="some")
     for found in (assess(scoped(own), proved, tolerance=1e-6), word):
         assert (found.status, found.bound_scope) == (status, told)
 
 
-def test_infeasibility_of_some_plans_contradicts_no_other() -> None:
-    """That no plan of a class exists leaves room for plans of another."""
+def test_scoped_infeasibility_does_not_conflict_with_a_plan_outside_the_scope() -> None:
     proved = CheckedBound(bounds={}, infeasible=True, scope="some")
     other = assess(scoped("others"), proved, tolerance=1e-6)
     assert (other.status, other.conflicts, other.bound_scope) == ("feasible", (), None)
@@ -225,7 +213,6 @@ def test_infeasibility_of_some_plans_contradicts_no_other() -> None:
 
 
 @pytest.mark.parametrize("scope", [None, "some"])
-def test_word_that_there_is_no_plan_has_a_class(scope: str | None) -> None:
-    """A solver that searched some plans says nothing about the others."""
+def test_solver_reported_infeasibility_keeps_its_scope(scope: str | None) -> None:
     found = assess(None, None, tolerance=1e-6, solver_scope=scope, claims_infeasible=True)
     assert (found.status, found.verified, found.bound_scope) == ("infeasible", False, scope)

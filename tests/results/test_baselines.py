@@ -17,8 +17,8 @@ HALVES: dict[str, Any] = {
 }
 
 
-def test_baseline_that_breaks_limits_may_beat_the_bound() -> None:
-    """Equal cuts are better than any whole flow; beside a whole plan they are listed as broken."""
+def test_a_violating_baseline_may_beat_the_bound() -> None:
+    """Equal splitting beats any unsplittable routing, and is listed as violating the limits."""
     found = pl.compare(HALVES, ["exact", "ethereal"])
     cut = found.results["ethereal"]
     assert cut.status == "violates_limits"
@@ -29,8 +29,7 @@ def test_baseline_that_breaks_limits_may_beat_the_bound() -> None:
         assert checked, checked.violations
 
 
-def test_nothing_is_said_about_the_parts_of_a_plan_below_the_bound() -> None:
-    """A plan that breaks limits to beat the bound has a certificate that holds, without parts."""
+def test_a_violating_plan_below_the_bound_gets_no_bound_on_subflows() -> None:
     result = pl.solve(HALVES, "ethereal")
     certificate: Any = result.certificate
     assert certificate.value > 0.9

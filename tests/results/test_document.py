@@ -1,4 +1,4 @@
-"""Result files: written whole, sealed, read back within limits."""
+"""Result files: atomic writes, checksums and validation on reading."""
 
 import json
 from collections.abc import Callable
@@ -21,8 +21,7 @@ def codes(error: pytest.ExceptionInfo[pl.InputError]) -> set[str]:
 
 
 @pytest.mark.parametrize("method", ["sort", "try_all", "oracle", "first", "blind", "draw"])
-def test_result_round_trips(solved: Solved, tmp_path: Path, method: str) -> None:
-    """What is read is what was written, to the last figure."""
+def test_a_result_round_trips_exactly(solved: Solved, tmp_path: Path, method: str) -> None:
     result = solved(method)
     assert result.save(tmp_path / "r.json") == [tmp_path / "r.json"]
     again = pl.Result.load(tmp_path / "r.json")
@@ -30,8 +29,7 @@ def test_result_round_trips(solved: Solved, tmp_path: Path, method: str) -> None
     assert type(again.plan) is type(result.plan)
 
 
-def test_file_is_laid_out_for_people(solved: Solved, tmp_path: Path) -> None:
-    """Keys stand on lines of their own, arrays in one line."""
+def test_the_file_has_one_line_per_key_and_inline_arrays(solved: Solved, tmp_path: Path) -> None:
     solved().save(tmp_path / "r.json")
     lines = (tmp_path / "r.json").read_text().splitlines()
     assert '  "status": "optimal",' in lines
@@ -64,10 +62,9 @@ def test_files_may_be_renamed_together(
 
 
 @pytest.mark.exhaustive
-def test_seal_does_not_depend_on_where_arrays_are_kept(
+def test_the_checksum_is_the_same_for_inline_and_npz_arrays(
     dummy_problem: Path, long_data: dict[str, Any], tmp_path: Path
 ) -> None:
-    """A result printed with all its arrays verifies like the file written in two parts."""
     result = pl.solve(long_data)
     (tmp_path / "printed.json").write_text(json.dumps(result.data()))
     assert pl.verify(tmp_path / "printed.json")
@@ -76,14 +73,12 @@ def test_seal_does_not_depend_on_where_arrays_are_kept(
 def test_same_content_gives_the_same_bytes(
     dummy_problem: Path, long_data: dict[str, Any], tmp_path: Path
 ) -> None:
-    """Writing a result twice gives equal files, so that they can be compared."""
     result = pl.solve(long_data)
     first, second = (result.save(tmp_path / name) for name in ("a.json", "b.json"))
     assert [path.read_bytes() for path in first] == [path.read_bytes() for path in second]
 
 
-def test_seal_covers_every_key(solved: Solved) -> None:
-    """Changing any key but the seal itself breaks it."""
+def test_the_checksum_covers_every_key(solved: Solved) -> None:
     result = solved()
     values = document(result)[0]
     assert seal(values) == result.sha256
@@ -91,10 +86,9 @@ def test_seal_covers_every_key(solved: Solved) -> None:
         assert seal({**values, key: "edited"}) != result.sha256, key
 
 
-def test_failed_write_leaves_the_old_file(
+def test_a_failed_write_keeps_the_old_file_and_leaves_no_temporary_one(
     solved: Solved, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A full disk neither harms an older result nor leaves litter."""
     result = solved()
     result.save(tmp_path / "r.json")
     before = (tmp_path / "r.json").read_bytes()
@@ -146,8 +140,7 @@ def test_long_arrays_overwrite_no_other_file(
         (b'{"name": "\\ud800"}', "text-invalid"),
     ],
 )
-def test_what_is_no_result_is_refused(tmp_path: Path, content: bytes, code: str) -> None:
-    """Every unreadable file gives one clear error."""
+def test_an_unreadable_result_gives_one_error(tmp_path: Path, content: bytes, code: str) -> None:
     (tmp_path / "r.json").write_bytes(content)
     with pytest.raises(pl.InputError) as error:
         read(tmp_path / "r.json")
@@ -156,7 +149,6 @@ def test_what_is_no_result_is_refused(tmp_path: Path, content: bytes, code: str)
 
 
 def test_missing_file_is_refused(tmp_path: Path) -> None:
-    """A wrong name is an error of the input."""
     with pytest.raises(pl.InputError) as error:
         pl.Result.load(tmp_path / "none.json")
     assert codes(error) == {"file-missing"}
@@ -229,7 +221,7 @@ def damage(path: Path, kind: str) -> None:
 def test_damaged_npz_is_refused(
     dummy_problem: Path, long_data: dict[str, Any], tmp_path: Path, kind: str, code: str
 ) -> None:
-    """Arrays are believed only with the right digest, and never unpickled."""
+    """Arrays must match their digest, and are never unpickled."""
     pl.solve(long_data).save(tmp_path / "r.json")
     damage(tmp_path / "r.npz", kind)
     with pytest.raises(pl.InputError) as error:

@@ -91,14 +91,14 @@ def put(values: dict[str, Any], path: tuple[str | int, ...], value: Any) -> dict
     suppress_health_check=[HealthCheck.function_scoped_fixture],
 )
 @given(draw=st.data())
-def test_every_edit_is_found(
+def test_every_edit_is_detected(
     solved: Callable[..., pl.Result],
     tmp_path: Path,
     method: str,
     changes: dict[str, Any],
     draw: st.DataObject,
 ) -> None:
-    """An edit breaks the seal; with a new seal, whatever can be recomputed is found."""
+    """By the checksum, or by recomputation if the checksum was updated too."""
     values = json.loads(json.dumps(solved(method, numbers=TIED, **changes).data()))
     path = draw.draw(st.sampled_from(sorted(places(values), key=str)))
     edited = put(values, path, draw.draw(VALUES))

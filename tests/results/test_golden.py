@@ -26,8 +26,7 @@ def understood(old: Any, now: Any) -> bool:
 
 
 @pytest.mark.parametrize("path", RESULTS, ids=lambda path: path.stem)
-def test_golden_result_verifies(path: Path) -> None:
-    """Old files are never written anew: whoever kept one can still verify it."""
+def test_a_golden_result_verifies(path: Path) -> None:
     found = pl.verify(path)
     assert found, found.violations
 
@@ -42,8 +41,7 @@ def test_golden_result_is_read_in_full(path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["explicit", "infeasible", "by_word", "tried_all"])
-def test_golden_result_verifies_once_read(name: str, tmp_path: Path) -> None:
-    """That an old file does not name the class of its bound is no edit of it."""
+def test_a_loaded_golden_result_verifies_without_a_bound_scope(name: str, tmp_path: Path) -> None:
     result = pl.Result.load(GOLDEN / f"{name}.json")
     assert "bound_scope" not in result.model_fields_set
     assert pl.verify(result)
@@ -59,8 +57,7 @@ def test_every_kind_has_a_golden_result(problem: str) -> None:
     assert kept == {plan.model_fields["kind"].default for plan in plans}
 
 
-def test_every_strength_of_proof_has_a_golden_result() -> None:
-    """Each bound source, each status, a side-car and baselines are kept."""
+def test_golden_results_cover_every_bound_source_and_status() -> None:
     results = [pl.Result.load(path) for path in RESULTS]
     assert {result.bound_source for result in results} >= {
         *("certificate", "enumeration", "solver", None)

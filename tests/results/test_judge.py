@@ -39,8 +39,7 @@ def verdict(instance: pl.Instance, answer: Answer, **about: Any) -> pl.Result:
     return judge(instance, answer, Circumstances(method="probe", **about))
 
 
-def test_result_has_the_keys_of_the_contract(instance: pl.Instance) -> None:
-    """Every result has the same keys, whatever is unknown."""
+def test_every_result_has_the_same_keys(instance: pl.Instance) -> None:
     result = verdict(instance, Answer())
     assert list(result.data()) == [
         *("format", "problem", "instance", "method", "status", "stopped_by"),
@@ -63,7 +62,7 @@ def test_result_has_the_keys_of_the_contract(instance: pl.Instance) -> None:
     assert result.status == "unknown"
 
 
-def test_wrong_claimed_objective_is_a_defect(instance: pl.Instance) -> None:
+def test_a_wrong_claimed_objective_is_an_internal_error(instance: pl.Instance) -> None:
     """Claimed and evaluated objective must agree to nine digits."""
     plan = explicit(0, 1)
     assert verdict(instance, Answer(plan=plan, objective=8.0 + 1e-9)).value == 8.0
@@ -71,14 +70,14 @@ def test_wrong_claimed_objective_is_a_defect(instance: pl.Instance) -> None:
         verdict(instance, Answer(plan=plan, objective=8.0 + 1e-6))
 
 
-def test_wrong_certificate_is_a_defect(instance: pl.Instance) -> None:
-    """A certificate that does not hold is not quietly dropped."""
+def test_an_invalid_certificate_is_an_internal_error(instance: pl.Instance) -> None:
     with pytest.raises(pl.AuditError, match="certificate-value"):
         verdict(instance, Answer(plan=explicit(0, 1), certificate=price(8.5)))
 
 
-def test_broken_plan_is_a_defect_of_methods_that_keep_limits(instance: pl.Instance) -> None:
-    """Only baselines and users may hand over plans that break limits."""
+def test_a_violating_plan_is_an_internal_error_except_from_baselines_and_users(
+    instance: pl.Instance,
+) -> None:
     answer = Answer(plan=explicit(0, 3), objective=6.0)
     with pytest.raises(pl.AuditError, match="forbidden-number"):
         verdict(instance, answer)
@@ -87,8 +86,7 @@ def test_broken_plan_is_a_defect_of_methods_that_keep_limits(instance: pl.Instan
     assert [found.code for found in result.violations] == ["forbidden-number"]
 
 
-def test_plan_and_proof_that_contradict_are_a_defect(instance: pl.Instance) -> None:
-    """A method cannot prove that there is no plan and give one."""
+def test_a_plan_with_a_proof_of_infeasibility_is_an_internal_error(instance: pl.Instance) -> None:
     from planner_dummy.models.certificate import TooFewCertificate
 
     lies = Answer(plan=explicit(0, 1), certificate=TooFewCertificate(allowed=4))
@@ -124,16 +122,16 @@ def test_gap_asked_for_decides_what_optimal_means(instance: pl.Instance) -> None
     assert verdict(near, answer, gap=9e-5).status == "optimal"
 
 
-def test_infeasible_by_the_word_of_nobody_is_a_defect(instance: pl.Instance) -> None:
-    """A method that finds no plan proves it, or names the solver that says so."""
+def test_infeasibility_without_certificate_or_solver_is_an_internal_error(
+    instance: pl.Instance,
+) -> None:
     with pytest.raises(pl.AuditError, match="infeasible-unproved"):
         verdict(instance, Answer(infeasible=True))
     told = verdict(instance, Answer(infeasible=True, solver="oracle"))
     assert (told.status, told.provenance.solver) == ("infeasible", "oracle")
 
 
-def test_solver_is_named_where_the_bound_is_its_word(instance: pl.Instance) -> None:
-    """`bound_source: solver` says whose word it is."""
+def test_a_solver_reported_bound_names_its_solver(instance: pl.Instance) -> None:
     answer = Answer(plan=explicit(0, 1), solver_bound=8.0, solver="oracle 1.0")
     result = verdict(instance, answer)
     assert (result.bound_source, result.provenance.solver) == ("solver", "oracle 1.0")
@@ -147,8 +145,7 @@ def test_solver_is_named_where_the_bound_is_its_word(instance: pl.Instance) -> N
     assert [fault.constraint for fault in pl.verify(forged).violations] == ["checked_bound"]
 
 
-def test_tighter_word_stands_beside_the_proof(instance: pl.Instance) -> None:
-    """What was re-checked is the bound; what a solver says beyond it is kept, and is on trust."""
+def test_a_tighter_solver_bound_is_stored_beside_the_verified_one(instance: pl.Instance) -> None:
     answer = Answer(plan=explicit(0, 2), certificate=price(7.0, at=4.0), solver="oracle 1.0")
     result = verdict(instance, replace(answer, solver_bound=8.0))
     assert (result.bound, result.bound_source) == (pytest.approx(7.0), "certificate")
@@ -164,15 +161,13 @@ def test_tighter_word_stands_beside_the_proof(instance: pl.Instance) -> None:
         assert "solver_bound" in {fault.constraint for fault in pl.verify(forged).violations}
 
 
-def test_refuted_word_is_dropped_with_a_note(instance: pl.Instance) -> None:
-    """A solver bound that the plan beats is not reported as a bound."""
+def test_a_solver_bound_that_the_plan_beats_is_dropped_with_a_note(instance: pl.Instance) -> None:
     result = verdict(instance, Answer(plan=explicit(0, 1), solver_bound=9.0, solver="oracle"))
     assert result.bound is None
     assert "oracle" in result.provenance.notes[-1]
 
 
-def test_spread_of_a_stochastic_baseline_goes_to_baselines(instance: pl.Instance) -> None:
-    """The mean stands under the name itself, the percentiles beside it."""
+def test_a_stochastic_baseline_stores_its_mean_and_percentiles(instance: pl.Instance) -> None:
     spread = Spread(mean=10.0, p5=8.0, p95=14.0, stderr=0.1, draws=200, seed=7)
     answer = Answer(plan=explicit(0, 1), statistics={"total": spread, "ratio": spread})
     result = verdict(instance, answer, may_break_limits=True)
@@ -185,16 +180,16 @@ def test_spread_of_a_stochastic_baseline_goes_to_baselines(instance: pl.Instance
     assert (result.value, "ratio" in result.metrics) == (8.0, False)
 
 
-def test_reasons_of_proof_and_method_are_joined(dummy_problem: object, data: Any) -> None:
-    """What the proof shows comes first and is not said twice."""
+def test_reasons_of_the_certificate_come_first_and_are_not_repeated(
+    dummy_problem: object, data: Any
+) -> None:
     result = pl.solve({**data, "choose": 5}, "sort")
     assert (result.status, result.verified, result.plan) == ("infeasible", True, None)
     assert [reason.code for reason in result.why] == ["too-few"]
     assert "allow 1 more" in result.why[0].message
 
 
-def test_instance_travels_with_the_result(instance: pl.Instance) -> None:
-    """The result holds the canonical instance and its digest."""
+def test_a_result_holds_its_canonical_instance_and_digest(instance: pl.Instance) -> None:
     record = verdict(instance, Answer()).instance
     assert record.sha256 == instance.sha256()
     assert pl.load(record.data).sha256() == instance.sha256()

@@ -1,4 +1,4 @@
-"""How results show themselves: one line of text, tables in Jupyter."""
+"""Display of results: a one-line summary, and tables in Jupyter."""
 
 import re
 from collections.abc import Callable
@@ -6,8 +6,7 @@ from collections.abc import Callable
 import planner as pl
 
 
-def test_summary_is_one_line(solved: Callable[..., pl.Result]) -> None:
-    """A summary says what was found, how good it is and who found it."""
+def test_the_summary_is_one_line(solved: Callable[..., pl.Result]) -> None:
     line = "five numbers: optimal, total 8, bound 8 (certificate), verified [sort]"
     assert solved().summary == line
     assert repr(solved()) == f"<Result {line}>"

@@ -268,7 +268,7 @@ def test_print_gives_the_answer_and_repr_one_line(path_file):
     assert "\n" not in repr(result) + result.summary
 
 
-def test_words_of_the_field_for_gossip():
+def test_gossip_accepts_ring_and_exponential_as_graph_families():
     ring, cycle = pl.load(gossip("ring", 16)), pl.load(gossip("cycle", [16]))
     assert ring.data() == cycle.data()
     ends = pl.load(gossip("exponential", 12)).view.ends

@@ -22,8 +22,7 @@ def test_columns_of_a_plan_without_a_table(solved: Callable[..., pl.Result]) -> 
         solved(choose=5).to_frame()
 
 
-def test_file_gives_the_same_table(tmp_path: Path) -> None:
-    """A result that was read has its instance in it; units stand in the names of the columns."""
+def test_a_loaded_result_gives_the_same_table_with_units_in_its_headings(tmp_path: Path) -> None:
     result = pl.solve(INSTANCES / "rcpsp" / "one_crane.yaml", "branching")
     result.save(tmp_path / "r.json")
     frame = pl.Result.load(tmp_path / "r.json").to_frame()
@@ -33,8 +32,7 @@ def test_file_gives_the_same_table(tmp_path: Path) -> None:
 
 
 @pytest.mark.exhaustive
-def test_rules_are_applied_to_the_rows_asked_for() -> None:
-    """Four billion flows cost nothing until somebody wants them all."""
+def test_routing_rules_are_expanded_only_for_the_requested_rows() -> None:
     result = pl.solve(INSTANCES / "flow_splitting" / "all_to_all_65536.yaml")
     table = plan_table(result)
     assert len(table) == 65_536 * (65_536 - 64)
@@ -49,8 +47,7 @@ def test_rules_are_applied_to_the_rows_asked_for() -> None:
     quick=["amsp_7b"],
     in_ci=ALL,
 )
-def test_states_add_up_to_the_memory(name: str) -> None:
-    """Pieces per device are what the evaluator counts in groups of ranks."""
+def test_sharded_states_add_up_to_the_evaluated_memory(name: str) -> None:
     result = pl.solve(INSTANCES / "hierarchical_sharding" / f"{name}.yaml")
     frame = result.to_frame()
     sizes = frame.groupby("state")["per device [B]"].sum()
@@ -64,8 +61,7 @@ def test_states_add_up_to_the_memory(name: str) -> None:
     quick=["uneven_ranges"],
     in_ci=(0, 2),
 )
-def test_devices_fetch_what_is_moved(name: str) -> None:
-    """What devices fetch adds up to the objective, through storage as well."""
+def test_fetched_bytes_add_up_to_the_resharding_objective(name: str) -> None:
     file = INSTANCES / "checkpoint_resharding" / f"{name}.yaml"
     result = pl.solve(file)
     assert result.to_frame()["fetches [B]"].sum() == pytest.approx(result.value)
@@ -73,16 +69,14 @@ def test_devices_fetch_what_is_moved(name: str) -> None:
     assert (stored["fetches [B]"] == stored["holds [B]"]).all()
 
 
-def test_rounds_make_the_rates() -> None:
-    """An edge gets the shares of all matchings it is in."""
+def test_the_shares_of_matchings_add_up_to_the_gossip_rate() -> None:
     result = pl.solve(INSTANCES / "gossip_rates" / "cycle_5_matching.yaml")
     frame = result.to_frame()
     assert frame.groupby("matching")["share of rounds"].first().sum() == pytest.approx(1.0)
     assert frame["share of rounds"].sum() == pytest.approx(result.metrics["total_rate"])
 
 
-def test_fragments_hold_the_model() -> None:
-    """Every layer is in one fragment; sizes are those of what is sent."""
+def test_every_layer_is_in_one_fragment_with_its_transmitted_size() -> None:
     file = INSTANCES / "wan_training" / "streaming_diloco_1b.yaml"
     frame = pl.solve(file, "streaming").to_frame()
     assert frame["size [B]"].sum() == pytest.approx(1e9 * 2)

@@ -1,4 +1,4 @@
-"""Roundings that err on the safe side, down to the smallest floats."""
+"""Directed rounding, down to subnormal floats."""
 
 from fractions import Fraction
 
@@ -11,8 +11,7 @@ LEAST = 5e-324
 
 
 @pytest.mark.parametrize("unit", [9 * LEAST, 40 * LEAST, 1e-310, 1e-300, 1.0, 1e200])
-def test_rounded_sums_of_products_lie_between(unit: float) -> None:
-    """Sums of products are within the two roundings of them, however few digits they have."""
+def test_directed_roundings_enclose_a_sum_of_products(unit: float) -> None:
     rng = np.random.default_rng(0)
     for _ in range(200):
         shares = rng.integers(1, 16, 8) / 16
@@ -21,13 +20,11 @@ def test_rounded_sums_of_products_lie_between(unit: float) -> None:
         assert Fraction(lower(found, 16)) <= exact <= Fraction(upper(found, 16))
 
 
-def test_zero_stays_zero() -> None:
-    """A sum of nothing is known exactly, and no sum of such terms is rounded below zero."""
+def test_an_empty_sum_is_exact_and_no_sum_is_rounded_below_zero() -> None:
     assert (lower(0.0, 9), upper(0.0, 9), lower(LEAST, 9)) == (0.0, 0.0, 0.0)
 
 
-def test_numbers_that_keep_their_digits() -> None:
-    """Zero and ordinary sizes do, subnormal, huge and no numbers do not."""
+def test_keeps_digits_rejects_tiny_huge_and_non_finite_numbers() -> None:
     assert keeps_digits(np.array([0.0, 1e-150, -1.0, 1e150]))
     assert keeps_digits(np.zeros((0, 3)))
     for number in (LEAST, 1e-200, 1e200, np.inf, np.nan):

@@ -1,4 +1,4 @@
-"""`verify` finds every edit of a result, also where the file was sealed anew."""
+"""`verify` detects edits of a result, even if its checksum was updated."""
 
 import json
 import subprocess
@@ -39,10 +39,9 @@ def refuted(values: dict[str, Any], tmp_path: Path) -> set[str]:
 
 @pytest.mark.parametrize("method", METHODS)
 @pytest.mark.parametrize("changes", [{}, {"choose": 5}], ids=["plan", "no plan"])
-def test_honest_results_verify(
+def test_unedited_results_verify_as_objects_and_as_files(
     solved: Solved, tmp_path: Path, method: str, changes: dict[str, Any]
 ) -> None:
-    """Every figure the judge writes is found again, from the object and from the file."""
     result = solved(method, **changes)
     result.save(tmp_path / "r.json")
     for found in (pl.verify(result), pl.verify(tmp_path / "r.json")):
@@ -111,10 +110,9 @@ EDITS = [
 
 
 @pytest.mark.parametrize(("method", "path", "value", "code"), EDITS)
-def test_edit_is_found_behind_a_new_seal(
+def test_an_edit_is_detected_despite_an_updated_checksum(
     solved: Solved, tmp_path: Path, method: str, path: str, value: Any, code: str
 ) -> None:
-    """Every figure is recomputed: sealing the edited file again does not help."""
     values = edited(solved(method), path, value)
     assert "digest-result" in refuted(values, tmp_path)
     values["sha256"] = seal(values)
@@ -136,16 +134,14 @@ def test_edit_is_found_behind_a_new_seal(
         ("sort", "provenance.notes", ["better than all others"]),
     ],
 )
-def test_edit_breaks_the_seal(
+def test_the_checksum_protects_what_cannot_be_recomputed(
     solved: Solved, tmp_path: Path, method: str, path: str, value: Any
 ) -> None:
-    """What cannot be recomputed is sealed."""
     values = edited(solved(method), path, value)
     assert "digest-result" in refuted(values, tmp_path)
 
 
-def test_honest_edit_of_an_infeasible_result_is_found(solved: Solved, tmp_path: Path) -> None:
-    """A proof of infeasibility is re-checked, and what it shows has to be listed."""
+def test_an_edit_of_an_infeasible_result_is_detected(solved: Solved, tmp_path: Path) -> None:
     result = solved(choose=5)
     for path, value, code in (
         ("certificate.allowed", 3, "certificate-count"),
@@ -158,8 +154,9 @@ def test_honest_edit_of_an_infeasible_result_is_found(solved: Solved, tmp_path: 
         assert code in refuted(values, tmp_path)
 
 
-def test_plan_that_breaks_limits_says_so(solved: Solved, tmp_path: Path) -> None:
-    """A baseline's honest list of violations verifies; a shortened one does not."""
+def test_a_violating_plan_verifies_only_with_all_its_violations_listed(
+    solved: Solved, tmp_path: Path
+) -> None:
     result = solved("blind", forbidden=[0])
     assert result.status == "violates_limits"
     assert pl.verify(result)
@@ -168,30 +165,26 @@ def test_plan_that_breaks_limits_says_so(solved: Solved, tmp_path: Path) -> None
     assert refuted(values, tmp_path) == {"violations-mismatch"}
 
 
-def test_metrics_of_later_versions_are_not_missed(solved: Solved, tmp_path: Path) -> None:
-    """A result from before an evaluator gave a metric still verifies."""
+def test_a_result_without_newer_metrics_still_verifies(solved: Solved, tmp_path: Path) -> None:
     values = edited(solved(), "metrics", {"chosen": 2})
     values["sha256"] = seal(values)
     assert refuted(values, tmp_path) == set()
 
 
-def test_edited_object_is_found(solved: Solved) -> None:
-    """A result need not be a file to be checked."""
+def test_an_edited_result_object_is_detected(solved: Solved) -> None:
     found = pl.verify(solved().model_copy(update={"gap": 0.5}))
     assert {violation.code for violation in found.violations} == {"digest-result", "gap-mismatch"}
     assert not found
 
 
-def test_solver_word_is_listed_as_trusted(solved: Solved) -> None:
-    """`verify` says what it could not recompute."""
+def test_a_solver_reported_bound_is_listed_as_trusted(solved: Solved) -> None:
     assert pl.verify(solved("oracle")).taken_on_trust == ("the bound, reported by oracle",)
     told = pl.verify(solved("oracle", choose=5))
     assert told.taken_on_trust == ("infeasibility, reported by oracle",)
     assert pl.verify(solved("sort")).taken_on_trust == ()
 
 
-def test_verdict_says_whose_word_was_not_rechecked(solved: Solved) -> None:
-    """Only what is proved is `verified`; elsewhere the solver is named."""
+def test_the_verdict_names_the_solver_of_an_unverified_claim(solved: Solved) -> None:
     assert pl.verify(solved("sort")).verdict == "verified"
     assert pl.verify(solved("sort", choose=5)).verdict == "verified"
     word = "NOT verified: reported by oracle"
@@ -204,17 +197,15 @@ def test_verdict_says_whose_word_was_not_rechecked(solved: Solved) -> None:
     ("changes", "code"), [({}, "bound-unproved"), ({"choose": 5}, "infeasible-unproved")]
 )
 @pytest.mark.parametrize("solver", [None, ""])
-def test_words_of_nobody_are_refuted(
+def test_a_claim_without_certificate_or_solver_is_refuted(
     solved: Solved, tmp_path: Path, changes: dict[str, Any], code: str, solver: str | None
 ) -> None:
-    """A bound, or that there is no plan, needs a proof or a solver that is named."""
     values = edited(solved("oracle", **changes), "provenance.solver", solver)
     values["sha256"] = seal(values)
     assert refuted(values, tmp_path) == {code}
 
 
-def test_infeasible_without_its_proof_is_refuted(solved: Solved, tmp_path: Path) -> None:
-    """A result without plan and certificate cannot say that there is no plan."""
+def test_infeasibility_without_its_certificate_is_refuted(solved: Solved, tmp_path: Path) -> None:
     values = edited(solved(), "status", "infeasible")
     values |= {"plan": None, "certificate": None, "objective": None, "objectives": []}
     values |= {"bound": None, "bound_source": None, "bound_verified": False, "gap": None}
@@ -223,8 +214,9 @@ def test_infeasible_without_its_proof_is_refuted(solved: Solved, tmp_path: Path)
     assert refuted(values, tmp_path) == {"infeasible-unproved"}
 
 
-def test_wide_gap_that_was_asked_for_makes_nothing_optimal(solved: Solved, tmp_path: Path) -> None:
-    """An edited tolerance does not turn a feasible plan into an optimal one."""
+def test_an_edited_gap_tolerance_does_not_make_a_plan_optimal(
+    solved: Solved, tmp_path: Path
+) -> None:
     values = edited(solved(), "provenance.options.gap", 3.0)
     values["plan"]["chosen"] = [0, 2]
     bound = values["bound"]
@@ -258,10 +250,9 @@ def test_added_reason_is_found(solved: Solved, tmp_path: Path) -> None:
     ("value", "keeps_limits", "codes"),
     [(7.9, True, {"baseline-mismatch"}), (7.9, False, set()), (8.0, True, set())],
 )
-def test_baseline_better_than_the_proven_bound_is_found(
+def test_a_feasible_baseline_that_beats_the_certified_bound_is_refuted(
     solved: Solved, tmp_path: Path, value: float, keeps_limits: bool, codes: set[str]
 ) -> None:
-    """No plan beats a proven bound, that of a baseline included, unless it breaks limits."""
     objective = {**solved().data()["objective"], "value": value}
     row = {"objective": objective, "metrics": {}, "keeps_limits": keeps_limits}
     values = edited(solved(), "baselines", {"draw": row})
@@ -269,10 +260,9 @@ def test_baseline_better_than_the_proven_bound_is_found(
     assert refuted(values, tmp_path) == codes
 
 
-def test_figures_beyond_any_number_are_refuted(
+def test_an_overflow_in_the_evaluator_is_a_violation(
     solved: Solved, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An evaluator that overflows on an edited plan ends in a violation, not in a traceback."""
     import planner_dummy.models as package
 
     result = solved()
@@ -284,8 +274,7 @@ def test_figures_beyond_any_number_are_refuted(
     assert [found.code for found in pl.verify(result).violations] == ["not-computable"]
 
 
-def test_unreadable_files_are_errors_of_the_input(tmp_path: Path) -> None:
-    """Something that is no result at all is refused, not refuted."""
+def test_an_unreadable_file_is_an_input_error(tmp_path: Path) -> None:
     (tmp_path / "r.json").write_text("problem: dummy\n")
     for name in ("r.json", "none.json"):
         with pytest.raises(pl.InputError):
@@ -303,10 +292,9 @@ def with_table(dummy_problem: Path, data: dict[str, Any], tmp_path: Path) -> Pat
     return tmp_path / "r.json"
 
 
-def test_side_cars_are_read_beside_the_result_or_from_a_folder(
+def test_sidecars_are_read_beside_the_result_or_from_data_dir(
     with_table: Path, tmp_path: Path
 ) -> None:
-    """`data_dir` says where side-cars are, if not beside the result."""
     assert pl.verify(with_table)
     elsewhere = tmp_path / "elsewhere"
     elsewhere.mkdir()
@@ -315,8 +303,7 @@ def test_side_cars_are_read_beside_the_result_or_from_a_folder(
     assert [found.code for found in pl.verify(with_table).violations] == ["sidecar-missing"]
 
 
-def test_changed_side_car_is_found(with_table: Path, tmp_path: Path) -> None:
-    """A side-car with other numbers is not the instance that was solved."""
+def test_a_changed_sidecar_is_detected(with_table: Path, tmp_path: Path) -> None:
     np.savez(tmp_path / "numbers.npz", numbers=np.array([4.0, 3, 8, 1, 9]))
     codes = {found.code for found in pl.verify(with_table).violations}
     assert "digest-sidecar" in codes
@@ -324,7 +311,6 @@ def test_changed_side_car_is_found(with_table: Path, tmp_path: Path) -> None:
 
 @pytest.mark.exhaustive
 def test_verify_imports_no_solver(solved: Solved, tmp_path: Path) -> None:
-    """A machine without any solver can verify."""
     solved().save(tmp_path / "r.json")
     code = (
         "import sys, planner; assert planner.verify(sys.argv[1]);"

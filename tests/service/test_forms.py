@@ -50,7 +50,7 @@ def test_a_job_is_named_after_its_subject_even_if_the_request_omits_it():
     assert "name: All-reduce\n" in request(FLOWS, {}).instance
 
 
-def test_the_training_form_has_the_rooms_of_its_example():
+def test_the_training_form_has_the_pools_of_its_example():
     own, expected = asked(TRAINING, {}), content(pl.load(example(TRAINING)))
     for pool in own["clusters"]:
         pool["name"] = pool["name"].partition("_")[0]

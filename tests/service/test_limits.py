@@ -16,7 +16,7 @@ from planner.solvers.worker import MOST_REQUESTS
 JSON = {"Content-Type": "application/json"}
 
 
-def test_what_keeps_a_server_from_starting(client, tmp_path):
+def test_invalid_settings_keep_a_server_from_starting(client, tmp_path):
     (tmp_path / "token").write_text("short\n")
     for words, code in (
         (["--host", "127.0.0.2"], "token-needed"),
@@ -31,7 +31,7 @@ def test_what_keeps_a_server_from_starting(client, tmp_path):
         assert (done.exit_code, code in done.output) == (2, True), done.output
 
 
-def test_host_and_origin_are_ours(client):
+def test_a_foreign_host_or_origin_is_refused(client):
     assert client.base_url.host == "127.0.0.1"
     assert refused(client.get("/", headers={"Host": "other.test"})) == (400, "host-foreign")
     for origin in ("http://other.test", "http://127.0.0.1:1", "null", "http://["):
@@ -45,7 +45,7 @@ def test_host_and_origin_are_ours(client):
     assert not [name for name in headers if name.startswith("access-control")]
 
 
-def test_token_and_proxy(tmp_path):
+def test_the_token_is_required_and_a_named_proxy_host_is_accepted(tmp_path):
     token = "made-up-for-this-test"
     with served(tmp_path, token=token, names=("Plans.test",)) as client:
         for wrong in ("", "Bearer other", "Basic ?", token):
@@ -89,7 +89,7 @@ def test_queue_and_streams_are_limited(tmp_path):
 
 
 @pytest.mark.parametrize("limit", [{"kept_jobs": 1}, {"kept_bytes": 100}])
-def test_old_jobs_go_and_pinned_ones_stay(tmp_path, limit):
+def test_old_jobs_are_deleted_unless_pinned(tmp_path, limit):
     with served(tmp_path, **limit) as client:
         jobs = []
         for _ in range(3):
@@ -100,7 +100,7 @@ def test_old_jobs_go_and_pinned_ones_stay(tmp_path, limit):
 
 
 @pytest.mark.exhaustive
-def test_an_errand_has_a_deadline():
+def test_a_call_delegated_to_a_worker_has_a_deadline():
     with pytest.raises(InputError, match="too-slow"):
         errand(Budget(time_limit=0.1, workers=3), time.sleep, 600)
 
@@ -114,5 +114,5 @@ def test_a_traceback_goes_to_the_log(client, monkeypatch, caplog):
 
 
 @pytest.mark.slow
-def test_errands_do_not_use_a_worker_up():
+def test_delegated_calls_reuse_a_worker_beyond_its_request_limit():
     assert len({errand(Budget(workers=5), os.getpid) for _ in range(MOST_REQUESTS + 1)}) == 1

@@ -1,4 +1,4 @@
-"""A person's ways through the page, in Chromium."""
+"""End-to-end tests of the web page in Chromium."""
 
 import io
 import json
@@ -83,7 +83,7 @@ def saved(page, selector, folder):
 @pytest.mark.parametrize(
     ("width", "scheme"), [pytest.param(1280, "light", marks=pytest.mark.slow), (360, "dark")]
 )
-def test_drop_fix_solve_stop_change_study_report(page, tmp_path, width, scheme):
+def test_from_an_invalid_upload_to_a_solve_a_study_and_its_report(page, tmp_path, width, scheme):
     page.set_viewport_size({"width": width, "height": 800})
     page.emulate_media(color_scheme=scheme)
     drop(page, "crowded.yaml", hard_project().replace("capacity", "capasity", 1))
@@ -229,7 +229,9 @@ def test_a_form_gives_the_answer_of_the_command_line(page, tab, tmp_path, proble
         ("expert_placement", ["model.base=mixtral-8x7b"], "cluster.nodes=2", []),
     ],
 )
-def test_before_and_now_judges_the_figure(page, client, problem, common, change, verdicts):
+def test_a_comparison_of_two_solves_says_better_worse_or_not_comparable(
+    page, client, problem, common, change, verdicts
+):
     text = client.get(f"/v1/problems/{problem}/examples").json()[0]["text"]
     before = client.ended(client.start(instance=text, changes=common))
     now = client.ended(client.start(instance=text, changes=[*common, change]))
@@ -355,7 +357,7 @@ def test_from_the_start_page_to_a_sizing_report(page):
 
 
 @pytest.mark.slow
-def test_a_diagnosis_asks_for_variables_and_takes_companions(page, tab):
+def test_a_diagnosis_asks_for_variables_and_accepts_linked_files(page, tab):
     script = """torchrun --nproc_per_node 2 pretrain_gpt.py --tensor-model-parallel-size $TP --bf16
         --num-layers 4 --hidden-size 512 --num-attention-heads 8 --vocab-size 32000
         --seq-length 1024 --micro-batch-size 1 --global-batch-size 32"""

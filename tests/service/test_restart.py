@@ -53,7 +53,7 @@ def test_a_solve_and_a_study_end_after_the_next_start(tmp_path, end, attempt):
         assert client.ended(waiting)["status"] == "optimal"
 
 
-def test_a_second_death_fails_the_job_and_a_stop_is_not_forgotten(tmp_path):
+def test_a_second_server_crash_fails_the_job_and_a_stop_request_persists(tmp_path):
     (tmp_path / "chain.yaml").write_text(CHAIN)
     incumbent = pack_incumbent(Answer(plan=pl.solve(tmp_path / "chain.yaml").plan))
     with served(tmp_path, workers=0) as client:

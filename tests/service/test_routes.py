@@ -14,7 +14,7 @@ import planner as pl
 from planner.service.jobs import new_job
 
 
-def test_check_tells_every_fault_at_its_line(client):
+def test_check_reports_every_error_at_its_line(client):
     text = "\ufeff" + CHAIN.replace("duration: 2", "duration: -2").replace(
         "capacity: 1", "capacity: x"
     )
@@ -45,7 +45,7 @@ def test_check_tells_every_fault_at_its_line(client):
         ({"instance": str(INSTANCES / "rcpsp/forty.yaml")}, "file-not-sent"),
     ],
 )
-def test_a_faulty_solve_is_not_queued(client, body, code):
+def test_an_invalid_solve_is_not_queued(client, body, code):
     assert refused(client.post("/v1/solves", json={"instance": CHAIN} | body)) == (422, code)
 
 
@@ -114,13 +114,13 @@ def test_a_solve_that_is_stopped_in_the_queue_has_no_result(tmp_path):
         assert refused(client.get(f"{waiting}/result")) == (409, "no-result")
 
 
-def test_infeasible_is_finished(client):
+def test_an_infeasible_job_is_finished_and_has_reasons(client):
     job = client.start(instance=(INSTANCES / "rcpsp/too_heavy.yaml").read_text())
     assert client.ended(job).items() >= {"state": "finished", "status": "infeasible"}.items()
     assert client.get(f"{job}/view").json()["explanation"]["reasons"]
 
 
-def test_same_key_same_job(client):
+def test_a_repeated_idempotency_key_returns_the_same_job(client):
     def send(seed):
         body = {"instance": CHAIN, "seed": seed}
         return client.post("/v1/solves", json=body, headers={"Idempotency-Key": "k"})
@@ -163,7 +163,7 @@ def test_sidecars_come_from_the_request_alone(client, monkeypatch):
 
 
 @pytest.mark.exhaustive
-def test_results_from_elsewhere_are_rechecked(client, tmp_path):
+def test_uploaded_results_are_verified(client, tmp_path):
     result = pl.solve(INSTANCES / "wan_training/three_sites.yaml")
     text = result.save(tmp_path / "r.json")[0].read_text()
     assert client.get(client.start("results", result=text) + "/result").json() == json.loads(text)
@@ -175,7 +175,7 @@ def test_results_from_elsewhere_are_rechecked(client, tmp_path):
 
 
 @pytest.mark.slow
-def test_long_arrays_stand_in_the_one_file_or_beside_it(client, tmp_path, monkeypatch):
+def test_long_arrays_are_served_inline_or_as_a_sidecar(client, tmp_path, monkeypatch):
     file, arrays = pl.solve(INSTANCES / "gossip_rates/grid_100x100.yaml").save(tmp_path / "r.json")
     files = {arrays.name: {"base64": base64.b64encode(arrays.read_bytes()).decode()}}
     job = client.start("results", result=file.read_text(), files=files)

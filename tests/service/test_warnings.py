@@ -10,7 +10,7 @@ import planner as pl
 from planner.cli.main import main
 
 
-def test_terminal(tmp_path, monkeypatch):
+def test_each_subcommand_prints_the_warning_once(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "in.json").write_text(json.dumps(OVERLOADED))
     for command in (

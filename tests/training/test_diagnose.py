@@ -154,7 +154,7 @@ def test_a_log_is_compared_with_the_prediction(tmp_path):
 
 
 @pytest.mark.exhaustive
-def test_the_commands(tmp_path, monkeypatch):
+def test_train_from_and_import_read_a_script_on_the_command_line(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     script(tmp_path, "--tensor-model-parallel-size $TP --fp8-format hybrid")
     ran = CliRunner().invoke(train.command, "--from run.sh --gpus H100 --define TP=4 --json")
@@ -177,7 +177,7 @@ def test_a_t4_has_no_flash_attention_in_either_plan(tmp_path):
 
 
 @pytest.mark.exhaustive
-def test_an_old_script_gets_only_flags_of_its_time(tmp_path):
+def test_an_old_script_gets_only_flags_of_its_version(tmp_path):
     path = script(tmp_path, f"{WASTEFUL} --data-impl mmap --fp16")
     found = pl.diagnose(path, "H100", define={"bf16": False})
     added = {each.name for each in found.recommended.changes if each.old is None}

@@ -64,7 +64,7 @@ def edits(proposal):
     quick=6,
     in_ci=ALL,
 )
-def test_the_data_of_a_file(saved, settings, expected):
+def test_dataset_settings_are_read_into_the_job(saved, settings, expected):
     job = read_configuration(saved(settings), Supplied())[0].job
     assert {name: job.get(name) for name in expected} == expected
 

@@ -58,7 +58,7 @@ def test_memory_is_that_of_the_longest_sample_and_time_that_of_the_padded_batch(
         ({"packing": True}, None),
     ],
 )
-def test_duration(job, steps):
+def test_the_duration_is_the_number_of_steps_times_the_step_time(job, steps):
     found = evaluated(1, samples=800, epochs=3, **job)
     assert found.metrics.get("duration") == pytest.approx(steps and steps * found.value)
 
@@ -82,7 +82,7 @@ def test_pairs_double_the_batch_and_dpo_adds_a_forward_pass():
         ({"adapter": LORA}, {"frozen_encoder": "400M"}, 8e8),
     ],
 )
-def test_further_weights(job, change, size):
+def test_job_options_add_their_weights_to_the_memory(job, change, size):
     before, after = (evaluated(1, **x).metrics["memory_weights"] for x in (job, job | change))
     assert after - before == pytest.approx(size)
 

@@ -1,4 +1,4 @@
-"""Figures worked out by hand, broken plans, and faults of instances."""
+"""The evaluator on hand-calculated plans, invalid plans and invalid instances."""
 
 import numpy as np
 import pytest
@@ -15,7 +15,7 @@ def worth(instance, rows, **plan):
     return pl.evaluate(instance, {"kind": "placement", "experts": rows, **plan})
 
 
-def test_conventions_of_balance(make):
+def test_balance_metrics_follow_the_definition_of_each_engine(make):
     metrics = worth(make(2, {"loads": [[3, 1], [8, 8]]}), [[0, 1]] * 2).metrics
     assert metrics["peak_to_average"] == 1.25
     assert metrics["balancedness_vllm"] == pytest.approx(10 / 11)
@@ -23,7 +23,7 @@ def test_conventions_of_balance(make):
     assert metrics["imbalance_ratio_trtllm"] == 0.25
 
 
-def test_steps_are_weighed_and_held_back(make):
+def test_objectives_over_steps_with_risk_and_a_held_out_step(make):
     steps = [[[0, 3]], [[4, 3]]]
     assert worth(make(2, {"loads": steps, "risk": 2}), [[0, 1]]).value == 2 * (2 + 2 * 2)
     assert worth(make(1, {"loads": steps}, "activated_experts"), [[0, 1]]).value == 1.5
@@ -32,8 +32,8 @@ def test_steps_are_weighed_and_held_back(make):
     assert "profile tokens only" in " ".join(map(str, result.warnings))
 
 
-def test_tokens_follow_the_nearest_copy(make):
-    """Of expert 1 on GPUs 1, 2, 3 only the first is reached; thence it is 2 to the other node."""
+def test_tokens_go_to_the_nearest_replica(make):
+    """Of expert 1 on GPUs 1, 2 and 3, only the first is used; the hop to the other node costs 2."""
     instance = make(
         TWO_NODES, {"trace": [[0, 1, 0]] * 6}, "affinity", model={"experts": 2}, limits=SPARE
     )
@@ -53,7 +53,7 @@ def test_nearest_loads_agree_with_the_recursion(make):
     )
 
 
-def test_times_and_sizes(make):
+def test_time_memory_and_migration_metrics_match_a_hand_calculation(make):
     instance = make(
         {"gpus": 2, "gpu_bandwidth": "1 GB/s", "gpu_compute": "6 TFLOP/s"},
         LOADS | {"timed_by_pass": False},
@@ -101,7 +101,7 @@ def test_padding_and_repeats_do_not_count(make):
         ),
     ],
 )
-def test_broken_rules_are_named(make, code, goal, limits, row):
+def test_violated_constraints_are_named(make, code, goal, limits, row):
     instance = make(
         {"gpus": 2, "nodes": 2},
         {"trace": [[[0, 1]]]},
@@ -135,6 +135,6 @@ def test_shares_cannot_drop_tokens(make):
         ({"trace": [[0, 4]]}, {}, "model.experts"),
     ],
 )
-def test_faults_are_named(make, workload, fields, words):
+def test_validation_errors_are_named(make, workload, fields, words):
     with pytest.raises(pl.InputError, match=words):
         make(2, workload, **fields)

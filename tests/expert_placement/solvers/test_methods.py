@@ -1,4 +1,4 @@
-"""Promises of the methods beyond the reach of brute force, and proofs that must not hold."""
+"""Methods on instances too large for brute force, and rejection of false certificates."""
 
 import numpy as np
 import pytest
@@ -25,7 +25,7 @@ def trace_of(shape, experts):
     return synthetic_trace(np.random.default_rng(1), shape, experts).tolist()
 
 
-def test_readme_of_eplb(shipped):
+def test_eplb_reproduces_its_published_example(shipped):
     """The map is printed in the README of github.com/deepseek-ai/EPLB."""
     theirs, ours = (pl.solve(shipped("eplb_readme"), method) for method in ("eplb", "auto"))
     assert theirs.plan.experts.tolist() == [
@@ -38,7 +38,7 @@ def test_readme_of_eplb(shipped):
 @repeated(
     "change", ["split=even", "limits.groups_on_nodes=true", "cluster.nodes=18"], quick=1, in_ci=ALL
 )
-def test_quick_is_behind_eplb_in_no_layer(shipped, change):
+def test_quick_is_no_worse_than_eplb_in_any_layer(shipped, change):
     ours, theirs = (pl.solve(shipped("deepseek_like", change), name) for name in ("quick", "eplb"))
     assert np.divide(ours.metrics["peak_load"], theirs.metrics["peak_load"]).max() <= 1 + 1e-12
 
@@ -102,7 +102,7 @@ def test_false_proofs_are_refused(shipped):
 
 
 @pytest.mark.exhaustive
-def test_shrinkage_comes_nearer_to_unseen_tokens(make):
+def test_shrinkage_improves_the_estimate_of_held_out_transitions(make):
     workload = {"trace": trace_of((20_000, 2, 1), 64), "held_back": 0.9}
     view = make(8, workload, "affinity", model={"experts": 64}).view
     seen, unseen = view.profile.transitions[0], view.evaluation.transitions[0] / 9
@@ -118,7 +118,7 @@ def mixed_steps(seed):
 
 @pytest.mark.exhaustive
 @repeated("grouped", [False, True], quick=(1,))
-def test_steady_plans_win_on_steps_that_do_not_steer_them(make, grouped):
+def test_the_steady_option_improves_balance_on_held_out_steps(make, grouped):
     def solved(steps, method="balance", **options):
         limits = {"redundant_experts": 8, "groups_on_nodes": grouped}
         instance = make(
@@ -144,7 +144,7 @@ def test_peaks_of_steps_do_not_cancel(make):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("limits", [{}, {"redundant_experts": 8}, {"slots_per_gpu": 9}])
-def test_affinity_without_time_is_better_than_contiguous(make, limits):
+def test_affinity_beats_contiguous_placement_even_with_no_search_time(make, limits):
     workload = {"trace": trace_of((2000, 16, 1), 64)}
     instance = make(8, workload, "affinity", model={"experts": 64}, limits=limits)
     assert pl.solve(instance, time_limit=1e-9).metrics["evaluation_to_contiguous"] < 0.9
@@ -159,7 +159,7 @@ def test_a_false_symmetry_of_viterbi_does_not_reach_its_verification(make):
     assert not check_certificate(instance, true).violations
 
 
-def test_copies_and_exflow_on_the_tiny_chain(shipped):
+def test_exflow_and_replicas_give_the_expected_traffic_on_a_tiny_instance(shipped):
     assert (
         pl.solve(shipped("tiny_chain", "topology.gpus=4", "topology.nodes=2"), "exflow").value == 10
     )
@@ -184,7 +184,7 @@ def test_a_renumbered_placement_moves_nothing(shipped):
     ("topology", "layers"),
     [({"gpus": 1}, 2), ({"gpus": 2}, 1), ({"gpus": 6, "nodes": 3, "failed_gpus": [0, 1, 2]}, 2)],
 )
-def test_degenerate_sizes(make, goal, topology, layers):
+def test_every_method_handles_degenerate_sizes(make, goal, topology, layers):
     instance = make(topology, {"trace": [[0] * layers]}, goal, model={"experts": 3})
     for method in pl.methods("expert_placement"):
         if method.refuses(instance) is None:
@@ -194,7 +194,7 @@ def test_degenerate_sizes(make, goal, topology, layers):
 
 
 @pytest.mark.exhaustive
-def test_scenarios(shipped):
+def test_failure_and_redundancy_scenarios_give_the_expected_objectives(shipped):
     def outcomes(name, generator, method="quick", **arguments):
         cases = generator(shipped(name), **arguments)
         return [pl.solve(shipped(name, *each.items()), method).value for _, each in cases]
@@ -206,7 +206,7 @@ def test_scenarios(shipped):
 
 
 @pytest.mark.exhaustive
-def test_pictures(shipped):
+def test_plots_show_the_loads_replicas_and_traffic_of_the_plan(shipped):
     from planner.pictures.expert_placement import pictures
 
     _, load, copies = pictures(pl.solve(shipped("duplicate_copy"), "quick"))

@@ -122,7 +122,7 @@ def test_forms_of_the_command(read, script):
         (f"f() {{ f; }}; f; {RUN}", "too deep"),
     ],
 )
-def test_refusals(read, script, message):
+def test_an_unusable_script_is_refused_with_the_reason(read, script, message):
     with pytest.raises(pl.InputError, match=message):
         read(script)
 
@@ -155,7 +155,7 @@ def test_fp16_takes_twenty_bytes_per_parameter(read, tmp_path):
     assert state == pytest.approx(20 * model.parameters, rel=0.01)
 
 
-def test_defaults_counts_and_remarks(read):
+def test_defaults_slurm_gpu_counts_and_remarks_are_read_from_a_script(read):
     found = read(
         f"#SBATCH -N 3\n#SBATCH --gres=gpu:h100:4\n{RUN} --lr 1 --new-kernel $MORE \\\n# x\n{TP} 2"
     )
@@ -188,7 +188,7 @@ def test_nothing_is_run_or_read_outside_the_root(tmp_path):
         ("2 --pipeline-model-parallel-layout 'Et*3|(tt|)*2t,L'", [3, 2, 2, 1]),
     ],
 )
-def test_pipeline_chunks(read, flags, chunks):
+def test_pipeline_flags_give_the_layer_chunks(read, flags, chunks):
     assert read(f"{RUN} {PP} {flags}").chunks == chunks
 
 

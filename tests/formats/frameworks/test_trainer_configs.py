@@ -87,7 +87,7 @@ def remarks(configuration, kind):
         ),
     ],
 )
-def test_settings_and_defaults(read, tmp_path, text, expected):
+def test_settings_and_defaults_give_the_layout(read, tmp_path, text, expected):
     found = read(text)
     values = vars(found.layout) | dict(found.layout.recipe)
     assert {name: values[name] for name in expected} == expected

@@ -39,7 +39,7 @@ def job_of(text, folder):
         (QLORA + "fsdp_config: {cpu_ram_efficient_loading: true}", {"sharded_loading": True}),
     ],
 )
-def test_what_is_read(text, fields, tmp_path):
+def test_weight_and_adapter_settings_are_read_into_the_job(text, fields, tmp_path):
     job = job_of(text, tmp_path)
     assert {name: (job | job["adapter"]).get(name) for name in fields} == fields
 
@@ -50,7 +50,7 @@ def test_one_layer_is_not_read_as_all(tmp_path):
 
 
 @pytest.mark.parametrize(("value", "cause"), [("c_attn", "no module"), ("(.*)*x", "repetitions")])
-def test_unusable_targets(value, cause, tmp_path):
+def test_invalid_lora_targets_are_refused(value, cause, tmp_path):
     with pytest.raises(InputError, match=cause):
         job_of(f"{TRL}lora_target_modules: {value}", tmp_path)
 

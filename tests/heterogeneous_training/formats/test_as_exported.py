@@ -1,4 +1,4 @@
-"""Whole jobs whose prices once differed from the TorchTitan recipe that is written for them."""
+"""The cost model agrees with the exported TorchTitan recipe."""
 
 import pytest
 from launch_plans import job, pipeline

@@ -66,7 +66,7 @@ def test_the_reader_agrees_with_megatron(public):
 
 
 @repeated("chunks", [1, 2], quick=1, in_ci=ALL)
-def test_megatron_and_torchtitan(shipped, export, chunks):
+def test_megatron_and_torchtitan_get_the_planned_layer_partition(shipped, export, chunks):
     changes = f"search.interleave={chunks}", "search.recompute=full", *ONE_FABRIC
     result = pl.solve(shipped("ib_roce_7b5", *SMALL, *changes))
     found = flags(*export(result, "megatron"))
@@ -102,7 +102,7 @@ def test_hosts_give_megatrons_ranks(result, export):
 
 
 @pytest.mark.exhaustive
-def test_nccl_groups(shipped, result, export):
+def test_the_nccl_groups_export_sets_networks_and_devices(shipped, result, export):
     with pytest.raises(pl.CapabilityError, match=r"world group.*export `megatron`"):
         export(result, "nccl-groups")
     devices = "clusters[1].nics[0].devices=[mlx5_0, 'mlx5_1:1']"
@@ -118,7 +118,7 @@ def test_nccl_groups(shipped, result, export):
 
 
 @pytest.mark.exhaustive
-def test_holmes(shipped, export):
+def test_holmes_gets_the_networks_and_the_layer_partition(shipped, export):
     result = pl.solve(shipped("ib_roce_7b5", *SMALL, "search.pipeline=2", "search.data=16"))
     kinds, words = export(result, "holmes")
     assert {x["CLUSTER_NAME"]: x["NCCL_NET"] for x in json.loads(kinds)} == {
@@ -130,7 +130,7 @@ def test_holmes(shipped, export):
     assert flags(words)["hetero-pipeline-stages"] == [1, first, 1, second]
 
 
-def test_flagscale_and_galvatron(result, export):
+def test_flagscale_and_galvatron_get_the_layer_partition(result, export):
     layers, names = result.metrics["stage_layers"], result.metrics["stage_clusters"][::2]
     config, hosts = export(result, "flagscale")
     hetero = yaml.safe_load(config)["system"]["hetero"]
@@ -160,12 +160,12 @@ def test_deepspeed_takes_only_equal_stages(shipped, result, export):
         ("three_regions", "chrome-trace", "closed form"),
     ],
 )
-def test_refusals(shipped, export, name, target, why):
+def test_an_unsupported_plan_is_refused_with_the_reason(shipped, export, name, target, why):
     with pytest.raises(pl.CapabilityError, match=why):
         export(pl.solve(shipped(name)), target)
 
 
-def test_trace(shipped, export):
+def test_the_chrome_trace_has_the_times_of_the_1f1b_schedule(shipped, export):
     events = json.loads(*export(pl.solve(shipped("one_f_one_b_even")), "chrome-trace"))[
         "traceEvents"
     ]

@@ -66,7 +66,7 @@ def test_holmes_builds_the_model_that_reads_the_split(export, is_flash):
         (("ib", None), [None, "Socket", "Socket"]),
     ],
 )
-def test_the_networks_of_holmes(export, caplog, fabrics, networks):
+def test_holmes_gets_the_nccl_network_of_each_fabric(export, caplog, fabrics, networks):
     kinds, _ = export("holmes", two_clusters(fabrics=fabrics), placed("ab", [2, 4]))
     assert [kind.get("NCCL_NET") for kind in kinds] == networks
     assert f"world group, NCCL_NET={networks[-1]}." in caplog.text
@@ -131,7 +131,7 @@ EVEN = placed("ab", [3, 3], 2, data=2)
         ),
     ],
 )
-def test_refusals(export, format, job, plan, what, change):
+def test_a_refusal_names_the_cause_and_the_fix(export, format, job, plan, what, change):
     instance = two_clusters(**(FOR_DEEPSPEED if format == DEEPSPEED else {}) | job)
     with pytest.raises(pl.CapabilityError, match=f"{what}.*;.*{change}"):
         export(format, instance, plan)
@@ -167,7 +167,7 @@ def test_flagscale_refuses_a_pattern_of_layers(export):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("format", ["holmes", DEEPSPEED, "flagscale"])
-def test_one_more_solve_is_enough(format, tmp_path):
+def test_one_solve_with_the_suggested_changes_makes_a_plan_exportable(format, tmp_path):
     def solve(method, overrides):
         instance = {"problem": "heterogeneous_training", "schema_version": 1, "name": "sites"}
         instance |= {"cluster": two_sites(1), "model": "llama-2-7b"}

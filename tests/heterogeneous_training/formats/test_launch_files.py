@@ -118,7 +118,7 @@ def test_megatron_gets_deepseek_v3(export, caplog):
         ),
     ],
 )
-def test_megatrons_arguments(export, name, plan, expected):
+def test_megatrons_arguments_follow_the_plan(export, name, plan, expected):
     found = flags(export(job(name), plan, "megatron"))
     assert {name: found.get(name) for name in expected} == expected
 
@@ -152,7 +152,7 @@ def test_the_script_starts_torchrun_with_the_same_arguments(export, tmp_path):
     assert "Set NODE_RANK" in start("2").stderr
 
 
-def test_torchtitans_flags(export, caplog):
+def test_torchtitans_flags_follow_the_plan(export, caplog):
     changes = "training.sequence_parallel=false", "training.optimizer_bytes=8"
     expected = {
         "training.seq-len": "4096",
@@ -213,7 +213,7 @@ def test_torchtitans_recipe_has_the_planned_model(export, changes, builder):
         (["training.precision=fp8"], "flagscale", "out.yaml", "precision=bf16"),
     ],
 )
-def test_refusals(export, tmp_path, changes, format, name, words):
+def test_a_refused_export_writes_no_file(export, tmp_path, changes, format, name, words):
     with pytest.raises(pl.CapabilityError, match=words):
         export(LLAMA, TWO_STAGES, format, name, changes)
     assert not list(tmp_path.iterdir())
@@ -266,7 +266,7 @@ def test_other_targets_get_sequence_and_precision(export):
     assert (strategy["global_bsz"], strategy["default_dp_type"]) == (6, "zero2")
 
 
-def test_ranks_with_context_and_experts(export):
+def test_the_rank_table_and_groups_cover_context_and_expert_parallelism(export):
     plan = pipeline([32], 2, data=4, context=2, expert=4, expert_tensor=2)
     ranks = json.loads(export(job("mixtral-8x7b"), plan, "rank-table"))["ranks"]
     assert len(ranks) == 16

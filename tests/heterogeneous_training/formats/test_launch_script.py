@@ -116,7 +116,7 @@ def test_every_nvidia_gpu_of_the_catalog_is_tried():
 
 
 @repeated("gpu", CARDS, quick=["V100-16G", "H100-80G"], in_ci=ALL)
-def test_a_gpu_is_told_from_all_others(export, start, gpu):
+def test_the_script_distinguishes_each_gpu_from_all_others(export, start, gpu):
     export(one_gpu(gpu))
     assert start(CARDS[gpu]) == "started 0 at localhost"
     others = [card for name, card in CARDS.items() if name != gpu and {name, gpu} != ALIKE]
@@ -146,7 +146,7 @@ def test_gpus_that_the_user_describes(export, start):
     quick=["rocm-smi"],
     in_ci=ALL,
 )
-def test_amd_gpus_are_told_by_their_memory(export, start, tmp_path, tool, output):
+def test_amd_gpus_are_identified_by_their_memory(export, start, tmp_path, tool, output):
     program(tmp_path / tool, 'echo "$OUTPUT"')
     large, small = (output.format(mib=mib, bytes=mib * 2**20) for mib in (196592, 65520))
     export(one_gpu("MI300X"))
@@ -169,7 +169,7 @@ def test_slingshot_needs_a_plugin(export):
 
 
 @pytest.mark.exhaustive
-def test_the_wrong_pool_first(export, start):
+def test_a_node_with_the_wrong_gpus_does_not_start(export, start):
     script = export(two_pools())
     assert (
         "# Node ranks 0-1: pool old, 2 x A100-80G\n# Node ranks 2-3: pool new, 2 x H100\n" in script
@@ -231,7 +231,7 @@ def test_sites_with_the_same_short_names(export, start):
         ("n[1-2]", "two nodes called `n1`"),
     ],
 )
-def test_unusable_hosts(export, hosts, message):
+def test_invalid_hosts_are_refused(export, hosts, message):
     with pytest.raises((pl.InputError, pl.CapabilityError), match=message):
         export(two_pools(), hosts=hosts)
 
@@ -262,7 +262,7 @@ def test_users_text_stays_text(start, tmp_path):
         assert output == (text * copies + command.entry_point()).strip()
 
 
-def test_the_components_of_a_batch_job(export):
+def test_sbatch_directives_describe_each_component_of_a_heterogeneous_job(export):
     def directives(result, **options):
         lines = export(result, "sbatch", **options).splitlines()
         return [shlex.split(line)[1] for line in lines if line.startswith("#SBATCH")]

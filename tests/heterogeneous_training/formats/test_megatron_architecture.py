@@ -161,7 +161,7 @@ def test_the_router_is_balanced(export, caplog, router, expected, is_added):
     quick=["gemma-3-4b", "kimi-k2", "llama-3.1-8b"],
     in_ci=ALL,
 )
-def test_a_refusal_names_the_setting_and_a_way_forward(export, name, changes, words):
+def test_a_refusal_names_the_setting_and_a_fix(export, name, changes, words):
     with pytest.raises(pl.CapabilityError, match=words):
         export(name, *changes)
     assert export(name, "model.settings=null")
@@ -234,7 +234,7 @@ def test_flagscale_has_the_model(export):
         ),
     ],
 )
-def test_a_fork_gets_the_model_in_its_own_words(export, name, format, present, absent):
+def test_a_fork_gets_the_model_in_its_own_arguments(export, name, format, present, absent):
     gradient_bytes = 4 if format == "holmes" else 2
     found = flags(export(name, f"training.gradient_bytes={gradient_bytes}", format=format))
     assert found.items() >= flags(present).items()

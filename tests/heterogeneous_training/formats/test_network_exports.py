@@ -124,7 +124,7 @@ def test_pools_with_different_nics_need_a_cluster_file(tmp_path):
         pl.export(result, "rank-placement", tmp_path / "order.yaml")
 
 
-def test_refusals(site, tmp_path):
+def test_too_few_hosts_a_missing_cluster_or_overwriting_an_input_is_refused(site, tmp_path):
     result = on_site(site)
     path = tmp_path / "order.yaml"
     with pytest.raises(CapabilityError, match=r"needs 4 nodes.*3 in `a`"):

@@ -71,7 +71,7 @@ def test_hsdp_on_two_nodes(export):
     assert "gradient_accumulation_steps: 3" in notes
 
 
-def test_a_partly_used_node(export):
+def test_trl_supports_a_partly_used_node_and_accelerate_refuses_it(export):
     result = planned(12, "none")
     assert "On node 1, add --nproc_per_node 4" in export(result)[1]
     with pytest.raises(pl.CapabilityError, match="export `trl`"):
@@ -128,7 +128,7 @@ def test_names_stay_text(export):
         ({"layers": 32}, None),
     ],
 )
-def test_the_checkpoint(written, expected):
+def test_the_checkpoint_follows_the_written_model_name(written, expected):
     assert checkpoint(Transformer.named("llama-3-8b"), written) == expected
 
 

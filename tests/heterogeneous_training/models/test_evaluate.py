@@ -1,4 +1,4 @@
-"""Plans by hand, broken plans and faulty instances."""
+"""The evaluator on hand-calculated plans, invalid plans and invalid instances."""
 
 import pytest
 
@@ -76,7 +76,7 @@ def test_warmup_hides_latency_but_not_bandwidth(shipped):
         (GridPlan(regions=[["x"]]), (), "plan-kind"),
     ],
 )
-def test_broken_plans(shipped, broken, change, code):
+def test_an_invalid_plan_gives_its_violation_code(shipped, broken, change, code):
     assert [x.code for x in evaluate(shipped("one_f_one_b_order", *change), broken).violations] == [
         code
     ]
@@ -94,14 +94,14 @@ def test_broken_plans(shipped, broken, change, code):
         ("search={sharding: none, sharded_optimizer: true}", "choice-unsupported"),
     ],
 )
-def test_faults(shipped, change, code):
+def test_an_invalid_instance_gives_its_error_code(shipped, change, code):
     with pytest.raises(pl.InputError) as error:
         shipped("ib_roce_7b5", change)
     assert [x.code for x in error.value.findings] == [code]
 
 
 @pytest.mark.exhaustive
-def test_sensitivity_and_noise(shipped):
+def test_bandwidth_sensitivity_and_robustness_to_noise(shipped):
     """2.16 s at 3.125 GB/s fall by 2.16 / 3.125 per GB/s, if both ends get faster."""
     instance = shipped("ring_mixed")
     result = pl.solve(instance)
@@ -114,7 +114,7 @@ def test_sensitivity_and_noise(shipped):
     assert 0 < noisy["mean_regret"] < noisy["worst_regret"] < 0.12
 
 
-def test_losses(shipped):
+def test_node_and_link_failures_give_the_expected_step_times(shipped):
     instance = shipped("ring_roce", "search.data=[8, 16]")
     cases = [*scenarios.node_losses(instance), *scenarios.link_losses(instance)]
     times = [pl.solve(instance.data(), overrides=list(change.items())).value for _, change in cases]
@@ -122,7 +122,7 @@ def test_losses(shipped):
 
 
 @pytest.mark.parametrize(("trunk", "seconds"), [("1 GB/s", 12.6), ("9 GB/s", 4.032)])
-def test_rings_of_two_stages_share_trunk_and_cards(shipped, trunk, seconds):
+def test_rings_of_two_stages_share_trunk_and_nics(shipped, trunk, seconds):
     """Each moves 2 x 7/8 x 3.6 GB through the same two nodes."""
     instance = shipped(
         "ring_mixed", "profiles[0].layers[0].count=2", f"links=[{{a: ib, b: roce, trunk: {trunk}}}]"
@@ -133,7 +133,7 @@ def test_rings_of_two_stages_share_trunk_and_cards(shipped, trunk, seconds):
     ] == pytest.approx(seconds)
 
 
-def test_another_name_brings_its_figures(shipped):
+def test_overriding_a_model_or_nic_name_updates_its_derived_values(shipped):
     model = "model={architecture: gpt3-175b, sequence: 2048, layers: 8}"
     values = shipped("nothing_fits", model).data()
     changed = pl.load(

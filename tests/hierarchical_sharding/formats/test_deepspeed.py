@@ -19,18 +19,14 @@ N, NODE, ONE = (2, 2), (2, 1), (1, 1)
         ((N, NODE, N, N), 3),
     ],
 )
-def test_stage(export, machine, uniform, vectors, stage):
-    """The stage says which states are split."""
+def test_the_zero_stage_follows_the_sharded_states(export, machine, uniform, vectors, stage):
     values = json.loads(export("deepspeed", machine(), uniform(*vectors)))
     assert values["zero_optimization"]["stage"] == stage
     assert ("stage3_prefetch_bucket_size" in values["zero_optimization"]) == (stage == 3)
 
 
-def test_whole_file(export, machine, uniform, caplog):
-    """The file for ZeRO++ with all three parts, word for word; the log says which release it needs.
-
-    Gradients are sent in half precision, which is what the quantising kernels read.
-    """
+def test_the_full_config_of_zero_plus_plus(export, machine, uniform, caplog):
+    """Gradients are sent in half precision, which the quantisation kernels expect."""
     instance = machine(
         training={"microbatches": 4, "overlap": "prefetch"},
         precision={"forward": 8, "gradients": 4},
@@ -69,8 +65,9 @@ def test_whole_file(export, machine, uniform, caplog):
     ("bits", "release", "needed"),
     [({"forward": 8, "backward": 8}, "0.19.5", "0.19.6"), ({"gradients": 4}, "0.19.9", "0.20.2")],
 )
-def test_releases_that_quantise_wrongly(export, machine, uniform, caplog, bits, release, needed):
-    """A release that was named is refused what it gets wrong, and given the rest without a word."""
+def test_a_version_with_a_quantisation_bug_is_refused(
+    export, machine, uniform, caplog, bits, release, needed
+):
     instance, plan = machine(precision=bits), uniform(N, N, N, N, bits=bits)
     with pytest.raises(CapabilityError, match=rf"needs DeepSpeed {needed}"):
         export("deepspeed", instance, plan, version=release)
@@ -79,7 +76,7 @@ def test_releases_that_quantise_wrongly(export, machine, uniform, caplog, bits, 
 
 
 @pytest.mark.parametrize(("size", "hops"), [(None, False), (2, False), (1, True)])
-def test_mics(export, machine, uniform, size, hops):
+def test_the_config_of_mics(export, machine, uniform, size, hops):
     """MiCS is for releases up to 0.19.6; groups beyond a node gather in two hops."""
     for options in ({}, {"version": "0.19.7"}):
         with pytest.raises(CapabilityError, match=r"MiCS was removed after release 0\.19\.6"):
@@ -92,8 +89,7 @@ def test_mics(export, machine, uniform, size, hops):
     assert "zero_hpz_partition_size" not in settings
 
 
-def test_wide_gradients_and_batch(export, machine, uniform):
-    """Gradients of 4 bytes are told, and so are the sequences of a micro-batch."""
+def test_fp32_gradients_and_the_micro_batch_size_are_exported(export, machine, uniform):
     batch = {"sequences": 8, "activations": "1 MB", "forward": "1 s", "backward": "2 s"}
     model = {"parameters": 1e9, "unit_parameters": 0, "gradient_bytes": 4}
     instance = machine(training={"batch": batch}, model=model)
@@ -108,8 +104,7 @@ def test_wide_gradients_and_batch(export, machine, uniform):
         export("deepspeed", instance, uniform(ONE, ONE, ONE, ONE))
 
 
-def test_wide_parameters(export, machine, uniform):
-    """Parameters of 4 bytes are trained without bfloat16; what is quantised must have 2."""
+def test_fp32_parameters_disable_bf16_and_cannot_be_quantised(export, machine, uniform):
     wide = {"parameters": 1e9, "unit_parameters": 0, "parameter_bytes": 4, "gradient_bytes": 4}
     values = json.loads(export("deepspeed", machine(model=wide), uniform(N, N, N, N)))
     assert values["bf16"] == {"enabled": False}
@@ -120,8 +115,7 @@ def test_wide_parameters(export, machine, uniform):
         export("deepspeed", machine(model=wide, precision=precision), plan)
 
 
-def test_refusal_names_the_nearest_plan(export, machine, uniform):
-    """The refusal says what DeepSpeed can do, and what its best plan loses (W1, 5 GB)."""
+def test_a_refusal_names_the_nearest_supported_plan_and_its_slowdown(export, machine, uniform):
     instance = machine(limits={"memory": "5 GB"}, training={"microbatches": 4})
     plan = uniform(NODE, NODE, NODE, N)
     with pytest.raises(CapabilityError) as caught:
@@ -133,15 +127,13 @@ def test_refusal_names_the_nearest_plan(export, machine, uniform):
 
 
 @pytest.mark.parametrize("given", [True, "true"])
-def test_nearest_plan_on_request(export, machine, uniform, given):
-    """With the option the nearest plan is written."""
+def test_an_option_exports_the_nearest_supported_plan(export, machine, uniform, given):
     instance = machine(limits={"memory": "5 GB"}, training={"microbatches": 4})
     text = export("deepspeed", instance, uniform(NODE, NODE, NODE, N), nearest=given)
     assert json.loads(text)["zero_optimization"]["zero_hpz_partition_size"] == 2
 
 
-def test_nothing_near(export, machine, uniform):
-    """Where no plan of DeepSpeed fits, the refusal says how much memory they need."""
+def test_a_refusal_states_the_memory_needed_if_no_deepspeed_plan_fits(export, machine, uniform):
     instance = machine(limits={"memory": "3 GB"})
     with pytest.raises(CapabilityError, match=r"at least 4 GB"):
         export("deepspeed", instance, uniform(NODE, NODE, NODE, N), nearest=True)
@@ -151,15 +143,13 @@ def test_nothing_near(export, machine, uniform):
     ("option", "message"),
     [({"nearest": "maybe"}, "neither true nor false"), ({"version": 0.2}, "all three numbers")],
 )
-def test_bad_options(export, machine, uniform, option, message):
-    """A word that is neither true nor false is refused, and so is half a release."""
+def test_an_invalid_boolean_or_version_is_refused(export, machine, uniform, option, message):
     with pytest.raises(InputError, match=message):
         export("deepspeed", machine(), uniform(NODE, NODE, NODE, N), **option)
 
 
 @pytest.mark.parametrize("format", ["deepspeed", "fsdp2", "verdict"])
-def test_plans_that_do_not_fit_the_machine(export, machine, uniform, format):
-    """A plan with too few levels is refused by name, and so is no plan at all."""
+def test_a_missing_plan_or_one_with_too_few_levels_is_refused(export, machine, uniform, format):
     with pytest.raises(CapabilityError, match="2 levels"):
         export(format, machine(), uniform((2,), (2,), (2,), (2,)))
     with pytest.raises(CapabilityError, match="holds no plan"):

@@ -1,4 +1,4 @@
-"""The FSDP2 file, executed against stand-ins for torch that record what it asks for."""
+"""The FSDP2 export, run against a mock of torch that records its calls."""
 
 import ast
 import sys
@@ -126,8 +126,9 @@ def run(monkeypatch):
         ((N, ONE, N, N), False, (4,), False),
     ],
 )
-def test_settings(export, machine, uniform, run, vectors, keep, shape, reshard):
-    """Meshes and reshard_after_forward of ZeRO-3, SHARD_GRAD_OP, hpZ, HSDP, and kept copies."""
+def test_meshes_and_reshard_after_forward_of_the_standard_plans(
+    export, machine, uniform, run, vectors, keep, shape, reshard
+):
     instance = machine(training={"microbatches": 3})
     script, calls = run(export("fsdp2", instance, uniform(*vectors, keep=keep)))
     assert script.shard("model", {"block": ["a", "b"]}) == "model"
@@ -142,8 +143,7 @@ def test_settings(export, machine, uniform, run, vectors, keep, shape, reshard):
 @pytest.mark.parametrize(
     "vector", [(2, 1, 1), (4, 3, 1), (1, 3, 1), (2, 3, 4), (1, 1, 2), (2, 1, 4)]
 )
-def test_groups_are_those_of_the_plan(export, machine, uniform, run, vector):
-    """The rows of every mesh are the groups that the evaluator counts, strided ones too."""
+def test_mesh_rows_are_the_process_groups_of_the_evaluator(export, machine, uniform, run, vector):
     instance = machine(((4, 100), (3, 50), (4, 20)))
     script, calls = run(export("fsdp2", instance, uniform(*[vector] * 4)))
     script.shard("model", {})
@@ -158,8 +158,9 @@ def test_groups_are_those_of_the_plan(export, machine, uniform, run, vector):
 @pytest.mark.parametrize(
     ("vector", "copy"), [((2, 3, 4), (2, 3, 1)), ((4, 3, 2), (4, 1, 1)), ((1, 3, 4), (1, 3, 2))]
 )
-def test_second_copies_are_neighbours_in_the_mesh(export, machine, uniform, run, vector, copy):
-    """PyTorch reshards to runs of neighbours in the shard dimension: the plan's second copy."""
+def test_secondary_copies_are_on_consecutive_ranks_of_the_shard_dimension(
+    export, machine, uniform, run, vector, copy
+):
     instance = machine(((4, 100), (3, 50), (4, 20)))
     script, calls = run(export("fsdp2", instance, uniform(vector, copy, vector, vector)))
     script.shard("model", {})
@@ -171,8 +172,9 @@ def test_second_copies_are_neighbours_in_the_mesh(export, machine, uniform, run,
     )
 
 
-def test_replicated_models_are_wrapped(export, machine, uniform, run):
-    """Plain data parallelism is PyTorch's own wrapper, reduced after the last micro-batch."""
+def test_a_replicated_model_uses_ddp_and_reduces_after_the_last_micro_batch(
+    export, machine, uniform, run
+):
     script, _ = run(export("fsdp2", machine(), uniform(ONE, ONE, ONE, ONE)))
     assert script.shard("model", {}) == ("ddp", "model")
     model = SimpleNamespace()
@@ -184,8 +186,9 @@ def test_replicated_models_are_wrapped(export, machine, uniform, run):
     ("widths", "gathered", "reduced"),
     [((2, 2), "bf16", "bf16"), ((2, 4), "bf16", "fp32"), ((4, 4), "fp32", "fp32")],
 )
-def test_number_formats(export, machine, uniform, run, widths, gathered, reduced):
-    """Parameters are gathered, and gradients reduced, in the bytes that the plan counts."""
+def test_gather_and_reduce_dtypes_are_those_of_the_plan(
+    export, machine, uniform, run, widths, gathered, reduced
+):
     model = {"parameters": 1e9, "unit_parameters": 0}
     model |= {"parameter_bytes": widths[0], "gradient_bytes": widths[1]}
     script, _ = run(export("fsdp2", machine(model=model), uniform(N, N, N, N)))
@@ -203,8 +206,9 @@ def test_number_formats(export, machine, uniform, run, widths, gathered, reduced
     ("way", "is_applied", "is_warned"),
     [("full", True, False), ("selective", False, True), ("none", False, False)],
 )
-def test_schedule(export, machine, uniform, run, caplog, vector, way, is_applied, is_warned):
-    """Full recomputation reaches the layers alone; any other is left to the user, who is told."""
+def test_full_recomputation_wraps_the_layers_and_other_kinds_are_left_to_the_user(
+    export, machine, uniform, run, caplog, vector, way, is_applied, is_warned
+):
     ways = [("none", 1), ("selective", 0.5), ("full", 0.1)]
     batch = {"sequences": 6, "activations": "1 GB", "forward": "1 s", "backward": "2 s"}
     batch["recomputation"] = [{"name": x, "activations": y, "forward": 1 - y} for x, y in ways]
@@ -225,16 +229,14 @@ def test_schedule(export, machine, uniform, run, caplog, vector, way, is_applied
     ("widths", "field"),
     [((4, 2), "gradient_bytes: 4"), ((1, 2), "parameter_bytes"), ((2, 3), "gradient_bytes")],
 )
-def test_formats_that_do_not_exist_are_refused(export, machine, uniform, format, widths, field):
-    """No framework keeps narrow gradients of wide parameters, or odd widths."""
+def test_unsupported_byte_widths_are_refused(export, machine, uniform, format, widths, field):
     model = {"parameters": 1e9, "unit_parameters": 0}
     model |= {"parameter_bytes": widths[0], "gradient_bytes": widths[1]}
     with pytest.raises(CapabilityError, match=field):
         export(format, machine(model=model), uniform(N, N, N, N))
 
 
-def test_replicas_are_reduced_once(export, machine, uniform, run):
-    """The all-reduce of replicas waits for the last micro-batch."""
+def test_replicas_are_all_reduced_only_after_the_last_micro_batch(export, machine, uniform, run):
     script, _ = run(export("fsdp2", machine(), uniform(*[NODE] * 4)))
     told = []
     script.set_last_microbatch(SimpleNamespace(set_requires_all_reduce=told.append), True)
@@ -242,7 +244,6 @@ def test_replicas_are_reduced_once(export, machine, uniform, run):
 
 
 def test_mixed_plans_shard_layer_by_layer(export, machine, uniform, run):
-    """Shares of a class take its layers in order."""
     classes = [{"name": "block", "count": 3, "parameters": 1e8}]
     instance = machine(model={"classes": classes}, policy={"mixed": True})
     shares = tuple(
@@ -257,8 +258,9 @@ def test_mixed_plans_shard_layer_by_layer(export, machine, uniform, run):
 
 @pytest.mark.parametrize("is_tied", [False, True])
 @pytest.mark.parametrize("is_listed", [False, True])
-def test_tables_are_wrapped_apart_unless_tied(export, machine, uniform, run, is_tied, is_listed):
-    """They come from `classes` or from the model. Tied ones stay in the root, with their mesh."""
+def test_embeddings_are_wrapped_separately_unless_tied(
+    export, machine, uniform, run, is_tied, is_listed
+):
     classes = [{"name": name, "parameters": 1e8} for name in ("block", "embedding")]
     instance = machine(model={"classes": classes}, policy={"mixed": True})
     shares = tuple(
@@ -301,8 +303,7 @@ def test_experts_have_meshes_of_their_own(export, machine, uniform, run, experts
     assert found == sorted(map(sorted, expected.tolist()))
 
 
-def test_nearest_plan_says_so(export, machine, uniform, run):
-    """The file of a nearest plan tells that it is not the plan, and what it takes."""
+def test_the_export_of_a_nearest_supported_plan_is_marked_as_such(export, machine, uniform, run):
     instance = machine(limits={"memory": "5 GB"}, training={"microbatches": 4})
     with pytest.raises(CapabilityError, match="nearest plan it can run"):
         export("fsdp2", instance, uniform(NODE, NODE, NODE, N))
@@ -313,15 +314,13 @@ def test_nearest_plan_says_so(export, machine, uniform, run):
     assert "0.52 s (+136 %), 5 GB (+0 %)" in head
 
 
-def test_names_cannot_break_the_file(export, machine, uniform, run):
-    """Quotes and backslashes in the name of an instance stay text."""
+def test_quotes_and_backslashes_in_a_name_are_escaped(export, machine, uniform, run):
     text = export("fsdp2", machine(name='a"""\\"b'), uniform(N, N, N, N))
     script, _ = run(text)
     assert script.MICROBATCHES == 1
 
 
-def test_device(export, machine, uniform, run):
-    """The device type of the mesh can be chosen."""
+def test_the_device_type_of_the_mesh_can_be_chosen(export, machine, uniform, run):
     script, calls = run(export("fsdp2", machine(), uniform(N, N, N, N), device="xpu"))
     script.shard("model", {})
     assert calls[0][1].device == "xpu"

@@ -26,7 +26,9 @@ N, NODE, ONE = (4, 3), (4, 1), (1, 1)
         (((2, 1), (2, 1), N), (6, 2), "optim_grads_params", "optim"),
     ],
 )
-def test_mesh_and_strategies(export, machine, uniform, states, mesh, inner, outer):
+def test_mesh_and_sharding_strategies_follow_the_plan(
+    export, machine, uniform, states, mesh, inner, outer
+):
     text = export("megatron-fsdp", machine(LEVELS, name='a"""\\'), uniform(states[0], *states))
     ast.parse(text)
     assert f"REPLICAS, SHARDS = {mesh[0]}, {mesh[1]} " in text
@@ -34,7 +36,7 @@ def test_mesh_and_strategies(export, machine, uniform, states, mesh, inner, oute
     assert f"--num-distributed-optimizer-instances {mesh[0]}\n" in text
 
 
-def test_the_schedule_reaches_the_exports(export, machine, uniform, caplog):
+def test_recomputation_reaches_the_exports(export, machine, uniform, caplog):
     """DeepSpeed's configuration cannot turn recomputation on, so only that export warns."""
     batch = {"sequences": 6, "activations": "1 GB", "forward": "1 s", "backward": "2 s"}
     batch["recomputation"] = [{"name": "full", "activations": 0.1, "forward": 1}]
@@ -52,8 +54,7 @@ def test_the_schedule_reaches_the_exports(export, machine, uniform, caplog):
 
 @pytest.mark.parametrize("format", ["fsdp2", "deepspeed"])
 @pytest.mark.parametrize("memory", ["unlimited", "1 GB"])
-def test_other_exports_point_to_it(export, machine, uniform, format, memory):
-    """With a nearest plan and without one."""
+def test_refusals_of_other_exports_suggest_megatron_fsdp(export, machine, uniform, format, memory):
     instance = machine(LEVELS, limits={"memory": memory})
     with pytest.raises(CapabilityError, match="The export `megatron-fsdp` runs the plan unchanged"):
         export(format, instance, uniform(NODE, NODE, NODE, N))
@@ -75,7 +76,7 @@ def test_refusals_name_the_fix(export, machine, uniform):
         (ONE, 0.3 + 5.4 - 0.6),
     ],
 )
-def test_memory_beyond_the_plan(machine, uniform, parameters, gigabytes):
+def test_the_memory_overhead_of_megatron_fsdp(machine, uniform, parameters, gigabytes):
     classes = [
         {"name": "layer", "count": 20, "parameters": 1e8},
         {"name": "embedding", "parameters": 1.5e8},

@@ -1,4 +1,4 @@
-"""Output of nccl-tests and rccl-tests as efficiency curves, and clear words where it is broken."""
+"""Import of nccl-tests and rccl-tests logs as efficiency curves, and its error messages."""
 
 # Tables are as wide as the programmes print them.
 # ruff: noqa: E501
@@ -93,15 +93,13 @@ def test_efficiency_is_busbw_over_the_peak(read, format):
     ]
 
 
-def test_in_place_columns(read):
-    """The in-place figures are read where they are asked for."""
+def test_in_place_columns_are_read_on_request(read):
     (curve,) = read(table(), place="in_place")
     assert curve["points"][-1]["efficiency"] == pytest.approx(206.49 / PEAK)
 
 
 @pytest.mark.parametrize("prefix", ["0: ", "[1,0]<stdout>:"])
-def test_lines_of_launchers(read, prefix):
-    """The rank that a launcher writes before every line is skipped."""
+def test_rank_prefixes_of_launchers_are_skipped(read, prefix):
     assert read(table(prefix=prefix)) == read(table())
 
 
@@ -119,8 +117,7 @@ def test_other_forms_of_a_row(read, row):
     assert curve["points"] == [{"size": "1048576 B", "efficiency": pytest.approx(39.32 / PEAK)}]
 
 
-def test_several_tests_in_one_text(read):
-    """Every programme of a text gives its own curve."""
+def test_each_collective_in_a_log_gives_its_own_curve(read):
     text = table() + table("reduce_scatter_perf") + table("all_reduce_perf", REDUCE)
     curves = read(text + table("all_gather_perf", GATHER[1:2]))
     assert [(curve["operation"], curve["group"]) for curve in curves] == [
@@ -131,30 +128,26 @@ def test_several_tests_in_one_text(read):
     assert curves[1]["points"][0]["efficiency"] == pytest.approx(251.66 / PEAK)
 
 
-def test_runs_of_one_size_are_averaged(read):
-    """The same collective measured twice gives the mean."""
+def test_repeated_runs_of_one_size_are_averaged(read):
     faster = GATHER[1].replace("20.00   52.43   39.32", "10.00  104.86   78.64")
     (curve,) = read(table(rows=[GATHER[1]]) + table(rows=[faster]))
     assert curve["points"][0]["efficiency"] == pytest.approx((39.32 + 78.64) / 2 / PEAK)
 
 
-def test_older_texts_name_no_programme(read):
-    """The command line in the text, or the name of the file, says which collective it is."""
+def test_the_collective_of_an_old_log_comes_from_its_command_or_file_name(read):
     lines = [line for line in table().splitlines() if "ollective test" not in line]
     bare = "\n".join(lines)
     assert read(f"$ ./build/all_gather_perf -b 1K -e 1G\n{bare}") == read(table())
     assert read(bare, name="all_gather_perf.log") == read(table())
 
 
-def test_ranks_may_be_given(read, faults):
-    """An option tells how many there were; it has to agree with the rows."""
+def test_a_given_rank_count_must_agree_with_the_rows(read, faults):
     text = "\n".join(line for line in table().splitlines() if "Rank" not in line)
     assert read(text, ranks=4) == read(table())
     assert "are not 1024 bytes" in faults(text, ranks=8)[0].message
 
 
-def test_several_files(tmp_path, read):
-    """A folder is read whole, and further files can be named."""
+def test_a_folder_or_several_files_are_read_together(tmp_path, read):
     (tmp_path / "more").mkdir()
     (tmp_path / "more" / "a.txt").write_text(table())
     (tmp_path / "more" / "b.log").write_text(table("all_reduce_perf", REDUCE))
@@ -166,8 +159,7 @@ def test_several_files(tmp_path, read):
     assert len(level["efficiency"]) == 2
 
 
-def test_new_instance_loads_and_solves(tmp_path):
-    """The instance that comes out is read back as written, and a plan is found for it."""
+def test_the_imported_instance_loads_and_solves(tmp_path):
     path = tmp_path / "run.txt"
     path.write_text(table() + table("all_reduce_perf", REDUCE))
     data = import_file("nccl-tests", path, {"rate": "450 GB/s", "parameters": 1e9, "name": "mine"})
@@ -191,8 +183,7 @@ def test_one_collective_stands_in_for_the_others(tmp_path, caplog):
     assert told in data.comments["topology"]
 
 
-def test_attached_to_a_level(tmp_path):
-    """The curves go into the level that is named, over the peak rate it has; the rest stays."""
+def test_curves_are_attached_to_the_named_level_only(tmp_path):
     shape = "{name: gpu, fanout: 4, unit_bandwidth: 450 GB/s}"
     text = (
         "problem: hierarchical_sharding\nschema_version: 1\nname: two\n"
@@ -239,8 +230,7 @@ def test_attached_to_a_named_cluster(tmp_path):
         ("topology: {kind: cluster, cluster: tpu_v5e}", "axis0", "a torus has no levels"),
     ],
 )
-def test_levels_that_cannot_be_measured(tmp_path, instance, level, part):
-    """Levels that are missing, not named, or of a torus are refused."""
+def test_a_missing_unnamed_or_torus_level_is_refused(tmp_path, instance, level, part):
     base = tmp_path / "base.yaml"
     base.write_text(
         f"problem: hierarchical_sharding\nschema_version: 1\nname: base\n{instance}\n"
@@ -267,8 +257,7 @@ def test_levels_that_cannot_be_measured(tmp_path, instance, level, part):
         (table("all_reduce_perf", [" 16777216 4194304 float sum -1 100.0 167.77 167.77 0"]), "import-count", "does not follow", 14),
     ],
 )  # fmt: skip
-def test_broken_texts(faults, text, code, part, line):
-    """Everything that is wrong with a text is told with its line."""
+def test_errors_in_a_log_are_reported_with_their_line(faults, text, code, part, line):
     finding = faults(text)[0]
     assert finding.code == code
     assert part in finding.message
@@ -276,39 +265,34 @@ def test_broken_texts(faults, text, code, part, line):
         assert abs(finding.line - line) <= 3
 
 
-def test_unnamed_programme(faults):
-    """A text that says nowhere which collective was measured is refused."""
+def test_a_log_of_an_unknown_collective_is_refused(faults):
     lines = [line for line in table().splitlines() if "ollective test" not in line]
     (finding,) = faults("\n".join(lines))
     assert finding.code == "import-unsupported"
     assert "all_gather_perf" in finding.fix
 
 
-def test_faster_than_the_peak(faults):
-    """A peak below what was measured is refused with the line that shows it."""
+def test_a_measurement_above_the_peak_is_refused_with_its_line(faults):
     (finding,) = faults(table(), rate="100 GB/s")
     assert finding.code == "option-value"
     assert "reaches 201.33 GB/s, more than the peak of 100 GB/s" in finding.message
     assert "run.txt, line 16" in finding.message
 
 
-def test_the_peak_is_needed(tmp_path):
-    """Without a level that has a rate the peak must be given."""
+def test_the_peak_is_required_if_no_level_has_a_rate(tmp_path):
     path = tmp_path / "run.txt"
     path.write_text(table())
     with pytest.raises(InputError, match="the peak rate is not known"):
         import_file("nccl-tests", path)
 
 
-def test_missing_file():
-    """A source that is not there is named."""
+def test_a_missing_file_is_named():
     with pytest.raises(InputError) as caught:
         import_file("nccl-tests", Path("/nowhere/run.txt"), {"rate": "450 GB/s"})
     assert caught.value.findings[0].code == "import-missing"
 
 
-def test_attached_to_shared_descriptions(tmp_path):
-    """The descriptions are written out, so that the new file needs no other."""
+def test_shared_descriptions_are_inlined_in_the_imported_instance(tmp_path):
     base = tmp_path / "job.yaml"
     base.write_text(
         "problem: hierarchical_sharding\nschema_version: 1\nname: job\n"

@@ -1,4 +1,4 @@
-"""The front as a table and as a picture."""
+"""The Pareto front of memory and time, as a table and as a plot."""
 
 import csv
 import io
@@ -19,8 +19,7 @@ def w1(machine):
     return machine(limits={"memory": "5 GB"}, training={"microbatches": 4})
 
 
-def test_table(export, w1, uniform):
-    """The five plans on the front of W1, which fit, and which one was chosen."""
+def test_the_table_lists_the_front_and_marks_feasible_and_chosen_plans(export, w1, uniform):
     rows = list(csv.DictReader(io.StringIO(export("pareto-csv", w1, uniform(NODE, NODE, NODE, N)))))
     found = [
         (float(r["memory_bytes"]) / 1e9, round(float(r["time_s"]), 9), r["fits"], r["chosen"])
@@ -39,14 +38,12 @@ def test_table(export, w1, uniform):
     }
 
 
-def test_table_without_a_plan(export, w1):
-    """The front does not depend on a plan."""
+def test_the_table_needs_no_plan(export, w1):
     rows = list(csv.DictReader(io.StringIO(export("pareto-csv", w1, None))))
     assert {row["chosen"] for row in rows} == {"false"}
 
 
-def test_unknown_front_is_refused(export, w1, uniform, monkeypatch):
-    """Where nothing finds the front there is no table, and the reason is told."""
+def test_the_export_is_refused_if_the_front_cannot_be_computed(export, w1, uniform, monkeypatch):
     from planner.solvers.hierarchical_sharding.common import uniform_optimum as optimum
     from planner.solvers.hierarchical_sharding.reporting import runners_up
 
@@ -59,8 +56,7 @@ def test_unknown_front_is_refused(export, w1, uniform, monkeypatch):
             export(format, w1, uniform(N, N, N, N))
 
 
-def test_classes_without_a_uniform_plan(export, machine):
-    """Where mixed plans are allowed already, the refusal does not ask for them."""
+def test_a_refusal_does_not_suggest_mixed_plans_if_they_are_allowed(export, machine):
     classes = [
         {"name": "dense", "count": 2, "parameters": 1e8},
         {"name": "experts", "count": 2, "parameters": 4e8, "expert_parallel": 2},
@@ -77,8 +73,7 @@ def _places(root, colour):
 
 
 @pytest.mark.exhaustive
-def test_picture(export, w1, uniform):
-    """Five points falling to the right, one of them ringed, and a line at the limit."""
+def test_the_plot_shows_the_front_the_chosen_plan_and_the_memory_limit(export, w1, uniform):
     plan = uniform(NODE, NODE, NODE, N)
     text = export("pareto-svg", w1, plan)
     assert text == export("pareto-svg", w1, plan)
@@ -95,8 +90,7 @@ def test_picture(export, w1, uniform):
 
 
 @pytest.mark.exhaustive
-def test_plan_off_the_front_is_ringed_where_it_is(export, w1, uniform):
-    """The plan of a baseline need not lie on the front."""
+def test_a_plan_off_the_front_is_marked_at_its_own_position(export, w1, uniform):
     root = ElementTree.fromstring(export("pareto-svg", w1, uniform(N, NODE, N, N), title="a < b"))
     (chosen,) = _places(root, RED)
     assert chosen not in _places(root, BLUE)
@@ -104,8 +98,7 @@ def test_plan_off_the_front_is_ringed_where_it_is(export, w1, uniform):
 
 
 @pytest.mark.exhaustive
-def test_far_limit_does_not_squeeze_the_front(export, machine):
-    """A limit beyond four times the largest point is told in words."""
+def test_a_memory_limit_far_beyond_the_front_is_stated_as_text(export, machine):
     text = export("pareto-svg", machine(limits={"memory": "80 GB"}), None)
     assert "74.5 GiB, beyond the axis" in text
     assert "stroke-dasharray" not in text

@@ -1,4 +1,4 @@
-"""Logs of collective tests as schedulers, terminals and mails leave them: read like clean ones."""
+"""Logs of nccl-tests that a scheduler, terminal or email altered are read like clean ones."""
 
 # Tables are as wide as the programmes print them.
 # ruff: noqa: E501
@@ -81,8 +81,8 @@ def read(tmp_path):
         "run.log:{s}:",
     ],
 )
-def test_what_stands_before_lines_is_left_out(read, before):
-    """Ranks, hosts, times, quotation marks, colours and numbers of lines, none known by name."""
+def test_line_prefixes_are_stripped(read, before):
+    """Ranks, hosts, timestamps, quotation marks, colours and line numbers."""
     clean = run("all_reduce") + run("all_gather")
     text = "".join(
         f"{before.format(n=0, s=s)}{line}\n" for s, line in enumerate(clean.splitlines())
@@ -90,8 +90,7 @@ def test_what_stands_before_lines_is_left_out(read, before):
     assert read(text) == {("all_reduce", 4): REDUCED, ("all_gather", 4): GATHERED}
 
 
-def test_sources_that_wrote_at_the_same_time(read):
-    """Each node writes a table of its own; lines of several are told apart by what is before them."""
+def test_interleaved_tables_of_several_nodes_are_separated_by_prefix(read):
     nodes = [run("all_reduce").splitlines(), run("all_gather").splitlines()]
     pairs = zip(*nodes, strict=True)
     text = "\n".join(f"{node}: {line}" for pair in pairs for node, line in enumerate(pair))
@@ -99,7 +98,7 @@ def test_sources_that_wrote_at_the_same_time(read):
 
 
 @pytest.mark.parametrize("quote", ["", "> "])
-def test_wrapped_lines(read, quote):
+def test_wrapped_lines_are_joined(read, quote):
     """Mails break lines between words, terminals anywhere."""
     lines = run("all_reduce").splitlines()
     soft = [part for line in lines for part in textwrap.wrap(line, 76) or [""]]
@@ -108,8 +107,7 @@ def test_wrapped_lines(read, quote):
         assert read("\n".join(quote + part for part in parts)) == {("all_reduce", 4): REDUCED}
 
 
-def test_rows_broken_by_other_output(read):
-    """Debug output of NCCL comes between the pieces of a row, in its line and in others."""
+def test_rows_split_by_nccl_debug_output_are_joined(read):
     noise = "box:497888:497890 [0] NCCL INFO 512 Bytes -> Algo 0 proto 0 time 25.2"
     rows = "".join(
         f"{line[:52]}{noise}\n{noise}\n{line[52:85]}{noise}\n{line[85:]}\n"
@@ -149,13 +147,11 @@ def test_rows_broken_by_other_output(read):
     ],
 )  # fmt: skip
 def test_columns_are_found_by_their_names(read, header, row, busbw):
-    """Time stamps, times per iteration, algorithms, other units; `error` is no count."""
     text = run("all_reduce", header=header, rows=f"{row}\n")
     assert read(text) == {("all_reduce", 4): {4000000: busbw}}
 
 
-def test_what_is_averaged_or_left_out_is_told(tmp_path, read, caplog):
-    """The log and the file say it, with lines."""
+def test_averaged_and_skipped_rows_are_reported_with_their_lines(tmp_path, read, caplog):
     text = (
         run("all_reduce")
         + run("broadcast")
@@ -173,8 +169,7 @@ def test_what_is_averaged_or_left_out_is_told(tmp_path, read, caplog):
         assert "is used for what was not measured: all_gather, reduce_scatter." in told
 
 
-def test_a_table_that_does_not_name_its_programme(read):
-    """The command above it does, or the rows: only all-gather and all-to-all print the same."""
+def test_an_unnamed_collective_is_inferred_from_the_command_or_the_rows(read):
     bare = {name: run(name, named=False) for name in ROWS}
     text = f"$ ./all_gather_perf -b 4M\n{bare['all_gather']}$ ./broadcast_perf\n{bare['broadcast']}"
     assert read(text + bare["all_reduce"]) == {
@@ -186,14 +181,12 @@ def test_a_table_that_does_not_name_its_programme(read):
         read(bare["all_reduce"] + bare["all_gather"])
 
 
-def test_ranks_that_are_not_listed(read):
-    """They follow from the rows; a communicator that was split has the ranks of one group."""
+def test_an_unlisted_rank_count_is_inferred_from_the_rows(read):
     assert read(ROWS["all_reduce"]) == {("all_reduce", 4): REDUCED}
     assert read(run("all_reduce", groups="01010101")) == {("all_reduce", 4): REDUCED}
 
 
-def test_report_in_json(read):
-    """The file of `-J` is read like the table."""
+def test_a_json_report_is_read_like_the_table(read):
     figures = {"time": 100.0, "alg_bw": 40.0, "bus_bw": 60.0, "nwrong": 0.0}
     row = {"size": 4000000, "count": 1000000, "type": "float", "redop": "sum", "root": "    -1"}
     report = {

@@ -1,4 +1,4 @@
-"""The plan as JSON with its report: read back as a plan, and enough to recount everything."""
+"""The JSON export of a plan: it loads as a plan, and its report suffices to recompute its costs."""
 
 import json
 
@@ -18,8 +18,7 @@ def solved(machine):
     return instance, pl.solve(instance)
 
 
-def test_round_trip(solved, tmp_path):
-    """`planner evaluate` reads the file as the plan it holds."""
+def test_evaluate_reads_the_exported_plan(solved, tmp_path):
     instance, result = solved
     (path,) = export_file("plan-json", result, instance, tmp_path / "plan.json")
     again = pl.evaluate(instance, path)
@@ -27,8 +26,7 @@ def test_round_trip(solved, tmp_path):
     assert again.objective == result.objective
 
 
-def test_report(solved, tmp_path):
-    """Claims, front, runner-ups, memory and verdicts stand in the report."""
+def test_the_report_has_the_front_runners_up_memory_and_framework_support(solved, tmp_path):
     instance, result = solved
     (path,) = export_file("plan-json", result, instance, tmp_path / "plan.json")
     report = json.loads(path.read_text())["report"]
@@ -73,8 +71,7 @@ def test_bytes_can_be_recounted_from_the_rank_lists(solved, tmp_path):
     assert total == pytest.approx(report["objective"]["value"], rel=1e-9)
 
 
-def test_runner_ups_leave_the_plan_out(machine, tmp_path):
-    """Runner-ups are other plans within 2 %, at most twenty of them."""
+def test_runners_up_are_at_most_twenty_other_plans_within_two_percent(machine, tmp_path):
     instance = machine(
         ((4, 100), (6, 100)), training={"microbatches": 2}, limits={"memory": "9 GB"}
     )
@@ -103,8 +100,7 @@ def test_long_rank_lists_go_to_the_npz(machine, uniform, tmp_path):
     assert pl.evaluate(instance, files[0]).plan == plan
 
 
-def test_plans_that_do_not_fit_have_no_report(machine, uniform, tmp_path):
-    """A plan of other levels is written as it is."""
+def test_a_plan_with_the_wrong_number_of_levels_has_no_report(machine, uniform, tmp_path):
     result = pl.evaluate(machine(), uniform((2,), (2,), (2,), (2,)))
     (path,) = export_file("plan-json", result, machine(), tmp_path / "plan.json")
     assert json.loads(path.read_text()).keys() == {"kind", "sharding", "schedule"}

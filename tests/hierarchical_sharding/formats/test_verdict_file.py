@@ -1,4 +1,4 @@
-"""The verdict as JSON and CSV."""
+"""The export of framework support (`verdict`) as JSON and CSV."""
 
 import csv
 import io
@@ -11,8 +11,7 @@ def _instance(machine):
     return machine(limits={"memory": "5 GB"}, training={"microbatches": 4})
 
 
-def test_json(export, machine, uniform):
-    """All frameworks, what the nearest plan loses, and memory by other conventions."""
+def test_the_json_has_each_framework_its_slowdown_and_memory_estimates(export, machine, uniform):
     values = json.loads(export("verdict", _instance(machine), uniform(NODE, NODE, NODE, N)))
     assert values["format"] == "planner-verdict/1"
     found = {row["framework"]: row for row in values["frameworks"]}
@@ -26,8 +25,7 @@ def test_json(export, machine, uniform):
     assert values["memory_conventions"]["deepspeed_estimator"]["stage_2"] == 6.5e9
 
 
-def test_csv_by_suffix_or_option(export, machine, uniform):
-    """A name that ends in .csv, or the option, gives the table."""
+def test_csv_is_selected_by_suffix_or_option(export, machine, uniform):
     plan = uniform(NODE, NODE, NODE, N)
     by_name = export("verdict", _instance(machine), plan, name="verdict.csv")
     assert by_name == export("verdict", _instance(machine), plan, form="csv")
@@ -42,8 +40,7 @@ def test_csv_by_suffix_or_option(export, machine, uniform):
     assert float(rows[0]["time"]) == 0.52
 
 
-def test_nothing_near_leaves_fields_empty(export, machine, uniform):
-    """Without a nearest plan the reason stands in the table."""
+def test_without_a_supported_plan_a_row_has_only_the_reason(export, machine, uniform):
     text = export(
         "verdict", machine(limits={"memory": "3 GB"}), uniform(NODE, NODE, NODE, N), form="csv"
     )
@@ -52,7 +49,6 @@ def test_nothing_near_leaves_fields_empty(export, machine, uniform):
     assert "at least 4 GB" in row["reason"]
 
 
-def test_cautions_are_told(export, machine, uniform):
-    """Warnings stand beside the verdicts."""
+def test_warnings_are_exported_with_the_verdicts(export, machine, uniform):
     values = json.loads(export("verdict", _instance(machine), uniform(N, NODE, N, N)))
     assert [caution["code"] for caution in values["cautions"]] == ["copy-dominated"]

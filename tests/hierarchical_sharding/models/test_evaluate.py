@@ -39,8 +39,7 @@ def test_counting_agrees_with_the_formulas(block: int) -> None:
 
 
 @pytest.mark.exhaustive
-def test_mixed_plans_add_up_with_experts(build, hierarchy) -> None:
-    """Classes whose experts live on different devices cost what their options say."""
+def test_mixed_plans_with_experts_cost_the_sum_of_their_options(build, hierarchy) -> None:
     classes = [
         {"name": "dense", "count": 3, "parameters": 1e8},
         {"name": "experts", "count": 2, "parameters": 8e8, "expert_parallel": 4},
@@ -66,8 +65,7 @@ def test_mixed_plans_add_up_with_experts(build, hierarchy) -> None:
 STATES = ("parameters", "secondary", "gradients", "optimizer", "kept")
 
 
-def test_equal_groups_of_different_classes_count_once(build, hierarchy) -> None:
-    """A group is the same for experts and other layers where it has the same devices."""
+def test_classes_share_a_process_group_if_it_has_the_same_devices(build, hierarchy) -> None:
     classes = [
         {"name": "dense", "parameters": 1e8},
         {"name": "experts", "parameters": 8e8, "expert_parallel": 2},
@@ -100,8 +98,7 @@ def test_groups_are_named_by_their_first_device() -> None:
         ({"keep": True, "secondary": (1, 1)}, "keep-pointless"),
     ],
 )
-def test_plans_that_cannot_be_read(build, change, code) -> None:
-    """Shapes and chains are checked before anything is counted."""
+def test_malformed_sharding_degrees_are_rejected_before_evaluation(build, change, code) -> None:
     whole = (2, 2)
     states = dict.fromkeys(("parameters", "secondary", "gradients", "optimizer"), whole)
     plan = UniformPlan(sharding=Sharding(**{**states, **change}))
@@ -121,16 +118,16 @@ def test_plans_that_cannot_be_read(build, change, code) -> None:
         ({"limits": {"memory": "4 GB"}}, "memory-over-limit"),
     ],
 )
-def test_plans_that_break_the_policy(build, fields, code) -> None:
-    """What the instance does not allow is named, and the plan is still priced."""
+def test_a_plan_that_violates_the_policy_is_reported_and_still_evaluated(
+    build, fields, code
+) -> None:
     states = {"parameters": (2, 2), "secondary": (2, 1), "gradients": (2, 2), "optimizer": (2, 2)}
     found = evaluate(build(**fields), UniformPlan(sharding=Sharding(**states)))
     assert code in {violation.code for violation in found.violations}
     assert found.objective.value is not None
 
 
-def test_layers_have_to_be_assigned(build) -> None:
-    """Missing layers, unknown classes and schedules are named."""
+def test_missing_layers_and_unknown_classes_or_schedules_are_reported(build) -> None:
     one = (1, 1)
     sharding_ = Sharding(parameters=one, secondary=one, gradients=one, optimizer=one)
     shares = (Share(layer="other", count=1, sharding=sharding_),)
@@ -139,7 +136,6 @@ def test_layers_have_to_be_assigned(build) -> None:
     assert codes == {"layer-unknown", "layers-unassigned", "schedule-unknown"}
 
 
-def test_view_is_frozen(build) -> None:
-    """The compiled view cannot be changed behind an instance's back."""
+def test_the_view_is_immutable(build) -> None:
     with pytest.raises(dataclasses.FrozenInstanceError):
         build().view.memory = 1.0

@@ -1,4 +1,4 @@
-"""What each method picks, refuses and says, beside the optimum."""
+"""Method selection, refusals and messages, and the AMSP baseline."""
 
 import math
 from pathlib import Path
@@ -40,14 +40,12 @@ def test_auto_picks_by_policy_and_size(build, hierarchy) -> None:
 
 
 @pytest.mark.parametrize("method", [m for m in METHODS if m.wins_on], ids=lambda m: m.name)
-def test_auto_takes_a_method_where_it_wins(method) -> None:
-    """What it finds there, and what others do, stands among the answers of the instances."""
+def test_auto_selects_each_method_on_its_showcase_instance(method) -> None:
     instance = pl.load(INSTANCES / f"{method.wins_on}.yaml")
     assert first_fit(METHODS, instance).method == method.name
 
 
 def test_methods_for_uniform_plans_refuse_mixed_ones(build) -> None:
-    """Whoever asks for every plan is not given the best of some."""
     with pytest.raises(CapabilityError, match="uniform"):
         pl.solve(build(**MIXED), "exhaustive")
     with pytest.raises(CapabilityError, match=r"policy\.mixed"):
@@ -66,14 +64,16 @@ def test_methods_for_uniform_plans_refuse_mixed_ones(build) -> None:
         ({"limits": {"communicators": 2}}, "limits.communicators"),
     ],
 )
-def test_level_tables_say_where_they_do_not_apply(build, fields, field) -> None:
-    """Times that are no sum over levels are refused with the field that makes them so."""
+def test_dynamic_programming_names_the_field_that_makes_times_non_additive(
+    build, fields, field
+) -> None:
     assert field in why_no_levels(build(**fields).view)
 
 
 @pytest.mark.exhaustive
-def test_blocks_bring_a_plan_and_the_floor(build, hierarchy) -> None:
-    """Where no exact method applies there still is a plan that fits, and an honest gap."""
+def test_without_an_exact_method_there_is_a_feasible_plan_and_a_certified_bound(
+    build, hierarchy
+) -> None:
     instance = build(
         hierarchy(*MANY),
         model={"parameters": 1e12, "unit_parameters": 1e10},
@@ -100,8 +100,7 @@ def test_mixing_beats_the_best_uniform_plan(build) -> None:
 
 
 @pytest.mark.parametrize("backend", ["highs", "cbc", "ortools"])
-def test_both_backends_find_the_mixed_optimum(build, backend) -> None:
-    """All back ends solve the same programme."""
+def test_all_backends_find_the_mixed_optimum(build, backend) -> None:
     layer = {"name": "layer", "count": 3, "parameters": 1e8, "unit_parameters": 0}
     limits = {"memory": "1.64 GB", "communicators": 2}
     instance = build(**{**MIXED, "model": {"classes": [layer]}, "limits": limits})
@@ -116,8 +115,7 @@ def optimum_with(instance: pl.Instance) -> float:
     return value
 
 
-def test_limit_on_groups_that_no_mixture_keeps(build, hierarchy) -> None:
-    """With groups that classes cannot share, infeasibility is the solver's word and named so."""
+def test_infeasibility_from_the_communicator_limit_is_solver_reported(build, hierarchy) -> None:
     classes = [
         {"name": "dense", "parameters": 1e8, "unit_parameters": 0},
         {"name": "experts", "parameters": 8e8, "unit_parameters": 0, "expert_parallel": 2},
@@ -135,8 +133,7 @@ def test_limit_on_groups_that_no_mixture_keeps(build, hierarchy) -> None:
     assert result.provenance.solver == "HiGHS"
 
 
-def test_time_limit_keeps_the_best_plan(build) -> None:
-    """A run without time keeps the uniform plan, with a bound that holds."""
+def test_an_expired_time_limit_keeps_the_uniform_plan_and_a_valid_bound(build) -> None:
     answer = mixed.solve(build(**MIXED), Run(Budget(time_limit=0.0)))
     assert answer.stopped_by == "time"
     assert answer.solver_bound is None or answer.solver_bound <= 0.185 * (1 + 1e-9)
@@ -191,15 +188,13 @@ def test_amsp_pays_for_gradients_and_parameters_apart(build) -> None:
     assert time == pytest.approx(3 * 3 * 0.06)
 
 
-def test_amsp_says_when_nothing_fits_its_count(build) -> None:
-    """Its smallest plan is returned, and breaks the limit."""
+def test_amsp_returns_a_violating_plan_with_a_note_if_none_fits(build) -> None:
     result = pl.solve(build(limits={"memory": "3 GB"}), "amsp")
     assert result.status == "violates_limits"
     assert "No AMSP plan fits" in " ".join(result.provenance.notes)
 
 
-def test_named_plans_need_one_group_for_all(build, hierarchy) -> None:
-    """Experts on their own devices leave no sharding for the whole model."""
+def test_standard_plans_do_not_apply_with_expert_parallelism(build, hierarchy) -> None:
     classes = [
         {"name": "dense", "parameters": 1e8},
         {"name": "experts", "parameters": 8e8, "expert_parallel": 2},
@@ -234,8 +229,7 @@ def test_batch_and_recomputation_are_chosen_together(build, overlap, memory) -> 
     assert result.status == "optimal"
 
 
-def test_recomputation_is_chosen_where_memory_asks_for_it(build) -> None:
-    """Computing activations again costs a forward pass, and is done only where they do not fit."""
+def test_recomputation_is_chosen_only_if_activations_do_not_fit(build) -> None:
     batch = {
         "sequences": 1,
         "activations": "8 GB",
@@ -254,16 +248,14 @@ def test_recomputation_is_chosen_where_memory_asks_for_it(build) -> None:
     assert tight.metrics["compute_time"] == pytest.approx(0.08)
 
 
-def test_keeping_gathers_is_no_duty_without_gathers(build) -> None:
-    """With `keep: [true]` plans that replicate the parameters stay allowed."""
+def test_requiring_kept_gathers_still_allows_replicated_parameters(build) -> None:
     instance = build(policy={"keep": [True]}, training={"microbatches": 4})
     result = pl.solve(instance)
     assert result.plan.sharding.parameters == (1, 1)
     assert result.value == pytest.approx(optimum_with(instance), rel=1e-9)
 
 
-def test_unreachable_policy_names_what_is_in_the_way(build) -> None:
-    """The reason names the field, and what there would be without it."""
+def test_an_infeasible_policy_names_the_responsible_field(build) -> None:
     instance = build(
         model={"parameters": 1e9, "unit_parameters": 1e9},
         policy={"frameworks": ["fsdp2"]},

@@ -1,4 +1,4 @@
-"""From a study file to its cases, or to its faults."""
+"""Expansion of a study file into cases, and its validation errors."""
 
 import itertools
 from pathlib import Path
@@ -47,7 +47,7 @@ def test_axes_multiply_and_their_order_changes_no_identity(rates, sites):
         ("90%", "100%", {"step": 0.05}, ["90%", "95%", "100%"]),
     ],
 )
-def test_ranges_are_exact_and_hold_both_ends(first, last, more, values):
+def test_ranges_are_exact_and_include_both_ends(first, last, more, values):
     assert expand_range({"from": first, "to": last, **more}, 100) == values
 
 
@@ -64,12 +64,12 @@ def test_ranges_are_exact_and_hold_both_ends(first, last, more, values):
         {"step": 1, "factor": 2},
     ],
 )
-def test_ranges_that_lead_nowhere_are_refused(more):
+def test_invalid_ranges_are_refused(more):
     with pytest.raises(pl.InputError, match="axis-range"):
         pl.study(SITES, axes={"link.participants": {"from": 2, "to": 8, **more}})
 
 
-def test_every_fault_is_told_once_at_its_line(tmp_path):
+def test_every_error_is_reported_once_at_its_line(tmp_path):
     path = tmp_path / "study.yaml"
     path.write_text(f"""study: 1
 instance: {SITES}
@@ -132,7 +132,7 @@ def test_every_case_of_the_examples_has_an_answer(path, tmp_path):
 
 
 @pytest.mark.parametrize("fields", [{"link.participants": 8}, {"link": {"bandwidth": "1 Gbit/s"}}])
-def test_an_axis_that_another_overwrites_is_a_fault(fields):
+def test_an_axis_that_another_overwrites_is_an_error(fields):
     axes = {"link.participants": [2, 3], "offer": {"old": {}, "new": fields | {"offload": False}}}
     with pytest.raises(pl.InputError, match=r"axis-overwritten. axes.offer.new"):
         pl.study(SITES, axes=axes).check()
@@ -151,7 +151,7 @@ def test_labels_are_short():
     assert (found["model.parameters"], found["target_utilisation"]) == (["1e9", "2e9"], ["0.3"])
 
 
-def test_a_trial_without_any_answer_gives_no_estimate():
+def test_the_estimate_raises_if_every_sampled_case_fails():
     study = pl.study(INSTANCES / "rcpsp" / "forty.yaml", methods="sgs", options={"samples": "many"})
     with pytest.raises(pl.CapabilityError, match="samples"):
         study.estimate()

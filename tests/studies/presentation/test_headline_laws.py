@@ -1,4 +1,4 @@
-"""Laws of the headline, over generated tables for which nothing is solved."""
+"""Properties of a study's headline, on generated tables without solving."""
 
 import itertools
 import math
@@ -189,7 +189,7 @@ def test_a_count_keeps_its_title():
         ([100, 101], "hardly changes with the racks: it is about 101 (2 or 3 racks)"),
     ],
 )
-def test_the_verb_follows_all_values_of_a_sweep(scores, text):
+def test_the_trend_in_the_headline_follows_all_values_of_a_sweep(scores, text):
     assert headline(sweep(*map(row_of, scores))) == f"Score {text}."
 
 

@@ -26,7 +26,7 @@ def path(write):
     return write([10, 70, 90], axes={"choose": [1, 2, 5]})
 
 
-def test_a_pivot_has_words_where_there_is_no_figure(path):
+def test_a_pivot_shows_a_status_where_there_is_no_value(path):
     run = pl.study(path, skip={"numbers[0]": 10, "choose": 1}).run(1)
     head, lines, _ = views.pivot(run.table, "numbers[0]", "choose", None).text()
     assert head == ["numbers[0]", "1", "2", "5"]
@@ -63,7 +63,7 @@ def test_seeds_are_averaged_and_a_random_baseline_counts_with_its_mean(write):
 
 
 @pytest.mark.exhaustive
-def test_more_is_better_where_the_problem_says_so(tmp_path):
+def test_ranking_follows_the_sense_of_a_maximised_objective(tmp_path):
     run = pl.study(EXAMPLES / "faster_trunk.yaml").run(1, store=tmp_path / "s.db")
     assert list(run.best("offer")["link.bandwidth"]) == ["64 Gbit/s"] * 2
     assert run.to_frame()["link.bandwidth [B/s]"].max() == 8e9
@@ -97,7 +97,7 @@ def test_a_pivot_is_sorted_by_its_rows(path):
         run.pivot("choose", "choose")
 
 
-def test_a_pivot_says_where_a_jump_may_be_the_method(write):
+def test_a_pivot_says_when_auto_selected_different_methods(write):
     run = pl.study(write([1, 2], methods="auto")).run(1)
     assert "picked" not in views.pivot(run.table, None, None, None).title
     rows = [run.rows[0], replace(run.rows[1], method="first", status="feasible")]

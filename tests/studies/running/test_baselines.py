@@ -48,7 +48,9 @@ def test_the_main_process_loads_each_case_once_and_runs_no_baseline(study, monke
 
 
 @pytest.mark.exhaustive
-def test_a_failed_baseline_loses_no_plan_and_runs_again_in_a_later_look(study, monkeypatch, caplog):
+def test_a_failed_baseline_loses_no_plan_and_is_retried_when_the_study_is_shown(
+    study, monkeypatch, caplog
+):
     run = study.run(1)
     attend = local.attend
 

@@ -99,7 +99,7 @@ def test_the_total_time_ends_a_run(write):
 
 
 @pytest.mark.exhaustive
-def test_neighbours_are_offered_alike_whatever_was_stored(moody, tmp_path):
+def test_reuse_of_neighbouring_plans_does_not_depend_on_the_store(moody, tmp_path):
     links = [{"a": "a", "b": "b", "rate": 9}, {"a": "b", "b": "c", "rate": 1}]
     line = {"problem": "flow_splitting", "schema_version": 1, "name": "line", "units": "normalised"}
     line["topology"] = {"kind": "graph", "nodes": ["a", "b", "c"], "links": links}
@@ -115,7 +115,7 @@ def test_neighbours_are_offered_alike_whatever_was_stored(moody, tmp_path):
 
 
 @pytest.mark.exhaustive
-def test_a_baseline_takes_no_offers(write):
+def test_a_baseline_reuses_no_neighbouring_plan(write):
     run = pl.study(write(range(100, 164), methods=["worker_sort", "first"])).run(1)
     assert {entry.row.method for entry in run if entry.row.origin == "offered"} == {"worker_sort"}
 

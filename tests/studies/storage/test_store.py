@@ -106,7 +106,7 @@ def test_rows_of_another_version_are_kept_if_they_verify(write, calls):
     assert study.results()[0].row.seconds == run[0].row.seconds
 
 
-def test_figures_alone_may_be_kept(write):
+def test_a_store_can_keep_metrics_without_results(write):
     run = pl.study(write([1], keep="figures")).run(1)
     assert run[0].row.objective == 51
     with pytest.raises(pl.CapabilityError, match="only its metrics"):

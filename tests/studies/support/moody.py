@@ -1,4 +1,4 @@
-"""The dummy problem with methods that fail as the first number of an instance tells them."""
+"""The dummy problem, with methods whose failure is selected by an instance's first number."""
 
 import ctypes
 import os

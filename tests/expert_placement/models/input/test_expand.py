@@ -115,7 +115,7 @@ def test_one_node_needs_neither_nics_nor_a_peak():
         ),
     ],
 )
-def test_refusals(fields, words):
+def test_invalid_descriptions_are_refused(fields, words):
     with pytest.raises(pl.InputError, match=words):
         pl.load(SMALL | fields)
 

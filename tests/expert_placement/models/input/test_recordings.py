@@ -25,7 +25,7 @@ def loads(request, make, tmp_path):
     return read
 
 
-def test_layouts_of_loads(loads, caplog):
+def test_every_table_layout_gives_the_same_loads(loads, caplog):
     for text in (
         "e2,e0,e1\n35,61,8\n9,5,70\n",
         "e0,e1,e2,total\n61,8,35,104\n5,70,9,84\n",
@@ -53,13 +53,13 @@ def test_any_order_of_256_columns(loads):
         assert loads(text) == [list(range(256))]
 
 
-def test_points_that_another_number_explains(loads):
+def test_other_cells_decide_between_decimal_point_and_thousands_separator(loads):
     assert loads("e0;e1\n6.100;1.200.000\n") == [[6100, 1200000]]
     assert loads("e0;e1;e2\n6.100;0.5;8\n") == [[6.1, 0.5, 8]]
     assert loads("e0;e1;e2\n6.1000;3.500;8\n") == [[6.1, 3.5, 8]]
 
 
-def test_unclear_tables(loads):
+def test_ambiguous_tables_are_refused(loads):
     for text, words in (
         ("e0;e1\n6.100;800\n", "`6.100` can mean 6100 or 6.1"),
         ("layer\texpert\tcount\n0\t0\t6.000\n0\t1\t800\n", "6000 or 6"),
@@ -74,7 +74,7 @@ def test_unclear_tables(loads):
             loads(text)
 
 
-def test_other_wide_tables(make, tmp_path):
+def test_columns_of_traces_and_transitions_are_ordered_by_their_labels(make, tmp_path):
     path = tmp_path / "a.csv"
     path.write_text("layer10,layer2,position\n1,0,0\n")
     view = make(1, {"trace": "a.csv"}, model={"experts": 2}).view
@@ -128,7 +128,7 @@ def test_slots_that_cannot_be_mapped(statistics):
             statistics([1, 2, 4, 8], **options)
 
 
-def test_phases_of_sglang(tmp_path, caplog):
+def test_an_sglang_recording_is_filtered_by_phase(tmp_path, caplog):
     records = [
         {"forward_pass_id": number, "forward_mode": mode, "topk_ids_of_layer": [[[mode]]]}
         for number, mode in enumerate((2, 3, 3, 5))

@@ -41,13 +41,13 @@ def test_a_gap_is_explained_unless_the_solver_closes_it(make):
 
 
 @pytest.mark.parametrize("claim", [{"bound": 80}, {"bound": 81, "exhausted": [81]}])
-def test_an_unproved_bound_over_steps_is_not_believed(make, claim):
+def test_an_unproved_bound_over_steps_is_rejected(make, claim):
     instance = make(2, {"loads": ALL_PAIRS}, "step_load")
     assert check_certificate(instance, PeakCertificate(**claim)).violations
 
 
-def test_each_layer_takes_the_better_of_total_and_steps(make):
-    """In layer 0 each step has an idle companion for expert 0, but the total has none."""
+def test_each_layer_takes_the_stronger_of_the_total_and_per_step_bounds(make):
+    """In layer 0, expert 0 can share its GPU with an idle expert in each step, but not overall."""
     loads = [[[10, 0, 1, 1], [8, 0, 0, 0]], [[10, 2, 0, 0], [0, 8, 0, 0]]]
     view = make(2, {"loads": loads}, "step_load").view
     assert layer_bounds(view).tolist() == [20 + 1, 8 + 8]
@@ -62,7 +62,7 @@ def test_many_steps_are_merged_into_consecutive_parts(make):
     assert 11_900 < layer_bounds(in_halves)[0] <= 12_000
 
 
-def test_one_step_is_load(make):
+def test_step_load_equals_load_for_a_single_step(make):
     workload, limits = {"loads": [[7, 5, 4, 4, 3, 1]]}, {"redundant_experts": 3}
     total, by_step = (pl.solve(make(3, workload, g, limits=limits)) for g in ("load", "step_load"))
     assert (by_step.value, by_step.bound) == (total.value, total.bound)

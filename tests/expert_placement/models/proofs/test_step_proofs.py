@@ -84,19 +84,19 @@ def test_two_steps_cannot_both_have_the_spare_replica(replicated, split):
     assert (result.status, result.bound) == ("optimal", pytest.approx(6 + 8))
 
 
-def test_a_companion_can_be_a_replica_that_another_step_wants(replicated):
+def test_the_bound_lets_a_hot_expert_share_its_gpu_with_a_replica_for_another_step(replicated):
     """Each of five steps has its own hot expert; all others take 10 tokens."""
     demand = ReplicaDemand(replicated(6, np.where(np.eye(5, 11), 100, 10)[:, None], 1).view)
     assert demand.bounds(np.ones(demand.shape)) == pytest.approx(50 + 4 * 100 + 5 * 5)
 
 
 def test_replicating_a_light_expert_can_be_best(replicated):
-    """Experts 0 and 1 tie, so one replica only helps by halving the companion of both."""
+    """Experts 0 and 1 tie, so one replica helps only by halving the expert beside both."""
     demand = ReplicaDemand(replicated(3, [[[50, 50, 8, 8, 8]]] * 2, 1).view)
     assert demand.bounds(np.ones(demand.shape)) == pytest.approx(2 * (50 + 4))
 
 
-def test_one_spare_replica_cannot_halve_both_an_expert_and_its_companion(replicated):
+def test_one_spare_replica_cannot_halve_both_experts_of_a_gpu(replicated):
     demand = ReplicaDemand(replicated(3, [[[100, 8, 8, 8, 8]]] * 2, 1).view)
     assert demand.bounds(np.ones(demand.shape)) == pytest.approx(2 * (50 + 8))
 
@@ -113,7 +113,7 @@ def test_one_expert_per_gpu_has_a_small_gap_that_survives_saving(replicated, tmp
     assert pl.verify(tmp_path / "result.json").ok
 
 
-def test_the_last_moments_go_to_the_plan(replicated, monkeypatch):
+def test_multipliers_are_skipped_when_no_time_remains(replicated, monkeypatch):
     monkeypatch.setattr(Run, "remaining", lambda run: 0.0)
     certificate, _ = peak_certificate(replicated(3, TWO_HOT_EXPERTS, 1).view, Run())
     assert (certificate.bound, certificate.multipliers) == (6 + 4, None)

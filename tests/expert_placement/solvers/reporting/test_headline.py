@@ -103,7 +103,7 @@ def test_missing_or_malformed_trial_leaves_no_held_out_figure(make, trial):
     assert below_table(result).endswith("the plan was not tested on held-out steps.")
 
 
-def test_one_window_gives_the_sum_over_layers_with_its_half(make):
+def test_the_peak_load_of_one_window_sums_over_layers_and_keeps_fractions(make):
     """Each GPU gets half of expert 0: 50.5 + 13 and 50.5 + 0.5."""
     loads = {"loads": [[101, 13, 2], [101, 0.5, 0.5]]}
     result = judged(make(2, loads, limits={"redundant_experts": 1}), [[0, 1, 0, 2]] * 2)

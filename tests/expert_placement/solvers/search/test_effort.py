@@ -50,7 +50,7 @@ def long_searches(monkeypatch):
         ({"overrides": {"model.groups": 2, "limits.groups_on_nodes": True}}, True),
     ],
 )
-def test_who_gets_the_long_search(arguments, is_long, long_searches):
+def test_the_arguments_of_solve_select_the_long_search(arguments, is_long, long_searches):
     assert pl.solve(question(drifting_loads(0, 3)), **arguments).has_plan
     assert bool(long_searches) == is_long
 

@@ -35,7 +35,7 @@ def test_the_price_is_that_of_the_balancer():
         ({"schema_version": 1}, 0, 2),
     ],
 )
-def test_the_default_yields_to_what_is_stated(changes, price, moves):
+def test_explicit_settings_override_the_default_move_price(changes, price, moves):
     instance = pl.load(pl.load(RUNNING), overrides=changes)
     assert instance.view.price == pl.load(instance.data()).view.price == price
     result = pl.solve(instance, "quick")

@@ -97,7 +97,7 @@ def with_share(layout, share):
 
 
 @pytest.mark.exhaustive
-def test_a_plan_keeps_its_time_its_kind_its_ratio_and_the_rest_take_the_median():
+def test_a_measured_ratio_scales_plans_of_its_kind_and_the_median_scales_the_rest():
     data = measured((DP, 1.1), (TP, 1.2), (PP, 3))
     assert ratio_of(data, PP) == pytest.approx(3)
     assert ratio_of(data, plan(1, (4, 2))) == pytest.approx(3)

@@ -95,7 +95,7 @@ def test_a_layout_that_breaks_one_rule(name, layout, changes, field, words):
         (2044, {"context": 4}, False),
     ],
 )
-def test_sequences(sequence, changes, is_allowed):
+def test_the_sequence_length_must_suit_the_layout(sequence, changes, is_allowed):
     rules = broken("llama-3-8b", changed(MEGATRON, **changes), sequence)
     assert {rule.field for rule in rules} == (set() if is_allowed else {"model.sequence"})
 

@@ -165,7 +165,7 @@ def fastest(view, family):
 
 @repeated("is_wired", [False, True], quick=1, in_ci=ALL)
 @repeated("seed", range(60), quick=[2], in_ci=(1, 2, 15))
-def test_pooled_bound_hides_no_placement(seed, is_wired):
+def test_the_pooled_bound_holds_for_every_placement(seed, is_wired):
     instance = pl.load(wired(seed) if is_wired else zoned(seed, 3 + (seed % 7 == 6)))
     view, pools = instance.view, Pools(instance.view)
     best = {family: fastest(view, family) for family in view.families()}
@@ -218,14 +218,14 @@ def test_pooled_certificate_needs_profiles(shipped):
     assert [x.code for x in refused.violations] == ["certificate-kind"]
 
 
-def test_a_weaker_floor_proves_what_it_claims(shipped):
+def test_an_understated_work_certificate_proves_its_stated_bound(shipped):
     checked = check_certificate(shipped("one_f_one_b_order"), WorkCertificate(value=2.0))
     assert checked.bounds == {"iteration_time": pytest.approx(2.0)}
 
 
 @pytest.mark.parametrize("kind", ["pooled", "work"])
-def test_a_cluster_is_entered_twice(shipped, request, kind):
-    """Only the one GPU of `y` is quick on the middle layer; the polish alone finds that too."""
+def test_the_best_pipeline_may_enter_a_cluster_twice(shipped, request, kind):
+    """Only the GPU of `y` is fast on the middle layer. Local search alone finds this too."""
     if kind == "work":
         request.getfixturevalue("without_pools")
     values = shipped("one_f_one_b_order").data()
@@ -243,7 +243,7 @@ def test_a_cluster_is_entered_twice(shipped, request, kind):
     assert result.gap < (0.05 if kind == "pooled" else 0.25)
 
 
-def test_floor_prices_each_gpu_by_the_whole_model(shipped):
+def test_the_work_bound_weights_each_gpu_by_its_time_for_the_whole_model(shipped):
     """`y` is as quick as `x` on one layer, but takes 45 s for all twelve where `x` takes 12 s."""
     values = shipped("one_f_one_b_order", "training.global_batch=800").data()
     quick, slow = {"forward": "0.5 s", "backward": "0.5 s"}, {"forward": "2 s", "backward": "2 s"}
@@ -255,7 +255,7 @@ def test_floor_prices_each_gpu_by_the_whole_model(shipped):
     assert work_bound(pl.load(values)) == pytest.approx(800 * cheapest / (2 / 12 + 1 / 45))
 
 
-def test_gradients_and_boundaries_cannot_both_stay_near(shipped):
+def test_the_grid_bound_charges_gradients_or_activations_to_the_slow_link(shipped):
     """Two sites of two devices: either the rings or the boundary cross between them."""
     values = shipped("three_regions").data()
     regions = [

@@ -1,4 +1,4 @@
-"""Searches and bounds against plans that went through the evaluator one by one."""
+"""Searches and bounds against brute force through the evaluator."""
 
 from itertools import count, islice, product
 
@@ -98,13 +98,13 @@ def sample(seed):
 
 
 @repeated("seed", [*range(10), 22, 55, *range(100, 300)], quick=1, in_ci=(0, 1, 2, 10, 11))
-def test_bounds_hide_no_plan(seed):
+def test_bounds_hold_for_every_plan(seed):
     check_every_setting(sample(seed))
 
 
 @pytest.mark.exhaustive
 @repeated("seed", range(120), quick=(1, 3, 6))
-def test_bounds_hide_no_plan_where_sends_block(seed):
+def test_bounds_hold_for_every_plan_with_blocking_sends(seed):
     drawn = (sample(seed + 1_200 * turn) for turn in count())
     values = next(x for x in drawn if "profiles" in x)
     values.pop("sailor_network", None)
@@ -134,7 +134,7 @@ def test_blocking_sends_count_on_both_stages(shipped):
     assert result.value == pytest.approx(65)
 
 
-def test_grids_against_all_arrangements():
+def test_grid_search_and_bounds_agree_with_brute_force():
     drawn = (draw(np.random.default_rng(seed)) for seed in range(100))
     for instance in (pl.load(values) for values in drawn if "scattered" in values):
         result, best = pl.solve(instance), optimum(instance)
@@ -190,7 +190,7 @@ def test_two_clusters_with_a_free_link_are_one(shipped, nodes, collectives, stag
 
 
 @pytest.mark.usefixtures("without_pools")
-def test_a_proof_that_is_too_long_gives_way(shipped, monkeypatch):
+def test_a_proof_over_the_step_budget_falls_back_to_a_weaker_bound(shipped, monkeypatch):
     instance = shipped("one_f_one_b_order")
     monkeypatch.setattr(
         "planner.solvers.heterogeneous_training.search.profiles.contiguous_stages.MAX_STEPS", 1

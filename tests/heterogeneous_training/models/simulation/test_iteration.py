@@ -1,4 +1,4 @@
-"""What the evaluator adds to the cost library, which round figures replace here."""
+"""The simulation of an iteration, with round numbers in place of the cost library."""
 
 import pytest
 
@@ -159,8 +159,8 @@ def test_the_rings_of_mixed_stages_share_a_trunk(links):
     assert links[0].shard == ring(4, 4e9 / 2 / 2)
 
 
-def test_a_stage_has_one_run_of_gpus_in_a_cluster():
-    """With two runs, stages could split every node, which neither prices nor bounds allow for."""
+def test_a_stage_has_one_contiguous_range_of_gpus_per_cluster():
+    """Two ranges could split every node, which neither costs nor bounds model."""
     hosts = [[{"cluster": "a", "replicas": 2, "first_gpu": x + y} for x in (0, 4)] for y in (0, 2)]
     found = evaluate(job(), plan([5, 5], hosts, data=4))
     assert {(x.code, x.constraint) for x in found.violations} == {("outside-search", "clusters")}

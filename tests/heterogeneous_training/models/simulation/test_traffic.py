@@ -78,7 +78,7 @@ def rings(groups, size):
         ("parameters", "torchtitan", [17, 15], (1 + 8) * 2 + 4),
     ],
 )
-def test_data_ring(sharding, framework, layers, bytes_per_parameter):
+def test_traffic_of_the_data_parallel_ring(sharding, framework, layers, bytes_per_parameter):
     plan = pipeline(layers, 2, data=8, sharding=sharding)
     found = flows(job("llama-3-8b", framework=framework), plan)
     tables = 2 // len(layers)
@@ -110,7 +110,7 @@ def test_pipeline_with_stages_on_two_nodes_on_one_and_on_half_a_node(
     assert ("data" in found) == (data == 8)
 
 
-def test_hybrid_sharding():
+def test_traffic_of_hsdp_within_and_across_shard_groups():
     plan = pipeline([32], 2, data=32, sharding="parameters", shard_group=8)
     found = flows(job("llama-3-8b", framework="torchtitan"), plan)
     parameters = (32 * LLAMA_LAYER + 2 * LLAMA_TABLE) / 2
@@ -124,7 +124,7 @@ def test_hybrid_sharding():
 
 
 @pytest.mark.parametrize(("recompute", "rounds"), [("none", 3), ("selective", 4), ("full", 4)])
-def test_context_ring(recompute, rounds):
+def test_traffic_of_the_context_parallel_ring(recompute, rounds):
     found = flows(job("llama-3-8b"), pipeline([32], 4, recompute, data=2, context=4))
     keys_and_values = 2 * (4096 / 4) * (2 * 1024 / 4)
     size = 32 * 32 * rounds * 3 * keys_and_values  # micro-batches, layers, rounds, hops
@@ -133,7 +133,7 @@ def test_context_ring(recompute, rounds):
 
 
 @pytest.mark.parametrize(("recompute", "exchanges"), [("none", 4), ("full", 6)])
-def test_experts(recompute, exchanges):
+def test_traffic_of_expert_parallelism(recompute, exchanges):
     degrees = {"data": 32, "expert": 8, "expert_tensor": 2}
     plan = pipeline([32], 2, recompute, sharding="optimizer", **degrees)
     found = flows(job("mixtral-8x7b"), plan)
@@ -205,7 +205,7 @@ def test_cost_model_1_gives_the_same_bytes():
         (pipeline([32], 16), {}, "tensor groups of 16.*--set search.tensor=8"),
     ],
 )
-def test_refusals(plan, pool, message):
+def test_an_unsupported_placement_is_refused_with_the_reason(plan, pool, message):
     instance = job("llama-3-8b")
     instance["clusters"][0] |= pool
     with pytest.raises(CapabilityError, match=message):

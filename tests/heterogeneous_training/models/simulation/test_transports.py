@@ -88,7 +88,7 @@ def test_one_fabric_needs_no_entry_point(tmp_path):
 
 
 @pytest.mark.exhaustive
-def test_the_answer_names_what_takes_sockets():
+def test_the_answer_names_the_groups_that_use_sockets():
     by_stage = pl.evaluate(narrow_sites(), stages())
     assert "Between pools, activations use TCP" in " ".join(str(by_stage).split())
     by_replica = pl.evaluate(narrow_sites(), across_sites(pipeline([16, 16], data=16), True))

@@ -97,7 +97,7 @@ def test_every_column_reaches_the_run(table, caplog):
         ({"hidden": ""}, "`hidden` is empty"),
     ],
 )
-def test_a_row_that_cannot_be_is_refused(table, changes, message):
+def test_an_impossible_row_is_refused(table, changes, message):
     clean = {"precision": "bf16", "gated": 0}
     with pytest.raises(pl.InputError) as error:
         first_run(table(clean, clean | changes))
@@ -115,7 +115,7 @@ def test_a_row_that_cannot_be_is_refused(table, changes, message):
         ({"pp": 4, "layers": 16, "vocabulary": 131072, "framework": "nanotron"}, [5, 5, 5, 1]),
     ],
 )
-def test_layers_of_the_stages(table, changes, expected):
+def test_a_row_gives_the_layer_partition_of_its_run(table, changes, expected):
     assert [stage.layers for stage in first_run(table(changes)).plan.stages] == expected
 
 
@@ -309,7 +309,7 @@ def test_shipped_constants_against_public_runs(public):
 
 
 @pytest.mark.parametrize(("name", "measured"), [("RTX-4090", 165e12), ("T4", 42e12), ("L4", 71e12)])
-def test_products_on_cards_without_runs_are_just_below_their_measured_rate(name, measured):
+def test_matmuls_on_uncalibrated_gpus_are_just_below_their_measured_rate(name, measured):
     gpu = Gpu.model_validate(look_up("gpus", name, "current"))
     assert 0.9 * measured < gpu.peak * shipped(gpu, "transformers").matrix_efficiency < measured
 

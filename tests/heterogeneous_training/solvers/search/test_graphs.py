@@ -68,7 +68,7 @@ def every_time(file):
 
 
 @repeated("seed", range(30), quick=10)
-def test_against_every_plan(tmp_path, seed):
+def test_the_search_and_its_proof_agree_with_brute_force(tmp_path, seed):
     (path := tmp_path / "graph.json").write_text(json.dumps(file := drawn(seed)))
     result, best = pl.solve(instance := pl.load(pl.import_("piper", path))), min(every_time(file))
     assert result.verified
@@ -101,7 +101,7 @@ def test_as_good_as_piper(public, devices, memory, piper):
         ({"data": 5}, "stages-malformed"),
     ],
 )
-def test_broken_plans(shipped, change, code):
+def test_an_invalid_plan_gives_its_violation_code(shipped, change, code):
     first = {"data": 3, "layers": {"image": "recomputed"}} | change
     plan = GraphPlan(stages=[first, {"layers": {"text": "plain", "head": "plain"}}])
     assert [x.code for x in evaluate(shipped("two_towers"), plan).violations] == [code]

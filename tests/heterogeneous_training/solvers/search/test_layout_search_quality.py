@@ -133,7 +133,7 @@ def test_a_large_output_layer_starts_on_the_fastest_of_many_clusters():
 TWO_TYPES = Job("llama-3-8b", {"H100": 8, "A100-80G": 16}, 32, chunks=2, mixed_stages=True)
 
 
-def test_kept_costs_equal_recomputed_ones(monkeypatch):
+def test_cached_costs_equal_recomputed_ones(monkeypatch):
     kept = table.table_of(TWO_TYPES.instance().view)
     monkeypatch.setattr(table, "_MAX_CACHED_BYTES", 0)
     recomputed = table.table_of(TWO_TYPES.instance().view)
@@ -152,7 +152,7 @@ def test_the_work_bound_of_one_cluster_is_that_of_an_instance_without_the_others
 
 
 @pytest.mark.exhaustive
-def test_kept_partitions_change_neither_the_plans_nor_the_effort(monkeypatch):
+def test_cached_partitions_change_neither_the_plans_nor_the_effort(monkeypatch):
     def outcome(instance):
         search = quick_search(instance, Run(), steps=50_000)
         return search.solution, search.steps
@@ -178,7 +178,7 @@ def test_kept_partitions_change_neither_the_plans_nor_the_effort(monkeypatch):
         (False, 0.004, 0.0, 3),
     ],
 )
-def test_climbs_end_early_only_if_they_cannot_catch_up(
+def test_hill_climbs_end_early_only_if_they_cannot_catch_up(
     monkeypatch, is_default_effort, gap, gain, climbs
 ):
     """Two climbs start 3 % behind the best plan."""

@@ -177,7 +177,7 @@ def test_no_free_placement_beats_the_period_bound(seed):
 
 @pytest.mark.exhaustive
 @repeated("seed", range(100), quick=(0, 1, 2))
-def test_the_exhaustion_finds_the_best_plan_of_a_setting(seed):
+def test_exhaustive_search_finds_the_best_plan_of_a_configuration(seed):
     instance = job(seed, layers=6)
     factory = PipelineFactory(instance.view)
     for _, x in some_settings(instance, 8, seed):
@@ -241,7 +241,9 @@ def test_false_claims_are_refused(two_stages, kind, value):
         ),
     ],
 )
-def test_the_reason_names_the_field_that_leaves_no_setting(shipped, changes, field, words):
+def test_the_reason_names_the_field_that_excludes_every_configuration(
+    shipped, changes, field, words
+):
     reason = pl.solve(shipped("ib_roce_7b5", *changes.split())).why[0]
     assert reason.constraint == field
     assert words in reason.message

@@ -58,7 +58,7 @@ def test_the_fastest_gpus_stay_idle_if_their_pool_has_few_nics():
 
 
 @pytest.mark.slow
-def test_a_climbed_placement_is_tried_with_other_degrees_and_in_other_orders():
+def test_a_locally_optimal_placement_is_tried_with_other_degrees_and_orders():
     data = job(
         "llama-3.1-8b",
         256,

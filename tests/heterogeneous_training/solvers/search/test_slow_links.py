@@ -1,4 +1,4 @@
-"""Sites whose links set the pace: further sites are left out, and the answer names the link."""
+"""Sites with bottleneck links: further sites stay unused, and the answer names the link."""
 
 from itertools import combinations
 from types import SimpleNamespace
@@ -121,7 +121,7 @@ def test_an_idle_gpu_in_a_used_node_is_no_reason_for_a_slower_plan():
 
 
 @pytest.mark.parametrize(("interleave", "crossings"), [(1, 1), (2, 4)])
-def test_the_pacing_link_takes_the_time_of_its_bytes(interleave, crossings):
+def test_the_bottleneck_link_takes_the_time_of_its_bytes(interleave, crossings):
     iteration = Iteration(sites(2, "100 Mbit/s").view, chain([16, 16], interleave=interleave))
     (link,) = pacing_links(iteration, iteration.time)
 
@@ -132,7 +132,7 @@ def test_the_pacing_link_takes_the_time_of_its_bytes(interleave, crossings):
 
 
 @pytest.mark.parametrize(("interleave", "sets_the_pace"), [(1, True), (2, False)])
-def test_latency_sets_the_pace_only_where_sends_block(interleave, sets_the_pace):
+def test_latency_is_the_bottleneck_only_with_blocking_sends(interleave, sets_the_pace):
     instance = pl.load(sites(2, "100 Gbit/s"), overrides={"cluster.links[0].latency": "1 s"})
     iteration = Iteration(instance.view, chain([16, 16], interleave=interleave))
     assert bool(pacing_links(iteration, iteration.time)) == sets_the_pace
@@ -146,7 +146,7 @@ def test_latency_sets_the_pace_only_where_sends_block(interleave, sets_the_pace)
         ((100, 100), None),
     ],
 )
-def test_the_answer_names_all_links_that_set_the_pace(trunks, words):
+def test_the_answer_names_all_bottleneck_links(trunks, words):
     rates = {
         f"cluster.links[{at}].trunk": f"{x} Gbit/s" for at, x in zip((0, 2), trunks, strict=True)
     }

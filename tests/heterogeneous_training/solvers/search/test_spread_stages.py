@@ -71,7 +71,7 @@ def iteration(question, plan):
     return Iteration(pl.load(question).view, plan)
 
 
-def test_complete_rounds_keep_their_nodes_and_the_rest_takes_turns():
+def test_spread_stages_take_their_nodes_round_robin():
     nodes = [(spread_gpus(first, 8, 1, 3, 8) // 8).tolist() for first in (0, 8, 16)]
     assert nodes == [
         [0, 1, 2, 0, 1, 2, 0, 1],
@@ -86,12 +86,12 @@ def test_a_tensor_group_stays_in_its_node():
 
 
 @pytest.mark.parametrize(("spread", "senders"), [("", 8), ("a", 8), ("b", 8), ("ab", 3)])
-def test_a_send_between_rooms_takes_the_time_of_the_fullest_node(spread, senders):
+def test_a_send_between_pools_takes_the_time_of_the_fullest_node(spread, senders):
     found = iteration(rooms(3, 4), pipeline("aaabbbb", spread))
     assert found.boundaries[2].busy == pytest.approx(senders * SENT / ETHERNET)
 
 
-def test_a_node_that_sends_to_two_rooms_divides_its_nic():
+def test_a_node_that_sends_to_two_pools_divides_its_nic():
     found = iteration(rooms(4, 4, 4), pipeline("abbc", "abc"))
     assert [x.busy for x in found.boundaries[::2]] == pytest.approx([4 * SENT / ETHERNET] * 2)
 
@@ -101,7 +101,7 @@ def test_a_gpu_sends_through_one_nic_however_many_are_idle():
     assert found.boundaries[0].busy == pytest.approx(SENT / ETHERNET)
 
 
-def test_sends_within_a_room_use_nvlink_where_the_nodes_divide_the_replicas():
+def test_sends_within_a_pool_use_nvlink_where_the_nodes_divide_the_replicas():
     found = iteration(rooms(3, 4), pipeline("aabb", "ab"))
     assert [x.fabric for x in found.boundaries] == ["a", "eth", "(node)"]
     # Two of the eight replicas change their node, each through one of its four NICs.
@@ -128,7 +128,7 @@ def test_spread_rings_load_the_uplinks():
     assert seconds_per_byte("") < 1e-11
 
 
-def test_all_nodes_of_a_spread_room_are_paid_for():
+def test_all_nodes_of_a_spread_pool_are_paid_for():
     question = rooms(4, 4)
     question["job"]["tokens"] = 1e9
     packed, spread = (pl.evaluate(question, pipeline("ab", x)).metrics for x in ("", "ab"))
@@ -181,7 +181,7 @@ def test_stages_may_be_spread_where_nics_limit_the_sends(question, may_spread):
     assert pl.load(instance.data()) == instance
 
 
-def test_rooms_of_two_vendors_keep_the_placement_that_flagscale_can_start():
+def test_pools_of_two_vendors_keep_the_placement_that_flagscale_can_start():
     question = rooms(2, 2)
     question["cluster"]["pools"][1]["gpu"] = "MI300X"
     assert not pl.load(question).search.spread_stages
@@ -300,12 +300,12 @@ def test_the_runners_up_of_a_spread_plan_are_spread(solved):
     assert {each.plan.spread for each in others if len(each.plan.clusters) == 2} == {("a", "b")}
 
 
-def test_the_answer_says_over_which_nodes(solved):
+def test_the_answer_names_the_nodes_of_spread_stages(solved):
     answer = " ".join(str(solved).split())
     assert "spread over 3 nodes of `a` and 3 nodes of `b`, so that the traffic between" in answer
 
 
-def test_a_room_with_fast_nics_returns_to_consecutive_stages():
+def test_a_pool_with_fast_nics_returns_to_consecutive_stages():
     question = rooms(3, 3, search=SLOW["search"])
     question["cluster"]["pools"][1]["nics"][1]["bandwidth"] = "12.5 GB/s"
     search, plan = LayoutSearch(pl.load(question), Run()), pipeline("aaab", "ab")

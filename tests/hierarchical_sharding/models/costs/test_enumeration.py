@@ -182,7 +182,9 @@ def test_skipping_dominated_copies_keeps_the_front(count) -> None:
 
 
 @pytest.mark.parametrize("measured", [("all_gather",), ("all_gather", "all_reduce")])
-def test_tables_take_the_evaluators_curve_for_what_was_not_measured(build, measured) -> None:
+def test_cost_tables_and_evaluator_use_the_same_curve_for_an_unmeasured_collective(
+    build, measured
+) -> None:
     """A scatter runs at the efficiency of the gather, whatever that of the all-reduce."""
     shares = {"all_gather": 0.5, "all_reduce": 0.25}
     curves = [
@@ -201,8 +203,7 @@ def test_tables_take_the_evaluators_curve_for_what_was_not_measured(build, measu
 
 @pytest.mark.exhaustive
 @repeated("count", [20, 60], quick=1)
-def test_the_check_confirms_the_bound_of_mixed_plans(count) -> None:
-    """On random instances the prices of a method prove what it says, or that nothing fits."""
+def test_the_check_confirms_the_lagrangian_bound_of_mixed_plans(count) -> None:
     compared = 0
     for seed in range(count):
         instance = sample(seed, is_mixed=True)
@@ -237,8 +238,7 @@ def test_the_evaluator_catches_a_wrong_cost_of_the_chosen_plan(build, monkeypatc
         pl.solve(instance, "exhaustive")
 
 
-def test_too_many_plans_for_a_second_look_are_taken_on_trust(build, monkeypatch) -> None:
-    """The result then says whose word the optimum is, and that there is no plan."""
+def test_an_optimum_over_too_many_plans_to_verify_is_solver_reported(build, monkeypatch) -> None:
     monkeypatch.setattr(uniform, "MAX_VERIFIED_PLANS", 1)
     result = pl.solve(build(training={"microbatches": 4}, limits={"memory": "5 GB"}))
     assert (result.status, result.bound_source) == ("optimal", "solver")

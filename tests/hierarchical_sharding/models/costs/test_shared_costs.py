@@ -1,4 +1,4 @@
-"""The terms that price a sharding as `train` does: by hand, and in every search."""
+"""The cost terms shared with `train`, against hand calculations and in every search."""
 
 import numpy as np
 import pytest
@@ -70,8 +70,8 @@ def test_buckets_have_their_own_latency_and_overlap(build, hierarchy, stage, mil
     assert pl.evaluate(instance, zero(stage)).value == pytest.approx(0.12 + milliseconds / 1000)
 
 
-def test_the_embedding_neither_hides_nor_is_hidden(build):
-    """Forward, 30 of 40 ms cover. Backward, 72 of 120 ms of collectives can be hidden."""
+def test_the_embedding_takes_no_part_in_overlap(build):
+    """Forward, 30 of 40 ms of compute can overlap; backward, 72 of 120 ms of collectives."""
     batch = BATCH | {"backward": "200 ms"}
     training = {"batch": batch, "overlap": "all", "covering": 0.75, "coverable": 0.6}
     instance = build(training=training, objective="step_time")
@@ -90,20 +90,20 @@ def test_a_tied_embedding_computes_but_hides_nothing():
 
 
 @pytest.mark.parametrize(("framework", "stages"), [("megatron", 2), ("deepspeed", 3), (None, 2)])
-def test_which_stages_use_buckets(framework, stages):
+def test_the_framework_decides_which_zero_stages_use_buckets(framework, stages):
     assert llama(framework=framework).view.bucket_stages == stages
     assert llama(framework="torchtitan").training.buckets is None
 
 
-def test_fsdp2_holds_one_table_and_its_neighbour():
-    """Gathered weights, gradient and reduction input of a table; a layer is in flight."""
+def test_fsdp2_buffers_one_embedding_and_one_layer():
+    """The embedding has gathered weights, a gradient and a reduction input."""
     metrics = pl.evaluate(llama(), zero(3, [8, 1])).metrics
     buffers = metrics["memory"] - metrics["memory_activations"] - 16 * 8_030_261_248 / 8
     assert buffers == pytest.approx(8 * (TABLE + 4096) + 6 * LAYER)
 
 
-def test_megatron_fsdp_gathers_both_tables_and_reduces_one():
-    """Two layers are gathered too, and three have a bucket. Autograd has one table."""
+def test_megatron_fsdp_gathers_both_embeddings_and_reduces_one():
+    """Two layers are gathered too, and three have a bucket. Autograd holds one embedding."""
     metrics = pl.evaluate(llama(framework="megatron"), zero(3, [8, 1])).metrics
     buffers = metrics["memory"] - metrics["memory_activations"] - 18 * 8_030_261_248 / 8
     assert buffers == pytest.approx((2 * 2 + 4 + 2) * TABLE + (2 * 2 + 3 * 4) * LAYER, rel=1e-4)
@@ -113,7 +113,9 @@ def test_megatron_fsdp_gathers_both_tables_and_reduces_one():
     ("is_separate", "buffers"),
     [(True, 4 * (40e6 + LAYER + TABLE) + 2 * TABLE), (False, 4 * (1e9 + 2 * LAYER) + 12 * TABLE)],
 )
-def test_the_reduction_queue_of_zero_2(build, hierarchy, is_separate, buffers):
+def test_the_memory_of_zero_2_includes_the_reduction_queue_of_megatron_fsdp(
+    build, hierarchy, is_separate, buffers
+):
     model = {"architecture": "llama-3-8b", "gradient_bytes": 4, "separate_output": is_separate}
     policy = {"frameworks": ["megatron_fsdp"], "as_exported": True}
     memory = pl.evaluate(build(model=model, policy=policy), zero(2)).metrics["memory"]
@@ -149,7 +151,7 @@ def test_rings_on_different_levels_run_concurrently(
     ("name", "is_separate", "calls"),
     [("llama-3-8b", None, 2), ("llama-3-8b", False, 1), ("llama-3.2-1b", None, 1)],
 )
-def test_an_architecture_has_two_tables_unless_they_are_tied(build, name, is_separate, calls):
+def test_an_architecture_has_two_embeddings_unless_they_are_tied(build, name, is_separate, calls):
     instance = build(model={"architecture": name, "separate_output": is_separate})
     tables = instance.view.layers[-1]
     assert tables.buckets == calls

@@ -1,4 +1,4 @@
-"""Plans under `policy.frameworks`: one framework runs the whole plan, shapes and bits."""
+"""Under `policy.frameworks`, one framework must support a plan's sharding and bit widths."""
 
 import math
 
@@ -62,7 +62,7 @@ def runners(instance, plan) -> list[str]:
         (["any"], None),
     ],
 )
-def test_fastest_bits_are_those_of_the_framework(build, frameworks, value) -> None:
+def test_bit_widths_are_limited_to_those_of_the_framework(build, frameworks, value) -> None:
     """FSDP2 sends 16 bits only, so fewer bits that the policy allows gain it nothing."""
     instance = build(
         precision=LOW,
@@ -79,8 +79,7 @@ def test_fastest_bits_are_those_of_the_framework(build, frameworks, value) -> No
     assert set(result.plan.sharding.bits.model_dump().values()) == {16}
 
 
-def test_quantised_deepspeed_splits_everything(build) -> None:
-    """Where little memory forces stage 3, DeepSpeed's plan quantises as ZeRO++ does."""
+def test_deepspeed_quantises_like_zero_plus_plus_if_memory_forces_stage_3(build) -> None:
     instance = build(
         precision=LOW,
         policy={"frameworks": ["deepspeed"]},
@@ -94,8 +93,7 @@ def test_quantised_deepspeed_splits_everything(build) -> None:
     assert (bits.forward, bits.backward, bits.gradients) == (8, 8, 4)
 
 
-def test_bits_without_a_plan_are_proved_to_leave_none(build) -> None:
-    """A policy whose bits a framework never sends leaves no plan, whatever the memory."""
+def test_unsupported_bit_widths_are_proved_infeasible(build) -> None:
     instance = build(
         precision={"gradients": 4, "sync": 4},
         policy={"frameworks": ["fsdp2"]},
@@ -107,8 +105,7 @@ def test_bits_without_a_plan_are_proved_to_leave_none(build) -> None:
 
 
 @repeated("frameworks", CHOICES, quick=1, in_ci=(0, 1, 5), ids="+".join)
-def test_uniform_optimum_equals_brute_force(frameworks) -> None:
-    """On random policies of bits the optimum is what loops over each framework find."""
+def test_the_uniform_optimum_equals_brute_force_over_frameworks_and_bit_widths(frameworks) -> None:
     compared = 0
     for seed in range(3000, 3015):
         data = draw(np.random.default_rng(seed))
@@ -174,8 +171,7 @@ def test_mixed_optimum_equals_brute_force(frameworks) -> None:
     assert compared >= 3
 
 
-def test_plans_that_two_frameworks_share_are_faults(build) -> None:
-    """Layers that different frameworks could run do not make a plan that one can run."""
+def test_a_plan_that_needs_two_frameworks_is_a_violation(build) -> None:
     stage_2, strided = sharding(ONE, ONE, N, N), sharding(*[(1, 2)] * 4)
     plan = MixedPlan(
         shares=(
@@ -191,8 +187,7 @@ def test_plans_that_two_frameworks_share_are_faults(build) -> None:
     assert evaluate(build(model=TEN, policy=policy), plan).violations == ()
 
 
-def test_bits_a_framework_cannot_send_are_faults(build) -> None:
-    """The evaluator holds bits against the frameworks of the policy, not shapes alone."""
+def test_an_unsupported_bit_width_is_a_violation(build) -> None:
     plan = MixedPlan(
         shares=(Share(layer="layer", count=10, sharding=sharding(*[N] * 4, bits={"gradients": 4})),)
     )
@@ -202,16 +197,14 @@ def test_bits_a_framework_cannot_send_are_faults(build) -> None:
         assert [fault.code for fault in evaluate(instance, plan).violations] == codes
 
 
-def test_least_memory_of_frameworks_that_do_not_mix(build) -> None:
-    """Whether layers may differ changes nothing for a framework that splits all alike."""
+def test_allowing_mixed_plans_keeps_the_minimum_memory_of_a_uniform_only_framework(build) -> None:
     policy = {"frameworks": ["internevo"]}
     alike = build(model=TEN, policy=policy)
     apart = build(model=TEN, policy={**policy, "mixed": True})
     assert min_allowed_memory(apart.view) == min_allowed_memory(alike.view) == 4e9
 
 
-def test_experts_under_a_framework_without_them(build) -> None:
-    """DeepSpeed has no plan for experts on other devices; the reason does not ask for `mixed`."""
+def test_expert_parallelism_is_infeasible_in_deepspeed_and_mixed_is_not_suggested(build) -> None:
     classes = [
         {"name": "dense", "count": 2, "parameters": 1e8},
         {"name": "experts", "count": 2, "parameters": 4e8, "expert_parallel": 2},

@@ -34,7 +34,7 @@ def uniform(parameters, gradients, optimizer, schedule=0):
         (uniform([1, 1], [1, 1], [2, 2]), (10 + 20) + 60),
     ],
 )
-def test_waits_by_hand(build, plan, waits):
+def test_exposed_communication_matches_a_hand_calculation(build, plan, waits):
     """Of 3 micro-batches with passes of 40 ms each, a quarter of the overlapped time is exposed."""
     step = {"microbatches": 3, "forward": "40 ms", "backward": "40 ms"}
     instance = build(training=step | {"overlap": "all", "exposed": 0.25}, objective="step_time")
@@ -92,7 +92,7 @@ def predicted(run):
 
 @pytest.mark.slow
 @pytest.mark.skipif(not RUNS.exists(), reason=f"{RUNS} is missing; set PLANNER_DATA")
-def test_published_runs_with_fsdp():
+def test_predictions_match_published_fsdp_runs():
     """The constants were fitted to these runs, in `heterogeneous_training`."""
     wanted = {"sharding": "parameters", "precision": "bf16", "experts": ""}
     wanted |= dict.fromkeys(("tensor", "context", "pipeline"), "1")

@@ -1,4 +1,4 @@
-"""Certificates prove what they claim; broken ones are refused by name."""
+"""Valid certificates are accepted, and invalid ones are rejected with a specific code."""
 
 import math
 
@@ -43,8 +43,7 @@ def codes(instance: pl.Instance, certificate: object) -> set[str]:
     return {violation.code for violation in check_certificate(instance, certificate).violations}
 
 
-def test_enumeration_lists_the_front(build) -> None:
-    """Value, memory and both columns of the front are compared with a new search."""
+def test_the_optimum_and_front_of_an_enumeration_certificate_are_recomputed(build) -> None:
     instance = build(training={"microbatches": 4})
     honest = certify(find_optimum(instance.view))
     assert codes(instance, honest) == set()
@@ -60,14 +59,12 @@ def test_enumeration_lists_the_front(build) -> None:
 
 
 def test_enumeration_of_uniform_plans_proves_nothing_about_mixed_ones(build) -> None:
-    """A front of uniform plans is no bound where layers may differ."""
     honest = certify(find_optimum(build(training={"microbatches": 4}).view))
     assert codes(build(**MIXED), honest) == {"certificate-kind"}
 
 
 @pytest.mark.exhaustive
-def test_prices_are_recomputed(mixed) -> None:
-    """A bound that the prices do not give, and prices out of range, are refused."""
+def test_a_wrong_lagrangian_bound_or_invalid_multipliers_are_rejected(mixed) -> None:
     instance, honest = mixed
     assert codes(instance, honest) == set()
     more = honest.model_copy(update={"value": honest.value * 1.01})
@@ -76,8 +73,7 @@ def test_prices_are_recomputed(mixed) -> None:
         assert codes(instance, repriced(honest, change)) == {"certificate-multiplier"}
 
 
-def test_every_case_of_buffers_needs_prices(mixed) -> None:
-    """Leaving a case or a schedule out, or naming another size, is refused."""
+def test_a_certificate_needs_multipliers_for_every_schedule_and_buffer_size(mixed) -> None:
     instance, honest = mixed
     fewer = honest.model_copy(update={"schedules": (honest.schedules[0][1:],)})
     none = honest.model_copy(update={"schedules": ()})
@@ -94,8 +90,7 @@ def repriced(certificate: MixedCertificate, change: dict[str, float]) -> MixedCe
 
 
 @pytest.mark.exhaustive
-def test_any_prices_bound_every_mixed_plan() -> None:
-    """Random prices never prove more than brute force finds."""
+def test_random_multipliers_give_a_valid_bound_on_mixed_plans() -> None:
     tried, rng = 0, np.random.default_rng(5)
     for seed in range(2000, 2060):
         instance = pl.load(draw(np.random.default_rng(seed)))
@@ -127,8 +122,7 @@ def same_fanout(instance: pl.Instance) -> bool:
 
 @pytest.mark.exhaustive
 @repeated("count", [60, 200], quick=1)
-def test_floor_never_exceeds_an_optimum(count) -> None:
-    """On random machines, also with bits, unsorted rates, prefetch and device limits."""
+def test_the_floor_certificate_never_exceeds_the_optimum(count) -> None:
     tried = reached = 0
     for seed in range(count):
         data = draw(np.random.default_rng(seed))
@@ -157,19 +151,18 @@ def test_floor_never_exceeds_an_optimum(count) -> None:
         {"model": {"parameters": 1e9, "unit_parameters": 0, "gradient_bytes": 4}},
     ],
 )
-def test_floor_is_refused_where_it_may_not_hold(build, fields) -> None:
-    """Pipelined collectives and differing widths have no floor."""
+def test_the_floor_certificate_is_rejected_for_pipelined_collectives_or_unequal_widths(
+    build, fields
+) -> None:
     assert codes(build(**fields), FloorCertificate(value=0.1)) == {"certificate-kind"}
 
 
-def test_floor_is_recomputed(build) -> None:
-    """A floor that is told too high is refused."""
+def test_an_overstated_floor_certificate_is_rejected(build) -> None:
     assert codes(build(), FloorCertificate(value=0.12)) == set()
     assert codes(build(), FloorCertificate(value=0.13)) == {"certificate-value"}
 
 
-def test_memory_is_recomputed(build) -> None:
-    """The smallest memory has to exceed the limit, and to be told rightly."""
+def test_a_memory_certificate_needs_the_true_minimum_above_the_limit(build) -> None:
     small = build(limits={"memory": "3 GB"})
     checked = check_certificate(small, MemoryCertificate(smallest=4e9))
     assert checked.infeasible
@@ -178,8 +171,7 @@ def test_memory_is_recomputed(build) -> None:
     assert codes(build(), MemoryCertificate(smallest=4e9)) == {"certificate-kind"}
 
 
-def test_policy_that_excludes_every_plan(build) -> None:
-    """What frameworks, groups or keeping leave over is looked at again."""
+def test_a_certificate_that_the_policy_excludes_every_plan_is_recomputed(build) -> None:
     instance = build(
         model={"parameters": 1e9, "unit_parameters": 1e9},
         policy={"frameworks": ["fsdp2"]},
@@ -197,7 +189,6 @@ def test_policy_that_excludes_every_plan(build) -> None:
 
 
 def test_bounds_are_rounded_down(build) -> None:
-    """No proven bound lies above the value it stands for."""
     instance = build(training={"microbatches": 3})
     found = find_optimum(instance.view)
     checked = check_certificate(instance, certify(found))

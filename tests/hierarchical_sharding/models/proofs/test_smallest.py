@@ -1,4 +1,4 @@
-"""The smallest achievable memory, and input that leaves no choice at all."""
+"""The minimum memory of any plan, and inputs that allow no plan."""
 
 import itertools
 
@@ -18,16 +18,14 @@ CLASSES = [
 
 @pytest.mark.parametrize("keep", [[False], [True], [False, True]])
 @pytest.mark.parametrize("classes", [CLASSES[:2], CLASSES])
-def test_smallest_memory_is_that_of_the_front(build, classes, keep) -> None:
-    """With one sharding for all classes no class goes its own way to save a buffer."""
+def test_the_minimum_memory_is_the_first_point_of_the_pareto_front(build, classes, keep) -> None:
     view = build(model={"classes": classes}, policy={"keep": keep}).view
     assert smallest_memory(view).total == pytest.approx(
         float(find_optimum(view).front.memory[0]), rel=1e-12
     )
 
 
-def test_following_the_advice_leads_to_a_plan(build) -> None:
-    """A limit at the smallest memory told has a plan, one just below has none."""
+def test_the_reported_minimum_memory_is_the_smallest_feasible_limit(build) -> None:
     least = smallest_memory(build(model={"classes": CLASSES}).view).total
     found = [
         pl.solve(build(model={"classes": CLASSES}, limits={"memory": f"{least * share!r} B"}))
@@ -44,15 +42,13 @@ def test_following_the_advice_leads_to_a_plan(build) -> None:
         ("policy", "keep"),
     ],
 )
-def test_an_empty_choice_is_refused(build, section, field) -> None:
-    """A list with nothing to choose from is a fault of the input."""
+def test_an_empty_list_of_choices_is_an_input_error(build, section, field) -> None:
     with pytest.raises(InputError) as caught:
         build(**{section: {field: []}})
     assert caught.value.findings[0].path == f"{section}.{field}"
 
 
-def test_without_a_memory_limit_none_is_blamed(build) -> None:
-    """Too few communicators are the only thing in the way, and the only thing named."""
+def test_a_binding_communicator_limit_is_the_only_reason_given(build) -> None:
     instance = build(
         model={"classes": CLASSES},
         policy={"mixed": True, "keep": [True]},

@@ -17,8 +17,7 @@ def sharding(shards: tuple[int, int], **more: object) -> Sharding:
     return Sharding(**{**states, **more})
 
 
-def test_memory_binds_where_it_is_full(build) -> None:
-    """The field of the largest kind of memory is named, then the busiest level."""
+def test_full_memory_names_its_largest_part_and_then_the_busiest_level(build) -> None:
     instance = build(training={"microbatches": 4}, limits={"memory": "5 GB"})
     reasons = explain(instance, pl.solve(instance).plan, None)
     assert [reason.code for reason in reasons] == ["memory-binds", "collective-binds"]
@@ -43,29 +42,25 @@ def test_slow_level_is_named(build) -> None:
     assert (reason.code, reason.where) == ("collective-binds", "level1")
 
 
-def test_compute_binds_where_it_takes_longer(build) -> None:
-    """A step whose communication hides is limited by its computation."""
+def test_compute_is_the_bottleneck_if_communication_is_overlapped(build) -> None:
     training = {"forward": "1 s", "backward": "2 s", "overlap": "prefetch"}
     instance = build(training=training, objective="step_time")
     codes = [reason.code for reason in explain(instance, pl.solve(instance).plan, None)]
     assert codes[0] == "compute-binds"
 
 
-def test_unreadable_plans_are_not_explained(build) -> None:
-    """Nothing is said of a plan that does not fit the machine."""
+def test_a_plan_with_invalid_degrees_is_not_explained(build) -> None:
     assert explain(build(), UniformPlan(sharding=sharding((3, 3))), None) == []
 
 
-def test_changes_of_uniform_plans() -> None:
-    """Each vector, the keeping of gathers, the bits and the schedule count once."""
+def test_each_changed_setting_of_a_uniform_plan_counts_once() -> None:
     old = UniformPlan(sharding=sharding((2, 2)))
     assert changes(old, old) == 0
     new = UniformPlan(sharding=sharding((2, 2), gradients=(1, 1), keep=True), schedule=1)
     assert changes(old, new) == 3
 
 
-def test_changes_of_mixed_plans() -> None:
-    """Layers that had the same sharding before do not count, wherever they stand."""
+def test_changes_of_a_mixed_plan_count_only_resharded_layers() -> None:
     one, other = sharding((2, 2)), sharding((1, 1))
 
     def plan(first: int, second: int) -> MixedPlan:

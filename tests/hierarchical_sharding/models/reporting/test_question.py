@@ -32,7 +32,7 @@ def test_the_question_has_the_padded_batch():
 
 
 @pytest.mark.exhaustive
-def test_the_devices_of_a_node_share_what_enters_it():
+def test_the_devices_of_a_node_share_its_incoming_traffic():
     instance = changed({"cluster": "dgx_h100:16", "job.batch": 128})
     metrics = pl.solve(instance, method="zero3").metrics
     # Two gathers of 16-bit weights and one reduction of 32-bit gradients, on a ring of 128.

@@ -1,4 +1,4 @@
-"""The shardings that layers choose from: few are held of many, and none is missed."""
+"""Dominance pruning of the sharding options of a layer class."""
 
 import dataclasses
 
@@ -18,8 +18,7 @@ from planner.solvers.hierarchical_sharding.common.skyline import skyline
 
 
 @repeated("seed", range(15), quick=5, in_ci=ALL)
-def test_options_left_out_are_never_the_cheapest(seed: int) -> None:
-    """Under any prices the options that are held are as cheap as all of them."""
+def test_pruned_options_are_never_cheapest_under_any_multipliers(seed: int) -> None:
     data = draw(np.random.default_rng(seed))
     data["policy"]["mixed"] = True
     view = dataclasses.replace(pl.load(data).view, communicators=None)
@@ -34,8 +33,8 @@ def test_options_left_out_are_never_the_cheapest(seed: int) -> None:
 
 
 @pytest.mark.exhaustive
-def test_blocks_are_reduced_before_they_are_joined(build, hierarchy) -> None:
-    """Of 590,625 shardings with and 80,000 without a second copy a few thousand are held."""
+def test_blocks_are_pruned_before_they_are_merged(build, hierarchy) -> None:
+    """A few thousand remain of 590,625 shardings with a secondary copy, or 80,000 without."""
     levels = hierarchy((8, 450), (12, 400), (36, 3200), latency="9 us")
     view = build(levels, policy={"mixed": True}, limits={"memory": "60 GB"}).view
     assert option_count(view) == 590_625 + 80_000

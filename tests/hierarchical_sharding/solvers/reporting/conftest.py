@@ -1,4 +1,4 @@
-"""Small machines: levels by fanout and rate, one model, and plans by their vectors."""
+"""Builds small clusters from fanouts and rates, and plans from sharding degrees."""
 
 from collections.abc import Callable
 from typing import Any

@@ -16,27 +16,26 @@ def _codes(instance, chosen):
     ("parameters", "bits", "expected"),
     [(64e6, 4, []), (63e6 + 4, 4, ["quantised-length"]), (63e6 + 4, 16, [])],
 )
-def test_quantised_shards_are_multiples_of_eight(make, plan, parameters, bits, expected):
-    """Quantised shards of a length that is no multiple of 8 values are named."""
+def test_quantised_shards_that_are_no_multiple_of_eight_get_a_warning(
+    make, plan, parameters, bits, expected
+):
     instance = make(LEVELS, parameters=parameters, precision={"gradients": [16, 4]})
     assert _codes(instance, plan(N, N, N, N, gradients=bits)) == expected
 
 
-def test_idle_collectives_do_not_count(make, plan):
-    """Bits of a collective that never runs need no shards of any length."""
+def test_a_quantised_collective_that_never_runs_gets_no_warning(make, plan):
     instance = make(LEVELS, parameters=63e6 + 4, precision={"update": [16, 4], "sync": [16, 4]})
     assert _codes(instance, plan(N, N, N, N, update=4, sync=4)) == []
 
 
-def test_24_devices_as_published(make, plan):
-    """The case of DeepSpeed issue 4386: 24 devices cut a power of two into uneven shards."""
+def test_24_devices_get_the_warning_on_uneven_shards(make, plan):
+    """The case of DeepSpeed issue 4386."""
     instance = make([(8, 100), (3, 40)], parameters=2**20, precision={"gradients": [16, 4]})
     whole = (8, 3)
     assert _codes(instance, plan(*[whole] * 4, gradients=4)) == ["quantised-length"]
 
 
-def test_second_copy_on_one_node(make, plan):
-    """A second copy where all devices hang on one level is pointless."""
+def test_a_secondary_copy_on_a_single_node_gets_a_warning(make, plan):
     instance = make([(8, 100), (1, 40)])
     codes = _codes(instance, plan((8, 1), (2, 1), (8, 1), (8, 1)))
     assert codes[0] == "copy-one-level"
@@ -52,8 +51,7 @@ def test_dominated_copy_names_the_better_plan(make, plan, microbatches, time):
     assert "4.19095 GiB instead of 4.65661 GiB" in found.message
 
 
-def test_plain_plans_have_none(make, plan):
-    """ZeRO-3 and MiCS without quantisation give no cause for warnings."""
+def test_unquantised_zero_3_and_mics_get_no_warning(make, plan):
     instance = make(LEVELS)
     for vector in (N, NODE):
         assert _codes(instance, plan(*[vector] * 4)) == []

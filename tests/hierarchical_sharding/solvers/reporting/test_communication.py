@@ -13,8 +13,8 @@ from planner.solvers.hierarchical_sharding.reporting.communication import collec
 W1 = [(2, 100), (2, 20)]
 
 
-def test_three_level_style_plan_of_w1(make, plan):
-    """Weights over the pair, the rest over all: every row is checked by hand."""
+def test_the_rows_of_a_small_plan_match_a_hand_calculation(make, plan):
+    """Weights are sharded over a pair of devices, and the other states over all four."""
     instance = make(W1, training={"microbatches": 4})
     table = collective_table(instance, plan((2, 1), (2, 1), (2, 2), (2, 2)))
     found = [(r.collective, r.operation, r.times, r.group_size, r.groups) for r in table.rows]
@@ -33,8 +33,7 @@ def test_three_level_style_plan_of_w1(make, plan):
     assert update.seconds == pytest.approx(0.05)
 
 
-def test_groups_are_told_once_with_their_users(make, plan):
-    """Rank lists cover all devices; collectives of equal groups share them."""
+def test_each_process_group_is_listed_once_with_its_collectives(make, plan):
     instance = make(W1, training={"microbatches": 4})
     table = collective_table(instance, plan((2, 1), (2, 1), (2, 2), (2, 2)))
     groups = [(group.used_by, group.ranks.tolist()) for group in table.groups]
@@ -74,8 +73,7 @@ def test_calls_count_layers_and_buckets(make, plan):
     assert [(row.layer, row.layers, row.calls) for row in rows] == [("block", 10, 60)] * 3
 
 
-def test_mixed_plans_have_rows_per_share(make):
-    """Each share of a mixed plan has its own rows."""
+def test_a_mixed_plan_has_rows_for_each_of_its_shardings(make):
     classes = [{"name": "block", "count": 10, "parameters": 1e8}]
     instance = make(W1, model={"classes": classes}, policy={"mixed": True})
     one, whole = (1, 1), (2, 2)
@@ -100,8 +98,7 @@ def test_mixed_plans_have_rows_per_share(make):
     assert total == pytest.approx(evaluate(instance, mixed).metrics["communication_time"])
 
 
-def test_equal_groups_of_shares_are_told_once(make):
-    """Groups that two shares reach from different shardings are the same groups."""
+def test_a_process_group_of_two_shardings_is_listed_once(make):
     classes = [{"name": "block", "count": 2, "parameters": 1e8}]
     levels = [(4, 100), (2, 50), (2, 20)]
     instance = make(levels, model={"classes": classes}, policy={"mixed": True})
@@ -119,7 +116,6 @@ def test_equal_groups_of_shares_are_told_once(make):
 
 
 def test_one_device_communicates_nothing(make):
-    """A machine of one device has neither rows nor groups."""
     instance = make([(1, 100)])
     found = find_optimum(instance.view)
     table = collective_table(instance, found.plan(found.best))

@@ -1,4 +1,4 @@
-"""The figures of the page on hierarchical sharding are those of the evaluator."""
+"""The numbers in the manual's page on hierarchical sharding match the evaluator."""
 
 import re
 from pathlib import Path
@@ -46,8 +46,7 @@ def test_worked_example(make):
             assert _costs(instance, sharding) == pytest.approx((float(time), float(memory)))
 
 
-def test_mics_or_hpz(make):
-    """Every row of the table of DGX A100, named plans and the two that no name has."""
+def test_the_table_of_mics_and_hpz_on_dgx_a100_matches_the_evaluator(make):
     node, whole = (8, 1), (8, 16)
     own = {
         "weights in the node, rest over all": (node, whole),

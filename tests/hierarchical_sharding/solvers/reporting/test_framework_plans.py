@@ -24,8 +24,9 @@ def _rows(plans):
 @pytest.mark.parametrize("framework", [*FRAMEWORKS, "deepspeed_mics"])
 @pytest.mark.parametrize("secondary", [True, False])
 @pytest.mark.parametrize("fanout", [(1,), (4,), (2, 2), (4, 1, 6), (6, 4), (2, 4, 12)])
-def test_same_plans_as_filtering_all(framework, secondary, fanout):
-    """What is made for a framework is exactly what the rule picks from the lattice."""
+def test_the_plans_generated_for_a_framework_equal_a_filter_of_all_plans(
+    framework, secondary, fanout
+):
     vectors = DegreeVectors(fanout)
     expected = set()
     for block in all_chains(fanout, secondary=secondary):
@@ -38,8 +39,7 @@ def test_same_plans_as_filtering_all(framework, secondary, fanout):
     assert len(found) == len(expected)
 
 
-def test_large_machines_take_few_plans():
-    """On a machine of 69 million plans each framework has far fewer."""
+def test_a_framework_enumerates_few_of_the_plans_of_a_large_cluster():
     vectors = DegreeVectors((8, 9, 16, 32, 4))
     sizes = {name: len(framework_plans(vectors, name, secondary=True)) for name in FRAMEWORKS}
     assert max(sizes.values()) < 100_000

@@ -1,4 +1,4 @@
-"""The front and the runner-ups, against looking at every plan in plain Python."""
+"""The Pareto front and the runners-up, against brute force."""
 
 import numpy as np
 import pytest
@@ -14,15 +14,13 @@ from planner.solvers.hierarchical_sharding.reporting.runners_up import (
 )
 
 
-def test_front_of_w1(make):
-    """The front with four micro-batches is the one worked out by hand."""
+def test_the_front_on_four_devices_matches_a_hand_calculation(make):
     seen = landscape(make([(2, 100), (2, 20)], training={"microbatches": 4}).view)
     points = [(round(c.memory / 1e9, 9), round(c.time, 9)) for c in seen.front]
     assert points == [(4, 0.72), (4.5, 0.37), (5, 0.22), (6, 0.15), (7, 0.12)]
 
 
-def test_candidates_cost_what_they_say(make):
-    """Every plan on the front and near the optimum evaluates to its memory and time."""
+def test_front_and_runners_up_evaluate_to_their_stated_memory_and_time(make):
     instance = make([(4, 100), (6, 30)], limits={"memory": "6 GB"}, training={"microbatches": 2})
     seen = landscape(instance.view)
     assert len(seen.near) > 1
@@ -34,8 +32,7 @@ def test_candidates_cost_what_they_say(make):
 
 @pytest.mark.parametrize("compute", [0, 30])
 @pytest.mark.parametrize("seed", range(6))
-def test_near_plans_equal_plain_search(make, seed, compute):
-    """All distinct pairs of time and memory within 2 % of the best, and no others."""
+def test_runners_up_within_two_percent_equal_brute_force(make, seed, compute):
     rng = np.random.default_rng(seed)
     levels = [(int(rng.choice([2, 4, 6])), float(rng.integers(50, 120))) for _ in range(2)]
     if seed % 2:
@@ -59,15 +56,13 @@ def test_near_plans_equal_plain_search(make, seed, compute):
     assert found == expected[: MAX_LISTED + 1]
 
 
-def test_nothing_fits(make):
-    """Without a plan that fits there are no runner-ups, but there is a front."""
+def test_an_infeasible_instance_has_a_front_but_no_runners_up(make):
     seen = landscape(make([(2, 100)], limits={"memory": "1 GB"}).view)
     assert seen.near == ()
     assert len(seen.front) == 2
 
 
-def test_front_level_by_level(make, monkeypatch):
-    """Where plans are too many to look at, memory and time of the front are still told."""
+def test_the_front_is_computed_by_level_if_plans_are_too_many_to_enumerate(make, monkeypatch):
     from planner.solvers.hierarchical_sharding.common import uniform_optimum as optimum
 
     view = make([(2, 100), (2, 20)], limits={"memory": "5 GB"}, training={"microbatches": 4}).view

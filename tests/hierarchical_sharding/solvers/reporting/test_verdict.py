@@ -1,4 +1,4 @@
-"""Which frameworks can run a plan, and what the nearest plan they can run loses."""
+"""Which frameworks support a plan, and the slowdown of their nearest supported plan."""
 
 from dataclasses import replace
 
@@ -34,8 +34,9 @@ LEVELS = [(4, 100), (2, 40)]
         (((1, 2), (1, 2), (1, 2), (1, 2)), False, {"fsdp2"}),  # strided group
     ],
 )
-def test_who_can_run_what(make, plan, vectors, keep, able):
-    """Named plans have the frameworks that are documented for them."""
+def test_standard_plans_are_supported_by_their_documented_frameworks(
+    make, plan, vectors, keep, able
+):
     view = make(LEVELS).view
     shares = shares_of(view, plan(*vectors, keep=keep))
     assert {name for name in FRAMEWORKS if refusal(view, name, shares) is None} == able
@@ -54,8 +55,8 @@ def test_who_can_run_what(make, plan, vectors, keep, able):
         ((N, N, N, N), {"sync": 4, "update": 8}, True),
     ],
 )
-def test_bits_of_deepspeed(make, plan, vectors, bits, able):
-    """Only stage 3 quantises: weights with 8 bits in both passes, gradients with 4."""
+def test_deepspeed_quantises_only_in_stage_3(make, plan, vectors, bits, able):
+    """Weights have 8 bits in both passes, and gradients 4."""
     every = {name: [16, 8, 4] for name in ("forward", "backward", "gradients", "sync", "update")}
     view = make(LEVELS, precision=every).view
     assert (refusal(view, "deepspeed", shares_of(view, plan(*vectors, **bits))) is None) == able
@@ -63,8 +64,7 @@ def test_bits_of_deepspeed(make, plan, vectors, bits, able):
         assert refusal(view, "fsdp2", shares_of(view, plan(*[N] * 4, **bits))) is not None
 
 
-def test_expressible_plan_is_its_own_nearest(make, plan):
-    """A plan that can be run loses nothing."""
+def test_a_supported_plan_is_its_own_nearest_plan(make, plan):
     chosen = plan(N, N, N, N)
     found = verdict(make(LEVELS), "deepspeed", chosen)
     assert found.expressible
@@ -72,7 +72,7 @@ def test_expressible_plan_is_its_own_nearest(make, plan):
     assert (found.nearest.lost_time, found.nearest.lost_memory) == (0, 0)
 
 
-def test_loss_of_w1_by_hand(make, plan):
+def test_the_slowdown_of_the_nearest_plan_matches_a_hand_calculation(make, plan):
     """With 5 GB the best plan takes 0.22 s; DeepSpeed and FSDP2 are left with hpZ at 0.52 s."""
     instance = make([(2, 100), (2, 20)], limits={"memory": "5 GB"}, training={"microbatches": 4})
     found = {v.framework: v for v in verdicts(instance, plan((2, 1), (2, 1), (2, 1), (2, 2)))}
@@ -87,8 +87,7 @@ def test_loss_of_w1_by_hand(make, plan):
 
 @repeated("seed", range(6), quick=1, in_ci=2)
 @pytest.mark.parametrize("framework", FRAMEWORKS)
-def test_nearest_is_the_optimum_of_the_framework(make, plan, framework, seed):
-    """The nearest plan equals the search over all plans with the framework asked for."""
+def test_the_nearest_plan_is_the_optimum_for_its_framework(make, plan, framework, seed):
     rng = np.random.default_rng(seed)
     levels = [(int(rng.choice([2, 3, 4])), float(rng.integers(20, 200))) for _ in range(3)]
     training = {"microbatches": int(rng.integers(1, 4))}
@@ -105,8 +104,7 @@ def test_nearest_is_the_optimum_of_the_framework(make, plan, framework, seed):
     assert found.nearest.memory == pytest.approx(optimum.memory, rel=1e-9)
 
 
-def test_nearest_keeps_to_the_policy(make, plan):
-    """Bits that the user did not allow are not proposed, kept gathers neither."""
+def test_the_nearest_plan_obeys_the_policy_on_bit_widths_and_kept_gathers(make, plan):
     quantised = {"forward": [16, 8], "backward": [16, 8], "gradients": [16, 4]}
     memory = {"memory": "3 GB"}
     for precision, expected in ((quantised, (8, 8, 4)), ({}, (16, 16, 16))):
@@ -118,8 +116,7 @@ def test_nearest_keeps_to_the_policy(make, plan):
 
 
 @repeated("seed", range(12), quick=1, in_ci=4)
-def test_nearest_plans_can_be_run_and_are_allowed(make, plan, seed):
-    """Whatever the policy, a nearest plan breaks none of it, and its framework can run it."""
+def test_nearest_plans_are_supported_and_obey_any_policy(make, plan, seed):
     rng = np.random.default_rng(seed)
     choices = {"forward": [[16, 8], 8, 16], "gradients": [[16, 4], 4, 16], "sync": [16, 4, [8, 4]]}
     choices["backward"] = [[8, 16], 16, 8]
@@ -151,8 +148,7 @@ def test_quantised_gradients_are_no_reason_for_stage_2(make, plan):
     assert (bits.gradients == 4) == (near.plan.sharding.parameters == N)
 
 
-def test_bits_that_no_framework_sends(make, plan):
-    """Where the policy forbids every setting of a framework there is no nearest plan."""
+def test_there_is_no_nearest_plan_if_the_policy_allows_only_unsupported_bit_widths(make, plan):
     instance = make(LEVELS, precision={"forward": 4, "sync": 8}, policy={"keep": [False]})
     chosen = plan(NODE, NODE, NODE, N, forward=4, sync=8)
     found = verdict(instance, "fsdp2", chosen)
@@ -160,8 +156,7 @@ def test_bits_that_no_framework_sends(make, plan):
     assert found.reason == "no plan of fsdp2 satisfies the policy"
 
 
-def test_mixed_plans_run_where_modules_have_meshes(make, plan):
-    """FSDP2 shards module by module; DeepSpeed has one sharding for all."""
+def test_fsdp2_supports_mixed_plans_and_deepspeed_does_not(make, plan):
     classes = [{"name": "block", "count": 10, "parameters": 1e8}]
     instance = make(LEVELS, model={"classes": classes}, policy={"mixed": True})
     shares = tuple(

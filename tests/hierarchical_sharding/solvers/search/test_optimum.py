@@ -26,8 +26,7 @@ def sample(seed: int, **policy: object) -> pl.Instance:
 
 
 @repeated("count", [40, 150], quick=1)
-def test_level_tables_equal_looking_at_every_plan(count) -> None:
-    """Where times add up by level, both searches give the same front, plan by plan."""
+def test_dynamic_programming_over_levels_gives_the_front_of_the_enumeration(count) -> None:
     compared = 0
     for seed in range(count):
         instance = sample(seed, mixed=False, frameworks=["any"])

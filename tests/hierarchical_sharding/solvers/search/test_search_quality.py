@@ -165,7 +165,7 @@ def test_dynamic_programming_replaces_a_large_enumeration(monkeypatch) -> None:
     ("family", "method", "time"),
     [(five_levels, "exhaustive", 9.5246697), (layer_classes, "mixed", 2.0376861)],
 )
-def test_initial_solutions(monkeypatch, family, method, time) -> None:
+def test_initial_solutions_have_their_pinned_objectives(monkeypatch, family, method, time) -> None:
     for module in (blocks, mixed):
         monkeypatch.setattr(module, "INITIAL_SECONDS", None)
     (entry,) = (each.opening for each in METHODS if each.name == method)
