@@ -47,7 +47,6 @@ def test_auto_reports_the_selected_method_and_why(data: dict[str, Any]) -> None:
 
 
 def test_overrides_are_applied_and_recorded(file: Path) -> None:
-    """Overrides work on files and on loaded instances, and stand in the result."""
     for source in (file, pl.load(file)):
         result = pl.solve(source, overrides=[("choose", 3)])
         assert (result.value, result.instance.overrides) == (16.0, {"choose": 3})
@@ -227,7 +226,7 @@ class TestPrevious:
     def test_changes_are_counted(
         self, data: dict[str, Any], monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """What the problem's own `changes` counts is a metric, and stands in the notes."""
+        """What the problem's own `changes` counts is a metric, and appears in the notes."""
         import planner_dummy.models as package
 
         def hook(old: Any, new: Any) -> int:
@@ -252,8 +251,9 @@ class TestPrevious:
         assert result.provenance.notes[-1].endswith("replaced by a better one.")
         assert "changed_parts" not in old.metrics
 
-    def test_no_plan_at_all(self, data: dict[str, Any], plant: Planted) -> None:
-        """Where the old plan is broken and the method finds none, no plan is called new."""
+    def test_no_plan_is_called_new_if_none_is_found(
+        self, data: dict[str, Any], plant: Planted
+    ) -> None:
         plant(lambda instance, run: Answer(stopped_by="time"))
         result = pl.solve({**data, "forbidden": [0, 1]}, "planted", previous=pl.solve(data))
         assert result.plan is None
@@ -270,8 +270,7 @@ class TestPrevious:
         assert (old_value, new.value) == (10.0, 10.0)
         assert new.data()["plan"]["chosen"] == [2, 3]
 
-    def test_broken_plan_is_told(self, data: dict[str, Any]) -> None:
-        """An old plan that breaks a limit now is named in the notes, and not used."""
+    def test_violating_plan_is_noted_and_not_used(self, data: dict[str, Any]) -> None:
         old = pl.solve(data)
         result = pl.solve({**data, "forbidden": [3, 1]}, previous=old)
         assert result.value == 13.0
@@ -291,16 +290,14 @@ class TestPrevious:
         assert seen == [old.plan]
         assert (result.status, result.value, result.stopped_by) == ("feasible", 8.0, "time")
 
-    def test_plan_refutes_a_word_of_infeasibility(
+    def test_plan_refutes_solver_reported_infeasibility(
         self, data: dict[str, Any], plant: Planted
     ) -> None:
-        """A solver that sees no plan is not believed while there is one."""
         plant(lambda instance, run: Answer(infeasible=True, solver="oracle"))
         result = pl.solve(data, "planted", previous=pl.solve(data))
         assert (result.status, result.value) == ("feasible", 8.0)
 
     def test_plan_of_another_problem_is_refused(self, data: dict[str, Any]) -> None:
-        """A plan of another problem is no plan at all."""
         from planner.models.base.artefacts import Plan
 
         class Other(Plan):

@@ -111,8 +111,9 @@ def test_writing_through_a_symlink_keeps_the_link(planner, instance: Path) -> No
 
 
 @pytest.mark.parametrize("name", ["-", "/dev/stdout"])
-def test_dash_is_stdout(planner, instance: Path, result: Path, name: str) -> None:
-    """`-o -` writes to stdout, and to no file."""
+def test_a_dash_as_output_writes_to_stdout(
+    planner, instance: Path, result: Path, name: str
+) -> None:
     solved = planner("solve", instance, "-o", name)
     assert json.loads(solved.stdout)["status"] == "optimal"
     assert solved.stderr == ""

@@ -180,7 +180,7 @@ def test_every_catalog_model_has_settings_of_its_own():
     assert all("settings" in entry or "moe" in entry for entry in model_catalog().values())
 
 
-def test_published_settings():
+def test_catalog_models_have_their_published_settings():
     assert given(named("llama-3-70b")) == {"context_length": 8192, "rope_base": 5e5}
     assert given(named("qwen3-8b")) == OF_QWEN3
     assert named("mixtral").router.balancing_coefficient == 0.02

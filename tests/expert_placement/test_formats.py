@@ -169,7 +169,7 @@ def test_only_dumps_of_single_passes_state_their_size(tmp_path):
     assert pass_size({"records": [of_rank] * 3}) == 6
 
 
-def test_dumps_of_torch(tmp_path):
+def test_torch_dumps_of_sglang_are_read_without_running_code(tmp_path):
     torch = pytest.importorskip("torch")
     stat, passes, tokens = (
         imported("sglang-recorder", FILES / f"sglang_recorder_{mode}.pt").profile

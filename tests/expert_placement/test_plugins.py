@@ -97,7 +97,7 @@ def test_a_few_tokens_in_a_lull_move_nothing():
         assert (state.place(loads, CONTIGUOUS, *TWO_GPUS) == CONTIGUOUS).all()
 
 
-def test_earlier_windows_count():
+def test_the_placement_also_balances_earlier_windows():
     state = Balancer(LOG)
     placement = state.place(window(90, 90, 10, 10), CONTIGUOUS, *TWO_GPUS)
     state = pickle.loads(pickle.dumps(state))

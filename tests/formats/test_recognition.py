@@ -86,7 +86,7 @@ def test_text_is_recognised_without_an_extension(name, tmp_path, caplog):
     assert not caplog.records
 
 
-def test_archives_and_folders(tmp_path):
+def test_archives_and_folders_are_recognised(tmp_path):
     np.savez(tmp_path / "a.npz", **{"fc.weight": np.ones((2, 2))})
     np.savez(tmp_path / "b.npz", loads=np.ones((2, 2)))
     assert names(tmp_path / "a.npz") == ["gradients"]

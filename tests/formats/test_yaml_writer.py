@@ -86,8 +86,7 @@ def test_lines_do_not_break_within_a_value():
     assert max(map(len, text.splitlines())) <= 90
 
 
-def test_comments_stand_above_their_key(tmp_path):
-    """The header and the comments are in the file and are no data."""
+def test_comments_are_written_above_their_key_and_load_as_no_data(tmp_path):
     data = InstanceData(
         {"name": "n", "workload": {"a": 1}}, header=["From a file."], comments={"workload": "Ours."}
     )

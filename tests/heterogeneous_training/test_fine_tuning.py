@@ -162,6 +162,6 @@ def test_layouts_that_trainer_cannot_run(options, search, field):
         (described(**OFFLOAD) | {"problem": "operator_sharding"}, "offload"),
     ],
 )
-def test_refused_options(instance, field):
+def test_an_unsupported_option_is_refused_at_its_field(instance, field):
     with pytest.raises(pl.InputError, match=rf"-unsupported\] job\.{field}:"):
         pl.load(instance)

@@ -27,7 +27,7 @@ MODERN = dict.fromkeys(
         ((128, 25600, 160), (64, 1, 1), (131.25, 26.5625)),
     ],
 )
-def test_activations_of_korthikanti(shipped, shape, degrees, gibibytes):
+def test_activation_memory_matches_korthikanti_et_al(shipped, shape, degrees, gibibytes):
     """arXiv 2205.05198, figure 1: plain, and selective with sequence parallelism."""
     stages, chunks, micro = degrees
     model = [f"model.{x}={y}" for x, y in zip(("layers", "hidden", "heads"), shape, strict=True)]

@@ -77,8 +77,9 @@ def test_zero_plus_plus_volume_between_nodes(build, hierarchy) -> None:
     assert math.isclose(received, 0.75 * 2e9 / 8 * (1 - 1 / 48), rel_tol=1e-9)
 
 
-def test_a_secondary_copy_never_helps_if_inner_levels_are_sharded_first(build, hierarchy) -> None:
-    """Serving the forward pass from the second copy too is never slower, and takes less memory."""
+def test_sharding_parameters_like_the_secondary_copy_is_faster_and_smaller(
+    build, hierarchy
+) -> None:
     instance = build(hierarchy((4, 100), (4, 50)), training={"microbatches": 3})
     shards = {"gradients": (4, 4), "optimizer": (4, 4)}
     with_copy = {"parameters": (4, 4), "secondary": (4, 1), **shards}

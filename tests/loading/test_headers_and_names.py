@@ -70,7 +70,7 @@ def test_a_quoted_number_among_choices():
     assert not_one_of(("study",), "1", ["1"]).fix == "Write the number without quotes."
 
 
-def test_numbers_of_spreadsheets(view, tmp_path, caplog):
+def test_serial_dates_get_a_hint_and_scientific_notation_is_read(view, tmp_path, caplog):
     view("model_placement", "time,model\n46082.25,chat\n46082.5,chat\n", trace="a.csv", **SERVING)
     assert "`unit: day`" in caplog.text
     (tmp_path / "b.csv").write_text("operation,resource,tokens,time_us\nmlp,gpu,6.4E+01,5\n")

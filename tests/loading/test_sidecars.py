@@ -350,7 +350,6 @@ class Pallet(Record):
 
 
 def test_only_fields_that_can_hold_a_sidecar_are_searched() -> None:
-    """Lists of numbers and of records without side-cars are never walked."""
     assert sidecar_search._fields_with_sidecars(Pallet) == ()
     assert sidecar_search._fields_with_sidecars(Cargo) == ("parts", "table", "pages", "anything")
 

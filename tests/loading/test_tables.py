@@ -170,7 +170,9 @@ def test_columns_are_found_by_alias_and_unused_ones_are_tracked() -> None:
     assert "from" not in Columns({"src": arrays, "source": arrays})
 
 
-def test_sidecars_unescape_names_and_track_unused_columns(write: Callable[..., Path]) -> None:
+def test_sidecars_unescape_names_and_read_integral_decimals_as_integers(
+    write: Callable[..., Path],
+) -> None:
     write(b"from;to;size;x\n'=a;'-b;12,0;1\n", "a.csv")
     instance: Any = load_instance(write("table: {file: a.csv}\n"))
     arrays = instance.table.content.arrays

@@ -103,10 +103,9 @@ def test_a_failed_write_keeps_the_old_file_and_leaves_no_temporary_one(
     assert (tmp_path / "r.json").read_bytes() == before
 
 
-def test_long_arrays_overwrite_no_other_file(
+def test_the_npz_overwrites_neither_a_sidecar_nor_the_result(
     dummy_problem: Path, long_data: dict[str, Any], tmp_path: Path
 ) -> None:
-    """The `.npz` of a result takes neither the name of a side-car nor that of the result."""
     np.savez(tmp_path / "numbers.npz", numbers=np.arange(13_000))
     del long_data["numbers"]
     instance = pl.load({**long_data, "table": {"file": "numbers.npz"}}, folder=tmp_path)

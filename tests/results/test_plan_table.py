@@ -76,7 +76,7 @@ def test_the_shares_of_matchings_add_up_to_the_gossip_rate() -> None:
     assert frame["share of rounds"].sum() == pytest.approx(result.metrics["total_rate"])
 
 
-def test_every_layer_is_in_one_fragment_with_its_transmitted_size() -> None:
+def test_fragments_add_up_to_the_model_size_and_are_in_sending_order() -> None:
     file = INSTANCES / "wan_training" / "streaming_diloco_1b.yaml"
     frame = pl.solve(file, "streaming").to_frame()
     assert frame["size [B]"].sum() == pytest.approx(1e9 * 2)

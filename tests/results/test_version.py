@@ -1,4 +1,4 @@
-"""A result tells which build made it."""
+"""A result records the build that made it."""
 
 import re
 import runpy

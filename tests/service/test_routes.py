@@ -49,7 +49,7 @@ def test_an_invalid_solve_is_not_queued(client, body, code):
     assert refused(client.post("/v1/solves", json={"instance": CHAIN} | body)) == (422, code)
 
 
-def test_changes_select_entries(client):
+def test_a_wildcard_override_reaches_every_entry(client):
     body = {"instance": CHAIN, "changes": {"activities[*].duration": -1}}
     found = client.post("/v1/check", json=body).json()["findings"]
     assert [each["path"] for each in found][:2] == [f"activities[{at}].duration" for at in (0, 1)]

@@ -1,4 +1,4 @@
-"""A warning stands under every headline: terminal, explanation, report and study."""
+"""Warnings appear with every headline: in the terminal, explanations, reports and studies."""
 
 import json
 

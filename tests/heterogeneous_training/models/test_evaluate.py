@@ -32,7 +32,7 @@ def test_a_cluster_entered_twice_is_outside_the_proof(shipped):
 
 
 @pytest.mark.parametrize("chunks", [1, 4])
-def test_textbook_bubble(shipped, chunks):
+def test_the_pipeline_bubble_matches_its_closed_form(shipped, chunks):
     """(p - 1) / (v m), Narayanan et al. 2021."""
     gpu = "{memory: 1 TB, peak: 1 GFLOP/s, memory_bandwidth: 1 TB/s}"
     instance = shipped(

@@ -139,7 +139,7 @@ def test_an_axis_that_another_overwrites_is_an_error(fields):
     assert len(set(pl.study(SITES, axes=dict(reversed(axes.items()))).check())) == 4
 
 
-def test_scenarios_add_up():
+def test_two_scenario_axes_combine():
     axes = {name: {"scenario": "single_spine_failures"} for name in ("first", "second")}
     study = pl.study(INSTANCES / "flow_splitting" / "two_failed_links.yaml", axes=axes)
     assert len(study.check()) == 16

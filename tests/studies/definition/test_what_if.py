@@ -138,7 +138,7 @@ def test_an_axis_that_leaves_the_instance_equal_is_never_best(write):
         assert "plain" not in run.headline + "".join(each.caption for each in pictures(run.answer))
 
 
-def test_a_caption_tells_a_solver_reported_optimum_from_an_open_gap(write):
+def test_a_caption_labels_solver_reported_optima(write):
     run = pl.study(write([10, 20], methods="oracle")).run(1)
     assert "2 cases: 2 optimal by a solver-reported bound" in pictures(run.answer)[0].caption
 

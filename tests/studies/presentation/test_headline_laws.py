@@ -236,7 +236,7 @@ def test_axes_that_replace_each_other_both_have_an_effect():
     assert notes(answer) == ["With A, score rises from 100 (2 racks) to 200 (3 racks)."]
 
 
-def test_large_factors_are_told_apart():
+def test_the_headline_picks_the_larger_of_two_large_effects():
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [1, 100, 20, 2000]))
     assert headline(answer).endswith("20 (2 racks) to 2,000 (3 racks).")
 

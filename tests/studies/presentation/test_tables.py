@@ -47,7 +47,7 @@ def test_a_baseline_keeps_the_axes_that_it_does_not_name(path):
     assert list(found["difference"][3:]) == [40, 40, 50, 50, 0, 0]
 
 
-def test_a_plan_that_breaks_limits_is_never_the_best(write):
+def test_a_violating_plan_is_never_the_best(write):
     run = pl.study(write([1], methods=["blind", "sort"], axes={"forbidden": [[0]]})).run(1)
     assert (run[0].status, list(run.best()["method"])) == ("violates_limits", ["sort"])
 

@@ -116,7 +116,7 @@ def test_even_loads_still_wait_for_the_busiest_gpu(timed):
     assert timed([[0.25] * 4], 100)[1] == pytest.approx(26 + 53.98 / 2 / 0.485, rel=0.015)
 
 
-def test_the_published_exchange():
+def test_the_all_to_all_time_matches_a_published_measurement():
     """aiconfigurator 095f58a, `wideep_deepep_ll_perf`: 96 tokens on each of 16 H100."""
     data, in_fp8 = deepseek([[48] * 256], 96 * 16), {"model.bytes_per_activation": 1.5}
     metrics = pl.solve(data, "contiguous", overrides=in_fp8).metrics

@@ -36,7 +36,7 @@ def rows_of(result):
         ([900, 10, 20, 30], 910, 910),
     ],
 )
-def test_bounds_by_hand(make, loads, peak, kernel_microseconds):
+def test_bounds_match_a_hand_calculation(make, loads, peak, kernel_microseconds):
     view = one_pass(make, loads).view
     expected = 22 + kernel_microseconds + 26 + peak / 2 / 0.485
     assert 1e6 * min_layer_time(view, view.profile) == pytest.approx(expected)

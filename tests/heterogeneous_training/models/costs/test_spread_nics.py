@@ -1,4 +1,4 @@
-"""Laws for random plans whose stages share nodes, checked on the ranks that they export.
+"""Invariants of random plans whose stages share nodes, checked on the ranks that they export.
 
 No step is shorter than the time in which the busiest NICs of a node move their bytes. These bytes
 are counted here from GPU to GPU, without the evaluator's formulas.

@@ -42,7 +42,7 @@ def runs(tmp_path):
         (LIGER | FSDP | {"master_weights": 1}, 3199, 37.41),
     ],
 )
-def test_published_runs(runs, changes, speed, gib):
+def test_predictions_match_published_runs(runs, changes, speed, gib):
     """foundation-model-stack/fms-acceleration 876e2ed, scripts/benchmarks/refs/a100_80gb*.csv."""
     software = {"master_weights": 0, "loss": "full", "fused_optimizer": 0, "as_exported": 0}
     software["lora_dropout"] = 0.1

@@ -48,7 +48,7 @@ def test_an_empty_list_of_choices_is_an_input_error(build, section, field) -> No
     assert caught.value.findings[0].path == f"{section}.{field}"
 
 
-def test_a_binding_communicator_limit_is_the_only_reason_given(build) -> None:
+def test_no_reason_mentions_memory_without_a_memory_limit(build) -> None:
     instance = build(
         model={"classes": CLASSES},
         policy={"mixed": True, "keep": [True]},

@@ -21,7 +21,7 @@ def _costs(instance, sharding):
     return time, memory / 1e9
 
 
-def test_worked_example(make):
+def test_the_worked_example_matches_the_evaluator(make):
     """Two pairs of devices, by hand: an all-gather takes 0.01 s in a pair and 0.06 s over all."""
     rows = {  # parameters, secondary, gradients, optimizer; GB; seconds at 1 and 4 micro-batches
         "ddp": ("1x1, 1x1, 1x1, 1x1", 16, 0.12, 0.12),

@@ -127,7 +127,7 @@ PINNED = [
 
 
 @repeated(("family", "seed", "method", "expected"), PINNED, quick=4, in_ci=ALL)
-def test_pinned_results(family, seed, method, expected) -> None:
+def test_searches_reach_their_pinned_results(family, seed, method, expected) -> None:
     status, *values = outcome(instance_of(family, seed), method)
     assert status == expected[0]
     assert values == pytest.approx(expected[1:], rel=1e-6)
