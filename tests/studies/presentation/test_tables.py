@@ -26,7 +26,7 @@ def path(write):
     return write([10, 70, 90], axes={"choose": [1, 2, 5]})
 
 
-def test_a_pivot_has_words_where_there_is_no_figure(path):
+def test_a_pivot_shows_a_status_where_there_is_no_value(path):
     run = pl.study(path, skip={"numbers[0]": 10, "choose": 1}).run(1)
     head, lines, _ = views.pivot(run.table, "numbers[0]", "choose", None).text()
     assert head == ["numbers[0]", "1", "2", "5"]
@@ -47,7 +47,7 @@ def test_a_baseline_keeps_the_axes_that_it_does_not_name(path):
     assert list(found["difference"][3:]) == [40, 40, 50, 50, 0, 0]
 
 
-def test_a_plan_that_breaks_limits_is_never_the_best(write):
+def test_a_violating_plan_is_never_the_best(write):
     run = pl.study(write([1], methods=["blind", "sort"], axes={"forbidden": [[0]]})).run(1)
     assert (run[0].status, list(run.best()["method"])) == ("violates_limits", ["sort"])
 
@@ -63,7 +63,7 @@ def test_seeds_are_averaged_and_a_random_baseline_counts_with_its_mean(write):
 
 
 @pytest.mark.exhaustive
-def test_more_is_better_where_the_problem_says_so(tmp_path):
+def test_ranking_follows_the_sense_of_a_maximised_objective(tmp_path):
     run = pl.study(EXAMPLES / "faster_trunk.yaml").run(1, store=tmp_path / "s.db")
     assert list(run.best("offer")["link.bandwidth"]) == ["64 Gbit/s"] * 2
     assert run.to_frame()["link.bandwidth [B/s]"].max() == 8e9
@@ -97,7 +97,7 @@ def test_a_pivot_is_sorted_by_its_rows(path):
         run.pivot("choose", "choose")
 
 
-def test_a_pivot_says_where_a_jump_may_be_the_method(write):
+def test_a_pivot_says_when_auto_selected_different_methods(write):
     run = pl.study(write([1, 2], methods="auto")).run(1)
     assert "picked" not in views.pivot(run.table, None, None, None).title
     rows = [run.rows[0], replace(run.rows[1], method="first", status="feasible")]
