@@ -64,7 +64,7 @@ def solve_ortools(program: Linear, *, run: Run, hint: FloatArray | None = None) 
     prices = np.array(response.dual_value)
     prices[abs(prices) < _DUAL_NOISE * abs(prices).max(initial=0)] = 0
 
-    has_solution = status is not Status.UNKNOWN
+    has_solution = status is Status.OPTIMAL or len(response.variable_value) > 0
     has_bound = has_solution and abs(response.best_objective_bound) < _SCIP_INFINITY
     claim = Claim(
         status=status,

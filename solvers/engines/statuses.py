@@ -63,7 +63,7 @@ TABLE: dict[str, dict[str, Verdict]] = {
     # ortools MPSolverResponseStatus, which does not say which limit was reached
     "ortools": {
         "MPSOLVER_OPTIMAL": _OPTIMAL,
-        "MPSOLVER_FEASIBLE": Verdict(Status.FEASIBLE, "time"),
+        "MPSOLVER_FEASIBLE": _TIME,
         "MPSOLVER_INFEASIBLE": _INFEASIBLE,
         "MPSOLVER_UNBOUNDED": _UNBOUNDED,
         "MPSOLVER_NOT_SOLVED": _TIME,

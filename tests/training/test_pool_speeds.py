@@ -1,6 +1,7 @@
 """Trials measure the speed of each pool, and the next plan divides the layers by it."""
 
 import random
+from statistics import median
 
 import pytest
 from click.testing import CliRunner
@@ -98,7 +99,9 @@ def test_measurements_without_fitted_speeds_keep_one_factor():
     job = JOB | {"measurements": runs(real(1, 0.7), *BALANCED)}
     result = pl.evaluate(job, split(22))
     assert "pool_speeds" not in result.metrics
-    assert result.value / pl.evaluate(JOB, split(22)).value == pytest.approx(1 / 0.7, rel=0.01)
+    ratios = [pl.evaluate(real(1, 0.7), x).value / pl.evaluate(JOB, x).value for x in BALANCED]
+    factor = result.value / pl.evaluate(JOB, split(22)).value
+    assert factor == pytest.approx(median(ratios), rel=0.001)
 
 
 def test_a_run_that_is_added_by_hand_is_not_corrected_twice(slow_b):

@@ -241,7 +241,9 @@ def _train(
 
     with explaining_wrong_files(results=[arguments["previous"]]):
         summary = pl.train(model, gpus, on_plan=deliver, **arguments)
-    return solving.Solved(summary.result, partial(early.show_rest, summary))
+    return solving.Solved(
+        summary.result, partial(early.show_rest, summary), offers_export=summary.result.has_plan
+    )
 
 
 def _check_usage(*, compares_sizes: bool) -> None:

@@ -228,12 +228,12 @@ def resistance(sdp: GossipSdp) -> None:
 
     # Kirchhoff's law at the first worker follows from that at the others.
     grounded = sdp.incidence[1:]
-    sdp.add("kirchhoff", grounded @ current == sdp.conductance * grounded.toarray())
+    sdp.add("resistance", grounded @ current == sdp.conductance * grounded.toarray(), index=1)
 
     # current^2 <= rate * energy is the cone |(2 current, rate - energy)| <= rate + energy.
     rate = cp.outer(sdp.rate, np.ones(edges))
     sides = cp.vstack([2 * current.flatten("F"), (rate - energy).flatten("F")])
-    sdp.add("energy", cp.SOC((rate + energy).flatten("F"), sides))
+    sdp.add("resistance", cp.SOC((rate + energy).flatten("F"), sides), index=2)
     sdp.add("resistance", cp.sum(energy, axis=0) <= sdp.conductance)
 
 

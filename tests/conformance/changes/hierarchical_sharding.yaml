@@ -27,7 +27,7 @@
 - {set: {job.optimizer: muon}, objective: refused, says: heterogeneous_training}
 - {set: {job.precision: fp8}, objective: unused, says: job.precision}
 - {set: {job.expert_load: 2}, objective: unused, says: job.expert_load}
-- {set: {precision.gradients: 4}, objective: refused, says: job.gradient_bytes}
+- {set: {precision.gradients: 4, job.gradient_bytes: 4}, objective: refused, says: job.gradient_bytes}
 - {set: {job.tokens: 1T}, objective: unused, says: job.tokens}
 - {set: {job.collectives: best}, objective: unused, says: "`collectives` under `training`"}
 - {set: {policy.frameworks: [any]}, objective: falls}
