@@ -298,7 +298,7 @@ def test_goodput_is_throughput_and_old_meanings_can_be_kept():
         ({"hardware.swap_error": 1}, "out-of-range"),
     ],
 )  # fmt: skip
-def test_errors(changes, code):
+def test_invalid_settings_are_refused(changes, code):
     with pytest.raises(pl.InputError) as caught:
         pl.load(routers(), overrides=changes)
     assert [each.code for each in caught.value.findings] == [code]

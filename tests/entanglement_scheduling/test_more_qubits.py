@@ -60,7 +60,7 @@ def test_a_second_communication_qubit_keeps_the_protocol_that_needs_one():
         (["topology.qubit_budget=4", "hardware.link_success=uniform"], None),
     ],
 )
-def test_the_correction_is_set_only_where_it_can_matter(overrides, is_on):
+def test_serial_distillation_is_enabled_only_where_it_can_matter(overrides, is_on):
     instance = pl.load(line([3] * 3, 1, 0.9, BOTH, 0), overrides=overrides)
     assert instance.protocols.serial_distillation is is_on
 

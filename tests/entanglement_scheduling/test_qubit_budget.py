@@ -89,7 +89,7 @@ def test_the_even_allocation_keeps_the_minimums():
     assert apportion(np.array([1, 6, 1, 1]), 13, np.ones(4)).tolist() == [3, 6, 2, 2]
 
 
-def test_spare_qubits_count_once_at_the_highest_price():
+def test_spare_qubits_count_once_at_the_largest_dual():
     """Minimums 2 (1 + 5 + 3), four spare qubits at 5, and one storage qubit at 7."""
     view = line([SLOW], qubit_budget=10, communication_qubits=2, storage_qubits=1).view
     assert capacity_value(view, np.array([1.0, 0, 5, 7, 3, 0])).sum() == 18 + 20 + 7

@@ -111,7 +111,7 @@ def test_an_ample_budget_says_what_is_needed():
 
 
 @pytest.mark.parametrize("mode", ["timetable", "reservations"])
-def test_plans_for_demands_share_out_the_rest_by_use(mode):
+def test_spare_qubits_are_allocated_in_proportion_to_use(mode):
     demand = {"from": "a", "to": "c", "rate": "40 Hz", "min_fidelity": 0.7}
     data = requests([*LINE, "cd"], qubit_budget=41, storage_qubits=0) | {
         "mode": mode,

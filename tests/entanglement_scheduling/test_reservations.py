@@ -191,7 +191,7 @@ def test_a_loss_to_the_margin_is_reported():
     quick=all_but(6),
     in_ci=ALL,
 )
-def test_violations(fields, overrides, codes):
+def test_invalid_reservations_give_their_violation_codes(fields, overrides, codes):
     instance = pl.load(triangle(("a", "b", 50), ("b", "c", 50)), overrides=overrides)
     one = Reservation(**{"demand": 0, "links": (0,), "settings": (0,), "memories": 1} | fields)
     found = evaluate(instance, ReservationPlan(reservations=(one,)))
@@ -207,7 +207,7 @@ def test_a_route_beyond_the_candidates_is_outside_the_bound():
     assert (result.value, result.status, result.bound) == (20, "feasible", None)
 
 
-def test_a_forged_tree_is_refused():
+def test_a_forged_branch_and_bound_tree_is_rejected():
     instance = triangle(("a", "b", 50), ("b", "c", 51), ("a", "c", 52))
     proof = pl.solve(instance).certificate
     assert proof.value == 52  # The LP takes half of each, so the proof must branch.

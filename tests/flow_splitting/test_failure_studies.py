@@ -160,7 +160,7 @@ def test_after_a_port_fails_the_other_plane_carries_its_stripe():
 
 
 @pytest.mark.exhaustive
-def test_the_answer_gives_both_figures_and_singles_out_no_equal_link():
+def test_the_answer_gives_the_time_with_and_without_replanning_and_singles_out_no_tied_link():
     run = pl.study(fabric(), axes=FAILURES).run(1)
     assert run.series("running").values == [1] + [2] * 6
     assert run.series("figure").values == pytest.approx([1] + [1.598] * 6, abs=0.01)

@@ -108,7 +108,7 @@ def test_studies_keep_cases_with_other_rates_or_tables_apart(workload):
         ({"hosts": {"leaf0": ["a", "b"], "spine0": ["c"]}}, "hosts.spine0", "`kind: graph`"),
     ],
 )
-def test_errors(change, path, words):
+def test_invalid_servers_and_hosts_are_refused(change, path, words):
     (finding,) = pl.check(HEAD | {"topology": PLAIN | change, "workload": flow("a", "b")})
     assert finding.path == f"topology.{path}"
     assert words in f"{finding.message} {finding.fix}"

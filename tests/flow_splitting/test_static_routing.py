@@ -70,7 +70,7 @@ def test_the_rank_order_decides_under_static_routing(topology):
 
 
 @pytest.mark.parametrize("topology", [fabric, graph])
-def test_ecmp_hashes_whole_flows(topology):
+def test_ecmp_hashes_flows_without_splitting_them(topology):
     """Two flows from a to b meet on a spine with probability 1/2, which doubles their time."""
     flows = [{"from": f"a{k}", "to": f"b{k}", "size": 1} for k in range(2)]
     result = pl.solve(load(topology(), flows=flows), "ecmp", options={"draws": 400})
@@ -81,7 +81,7 @@ def test_ecmp_hashes_whole_flows(topology):
 
 @pytest.mark.exhaustive
 def test_each_row_of_the_comparison_has_a_bound_that_is_valid_for_it():
-    """Three flows leave on two links: 2 if whole, 1.5 if split; the tables use one link."""
+    """Three flows leave on two links: 2 if unsplit, 1.5 if split; the tables use one link."""
     flows = [{"from": "a", "to": target, "size": 1} for target in ("b0", "c0", "b0")]
     instance = load(fabric(nic_rate=9), flows=flows, splitting="whole")
     found = pl.compare(instance)

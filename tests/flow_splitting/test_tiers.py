@@ -145,7 +145,7 @@ def test_random_asymmetric_fabrics_equal_the_full_lp(seed):
 
 @repeated("seed", [1, 2, 3, 4, 5, 7, 8, 9, 10, 13], quick=1, in_ci=4)
 @pytest.mark.parametrize(("splitting", "count", "most"), [("whole", 4, 1), ("equal", 2, 2)])
-def test_whole_flows_and_equal_parts_equal_brute_force(seed, splitting, count, most):
+def test_unsplittable_and_equal_split_optima_equal_brute_force(seed, splitting, count, most):
     topology, flows = drawn(seed, count)
     best = min((equally(flows, ways) for ways in choices(topology, flows, most)), default=math.inf)
     _, time, bound = solved(
@@ -239,7 +239,7 @@ def test_a_budget_on_64_links_of_different_rates_takes_the_fastest():
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("half", [3, 4, 5])
-def test_a_full_fat_tree_carries_a_permutation_uncut(half):
+def test_a_full_fat_tree_carries_a_permutation_unsplit(half):
     sizes = dict.fromkeys(("spines", "cores_per_spine", "hosts_per_leaf"), half)
     topology = TREE | sizes | {"pods": 2 * half, "leaves": 2 * half**2, "core_rate": 1}
     order = np.random.default_rng(half).permutation(2 * half**3)
@@ -252,7 +252,7 @@ def test_a_full_fat_tree_carries_a_permutation_uncut(half):
 
 
 @pytest.mark.exhaustive
-def test_pouring_equals_the_flow_lp(monkeypatch):
+def test_round_robin_with_repair_matches_the_flow_lp(monkeypatch):
     matrix = np.random.default_rng(0).uniform(1, 2, (24, 24)).tolist()
     down = [{"leaf": f"leaf{at}", "spine": f"spine{at}"} for at in range(3)]
     instance = load(
@@ -264,7 +264,7 @@ def test_pouring_equals_the_flow_lp(monkeypatch):
     assert pl.solve(instance, "pouring").value == pytest.approx(optimum, rel=1e-8)
 
 
-def test_broken_plans_and_proofs_are_named():
+def test_invalid_plans_and_certificates_are_rejected():
     topology, workload = TREE | {"planes": {"count": 2}, "nic_rate": 9}, listed([(0, 7, 1)])
     instance = load(topology, workload)
     plan = solved(instance)[0]
@@ -314,6 +314,6 @@ def test_studies_fail_every_link_once_and_share_no_solve(seed):
         ({}, {"parts_per_host": 1}, "2 flows need more"),
     ],
 )
-def test_faults_are_named(change, limits, words):
+def test_invalid_fat_trees_and_limits_are_refused_with_the_reason(change, limits, words):
     with pytest.raises(pl.InputError, match=words):
         load(TREE | change, listed([(0, 7, 1)] * 2), limits=limits)

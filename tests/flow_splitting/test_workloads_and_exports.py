@@ -70,7 +70,7 @@ def test_forwarding_keeps_traffic_on_its_rail(forward, theta, hosts):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(("rate", "line"), [(2, "link within a server"), (9, "NIC")])
-def test_the_line_in_a_picture_of_rails_names_what_takes_that_long(rate, line):
+def test_the_line_in_a_plot_of_rails_names_its_bottleneck(rate, line):
     rails = {"count": 2, "scale_up_rate": f"{rate} MB/s", "forward": False}
     topology = TWO | {"rails": rails, "nic_rate": "1.5 MB/s"}
     result = solve(topology, "ethereal", flows=flows((0, 1, 6), (0, 3, 3)))
@@ -92,7 +92,7 @@ def test_jobs_slow_one_another_where_they_meet():
         )
 
 
-def test_fluid_example(tmp_path):
+def test_the_shipped_fluid_example_has_the_expected_flow_times(tmp_path):
     result = pl.solve(SHIPPED / "fluid.yaml")
     times = [float(row["time"]) for row in exported(result, "flow-times", tmp_path)]
     assert times == list(result.metrics["flow_times"]) == [8, 8, 2]
@@ -109,7 +109,7 @@ def sharing(seed, count, links):
 
 
 @repeated("seed", range(10), quick=1, in_ci=ALL)
-def test_fluid_times_equal_filling_in_fractions(seed):
+def test_fluid_times_equal_exact_progressive_filling(seed):
     shared = sharing(seed, 14, 4)
     left, now, ends = dict(enumerate(map(Fraction, shared.size))), 0, [0] * 14
     while left:
@@ -213,7 +213,7 @@ def test_hashed_source_ports_take_the_planned_time(tree, name, crc, tmp_path):
 
 
 @pytest.mark.exhaustive
-def test_source_routes_loads_and_pictures_show_the_planned_time(tree, tmp_path):
+def test_source_routes_loads_and_plots_show_the_planned_time(tree, tmp_path):
     rows = exported(tree, "source-routes", tmp_path)
     assert tree.value == time_of(rows, lambda row, _: divmod(int(row["path_id"]), 256)[::-1])
     assert "leaf3>pod1/spine2>spine2/core1>pod0/spine2>leaf0" in [row["segments"] for row in rows]

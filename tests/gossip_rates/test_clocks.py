@@ -1,4 +1,4 @@
-"""Workers with wake-up clocks: rates made of calls, their bounds, exports, and what is refused."""
+"""Workers that call peers at the ticks of their clocks: rates, bounds, exports and errors."""
 
 import math
 
@@ -62,8 +62,7 @@ def codes(data):
 
 
 @repeated("objective", OBJECTIVES, quick=["fastest_mixing"], in_ci=ALL)
-def test_newton_agrees_with_the_semidefinite_programme(objective):
-    """Two formulations, two solvers: equal values, and no plan passes either bound."""
+def test_newton_agrees_with_the_sdp_in_value_and_bound(objective):
     rng = np.random.default_rng(11)
     sign = -1 if objective == "total_resistance" else 1
     for _ in range(2):
@@ -117,16 +116,14 @@ def test_auto_reweights_clocks_beyond_the_size_of_newton():
         ("complete", (4,), 8 / 3),
     ],
 )
-def test_optima_by_hand(name, size, mixing):
-    """Networks that are so even that the best calls are plain."""
+def test_symmetric_networks_reach_the_optima_derived_by_hand(name, size, mixing):
     result = pl.solve(family(name, *size))
     assert result.value == pytest.approx(mixing, rel=1e-6)
     assert result.bound == pytest.approx(mixing, rel=1e-6)
     assert result.bound_source == "certificate"
 
 
-def test_the_worth_of_all_calls_is_a_linear_programme():
-    """Without any prices the bound is the most that calls within the clocks are worth."""
+def test_the_bound_without_duals_equals_an_lp_over_the_call_rates():
     rng = np.random.default_rng(5)
     for _ in range(5):
         view = pl.load(draw(rng, "fastest_mixing") | {"budget": {"clock": 1.0}}).view
@@ -141,8 +138,7 @@ def test_the_worth_of_all_calls_is_a_linear_programme():
         )
 
 
-def test_prices_that_are_wrong_prove_nothing_too_good():
-    """Negative prices and columns of other lengths are refused; any others give a weaker bound."""
+def test_malformed_duals_are_rejected_and_others_give_a_valid_bound():
     instance = pl.load(family("barbell", 4))
     proof = newton.solve(instance, Run(Budget())).certificate
     best = check_certificate(instance, proof).bounds["fastest_mixing"]
@@ -166,7 +162,7 @@ def test_prices_that_are_wrong_prove_nothing_too_good():
     ],
 )
 def test_plans_that_the_clocks_do_not_allow(rate, calls, code):
-    """Calls are needed, lie between zero and the rate, and keep to the wake-ups of each worker."""
+    """Call rates must be given, lie between zero and the edge's rate, and fit each clock."""
     instance = pl.load(family("path", 3))
     plan = RatesPlan(rate=np.array([rate, 0.5]), calls=np.array(calls))
     assert [fault.code for fault in evaluate(instance, plan).violations] == [code]
@@ -174,7 +170,7 @@ def test_plans_that_the_clocks_do_not_allow(rate, calls, code):
 
 @pytest.mark.exhaustive
 def test_even_calls_are_the_baseline():
-    """`uniform` calls each peer equally often, as random gossip does; others know no clocks."""
+    """`uniform` calls each peer equally often; methods that do not support clocks refuse."""
     data = family("lollipop", 4, 3)
     result, view = pl.solve(data, "uniform"), pl.load(data).view
     degree = np.bincount(view.ends.ravel())
@@ -194,8 +190,7 @@ def test_even_calls_are_the_baseline():
             pl.solve(data | {"budget": {"clock": 1, "total": 2}}, method)
 
 
-def test_limits_that_do_not_go_together():
-    """Rounds, least rates and clocks that nobody asks for are faults of their own."""
+def test_incompatible_clock_settings_are_refused():
     assert codes(family("path", 3, budget={"clock": 1, "matching": True})) == {"clock-rounds"}
     assert codes(family("path", 3, objective="fewest_messages")) == {"budget-unused"}
     edges = [{"a": "node0", "b": "node1", "min_rate": 0.1}]
@@ -206,8 +201,7 @@ def test_limits_that_do_not_go_together():
     assert codes(family("path", 3, topology=topology, budget={"total": 1})) == {"budget-unused"}
 
 
-def test_calls_follow_workers_that_change_places():
-    """With the nodes in reverse order plan and proof are worth what they were."""
+def test_plan_and_certificate_survive_reversing_the_node_order():
     names = list("abcdef")
     edges = [{"a": a, "b": b} for a, b in ("ab", "bc", "cd", "de", "ef", "bf")]
     data = family("path", 2, topology={"kind": "graph", "nodes": names, "edges": edges})
@@ -222,8 +216,7 @@ def test_calls_follow_workers_that_change_places():
     assert bound == pytest.approx(answer.certificate.value)
 
 
-def test_exported_clocks_and_chances(tmp_path):
-    """Clocks are those of the instance where they bind, and chances say whom a worker calls."""
+def test_the_export_has_clock_rates_and_peer_probabilities(tmp_path):
     import json
 
     result = pl.solve(family("barbell", 3))

@@ -1,4 +1,4 @@
-"""Numbers made to deceive or to break: forged proofs, extreme rates, limits without room."""
+"""Numerical robustness: forged certificates, extreme rates and constraints without slack."""
 
 import math
 from typing import Any
@@ -39,8 +39,9 @@ def cycle(**fields: Any) -> Any:
 @pytest.mark.exhaustive
 @repeated("offset", [1e3, 1e9, 3.3e16, 1e18], quick=(1, 3))
 @pytest.mark.parametrize("objective", ["fastest_mixing", "fewest_messages"])
-def test_an_offset_of_all_points_proves_nothing_more(offset: float, objective: str) -> None:
-    """Points that share a large offset bound no better than the optimum allows."""
+def test_a_large_offset_of_the_embedding_keeps_the_bound_valid(
+    offset: float, objective: str
+) -> None:
     instance = cycle(objective=objective)
     best = {"fastest_mixing": 2 * (1 - math.cos(2 * math.pi / 5)) / 5}.get(objective, 3.80422606518)
     rng = np.random.default_rng(0)
@@ -54,8 +55,7 @@ def test_an_offset_of_all_points_proves_nothing_more(offset: float, objective: s
             assert bound <= best * (1 + 1e-9)
 
 
-def test_points_whose_squares_vanish_prove_nothing() -> None:
-    """Squares and prices without digits round to anything; they bound nothing."""
+def test_an_embedding_whose_squares_underflow_proves_nothing() -> None:
     instance = cycle()
     angle = 2 * math.pi * np.arange(5) / 5
     circle = np.stack([np.cos(angle), np.sin(angle)], axis=1)
@@ -68,16 +68,16 @@ def test_points_whose_squares_vanish_prove_nothing() -> None:
 
 @pytest.mark.parametrize("rate", [[1e300, 1, 1, 1, 1], [1e-320] * 5, [1e308] * 5])
 @pytest.mark.parametrize("objective", ["fastest_mixing", "fewest_messages", "fdla"])
-def test_extreme_rates_are_evaluated_or_named(rate: list[float], objective: str) -> None:
-    """Rates that floating point cannot follow give no traceback and no infinite figure."""
+def test_extreme_rates_give_a_finite_or_unknown_objective(
+    rate: list[float], objective: str
+) -> None:
     found = evaluate(cycle(objective=objective), RatesPlan(rate=np.array(rate)))
     value = found.objective.value
     assert value is None or math.isfinite(value)
 
 
 @pytest.mark.parametrize("reference", [1e-200, 1e-300, 1e300])
-def test_extreme_references_prove_nothing(reference: float) -> None:
-    """Reference rates far beyond any scale are refused."""
+def test_extreme_reference_rates_are_rejected(reference: float) -> None:
     instance = cycle(objective="fewest_messages")
     proof = MessagesCertificate(
         value=99.0,
@@ -91,8 +91,7 @@ def test_extreme_references_prove_nothing(reference: float) -> None:
     assert all(math.isfinite(bound) for bound in checked.bounds.values())
 
 
-def test_a_lost_bridge_is_told() -> None:
-    """Recertifying without the only edge to a worker names the pieces."""
+def test_recertifying_without_a_bridge_reports_the_disconnection() -> None:
     whole = pl.load(
         {
             "problem": "gossip_rates",
@@ -110,15 +109,14 @@ def test_a_lost_bridge_is_told() -> None:
     assert "network-in-pieces" in {fault.code for fault in found.violations}
 
 
-def test_limits_without_room_are_told() -> None:
-    """Least rates that leave nothing for the only edge of a worker leave no plan, and say so."""
+def test_minimum_rates_that_starve_a_bridge_are_reported() -> None:
     edges = {"a": 0, "b": 1, "min_rate": 1.0}, {"a": 1, "b": 2}
     result = pl.solve(network(3, *edges, budget={"total": 1.0}), "newton")
     assert result.status == "infeasible"
     assert "min_rate" in result.why[0].message
 
 
-def test_a_least_rate_beyond_the_link_is_refused() -> None:
+def test_a_minimum_rate_above_the_link_capacity_is_refused() -> None:
     """One exchange at a time allows no more than one per unit of time."""
     edges = {"a": 0, "b": 1, "min_rate": 2.0}, {"a": 1, "b": 2}
     with pytest.raises(InputError) as caught:
@@ -134,8 +132,7 @@ def test_costs_far_apart_are_refused() -> None:
     assert caught.value.findings[0].code == "rates-apart"
 
 
-def test_lengths_of_many_edges_come_in_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever is held at a time, the lengths are the same."""
+def test_edge_lengths_do_not_depend_on_the_block_size(monkeypatch: pytest.MonkeyPatch) -> None:
     points = np.random.default_rng(1).standard_normal((40, 7))
     ends = np.stack(np.triu_indices(40, 1), axis=1)
     whole = squared_lengths(points, ends)
@@ -147,8 +144,8 @@ SPREAD = [(0, 4, 1.6e-4), (3, 4, 2e-2), (2, 3, 7e-2), (2, 4, 13.0), (1, 2, 2e4),
 
 
 @pytest.mark.exhaustive
-def test_rates_far_apart_have_a_decay() -> None:
-    """Where the iteration for the decay does not end, a small network is computed densely."""
+def test_decay_is_computed_for_ill_conditioned_rates() -> None:
+    """A small network falls back to dense algebra if the iteration does not converge."""
     edges = [{"a": a, "b": b, "max_rate": rate} for a, b, rate in SPREAD]
     chosen = network(5, *edges, objective="edge_selection", budget={"edges": 4})
     result = pl.solve(chosen)
@@ -160,8 +157,6 @@ def test_rates_far_apart_have_a_decay() -> None:
 def test_a_metric_that_fails_is_unknown(
     monkeypatch: pytest.MonkeyPatch, fault: type[Exception]
 ) -> None:
-    """A metric that cannot be had is `None`; the objective does not depend on it."""
-
     def fail(*_: object) -> None:
         raise fault
 
@@ -174,8 +169,9 @@ def test_a_metric_that_fails_is_unknown(
     assert found.metrics["effective_neighbours"] is not None
 
 
-def test_iterations_that_do_not_end_are_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without an eigenvalue of the iteration all are computed, and it is the same."""
+def test_a_dense_eigensolver_replaces_an_iteration_that_does_not_converge(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     from scipy.sparse.linalg import ArpackNoConvergence
 
     rate, view = np.array([0.1, 0.3, 0.2, 0.1, 0.3]), cycle().view
@@ -193,7 +189,7 @@ def test_iterations_that_do_not_end_are_replaced(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize("figure", [1e-19, 1e-160, 1e-300])
-def test_figures_next_to_nothing_are_refused(figure: float) -> None:
+def test_tiny_values_are_refused(figure: float) -> None:
     """Costs, rates and budgets below 1e-18 are out of range, as those above 1e18 are."""
     edge = {"a": 0, "b": 1}
     for data in ({"cost": figure}, {"max_rate": figure}, {"min_rate": figure}):
@@ -206,9 +202,9 @@ def test_figures_next_to_nothing_are_refused(figure: float) -> None:
         assert caught.value.findings[0].code == "out-of-range"
 
 
-def test_resistances_without_memory_are_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where they are but a metric, the eigenvalue is given without them."""
-
+def test_running_out_of_memory_for_resistances_keeps_the_eigenvalue(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def fail(*_: object) -> None:
         raise MemoryError
 

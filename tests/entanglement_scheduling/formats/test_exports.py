@@ -16,7 +16,7 @@ def rows(path):
         return list(csv.DictReader(file))
 
 
-def test_every_operation_stands_at_every_node_of_it(schedule, tmp_path):
+def test_an_operation_is_listed_at_each_of_its_nodes(schedule, tmp_path):
     """A link is an operation of two nodes, a swap of one, in every repetition."""
     pl.export(schedule, "node-timetable", tmp_path / "t.csv")
     listed = rows(tmp_path / "t.csv")
@@ -47,8 +47,7 @@ def test_every_operation_stands_at_every_node_of_it(schedule, tmp_path):
     assert len(stored) == 2
 
 
-def test_no_qubit_is_in_two_places(schedule, tmp_path):
-    """Bars of one qubit never share a slot, and each stays within its hyperperiod here."""
+def test_intervals_of_one_qubit_never_overlap(schedule, tmp_path):
     pl.export(schedule, "gantt-csv", tmp_path / "g.csv")
     taken = set()
     for row in rows(tmp_path / "g.csv"):
@@ -68,7 +67,6 @@ def test_json_form_has_slot_and_hyperperiod(schedule, tmp_path):
 
 
 def test_unknown_node_is_refused(schedule, tmp_path):
-    """A node that is not there is a bad option, not an empty file."""
     with pytest.raises(pl.InputError, match="there is no node `9`"):
         pl.export(schedule, "node-timetable", tmp_path / "t.csv", options={"node": "9"})
 
@@ -91,7 +89,7 @@ def test_every_column_of_the_quality_table_is_documented(schedule, tmp_path):
 
 @pytest.mark.exhaustive
 def test_chart_has_a_bar_per_held_interval(schedule, tmp_path):
-    """The picture is XML with one titled bar for each line of the CSV."""
+    """The chart is XML with one titled bar for each line of the CSV."""
     pl.export(schedule, "gantt-svg", tmp_path / "g.svg")
     pl.export(schedule, "gantt-csv", tmp_path / "g.csv")
     root = ElementTree.fromstring((tmp_path / "g.svg").read_text())

@@ -53,15 +53,13 @@ def test_task_set(task_file):
     assert pl.solve(instance, "rcpsp_np_edf").value == 6.25
 
 
-def test_task_set_without_tasks(task_file):
-    """A field of the wrong kind is named by its path."""
+def test_a_field_of_the_wrong_type_is_reported_by_its_path(task_file):
     with pytest.raises(pl.InputError) as caught:
         import_file("rigid-tasks", task_file(tasks="none", slot_s=-1))
     assert {finding.path for finding in caught.value.findings} == {"tasks", "slot_s"}
 
 
-def test_task_set_with_other_names(task_file):
-    """Qubits that are not called after their node are refused, for the model names them so."""
+def test_qubits_not_named_after_their_node_are_refused(task_file):
     nodes = {"0": {"comm": ["left"]}, "1": {"comm": ["1-C0"]}}
     with pytest.raises(pl.InputError, match="`0-C0`"):
         import_file("rigid-tasks", task_file(nodes=nodes))
@@ -81,21 +79,18 @@ def test_task_set_with_other_names(task_file):
          "`0` should be greater than or equal to 1"),
     ],
 )  # fmt: skip
-def test_task_set_with_faults(task_file, changes, path, message):
-    """Faults speak of the file, not of how it is read."""
+def test_errors_of_a_task_set_refer_to_the_file(task_file, changes, path, message):
     with pytest.raises(pl.InputError) as caught:
         import_file("rigid-tasks", task_file(**changes))
     (found,) = caught.value.findings
     assert (found.path, found.message) == (path, message)
 
 
-def test_task_set_with_a_hyperperiod(task_file):
-    """A multiple of every period may stand there."""
+def test_a_task_set_may_give_any_common_multiple_as_its_hyperperiod(task_file):
     assert import_file("rigid-tasks", task_file(hyperperiod_slots=32))["workload"]
 
 
-def test_no_json(tmp_path):
-    """What is no JSON is one clear fault."""
+def test_invalid_json_gives_one_error(tmp_path):
     (tmp_path / "x.json").write_text("{")
     with pytest.raises(pl.InputError, match="this is not JSON"):
         import_file("rigid-tasks", tmp_path / "x.json")
@@ -135,8 +130,7 @@ def test_graphml_by_request(tmp_path):
     assert (plain["problem"], asked["problem"]) == ("gossip_rates", "entanglement_scheduling")
 
 
-def test_options_of_the_other_problem(tmp_path):
-    """An option that means nothing for the problem at hand is refused by name."""
+def test_options_of_another_problem_are_refused(tmp_path):
     (tmp_path / "net.gml").write_text(GML)
     with pytest.raises(pl.InputError, match="`costs`"):
         import_file("gml", tmp_path / "net.gml", {"costs": "latency"})
@@ -148,8 +142,7 @@ QUANTUM = {"problem": "entanglement_scheduling"}
 
 
 @pytest.mark.parametrize("length", ["-5", "long", "nan", "inf"])
-def test_lengths_that_are_none(tmp_path, length):
-    """A length is a number from 0 on or is left out; nothing takes its place unasked."""
+def test_invalid_lengths_are_refused(tmp_path, length):
     path = tmp_path / "net.gml"
     path.write_text(GML.replace("length 12.5", f'length "{length}"'))
     with pytest.raises(pl.InputError) as caught:
@@ -159,8 +152,7 @@ def test_lengths_that_are_none(tmp_path, length):
     assert finding.line == 7 or finding.path == "edge[1].length"
 
 
-def test_what_is_renamed_or_left_out_is_told(tmp_path):
-    """Repeated labels and loops stand in the lines above the instance."""
+def test_renamed_labels_and_dropped_loops_are_reported(tmp_path):
     (tmp_path / "net.gml").write_text(
         'graph [ node [ id 0 label "a" ] node [ id 1 label "a" ] edge [ source 0 target 1 ]'
         " edge [ source 1 target 1 ] ]"

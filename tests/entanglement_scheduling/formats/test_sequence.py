@@ -158,7 +158,7 @@ def test_names_that_sequence_confuses_are_refused(export_of):
         export_of({"topology": topology, "workload.demands[0].min_fidelity": 0.6})
 
 
-def test_windows_touch_without_meeting(exported):
+def test_adjacent_windows_do_not_overlap(exported):
     """A window ends a picosecond before its slot does, and requests come in order."""
     requests = exported(reserve="links")["requests"]
     assert all((each["end_ps"] - each["start_ps"]) % 10**10 == 10**10 - 1 for each in requests)

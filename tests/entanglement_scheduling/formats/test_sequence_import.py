@@ -123,7 +123,7 @@ def test_errors_name_their_place(imported, changes, path):
         ("density_matrix", {"cutoff_flag": False}, 1e9),
     ],
 )
-def test_lifetimes(imported, formalism, memory, lifetime):
+def test_the_coherence_time_is_converted_for_each_formalism(imported, formalism, memory, lifetime):
     data = imported(formalism=formalism, **chain(3, MemoryArray={"coherence_time": 4, **memory}))
     assert pl.load(data).hardware.communication_time == lifetime
 

@@ -51,7 +51,7 @@ VARIANTS = [
 
 
 @repeated(("changes", "code"), VARIANTS, quick=1, in_ci=ALL)
-def test_a_stack_scores_as_its_single_plans(changes, code):
+def test_a_batch_scores_as_its_single_plans(changes, code):
     instance = pl.load(LINE, overrides=changes)
     view, rng = instance.view, np.random.default_rng(0)
     score = pl.evaluator(

@@ -1,4 +1,4 @@
-"""A schedule is worth what a naive simulation says, and every broken limit is named."""
+"""The evaluator's values and violations, against a slot-by-slot simulation."""
 
 import collections
 
@@ -44,14 +44,12 @@ def test_published_schedule_keeps_its_windows(one_qubit, plan):
         ([0, 10, 12, 18, 28, 30, 40, 96], "start-range"),
     ],
 )
-def test_edited_starts_are_refused(one_qubit, plan, starts, code):
-    """Each way to spoil the starts of that schedule has its name."""
+def test_invalid_starts_give_their_violation_codes(one_qubit, plan, starts, code):
     instance = one_qubit(*WINDOWS)
     assert codes(instance, plan((0, starts), (1, [2, 20, 32]))) == {code}
 
 
-def test_pool_fault_says_where(one_qubit, plan):
-    """A pool held above its size is named with slot, holders and amount."""
+def test_a_pool_violation_names_the_slot_the_holders_and_the_amount(one_qubit, plan):
     instance = one_qubit((3, 4), (3, 4), (3, 4))
     (fault,) = evaluate(instance, plan((0, [0]), (1, [1]), (2, [1]))).violations
     assert fault.where == "0-C0 in slot 1, held by task0, task1, task2"
@@ -95,7 +93,7 @@ def test_demand_may_ask_for_less_jitter(one_qubit, plan):
     assert codes(instance, plan((0, [1, 5]))) == set()
 
 
-def test_circle_lets_windows_begin_anywhere(one_qubit, plan):
+def test_wrap_around_lets_windows_begin_anywhere(one_qubit, plan):
     """With `wrap` windows of a demand may be shifted, as long as they keep their length."""
     flat, circle = (one_qubit((3, 4), (1, 8), limits={"wrap": wrap}) for wrap in (False, True))
     shifted = plan((0, [3, 7]))
@@ -144,8 +142,7 @@ def missed(want, shape, starts, *, wraps):
 
 
 @repeated("seed", range(30), quick=2, in_ci=10)
-def test_random_plans_break_what_simulation_says(build, seed):
-    """Optimal plans with some starts moved break exactly the limits that slot counting finds."""
+def test_violations_of_perturbed_plans_match_the_simulation(build, seed):
     rng = np.random.default_rng(seed)
     instance = build(draw(rng))
     found = enumerate_all(instance)
@@ -171,7 +168,7 @@ def test_random_plans_break_what_simulation_says(build, seed):
             assert evaluate(instance, plan).objective.value == pytest.approx(found.value)
 
 
-def test_offered_protocols_are_judged(demands, served):
+def test_metrics_give_the_quality_of_candidate_protocols(demands, served):
     """Two hops at 0.75 deliver 0.688 with probability 0.459; metrics list it."""
     instance = demands(("0", "2", 0.75, 1.5625), protocols={"schemes": ["published"]})
     found = evaluate(instance, served(instance, (0, 0, [0])))
@@ -183,8 +180,7 @@ def test_offered_protocols_are_judged(demands, served):
     assert found.metrics["goodput"] == pytest.approx(1.5625 * 0.459, rel=2e-3)
 
 
-def test_pairs_that_arrive_below_their_fidelity_are_told(demands, served):
-    """A plan that keeps every limit and yet delivers less says so, once per kind."""
+def test_a_feasible_plan_warns_of_pairs_below_their_fidelity(demands, served):
     rules = {"schemes": ["published"]}
     low = demands(("0", "2", 0.75, 1.5625), ("0", "1", 0.6, 1.5625), protocols=rules)
     found = evaluate(low, served(low, (0, 0, [0]), (1, 0, [32])))
@@ -208,8 +204,7 @@ def test_decoherence_can_be_enforced(demands, served):
     assert found.violations[0].amount == pytest.approx(0.75 - 0.688, abs=5e-4)
 
 
-def test_protocols_of_others_are_told_apart(demands, served):
-    """A sound protocol that is not offered is judged, in a class of its own."""
+def test_a_valid_protocol_outside_the_candidates_is_evaluated_in_another_scope(demands, served):
     ours = demands(("0", "2", 0.6, 1.5625), protocols={"schemes": ["pareto"], "most": 1})
     theirs = demands(("0", "2", 0.6, 1.5625), protocols={"schemes": ["published"]})
     plan = served(theirs, (0, 0, [0]))
@@ -224,8 +219,7 @@ def test_protocols_of_others_are_told_apart(demands, served):
     assert found.scope == "other protocols"
 
 
-def test_broken_protocols_are_refused(demands, served):
-    """Operations that are no protocol, or none between these nodes, are named."""
+def test_invalid_protocols_and_wrong_end_nodes_are_refused(demands, served):
     instance = demands(("0", "2", 0.6, 1.5625), ("1", "3", 0.6, 1.5625))
     plan = served(instance, (0, 0, [0]))
     operations = plan.protocols[0].operations

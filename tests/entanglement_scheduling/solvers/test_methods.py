@@ -1,4 +1,4 @@
-"""Which method `auto` takes; `answers.toml` says what others leave open where one wins."""
+"""`auto` selects each method where it wins; `answers.toml` has the gaps of the others."""
 
 from pathlib import Path
 
@@ -21,7 +21,7 @@ INSTANCES = Path(__file__).parents[3] / "instances" / "entanglement_scheduling"
     ids=["swaps", "shipped"],
 )
 def test_auto_takes_a_method_where_it_wins(method, overrides):
-    """All but `operations`, whose protocols are not those that the instance offers."""
+    """`operations` is exempt, since its protocols are not among the candidates."""
     instance = pl.load(INSTANCES / f"{method.wins_on}.yaml", overrides=overrides)
     taken = first_fit(METHODS, next(iter(variants(instance, "auto").values()))).method
     assert taken == ("strict" if method.name == "operations" else method.name)

@@ -1,4 +1,4 @@
-"""What the tests of the formats share: public data, where it is, and small instances."""
+"""Fixtures for the format tests: public data, if present, and small instances."""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -91,7 +91,6 @@ def test_full_fabric(read):
 
 
 def test_missing_link_is_a_failed_link(read):
-    """A leaf-spine pair without a link is down."""
     lines = fabric_lines()
     del lines[5, 6]
     assert topology(read, lines)["failed_links"] == [{"leaf": "leaf1", "spine": "spine0"}]
@@ -161,8 +160,7 @@ def test_ends_of_a_line_may_be_swapped(read):
         ({(4, 6): ["400Gbps 1ns 0", "100Gbps 1ns 0"]}, "parallel links 4-6"),
     ],
 )
-def test_other_shapes_become_graphs(read, change, reason):
-    """What is no leaf-spine fabric is a graph with every device a node, and says why."""
+def test_other_topologies_become_graphs_with_a_reason(read, change, reason):
     values = read(text_of(fabric_lines() | change, (4, 5, 6, 7)))
     assert values["topology"]["kind"] == "graph"
     assert values["topology"]["nodes"][:5] == ["host0", "host1", "host2", "host3", "switch4"]
@@ -173,8 +171,7 @@ def test_other_shapes_become_graphs(read, change, reason):
     assert len(found.links) == links
 
 
-def test_different_latencies_are_told(read):
-    """The largest latency is taken, and a comment says so."""
+def test_the_largest_latency_is_taken_with_a_comment(read):
     lines = fabric_lines()
     lines[0, 4] = "400Gbps 2us 0"
     values = read(text_of(lines, (4, 5, 6, 7)))
@@ -182,15 +179,14 @@ def test_different_latencies_are_told(read):
     assert "different latencies" in " ".join(values.header)
 
 
-def test_error_rates_are_told(read):
-    """Loss is left out, and a comment says so."""
+def test_error_rates_are_ignored_with_a_comment(read):
     lines = fabric_lines()
     lines[0, 4] = "400Gbps 0.0005ms 0.01"
     assert "1 links have an error rate" in " ".join(read(text_of(lines, (4, 5, 6, 7))).header)
 
 
 def test_default_workload_is_marked(read):
-    """A power of two hosts gets halving-doubling, others a ring; the comment says it is ours."""
+    """Halving-doubling if the number of hosts is a power of two, otherwise a ring."""
     values = read(text_of(fabric_lines(), (4, 5, 6, 7)))
     assert values["workload"]["collective"] == {
         "operation": "all_reduce",
@@ -203,7 +199,6 @@ def test_default_workload_is_marked(read):
 
 
 def test_workload_can_be_chosen(read):
-    """The options name another collective and size."""
     text = text_of(fabric_lines(), (4, 5, 6, 7))
     values = read(text, workload="all_to_all", size="1 GB")
     assert values["workload"]["collective"] == {
@@ -223,8 +218,7 @@ def test_comments_and_blank_lines_are_skipped(read):
     assert caught.value.findings[0].line == 7
 
 
-def test_every_faulty_line_is_reported(read):
-    """All faults come at once, each with file, line and a stable code."""
+def test_every_invalid_line_is_reported_with_its_number_and_code(read):
     text = "5 2 7\n3 9\n0 3 400 1ns 0\n0 99 1Gbps 1ns 0\n1 1 1Gbps 1 0\n1 3 0Gbps 1ns 2\n1 3\n"
     with pytest.raises(InputError) as caught:
         read(text)
@@ -260,13 +254,11 @@ def test_every_faulty_line_is_reported(read):
     ],
 )
 def test_broken_files_are_refused(read, text):
-    """Whatever the file holds, the answer is a finding and no traceback."""
     with pytest.raises(InputError):
         read(text)
 
 
-def test_many_faults_are_summed_up(read):
-    """A file of another kind does not flood the terminal."""
+def test_a_long_list_of_errors_is_truncated(read):
     with pytest.raises(InputError) as caught:
         read("500 1 400\n1\n" + "x\n" * 400)
     assert len(caught.value.findings) == 51
@@ -308,14 +300,12 @@ def test_huge_sources_are_refused(tmp_path):
         ("2Kbps", 2000),
     ],
 )
-def test_rates_are_read(text, bits):
-    """Bits and bytes, decimal and binary prefixes are told apart."""
+def test_rates_in_bits_or_bytes_with_decimal_or_binary_prefixes_are_parsed(text, bits):
     assert read_rate(text) == bits
 
 
 @pytest.mark.parametrize("text", ["400G", "400", "Gbps", "-1Gbps", "1e9bps", "400 Gbps"])
-def test_other_rates_are_refused(text):
-    """What is no rate of ns-3 is none here."""
+def test_rates_outside_the_ns3_syntax_are_refused(text):
     assert read_rate(text) is None
 
 

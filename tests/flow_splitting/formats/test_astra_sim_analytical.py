@@ -43,8 +43,7 @@ def test_public_files_validate(data, name, nodes, links, rate):
     ("shape", "npus", "links"),
     [("Ring", 2, 1), ("Ring", 5, 5), ("FullyConnected", 5, 10), ("Switch", 5, 5)],
 )
-def test_shapes(read, shape, npus, links):
-    """A ring links neighbours, a full mesh every two, a switch every one to itself."""
+def test_ring_full_mesh_and_switch_have_the_expected_links(read, shape, npus, links):
     values = read(network(shape, npus))
     assert len(values["topology"]["links"]) == links
     assert values["topology"]["link_rate"] == "429.4967296 Gbit/s"
@@ -53,7 +52,6 @@ def test_shapes(read, shape, npus, links):
 
 
 def test_default_workload_is_one_ring_step(read):
-    """On a graph the default is a step of a ring, and the comment says so."""
     values = read(network("Switch", 4), size="1 MB")
     assert [flow["to"] for flow in values["workload"]["flows"]] == ["npu1", "npu2", "npu3", "npu0"]
     assert values["workload"]["flows"][0]["size"] == "250 kB"
@@ -61,20 +59,17 @@ def test_default_workload_is_one_ring_step(read):
 
 
 def test_all_to_all_lists_every_pair(read):
-    """An exchange lists each ordered pair once."""
     values = read(network("Ring", 4), workload="all_to_all")
     assert len(values["workload"]["flows"]) == 12
 
 
-def test_workload_without_steps_is_refused_on_a_graph(read):
-    """Halving-doubling has steps, which a graph has not."""
+def test_a_workload_of_several_steps_is_refused_on_a_graph(read):
     with pytest.raises(InputError) as caught:
         read(network("Ring", 4), workload="halving_doubling")
     assert caught.value.findings[0].code == "option-value"
 
 
 def test_several_dimensions_are_refused(read):
-    """Dimensions are not links, and the message says so."""
     text = (
         "topology: [ Ring, Switch ]\nnpus_count: [ 4, 2 ]\n"
         "bandwidth: [ 50, 25 ]\nlatency: [ 5, 5 ]\n"
@@ -85,8 +80,7 @@ def test_several_dimensions_are_refused(read):
     assert found == [("import-unsupported", line) for line in (1, 2, 3, 4)]
 
 
-def test_all_faults_come_at_once(read):
-    """Every key is checked before anything is said."""
+def test_all_errors_are_reported_at_once(read):
     with pytest.raises(InputError) as caught:
         read(network("Torus", "many", bandwidth="-1", latency="nan"))
     found = [(finding.path, finding.line) for finding in caught.value.findings]
@@ -113,6 +107,5 @@ def test_all_faults_come_at_once(read):
     ],
 )
 def test_broken_files_are_refused(read, text):
-    """Whatever the file holds, the answer is a finding and no traceback."""
     with pytest.raises(InputError):
         read(text)

@@ -92,7 +92,7 @@ def test_a_cable_that_one_end_misses_is_kept_and_named(read, caplog):
     assert "Only `spine` lists its cable from `swp1s1`" in caplog.text
 
 
-def test_port_names_tell_a_switch(read):
+def test_a_switch_is_recognised_by_its_port_names(read):
     assert read(dot().replace("spine", "top"))["topology"]["spines"] == ["top"]
 
 
@@ -112,7 +112,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("message", REFUSED)
-def test_refusals(read, message):
+def test_invalid_files_are_refused(read, message):
     with pytest.raises(pl.InputError, match=message):
         read(REFUSED[message])
 

@@ -1,4 +1,4 @@
-"""Exports: what other programmes find in the files, for every kind of plan."""
+"""The contents of exported files, for every kind of plan."""
 
 import csv
 import json
@@ -87,7 +87,7 @@ def export(tmp_path, result_of):
 
 @pytest.mark.parametrize("kind", PLANS)
 def test_plan_csv_on_a_fabric(export, fabric, kind):
-    """The parts of every flow add up to it, and the paths run from rack to rack."""
+    """The subflows of each flow sum to its size, and their paths run from leaf to leaf."""
     rows = export("plan-csv", fabric, PLANS[kind])
     sums = {"left": 0.0, "right": 0.0}
     for row in rows:
@@ -100,7 +100,7 @@ def test_plan_csv_on_a_fabric(export, fabric, kind):
 
 @pytest.mark.parametrize("kind", GRAPH_PLANS)
 def test_plan_csv_on_a_graph(export, graph, kind):
-    """Paths through a graph name every node; amounts on arcs are taken apart."""
+    """Paths list every node; arc flows are decomposed into paths."""
     rows = export("plan-csv", graph, GRAPH_PLANS[kind])
     assert [(row["amount"], row["path"]) for row in rows] == [("1.5", "A>B"), ("0.5", "A>C>B")]
 
@@ -122,8 +122,7 @@ def test_plan_csv_gives_lanes_on_a_fabric_unless_a_flow_is_hashed(tmp_path):
     assert set(lanes("ecmp_tuned")) == {""}
 
 
-def test_qp_table_has_whole_bytes(export, fabric):
-    """Queue pairs carry whole bytes that add up to the message."""
+def test_qp_table_has_integer_bytes_that_sum_to_the_message(export, fabric):
     rows = export("qp-table", fabric, THIRDS)
     assert [(row["name"], row["qp"], row["bytes"], row["spine"]) for row in rows] == [
         ("left", "0", "667", "spine0"),
@@ -137,14 +136,13 @@ def test_qp_table_has_whole_bytes(export, fabric):
 
 
 def test_qp_table_leaves_out_empty_queue_pairs(export, fabric):
-    """A part of less than half a byte is no queue pair; numbers stay without gaps."""
+    """A subflow below half a byte gets no queue pair, and the numbering has no gaps."""
     plan = ExplicitPlan(step=[0, 0, 0], flow=[0, 0, 1], spine=[0, 1, 2], size=[0.25, 999.75, 1000])
     rows = export("qp-table", fabric, plan)
     assert [(row["qp"], row["bytes"]) for row in rows] == [("0", "1000"), ("0", "1000")]
 
 
-def test_qp_table_with_ports(export, fabric):
-    """With a base port, the port stands for the path."""
+def test_qp_table_encodes_the_path_as_an_offset_from_the_base_port(export, fabric):
     rows = export("qp-table", fabric, PLANS["explicit"], udp_base=50_000)
     assert [row["udp_source_port"] for row in rows] == ["50002", "50000"]
 
@@ -158,13 +156,11 @@ def test_bad_base_port_is_refused(export, fabric, base):
 
 
 def test_ports_on_a_graph_are_refused(export, graph):
-    """On a graph no port stands for a path."""
     with pytest.raises(InputError):
         export("qp-table", graph, GRAPH_PLANS["explicit_paths"], udp_base=50_000)
 
 
-def test_qp_table_of_parallel_links(export, make):
-    """The lane of every queue pair is told, and counts for the port."""
+def test_qp_table_gives_the_lane_and_encodes_it_in_the_port(export, make):
     topology = {**FABRIC, "spines": 1, "parallel_links": 2}
     instance = make(topology, {"flows": FLOWS})
     plan = ExplicitPlan(
@@ -176,8 +172,7 @@ def test_qp_table_of_parallel_links(export, make):
 
 
 @pytest.mark.parametrize("kind", GRAPH_PLANS)
-def test_qp_table_on_a_graph(export, graph, kind):
-    """On a graph the table names the nodes on the way."""
+def test_qp_table_on_a_graph_lists_the_nodes_of_each_path(export, graph, kind):
     rows = export("qp-table", graph, GRAPH_PLANS[kind])
     assert [row["path"] for row in rows] == ["A>B", "A>C>B"]
     assert "spine" not in rows[0]
@@ -206,7 +201,6 @@ def test_link_loads_of_flows_that_are_never_listed(export, make):
 
 
 def test_link_loads_leave_out_links_that_are_down(export, make):
-    """Failed links are not in the table, parallel ones are told apart."""
     topology = {**FABRIC, "spines": 1, "parallel_links": 2}
     topology["failed_links"] = [{"leaf": "rack-b", "spine": "spine0", "links": 1}]
     instance = make(topology, {"flows": FLOWS})
@@ -224,8 +218,7 @@ def test_link_loads_leave_out_links_that_are_down(export, make):
 
 
 @pytest.mark.parametrize("kind", [*PLANS, *GRAPH_PLANS])
-def test_plan_json_is_evaluated_as_the_plan(tmp_path, result_of, fabric, graph, kind):
-    """The exported plan, read back, is worth exactly what the plan is worth."""
+def test_plan_json_has_the_same_objective_when_read_back(tmp_path, result_of, fabric, graph, kind):
     instance = fabric if kind in PLANS else graph
     plan = (PLANS | GRAPH_PLANS)[kind]
     path = tmp_path / "plan.json"
@@ -238,8 +231,7 @@ def test_plan_json_is_evaluated_as_the_plan(tmp_path, result_of, fabric, graph, 
 
 
 @pytest.mark.exhaustive
-def test_long_plans_go_to_an_npz(tmp_path, result_of, make):
-    """A plan with more than 10,000 parts leaves the JSON and comes back whole."""
+def test_plans_with_many_subflows_round_trip_through_an_npz(tmp_path, result_of, make):
     count = 12_000
     flows = [{"from": "a0", "to": "b0", "size": "1 kB"}] * count
     instance = make(FABRIC, {"flows": flows})

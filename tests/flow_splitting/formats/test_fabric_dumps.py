@@ -133,7 +133,7 @@ def test_grouping_name_maps_and_messages_are_understood(read):
 
 
 @repeated("form", FORMS, quick=["ports"], in_ci=ALL)
-def test_a_cut_dump_is_never_read_silently(read, form):
+def test_a_truncated_dump_is_never_read_silently(read, form):
     format, write = FORMS[form]
     text = write(small()).rstrip()
     ends = [match.start() for match in re.finditer("\n", text)]
@@ -152,7 +152,7 @@ def test_a_cut_dump_is_never_read_silently(read, form):
 
 
 @pytest.mark.exhaustive
-def test_cut_tables_are_refused(read):
+def test_truncated_tables_are_refused(read):
     text = table_text()
     ends = [match.start() for match in re.finditer("\n", text)]
     for cut in sorted({*ends[:-2], *range(1, ends[-3], 61)}):
@@ -182,7 +182,7 @@ def test_an_inconsistent_dump_is_refused(read, old, new, line, words):
         ("2 valid", "3 valid", 6, "2 entries, not 3"),
     ],
 )
-def test_tables_of_another_day_are_refused(read, old, new, line, words):
+def test_tables_that_do_not_match_the_dump_are_refused(read, old, new, line, words):
     finding = refusal(read, small().blocks(), tables=table_text().replace(old, new))
     assert (Path(finding.file).name, finding.line) == ("tables", line)
     assert words in finding.message
@@ -202,7 +202,7 @@ def test_further_lids_of_a_port_are_reported(read):
 
 
 @pytest.mark.parametrize("pack", [gzip.compress, lambda content: lzma.compress(content, preset=0)])
-def test_packed_tables_have_a_limit(read, pack, monkeypatch):
+def test_compressed_tables_have_a_size_limit(read, pack, monkeypatch):
     packed = pack(table_text().encode())
     assert pl.load(read(small().blocks(), tables=packed, **RING)).topology.forwarding
     assert refusal(read, small().blocks(), tables=packed[:-20]).code == "import-encoding"

@@ -167,7 +167,7 @@ def test_a_wrong_file_is_refused(texts, message, ring, export):
 
 
 @pytest.mark.exhaustive
-def test_the_name_of_a_switch_is_no_path(export):
+def test_a_switch_name_cannot_act_as_a_file_path(export):
     _, result = solved(leaves=["leaf/../../a", "leaf[1]", "leaf2", "leaf3"])
     assert "out.leaf%2F..%2F..%2Fa.load.conf" in export(result)
 

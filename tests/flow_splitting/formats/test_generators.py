@@ -1,4 +1,4 @@
-"""The generators of shipped instances write what is shipped."""
+"""The generators reproduce the shipped instances."""
 
 import importlib.util
 import runpy
@@ -37,15 +37,14 @@ def test_sndlib_networks(tmp_path):
 
 
 @pytest.mark.parametrize("name", SNDLIB)
-def test_restated_networks_name_source_and_licence(name):
-    """Every restated network names where it is from and the licence it is under."""
+def test_converted_networks_name_source_and_licence(name):
     source = load_document(SHIPPED / name).data["source"]
     for part in ("SNDlib", "topohub 1.5.1", "MIT", "(c) 2023 Piotr Jurkiewicz"):
         assert part in source
 
 
 def test_answers_use_known_keys_and_cite():
-    """Every run names an instance and its grounds, and uses the keys the README explains."""
+    """Every run in `answers.toml` names an instance and its source, and uses documented keys."""
     readme = (INSTANCES / "README.md").read_text(encoding="utf-8")
     answers = tomllib.loads((SHIPPED / "answers.toml").read_text(encoding="utf-8"))
     assert answers["answers_version"] == 1

@@ -130,7 +130,6 @@ def test_three_tiers_become_a_graph(read):
 
 
 def test_two_tiers_become_a_leaf_spine_fabric(read):
-    """Two tiers are leaves and spines, bundles are parallel links."""
     assert read(TWO_TIERS)["topology"] == {
         "kind": "leaf_spine",
         "leaves": 2,
@@ -144,7 +143,6 @@ def test_two_tiers_become_a_leaf_spine_fabric(read):
 
 
 def test_connections_become_flows(read):
-    """The connections of a round are flows between the hosts."""
     values = read(TWO_TIERS, BUTTERFLY, round=1)
     assert values["workload"]["flows"] == [
         {"from": "host0", "to": "host2", "size": "2 kB"},
@@ -261,29 +259,25 @@ def test_topologies_that_do_not_fit_are_refused(read, change, part):
     ],
 )
 def test_broken_connections_are_refused(read, text, codes):
-    """Every faulty line is a finding with file and code."""
     with pytest.raises(InputError) as caught:
         read(TWO_TIERS, text)
     assert [finding.code for finding in caught.value.findings] == codes
     assert all(finding.file.endswith("net.cm") for finding in caught.value.findings)
 
 
-def test_round_without_connections_is_refused(read):
-    """A round of nothing is a mistake, not a default."""
+def test_the_option_round_needs_a_connection_matrix(read):
     with pytest.raises(InputError) as caught:
         read(TWO_TIERS, round=0)
     assert caught.value.findings[0].code == "option-value"
 
 
 def test_missing_connections_are_refused(read, tmp_path):
-    """A connection matrix that is not there is named."""
     read(TWO_TIERS)
     with pytest.raises(InputError) as caught:
         import_file("htsim", tmp_path / "net.topo", {"connections": str(tmp_path / "no.cm")})
     assert caught.value.findings[0].code == "import-missing"
 
 
-def test_second_round_of_one_is_refused(read):
-    """Connections without triggers are not said to start one after the other."""
+def test_a_matrix_without_triggers_has_no_second_round(read):
     with pytest.raises(InputError, match="all connections are in round 0"):
         read(TWO_TIERS, "0->1 id 1 start 0 size 1000\n", round=1)

@@ -1,4 +1,4 @@
-"""Plans of every kind as lists of parts: what is sent, where, and in how many pieces."""
+"""Conversion of every kind of plan to a list of subflows."""
 
 from itertools import pairwise
 
@@ -53,8 +53,7 @@ def shown(instance, plan):
     return [(row.flow, row.part, row.size, ">".join(row.path)) for row in part_rows(instance, plan)]
 
 
-def test_explicit_plan(pair):
-    """Parts come by flow, with the names of hosts and switches."""
+def test_an_explicit_plan_lists_subflows_by_flow_with_device_names(pair):
     plan = ExplicitPlan(step=[0, 0, 0], flow=[2, 0, 2], spine=[1, 2, 0], size=[0.25, 1, 0.75])
     assert shown(pair, plan) == [
         (0, 0, 1.0, "leaf0>spine2>leaf1"),
@@ -64,8 +63,8 @@ def test_explicit_plan(pair):
     assert [row.target for row in part_rows(pair, plan)] == ["host2", "host3", "host3"]
 
 
-def test_aggregated_plan_is_cut_by_the_wrap_around_rule(pair):
-    """Flows are laid end to end and cut where the amounts of the spines end."""
+def test_aggregated_plan_is_split_by_the_wrap_around_rule(pair):
+    """Flows are laid end to end, and split where each spine's share ends."""
     third = 2 / 3
     plan = AggregatedPlan(
         step=[0] * 3, source=[0] * 3, target=[1] * 3, spine=[2, 0, 1], size=[third] * 3
@@ -80,16 +79,14 @@ def test_aggregated_plan_is_cut_by_the_wrap_around_rule(pair):
     assert [row[2] for row in found] == pytest.approx([2 / 3, 1 / 3, 1 / 3, 2 / 3], rel=1e-12)
 
 
-def test_amounts_that_end_with_flows_split_nothing(pair):
-    """A cut that misses the end of a flow by rounding alone makes no sliver."""
+def test_rounding_at_a_flow_boundary_creates_no_tiny_subflow(pair):
     plan = AggregatedPlan(
         step=[0, 0], source=[0, 0], target=[1, 1], spine=[0, 1], size=[1 + 1e-13, 1 - 1e-13]
     )
     assert [row[:2] for row in shown(pair, plan)] == [(0, 0), (2, 0)]
 
 
-def test_parallel_links_are_told_apart(make):
-    """Lanes take consecutive stretches of the amount of their spine."""
+def test_parallel_links_take_consecutive_intervals_of_a_spines_traffic(make):
     topology = {**FABRIC, "spines": 1, "parallel_links": 2}
     flows = [flow("host0", "host2", 1), flow("host1", "host3", 1)]
     instance = make(topology, {"flows": flows}, units="normalised")
@@ -115,7 +112,6 @@ def test_rule_plan(make):
 
 
 def test_rule_over_too_many_flows_is_refused(make):
-    """A rule over flows that are never listed is itself the table, and the message says so."""
     topology = {**FABRIC, "leaves": 1024, "spines": 64, "hosts_per_leaf": 64}
     workload = {"collective": {"operation": "all_to_all", "size": 65536}}
     instance = make(topology, workload, units="normalised")
@@ -135,8 +131,7 @@ def test_explicit_paths(triangle):
     ]
 
 
-def test_arcs_are_taken_apart(triangle):
-    """Amounts on arcs become paths that give every arc its amount back."""
+def test_path_decomposition_reproduces_the_arc_flows(triangle):
     plan = AggregatedArcsPlan(source=[0, 0, 0], arc=[0, 4, 3], size=[1.5, 1.5, 0.5])
     assert shown(triangle, plan) == [
         (0, 0, 1.5, "A>B"),
@@ -145,8 +140,7 @@ def test_arcs_are_taken_apart(triangle):
     ]
 
 
-def test_circles_are_taken_off(triangle):
-    """Traffic that runs in a circle reaches nobody and is left out."""
+def test_path_decomposition_removes_cycles(triangle):
     plan = AggregatedArcsPlan(source=[0] * 4, arc=[0, 4, 2, 3], size=[2, 1, 5, 5])
     assert shown(triangle, plan) == [(0, 0, 2.0, "A>B"), (1, 0, 1.0, "A>C")]
 
@@ -218,8 +212,9 @@ def test_size_column_names_the_unit(make, pair):
 @pytest.mark.exhaustive
 @settings(max_examples=60, deadline=None)
 @given(st.data())
-def test_parts_of_random_amounts(make, data):
-    """Parts serve every flow, give every spine its amount, and are as many as evaluated."""
+def test_subflows_of_random_aggregated_plans_match_flows_spine_loads_and_evaluated_count(
+    make, data
+):
     flows = data.draw(
         st.lists(
             st.tuples(st.integers(0, 5), st.integers(0, 5), st.integers(1, 9)).filter(
@@ -258,8 +253,7 @@ def test_parts_of_random_amounts(make, data):
 @pytest.mark.exhaustive
 @settings(max_examples=60, deadline=None)
 @given(st.data())
-def test_decomposition_of_random_flows(make, data):
-    """Random paths, added up per arc and taken apart again, load every arc no more than before."""
+def test_path_decomposition_of_random_flows_increases_no_arc_load(make, data):
     nodes = [f"n{number}" for number in range(5)]
     links = [{"a": a, "b": b} for place, a in enumerate(nodes) for b in nodes[:place]]
     topology = {"kind": "graph", "nodes": nodes, "link_rate": 1, "links": links}

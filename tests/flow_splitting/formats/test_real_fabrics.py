@@ -42,7 +42,7 @@ def tally(values):
 
 
 @pytest.mark.parametrize("name", [*DUMPS, "loopback.ibnetdiscover", "excerpt.ports"])
-def test_counts(name):
+def test_imported_counts_match_the_independent_parser(name):
     data = imported(name)
     header = "\n".join(data.header)
     cabling = compile_cabling(pl.load(data).topology)
@@ -106,7 +106,7 @@ def test_iblinkinfo_gives_the_same_topology(name):
     assert 2 * len(topology["links"]) == answer(name)["ports_up"]
 
 
-def test_the_cable_sheet():
+def test_a_real_cable_sheet_has_the_expected_rows_devices_and_rates():
     data = imported("sonic_lab.csv")
     header = "\n".join(data.header)
     topology = pl.load(data).topology
@@ -122,7 +122,7 @@ def test_the_cable_sheet():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", DUMPS)
-def test_tables(name):
+def test_forwarding_tables_have_the_expected_entries_and_all_to_all_time(name):
     tables = f"{Path(name).stem}.lfts.xz"
     expected = answer(tables)
     topology = pl.load(imported(name, tables=FOLDER / tables)).topology
@@ -139,7 +139,7 @@ def test_tables(name):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [*DUMPS, "loopback.ibnetdiscover"])
-def test_all_to_all(name):
+def test_an_all_to_all_reaches_the_reference_optimum(name):
     expected = answer(name)
     result = pl.solve(among_all_ports(name))
     assert result.status == "optimal"

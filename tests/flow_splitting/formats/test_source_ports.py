@@ -298,7 +298,7 @@ def test_routes_per_target_make_a_job_fit_hccl(write):
     assert len(lines) == 2 * 8 + 2 * 2
 
 
-def test_limits_of_size(write, thirds, monkeypatch):
+def test_too_many_hccl_pairs_or_paths_to_probe_are_refused(write, thirds, monkeypatch):
     monkeypatch.setattr(hccl, "HCCL_LINES", 1)
     monkeypatch.setattr(probes, "MOST_PATHS", 2)
     with pytest.raises(pl.CapabilityError, match="HCCL reads at most 1 pairs"):

@@ -65,7 +65,7 @@ def test_public_networks_validate(data, name, nodes, arcs, demands):
 
 @pytest.mark.parametrize("name", ["abilene", "polska", "dfn-gwin", "germany50"])
 def test_shipped_instances_are_the_public_networks(data, name):
-    """The restated instances have the nodes, links and demands of the published files."""
+    """The shipped instances have the nodes, links and demands of the published files."""
     found = import_file("topohub", data(f"sndlib/{name}.json"))
     ours = load_document(INSTANCES / f"sndlib_{name.replace('-', '_')}.yaml").data
     assert ours["topology"] == found["topology"]
@@ -94,37 +94,32 @@ def test_line_network(read):
     load_instance(dict(values))
 
 
-def test_links_key_of_older_networkx(read):
-    """The edges may stand under `links`."""
+def test_edges_are_also_read_from_the_links_key_of_older_networkx(read):
     values = network()
     values["links"] = values.pop("edges")
     assert len(read(values)["topology"]["links"]) == 2
 
 
 def test_directed_network_has_arcs(read):
-    """A directed network has one-way arcs."""
     topology = read(network(directed=True))["topology"]
     assert topology["arcs"] == [{"from": "A", "to": "B"}, {"from": "B", "to": "C"}]
     assert "links" not in topology
 
 
 def test_parallel_edges_stay_apart(read):
-    """Two edges between the same nodes are two links."""
     edges = [{"source": 0, "target": 1}] * 2 + [{"source": 1, "target": 2}]
     values = read(network(edges=edges))
     assert len(load_instance(dict(values)).view.network.rate) == 6
 
 
-def test_loops_are_left_out_and_told(read):
-    """An edge from a node to itself carries nothing."""
+def test_self_loops_are_dropped_with_a_comment(read):
     edges = [*network()["edges"], {"source": 1, "target": 1}]
     values = read(network(edges=edges))
     assert len(values["topology"]["links"]) == 2
     assert "self-loops" in " ".join(values.header)
 
 
-def test_names_are_made_usable_and_told(read):
-    """Blanks and repetitions are mended, and the header says which names are new."""
+def test_names_with_spaces_and_duplicates_are_renamed_with_a_comment(read):
     nodes = [{"id": 0, "name": "New York"}, {"id": 1, "name": "X"}, {"id": 2, "name": "X"}]
     values = read(network(nodes=nodes))
     assert values["topology"]["nodes"] == ["New_York", "X", "X_2"]
@@ -150,7 +145,6 @@ def test_options(read):
 
 @pytest.mark.parametrize("value", [0, -1, "x", float("inf"), float("nan"), True, None])
 def test_bad_capacity_is_refused(read, value):
-    """A capacity is a number above zero."""
     if value is None:
         assert read(network(), capacity=value)["topology"]["link_rate"] == 1
         return
@@ -159,8 +153,7 @@ def test_bad_capacity_is_refused(read, value):
     assert caught.value.findings[0].code == "option-value"
 
 
-def test_all_faults_come_at_once(read):
-    """Unknown nodes and bad amounts are named by their place."""
+def test_all_errors_are_reported_at_once_with_their_locations(read):
     values = network(edges=[{"source": 0, "target": 9}, {"source": 0}])
     values["graph"]["demands"] = {"0": {"1": -1, "8": 1}, "7": {"0": 1}, "1": 3}
     with pytest.raises(InputError) as caught:
@@ -197,13 +190,11 @@ def test_all_faults_come_at_once(read):
     ],
 )
 def test_broken_files_are_refused(read, values):
-    """Whatever the file holds, the answer is a finding and no traceback."""
     with pytest.raises(InputError):
         read(values)
 
 
 def test_syntax_error_names_the_line(read):
-    """A fault of the JSON itself comes with its line."""
     with pytest.raises(InputError) as caught:
         read('{\n "nodes": [,]\n}')
     assert caught.value.findings[0].line == 2
@@ -220,8 +211,7 @@ def package(monkeypatch):
     return networks
 
 
-def test_package_is_asked_for_a_name(package):
-    """What is no file is a name in the package; the source says so."""
+def test_a_source_that_is_no_file_is_looked_up_in_topohub(package):
     package["sndlib/line"] = network()
     values = import_file("topohub", "sndlib/line")
     assert values["name"] == "line"
@@ -230,22 +220,19 @@ def test_package_is_asked_for_a_name(package):
 
 
 def test_unknown_name_in_the_package(package):
-    """A name that the package does not have is refused."""
     with pytest.raises(InputError) as caught:
         import_file("topohub", "sndlib/nowhere")
     assert "sndlib/nowhere" in caught.value.findings[0].message
 
 
-def test_faulty_network_of_the_package(package):
-    """A faulty network of the package is a finding too."""
+def test_an_invalid_network_in_the_package_is_refused(package):
     package["sndlib/bad"] = network(nodes=[])
     with pytest.raises(InputError) as caught:
         import_file("topohub", "sndlib/bad")
     assert caught.value.findings[0].code == "import-syntax"
 
 
-def test_missing_package_is_told(monkeypatch):
-    """Without the package, the message says what to install."""
+def test_a_missing_package_gives_the_install_command(monkeypatch):
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     with pytest.raises(InputError) as caught:
         import_file("topohub", "sndlib/polska")

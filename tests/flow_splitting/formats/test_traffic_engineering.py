@@ -119,7 +119,7 @@ def test_sndlib_with_the_demands_of_another_file(read, tmp_path):
 
 @pytest.mark.exhaustive
 def test_a_network_of_sndlib_has_its_known_optimum(read):
-    """nobel-us in the form of SNDlib solves to the value that its restated instance has."""
+    """nobel-us in SNDlib's format has the same optimum as the shipped instance."""
     ours = load_document(INSTANCES / "sndlib_nobel_us.yaml").data
     nodes = "".join(f'<node id="{name}"/>' for name in ours["topology"]["nodes"])
     links = "".join(
@@ -150,15 +150,13 @@ def test_a_network_of_sndlib_has_its_known_optimum(read):
     ],
 )
 def test_broken_files_are_refused(read, format, change, code):
-    """Faults have a code each and no traceback."""
     text = GRAPH if format == "repetita" else XML
     with pytest.raises(InputError) as caught:
         read(format, {"net.graph": text.replace(*change), "net.demands": DEMANDS})
     assert code in {finding.code for finding in caught.value.findings}
 
 
-def test_a_graph_without_demands(read):
-    """What is missing can be named, or replaced by the same amount for every pair."""
+def test_a_graph_without_demands_needs_the_option_uniform(read):
     with pytest.raises(InputError) as caught:
         read("repetita", {"net.graph": GRAPH})
     assert caught.value.findings[0].code == "import-missing"

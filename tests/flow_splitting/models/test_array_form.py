@@ -1,4 +1,4 @@
-"""Stacks of spine shares against the evaluator of one plan."""
+"""Batch evaluation of spine shares, against the evaluator of a single plan."""
 
 import numpy as np
 import pytest
@@ -46,7 +46,7 @@ def perturbed(shape, rng):
 
 
 @pytest.mark.exhaustive
-def test_a_stack_is_scored_like_each_plan():
+def test_a_batch_is_scored_like_each_plan():
     rng, codes = np.random.default_rng(0), set()
     for case in CASES:
         evaluator = pl.evaluator(instance := load(*case))

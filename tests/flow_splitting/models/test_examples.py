@@ -31,7 +31,7 @@ def values(evaluation):
 
 
 def test_two_flows_three_spines(build, fabric, messages):
-    """Two flows on three spines need 4 parts at load 2/3; the equal-part rule takes 6."""
+    """Two flows on three spines need 4 subflows at load 2/3; equal splitting needs 6."""
     instance = build(fabric(2, 3), messages((0, 1, 1.0), (0, 1, 1.0)))
     listed = explicit((0, 0, 2 / 3), (0, 1, 1 / 3), (1, 1, 1 / 3), (1, 2, 2 / 3))
     wrapped = aggregated(*((0, 1, spine, 2 / 3) for spine in range(3)))
@@ -127,8 +127,9 @@ def test_mixed_speeds(build):
         ([7, 7, 6, 6, 5, 5, 4, 4, 4], 4, 15.0, 12.0),
     ],
 )
-def test_unequal_sizes(build, fabric, messages, sizes, links, lpt, best):
-    """Longest processing time first misses the optimum of whole flows on equal links."""
+def test_lpt_is_suboptimal_for_unsplittable_flows_of_unequal_size(
+    build, fabric, messages, sizes, links, lpt, best
+):
     workload = messages(*((0, 1, float(size)) for size in sizes), splitting="whole")
     instance = build(fabric(2, links), workload)
     loads = [0.0] * links
@@ -143,7 +144,7 @@ def test_unequal_sizes(build, fabric, messages, sizes, links, lpt, best):
 
 
 def test_wrap_around_in_input_order(build, fabric, messages):
-    """Sizes 5 5 4 4 3 3 3 cut at 9 and 18 make 8 parts, where 7 whole flows would do."""
+    """Splitting sizes 5 5 4 4 3 3 3 at 9 and 18 gives 8 subflows, although 7 would suffice."""
     sizes = [5, 5, 4, 4, 3, 3, 3]
     instance = build(fabric(2, 3), messages(*((0, 1, float(size)) for size in sizes)))
     plan = aggregated(*((0, 1, spine, 9.0) for spine in range(3)))
@@ -156,7 +157,7 @@ def test_wrap_around_in_input_order(build, fabric, messages):
 
 
 def test_unequal_capacities(build):
-    """Five unit flows on rates 2 2 1 1: 1.0 whole, 5/6 with 8 parts, and no fewer parts."""
+    """Five unit flows on rates 2 2 1 1 take 1.0 unsplit, or 5/6 with at least 8 subflows."""
     groups = [{"count": 2, "link_rate": 2.0}, {"count": 2, "link_rate": 1.0}]
     topology = {"kind": "leaf_spine", "leaves": 2, "spine_groups": groups}
     flows = [{"from": "leaf0", "to": "leaf1", "size": 1.0}] * 5
@@ -172,7 +173,7 @@ def test_unequal_capacities(build):
 
 
 def test_unsplittable_gap(build, fabric, messages):
-    """Whole flows take 1.5 where split ones take 1.0, which enumeration proves."""
+    """Enumeration proves that unsplittable flows take 1.5, where splittable ones take 1.0."""
     ends = "012 232 302 312 031 021 121 101 131 101"
     flows = [(int(a), int(b), float(size)) for a, b, size in ends.split()]
     topology = fabric(4, 2, link_rate=2.0)
@@ -184,7 +185,7 @@ def test_unsplittable_gap(build, fabric, messages):
 
 
 def test_halving_doubling_256(build):
-    """One cross-rack step on 16 x 16 leaves and spines: 256 whole flows reach the NIC bound."""
+    """One cross-rack step on 16 x 16 leaves and spines: 256 unsplit flows reach the NIC bound."""
     topology = {
         "kind": "leaf_spine",
         "leaves": 16,

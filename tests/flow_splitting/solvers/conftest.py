@@ -1,4 +1,4 @@
-"""Small fabrics, and the re-check that every answer has to pass."""
+"""Small fabrics, and the verification that every result must pass."""
 
 import dataclasses
 from collections.abc import Callable

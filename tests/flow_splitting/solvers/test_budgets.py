@@ -1,4 +1,4 @@
-"""Budgets: what is known is not computed again, and a time limit leaves a plan in any case."""
+"""Time limits: caching, initial solutions, and the results of stopped methods."""
 
 import dataclasses
 
@@ -34,8 +34,7 @@ def fresh(on_fabric):
     return on_fabric(leaves=6, spines=4, failed_links=FAILED, demands={"uniform": 1.0})
 
 
-def test_a_question_is_answered_once(fresh, on_fabric):
-    """The answer is kept for an instance and for its view, and for no other."""
+def test_a_computation_is_cached_per_instance(fresh, on_fabric):
     asked = []
 
     @cached_per_view
@@ -47,8 +46,7 @@ def test_a_question_is_answered_once(fresh, on_fabric):
     assert [question(fresh), question(fresh), question(other), question(fresh)] == [1, 1, 2, 1]
 
 
-def test_the_opening_is_kept_at_the_limit(fresh):
-    """A method that would go to the worker when its time is over gives the first plan at once."""
+def test_the_initial_solution_is_returned_at_the_time_limit(fresh):
     for name in ("isolated", "slow"):
         method = Method(
             name=name,
@@ -65,8 +63,7 @@ def test_the_opening_is_kept_at_the_limit(fresh):
         assert answer.certificate is not None
 
 
-def test_late_methods_keep_their_bound(fresh):
-    """From the limit on a result is feasible, verified, and has a bound."""
+def test_a_method_past_its_deadline_gives_a_verified_plan_and_a_bound(fresh):
     for name in ("halving", "equal_search", "routing"):
         found = pl.solve(fresh, name, time_limit=1e-9)
         assert (found.status, found.stopped_by) == ("feasible", "time")
@@ -74,8 +71,7 @@ def test_late_methods_keep_their_bound(fresh):
         assert found.bound is not None
 
 
-def test_quick_methods_run_here_and_others_apart(fresh, monkeypatch):
-    """Only a time limit sends a method away that may take long; without one it stays."""
+def test_only_slow_methods_under_a_time_limit_run_in_a_worker(fresh, monkeypatch):
     away = []
     monkeypatch.setattr(
         "planner.solvers.isolation.run_isolated",
@@ -95,8 +91,7 @@ def test_quick_methods_run_here_and_others_apart(fresh, monkeypatch):
     assert away == [entry]
 
 
-def test_an_opening_that_meets_the_bound_is_the_answer(on_fabric, judge):
-    """Where nothing can be better no worker is started."""
+def test_an_optimal_initial_solution_starts_no_worker(on_fabric, judge):
     instance = on_fabric(leaves=5, spines=5, demands={"uniform": 1.0}, splitting="whole")
     run = Run()
     answer = report_initial_plan(instance, run)
@@ -107,8 +102,8 @@ def test_an_opening_that_meets_the_bound_is_the_answer(on_fabric, judge):
     assert found.stopped_by is None
 
 
-def test_no_opening_where_there_is_none(on_fabric):
-    """Flows without a path are left to the method; of flows that are too many there is a bound."""
+def test_no_initial_plan_for_unreachable_or_too_many_flows(on_fabric):
+    """With too many flows there is still a bound."""
     alone = [{"leaf": "leaf0", "spine": f"spine{number}"} for number in range(2)]
     cut_off = on_fabric(leaves=3, spines=2, failed_links=alone, demands={"uniform": 1.0})
     collective = {"operation": "all_to_all", "size": 1.0}
@@ -120,8 +115,7 @@ def test_no_opening_where_there_is_none(on_fabric):
         assert (run.incumbent is None) == (instance is cut_off)
 
 
-def test_a_late_baseline_still_has_a_bound(fresh):
-    """A baseline gives no plan but its own; stopped before, it says what any plan needs."""
+def test_a_baseline_stopped_without_a_plan_still_has_a_bound(fresh):
     lpt = next(method for method in METHODS if method.name == "lpt")
     late = dataclasses.replace(lpt, is_quick=lambda instance: False)
     found = run_method(late, fresh, Request(budget=LATE), elapsed=2.0).answer
@@ -130,8 +124,7 @@ def test_a_late_baseline_still_has_a_bound(fresh):
     assert found.certificate.value == pytest.approx(5 / 3, rel=1e-9)
 
 
-def test_long_flows_are_spread_where_they_may_be(on_fabric, judge):
-    """One flow that would fill a link for the whole time is cut over all paths, others are not."""
+def test_the_initial_solution_splits_a_large_flow_where_allowed(on_fabric, judge):
     flows = [("leaf0", "leaf1", 40.0), *[("leaf0", "leaf1", 0.01), ("leaf2", "leaf1", 0.01)] * 9]
     for splitting, value in (("free", 10.04), ("equal", 10.04), ("whole", 40.0)):
         instance = on_fabric(leaves=3, spines=4, flows=flows, splitting=splitting)
@@ -143,7 +136,7 @@ def test_long_flows_are_spread_where_they_may_be(on_fabric, judge):
 
 @pytest.mark.parametrize("sign", [1.0, -1.0])
 def test_a_worse_plan_never_replaces_a_better_one(fresh, sign):
-    """Whether small or large is good, the plan closest to the bound is kept, and the last proof."""
+    """When minimising or maximising, the best plan and the latest certificate are kept."""
     run = Run()
     first, second = (Answer(plan=opening_plan(fresh), objective=sign * value) for value in (3, 4))
     run.report("first", answer=first, bound=sign * 2.0)
@@ -172,8 +165,7 @@ def run_certificate(instance):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("lanes", [1, 3])
-def test_dealt_flows_are_close_to_even(between_leaves, judge, lanes):
-    """All flows have links that are up, and equal ones load them almost equally."""
+def test_round_robin_loads_working_links_almost_equally(between_leaves, judge, lanes):
     rng = np.random.default_rng(1)
     source, target = rng.integers(0, 6, (2, 3_000))
     instance = between_leaves(
@@ -191,8 +183,7 @@ def test_dealt_flows_are_close_to_even(between_leaves, judge, lanes):
     assert found.objective.value <= 1.2 * bound.bounds["completion_time"]
 
 
-def test_sizes_far_apart_on_one_link(on_fabric, judge):
-    """A link that could take more flows than a number can count takes those that there are."""
+def test_extreme_size_ratios_do_not_overflow_the_flow_count_of_a_link(on_fabric, judge):
     flows = [("host7", "host0", 1.1e14), ("host6", "host3", 3.7e-9), ("host1", "host2", 1.7e-6),
              ("host6", "host0", 1.7e-6), ("host4", "host3", 2e-3)]  # fmt: skip
     instance = on_fabric(leaves=3, spines=2, hosts_per_leaf=3, flows=flows)
@@ -201,8 +192,7 @@ def test_sizes_far_apart_on_one_link(on_fabric, judge):
 
 
 @pytest.mark.exhaustive
-def test_openings_of_random_instances_hold(judge):
-    """Whatever the workload, the first plan keeps all limits and its proof stands."""
+def test_initial_solutions_of_random_instances_verify(judge):
     opened = 0
     for seed in range(60):
         data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
@@ -221,10 +211,7 @@ def test_openings_of_random_instances_hold(judge):
 
 @pytest.mark.parametrize("looks", [0, 3])
 def test_longest_first_on_graphs_stops(looks, judge, monkeypatch):
-    """Flows that a limit leaves no time for take their fastest paths; a plan was reported before.
-
-    `looks` is how many flows are placed one by one.
-    """
+    """After `looks` flows the time is up, and the remaining ones take their fastest paths."""
     placed = []
     search = rerouting.SinglePathRouting.least_busy_path
     monkeypatch.setattr(

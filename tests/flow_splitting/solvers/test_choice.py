@@ -1,4 +1,4 @@
-"""Each method is taken where it wins; `answers.toml` says what others leave open there."""
+"""`auto` selects each method where it wins; `answers.toml` has the gaps of the others."""
 
 import pkgutil
 from pathlib import Path
@@ -17,7 +17,6 @@ WINS = {method.name: method.wins_on for method in METHODS if method.wins_on}
 
 @repeated("method", WINS, quick=["rule", "closed_form"], in_ci=ALL)
 def test_auto_takes_the_method_where_it_wins(method):
-    """The shipped instance that a method names is one that `auto` gives to it, first or later."""
     instance = pl.load(INSTANCES / f"{WINS[method]}.yaml")
     assert method in stages(instance)
 

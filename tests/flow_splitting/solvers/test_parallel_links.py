@@ -19,7 +19,7 @@ def data(topology: dict, splitting: str, sizes: tuple[float, ...]) -> dict:
 
 
 def test_lanes_that_differ_at_a_spine_cost_nothing() -> None:
-    """One fast link up and two slow ones down carry 12 in 6, because parts change lanes."""
+    """One fast link up and two slow ones down carry 12 in 6, because subflows change lanes."""
     fast = {"leaf": "leaf0", "spine": "spine0", "up_rate": 2, "down_rate": 2, "parallel_links": 1}
     topology = {"spines": 1, "link_rate": 1, "parallel_links": 2, "link_overrides": [fast]}
     result = pl.solve(data(topology, "free", (6, 6)))
@@ -27,8 +27,7 @@ def test_lanes_that_differ_at_a_spine_cost_nothing() -> None:
     assert result.value == pytest.approx(6, rel=1e-9)
 
 
-def test_a_method_that_keeps_lanes_refuses() -> None:
-    """What joins equal lanes only says so instead of a plan twice as slow."""
+def test_a_method_that_cannot_change_lanes_at_a_spine_refuses() -> None:
     down = [{"leaf": "leaf0", "spine": "spine0", "links": 1}]
     fast = {"leaf": "leaf0", "spine": "spine0", "up_rate": 2, "down_rate": 2}
     topology = {"spines": 1, "link_rate": 1, "parallel_links": 2, "failed_links": down}

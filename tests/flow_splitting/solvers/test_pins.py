@@ -224,7 +224,7 @@ def test_pin_over_a_failed_link(topology, flows, failed, via, words):
     [(FABRIC, PAIR, "spine0", "spine1"), (SQUARE, ACROSS, "b", "d")],
 )
 def test_evaluator_names_a_broken_pin(topology, flows, kept, wanted):
-    """All 3 of the first flow take another way."""
+    """All 3 of the first flow take another path."""
     plan = solved(load(topology, flows, {"flow0": kept})).plan
     (violation,) = evaluate(load(topology, flows, {"flow0": wanted}), plan).violations
     assert (violation.code, violation.constraint) == ("flow-off-pin", "pin")
@@ -290,8 +290,7 @@ def test_formulation_keeps_pins(topology, flows, via, best, splitting):
         (SERVERS, [("b", "d", 1)], {"flow0": "y"}, "`y` does not forward"),
     ],
 )
-def test_errors(topology, flows, pin, words):
-    """Each says what is wrong with the pin."""
+def test_an_invalid_pin_is_refused_with_the_reason(topology, flows, pin, words):
     with pytest.raises(pl.InputError, match=words):
         load(topology, flows, pin)
 

@@ -52,8 +52,7 @@ def test_exact_methods_reach_the_optimum(instances, judge, refuses, solve):
 
 
 @repeated("name", WHOLE, quick=["greedy_online"], in_ci=ALL)
-def test_whole_plans_are_never_better_than_the_optimum(instances, judge, name):
-    """Heuristics and baselines pass the re-check and stay at or above the optimum."""
+def test_heuristics_and_baselines_verify_and_never_beat_the_optimum(instances, judge, name):
     method = WHOLE[name]
     for instance, best in instances:
         if method.refuses(instance) is None:
@@ -62,8 +61,7 @@ def test_whole_plans_are_never_better_than_the_optimum(instances, judge, name):
             assert best is None or found.objective.value >= best * (1 - 1e-9)
 
 
-def test_local_search_finds_the_optimum_of_small_whole_instances(instances):
-    """On a handful of whole flows local search is as good as enumeration."""
+def test_local_search_finds_the_optimum_of_small_unsplittable_instances(instances):
     for instance, best in instances:
         is_whole = instance.view.splitting == "whole" and instance.view.fabric is not None
         if is_whole and best is not None:
@@ -73,7 +71,7 @@ def test_local_search_finds_the_optimum_of_small_whole_instances(instances):
 
 @pytest.mark.exhaustive
 def test_ethereal_is_never_better_than_the_bound(instances, judge):
-    """The published rule serves every flow in equal parts, at or above the bound."""
+    """The published rule serves every flow in equal subflows, at or above the bound."""
     taken = 0
     for instance, _ in instances:
         if instance.view.splitting != "whole" and ethereal.refuses(instance) is None:

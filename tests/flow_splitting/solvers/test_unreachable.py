@@ -43,8 +43,7 @@ def test_a_leaf_that_is_cut_off_is_proved_and_named(cut_off, refuses, solve):
     assert "host3" in reason.where
 
 
-def test_reachable_flows_have_no_such_answer(on_fabric):
-    """A failure that leaves every flow a path is nothing to report."""
+def test_a_failure_that_leaves_every_flow_a_path_is_not_infeasible(on_fabric):
     failed = [{"leaf": "leaf1", "spine": "spine0"}]
     instance = on_fabric(leaves=3, spines=2, failed_links=failed, demands={"uniform": 1.0})
     assert unreachable_answer(instance) is None
@@ -55,8 +54,7 @@ def test_choice_says_that_there_is_no_plan(cut_off):
     assert first_fit(AUTO, cut_off).why == "some traffic cannot reach its target"
 
 
-def test_choice_on_a_graph_in_two_pieces():
-    """On graphs likewise, and the picked method gives the proof."""
+def test_auto_proves_infeasibility_on_a_disconnected_graph():
     links = [{"a": "a", "b": "b", "rate": 1}, {"a": "c", "b": "d", "rate": 1}]
     result = pl.solve(
         {

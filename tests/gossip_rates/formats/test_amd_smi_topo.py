@@ -114,7 +114,7 @@ def test_every_form_gives_the_same_rates(read, text, names):
 
 
 @pytest.mark.parametrize("width", [40, 45])
-def test_lines_that_a_terminal_broke(read, width):
+def test_lines_wrapped_by_a_terminal_are_joined(read, width):
     """They break anywhere, also within the name of a GPU."""
     lines = AMD.splitlines()
     text = "\n".join(line[at : at + width] for line in lines for at in range(0, len(line), width))
@@ -123,8 +123,8 @@ def test_lines_that_a_terminal_broke(read, width):
 
 @pytest.mark.parametrize("format", ["rocm-smi-topo", "amd-smi-topo"])
 @pytest.mark.parametrize("text", [ROCM, json.dumps({"card0": {}, "system": {LINKS: "XGMI"}})])
-def test_rocm_smi_names_types_alone(read, caplog, format, text):
-    """Both formats read both tools; the rate that was taken is told."""
+def test_rocm_smi_gives_only_link_types(read, caplog, format, text):
+    """Both formats read the output of both tools, and report the assumed rate."""
     assert read(text, format) == {("GPU0", "GPU1"): 50}
     assert "An XGMI link counts 50 GB/s in one direction" in caplog.text
 
@@ -151,8 +151,9 @@ def test_links_of_unknown_type_are_left_out(read, caplog):
         ("amd-smi-topo", '[{"gpu": 0, "links": [{"link_type": "XGMI"}]}]', "`amd-smi topology`"),
     ],
 )
-def test_the_output_of_something_else(read, format, text, words):
-    """One fault names the format or the command that is right."""
+def test_output_of_another_tool_gives_one_error_with_the_right_format_or_command(
+    read, format, text, words
+):
     with pytest.raises(InputError) as error:
         read(text, format)
     (finding,) = error.value.findings
@@ -160,8 +161,7 @@ def test_the_output_of_something_else(read, format, text, words):
 
 
 @pytest.mark.exhaustive
-def test_truncated_files_never_raise_anything_else(read):
-    """They are read or refused."""
+def test_truncated_files_are_read_or_refused_without_a_crash(read):
     for text in (AMD, ROCM, in_csv(), json.dumps(in_json()), json.dumps(in_former_json())):
         for cut in range(0, len(text), len(text) // 12):
             for part in (text[:cut], text[cut:], text[:cut] + text[cut + 9 :]):
@@ -186,7 +186,7 @@ FABRIC = table("Hops", square("0", lambda _: "1"), GPUS)
 FABRIC += table("Link Type", square("0", lambda _: "XGMI"), GPUS)
 
 
-def test_weights_tell_the_direct_links_of_mi250(read, caplog):
+def test_weights_identify_the_direct_links_of_mi250(read, caplog):
     weights = square("0", lambda pair: "15" if pair in MI250 else "30")
     rocm = {
         f"(Topology) {what} between DRM devices {a} and {b}": value
@@ -209,7 +209,7 @@ def test_weights_tell_the_direct_links_of_mi250(read, caplog):
     assert "only through other GPUs are left out: GPU0 - GPU3" in caplog.text
 
 
-def test_bandwidths_tell_them_too(read):
+def test_bandwidths_identify_the_direct_links(read):
     rates = square("N/A", lambda pair: f"50000-{50000 * MI250[pair]}" if pair in MI250 else "0-0")
     expected = {(GPUS[a], GPUS[b]): 50 * links for (a, b), links in MI250.items()}
     assert read(FABRIC + table("Bandwidth", rates, GPUS)) == expected

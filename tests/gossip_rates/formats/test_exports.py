@@ -53,8 +53,8 @@ def test_rates_as_table_and_json(lollipop, values, tmp_path):
     assert sum(edge["share"] for edge in found["edges"]) == pytest.approx(1)
 
 
-def test_rates_are_an_edge_list_again(tmp_path):
-    """Names that a spreadsheet would run come back; rates of a plan are no bandwidths."""
+def test_exported_rates_import_as_an_edge_list(tmp_path):
+    """Names escaped against spreadsheet formulas are restored; rates are not read as bandwidths."""
     names = ["=HYPERLINK(1)", "@SUM(1)", "'=x", "-x"]
     edges = [{"a": a, "b": b, "cost": 2} for a, b in itertools.pairwise(names)]
     topology = {"kind": "graph", "nodes": names, "edges": edges}
@@ -70,7 +70,7 @@ def test_rates_are_an_edge_list_again(tmp_path):
 
 
 def test_peer_probabilities_are_a_markov_chain(lollipop, values):
-    """Every worker's chances sum to 1, and clock times chance, both ways, is the rate."""
+    """Probabilities sum to 1, and clock rate x probability, over both ends, is the rate."""
     found = values(lollipop, "peer-probabilities")
     for chances in found["peers"].values():
         assert sum(chances.values()) == pytest.approx(1)
@@ -268,8 +268,9 @@ def test_rounds_become_slots_by_share(values):
     assert all(found["slots"][k] == found["slots"][k + 3] for k in range(27))
 
 
-def test_simulation_holds_the_exact_rate(lollipop, values):
-    """The 95 % band holds the exact rate, and the same seed gives the same file."""
+def test_simulation_is_reproducible_and_its_confidence_band_contains_the_exact_rate(
+    lollipop, values
+):
     found = values(lollipop, "gossip-simulation", replicas=500, seed=1, events=300)
     low, high = found["drawn_band_95"]
     assert low <= found["mean_square_rate"] <= high
@@ -283,7 +284,6 @@ def test_simulation_holds_the_exact_rate(lollipop, values):
 
 
 def test_nothing_to_export_without_a_plan(tmp_path):
-    """An infeasible result has no rates."""
     edges = [{"a": "node0", "b": "node1", "max_rate": 0}]
     data = {**HEAD, "topology": {"kind": "graph", "nodes": 2, "edges": edges}}
     found = pl.solve(data, "uniform")

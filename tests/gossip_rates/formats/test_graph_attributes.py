@@ -45,7 +45,7 @@ def graphml(*labels):
 
 
 def test_graphml_defaults_and_drawn_labels(read):
-    """A default counts where an edge is silent, and only for what its key is for."""
+    """A default applies where an attribute is missing, and only to its key's kind of element."""
     topology = read("graphml", graphml("Harbour", "Old Mill", "Station"))["topology"]
     assert topology["nodes"] == ["Harbour", "Old_Mill", "Station"]
     assert topology["edges"] == [
@@ -54,8 +54,7 @@ def test_graphml_defaults_and_drawn_labels(read):
     ]
 
 
-def test_labels_of_edges_are_figures(read, caplog):
-    """What yEd draws on an edge is a rate, a length or a latency, or named as not used."""
+def test_yed_edge_labels_are_read_as_rate_length_or_latency_or_reported_as_unused(read, caplog):
     drawn = "<data key='d'><y:EdgeLabel>{}</y:EdgeLabel></data></edge>"
     text = graphml("x", "y", "z").replace("</edge>", drawn.format("trunk"))
     text = text.replace('target="n1"/>', f'target="n1">{drawn.format("10 Gbit/s")}')
@@ -80,8 +79,7 @@ def test_the_slower_direction_counts(read):
     assert len(read("gml", f"graph [ {nodes} {edges} ]")["topology"]["edges"]) == 2
 
 
-def test_a_small_rate_without_unit_is_pointed_at(read, caplog):
-    """It is read as bit/s, and the way to say Gbit/s is told."""
+def test_a_small_rate_without_unit_is_read_as_bits_per_second_with_a_hint(read, caplog):
     text = "graph [ node [ id 0 ] node [ id 1 ] edge [ source 0 target 1 bandwidth 10 ] ]"
     assert read("gml", text)["topology"]["edges"][0]["bandwidth"] == "10 bit/s"
     assert "`bandwidth_gbps`" in caplog.text
@@ -111,8 +109,8 @@ def test_repeated_labels_give_way_to_ids(read):
         ({"capacity": 0, "distance": "?", "colour": "8"}, {}),
     ],
 )
-def test_figures_by_their_names(row, found):
-    """Units stand in the value, in the name, or are the usual ones; the better name counts."""
+def test_attributes_are_recognised_by_name(row, found):
+    """The unit comes from the value, the name or a default; the preferred name wins."""
     assert figures(row) == pytest.approx(found)
 
 
@@ -123,8 +121,8 @@ def test_bits_or_bytes(name):
         figures({name: 3})
 
 
-def test_what_is_assumed_is_told(read, caplog):
-    """Bare rates are bit/s, and a weight, which may also say how strong a link is, is a cost."""
+def test_assumptions_are_reported(read, caplog):
+    """Rates without a unit are bit/s, and a weight is a cost."""
     nodes = [{"id": name} for name in "xyz"]
     links = [{"source": "x", "target": "y", "weight": 2.5, "bandwidth": 8e9}]
     links.append({"source": "y", "target": "z", "weight": 1, "bandwidth": 4e9})
@@ -138,8 +136,7 @@ def test_what_is_assumed_is_told(read, caplog):
     assert "costs in the file are ignored" in " ".join(data.header)
 
 
-def test_faults_of_attributes_have_a_place(read):
-    """Every unusable figure is named with its edge."""
+def test_an_invalid_attribute_is_reported_with_its_edge(read):
     text = graphml("A", "B", "C").replace(">2<", ">2 EUR<")
     with pytest.raises(InputError) as caught:
         read("graphml", text)
@@ -155,8 +152,7 @@ def test_tables_of_gephi_and_spreadsheets(read, caplog):
     assert "Columns not used: `colour` (`red`)." in caplog.text
 
 
-def test_letters_of_gml(read):
-    """Letters beyond ASCII are written as in HTML, and comments may hold anything."""
+def test_gml_decodes_html_entities_and_skips_comments(read):
     text = 'graph [ # "\n node [ id 0 label "S&#227;o Paulo" ] node [ id 1 ]\n#\n'
     data = read("gml", text + "edge [ source 0 target 1 ] ]")
     assert data["topology"]["nodes"] == ["São_Paulo", "1"]

@@ -80,7 +80,7 @@ def test_rounds_do_not_hide_a_slow_link(schedule):
         ({}, {"max_rate": 0.5}),
     ],
 )
-def test_limits_on_rates_rule_them_out(schedule, fields, edge):
+def test_rate_limits_rule_out_greedy_pairs(schedule, fields, edge):
     result = solve(nx.Graph([(0, 1, edge), (1, 2, {})]), **fields)
     with pytest.raises(pl.InputError, match="pairs"):
         schedule(result)

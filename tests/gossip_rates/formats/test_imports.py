@@ -73,8 +73,7 @@ def test_gml_gives_workers_and_unit_costs(read):
     assert "self-loops" in instance_text(data)
 
 
-def test_figures_stay_as_they_are_written(read):
-    """Bits stay bits and bytes stay bytes; what an option says is copied."""
+def test_quantities_keep_their_written_units(read):
     text = "a,b,bandwidth,latency\nx,y,100 Gbit/s,0.5 ms\ny,z,450 GB/s,1.5 ms\nx,z,,\n"
     data = read("edge-csv", text, message_size="45 Mbit", bandwidth="10GbE")
     assert data["message_size"] == "45 Mbit"
@@ -111,8 +110,7 @@ def test_costs_by_time(read):
         ({"speed": 3}, "option-unknown"),
     ],
 )
-def test_options_that_cannot_be_used(read, options, code):
-    """What an option asks and the file cannot give is a finding."""
+def test_unusable_options_are_refused(read, options, code):
     with pytest.raises(InputError) as error:
         read("gml", GML, **options)
     assert codes(error) == {code}
@@ -134,8 +132,7 @@ def test_edge_list(read):
     assert view.duration.tolist() == pytest.approx([0.103, 1.0])
 
 
-def test_measured_figures_that_no_cost_counts_are_told(read, caplog):
-    """They stay with the edges; a comment and the log name the options that make them count."""
+def test_unused_measurements_are_kept_and_reported_with_the_options_that_use_them(read, caplog):
     text = "a,b,bandwidth,latency\nx,y,10 Gbit/s,3 ms\ny,z,1 Gbit/s,1 ms\n"
     data = read("edge-csv", text, objective="fastest_mixing")
     assert data["topology"]["edges"][0]["latency"] == "3 ms"
@@ -146,8 +143,8 @@ def test_measured_figures_that_no_cost_counts_are_told(read, caplog):
         assert "`costs=time` and `message_size`" in told
 
 
-def test_options_that_count_measured_figures_need_no_word(read, caplog):
-    """A file without latencies has costs of time too: those of the transfer."""
+def test_measurements_that_the_costs_use_give_no_warning(read, caplog):
+    """Without latencies, the cost in time is the transfer time."""
     text = "a,b,bandwidth\nx,y,10 Gbit/s\ny,z,1 Gbit/s\n"
     data = read("edge-csv", text, costs="time", message_size="1 Gbit")
     assert [edge["cost"] for edge in data["topology"]["edges"]] == [100, 1000]
@@ -213,8 +210,7 @@ def test_node_link_json_serves_both_problems(read):
         ("link-matrix", "A B\nA X fast\nB 1 X\n", "import-syntax"),
     ],
 )  # fmt: skip
-def test_bad_files_give_findings(read, format, text, code):
-    """Whatever is wrong with a file has a code; there is never a traceback."""
+def test_invalid_files_give_error_codes(read, format, text, code):
     with pytest.raises(InputError) as error:
         read(format, text)
     assert code in codes(error)
@@ -222,8 +218,7 @@ def test_bad_files_give_findings(read, format, text, code):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("format", ["gml", "graphml", "edge-csv", "link-matrix"])
-def test_noise_never_raises_anything_else(read, format):
-    """Truncated and shuffled files are read or refused, byte by byte."""
+def test_corrupted_files_are_read_or_refused_without_a_crash(read, format):
     text = {"gml": GML, "graphml": GRAPHML, "edge-csv": "a,b\nx,y\n", "link-matrix": MATRIX}[format]
     for cut in range(0, len(text), 7):
         for part in (text[:cut], text[cut:], text[:cut] + text[cut + 3 :]):
@@ -251,7 +246,6 @@ def test_public_networks_solve_to_their_optima(shared, name, nodes, edges, messa
 
 
 def test_a_network_without_links_is_refused(read):
-    """A file of nodes alone, or of loops, gives one clear error and no instance."""
     for edges in ("", "edge [ source 0 target 0 ]"):
         with pytest.raises(InputError, match="no link between"):
             read("gml", f"graph [ node [ id 0 ] node [ id 1 ] {edges} ]")
@@ -261,8 +255,7 @@ def test_a_network_without_links_is_refused(read):
     ("attribute", "text"),
     [("distance", "-5"), ("distance", "nan"), ("length", "1e400"), ("capacity", "-inf")],
 )
-def test_numbers_that_no_link_has_are_faults_of_gml(read, attribute, text):
-    """A length or rate that cannot be is named with its line, and not left out."""
+def test_an_invalid_length_or_rate_in_gml_is_reported_with_its_line(read, attribute, text):
     source = (
         f"graph [ node [ id 0 ] node [ id 1 ]\nedge [ source 0 target 1\n{attribute} {text} ] ]"
     )
@@ -274,14 +267,13 @@ def test_numbers_that_no_link_has_are_faults_of_gml(read, attribute, text):
     assert attribute in finding.message
 
 
-def test_an_unknown_length_is_none(read):
-    """A zero, and a text that is no number, say that a length is not known."""
+def test_a_zero_or_non_numeric_length_is_unknown(read):
     edges = 'edge [ source 0 target 1 distance 0 ] edge [ source 1 target 2 distance "?" ]'
     data = read("gml", f"graph [ node [ id 0 ] node [ id 1 ] node [ id 2 ] {edges} ]")
     assert len(data["topology"]["edges"]) == 2
 
 
-def test_colours_of_a_terminal_make_no_second_worker(tmp_path):
+def test_ansi_colour_codes_in_names_are_ignored(tmp_path):
     """`grep --color=always` marks a name in some lines only."""
     path = tmp_path / "edges.csv"
     path.write_text("a,b\n\x1b[01;31m\x1b[Kams\x1b[m\x1b[K,fra\npar,ams\n", encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Square tables of bandwidths as spreadsheets and measuring programmes write them."""
+"""Bandwidth matrices as spreadsheets and benchmark programs write them."""
 
 import pytest
 

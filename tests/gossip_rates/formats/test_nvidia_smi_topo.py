@@ -46,15 +46,14 @@ def rates(data):
 
 
 def test_gpus_become_workers_joined_by_their_class(read):
-    """Tabs, escapes, network cards, affinities and legends do not get in the way."""
+    """Tabs, escapes, NICs, affinities and legends are ignored."""
     data = read(MACHINE, message_size="1 GB")
     assert data["topology"]["nodes"] == ["GPU0", "GPU1", "GPU2"]
     assert rates(data) == {("GPU0", "GPU1"): 300, ("GPU0", "GPU2"): 10, ("GPU1", "GPU2"): 12}
     assert pl.load(dict(data)).view.duration.tolist() == pytest.approx([1 / 300, 1 / 10, 1 / 12])
 
 
-def test_rates_can_be_told(read):
-    """Each class has an option; NV counts single links; a latency holds for all."""
+def test_options_set_the_rate_of_each_link_class_and_the_latency(read):
     data = read(MACHINE, message_size="1 GB", nv="20 GB/s", sys="20 GB/s", latency="5 us")
     assert rates(data) == {("GPU0", "GPU1"): 240, ("GPU0", "GPU2"): 20, ("GPU1", "GPU2"): 12}
     assert {row["latency"] for row in data["topology"]["edges"]} == {"0.005 ms"}
@@ -83,7 +82,7 @@ def test_nvlinks_have_the_rate_of_their_generation(read, caplog, links, before, 
 
 @pytest.mark.parametrize("before", ["> ", "node-1  | ", "0: ", "\x1b[32m"])
 def test_a_matrix_from_a_log_or_a_mail(read, before):
-    """What stands before its lines is left out, and so are other tables, also of peer access."""
+    """Line prefixes and other tables, including that of peer access, are ignored."""
     peers = " \tGPU0\tGPU1\tGPU2\n" + "".join(
         f" GPU{a}\t" + "\t".join("X" if a == b else "GNS" for b in range(3)) + "\n"
         for a in range(3)
@@ -93,8 +92,7 @@ def test_a_matrix_from_a_log_or_a_mail(read, before):
     assert rates(data) == {("GPU0", "GPU1"): 300, ("GPU0", "GPU2"): 10, ("GPU1", "GPU2"): 12}
 
 
-def test_a_wrapped_matrix(read):
-    """Lines that a mail broke go on in the next one."""
+def test_wrapped_lines_are_joined(read):
     text = MACHINE.expandtabs()
     parts = [part for line in text.splitlines() for part in textwrap.wrap(line, 24) or [""]]
     assert rates(read("\n".join(parts), message_size="1 GB"))["GPU1", "GPU2"] == 12
@@ -106,8 +104,7 @@ def test_machines_that_differ(read):
         read(MACHINE + MACHINE.replace("NV12", "NV4"))
 
 
-def test_peer_access_alone(read):
-    """It has one fault, which names the right command."""
+def test_a_peer_access_table_gives_one_error_with_the_right_command(read):
     with pytest.raises(InputError) as error:
         read(" \tGPU0\tGPU1\n GPU0\tX\tOK\n GPU1\tOK\tX\n")
     (finding,) = error.value.findings
@@ -115,7 +112,7 @@ def test_peer_access_alone(read):
 
 
 def test_the_slower_direction_counts(read):
-    """Blanks part the cells as well, lines before the matrix are skipped."""
+    """Spaces also separate cells, and lines before the matrix are skipped."""
     data = read(SPACED, message_size="1 GB", phb="6 GB/s")
     assert rates(data) == {("GPU0", "GPU1"): 6}
 
@@ -152,8 +149,7 @@ def test_without_a_message_all_links_are_alike(read):
         ("NV12\t X \tNODE", " X \t X \tNODE", "import-syntax", "`X` between `GPU1` and `GPU0`"),
     ],
 )  # fmt: skip
-def test_each_fault_has_its_message(read, old, new, code, words):
-    """What is wrong with a matrix is said once or more, with its line."""
+def test_each_error_has_its_code_and_message(read, old, new, code, words):
     assert old in MACHINE
     with pytest.raises(InputError) as error:
         read(MACHINE.replace(old, new))
@@ -162,8 +158,7 @@ def test_each_fault_has_its_message(read, old, new, code, words):
     assert any(words in finding.message for finding in found)
 
 
-def test_costs_need_a_latency(read):
-    """The matrix tells none, so that the option has to."""
+def test_latency_costs_need_the_latency_option(read):
     with pytest.raises(InputError, match="needs a latency"):
         read(MACHINE, costs="latency")
     data = read(MACHINE, costs="time", message_size="1 GB", latency="1 ms")
@@ -171,8 +166,7 @@ def test_costs_need_a_latency(read):
 
 
 @pytest.mark.exhaustive
-def test_noise_never_raises_anything_else(read):
-    """Truncated files are read or refused."""
+def test_truncated_files_are_read_or_refused_without_a_crash(read):
     for cut in range(0, len(MACHINE), 5):
         for part in (MACHINE[:cut], MACHINE[cut:], MACHINE[:cut] + MACHINE[cut + 3 :]):
             with contextlib.suppress(InputError):

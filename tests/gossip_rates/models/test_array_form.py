@@ -1,4 +1,4 @@
-"""Stacks of edge values against `evaluate`, and plans as matrices, graphs and labelled tables."""
+"""Batch evaluation against `evaluate`, and plans as matrices, graphs and labelled tables."""
 
 import json
 import pickle
@@ -34,7 +34,7 @@ def load(topology, overrides=(), **fields):
 
 
 @repeated("kind", KINDS, quick=[1], in_ci=ALL)
-def test_a_stack_equals_single_evaluations(kind):
+def test_a_batch_equals_single_evaluations(kind):
     instance, rng = load({"edges": PAIRS}, kind), np.random.default_rng(0)
     score, result = pl.evaluator(instance), pl.solve(instance)
     best = score.array(result)
@@ -73,7 +73,7 @@ def test_answers_are_in_the_users_nodes_and_are_accepted_back(graph):
     assert score([score.array(result)] * len(graph)).value.shape == (len(graph),)
 
 
-def test_node_objects_survive_every_way_in():
+def test_node_objects_are_preserved_by_every_entry_point():
     grid = nx.grid_2d_graph(2, 2)
     for topology in (
         EdgeList(edges=grid),
@@ -108,7 +108,7 @@ def test_numbered_nodes_are_their_ranks(tmp_path):
         (nx.Graph([(0, 2, {"weight": 1})]), "no edge"),
     ],
 )
-def test_what_is_no_plan_of_the_network_is_refused(plan, cause):
+def test_a_plan_that_does_not_match_the_network_is_refused(plan, cause):
     with pytest.raises(pl.InputError, match=cause):
         pl.evaluator(load(nx.path_graph(3), algorithm="dsgd"))(plan)
 

@@ -15,7 +15,7 @@ DIMAT = {
 @repeated(
     ("given", "expected"), [({}, "fdla"), ({"objective": "fmmc"}, "fmmc")], quick=[1], in_ci=ALL
 )
-def test_every_route_gives_the_same_objective(given, expected, tmp_path):
+def test_every_way_of_changing_the_algorithm_gives_the_same_objective(given, expected, tmp_path):
     pl.solve(DIMAT | given).save(tmp_path / "result.json")
     stored = instance_of(pl.Result.load(tmp_path / "result.json"))
     assert stored.objective == "fmmc"

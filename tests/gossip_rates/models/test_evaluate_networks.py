@@ -69,8 +69,7 @@ def by_networkx(view, rate):
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_figures_agree_with_networkx(seed):
-    """On random networks all four objectives of rates are what networkx and pinv give."""
+def test_objectives_agree_with_networkx_and_the_pseudo_inverse(seed):
     rng = np.random.default_rng(seed)
     data = {**draw(rng), "objective": "fewest_messages"}
     data.pop("budget", None)
@@ -93,8 +92,7 @@ def test_figures_agree_with_networkx(seed):
     assert package.evaluate(other, RatesPlan(rate=rate)).objective.value == pytest.approx(total)
 
 
-def test_every_limit_is_named_when_broken():
-    """A plan that breaks budgets or rates of edges says which, by code."""
+def test_each_violated_budget_or_rate_limit_has_its_code():
     edges = [
         {"a": "node0", "b": "node1", "max_rate": 0.3},
         {"a": "node1", "b": "node2", "min_rate": 0.5},
@@ -117,22 +115,20 @@ def test_every_limit_is_named_when_broken():
         ({"kind": "rates", "rate": [0.2] * 5, "dropped": [0]}, "dropped-used"),
     ],
 )
-def test_bad_plans_are_refused_by_name(plan, code):
-    """What is wrong with a plan has a code of its own."""
+def test_each_malformed_plan_has_its_code(plan, code):
     result = pl.evaluate(family("cycle", (5,)), plan)
     assert code in {found.code for found in result.violations}
 
 
 def test_edges_of_one_matching_may_not_meet():
-    """A worker cannot be in two exchanges of one round, and shares end at 1."""
+    """A worker is in at most one exchange per round, and the shares sum to at most 1."""
     instance = family("cycle", (5,), budget={"matching": True}, objective="fastest_mixing")
     plan = {"kind": "matchings", "share": [0.7, 0.5], "start": [0, 2, 3], "edge": [0, 2, 4]}
     codes = {found.code for found in pl.evaluate(instance, plan).violations}
     assert codes >= {"matchings-share", "matchings-clash"}
 
 
-def test_matchings_come_to_rates():
-    """An edge runs in the share of all rounds in which its matchings run."""
+def test_an_edges_rate_follows_from_the_shares_of_its_matchings():
     instance = family("cycle", (5,), budget={"matching": True}, objective="fastest_mixing")
     plan = MatchingPlan(
         share=np.full(5, 0.2),

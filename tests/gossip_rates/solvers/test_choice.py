@@ -13,7 +13,7 @@ WINS = {method.name: method.wins_on for method in METHODS if method.wins_on}
 
 @pytest.mark.parametrize("method", WINS)
 def test_auto_takes_a_method_where_it_wins(method):
-    """But for `prune`: whether edges may be left out of the network is for its owner to say."""
+    """`prune` is exempt, since only the user may allow edges to be dropped."""
     found = choose(pl.load(INSTANCES / f"{WINS[method]}.yaml"))
     assert found.method == ("newton" if method == "prune" else method)
 

@@ -130,7 +130,7 @@ def draw(seed):
 
 
 @repeated("seed", range(14), quick=2, in_ci=ALL)
-def test_random_chains_keep_the_promise(seed):
+def test_simulated_random_chains_deliver_the_predicted_rate_and_fidelity(seed):
     predicted, simulated = predict(*draw(seed)), simulate(*draw(seed), pairs=2500)
     assert predicted.promised().rate < simulated.rate < 1.1 * predicted.rate
     assert predicted.promised().fidelity < simulated.fidelity < predicted.fidelity + 0.06
@@ -140,7 +140,7 @@ def test_random_chains_keep_the_promise(seed):
 @pytest.mark.parametrize(
     ("rates", "success"), [([100] * 4, 0.5), ([300, 30, 300, 300, 30], 1)], ids=["even", "ahead"]
 )
-def test_one_memory_on_a_long_route(rates, success):
+def test_the_rate_of_one_memory_on_a_long_route_matches_the_simulation(rates, success):
     hardware = Hardware.model_construct(swap=0.001, swap_success=success)
     route = [Hop(rate, 0.97, 0) for rate in rates], 1, hardware
     assert predict(*route).rate == pytest.approx(simulate(*route, pairs=8000).rate, rel=0.04)

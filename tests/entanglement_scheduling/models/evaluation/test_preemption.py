@@ -1,4 +1,4 @@
-"""Plans with pauses: pieces make up each protocol once, and what is held stays held."""
+"""Preemptive plans: segments cover each protocol once, and stored pairs keep their qubits."""
 
 import numpy as np
 import pytest
@@ -66,8 +66,7 @@ def test_pause_frees_what_is_not_held_across_it(two):
         ([(0, 0, 0, 2, 0), (0, 0, 2, 4, 8)], None),
     ],
 )
-def test_pieces_are_checked(two, pieces, code):
-    """Pieces that are not the protocol once, in order and one at a time are refused."""
+def test_segments_must_cover_the_protocol_once_in_order_without_overlap(two, pieces, code):
     assert codes(two, paused(*pieces)) == ({code} if code else set())
 
 

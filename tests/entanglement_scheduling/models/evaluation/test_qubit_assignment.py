@@ -1,4 +1,4 @@
-"""Qubits are named so that no two intervals share one at a time."""
+"""Qubit assignment as the colouring of interval graphs and circular-arc graphs."""
 
 import numpy as np
 import pytest
@@ -24,8 +24,7 @@ def is_sound(begin, end, names, slots):
 
 
 @repeated("seed", range(15), quick=8)
-def test_line_needs_no_more_qubits_than_are_held_at_once(seed):
-    """Without a circle every set of intervals gets as many names as its peak."""
+def test_intervals_without_wrap_around_need_only_their_peak_overlap(seed):
     rng = np.random.default_rng(seed)
     begin = rng.integers(0, 20, 15)
     end = begin + rng.integers(1, 8, 15)
@@ -49,8 +48,7 @@ def colourable(begin, end, size, slots):
 
 
 @repeated("seed", range(30), quick=10)
-def test_circle_is_named_where_it_can_be(seed):
-    """Small circles get a naming exactly where trying all finds one."""
+def test_circular_arcs_are_coloured_exactly_when_brute_force_can(seed):
     rng = np.random.default_rng(seed)
     slots, size = 9, int(rng.integers(2, 4))
     begin = rng.integers(0, slots, int(rng.integers(3, 8)))
@@ -61,15 +59,14 @@ def test_circle_is_named_where_it_can_be(seed):
 
 
 def test_three_arcs_of_two_thirds_need_three_qubits():
-    """Never more than two at once, each with each at some time."""
+    """At most two arcs overlap at once, but every pair overlaps somewhere."""
     begin, end = np.array([0, 3, 6]), np.array([6, 9, 12])
     assert colour_arcs(begin, end, 2, 9) is None
     assert sorted(colour_arcs(begin, end, 3, 9).tolist()) == [0, 1, 2]
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_schedules_are_named(build, seed):
-    """All intervals of an optimal schedule get qubits of their pools."""
+def test_every_interval_of_a_schedule_gets_a_qubit_of_its_pool(build, seed):
     instance = build(draw(np.random.default_rng(seed)))
     view, found = instance.view, enumerate_all(instance)
     if found is None or not found.choice:

@@ -1,4 +1,4 @@
-"""What links of nitrogen-vacancy centres can do, by their length."""
+"""Rate and fidelity of nitrogen-vacancy links as functions of their length."""
 
 import pytest
 

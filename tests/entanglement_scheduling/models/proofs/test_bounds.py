@@ -1,4 +1,4 @@
-"""No bound is below what enumeration reaches, and certificates are added up anew."""
+"""Bounds against enumeration, and the verification of their certificates."""
 
 import itertools
 from fractions import Fraction
@@ -44,7 +44,7 @@ def best_prices(view, cliques=()):
 
 @repeated("seed", range(50), quick=1, in_ci=10)
 def test_bounds_are_never_below_the_optimum(build, seed):
-    """Prices of the linear programme, random prices, knapsacks, node prices, least lengths."""
+    """Covers LP duals, random duals, knapsacks, node duals and minimum protocol lengths."""
     rng = np.random.default_rng(3000 + seed)
     instance = build(draw(rng))
     view = instance.view
@@ -93,8 +93,7 @@ def test_knapsack_is_exact_on_one_qubit(one_qubit, seed):
     assert knapsack_bound(view, 0) == (best if best is None else pytest.approx(best, rel=1e-15))
 
 
-def test_values_are_rounded_down_to_what_sums_can_be():
-    """Figures of common grid 0.1953125 leave no bound between its multiples; 0.1 + 0.2 neither."""
+def test_bounds_round_down_to_a_multiple_of_the_common_unit_of_the_values():
     assert value_grid(np.array([0.390625, 0.5859375])) == Fraction(25, 128)
     assert round_down(29.4642, np.array([0.1953125, 6.25])) == 29.296875
     assert round_down(0.3 + 1e-12, np.array([0.1, 0.2])) == pytest.approx(0.3)
@@ -122,8 +121,7 @@ def utilisation(value, price, cliques=(), clique_price=()):
     )
 
 
-def test_prices_and_cliques_are_added_up(pair):
-    """A clique of the two and a price of nothing leave the rates of the better and the third."""
+def test_a_dual_bound_includes_its_clique_constraints(pair):
     prices = [0.0] * len(pair.view.pools)
     value = 100 / 4 + 100 / 12
     sound = utilisation(value, prices, ((0, 1),), [100 / 12])
@@ -152,8 +150,7 @@ def test_prices_and_cliques_are_added_up(pair):
         ({"cliques": ((0, 9),)}, "certificate-shape"),
     ],
 )
-def test_false_prices_are_refused(pair, change, code):
-    """Each way to claim more than prices prove has its name, and proves nothing."""
+def test_invalid_duals_are_rejected_by_code(pair, change, code):
     prices = [0.0] * len(pair.view.pools)
     sound = utilisation(100 / 4 + 100 / 12, prices, ((0, 1),), [100 / 12])
     edited = proofs.UtilisationCertificate.model_validate({**sound.model_dump(), **change})
@@ -162,8 +159,8 @@ def test_false_prices_are_refused(pair, change, code):
 
 
 @pytest.mark.parametrize("price", [5e-324, 1.5e-323, 1e-310, 1e-160, 1.0, 1e308])
-def test_prices_never_show_an_overload_that_is_none(one_qubit, price):
-    """Two tasks fill a qubit to the last slot, also at prices whose shares are rounded badly."""
+def test_rounding_of_duals_never_proves_a_false_overload(one_qubit, price):
+    """Two tasks fill a qubit exactly."""
     instance = one_qubit((4, 8), (4, 8), objective="latency")
     prices = np.array([price, *[0.0] * 7])
     assert overload(instance.view, prices) is None
@@ -178,14 +175,12 @@ def test_a_clique_with_an_unknown_demand_is_refused_as_such(pair):
     assert "unknown demand" in violation.where
 
 
-def test_bounds_survive_numbers_beyond_floats():
-    """No grid rounds what is not finite."""
+def test_non_finite_bounds_are_not_rounded():
     assert round_down(np.inf, np.array([1.0])) == np.inf
     assert np.isnan(round_down(np.nan, np.array([1.0])))
 
 
-def test_knapsack_certificate(pair):
-    """The knapsack is solved again: 1 + 1/2 of the qubit do not fit beside each other."""
+def test_verification_solves_the_knapsack_again(pair):
     value = 100 / 4 + 200 / 12  # 1/2 + 1/2 + 1/12 is too much
     sound = proofs.KnapsackCertificate(value=100 / 4 + 100 / 12, pool=0)
     assert check(pair, sound)[1] == set()
@@ -193,8 +188,7 @@ def test_knapsack_certificate(pair):
     assert check(pair, sound.model_copy(update={"pool": 99}))[1] == {"certificate-shape"}
 
 
-def test_enumeration_certificate(pair, one_qubit):
-    """Everything is tried again, for an optimum and for there being none."""
+def test_enumeration_certificates_verify_optimality_and_infeasibility(pair, one_qubit):
     sound = proofs.EnumerationCertificate(value=100 / 4 + 100 / 12)
     found = check_certificate(pair, sound)
     assert (found.source, found.violations) == ("enumeration", ())
@@ -211,7 +205,7 @@ def test_enumeration_certificate(pair, one_qubit):
     assert check(large, sound)[1] == {"certificate-kind"}
 
 
-def test_conflict_proves_that_there_is_none(one_qubit):
+def test_a_conflict_proves_infeasibility(one_qubit):
     """Two mandatory demands that exclude each other, with `jitter: zero` and only then."""
     musts = [(3, 8, {"mandatory": True}), (3, 12, {"mandatory": True}), (1, 12)]
     zero, free = one_qubit(*musts, limits={"jitter": "zero"}), one_qubit(*musts)
@@ -227,8 +221,8 @@ def test_conflict_proves_that_there_is_none(one_qubit):
         assert found.violations
 
 
-def test_overload_proves_that_there_is_none(one_qubit):
-    """Mandatory demands that hold 13/12 of the only qubit, and none that hold all of it."""
+def test_an_overload_proves_infeasibility(one_qubit):
+    """A mandatory load of 13/12 on the only qubit is an overload; a load of 1 is not."""
     must = {"mandatory": True}
     over = one_qubit((2, 4, must), (6, 12, must), (1, 12, must))
     full = one_qubit((2, 4, must), (4, 12, must), (1, 6, must))
@@ -245,8 +239,7 @@ def test_overload_proves_that_there_is_none(one_qubit):
 
 
 @pytest.mark.exhaustive
-def test_unserved_proves_that_there_is_none(demands):
-    """A mandatory demand that no protocol serves is named with what could be had."""
+def test_a_mandatory_demand_without_a_protocol_proves_infeasibility(demands):
     must = {"mandatory": True}
     instance = demands(("0", "2", 0.99, 1.5625, must), ("0", "1", 0.6, 1.5625, must))
     found = check_certificate(instance, proofs.UnservedCertificate(demand=0))
@@ -258,7 +251,7 @@ def test_unserved_proves_that_there_is_none(demands):
 
 
 def test_latency_certificates(demands):
-    """Least offers and the busiest node of a route; neither speaks of other objectives."""
+    """Bounds from the shortest candidates and from the busiest node are valid only for latency."""
     wanted = [("0", "2", 0.55, 1.5625), ("0", "1", 0.6, 1.5625)]
     instance, other = demands(*wanted, objective="latency"), demands(*wanted)
     # Pairs of the fastest setting take two slots: 2 + 2 + 1 and 2.
@@ -274,7 +267,7 @@ def test_latency_certificates(demands):
     assert check(instance, nodes)[1] == {"certificate-kind"}
 
 
-def test_node_prices_hold_for_every_protocol(demands):
+def test_node_duals_hold_for_every_protocol(demands):
     """Repeater 1 alone: each pair over it takes at least 2 x 2 slots of its qubit."""
     instance = demands(("0", "2", 0.55, 12.5), ("0", "2", 0.55, 12.5), ("0", "2", 0.55, 12.5))
     price = np.array([0.0, 100 / 4, 0.0, 0.0])
@@ -301,8 +294,8 @@ def three(one_qubit):
     return one_qubit(*((4, 6, weight) for weight in weights), objective="weight")
 
 
-def test_cases_prove_what_prices_cannot(three):
-    """Two thirds of a qubit each: prices leave one task and a half, cases one."""
+def test_branching_closes_the_gap_of_the_lp_bound(three):
+    """Each task needs two thirds of a qubit: the LP admits 1.5 tasks, and branching one."""
     pools = len(three.view.pools)
     assert best_prices(three.view)[2] == pytest.approx(12 + 11 / 2)
     # Beside two that are fixed a steep price says that they do not fit.
@@ -328,7 +321,7 @@ def test_cases_prove_what_prices_cannot(three):
         ([((9,), ()), ((), (9,))], "certificate-shape"),
     ],
 )
-def test_leaves_have_to_be_all_cases(three, leaves, code):
+def test_branch_and_bound_leaves_must_cover_all_admission_sets(three, leaves, code):
     """Leaves that miss a set of demands, contradict themselves or name no demand are refused."""
     pools = len(three.view.pools)
     certificate = branching(33.0, leaves, np.zeros((len(leaves), pools)))
@@ -339,8 +332,7 @@ def test_leaves_have_to_be_all_cases(three, leaves, code):
 
 
 @repeated("seed", range(15), quick=1, in_ci=8)
-def test_random_cases_are_never_below_the_optimum(build, seed):
-    """Random trees with random prices bound what enumeration reaches."""
+def test_random_branch_and_bound_trees_give_valid_bounds(build, seed):
     rng = np.random.default_rng(5000 + seed)
     instance = build(draw(rng))
     view, found = instance.view, enumerate_all(instance)
@@ -360,8 +352,8 @@ def test_random_cases_are_never_below_the_optimum(build, seed):
     assert found.value <= bounds[instance.objective] * (1 + EPS)
 
 
-def test_crowds_have_prices_as_well(one_qubit):
-    """Three runs of 3 in 8 slots: of all demands of a crowd one stays out."""
+def test_a_dual_bound_includes_conflict_sets(one_qubit):
+    """Three tasks of length 3 do not fit into 8 slots, so one must be rejected."""
     instance = one_qubit((3, 8), (3, 8), (3, 8), (1, 8), objective="demands")
     pools = len(instance.view.pools)
     certificate = branching(3.0, [((), ())], np.zeros((1, pools)), crowds=((0, 1, 2),),

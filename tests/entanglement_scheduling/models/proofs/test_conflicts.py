@@ -1,4 +1,4 @@
-"""Pairs said to exclude each other do, by trying all starts; exact where that is promised."""
+"""Conflicts between demands, against enumeration of all start times."""
 
 import itertools
 from dataclasses import replace
@@ -48,8 +48,7 @@ def usage(shape, pools, start, slots):
 
 
 @repeated("seed", range(20), quick=8)
-def test_forbidden_differences_are_those_of_counting(seed):
-    """Pools of any size: a difference is forbidden where two shapes together hold too many."""
+def test_forbidden_start_offsets_are_those_that_exceed_a_pool(seed):
     rng = np.random.default_rng(seed)
     pools = 2
     capacity = rng.integers(1, 4, pools)
@@ -75,10 +74,7 @@ def test_free_phases_follow_the_greatest_common_divisor():
 
 @repeated("seed", range(50), quick=5, in_ci=15)
 def test_conflicts_hold_against_all_starts(build, seed):
-    """What is called a conflict has no starts; strictly periodic pairs without any are all found.
-
-    So are pairs with windows where one period divides the other and time is no circle.
-    """
+    """No conflicting pair can be scheduled; none is missed at zero jitter or in nested windows."""
     rng = np.random.default_rng(1000 + seed)
     instance = build(draw(rng))
     view = instance.view
@@ -102,8 +98,8 @@ def test_conflicts_hold_against_all_starts(build, seed):
 
 
 @repeated("seed", range(50), quick=[0, 2, 3, 4, 5, 6, 7], in_ci=15)
-def test_crowds_hold_against_all_starts(build, seed):
-    """What is called a crowd has no starts; with windows and nested periods none is missed."""
+def test_conflict_sets_hold_against_all_starts(build, seed):
+    """No conflict set can be scheduled; with windows and nested periods none is missed."""
     rng = np.random.default_rng(7000 + seed)
     instance = build(draw(rng))
     view, search, known = (
@@ -125,7 +121,7 @@ def test_crowds_hold_against_all_starts(build, seed):
                 assert told == (not possible)
 
 
-def test_crowd_of_three_without_conflicting_pairs(one_qubit):
+def test_three_demands_conflict_although_no_pair_does(one_qubit):
     """Runs of 3, 3 and 3 in 8 slots: any two fit, all three do not."""
     view = one_qubit((3, 8), (3, 8), (3, 8), (1, 4)).view
     known = ConflictSetOracle(view)

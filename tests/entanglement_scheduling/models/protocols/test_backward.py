@@ -8,8 +8,9 @@ from planner.models.entanglement_scheduling.protocols.pareto.search import chain
 @repeated(
     ("communication", "storage"), [(1, 3), (2, 1), ((1, 2, 1), (2, 0, 4))], quick=1, in_ci=ALL
 )
-def test_giving_up_early_loses_no_placing(network, monkeypatch, communication, storage):
-    """Trees are placed as they are when retries go on until the trials are used up."""
+def test_early_termination_gives_the_same_placement_as_exhausting_the_retries(
+    network, monkeypatch, communication, storage
+):
     links = [(0, 1), (1, 2)]
     line = network(links, [[(0.9, 50.0)]] * 2, communication=communication, storage=storage)
     chain = chain_of(line, [0, 1], 0)

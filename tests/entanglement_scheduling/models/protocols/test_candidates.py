@@ -41,8 +41,9 @@ def check(network, source, target, offers, min_fidelity, enforce="ideal"):
 
 @pytest.mark.parametrize("hops", [1, 2, 3, 4])
 @repeated("target", [0.55, 0.65, 0.75, 0.8], quick=(0, 2))
-def test_shortest_offer_is_no_slower_than_either_search(nv_line, hops, target):
-    """The first offer is at most as long as the published protocol and the chain optimum."""
+def test_shortest_candidate_is_no_longer_than_the_published_protocol_or_the_chain_optimum(
+    nv_line, hops, target
+):
     network = nv_line(hops)
     offers = find_candidates(network, 0, hops, target, 5_000, Protocols(schemes=("pareto",)))
     check(network, 0, hops, offers, target)
@@ -67,8 +68,7 @@ def test_distillation_beats_the_published_search(nv_line):
         assert published_length(network, 0, hops, target) == published
 
 
-def test_waiting_is_enforced_where_asked(nv_line):
-    """With `decohered` every offer keeps its fidelity after waiting, and none is offered else."""
+def test_with_decohered_fidelity_every_candidate_meets_the_target_after_waiting(nv_line):
     network = nv_line(2)
     offers = find_candidates(network, 0, 2, 0.65, 500, Protocols(fidelity="decohered"))
     assert offers
@@ -77,8 +77,7 @@ def test_waiting_is_enforced_where_asked(nv_line):
 
 
 @pytest.mark.exhaustive
-def test_random_networks(network):
-    """Offers on random networks are sound, whatever qubits, routes and kinds of distillation."""
+def test_candidates_on_random_networks_are_valid(network):
     rng = np.random.default_rng(6)
     offered = 0
     for trial in range(4):
@@ -107,8 +106,7 @@ def test_random_networks(network):
     assert offered > 10
 
 
-def test_no_offer_is_beaten_by_another(nv_line):
-    """No offer is equalled or beaten in length, use, success and fidelity by another one."""
+def test_no_candidate_is_dominated_in_length_use_success_and_fidelity(nv_line):
     network = nv_line(3)
     offers = find_candidates(network, 0, 3, 0.55, 500, Protocols(most=50))
     costs = [
@@ -131,8 +129,7 @@ def test_bright_links_are_distilled_by_epl(network):
     check(net, 0, 1, offers, 0.95)
 
 
-def test_nothing_is_offered_without_route_time_or_fidelity(nv_line):
-    """Same ends, too short a period and too high a fidelity have no offers."""
+def test_no_candidates_for_equal_ends_a_short_period_or_an_unreachable_fidelity(nv_line):
     network = nv_line(2)
     assert find_candidates(network, 1, 1, 0.55, 500) == ()
     assert find_candidates(network, 0, 2, 0.55, 6) == ()
@@ -160,22 +157,19 @@ def line(size, qubits, **more):
     })  # fmt: skip
 
 
-def test_ten_thousand_qubits_of_a_node_are_no_effort():
-    """Qubits that no protocol can use change nothing, and are not looked at."""
+def test_surplus_qubits_do_not_change_the_candidates():
     many, some = (line(3, qubits).view.candidates[0] for qubits in (10_000, 64))
     assert [offer.protocol for offer in many] == [offer.protocol for offer in some]
     assert many
 
 
-def test_slots_of_a_generation_are_not_walked():
-    """A link that takes 30 million slots per pair costs no memory of that size."""
+def test_a_setting_that_takes_millions_of_slots_is_no_candidate():
     slow = [{"fidelity": 0.9, "rate": "14 Hz"}, {"fidelity": 0.91, "rate": "0.0000033 Hz"}]
     found = line(3, 1, hardware={"capabilities": slow}).view.candidates[0]
     assert max(offer.shape.length for offer in found) < 100
 
 
-def test_an_impatient_search_ends_and_leaves_no_trace():
-    """A search that was given up is begun anew when it is asked for again."""
+def test_an_interrupted_search_is_not_cached():
     view = line(4, 1).view
     with stop_when(lambda: True), pytest.raises(StoppedError):
         view.candidates_of(0)

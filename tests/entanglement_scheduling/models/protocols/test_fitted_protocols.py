@@ -73,7 +73,7 @@ def test_every_layout_has_the_quality_that_the_evaluator_finds(seed):
 
 
 @repeated("seed", range(40), quick=2, in_ci=12)
-def test_options_hold_what_their_protocols_hold_whatever_the_other_periods(seed):
+def test_options_have_the_qubit_use_of_their_protocols_whatever_the_other_periods(seed):
     view = random_line(seed)
     network, pools = view.network, np.arange(len(view.pools))
     found = {own.protocol(network): own for own in options(view) if own.period == 120}

@@ -24,8 +24,7 @@ def best_by_slots(table, most, scheme):
 
 
 @pytest.mark.parametrize("target", [0.75, 0.8, 0.85])
-def test_one_link_needs_what_the_best_tree_needs(network, target):
-    """At the ends of a link the least use is that of the best BBPSSW tree of all."""
+def test_the_bound_on_one_link_equals_the_use_of_the_best_bbpssw_tree(network, target):
     net = network([(0, 1)], [[(0.7, 50.0), (0.78, 30.0)]])
     best = best_by_slots([(2, 0.7), (4, 0.78)], 30, physics.bbpssw)
     slots = next(u for u, f in enumerate(best) if f >= target)
@@ -33,8 +32,7 @@ def test_one_link_needs_what_the_best_tree_needs(network, target):
 
 
 @pytest.mark.parametrize("scheme", [physics.bbpssw, physics.dejmps])
-def test_no_tree_needs_less(network, scheme):
-    """With DEJMPS allowed as well, no tree of either kind reaches a fidelity with fewer slots."""
+def test_no_bbpssw_or_dejmps_tree_uses_fewer_slots_than_the_bound(network, scheme):
     net = network([(0, 1)], [[(0.7, 50.0), (0.78, 30.0)]])
     for slots, fidelity in enumerate(best_by_slots([(2, 0.7), (4, 0.78)], 16, scheme)):
         if fidelity > 0:
@@ -49,8 +47,7 @@ def test_two_hops_without_distillation_are_exact(nv_line):
 
 
 @pytest.mark.exhaustive
-def test_no_offer_needs_less(network):
-    """Every offer on random networks takes at least the least use of each node."""
+def test_no_candidate_uses_a_node_less_than_the_bound(network):
     rng = np.random.default_rng(8)
     seen = 0
     for trial in range(2):
@@ -82,7 +79,7 @@ def test_parallel_routes_leave_only_the_ends(network):
 
 
 def test_unreachable_and_unconnected(network):
-    """What cannot be reached needs all slots that are counted; without a route nothing is said."""
+    """An unreachable fidelity gives the cap on slots; without a route there is no bound."""
     net = network([(0, 1), (2, 3)], [[(0.5, 50.0)], [(0.9, 50.0)]])
     assert least_use(net, 0, 1, 0.6) == {0: MAX_SLOTS, 1: MAX_SLOTS}
     assert least_use(net, 0, 3, 0.6) == {}

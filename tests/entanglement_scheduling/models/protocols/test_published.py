@@ -66,8 +66,9 @@ def test_published_lengths(nv_line, target):
     ("hops", "target", "decohered", "success"),
     [(2, 0.75, 0.688, 0.459), (2, 0.80, 0.651, 0.133), (3, 0.75, 0.413, 0.0066)],
 )
-def test_what_published_protocols_deliver(nv_line, hops, target, decohered, success):
-    """With waiting and chance the published protocols are far below their targets."""
+def test_published_protocols_miss_their_targets_under_decoherence_and_failures(
+    nv_line, hops, target, decohered, success
+):
     network = nv_line(hops)
     found = published(network, list(range(hops)), 0, target)
     assert found is not None

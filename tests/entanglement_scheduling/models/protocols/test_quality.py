@@ -97,7 +97,6 @@ def test_distillation_may_overlap_a_swap_inside_its_pairs(nv_line):
 
 
 def test_direction_of_a_link_does_not_matter(network):
-    """Links may be given from either side."""
     table = [(0.9, 20.0)]
     forward = network([(0, 1), (1, 2)], [table, table])
     mixed = network([(1, 0), (2, 1)], [table, table])
@@ -122,8 +121,7 @@ def test_direction_of_a_link_does_not_matter(network):
         ([link(0, 0)], "protocol-wrong-ends"),
     ],
 )
-def test_forged_protocols_are_refused_by_name(nv_line, steps, code):
-    """Each way to break a protocol has its own code."""
+def test_each_invalid_protocol_has_its_own_code(nv_line, steps, code):
     assert code in codes(assess(nv_line(2), protocol(*steps), 0, 2))
 
 
@@ -138,7 +136,6 @@ def test_distilled_halves_are_ready_after_the_distillation(nv_line):
 
 
 def test_storage_needs_storage_qubits(nv_line):
-    """A half cannot be stored at a node without storage."""
     network = nv_line(1, storage=[0, 3])
     assert codes(assess(network, protocol(link(0, 0)), 0, 1)) == {"protocol-no-storage"}
     kept = assess(network, protocol(link(0, 0, stored=(False, True))), 0, 1)

@@ -34,8 +34,7 @@ def random_network(network, rng):
     return net
 
 
-def test_paths_are_the_shortest_of_all(network):
-    """Up to seven paths of random multigraphs are the first of the enumerated ones."""
+def test_k_shortest_paths_match_enumeration(network):
     rng = np.random.default_rng(3)
     for _ in range(15):
         net = random_network(network, rng)
@@ -47,8 +46,7 @@ def test_paths_are_the_shortest_of_all(network):
         assert set(found) <= {path for _, _, path in every}
 
 
-def test_no_path_between_a_node_and_itself_or_apart(network):
-    """A node has no path to itself, nor to a part that is not connected."""
+def test_no_path_from_a_node_to_itself_or_to_another_component(network):
     net = network([(0, 1), (2, 3)], [[(0.9, 20.0)]] * 2)
     assert shortest_paths(net, 0, 0, 3) == []
     assert shortest_paths(net, 0, 3, 3) == []

@@ -49,8 +49,7 @@ def test_chain_optimum_of_nitrogen_vacancy_lines(nv_line, hops, target, slots):
     assert place_swap_chain(chain, found).length == slots
 
 
-def test_agrees_with_all_settings(network):
-    """On random chains the optimum is the enumerated one, and the protocol keeps all limits."""
+def test_the_chain_optimum_matches_enumeration_of_all_link_settings(network):
     rng = np.random.default_rng(4)
     served = 0
     for _ in range(60):

@@ -1,4 +1,4 @@
-"""Rejected demands are told their bottleneck, and relaxations that do admit them."""
+"""The bottleneck of each rejected demand, and the relaxations that admit it."""
 
 import json
 from dataclasses import replace
@@ -60,8 +60,7 @@ def test_longer_periods_may_lengthen_the_hyperperiod(one_qubit, plan):
     assert found.period is None
 
 
-def test_no_claim_beyond_what_was_tried(one_qubit, plan):
-    """Where no relaxation helps with the others as they are, others could still move."""
+def test_a_rejection_claims_only_the_relaxations_that_were_tried(one_qubit, plan):
     instance = one_qubit((3, 4), (6, 8), (3, 4))
     _, found = rejections(instance.view, plan((0, [0, 4])))
     assert (found.period, found.qubit) == (None, 0)
@@ -70,8 +69,8 @@ def test_no_claim_beyond_what_was_tried(one_qubit, plan):
     assert "one more qubit" in message
 
 
-def test_too_slow_is_not_called_too_poor(demands, served):
-    """A demand whose fidelity is reached too late is told the slots, and which settings help."""
+def test_a_period_that_is_too_short_is_not_blamed_on_fidelity(demands, served):
+    """The reason compares the slots that the fidelity needs with the period."""
     instance = demands(("0", "2", 0.6, 100))
     (found,) = rejections(instance.view, served(instance))
     assert "reaches a fidelity of 0.6 takes" in found.message
@@ -113,7 +112,7 @@ def triangle(build):
 
 @pytest.mark.exhaustive
 def test_more_routes_are_proposed_where_they_serve(triangle):
-    """The short way takes 303 slots to 0.95, the period has 100; the second way is quick."""
+    """The short path takes 303 slots to 0.95, the period has 100; the second path is quick."""
     message = why_unserved(triangle().view, 0)
     assert "takes 303 slots, its period has 100" in message
     assert "`protocols.routes: 5`" in message
@@ -135,10 +134,7 @@ def test_best_fidelity_counts_every_search(demands):
 
 @repeated("seed", range(30), quick=10)
 def test_insertion_finds_starts_that_keep_limits(build, seed):
-    """What insertion finds beside an optimal schedule evaluates without fault.
-
-    Where it finds none, no starts exist, if only windows count or none may jitter.
-    """
+    """Its starts are feasible; with zero or unlimited jitter it finds some whenever any exist."""
     rng = np.random.default_rng(seed)
     instance = build(draw(rng))
     view, found = instance.view, enumerate_all(instance)
@@ -187,8 +183,7 @@ def exhaust(view, free, j):
 
 
 @pytest.mark.exhaustive
-def test_lower_fidelity_is_offered(demands, served):
-    """A demand that no protocol serves in time is told the fidelity at which one does."""
+def test_an_attainable_lower_fidelity_is_suggested(demands, served):
     instance = demands(("0", "1", 0.6, 6.25), ("0", "2", 0.9, 6.25))
     (found,) = rejections(instance.view, served(instance, (0, 0, [14])))
     assert found.pool is None
@@ -198,8 +193,7 @@ def test_lower_fidelity_is_offered(demands, served):
     assert "with `min_fidelity` 0.7" in found.message
 
 
-def test_explain_names_prices_and_rejected(one_qubit, plan):
-    """The priced qubit and each rejected demand have a reason."""
+def test_explain_names_the_binding_qubit_and_each_rejected_demand(one_qubit, plan):
     instance = one_qubit((2, 4), (6, 12), (1, 12))
     price = np.array([50.0, *[0.0] * 7])
     certificate = UtilisationCertificate(value=50 + 50 / 12, price=price, clique_price=[])
@@ -212,8 +206,7 @@ def test_explain_names_prices_and_rejected(one_qubit, plan):
     assert explain(instance, plan((9, [0])), None) == []
 
 
-def test_explain_names_cases_and_crowds(one_qubit, plan):
-    """A proof by cases names its qubits and the demands that exclude each other."""
+def test_explain_names_the_qubits_and_conflict_sets_of_a_branch_and_bound_proof(one_qubit, plan):
     instance = one_qubit((3, 8), (3, 8), (3, 8))
     price = np.zeros((1, len(instance.view.pools)))
     price[0, 0] = 1.0
@@ -231,7 +224,7 @@ def test_explain_names_cases_and_crowds(one_qubit, plan):
 
 
 def test_quality_table_has_every_demand(demands, served):
-    """Admitted demands have figures, the others empty cells of the same columns."""
+    """Admitted demands have values, and rejected ones have empty cells."""
     instance = demands(("0", "1", 0.6, 1.5625), ("0", "2", 0.9, 12.5))
     first, second = quality_table(instance.view, served(instance, (0, 0, [0])))
     assert list(first) == list(second)
@@ -243,7 +236,7 @@ def test_quality_table_has_every_demand(demands, served):
 
 
 def test_changes_count_what_moved(plan):
-    """Other starts of the same demands count one by one, else the demands that came."""
+    """Changes count moved starts if the same demands are admitted, and otherwise new demands."""
     old = plan((0, [0, 4]), (1, [2]))
     assert changes(old, old) == 0
     assert changes(old, plan((0, [0, 5]), (1, [3]))) == 2
@@ -251,8 +244,7 @@ def test_changes_count_what_moved(plan):
 
 
 @pytest.mark.exhaustive
-def test_report_is_plain_json(demands, served):
-    """The report of quality and rejections has names instead of places and survives JSON."""
+def test_the_report_uses_names_and_round_trips_through_json(demands, served):
     instance = demands(("0", "1", 0.6, 6.25), ("0", "2", 0.9, 6.25))
     found = report(instance, served(instance, (0, 0, [0])))
     assert json.loads(json.dumps(found)) == found

@@ -1,4 +1,4 @@
-"""Each fault of an instance has its code, its place and a way out."""
+"""Validation errors, with their codes, locations and suggested fixes."""
 
 import copy
 
@@ -44,8 +44,7 @@ def faults(data, path=(), value=None):
     return [(issue.code, issue.loc) for issue in instance.cross_check()]
 
 
-def test_sound_instances_have_none():
-    """Neither of the two instances is at fault."""
+def test_valid_instances_have_no_errors():
     assert faults(DEMANDS) == faults(TASKS) == []
 
 
@@ -65,8 +64,7 @@ FIRST, SECOND = ("workload", "demands", 0), ("workload", "demands", 1)
         (("topology",), {"kind": "h", "size": 3}, "family-size", ("topology", "size")),
     ],
 )
-def test_faults_of_demands(path, value, code, loc):
-    """A changed demand or topology has one fault at the changed place."""
+def test_an_invalid_demand_or_topology_gives_one_error_at_its_path(path, value, code, loc):
     data = {**DEMANDS, "limits": {"hyperperiod": 2000}}
     assert faults(data, path, value) == [(code, loc)]
 
@@ -92,8 +90,7 @@ OTHER = ("workload", "tasks", 1)
         (("objective",), "goodput", "goodput-of-tasks", ("objective",)),
     ],
 )
-def test_faults_of_tasks(path, value, code, loc):
-    """A changed task or objective has one fault at the changed place."""
+def test_an_invalid_task_or_objective_gives_one_error_at_its_path(path, value, code, loc):
     assert faults(TASKS, path, value) == [(code, loc)]
 
 
@@ -119,14 +116,12 @@ LOSSY = {"links": "single_click", "single_click": {"loss_db_per_km": 10}}
          ("topology", "links", 1, "capabilities", 0)),
     ],
 )  # fmt: skip
-def test_operations_that_no_period_holds(path, value, code, loc):
-    """A generation, swap or distillation of more than a million slots is a fault of the input."""
+def test_operations_of_more_than_a_million_slots_are_refused(path, value, code, loc):
     graph = {**GRAPH, "length": "100 km" if value is LOSSY else "5 km"}
     assert faults({**DEMANDS, "topology": graph}, path, value) == [(code, loc)]
 
 
-def test_a_model_of_links_leaves_slow_settings_out():
-    """Of single clicks only those remain that end within the longest period."""
+def test_the_single_click_model_drops_settings_slower_than_the_longest_period():
     alphas = {"bright": [0.001, 0.5], "detection": 1e-6, "emission": "1 ms"}
     hardware = {"links": "single_click", "single_click": alphas}
     data = {**DEMANDS, "topology": GRAPH, "hardware": hardware}
@@ -147,8 +142,7 @@ def test_a_model_of_links_leaves_slow_settings_out():
         (("limits",), {"jitter": "-1 ms"}, "jitter-value"),
     ],
 )
-def test_figures_beyond_all_reckoning(path, value, code):
-    """Figures that searches could not count with are refused where they stand."""
+def test_extreme_values_are_refused(path, value, code):
     with pytest.raises(ValidationError) as raised:
         faults(DEMANDS, path, value)
     assert code in {error["type"] for error in raised.value.errors()}
@@ -160,8 +154,7 @@ def test_weights_are_comparable(weight):
     assert faults(DEMANDS, (*FIRST, "weight"), weight) == [("weight-range", (*FIRST, "weight"))]
 
 
-def test_a_repeated_node_name_is_one_fault():
-    """What refers to the name that went missing by it is not told as well."""
+def test_a_duplicate_node_name_gives_no_follow_up_errors():
     nodes = [{"name": "0"}, {"name": "0"}, {"name": "3"}]
     graph = {**GRAPH, "nodes": nodes}
     assert faults({**DEMANDS, "topology": graph}) == [("name-repeated", ("topology", "nodes"))]
@@ -172,15 +165,14 @@ def test_a_rate_is_at_most_one_pair_per_period():
     assert faults(TASKS, (*TASK, "rate"), "12.500000000001 Hz") == []
 
 
-def test_jitter_of_a_period_binds_nothing():
+def test_a_jitter_limit_of_one_period_is_no_constraint():
     """Starts in adjacent windows are less than a period off, so that any more is no limit."""
     data = {**DEMANDS, "limits": {"jitter": "1e29 s"}}
     view = EntanglementScheduling.model_validate(data).view
     assert {want.jitter for want in view.demands} == {None}
 
 
-def test_random_demands_need_ends_and_links():
-    """One end node, and a load that no pair of nodes can be asked for, are faults of the input."""
+def test_random_demands_need_two_end_nodes_and_an_attainable_load():
     random = {"kind": "random", "load": "5 Hz", "min_fidelity": 0.6}
     data = {**DEMANDS, "workload": random}
     assert faults(data) == []
@@ -190,8 +182,7 @@ def test_random_demands_need_ends_and_links():
     assert faults({**data, "topology": apart}) == [("load-unreachable", ("workload",))]
 
 
-def test_fault_of_the_hyperperiod_offers_periods():
-    """The way out names the shorter periods and the hyperperiod that they have."""
+def test_the_hyperperiod_error_suggests_shorter_periods():
     data = copy.deepcopy(TASKS)
     data["workload"]["tasks"][0]["period"] = 9
     data["limits"] = {"hyperperiod": 64}

@@ -1,4 +1,4 @@
-"""The published pipeline on demands: its protocols, names for qubits, arrival order."""
+"""The published pipeline on demands: protocols, qubit assignment and arrival order."""
 
 import pytest
 from repeats import ALL, repeated
@@ -36,8 +36,7 @@ def test_published_lengths(demands, solve, hops, fidelity, slots):
     assert evaluation.violations == ()
 
 
-def test_published_takes_no_offer(demands, solve):
-    """The pipeline keeps to its own protocols where better ones are offered."""
+def test_the_published_pipeline_ignores_better_candidate_protocols(demands, solve):
     instance = demands(4, ("0", "3", 0.55, 0.1953125), objective="latency")
     assert solve(instance, "published")[0].objective == 17
     assert solve(instance, "rcpsp_np_edf")[0].objective == 9
@@ -76,8 +75,9 @@ def random_demands(instance_of):
     quick=["published"],
     in_ci=ALL,
 )
-def test_random_demands(random_demands, solve, name):
-    """Schedules of random demands keep every limit, and are worth what they say."""
+def test_schedules_of_random_demands_are_feasible_with_the_reported_value(
+    random_demands, solve, name
+):
     instance = random_demands
     answer, evaluation = solve(instance, name)
     assert evaluation.violations == ()

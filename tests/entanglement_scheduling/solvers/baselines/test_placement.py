@@ -1,4 +1,4 @@
-"""Parts of the pipeline: earliest starts, release order, names of qubits, places to pause."""
+"""Steps of the pipeline: earliest starts, release order, qubit mapping and preemption points."""
 
 from dataclasses import replace
 
@@ -22,8 +22,7 @@ def _periodic(place, period, length, *spans, label="", pauses=()):
     return PeriodicTask(place, label, period, length, spans, pauses)
 
 
-def test_earliest_start_by_trying_all():
-    """The bit arithmetic finds the start that slot by slot search finds."""
+def test_the_earliest_start_from_bitsets_matches_a_linear_scan():
     rng = np.random.default_rng(3)
     for _ in range(300):
         taken = rng.random((3, 60)) < 0.3
@@ -85,8 +84,8 @@ def test_pauses_between_operations():
     assert protocol_preemption_points(Protocol(operations=operations)) == (3, 5, 6)
 
 
-def test_pauses_seen_from_intervals(tasks):
-    """A communication qubit that is held on pauses where a storage qubit shows a new generation."""
+def test_preemption_points_are_inferred_from_intervals(tasks):
+    """A task may pause on its communication qubit where a storage qubit shows a new generation."""
     busy = {"0-C0": [[0, 3]], "0-S0": [[0, 7]], "1-C0": [[0, 6]], "1-S0": [[0, 7]]}
     busy |= {"1-S1": [[3, 7]], "2-C0": [[3, 6]], "2-S0": [[3, 7]]}
     view = tasks((7, 16, busy)).view
@@ -98,8 +97,7 @@ def test_pauses_seen_from_intervals(tasks):
 
 
 @repeated("seed", range(30), quick=10)
-def test_pieces_are_placed_as_early_as_any(seed):
-    """Trying all starts of all pieces finds none that is earlier, and misses none that exists."""
+def test_segments_get_the_earliest_starts_that_brute_force_finds(seed):
     rng = np.random.default_rng(seed)
     task = _periodic(0, 14, 6, (0, 0, 6), (1, 0, 3), (2, 2, 5), pauses=(2, 4))
     taken = rng.random((3, 14)) < 0.25

@@ -37,7 +37,7 @@ def test_stored_outcome(solve, name, scheduler):
     "name", ["H_run000_F0.75", "line_run000_F0.55", "line_run000_F0.7", "line_run000_F0.85"]
 )
 def test_look_ahead_on_published_runs(solve, name):
-    """Whom RCPSP-CEDF admitted stands first in these sets, and it admits the same here."""
+    """Our RCPSP-CEDF admits the same tasks as the published one; the sets list these first."""
     stored = _stored(name)
     expected = stored["paper_schedulers"]["RCPSP-CEDF"]
     answer, evaluation = solve(_instance(stored["instance"]), "rcpsp_cedf")

@@ -16,7 +16,7 @@ RIGID = [name for name in NAMES if name not in ("published", *PAUSING)]
 
 
 def test_edf_misses_what_fits(tasks, solve):
-    """(2, 6) and (8, 16) fit one qubit; without idle time on purpose the second never does."""
+    """Tasks of (length, period) (2, 6) and (8, 16) fit one qubit only with inserted idle time."""
     instance = tasks((2, 6), (8, 16))
     for name in ("pts_np_edf", "rcpsp_np_fpr", "rcpsp_np_edf"):
         answer, evaluation = solve(instance, name)
@@ -77,7 +77,7 @@ def test_whole_length_reservation(tasks, solve):
     assert solve(instance, "rcpsp_np_fpr")[0].plan.demand.tolist() == [0]
 
 
-def test_use_above_all_slots_is_turned_away(tasks, solve):
+def test_utilisation_above_one_is_rejected(tasks, solve):
     """The third task would hold the qubit 5/4 of the time, the fourth exactly all of it."""
     instance = tasks((1, 4), (2, 8), (6, 8), (4, 8))
     for name in ("pts_np_edf", "rcpsp_np_edf"):
@@ -99,8 +99,7 @@ def test_pauses_let_short_tasks_through(tasks, solve):
     assert solve(instance, "rcpsp_pb", budget=2)[0].plan.demand.tolist() == [0, 1]
 
 
-def test_held_qubits_stay_held(tasks, solve):
-    """What holds a pair across a pause is nobody else's, so that there is no pausing here."""
+def test_a_qubit_that_holds_a_pair_is_not_freed_by_preemption(tasks, solve):
     long = {"0-C0": [[0, 2]], "1-C0": [[0, 4]], "2-C0": [[2, 4]]}
     long |= {"0-S0": [[0, 4]], "1-S0": [[0, 4]], "1-S1": [[2, 4]], "2-S0": [[2, 4]]}
     instance = tasks((4, 4, {"1-S0": [[0, 1], [3, 4]]}), (4, 16, long))
@@ -110,8 +109,7 @@ def test_held_qubits_stay_held(tasks, solve):
 
 @repeated("name", NAMES, quick=["published", "pts_np_edf", "pts_cedf"], in_ci=ALL)
 @repeated("seed", range(2), quick=1)
-def test_random_schedules_are_sound(random_tasks, solve, name, seed):
-    """Whatever a scheduler admits keeps windows and qubits, and is worth what it says."""
+def test_random_schedules_are_feasible_with_the_reported_value(random_tasks, solve, name, seed):
     instance = random_tasks(np.random.default_rng(seed))
     answer, evaluation = solve(instance, name)
     assert evaluation.violations == ()
@@ -123,8 +121,7 @@ def test_random_schedules_are_sound(random_tasks, solve, name, seed):
 
 @repeated("name", PAUSING, quick=["pts_pb"], in_ci=ALL)
 @repeated("seed", range(2), quick=1)
-def test_budget_is_kept(random_tasks, solve, name, seed):
-    """No repetition pauses for longer than the budget, and without one none does."""
+def test_pauses_stay_within_the_preemption_budget(random_tasks, solve, name, seed):
     instance = random_tasks(np.random.default_rng(100 + seed), count=20)
     for budget in (0, 3):
         plan = solve(instance, name, budget=budget)[0].plan
@@ -152,8 +149,7 @@ def test_some_random_sets_pause(random_tasks, solve):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_stopping_keeps_who_is_in(random_tasks, name):
-    """Without time left there is a plan that says it was stopped."""
+def test_a_stopped_run_returns_a_plan_marked_as_stopped(random_tasks, name):
     instance = random_tasks(np.random.default_rng(0))
     function = next(each.entry for each in METHODS if each.name == name).split(":")[1]
     answer = getattr(schedulers, function)(instance, Run(Budget(time_limit=0.0)))
@@ -163,15 +159,13 @@ def test_stopping_keeps_who_is_in(random_tasks, name):
 
 
 @pytest.mark.parametrize("value", [-1, 1.5, True, "all"])
-def test_bad_budget(tasks, solve, value):
-    """The budget is a number of slots."""
+def test_an_invalid_preemption_budget_is_refused(tasks, solve, value):
     with pytest.raises(InputError) as caught:
         solve(tasks((1, 4)), "rcpsp_pb", budget=value)
     assert caught.value.findings[0].code == "option-value"
 
 
-def test_mandatory_ones_that_exclude_each_other(tasks, solve):
-    """Where no schedule exists the answer is the proof of that."""
+def test_conflicting_mandatory_tasks_are_proved_infeasible(tasks, solve):
     instance = tasks((2, 4), (6, 12))
     data = instance.model_dump(mode="json", by_alias=True)
     for task in data["workload"]["tasks"]:

@@ -1,4 +1,4 @@
-"""The exact methods find what trying everything finds, and the others nothing better."""
+"""Exact methods match enumeration, and heuristics never beat it."""
 
 from collections.abc import Callable
 
@@ -35,8 +35,7 @@ NAMES = [f"{each['jitter']}-{each.get('wrap', False)}" for each in LIMITS]
 
 @pytest.mark.parametrize("limits", LIMITS, ids=NAMES)
 @repeated("seed", [0, 1, 2, 3, 4, 6, 7], quick=[1], in_ci=3)
-def test_windows_are_exact(seed: int, limits: dict[str, object]) -> None:
-    """The optimum is found and proved, or that there is no schedule."""
+def test_windows_proves_the_optimum_or_infeasibility(seed: int, limits: dict[str, object]) -> None:
     instance = draw(seed, **limits)
     truth = enumerate_all(instance)
     assert truth is not None
@@ -72,8 +71,9 @@ def test_strict_is_exact_at_zero_jitter(seed: int) -> None:
     ids=["strict", "arrival", "lns"],
 )
 @repeated("seed", range(40, 46), quick=1, in_ci=2)
-def test_others_stay_below_the_optimum(seed: int, solve: Callable[..., Answer]) -> None:
-    """What other methods plan keeps the limits and is no better than the optimum."""
+def test_other_methods_are_feasible_and_never_beat_the_optimum(
+    seed: int, solve: Callable[..., Answer]
+) -> None:
     instance = draw(seed, jitter="windows")
     truth = enumerate_all(instance)
     assert truth is not None

@@ -1,4 +1,4 @@
-"""Figures at the ends of what an instance may say are counted with, not stumbled over."""
+"""Solves with values at the limits of their valid ranges."""
 
 import pytest
 
@@ -23,22 +23,20 @@ def instance(**more):
 
 
 @pytest.mark.parametrize("objective", ["weight", "goodput"])
-def test_light_and_heavy_heads_beside_unlikely_swaps(objective):
-    """Weights of 1e-9 and 1e9, and swaps that succeed once in a million, give a checked plan."""
+def test_extreme_weights_and_unlikely_swaps_give_a_verified_plan(objective):
     found = instance(objective=objective, hardware={"swap_success": 1e-6})
     evaluation = judged(found, exact.windows(found, run_for()))
     assert evaluation.objective.value > 0
 
 
-def test_scale_of_values_with_hundreds_of_digits():
-    """The scale of numbers that floats hold beside those that they barely do is a whole number."""
+def test_values_of_extreme_magnitude_have_an_integer_scale():
     assert integer_scale([1e-300, 1.0]) >= 1
     assert integer_scale([1e-300, 1e-300]) >= 1
     assert integer_scale([0.25, 0.5]) == 4
 
 
-def test_protocols_longer_than_plans_can_hold_are_not_offered():
-    """Three generations of 900,000 slots one after another are offered to no demand."""
+def test_protocols_too_long_for_a_plan_are_no_candidates():
+    """Three consecutive generations would take 900,000 slots each."""
     slow = [{"fidelity": 0.9, "rate": "0.000112 Hz"}]
     found = instance(hardware={"capabilities": slow})
     assert found.view.candidates == ((), ())

@@ -1,4 +1,4 @@
-"""What is there before a worker begins, and what is told of it."""
+"""The initial solution, which is built before a worker starts."""
 
 import pickle
 
@@ -28,8 +28,7 @@ def instance():
     })  # fmt: skip
 
 
-def test_offers_are_searched_for_once(instance):
-    """The worker and the re-check find the protocols that the opening has searched for."""
+def test_the_workers_copy_keeps_the_candidates_of_the_initial_solution(instance):
     run = Run(Budget(time_limit=60))
     assert initial_solution(instance, run) is None
     assert run.has_plan
@@ -37,8 +36,7 @@ def test_offers_are_searched_for_once(instance):
     assert sent.view.known_candidates.keys() == {0, 1, 2}
 
 
-def test_plan_of_what_is_known_in_time(instance, monkeypatch):
-    """Demands whose protocols were not found in time are left out, and the check needs none."""
+def test_demands_whose_candidates_are_not_found_in_time_are_left_out(instance, monkeypatch):
     instance.view.candidates_of(1)
     monkeypatch.setattr(
         "planner.solvers.entanglement_scheduling.search.timetable.initial_solution.SEARCH_SHARE",
@@ -68,8 +66,7 @@ def test_the_search_goes_on_after_the_first_insertion(instance, monkeypatch):
     assert len(run.incumbent.plan.demand) == 3
 
 
-def test_time_is_kept_back_for_the_check(instance):
-    """A search ends before its limit, by a share of it at most."""
+def test_a_share_of_the_time_limit_is_reserved_for_verification(instance):
     assert (
         initial_solution(instance, Run(Budget(time_limit=1000), elapsed=980)).stopped_by == "time"
     )
@@ -77,7 +74,7 @@ def test_time_is_kept_back_for_the_check(instance):
     assert initial_solution(instance, Run(elapsed=1e6)) is None
 
 
-def test_what_repeats_often_is_inserted_first(instance):
+def test_demands_with_short_periods_are_inserted_first(instance):
     """Demands of a short period have the least choice of slots."""
     order = by_period(jobs_of(instance.view).jobs)
     assert [job.period for job in order] == sorted(job.period for job in order)

@@ -29,8 +29,7 @@ def test_fidelity_with_waiting_is_kept(qubits: tuple[int, int], count: int) -> N
     assert all(float(f) >= w - 1e-12 for f, w in zip(kept, wanted, strict=True))
 
 
-def test_offers_do_not_keep_it() -> None:
-    """The equal split reaches 0.7 before waiting only; settings to measure reach it after."""
+def test_optimised_operations_meet_a_fidelity_that_candidates_lose_to_decoherence() -> None:
     instance = demands(ROWS[0], protocols={"schemes": ["published"], "most": 1})
     offered = judged(instance, exact.windows(instance, run_for()))
     made = judged(instance, operations.solve(instance, run_for()))
@@ -39,7 +38,7 @@ def test_offers_do_not_keep_it() -> None:
     assert offered.metrics["fidelity_decohered"][0] < 0.7 <= made.metrics["fidelity_decohered"][0]  # type: ignore[index,operator]
 
 
-def test_latency_meets_the_chain() -> None:
+def test_latency_equals_the_chain_optimum() -> None:
     """With perfect memories two hops take the two links one after the other, and the swap."""
     instance = demands(
         ("0", "2", 0.55, 3.125),
@@ -68,8 +67,8 @@ def test_impossible_fidelity_is_refused() -> None:
     assert answer.objective == 0.0
 
 
-def test_a_mandatory_demand_beyond_swaps_is_told() -> None:
-    """No time would help, and other protocols might: neither a stop nor infeasibility."""
+def test_a_mandatory_demand_that_swaps_alone_cannot_serve_is_reported() -> None:
+    """It is neither a timeout nor infeasibility, since other protocols might serve it."""
     instance = demands(("0", "2", 0.85, 0.78125), mandatory=True)
     answer = operations.solve(instance, run_for())
     assert (answer.plan, answer.stopped_by, answer.infeasible) == (None, None, False)

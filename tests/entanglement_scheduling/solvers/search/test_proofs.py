@@ -1,4 +1,4 @@
-"""Bounds and proofs that the check repeats."""
+"""The solvers' bounds and infeasibility proofs pass verification."""
 
 import pytest
 from repeats import ALL, repeated
@@ -62,13 +62,11 @@ def test_cliques_beat_utilisation() -> None:
     assert proof.bound == 1.0
 
 
-def test_cover_has_every_pair() -> None:
-    """A triangle is one clique, an edge that hangs on it another one."""
+def test_the_clique_cover_contains_every_conflicting_pair() -> None:
     assert clique_cover([(0, 1), (0, 2), (1, 2), (2, 3)]) == ((0, 1, 2), (2, 3))
 
 
-def test_bound_on_any_protocol() -> None:
-    """Prices of nodes bound schedules of protocols that nobody offered."""
+def test_node_duals_bound_protocols_outside_the_candidates() -> None:
     instance = demands(("0", "2", 0.55, 25.0), ("0", "2", 0.55, 25.0), ("2", "0", 0.55, 12.5))
     proof = any_protocol_bound(instance.view, Run())
     assert proof.certificate is not None
@@ -77,8 +75,7 @@ def test_bound_on_any_protocol() -> None:
 
 
 @repeated("seed", [53, 152, 167, 242, 388], quick=[0, 4], in_ci=ALL)
-def test_optimum_is_proved_where_prices_leave_a_gap(seed: int) -> None:
-    """Cases, and sets of tasks that the check excludes by trying all starts, close the gap."""
+def test_branching_and_conflict_sets_close_the_gap_of_the_lp_bound(seed: int) -> None:
     instance = draw(seed, jitter="windows")
     proof, truth = root_bound(instance.view, Run()), enumerate_all(instance)
     assert truth is not None

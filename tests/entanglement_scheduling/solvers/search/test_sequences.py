@@ -1,4 +1,4 @@
-"""Prices of windows bound what trying everything finds, and lead to valid schedules."""
+"""Lagrangian relaxation of the windows: its bounds against enumeration, and its schedules."""
 
 import itertools
 
@@ -88,7 +88,7 @@ def test_optimum_is_enclosed_and_mostly_reached(family, seeds):
 
 
 @repeated("seed", range(6), quick=[1], in_ci=(1, 3))
-def test_several_groups_and_jitter(seed, monkeypatch):
+def test_the_bound_holds_with_several_pool_groups_and_jitter_limits(seed, monkeypatch):
     def each_pool(windows, run):
         pools = np.unique(windows.table.pools).tolist()
         return {(q,): build_automaton(windows.shapes, windows.collide, [q], 10_000) for q in pools}
@@ -137,7 +137,7 @@ def test_broken_certificate_is_refused(change, wrap, code):
     assert [each.code for each in checked.violations] == [f"certificate-{code}"]
 
 
-def test_beam_does_not_spoil_a_part_that_is_settled(monkeypatch):
+def test_beam_search_does_not_worsen_a_solved_component(monkeypatch):
     rows = [
         {"period": 8, "length": length, "weight": weight, "busy": {qubit: [(0, length)]}}
         for qubit, own in (("a-C0", [(5, 2), (5, 1)]), ("a-S0", [(5, 60), (4, 40), (4, 40)]))

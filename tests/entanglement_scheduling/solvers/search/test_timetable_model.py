@@ -1,4 +1,4 @@
-"""The parts of the models: residues, pools that say nothing, exchanges, components."""
+"""Model reductions: feasible residues, redundant pools, dominance and components."""
 
 import math
 
@@ -40,8 +40,8 @@ def test_free_differences(seed: int) -> None:
     assert free_differences(first, second, divisor).tolist() == apart
 
 
-def test_pools_that_follow_are_left_out() -> None:
-    """A qubit held only while another one is says nothing; a pause nothing fits into is closed."""
+def test_redundant_pools_are_dropped() -> None:
+    """A qubit held only while another is held is redundant; gaps too short for use are closed."""
     rows = [
         {"period": 8, "length": 4, "busy": {"a-C0": [(0, 4)], "a-S0": [(1, 3)]}},
         {"period": 8, "length": 6, "busy": {"a-C0": [(0, 2), (4, 6)], "a-S0": [(4, 5)]}},
@@ -52,7 +52,7 @@ def test_pools_that_follow_are_left_out() -> None:
 
 
 def test_exchanges_between_periods() -> None:
-    """Two tasks of twice the period may stand in for one, so that it comes after them."""
+    """Two tasks of twice the period can replace one, so they dominate it."""
     rows = [{"period": p, "length": 2, "busy": {"a-C0": [(0, 2)]}} for p in (4, 8, 8, 8, 6)]
     jobs = jobs_of(tasks(rows).view)
     pools = scarce_pools(jobs)
@@ -64,8 +64,7 @@ def test_exchanges_between_periods() -> None:
     assert found.min_repetitions == 9 - 3
 
 
-def test_components_repeat_by_themselves() -> None:
-    """Tasks on different qubits are apart, each with the hyperperiod of its own periods."""
+def test_independent_components_have_their_own_hyperperiods() -> None:
     rows = [{"period": p, "length": 2, "busy": {q: [(0, 2)]}} for p, q in
             ((4, "a-C0"), (6, "a-C0"), (8, "a-S0"), (8, "a-S0"))]  # fmt: skip
     parts = independent_components(jobs_of(tasks(rows).view))

@@ -1,4 +1,4 @@
-"""Worked examples: what zero jitter forbids, and where earliest deadlines fail."""
+"""Worked examples of zero jitter and of failures of EDF. Tasks are (length, period)."""
 
 import pytest
 
@@ -42,8 +42,7 @@ def test_full_use_may_be_impossible() -> None:
     assert judged(fits, exact.windows(fits, run_for())) is not None
 
 
-def test_strict_without_a_schedule_proves_nothing_about_windows() -> None:
-    """A strictly periodic schedule that is not there does not make the instance infeasible."""
+def test_failure_of_strict_periodicity_does_not_prove_infeasibility() -> None:
     answer = exact.strict(one_qubit((3, 8), (3, 12)), run_for())
     assert answer.plan is None
     assert not answer.infeasible
@@ -72,8 +71,7 @@ def test_arrival_order_admits_the_early_and_refuses_the_valuable() -> None:
     assert (arrived.metrics["demands"], chosen.metrics["demands"]) == (["task0"], ["task1"])
 
 
-def test_stopped_solver_reports_its_bound_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That no schedule is better is said only where the bound of CP-SAT closes the gap."""
+def test_a_stopped_solver_reports_only_its_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     stopped = Outcome(
         status=Status.UNKNOWN, backend="cpsat", version="0", stopped_by="time", bound=25.0
     )

@@ -1,4 +1,4 @@
-"""How many parts of a plan are not in an earlier one."""
+"""The number of subflows that differ from those of an earlier plan."""
 
 from typing import Any
 
@@ -24,29 +24,26 @@ def plan(parts: dict[tuple[int, int, int], float], **lanes: Any) -> ExplicitPlan
 
 
 @given(old=PARTS, new=PARTS)
-def test_parts_are_compared_as_sets(
+def test_a_subflow_is_changed_unless_the_old_plan_has_its_path_and_size(
     old: dict[tuple[int, int, int], float], new: dict[tuple[int, int, int], float]
 ) -> None:
-    """A part counts unless the old plan has it in the same place with the same size."""
     assert changes(plan(old), plan(new)) == len(new.items() - old.items())
 
 
 def test_rounding_is_no_change() -> None:
-    """Sizes that differ in the last digits are the same."""
     assert changes(plan({(0, 0, 0): 1.0}), plan({(0, 0, 0): 1 + 1e-12})) == 0
     assert changes(plan({(0, 0, 0): 1.0}), plan({(0, 0, 0): 1 + 1e-6})) == 1
 
 
-def test_lanes_count() -> None:
-    """Another of the parallel links is another place; no lanes means the first ones."""
+def test_moving_to_another_parallel_link_is_a_change() -> None:
+    """A plan without lanes uses the first of the parallel links."""
     zero, one = np.array([0]), np.array([1])
     place = {(0, 0, 0): 1.0}
     assert changes(plan(place), plan(place, up_lane=zero, down_lane=zero)) == 0
     assert changes(plan(place), plan(place, up_lane=one, down_lane=zero)) == 1
 
 
-def test_unknown_where_parts_are_not_listed() -> None:
-    """Rules, and plans with ragged columns, cannot be compared part by part."""
+def test_changes_are_unknown_for_rules_and_ragged_columns() -> None:
     rule = RulePlan(rules=(Rule(rule="rotation", spines=2),))
     whole = plan({(0, 0, 0): 1.0})
     assert changes(rule, whole) is None
@@ -90,7 +87,6 @@ def test_failed_link_moves_its_flows(fabric: dict[str, Any]) -> None:
 
 
 def test_plan_that_is_kept_has_no_changes(fabric: dict[str, Any]) -> None:
-    """Solving the same instance again keeps the plan, and nothing changes."""
     new = pl.solve(fabric, "local_search", previous=pl.solve(fabric, "local_search"))
     assert new.metrics["changed_parts"] == 0
     assert "kept, with no change" in new.provenance.notes[-1]

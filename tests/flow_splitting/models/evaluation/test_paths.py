@@ -51,8 +51,7 @@ def codes(instance, plan):
     return [violation.code for violation in evaluate(instance, plan).violations]
 
 
-def test_listed_paths(instance):
-    """Parts load the arcs of their paths; parallel links are told apart."""
+def test_subflows_load_the_arcs_of_their_paths(instance):
     plan = paths((0, 2.0, [0, 2]), (0, 1.0, [4]), (0, 1.0, [6]), BACK)
     evaluation = evaluate(instance, plan)
     assert evaluation.violations == ()
@@ -79,13 +78,11 @@ def test_listed_paths(instance):
         ([(0, 2.0, [4]), (0, 2.0, [6]), BACK], []),
     ],
 )
-def test_broken_paths(instance, parts, expected):
-    """Each broken part of a path plan yields its code, and nothing else."""
+def test_each_invalid_path_gives_only_its_own_violation(instance, parts, expected):
     assert codes(instance, paths(*parts)) == expected
 
 
-def test_columns_of_paths(instance):
-    """Path bounds that do not run through the arcs are a violation."""
+def test_path_offsets_that_do_not_cover_the_arcs_are_a_violation(instance):
     plan = ExplicitPathsPlan(flow=[0, 1], size=[4.0, 1.0], path_start=[0, 2, 1], arcs=[4, 1])
     assert codes(instance, plan) == ["plan-shape"]
     wrapping = [0, 2**63 - 1, -(2**63), -1, 1]
@@ -95,8 +92,7 @@ def test_columns_of_paths(instance):
     assert codes(instance, plan) == ["plan-shape"]
 
 
-def test_splitting_on_graphs(build):
-    """`whole` and `equal` hold on graphs as well."""
+def test_unsplittable_and_equal_splitting_are_enforced_on_graphs(build):
     whole = build(GRAPH, {"flows": FLOWS, "splitting": "whole"})
     assert codes(whole, paths((0, 4.0, [4]), BACK)) == []
     assert codes(whole, paths((0, 2.0, [4]), (0, 2.0, [6]), BACK)) == ["flow-split"]
@@ -128,8 +124,7 @@ def test_traffic_by_source(instance):
         ([(0, 4, 4.0), (1, 1, 1.0), (0, 0, -1.0)], [("part-not-positive", None)]),
     ],
 )
-def test_broken_traffic_by_source(instance, entries, expected):
-    """Traffic that appears or vanishes at a node is found, with its amount."""
+def test_flow_conservation_violations_are_reported_with_their_amount(instance, entries, expected):
     violations = evaluate(instance, arcs(*entries)).violations
     found = [(violation.code, violation.amount) for violation in violations]
     assert sorted(found, key=str) == sorted(expected, key=str)
@@ -148,7 +143,7 @@ def line(build, *sizes, links=("ab", "cd")):
 
 @pytest.mark.parametrize("small", [100.0, 1e-3, 1e-9])
 def test_small_demand_beside_a_large_one_is_not_lost(build, small):
-    """A demand is compared with itself; a target without a path is never served."""
+    """The tolerance is relative to each demand, so an unreachable target never counts as served."""
     instance = line(build, 1e12, small)
     violations = evaluate(instance, arcs((0, 0, 1e12))).violations
     assert [found.where for found in violations] == ["traffic from a at c"]
@@ -167,14 +162,13 @@ def test_small_demand_to_the_target_of_a_large_one_is_not_lost(build):
     assert "conservation" in codes(instance, arcs(thin, whole))
 
 
-def test_rounding_of_large_sums_is_no_fault(build):
+def test_rounding_of_large_sums_is_no_violation(build):
     """A small demand through a node with much traffic may be off by the rounding of the sums."""
     instance = line(build, 1e12, 0.1, links=("ab", "bc"))
     assert codes(instance, arcs((0, 0, 1e12 + 0.1), (0, 2, 0.1))) == []
 
 
-def test_fabric_plan_on_a_graph(instance):
-    """A plan over spines says nothing about a graph."""
+def test_a_leaf_spine_plan_is_invalid_on_a_graph(instance):
     plan = ExplicitPlan(step=[0], flow=[0], spine=[0], size=[1.0])
     assert codes(instance, plan) == ["plan-kind"]
 

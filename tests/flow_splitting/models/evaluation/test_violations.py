@@ -1,4 +1,4 @@
-"""Every way a plan on a fabric can be broken has its own code."""
+"""Each violation of a plan on a fabric has its own code."""
 
 import numpy as np
 import pytest
@@ -44,8 +44,8 @@ def instance(build, fabric):
     return build(fabric(2, 3, hosts_per_leaf=2, failed_links=failed), {"flows": flows})
 
 
-def test_a_good_plan_has_none(instance):
-    """The plan the others are made from is sound; the flow below its leaf counts as a part."""
+def test_a_valid_plan_has_no_violations(instance):
+    """The flow that stays within its leaf counts as a subflow."""
     evaluation = evaluate(instance, explicit(*GOOD))
     assert evaluation.violations == ()
     assert [objective.value for objective in evaluation.objectives] == [4.0, 3, 0, 1]
@@ -70,15 +70,15 @@ def test_a_good_plan_has_none(instance):
         ([(0, 0, 0, 1.0), (0, 0, 0, 3.0), GOOD[1]], [("part-repeated", None)]),
     ],
 )
-def test_explicit_plans(instance, parts, expected):
-    """Each broken part yields its code and the amount in question, and nothing else."""
+def test_an_invalid_explicit_plan_gives_only_its_own_violation_and_amount(
+    instance, parts, expected
+):
     violations = evaluate(instance, explicit(*parts)).violations
     assert [(violation.code, violation.amount) for violation in violations] == expected
 
 
 @pytest.mark.parametrize(("missing", "expected"), [(1e-11, []), (1e-8, ["flow-unserved"])])
-def test_rounding_is_forgiven_and_nothing_else(instance, missing, expected):
-    """A flow is served up to rounding, listed or aggregated."""
+def test_a_flow_must_be_served_in_full_up_to_rounding(instance, missing, expected):
     size = 4.0 * (1 - missing)
     assert codes(instance, explicit((0, 0, 0, size), GOOD[1])) == expected
     assert codes(instance, aggregated((0, 0, 1, 0, size), WHOLE[1])) == expected
@@ -125,14 +125,12 @@ WHOLE = [(0, 0, 1, 0, 4.0), (0, 1, 0, 1, 2.0)]
         ([(0, 0, 1, 0, 1.0), (0, 0, 1, 0, 3.0), WHOLE[1]], [("part-repeated", None)]),
     ],
 )
-def test_aggregated_plans(instance, entries, expected):
-    """Amounts per pair are held to the same rules as listed parts."""
+def test_aggregated_plans_have_the_same_constraints_as_explicit_ones(instance, entries, expected):
     violations = evaluate(instance, aggregated(*entries)).violations
     assert [(violation.code, violation.amount) for violation in violations] == expected
 
 
-def test_split_flows_where_flows_are_whole(build, fabric, messages):
-    """`whole` allows no second part, listed or by the wrap-around rule."""
+def test_splitting_an_unsplittable_flow_is_a_violation(build, fabric, messages):
     instance = build(fabric(2, 2), messages((0, 1, 2.0), (0, 1, 2.0), splitting="whole"))
     assert codes(instance, explicit((0, 0, 0, 2.0), (0, 1, 1, 2.0))) == []
     listed = explicit((0, 0, 0, 1.0), (0, 0, 1, 1.0), (0, 1, 1, 2.0))
@@ -146,8 +144,7 @@ def test_split_flows_where_flows_are_whole(build, fabric, messages):
     )
 
 
-def test_unequal_parts_where_parts_are_equal(build, fabric, messages):
-    """`equal` allows parts of one size only, listed or by the wrap-around rule."""
+def test_unequal_subflows_violate_equal_splitting(build, fabric, messages):
     instance = build(fabric(2, 3), messages((0, 1, 3.0), splitting="equal"))
     thirds = [(0, 0, spine, 1.0) for spine in range(3)]
     assert codes(instance, explicit(*thirds)) == []
@@ -157,8 +154,7 @@ def test_unequal_parts_where_parts_are_equal(build, fabric, messages):
     assert codes(instance, uneven) == ["parts-unequal"]
 
 
-def test_lanes(build, fabric, messages):
-    """Where links are parallel a part names its lanes, and only lanes that are there."""
+def test_a_subflow_on_parallel_links_must_name_existing_lanes(build, fabric, messages):
     failed = [{"leaf": "leaf1", "spine": "spine0", "links": 1}]
     topology = fabric(2, 1, parallel_links=2, failed_links=failed)
     instance = build(topology, messages((0, 1, 1.0)))
@@ -175,8 +171,7 @@ def test_lanes(build, fabric, messages):
     assert codes(instance, explicit(*halves, up_lane=[0, 1], down_lane=[0, 0])) == []
 
 
-def test_rules_that_do_not_fit(build, fabric, instance):
-    """A rule is refused where it says nothing about the step; a surplus rule has no step."""
+def test_inapplicable_and_surplus_rules_are_violations(build, fabric, instance):
     local = RulePlan(rules=[Rule(rule="local")])
     assert codes(instance, local) == ["rule-not-applicable"]
     assert codes(instance, RulePlan(rules=[])) == ["rule-not-applicable"]
@@ -194,8 +189,7 @@ def test_rules_that_do_not_fit(build, fabric, instance):
     assert codes(lanes, RulePlan(rules=[Rule(rule="rotation")])) == ["rule-not-applicable"]
 
 
-def test_rule_over_a_failed_link(build, fabric):
-    """A rule that does not know of a failed link puts load on it, which is found."""
+def test_a_rule_that_loads_a_failed_link_is_a_violation(build, fabric):
     failed = [{"leaf": "leaf0", "spine": "spine1"}]
     topology = fabric(2, 2, hosts_per_leaf=2, failed_links=failed)
     collective = {"operation": "all_to_all", "size": 4.0}
@@ -207,16 +201,14 @@ def test_rule_over_a_failed_link(build, fabric):
     ]
 
 
-def test_plans_of_the_other_kind(instance):
-    """A plan with paths through a graph says nothing about a fabric."""
+def test_a_graph_plan_is_invalid_on_a_fabric(instance):
     plan = ExplicitPathsPlan(flow=[0], size=[1.0], path_start=[0, 1], arcs=[0])
     evaluation = evaluate(instance, plan)
     assert [violation.code for violation in evaluation.violations] == ["plan-kind"]
     assert evaluation.objective.value is None
 
 
-def test_columns_of_different_length(instance):
-    """Columns that do not fit together are a violation, not a traceback."""
+def test_columns_of_different_length_are_a_violation(instance):
     plan = ExplicitPlan(step=[0, 0], flow=[0, 1], spine=[0], size=[4.0, 2.0], up_lane=[0])
     violations = evaluate(instance, plan).violations
     assert [(violation.code, violation.constraint) for violation in violations] == [
@@ -225,22 +217,19 @@ def test_columns_of_different_length(instance):
     ]
 
 
-def test_sizes_that_would_overflow(instance):
-    """Sizes no workload can have are a violation before anything is summed."""
+def test_sizes_that_would_overflow_are_a_violation(instance):
     plan = explicit((0, 0, 0, 1e308), (0, 1, 1, 1e308))
     assert codes(instance, plan) == ["plan-shape"]
 
 
-def test_steps_too_long_to_list(build, fabric):
-    """An explicit plan of an all-to-all with billions of flows is refused unlisted."""
+def test_an_explicit_plan_for_billions_of_flows_is_refused_without_listing_them(build, fabric):
     topology = fabric(1024, 64, hosts_per_leaf=64)
     instance = build(topology, {"collective": {"operation": "all_to_all", "size": 1.0}})
     plan = explicit((0, 0, 0, 1.0))
     assert codes(instance, plan) == ["plan-kind"]
 
 
-def test_many_violations_are_summed_up(build, fabric):
-    """Ten of a kind are named, the rest is one line with their number and amount."""
+def test_violations_beyond_ten_of_a_kind_are_summarised(build, fabric):
     instance = build(fabric(8, 2), {"demands": {"uniform": 2.0}})
     violations = evaluate(instance, explicit((0, 0, 0, 2.0))).violations
     assert len(violations) == 11

@@ -40,8 +40,7 @@ def test_halving_doubling_order():
     assert [phase.distance for phase in gather] == [4, 2, 1]
 
 
-def test_equal_steps_are_put_together():
-    """Steps that look alike are planned once, with a repeat."""
+def test_identical_steps_are_merged_with_a_repeat_count():
     ring = distinct_phases(collective(operation="all_reduce", algorithm="ring"), 8)
     assert [(phase.times, phase.size) for phase in ring] == [(14, 8.0)]
     halving = distinct_phases(collective(operation="all_reduce", algorithm="halving_doubling"), 8)
@@ -70,8 +69,7 @@ def test_ring_partners(build, fabric):
     assert step.traffic.crosses.tolist() == [1, 3]
 
 
-def test_placement(build, fabric):
-    """Block fills leaf after leaf, striped deals the ranks round the leaves."""
+def test_block_placement_fills_leaves_and_striped_placement_is_round_robin(build, fabric):
     hosts = {"a": ["a0", "a1"], "b": ["b0"], "c": ["c0", "c1", "c2"]}
     topology = build(
         fabric(["a", "b", "c"], 2, hosts=hosts), {"demands": {"uniform": 1.0}}

@@ -1,4 +1,4 @@
-"""Rules give in closed form what listing their flows gives."""
+"""The closed-form loads of routing rules equal those of their enumerated flows."""
 
 import numpy as np
 import pytest
@@ -39,7 +39,7 @@ def test_all_pairs_in_closed_form(build, fabric, rule, leaves, hosts, spines):
 
 @pytest.mark.parametrize(("leaves", "hosts", "spines"), [(5, 1, 3), (4, 2, 3), (3, 3, 7)])
 def test_equal_flows_rotate_in_closed_form(build, fabric, leaves, hosts, spines):
-    """Listed flows of one size load the links as all-pairs traffic does, whatever leaves rest."""
+    """Equal listed flows load the links as all-pairs traffic does, also with idle leaves."""
     topology = fabric(leaves + 1, spines, hosts_per_leaf=hosts)
     ends = [f"host{number}" for number in range(leaves * hosts)]
     flows = [{"from": a, "to": b, "size": 3.0} for a in ends for b in ends if a != b]
@@ -68,7 +68,7 @@ def test_unused_leaves_and_spines(build, fabric, rule, placement):
 
 
 def test_unequal_ranks_per_leaf(build, fabric):
-    """A rotation needs the same number of ranks below every leaf; the place of a host does not."""
+    """The rotation rule needs equally many ranks on each leaf; the source-index rule does not."""
     topology = fabric(2, 2, hosts_per_leaf=2)
     collective = {"operation": "all_to_all", "size": 3.0, "ranks": 3}
     view = build(topology, {"collective": collective}).view
@@ -80,8 +80,7 @@ def test_unequal_ranks_per_leaf(build, fabric):
     np.testing.assert_allclose(rule_loads(chosen, view.fabric, traffic), counted)
 
 
-def test_rotation_is_balanced(build, fabric):
-    """A rotation puts the same number of flows on all links of all leaves, but for one."""
+def test_rotation_balances_the_links_to_within_one_flow(build, fabric):
     topology = fabric(7, 5, hosts_per_leaf=3)
     view = build(topology, {"collective": {"operation": "all_to_all", "size": 21.0}}).view
     up, down = rule_loads(Rule(rule="rotation"), view.fabric, view.steps[0].traffic)
@@ -104,7 +103,6 @@ def test_rotation_of_listed_flows(build, fabric):
 
 
 def test_rule_equals_its_explicit_plan(build, fabric):
-    """A rule and the list of its parts evaluate alike."""
     topology = fabric(3, 4, hosts_per_leaf=2, nic_rate=1.0)
     instance = build(topology, {"collective": {"operation": "all_reduce", "size": 6.0}})
     view, chosen = instance.view, Rule(rule="rotation")

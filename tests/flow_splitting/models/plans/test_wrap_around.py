@@ -105,8 +105,7 @@ def cases(draw):
 @pytest.mark.exhaustive
 @settings(max_examples=60, deadline=None)
 @given(case=cases())
-def test_same_as_listing_the_parts(build, case):
-    """Loads, part counts and split violations agree with the parts laid out one by one."""
+def test_loads_counts_and_violations_match_explicit_subflows(build, case):
     topology, workload, amounts, unit = case
     instance = build(topology, workload)
     rows = [(*pair, k, size * unit) for pair, line in amounts.items() for k, size in line]
@@ -145,8 +144,7 @@ def scaled(workload, factor):
 
 
 @pytest.mark.parametrize("flows", [3, 1_000, 100_000])
-def test_cuts_on_flow_boundaries_split_nothing(build, fabric, flows):
-    """Amounts that are sums of awkward equal sizes do not leave slivers."""
+def test_splits_on_flow_boundaries_leave_no_tiny_subflows(build, fabric, flows):
     size = 0.1
     workload = {"flow_table": {"file": "x.npz"}}
     arrays = {
@@ -169,8 +167,7 @@ def test_cuts_on_flow_boundaries_split_nothing(build, fabric, flows):
     assert evaluation.metrics["split_flows"] == 0
 
 
-def test_many_equal_flows_of_all_pairs(build, fabric):
-    """All-pairs flows are cut by arithmetic: 64 leaf pairs of 4096 flows each are never listed."""
+def test_all_pairs_traffic_is_split_without_listing_its_flows(build, fabric):
     topology = fabric(2, 3, hosts_per_leaf=3000)
     instance = build(topology, {"collective": {"operation": "all_to_all", "size": 6000.0}})
     rows = [(i, 1 - i, k) for i in range(2) for k in range(3)]

@@ -1,4 +1,4 @@
-"""No degree or metric bound is above what a linear programme shows to be possible."""
+"""Degree and metric bounds never exceed the LP optimum."""
 
 import dataclasses
 import math
@@ -21,8 +21,7 @@ from planner.models.flow_splitting.proofs.enumeration import step_optimum
 @pytest.mark.exhaustive
 @settings(max_examples=60, deadline=None)
 @given(view=views(), data=st.data())
-def test_metric_below_linear_programme(view, data):
-    """Whatever the lengths and classes, the metric bound is no more than the LP's optimum."""
+def test_metric_bound_is_at_most_the_lp_optimum_for_any_lengths(view, data):
     view = dataclasses.replace(view, splitting="free")
     step, fabric = view.steps[0], view.fabric
     best = linear_programme(view)
@@ -42,8 +41,7 @@ def test_metric_below_linear_programme(view, data):
     assert bound <= best * (1 + 1e-7)
 
 
-def test_metric_reaches_the_optimum(build, fabric):
-    """The right lengths prove the optimum: those of the leaf that is short of links."""
+def test_lengths_on_the_bottleneck_leaf_make_the_metric_bound_tight(build, fabric):
     failed = [{"leaf": "leaf0", "spine": f"spine{k}"} for k in (0, 2)]
     instance = build(fabric(4, 4, failed_links=failed), {"demands": {"uniform": 1.0}})
     view, step = instance.view, instance.view.steps[0]
@@ -58,7 +56,6 @@ def test_metric_reaches_the_optimum(build, fabric):
 
 
 def test_links_that_are_down_shorten_no_path(build, fabric, messages):
-    """A link that is down has no length to offer and makes the way longer."""
     topology = fabric(2, 2, failed_links=[{"leaf": "leaf0", "spine": "spine0"}])
     view = build(topology, messages((0, 1, 1.0))).view
     up, down = np.array([[0.0, 1.0], [0.0, 0.0]]), np.zeros((2, 2))
@@ -100,7 +97,7 @@ def test_degree_of_leaves_pairs_and_nics(build, fabric, side):
 @settings(max_examples=40, deadline=None)
 @given(view=graphs(), data=st.data())
 def test_bounds_on_graphs(view, data):
-    """Degree and arc metric stay below the LP, counting below the best whole paths."""
+    """Degree and arc metric stay below the LP, counting below the best unsplit routing."""
     step, arcs = view.steps[0], len(view.network.rate)
     best = utilisation(view)
     assert degree_bound(view, step) <= best * (1 + 1e-9)
@@ -115,7 +112,7 @@ def test_bounds_on_graphs(view, data):
 
 
 def test_arc_metric_reaches_the_optimum(build):
-    """Unit lengths on the arcs of a cut prove what it carries; parallel links count twice."""
+    """Unit lengths on the arcs of a cut give the cut bound, which counts each parallel link."""
     links = [{"a": "a", "b": "b"}] * 2 + [{"a": "b", "b": "c", "rate": 5.0}]
     graph = {"kind": "graph", "nodes": ["a", "b", "c"], "link_rate": 1.0, "links": links}
     view = build(graph, {"flows": [{"from": "a", "to": "c", "size": 3.0}]}).view

@@ -1,4 +1,4 @@
-"""Certificates are recomputed; whatever does not hold is named."""
+"""Verification recomputes each certificate, and reports what is wrong with an invalid one."""
 
 import numpy as np
 import pytest
@@ -51,8 +51,7 @@ def codes(instance, *proofs, **fields):
     return [violation.code for violation in checked(instance, *proofs, **fields).violations]
 
 
-def test_degree(free):
-    """A degree proof is computed again and gives the bound."""
+def test_a_degree_bound_is_recomputed(free):
     bound = checked(free, DegreeProof(value=2 / 3))
     assert bound.violations == ()
     assert bound.source == "certificate"
@@ -60,8 +59,7 @@ def test_degree(free):
     assert bound.bounds["completion_time"] <= 2 / 3
 
 
-def test_parts(free):
-    """The bound on the parts holds for plans as fast as the certificate says."""
+def test_the_subflow_bound_holds_for_plans_within_the_stated_time(free):
     bound = checked(free, DegreeProof(value=2 / 3), parts=4, parts_at=2 / 3)
     assert bound.violations == ()
     assert bound.bounds["parts"] == 4
@@ -75,15 +73,13 @@ def test_parts(free):
 
 
 @pytest.mark.parametrize(("at", "parts"), [(0.6, 4), (2 / 3 - 1e-8, 4), (0.0, 4), (-1.0, 4)])
-def test_parts_of_plans_that_cannot_be(free, at, parts):
-    """A bound on the parts of plans better than the proven bound speaks of nothing."""
+def test_a_subflow_bound_for_a_time_below_the_lower_bound_is_rejected(free, at, parts):
     bound = checked(free, DegreeProof(value=2 / 3), parts=parts, parts_at=at)
     assert [violation.code for violation in bound.violations] == ["certificate-value"]
     assert (bound.bounds["parts"], bound.holds_at) == (2, None)
 
 
-def test_metric(free):
-    """A metric proof is only its lengths; the value follows from them."""
+def test_a_metric_bound_is_recomputed_from_its_lengths(free):
     bound = checked(free, metric())
     assert bound.violations == ()
     assert bound.bounds["completion_time"] == pytest.approx(1 / 3)
@@ -113,23 +109,20 @@ def test_broken_metric(free, fields, code):
     assert code in [violation.code for violation in violations]
 
 
-def test_values_that_are_claimed(free, whole):
-    """A claimed value that is not the recomputed one is refused, step by step and in sum."""
+def test_a_claimed_value_must_match_the_recomputed_one_per_step_and_in_total(free, whole):
     assert codes(free, DegreeProof(value=0.7)) == ["certificate-value", "certificate-value"]
     assert codes(free, DegreeProof(value=2 / 3), value=0.7) == ["certificate-value"]
     assert codes(free, DegreeProof(value=2 / 3), value=0.6) == ["certificate-value"]
     assert codes(whole, CountingProof(value=5.1), value=5.0) == ["certificate-value"]
 
 
-def test_number_of_steps(free):
-    """There is one proof per step."""
+def test_a_certificate_needs_one_proof_per_step(free):
     assert codes(free) == ["certificate-shape"]
     proof = DegreeProof(value=2 / 3)
     assert codes(free, proof, proof) == ["certificate-shape"]
 
 
-def test_counting_and_enumeration(whole):
-    """Whole flows are counted or enumerated again; enumeration is named as the source."""
+def test_counting_and_enumeration_bounds_are_recomputed(whole):
     counted = checked(whole, CountingProof(value=5.0))
     assert counted.violations == ()
     assert counted.bounds == {"completion_time": pytest.approx(5.0), "parts": 3}
@@ -139,8 +132,7 @@ def test_counting_and_enumeration(whole):
     assert codes(whole, EnumerationProof(value=6.0), value=5.0) == ["certificate-value"]
 
 
-def test_proofs_that_do_not_suit(build, fabric, free, graph):
-    """A proof of another kind of instance proves nothing."""
+def test_a_proof_for_another_kind_of_instance_is_rejected(build, fabric, free, graph):
     assert codes(free, CountingProof(value=1.0)) == ["certificate-kind"]
     assert codes(free, EnumerationProof(value=1.0)) == ["certificate-kind"]
     assert codes(free, ArcMetricProof(value=1.0, length=[1.0])) == ["certificate-kind"]
@@ -166,7 +158,6 @@ def test_arc_metric(graph):
 
 
 def test_steps_are_summed_with_their_repeats(build, fabric):
-    """The bound of a collective is the sum over steps of repeat times value."""
     topology = fabric(2, 2, hosts_per_leaf=2)
     collective = {"operation": "all_reduce", "algorithm": "halving_doubling", "size": 4.0}
     instance = build(topology, {"collective": collective})
@@ -230,8 +221,9 @@ def test_unreachable(split):
         (-1, 0, "certificate-shape"),
     ],
 )
-def test_broken_unreachable(split, step, flow, code):
-    """A flow that is not there, or has a path, proves nothing."""
+def test_an_unreachability_proof_with_an_unknown_or_routable_flow_is_rejected(
+    split, step, flow, code
+):
     bound = check_certificate(split, UnreachableCertificate(step=step, flow=flow))
     assert not bound.infeasible
     assert [violation.code for violation in bound.violations] == [code]

@@ -1,4 +1,4 @@
-"""No bound that counts flows or parts is above what trying everything shows to be possible."""
+"""Counting bounds on the time and on the number of subflows, against brute force."""
 
 import dataclasses
 import itertools
@@ -33,7 +33,7 @@ from planner.models.flow_splitting.proofs.pairs import pair_time
 @settings(max_examples=80, deadline=None)
 @given(view=views())
 def test_counting_below_brute_force(view):
-    """degree <= counting <= best whole plan, and enumeration finds exactly that plan's time."""
+    """degree bound <= counting bound <= unsplittable optimum, which enumeration finds."""
     step = view.steps[0]
     best = brute_force(view)
     counting = counting_bound(view, step)
@@ -44,8 +44,7 @@ def test_counting_below_brute_force(view):
 @pytest.mark.exhaustive
 @settings(max_examples=40, deadline=None)
 @given(view=views(most_flows=3))
-def test_equal_parts_enumeration(view):
-    """With equal parts, enumeration tries every set of paths of every flow."""
+def test_enumeration_of_equal_splits_matches_brute_force(view):
     view = dataclasses.replace(view, splitting="equal")
     best = brute_force(view, equal_parts=True)
     assert step_optimum(view, view.steps[0]) == pytest.approx(best, rel=1e-11)
@@ -56,8 +55,7 @@ def test_equal_parts_enumeration(view):
 @pytest.mark.exhaustive
 @settings(max_examples=30, deadline=None)
 @given(view=views(most_flows=4, lanes=1), slack=st.sampled_from([1.0, 1.1, 1.3]))
-def test_parts_below_brute_force(view, slack):
-    """No plan within the time has fewer parts than the bound says."""
+def test_subflow_bound_is_at_most_the_brute_force_minimum(view, slack):
     view = dataclasses.replace(view, splitting="free")
     flows = view.steps[0].traffic
     columns = sum(len(options) for _, options in choices(view))
@@ -73,7 +71,7 @@ def test_parts_below_brute_force(view, slack):
 
 @pytest.mark.parametrize("flows", range(1, 8))
 @pytest.mark.parametrize("links", range(1, 8))
-def test_parts_at_perfect_balance(build, fabric, messages, flows, links):
+def test_subflow_bound_at_perfect_balance(build, fabric, messages, flows, links):
     """At perfect balance of equal flows on equal links the bound is n + s - gcd(n, s)."""
     instance = build(fabric(2, links), messages(*[(0, 1, 0.3)] * flows))
     least = flows + links - math.gcd(flows, links)
@@ -81,15 +79,14 @@ def test_parts_at_perfect_balance(build, fabric, messages, flows, links):
     assert subflow_bound(instance.view, 0.3 * math.ceil(flows / links)) == flows
 
 
-def test_parts_of_unequal_flows(build, fabric, messages):
-    """Flows of different sizes: those that do not fit whole are split."""
+def test_subflow_bound_counts_flows_too_large_for_one_link(build, fabric, messages):
     instance = build(fabric(2, 3), messages((0, 1, 5.0), (0, 1, 5.0), (0, 1, 2.0)))
     assert subflow_bound(instance.view, 5.0) == 3
     assert subflow_bound(instance.view, 4.0) == 5
 
 
-def test_parts_of_several_steps(build, fabric):
-    """A step may take what the others leave of the time; parts are counted once per step."""
+def test_subflow_bound_of_several_steps(build, fabric):
+    """A step may use the time that the others leave; its subflows count once despite repeats."""
     topology = fabric(2, 3, hosts_per_leaf=2)
     collective = {"operation": "all_reduce", "algorithm": "halving_doubling", "size": 4.0}
     view = build(topology, {"collective": collective}).view
@@ -98,8 +95,7 @@ def test_parts_of_several_steps(build, fabric):
     assert subflow_bound(view, 2.0) == 4 + 4
 
 
-def test_whole_flows_have_one_part_each(build, fabric, messages):
-    """Where flows are whole the number of parts is the number of flows."""
+def test_unsplittable_flows_have_one_subflow_each(build, fabric, messages):
     instance = build(fabric(2, 3), messages((0, 1, 1.0), (0, 1, 1.0), splitting="whole"))
     assert subflow_bound(instance.view, 1.0) == 2
 
@@ -117,7 +113,7 @@ def test_counting_of_all_pairs(build, fabric):
 
 
 def test_counting_between_a_pair(build, fabric, messages):
-    """Two leaves that share one spine carry their whole flows over it one after another."""
+    """Between two leaves, the bound counts only the spines that both can reach."""
     failed = [{"leaf": "leaf0", "spine": "spine0"}, {"leaf": "leaf1", "spine": "spine1"}]
     overrides = [{"leaf": "leaf0", "spine": "spine2", "up_rate": 0.7}]
     topology = fabric(2, 4, failed_links=failed, link_overrides=overrides)
@@ -140,8 +136,7 @@ def test_counting_between_a_pair_of_unequal_flows(build, fabric, side):
 @pytest.mark.exhaustive
 @settings(max_examples=30, deadline=None)
 @given(view=graphs())
-def test_parts_on_graphs(view):
-    """No plan on a graph that is as good as the LP has fewer parts than the bound says."""
+def test_subflow_bound_is_valid_on_graphs(view):
     network, flows = view.network, view.steps[0].traffic
     columns = [
         (flow, path)
@@ -176,6 +171,5 @@ def test_optimum_of_a_sum_of_steps(build, fabric, splitting):
 
 
 def test_optimum_unknown_where_too_large(build, fabric):
-    """Large steps are not enumerated, and the answer says so."""
     workload = {"demands": {"uniform": 1.0}, "splitting": "whole"}
     assert optimum(build(fabric(20, 3), workload)) is None

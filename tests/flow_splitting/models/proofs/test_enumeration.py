@@ -1,4 +1,4 @@
-"""Enumeration ends on every instance, and what it proves is never above the optimum."""
+"""Enumeration always terminates, and its bound never exceeds the optimum."""
 
 import itertools
 
@@ -60,8 +60,7 @@ def test_search_enters_no_dead_end():
     assert list(SimplePaths(network(42, ends)).between(0, 1)) == [(0,)]
 
 
-def test_search_gives_up(monkeypatch):
-    """The steps of all pairs count together; whoever needs more is told."""
+def test_path_search_stops_at_a_step_limit_shared_by_all_pairs(monkeypatch):
     monkeypatch.setattr(simple_paths, "MAX_STEPS", 30)
     search = SimplePaths(network(3, clique(range(3))))
     assert sorted(search.between(0, 1)) == [(0,), (1, 5)]
@@ -70,8 +69,7 @@ def test_search_gives_up(monkeypatch):
         list(more)
 
 
-def test_forged_enumeration_of_a_trap_ends(build):
-    """A proof by enumeration is checked although the graph has a large dead end."""
+def test_verifying_an_enumeration_terminates_despite_a_large_dead_end(build):
     flow = {"from": "s", "to": "t", "size": 3.0}
     instance = build(trap(14), {"splitting": "whole", "flows": [flow]})
     forged = BoundsCertificate(value=4.0, steps=(EnumerationProof(value=4.0),))
@@ -103,8 +101,7 @@ def test_each_limit_ends_the_enumeration(build, monkeypatch, module, limit, valu
     assert step_bound(view, view.steps[0]) is None
 
 
-def test_bound_allows_for_plans_not_looked_for(build, fabric, messages):
-    """A plan that is better by less than the tie is not found, and the bound stays below it."""
+def test_bound_stays_valid_for_plans_pruned_within_the_tie_tolerance(build, fabric, messages):
     best = 7 * (1 - enumeration.TIE / 2)
     slow = {"leaf": "leaf2", "spine": "spine0", "up_rate": 1 / best, "down_rate": 1.0}
     failed = [{"leaf": "leaf2", "spine": "spine1"}]

@@ -1,4 +1,4 @@
-"""Who is cut off, and which link would mend it."""
+"""Detection of disconnected hosts, and of the links that would reconnect them."""
 
 import pytest
 
@@ -13,8 +13,7 @@ def down(*links):
     return [{"leaf": f"leaf{leaf}", "spine": f"spine{spine}"} for leaf, spine in links]
 
 
-def test_sound_fabric(build, fabric):
-    """Where every pair has a path there is nothing to find."""
+def test_a_connected_fabric_has_no_unreachable_flow(build, fabric):
     topology = fabric(3, 3, failed_links=down((0, 0), (1, 1)))
     instance = build(topology, {"demands": {"uniform": 1.0}})
     assert find_unreachable(instance.view) is None
@@ -22,7 +21,6 @@ def test_sound_fabric(build, fabric):
 
 
 def test_idle_leaves_may_be_cut_off(build, fabric, messages):
-    """A leaf without links is no fault as long as nothing goes there."""
     topology = fabric(3, 1, failed_links=down((2, 0)))
     assert find_unreachable(build(topology, messages((0, 1, 1.0))).view) is None
     instance = build(topology, messages((0, 1, 1.0), (1, 2, 1.0)))
@@ -42,8 +40,7 @@ def test_all_pairs(build, fabric):
     assert is_unreachable(instance.view, instance.view.steps[step], flow)
 
 
-def test_long_lists_are_cut(build, fabric):
-    """Of many hosts the first are named and the others counted."""
+def test_long_lists_of_hosts_are_truncated(build, fabric):
     topology = fabric(2, 1, hosts_per_leaf=20, failed_links=down((1, 0)))
     instance = build(topology, {"collective": {"operation": "all_to_all", "size": 1.0}})
     (reason,) = explain_unreachable(instance)
@@ -52,8 +49,7 @@ def test_long_lists_are_cut(build, fabric):
 
 
 @pytest.mark.parametrize("failed", [True, False])
-def test_graph(build, failed):
-    """On a graph the nodes without a path are named, and the field that takes it away."""
+def test_unreachable_nodes_of_a_graph_are_named_with_the_responsible_field(build, failed):
     links = [{"a": "a", "b": "b", "rate": 1.0}]
     links += [{"a": "b", "b": "c", "rate": 1.0}] if failed else []
     graph = {"kind": "graph", "nodes": ["a", "b", "c"], "links": links}

@@ -1,4 +1,4 @@
-"""What binds a plan of flow splitting, in words."""
+"""The bottlenecks that `explain` reports for a routing."""
 
 from typing import Any
 
@@ -34,29 +34,27 @@ def reasons(data: dict[str, Any]) -> list[tuple[str, str]]:
     return [(reason.constraint, reason.where) for reason in found.reasons]
 
 
-def test_busiest_host_binds() -> None:
-    """Where a NIC needs longer than every link, its host is named and no link is."""
+def test_a_bottleneck_nic_is_named_instead_of_a_link() -> None:
     data = instance(8.0, [("host0", "host2", 4.0), ("host1", "host3", 2.0), ("host0", "host3", 1)])
     assert reasons(data) == [("topology.nic_rate", "host0")]
     (reason,) = pl.explain(pl.solve(data)).reasons
     assert reason.message == "The NICs need 5 for the transfer, under any routing."
 
 
-def test_receiver_may_bind() -> None:
-    """What a host receives counts like what it sends."""
+def test_a_receiving_nic_can_be_the_bottleneck() -> None:
     assert reasons(instance(8.0, [("host0", "host2", 4.0), ("host1", "host2", 2.0)])) == [
         ("topology.nic_rate", "host2")
     ]
 
 
 @pytest.mark.parametrize("flows", [[("host0", "host2", 3.0)], [("host0", "host1", 3.0)]])
-def test_several_hosts_bind(flows: list[tuple[str, str, float]]) -> None:
-    """Where several NICs need equally long, none is singled out."""
+def test_none_of_several_bottleneck_nics_is_singled_out(
+    flows: list[tuple[str, str, float]],
+) -> None:
     assert reasons(instance(8.0, flows)) == [("topology.nic_rate", "NICs")]
 
 
-def test_links_bind_alone() -> None:
-    """Where links need longer than the NICs, the leaves that they cannot serve faster are named."""
+def test_bottleneck_links_are_reported_by_their_leaves() -> None:
     found = reasons(instance(0.5, [("host0", "host2", 4.0)]))
     assert found == [("topology.link_rate", "leaf0 -> leaf1")]
 
@@ -86,7 +84,7 @@ def test_a_failed_link_is_the_cause() -> None:
 
 
 def test_the_cut_of_the_certificate_is_named() -> None:
-    """Two leaves that reach a third over one spine only share its link, though none is short."""
+    """Two leaves reach a third over one spine only, although each has enough total capacity."""
     down = [{"leaf": leaf, "spine": "spine1"} for leaf in ("leaf0", "leaf1")]
     topology = {"kind": "leaf_spine", "leaves": 3, "spines": 2, "link_rate": 1.0}
     pairs = [{"from": leaf, "to": "leaf2", "size": 1.0} for leaf in ("leaf0", "leaf1")]
@@ -122,16 +120,14 @@ def test_collisions_are_not_blamed_on_capacity_alone() -> None:
     assert ", and the plan takes " in reason.message
 
 
-def test_both_bind() -> None:
-    """Where both need equally long, both are named."""
+def test_links_and_nics_are_both_named_in_a_tie() -> None:
     assert reasons(instance(1.0, [("host0", "host2", 4.0)])) == [
         ("topology.nic_rate", "NICs"),
         ("metrics.busiest_link", "leaf0 -> spine0"),
     ]
 
 
-def test_collective_binds_all_nics() -> None:
-    """Every rank of an all-to-all sends alike."""
+def test_all_nics_are_bottlenecks_of_an_all_to_all() -> None:
     data = instance(8.0, [])
     data["workload"] = {"collective": {"operation": "all_to_all", "size": 4.0}}
     assert reasons(data) == [("topology.nic_rate", "NICs")]

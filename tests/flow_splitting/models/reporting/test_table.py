@@ -1,4 +1,4 @@
-"""Rows of a plan, made one by one, say what the whole plan says."""
+"""Table rows that are generated on demand agree with the full plan."""
 
 from typing import Any
 
@@ -38,8 +38,7 @@ def test_rules_for_single_flows(placement: str, rule: str) -> None:
     assert found.make(some)[-1].values.tolist() == [columns["spine"][row] for row in some]
 
 
-def test_rows_and_flows_within_racks_are_all_parts() -> None:
-    """What is listed and what the table says beside it add up to the parts of the plan."""
+def test_rows_and_flows_within_racks_sum_to_the_subflow_count() -> None:
     flows = [("host0", "host1", 3.0), ("host0", "host5", 6.0), ("host2", "host9", 4.0)]
     listed = [{"from": a, "to": b, "size": f"{size} MB"} for a, b, size in flows]
     result = pl.solve(fabric(flows=listed))

@@ -1,4 +1,4 @@
-"""Small random fabrics and graphs, and their optima by brute force or linear programmes."""
+"""Small random fabrics and graphs, and their optima by brute force or LP."""
 
 import itertools
 import math

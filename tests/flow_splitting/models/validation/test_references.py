@@ -1,4 +1,4 @@
-"""Every fault of a workload is found, with its place, and says how to mend it."""
+"""Validation errors of workloads, with their locations and suggested fixes."""
 
 import numpy as np
 import pytest
@@ -97,14 +97,14 @@ def issues(instance):
         ),
     ],
 )
-def test_faults_on_a_fabric(build, fabric, workload, expected):
-    """Each faulty workload yields its code at its place, and nothing else."""
+def test_an_invalid_workload_on_a_fabric_gives_only_its_own_error(
+    build, fabric, workload, expected
+):
     instance = build(fabric(2, 2, hosts_per_leaf=2), workload, check=False)
     assert issues(instance) == expected
 
 
 def test_collective_needs_hosts(build, fabric):
-    """A collective on a fabric without hosts asks for them."""
     instance = build(fabric(2, 2), {"collective": ALL}, check=False)
     assert issues(instance) == [("missing-key", "topology.hosts_per_leaf")]
 
@@ -130,8 +130,9 @@ def test_collective_needs_hosts(build, fabric):
         ),
     ],
 )
-def test_faults_on_a_graph(build, workload, expected):
-    """Collectives, mixed amounts and unknown nodes are refused on graphs."""
+def test_collectives_mixed_amounts_and_unknown_nodes_are_refused_on_a_graph(
+    build, workload, expected
+):
     graph = {"kind": "graph", "nodes": ["a", "b"], "links": [{"a": "a", "b": "b", "rate": 1.0}]}
     assert issues(build(graph, workload, check=False)) == expected
 
@@ -139,8 +140,7 @@ def test_faults_on_a_graph(build, workload, expected):
 @pytest.mark.parametrize(
     ("written", "meant"), [("Host1", "host1"), ("hots3", "host3"), ("host01", "host1")]
 )
-def test_near_misses_are_suggested(build, fabric, written, meant):
-    """A name that is nearly right comes with the one that was probably meant."""
+def test_a_misspelt_name_gets_a_suggestion(build, fabric, written, meant):
     workload = {"flows": [flow(written, "leaf0")]}
     instance = build(fabric(2, 2, hosts_per_leaf=2), workload, check=False)
     (issue,) = instance.cross_check()
@@ -148,15 +148,14 @@ def test_near_misses_are_suggested(build, fabric, written, meant):
 
 
 def test_suggestions_reach_beyond_the_first_names(build, fabric):
-    """In a large fabric a misspelt prefix is mended by its number."""
+    """In a large fabric, a name with a misspelt prefix is matched by its number."""
     workload = {"flows": [flow("hots60000", "leaf0")]}
     instance = build(fabric(1024, 2, hosts_per_leaf=64), workload, check=False)
     (issue,) = instance.cross_check()
     assert issue.fix == "Did you mean `host60000`?"
 
 
-def test_names_far_off_list_what_there_is(build, fabric):
-    """A name like no other lists the names there are."""
+def test_a_name_without_a_close_match_lists_the_known_names(build, fabric):
     workload = {"flows": [flow("xyz", "leaf0")]}
     instance = build(fabric(2, 2, hosts_per_leaf=2), workload, check=False)
     (issue,) = instance.cross_check()
@@ -189,16 +188,14 @@ def table(**arrays):
         ({name: np.zeros(0, int) for name in ("from", "to", "size")}, "workload-empty"),
     ],
 )
-def test_flow_table_faults(build, fabric, arrays, code):
-    """A side-car that cannot be used is refused with the reason."""
+def test_an_invalid_flow_table_is_refused_with_the_reason(build, fabric, arrays, code):
     workload = {"flow_table": {"file": "flows.npz"}}
     instance = build(fabric(2, 2, hosts_per_leaf=2), workload, arrays=arrays, check=False)
     assert issues(instance) == [(code, "workload.flow_table")]
 
 
 @pytest.mark.parametrize("ends", [np.array([2, 3]), np.array(["host2", "host3"])])
-def test_flow_table_by_number_or_name(build, fabric, ends):
-    """Hosts stand in a side-car as numbers or as names."""
+def test_a_flow_table_gives_hosts_by_number_or_name(build, fabric, ends):
     workload = {"flow_table": {"file": "flows.npz"}}
     instance = build(fabric(2, 2, hosts_per_leaf=2), workload, arrays=table(to=ends))
     traffic = instance.view.steps[0].traffic
@@ -207,7 +204,7 @@ def test_flow_table_by_number_or_name(build, fabric, ends):
 
 
 def test_numbers_are_names_where_nodes_are_numbered(build, fabric):
-    """Where hosts are named by numbers, a number in a side-car is a name, not a position."""
+    """Where hosts are named by numbers, a number in a flow table is a name, not a position."""
     hosts = {"leaf0": ["10", "11"], "leaf1": ["0", "1"]}
     arrays = table(**{"from": np.array([10, 11]), "to": np.array([0, 1])})
     workload = {"flow_table": {"file": "flows.csv"}}
@@ -225,8 +222,9 @@ def test_numbers_are_names_where_nodes_are_numbered(build, fabric):
         ("parsec", "physical", "quantity-unit-unknown"),
     ],
 )
-def test_units_of_a_side_car(build, fabric, unit, units, code):
-    """A side-car has a unit of size, exactly where the instance is not normalised."""
+def test_a_flow_table_has_a_unit_unless_the_instance_is_normalised(
+    build, fabric, unit, units, code
+):
     rate = 1.0 if units == "normalised" else "1 GB/s"
     workload = {"flow_table": {"file": "flows.npz", **({"unit": unit} if unit else {})}}
     topology = fabric(2, 2, hosts_per_leaf=2, link_rate=rate)
@@ -244,8 +242,9 @@ def test_units_of_a_side_car(build, fabric, unit, units, code):
         ("Bytes", [1_500_000_000, 2_000_000], None),
     ],
 )
-def test_units_in_a_table(build, fabric, header, cells, unit):
-    """The unit of sizes stands in the cells, in the header or beside the file."""
+def test_the_unit_of_sizes_may_be_in_the_cells_the_header_or_the_instance(
+    build, fabric, header, cells, unit
+):
     ends = {name: array for name, array in table().items() if name != "size"}
     arrays = ends | {header: np.array(cells)}
     workload = {"flow_table": {"file": "flows.csv", **({"unit": unit} if unit else {})}}
@@ -273,8 +272,7 @@ def test_doubtful_units_in_a_table(build, fabric, header, cells, unit, code):
     assert [found for found, _ in issues(instance)] == [code]
 
 
-def test_unit_scales_the_sizes(build, fabric):
-    """Sizes in a side-car are in its unit."""
+def test_the_unit_of_a_flow_table_scales_its_sizes(build, fabric):
     workload = {"flow_table": {"file": "flows.npz", "unit": "Mbit"}}
     topology = fabric(2, 2, hosts_per_leaf=2, link_rate="1 GB/s")
     instance = build(topology, workload, units="physical", arrays=table())

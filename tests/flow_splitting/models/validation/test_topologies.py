@@ -21,14 +21,12 @@ def issues(build, fields, workload=FLOW):
 
 @pytest.mark.parametrize("field", ["link_rate", "parallel_links"])
 @pytest.mark.parametrize("value", [1, 2])
-def test_groups_have_their_own_links(build, field, value):
-    """What holds for all spines cannot stand beside groups, not even the default."""
+def test_fabric_wide_link_settings_are_refused_beside_spine_groups(build, field, value):
     found = issues(build, {"spine_groups": GROUPS, field: value})
     assert found == [("one-of", f"topology.{field}")]
 
 
-def test_groups_alone_are_fine(build):
-    """Groups need nothing beside them; an empty rate is no rate."""
+def test_spine_groups_need_no_fabric_wide_rate(build):
     assert issues(build, {"spine_groups": GROUPS, "link_rate": None}) == []
 
 
@@ -59,8 +57,7 @@ def test_no_more_links_fail_than_there_are(build, fields, most):
 
 
 @pytest.mark.parametrize("field", ["failed_links", "link_overrides"])
-def test_link_is_listed_once(build, fabric, field):
-    """The second entry of a link is a fault: it would undo or repeat the first."""
+def test_a_link_that_is_listed_twice_is_refused(build, fabric, field):
     more = {} if field == "failed_links" else {"up_rate": 2.0}
     links = [link(0, 1, **more), link(1, 1, **more), link(0, 1, **more)]
     topology = fabric(2, 3, **{field: links})
@@ -80,8 +77,8 @@ def test_failed_edge_of_a_graph_is_listed_once(build):
     assert issues(build, topology, workload) == expected
 
 
-def test_failed_edge_of_a_graph_was_there(build):
-    """What is down is a link or an arc, named in any direction; unknown nodes are reported once."""
+def test_a_failed_edge_must_exist_in_the_graph(build):
+    """Either direction names it, and an unknown node is reported once."""
     topology = {
         "kind": "graph",
         "nodes": ["a", "b", "c"],
@@ -97,7 +94,6 @@ def test_failed_edge_of_a_graph_was_there(build):
 
 
 def test_leaf_without_hosts_is_fine(build, fabric):
-    """An empty list of hosts says that nothing hangs off a leaf."""
     assert issues(build, fabric(2, 1, hosts={"leaf0": ["a", "b"], "leaf1": []})) == []
 
 

@@ -1,4 +1,4 @@
-"""Random instances and the template are sound."""
+"""Random instances and the template are valid."""
 
 from importlib import resources
 
@@ -22,8 +22,7 @@ def sample(seed):
 
 
 @repeated("seed", range(60), quick=12, in_ci=ALL)
-def test_samples_are_sound(seed):
-    """Every sample passes its checks, has a plan, and survives its own JSON."""
+def test_samples_are_valid_feasible_and_round_trip_through_json(seed):
     instance = sample(seed)
     assert list(instance.cross_check()) == []
     assert find_unreachable(instance.view) is None
@@ -47,8 +46,7 @@ def test_bounds_of_samples(seed):
 
 
 @pytest.mark.exhaustive
-def test_samples_cover_the_problem():
-    """Among a few hundred samples there is one of everything."""
+def test_samples_cover_every_variant_of_the_problem():
     seen = set()
     for seed in range(300):
         instance = sample(seed)
@@ -82,8 +80,7 @@ def test_samples_cover_the_problem():
     }
 
 
-def test_template():
-    """The template is a sound instance with traffic across the fabric."""
+def test_the_template_is_valid_and_has_traffic_between_leaves():
     text = resources.files("planner.models.flow_splitting").joinpath("template.yaml").read_text()
     instance = pl.load(yaml.safe_load(text))
     assert list(instance.cross_check()) == []

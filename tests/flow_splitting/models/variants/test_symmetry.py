@@ -1,4 +1,4 @@
-"""Failures that are equal up to names are solved once, and come out as if each had been."""
+"""Symmetric failures are solved once, with the same results as separate solves."""
 
 import pytest
 from repeats import repeated
@@ -37,7 +37,7 @@ def collective(operation, algorithm, splitting):
     ],
     quick=(2, 3),
 )
-def test_offers_give_what_solving_gives(instance, solved):
+def test_reused_results_equal_separate_solves(instance, solved):
     study = pl.study(instance, axes={"topology.link_rate": ["100G", "300G"], "failure": FAILURES})
     run = study.run(1)
     assert run.tally.solved == solved

@@ -31,7 +31,7 @@ def sixteen(on_fabric, collective):
     in_ci=(0, 3, 4),
 )
 def test_ecmp_excess(on_fabric, judge, collective, subflows, ratio):
-    """The mean excess of hashing over the NICs agrees with the reference table to 2 %."""
+    """ECMP's mean time above the NIC bound agrees with the reference table to 2 %."""
     instance = sixteen(on_fabric, collective)
     answer = ecmp.solve(instance, Run(seed=2024, options={"subflows": subflows}))
     spread = answer.statistics["load_ratio"]
@@ -54,7 +54,7 @@ def test_both_ways_of_drawing_agree(on_fabric):
     assert means[0] == pytest.approx(means[1], rel=0.01)
 
 
-def test_ecmp_is_reproducible_and_looks_at_the_clock(on_fabric):
+def test_ecmp_is_reproducible_and_obeys_the_deadline(on_fabric):
     """One seed gives one plan; a deadline in the past leaves the first draw."""
     instance = sixteen(on_fabric, CROSS_RACK)
     plans = [ecmp.solve(instance, Run(seed=5, options={"draws": 2})).plan for _ in range(2)]
@@ -66,7 +66,6 @@ def test_ecmp_is_reproducible_and_looks_at_the_clock(on_fabric):
 
 @pytest.mark.parametrize("options", [{"draws": 0}, {"draws": "many"}, {"subflows": True}])
 def test_ecmp_refuses_bad_options(on_fabric, options):
-    """An option that is no positive whole number is named."""
     with pytest.raises(InputError, match=rf"options\.{next(iter(options))}"):
         ecmp.solve(sixteen(on_fabric, CROSS_RACK), Run(options=options))
 
@@ -125,7 +124,7 @@ def test_ethereal_after_failures(on_fabric, judge, leaves, failed, value):
 
 
 def test_ethereal_on_mixed_speeds(on_fabric, judge):
-    """Equal parts on fast and slow spines take 15 where 10 is possible."""
+    """Equal subflows on fast and slow spines take 15 where 10 is possible."""
     groups = [{"count": 8, "link_rate": 2.0}, {"count": 8, "link_rate": 1.0}]
     instance = on_fabric(leaves=16, spine_groups=groups, demands={"uniform": 16.0})
     found, _ = judge(instance, ethereal.solve(instance, Run()))
@@ -133,15 +132,15 @@ def test_ethereal_on_mixed_speeds(on_fabric, judge):
 
 
 def test_ethereal_splits_host_by_host(on_fabric, judge):
-    """One flow per host and destination leaf is cut 16 times: 4,096 parts, load as ideal."""
+    """Each host splits its flow in 16, which gives the ideal load with 4,096 subflows."""
     instance = sixteen(on_fabric, CROSS_RACK)
     found, _ = judge(instance, ethereal.solve(instance, Run()))
     assert found.metrics["parts"] == 4096
     assert found.metrics["load_ratio"] == pytest.approx(1.0, rel=1e-12)
 
 
-def test_ethereal_cuts_into_as_few_parts_as_its_rule_allows(on_fabric, judge):
-    """Four flows of one sender on six paths are cut in three, not in six: gcd(4, 6) = 2."""
+def test_ethereal_uses_the_fewest_subflows_that_its_rule_allows(on_fabric, judge):
+    """Four flows of one sender on six paths are split in three, not in six: gcd(4, 6) = 2."""
     flows = [("host0", "host1", 1)] * 4
     instance = on_fabric(leaves=2, spines=6, hosts_per_leaf=1, flows=flows)
     found, _ = judge(instance, ethereal.solve(instance, Run()))

@@ -155,7 +155,7 @@ def test_only_rings_have_two_connections(workload, expected):
 
 
 @pytest.mark.exhaustive
-def test_racks_need_a_variable_and_no_pinning(tmp_path):
+def test_racks_need_an_nccl_variable_and_no_pinning(tmp_path):
     instance = racks()
     times = tune_queue_pairs(instance).times
     assert [times[n].mean for n in (1, 2, 4)] == pytest.approx([0.078, 0.056, 0.045], rel=0.015)
@@ -215,7 +215,7 @@ def test_infiniband_gets_no_variable_and_no_row(tmp_path):
     ("size", "limits", "most", "reason"),
     [("320 kB", {}, 2, "less than a packet"), ("80 MB", {"parts_per_flow": 4}, 4, "limits")],
 )
-def test_the_count_is_limited(size, limits, most, reason):
+def test_the_message_size_limits_the_queue_pairs(size, limits, most, reason):
     """A message of 20 kB on two connections fills two packets of 4,096 B on each."""
     tuning = tune_queue_pairs(load(FABRIC, limits, collective=STRIPED | {"size": size}))
     assert tuning.count == max(tuning.times) == most

@@ -95,7 +95,7 @@ def test_infiniband_refuses_the_schemes_that_hash(name):
         ("per_target", {"methods": ["ecmp"], "options": {"queue_pairs": 4}}, "11 ms", 8),
     ],
 )
-def test_the_fewest_spines(routes, fields, limit, spines):
+def test_a_study_finds_the_fewest_spines_that_meet_a_completion_time(routes, fields, limit, spines):
     choose = {"minimise": SPINES, "at_most": {"completion_time": limit}}
     run = study(template(routes), axes={SPINES: [5, 6, 8, 10, 24]}, choose=choose, **fields)
     assert run.headline.startswith(f"Use {spines} spines")

@@ -1,4 +1,4 @@
-"""Euler splits, even shares, equitable colourings and remainders of bipartite multigraphs."""
+"""Euler splits and equitable edge colourings of bipartite multigraphs."""
 
 import numpy as np
 import pytest
@@ -41,7 +41,7 @@ def test_halve_is_even_at_every_vertex(graph):
 
 @given(multigraphs(), st.integers(1, 40), st.data())
 def test_take_share_is_even_at_every_vertex(graph, size, data):
-    """Out of q blocks and r further edges, q shares and at most r or one more share are taken."""
+    """A vertex of degree q * size + r gives q * part edges, and at most min(r, part) more."""
     part = 1 << data.draw(st.integers(0, size.bit_length() - 1))
     if len(graph) == 0:
         return
@@ -96,7 +96,7 @@ def test_many_parallel_edges_are_not_listed():
 @pytest.mark.exhaustive
 @given(multigraphs(), st.integers(0, 3), st.data())
 def test_remainder_relieves_every_vertex(graph, spare, data):
-    """At most `part` edges are taken at a vertex, enough for the rest to fit, and none in vain."""
+    """A minimal edge set takes at most `part` at a vertex, and leaves at most `degree - part`."""
     if len(graph) == 0:
         return
     degree = graph.degree() + spare

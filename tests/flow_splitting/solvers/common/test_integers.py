@@ -1,4 +1,4 @@
-"""Sizes and rates in whole numbers."""
+"""Scaling of sizes and rates to integers."""
 
 from fractions import Fraction
 
@@ -35,8 +35,7 @@ def test_decimal_fractions_are_meant_exactly():
 
 
 @given(st.lists(st.floats(1e-6, 1e12), min_size=1, max_size=6))
-def test_numbers_never_exceed_their_values(values):
-    """Where rounding is needed it goes down, by no more than is told."""
+def test_values_are_rounded_down_within_the_reported_error(values):
     scaled = to_integers(np.array(values))
     back = scaled.number * float(scaled.unit)
     assert (scaled.number <= MAX_SCALED_VALUE).all()
@@ -56,7 +55,7 @@ def test_scale_turns_loads_into_times(on_fabric):
     assert scale.shrink == 1.0
 
 
-def test_equal_flows_are_one_lot(on_fabric):
+def test_identical_flows_form_one_class(on_fabric):
     """Flows with the same leaves and size are counted; local flows are left out."""
     flows = [("host0", "host2", 1.0), ("host1", "host3", 1.0), ("host0", "host3", 2.0),
              ("host0", "host1", 1.0)]  # fmt: skip
@@ -67,8 +66,8 @@ def test_equal_flows_are_one_lot(on_fabric):
     assert len(spine_choices(lots, view.fabric).flow_class) == 6
 
 
-def test_twins_have_all_links_alike(on_fabric):
-    """Spines 0, 1 and 3 are alike; spine 2 lost a link."""
+def test_spines_with_identical_links_are_interchangeable(on_fabric):
+    """Spines 0, 1 and 3 are identical; spine 2 lost a link."""
     failed = [{"leaf": "leaf1", "spine": "spine2"}]
     view = on_fabric(leaves=2, spines=4, failed_links=failed, demands={"uniform": 1.0}).view
     assert [twins.tolist() for twins in interchangeable_spines(view.fabric)] == [[0, 1, 3]]

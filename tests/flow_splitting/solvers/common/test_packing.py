@@ -1,4 +1,4 @@
-"""Cutting flows over parallel links: the wrap-around rule and the least number of pieces."""
+"""Splitting flows over parallel links: the wrap-around rule and the fewest subflows."""
 
 import itertools
 from math import gcd
@@ -56,7 +56,7 @@ def least_pieces(size, room):
 
 @given(st.lists(st.tuples(SIZES, st.integers(1, 5)), min_size=1, max_size=5))
 def test_wrap_around_fills_each_group_in_order(groups):
-    """Flows are cut where bins are full, with at most n + b - 1 pieces per group."""
+    """Flows are split where bins are full, with at most n + b - 1 subflows per group."""
     item_group = np.repeat(np.arange(len(groups)), [len(sizes) for sizes, _ in groups])
     bin_group = np.repeat(np.arange(len(groups)), [bins for _, bins in groups])
     size = np.array([size for sizes, _ in groups for size in sizes])
@@ -70,7 +70,7 @@ def test_wrap_around_fills_each_group_in_order(groups):
 
 @repeated("links", [1, 2, 7, 12, 16, 31, 48, 64], quick=6, in_ci=ALL)
 def test_units_at_perfect_balance_need_n_plus_s_minus_gcd(links):
-    """r unit flows on s links of room r / s take r + s - gcd(r, s) pieces, never more."""
+    """r unit flows on s links of capacity r / s need r + s - gcd(r, s) subflows."""
     for flows in range(1, links + 1):
         item, link, amount = split_unit_flows(flows, np.full(links, flows / links))
         assert_fits(np.ones(flows), np.full(links, flows / links), (item, link, amount))
@@ -78,8 +78,8 @@ def test_units_at_perfect_balance_need_n_plus_s_minus_gcd(links):
 
 
 @given(st.lists(st.integers(5, 11), min_size=3, max_size=5), st.data())
-def test_units_on_different_links_need_the_fewest_pieces(twelfths, data):
-    """The grouping of links by dynamic programming agrees with trying everything."""
+def test_units_on_different_links_need_the_fewest_subflows(twelfths, data):
+    """The grouping of links by dynamic programming agrees with brute force."""
     room = np.array(twelfths) / 12
     flows = data.draw(st.integers(1, sum(twelfths) // 12))
     pieces = split_unit_flows(flows, room)
@@ -87,8 +87,7 @@ def test_units_on_different_links_need_the_fewest_pieces(twelfths, data):
     assert len(pieces[0]) == least_pieces([12.0] * flows, [float(r) for r in twelfths])
 
 
-def test_dust_is_not_lost_when_flows_are_cut():
-    """An item far below the rounding of the sum still comes out whole."""
+def test_a_flow_below_the_rounding_error_of_the_total_is_not_lost():
     size = np.array([1e15, 1e-9, 1e15])
     item, _, amount = wrap_around(
         np.zeros(3, dtype=np.int64), size, np.zeros(2, dtype=np.int64), np.full(2, 1e15)

@@ -1,4 +1,4 @@
-"""Exact decay, its constants, and the simulations that have to agree with it."""
+"""The exact decay rate of the consensus error and its constants, against simulations."""
 
 import itertools
 import math
@@ -79,8 +79,7 @@ def test_accelerated_gossip_keeps_its_guarantee(name, size):
     assert figures.guaranteed_rate * (1 - 1e-9) <= found.rate <= 2 * figures.guaranteed_rate
 
 
-def test_pieces_have_no_decay():
-    """Rates that leave the network in pieces are refused."""
+def test_decay_is_refused_for_a_disconnected_network():
     nodes, ends, rate = network("path", 4)
     with pytest.raises(ValueError, match="disconnected"):
         plain_decay(nodes, ends, rate * [1, 0, 1])
@@ -110,7 +109,7 @@ def test_constants_with_one_exchange_per_worker(name, size, chi1, chi2):
     [("star", (300,), 299), ("cycle", (300,), 14300)],
 )
 def test_messages_of_dadao(name, size, messages):
-    """The star is the example notebook of DADAO (arXiv 2208.00779); it prints whole numbers."""
+    """The star is the example notebook of DADAO (arXiv 2208.00779); it prints integers."""
     found = constants(*network(name, *size))
     assert math.floor(math.sqrt(2 * found.chi1 * found.chi2) * (1 + 1e-12)) == messages
 
@@ -139,7 +138,7 @@ def test_poisson_band_holds_the_exact_rate(name, size):
     assert len({run.rate for run in runs}) == 40
 
 
-def test_blocking_loses_what_meets_a_busy_worker():
+def test_blocking_drops_exchanges_with_a_busy_worker():
     """On a single edge the achieved rate is that of a renewal process, r / (1 + r tau)."""
     ends, rate, duration = np.array([[0, 1]]), np.array([2.0]), np.array([0.5])
     lost = simulate_blocking(2, ends, rate, duration, events=1000, replicas=256, seed=1)
@@ -181,8 +180,7 @@ def test_laplacian_of_rates_is_the_sum_over_edges():
     assert np.allclose(dense_laplacian(nodes, ends, rate), total)
 
 
-def test_metrics_show_the_second_opinion():
-    """The evaluator lists exact rates and effective neighbours of small networks."""
+def test_metrics_of_small_networks_include_exact_decay_and_effective_neighbours():
     topology = {"kind": "family", "family": "path", "size": [8]}
     data = {"problem": "gossip_rates", "schema_version": 1, "name": "x", "topology": topology}
     metrics = pl.solve(data, "uniform").metrics

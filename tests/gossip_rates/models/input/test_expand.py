@@ -52,6 +52,6 @@ def test_own_edges_join_the_hosts_of_one_pool():
         ([{"name": "p", "nodes": 1}, {"name": "q", "nodes": 1, "nics": []}], "working fabric"),
     ],
 )
-def test_refusals(pools, words):
+def test_invalid_descriptions_are_refused(pools, words):
     with pytest.raises(pl.InputError, match=words):
         load(pools)

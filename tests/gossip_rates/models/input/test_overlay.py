@@ -1,4 +1,4 @@
-"""Complete overlays: every two workers exchange over the links there are."""
+"""Complete overlays: every pair of workers exchanges over a path of physical links."""
 
 import networkx as nx
 import numpy as np
@@ -31,8 +31,8 @@ def durations(data):
 
 
 @pytest.mark.parametrize("duplex", ["full", "half"])
-def test_pairs_take_the_way_of_least_latency(duplex):
-    """Latency adds up; bandwidth is the least on the way over its links; against networkx."""
+def test_pairs_take_the_path_of_least_latency(duplex):
+    """Latencies add up, and the bandwidth is the path's minimum divided by its hop count."""
     rng = np.random.default_rng(3)
     for _ in range(5):
         graph = nx.gnp_random_graph(9, 0.4, seed=int(rng.integers(1e9)))
@@ -51,8 +51,7 @@ def test_pairs_take_the_way_of_least_latency(duplex):
             assert seconds == pytest.approx(sum(link["ms"] for link in links) / 1e3 + ways / rate)
 
 
-def test_of_ways_of_equal_latency_the_shortest():
-    """One link of 2 ms is taken rather than two of 1 ms, whose rate would be shared."""
+def test_latency_ties_go_to_the_path_with_fewer_hops():
     found = durations(network(3, [(0, 1, 1, 10), (1, 2, 1, 10), (0, 2, 2, 10)]))
     assert found[0, 2] == pytest.approx(0.102)
     found = durations(network(4, [(0, 1, 0, 8), (1, 2, 0, 8), (2, 3, 0, 4), (3, 0, 0, 8)]))
@@ -60,16 +59,14 @@ def test_of_ways_of_equal_latency_the_shortest():
     assert found[0, 3] == pytest.approx(1 / 8)
 
 
-def test_one_slow_link_does_not_hide_the_others():
-    """A way over a link a million times as slow still counts all its links."""
+def test_hops_are_counted_beside_a_link_a_million_times_slower():
     leaves = [(2, k, 0.001, 10) for k in range(3, 40)]
     found = durations(network(40, [(0, 1, 1e6, 10), (1, 2, 0, 10), *leaves]))
     assert found[0, 39] - 1000 == pytest.approx(0.3, abs=1e-5)
     assert found[3, 39] == pytest.approx(0.2, abs=1e-5)
 
 
-def test_network_cards_hold_at_the_ends_alone():
-    """A slow card slows the pairs of its worker, not those that pass by it."""
+def test_a_nic_limits_only_the_paths_that_end_at_it():
     data = network(3, [(0, 1, 0, 10), (1, 2, 0, 10)])
     data["topology"]["workers"] = [{"node": "node1", "nic_rate": "1 Gbit/s"}]
     found = durations(data)
@@ -77,15 +74,14 @@ def test_network_cards_hold_at_the_ends_alone():
 
 
 def test_costs_add_up_where_links_have_them():
-    """A message between two workers costs 1, or the sum of what the links on its way cost."""
+    """A message between two workers costs 1, or the sum of what the links on its path cost."""
     data = network(3, [(0, 1, 0, 10), (1, 2, 0, 10)])
     assert pl.load(data).view.cost.tolist() == [1, 1, 1]
     data["topology"]["edges"][0]["cost"] = 2.5
     assert pl.load(data).view.cost.tolist() == [2.5, 3.5, 1]
 
 
-def test_a_grid_is_a_grid_no_more():
-    """The optimum is that of the complete network, (n - 1) / sqrt 2, not that of the family."""
+def test_the_overlay_of_a_grid_has_the_optimum_of_a_complete_graph():
     topology = {"kind": "family", "family": "grid", "size": [4, 4]}
     result = pl.solve({**HEAD, "topology": topology})
     assert result.value == pytest.approx(15 / np.sqrt(2))
@@ -98,15 +94,13 @@ def test_a_grid_is_a_grid_no_more():
     assert complete.value > given.bound
 
 
-def test_pieces_stay_pieces():
-    """Nothing is routed where there is no way."""
+def test_disconnected_components_stay_disconnected():
     result = pl.solve(network(4, [(0, 1, 0, 10), (2, 3, 0, 10)]))
     assert result.status == "infeasible"
     assert "node2" in result.why[0].where
 
 
-def test_what_an_overlay_cannot_take():
-    """Rates of single links, and more workers than pairs can be listed for, are faults."""
+def test_an_overlay_refuses_per_link_rates_and_too_many_workers():
     data = network(3, [(0, 1, 0, 10), (1, 2, 0, 10)])
     data["topology"]["edges"][0]["max_rate"] = 0
     with pytest.raises(InputError) as error:
@@ -120,8 +114,8 @@ def test_what_an_overlay_cannot_take():
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("middle", [["p", "q"], ["q", "p"]])
-def test_of_ways_of_equal_latency_the_cheapest(middle):
-    """The cheap way of cost 2 is taken, whichever node is listed first: 4/35 by hand."""
+def test_latency_ties_go_to_the_cheaper_path(middle):
+    """The path of cost 2 is taken in any order of the nodes, which gives 4/35 by hand."""
     edges = [{"a": "w", "b": "p", "cost": 1}, {"a": "p", "b": "e", "cost": 1}]
     edges += [{"a": "w", "b": "q", "cost": 10}, {"a": "q", "b": "e", "cost": 10}]
     for listed in (edges, edges[::-1]):
@@ -130,8 +124,8 @@ def test_of_ways_of_equal_latency_the_cheapest(middle):
         assert result.value == pytest.approx(4 / 35, rel=1e-6)
 
 
-def test_ways_do_not_depend_on_the_order_of_nodes():
-    """Latency, cost, links and bandwidth of few values, so that ways tie; nodes are renumbered."""
+def test_paths_do_not_depend_on_the_order_of_nodes():
+    """The links have few distinct values, so that paths tie."""
     rng = np.random.default_rng(8)
     for _ in range(20):
         graph = nx.gnm_random_graph(9, 16, seed=int(rng.integers(1e9)))

@@ -1,4 +1,4 @@
-"""Eigenvalues and resistances of networks that fill up when factorised, and of those with hubs."""
+"""Eigenvalues and effective resistances of graphs with heavy fill-in, or with hubs."""
 
 import numpy as np
 import pytest
@@ -41,8 +41,8 @@ def test_filtered_eigenvalues_are_those_of_the_dense_matrix(name, size):
     assert np.abs(vectors.sum(axis=0)).max() < 1e-9
 
 
-def test_what_fills_up_is_recognised():
-    """A random regular network is wide; grids, trees and a hub with its rim are not."""
+def test_heavy_fill_in_is_detected():
+    """A random regular graph has it; grids, trees and wheels do not."""
     wide = {"random_regular": [6000, 3]}
     narrow = {"grid": [80, 80], "random_tree": [9000], "wheel": [9000], "star": [9000]}
     assert all(has_heavy_fill(v.nodes, v.ends) for v in (view_of(*item) for item in wide.items()))
@@ -52,8 +52,8 @@ def test_what_fills_up_is_recognised():
 
 
 @pytest.mark.exhaustive
-def test_a_bottleneck_between_wide_networks_is_found():
-    """Two wide halves with one edge between them mix slowly; a sharper filter still finds it."""
+def test_a_bridge_between_two_expanders_is_found():
+    """The graph mixes slowly, so lambda_2 needs a sharper polynomial filter."""
     half = view_of("random_regular", [2600, 3])
     ends = np.vstack([half.ends, half.ends + 2600, [[0, 2600]]])
     rate = np.random.default_rng(1).uniform(0.5, 1, len(ends))
@@ -74,15 +74,14 @@ def test_hubs_are_factorised_in_another_order(name):
 
 
 @pytest.mark.parametrize("name", ["random_tree", "binary_tree"])
-def test_an_edge_of_a_tree_resists_by_its_rate_alone(name):
-    """No other way joins the ends: R = 1 / rate, whatever the shape of the tree."""
+def test_the_resistance_of_a_tree_edge_is_its_inverse_rate(name):
     view = view_of(name, [6_000] if name == "random_tree" else [10])
     rate = np.random.default_rng(3).uniform(1e-3, 1, view.edges)
     assert resistances(view.nodes, view.ends, rate) == pytest.approx(1 / rate, rel=1e-9)
 
 
-def test_eigenvalues_that_lie_close_are_enclosed():
-    """The slowest of many alike spokes is found, to rounding, where iterations cannot tell."""
+def test_clustered_eigenvalues_are_bracketed():
+    """The slowest of many similar spokes is found although iteration cannot separate them."""
     view = view_of("star", [300])
     rate = np.random.default_rng(4).uniform(0.5, 1, view.edges)
     start = np.random.default_rng(5).standard_normal(300)

@@ -1,4 +1,4 @@
-"""Figures from one solve for each orbit, against closed forms and against the whole inverse."""
+"""Spectral values from one solve per edge orbit, against closed forms and the dense inverse."""
 
 import itertools
 from math import comb
@@ -24,7 +24,7 @@ def torus(*sides):
 
 @pytest.mark.parametrize("rates", [(1, 1, 1), (1, 2, 5)])
 def test_orbits_stand_for_all_edges(rates):
-    """A torus whose dimensions have rates of their own: three symmetries, and the exact figures."""
+    """A torus with one rate per dimension has three orbits, which give the exact values."""
     ends, dimension = torus(4, 5, 6)
     rate = np.array(rates, dtype=float)[dimension]
     matrix, inverse = laplacian(120, ends, rate), pseudo_inverse(120, ends, rate)
@@ -38,7 +38,7 @@ def test_orbits_stand_for_all_edges(rates):
     assert by_orbit.trace(matrix, ends, rate) == pytest.approx(np.trace(inverse), rel=1e-12)
 
 
-def test_one_odd_rate_is_seen():
+def test_one_different_rate_reduces_the_symmetry():
     """A hypercube with one edge of another rate is symmetric around that edge alone."""
     graph = nx.convert_node_labels_to_integers(nx.hypercube_graph(6))
     ends = np.sort(np.array(graph.edges), axis=1)
@@ -70,8 +70,8 @@ def test_classes_are_those_of_all_automorphisms():
 
 
 @pytest.mark.exhaustive
-def test_a_wide_network_is_checked_by_its_symmetries():
-    """In a hypercube of 13 dimensions factors fill up for minutes; its figures are known."""
+def test_a_large_hypercube_is_evaluated_by_symmetry():
+    """Factorising it would take minutes, and its values have closed forms."""
     topology = {"kind": "family", "family": "hypercube", "size": [13]}
     nodes, edges = 2**13, 13 * 2**12
     result = pl.solve({**HEAD, "topology": topology, "objective": "fewest_messages"})
@@ -84,8 +84,8 @@ def test_a_wide_network_is_checked_by_its_symmetries():
 
 
 @pytest.mark.parametrize(("nodes", "is_taken"), [(121, True), (122, False)])
-def test_too_many_classes_are_told_by_the_nodes_alone(nodes, is_taken):
-    """The mirror pairs the edges of a path: 60 classes are taken, 61 are not."""
+def test_too_many_edge_classes_are_detected_from_node_classes(nodes, is_taken):
+    """Reflection pairs the edges of a path: 60 classes are accepted, and 61 are not."""
     path = pl.load({**HEAD, "topology": {"kind": "family", "family": "path", "size": [nodes]}})
     (method,) = (each for each in pl.methods("gossip_rates") if each.name == "orbits")
     reason = method.refuses(path)

@@ -1,4 +1,4 @@
-"""Proofs of a best choice of edges: trees of cases, spanning trees once more, and forgeries."""
+"""Certificates of edge selection: branch-and-bound trees and enumeration of spanning trees."""
 
 import numpy as np
 import pytest
@@ -36,8 +36,7 @@ def codes(instance, proof):
 
 
 @pytest.mark.exhaustive
-def test_a_choice_is_proved_by_cases():
-    """Seven edges of ten: the tree of cases alone closes the gap."""
+def test_branch_and_bound_proves_a_selection_optimal():
     data = complete(5, 7)
     result = pl.solve(data, "select_edges")
     assert isinstance(result.certificate, CasesCertificate)
@@ -45,22 +44,20 @@ def test_a_choice_is_proved_by_cases():
     assert len(result.certificate.branch) > 1
 
 
-def test_a_spanning_tree_is_proved_by_looking_at_all():
-    """The check goes through the spanning trees again and finds none that is better."""
+def test_enumeration_proves_a_spanning_tree_optimal():
     result = pl.solve(complete(6, 5), "select_edges")
     assert isinstance(result.certificate, TreesCertificate)
     assert (result.status, result.bound_source, result.verified) == ("optimal", "enumeration", True)
 
 
-def test_all_edges_take_no_search():
-    """As many edges as there are: one case, whose only choice is the best."""
+def test_selecting_all_edges_needs_no_branching():
     result = pl.solve(complete(7, 21), "select_edges")
     assert result.status == "optimal"
     assert result.certificate.branch.tolist() == [-1]
 
 
 @pytest.mark.exhaustive
-def test_a_limit_of_time_leaves_a_bound():
+def test_a_time_limit_leaves_a_bound():
     """An unfinished tree is a certificate too. The clock counts the reports without a new plan."""
     instance, answers = pl.load(complete(12, 15)), []
     run = Run(Budget(time_limit=3), listener=lambda _, answer: answers.append(answer))
@@ -75,7 +72,7 @@ def test_a_limit_of_time_leaves_a_bound():
 
 
 def test_forged_trees_of_cases_prove_nothing():
-    """A case that is missing, decided twice, called hopeless or without points is noticed."""
+    """A node is missing or surplus, branches again on an edge, or has no valid embedding."""
     data = complete(5, 7)
     instance, proof = pl.load(data), pl.solve(data, "select_edges").certificate
     assert codes(instance, proof) == []
@@ -95,8 +92,7 @@ def test_forged_trees_of_cases_prove_nothing():
     assert codes(instance, lower) == ["certificate-value"]
 
 
-def test_false_points_are_worth_no_more_than_the_truth():
-    """Whatever the points are, no bound is below the best choice."""
+def test_any_embedding_gives_a_valid_bound():
     data = complete(5, 7)
     instance, result = pl.load(data), pl.solve(data, "select_edges")
     rng = np.random.default_rng(1)
@@ -107,8 +103,7 @@ def test_false_points_are_worth_no_more_than_the_truth():
         assert bound >= result.value * (1 - 1e-12)
 
 
-def test_a_tree_below_the_best_is_refused():
-    """A claim that no tree exceeds less than the best has is refuted by the tree."""
+def test_a_claimed_bound_below_the_best_spanning_tree_is_rejected():
     data = complete(6, 5)
     instance, result = pl.load(data), pl.solve(data, "select_edges")
     lower = TreesCertificate(value=result.value * 0.999)
@@ -118,7 +113,7 @@ def test_a_tree_below_the_best_is_refused():
     assert codes(others, result.certificate) == ["certificate-kind"]
 
 
-def test_cases_that_cannot_join_the_network():
+def test_branches_that_cannot_connect_the_network_are_detected():
     """Too few edges left, or a node all of whose edges are out."""
     view = pl.load(complete(4, 3)).view
     case = root_subproblem(view)
@@ -134,8 +129,7 @@ def test_cases_that_cannot_join_the_network():
 
 
 @repeated("count", [6, 8], quick=(1,))
-def test_cases_and_enumeration_agree_on_equal_weights(count):
-    """Equal weights leave many best choices; cases are closed all the same."""
+def test_branch_and_bound_proves_optimality_despite_tied_weights(count):
     data = complete(5, count)
     for row in data["topology"]["edges"]:
         row["max_rate"] = 1.0

@@ -1,4 +1,4 @@
-"""Certificates of numbers so small or large that their squares are lost."""
+"""Certificates with values whose squares underflow or overflow."""
 
 import numpy as np
 import pytest
@@ -58,8 +58,7 @@ PROOFS = {
 
 
 @repeated("objective", PROOFS, quick=["fastest_mixing", "fdla", "fmmc"], in_ci=ALL)
-def test_the_scale_of_numbers_proves_nothing_more(objective):
-    """Points and reference rates of any size give the bound that they give at a size of 1."""
+def test_the_bound_is_invariant_to_scaling_the_embedding_and_reference_rates(objective):
     view = path(objective).view
     honest = bound_of(view, PROOFS[objective](1.0))
     assert honest is not None
@@ -67,8 +66,7 @@ def test_the_scale_of_numbers_proves_nothing_more(objective):
         assert bound_of(view, PROOFS[objective](scale)) == pytest.approx(honest, rel=1e-9), scale
 
 
-def test_prices_keep_their_worth_at_every_scale():
-    """Prices belong to the squares of the points, and the limits to the same bound."""
+def test_the_bound_is_invariant_when_duals_scale_with_the_squared_embedding():
     view = path("fastest_mixing", budget={"node": 1.0}).view
     price = np.full(NODES, 0.7)
     wanted = bound_of(view, EmbeddingCertificate(value=0, points=LINE, node_price=price))
@@ -77,8 +75,7 @@ def test_prices_keep_their_worth_at_every_scale():
         assert bound_of(view, proof) == pytest.approx(wanted, rel=1e-12)
 
 
-def test_clocks_are_not_deceived_by_scales():
-    """Prices of clocks and tiny points bound no lower than the plan that is best."""
+def test_the_bound_under_clocks_stays_valid_at_extreme_scales():
     instance = path("fastest_mixing", nodes=5, budget={"clock": 1.0})
     best = pl.solve(instance, "newton").value
     line = (np.arange(5.0) - 2)[:, None]
@@ -92,8 +89,7 @@ def test_clocks_are_not_deceived_by_scales():
 
 
 @pytest.mark.parametrize("smallest", [5e-324, 1e-320, 1e-309])
-def test_cases_of_subnormal_points_prove_nothing(smallest):
-    """Points whose mean cannot be taken off are refused, in trees of cases as well."""
+def test_subnormal_embeddings_are_rejected_in_branch_and_bound(smallest):
     instance = listed("edge_selection", {"edges": 5})
     points = np.array([[0.0], [0.0], [smallest], [smallest], [0.0]])
     proof = CasesCertificate(value=1.0, branch=np.array([-1]), place=np.array([0]), points=points)
@@ -104,8 +100,7 @@ def test_cases_of_subnormal_points_prove_nothing(smallest):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("value", [5e-324, 1e-320, 1e-200])
-def test_trees_of_tiny_values_are_refuted(value):
-    """A claim next to nothing is refuted by the best tree, whose value is the bound."""
+def test_a_tiny_claimed_bound_is_refuted_by_the_best_spanning_tree(value):
     instance = listed("edge_selection", {"edges": 4})
     checked = check_certificate(instance, TreesCertificate(value=value))
     assert [fault.code for fault in checked.violations] == ["certificate-value"]
@@ -115,16 +110,14 @@ def test_trees_of_tiny_values_are_refuted(value):
 
 
 @pytest.mark.parametrize("points", [0.0 * LINE, LINE * 1e-322, LINE * 1e307 * 0.9])
-def test_points_without_a_spread_are_named(points):
-    """Points that coincide, are subnormal or too far apart are refused as such."""
+def test_coincident_subnormal_or_huge_embeddings_are_rejected(points):
     checked = check_certificate(
         path("fastest_mixing"), EmbeddingCertificate(value=1.0, points=points)
     )
     assert [fault.code for fault in checked.violations] == ["certificate-scale"]
 
 
-def test_faint_prices_are_left_out():
-    """A price that is next to nothing is none: products with it would lose digits."""
+def test_duals_that_would_underflow_count_as_zero():
     prices = BudgetDuals(
         1e-310, np.array([NEGLIGIBLE_DUAL / 2, 1.0]), ((np.array([0]), 1e-200),), 0.5
     )

@@ -1,4 +1,4 @@
-"""What `explain` names: busy workers, edges that bind, the slowest cut, the pieces."""
+"""What `explain` reports: saturated workers and edges, the slowest cut, and components."""
 
 import pytest
 
@@ -18,8 +18,7 @@ def reasons(data, method):
     return {reason.code: reason for reason in found}
 
 
-def test_hub_of_a_star_is_busy():
-    """With one exchange at a time per worker the hub binds, and nobody else."""
+def test_only_the_hub_of_a_star_is_saturated():
     found = reasons(family("star", 5, budget={"node": 1}, objective="fastest_mixing"), "newton")
     assert found["binding-worker"].where == "node0"
     assert found["binding-worker"].constraint == "budget.node"
@@ -35,7 +34,6 @@ def test_the_only_binding_limit_is_named(name, code):
 
 
 def test_bridge_of_a_barbell_is_the_slowest_cut():
-    """The bridge is the cut that evens out last."""
     found = reasons(family("barbell", 3), "newton")
     assert found["slowest-cut"].where == "node2 - node3"
     assert "3 and 3 workers" in found["slowest-cut"].message
@@ -59,15 +57,14 @@ def test_the_cut_names_the_rates_of_both_its_links():
 
 
 def test_links_at_their_limit_are_named():
-    """Edges that can fire no more often are counted beyond the first few."""
+    """The first few saturated edges are named, and the rest are counted."""
     data = family("cycle", 8, budget={"link": True}, objective="fastest_mixing")
     found = reasons(data, "uniform")
     assert found["binding-edge"].constraint == "budget.link"
     assert found["binding-edge"].where.endswith("and 2 more")
 
 
-def test_pieces_are_named():
-    """A network in pieces says which workers are apart and which field is at fault."""
+def test_disconnected_workers_are_named_with_the_responsible_field():
     edges = [{"a": "a", "b": "b"}, {"a": "c", "b": "d"}, {"a": "b", "b": "c", "max_rate": 0}]
     data = {**HEAD, "topology": {"kind": "graph", "nodes": ["a", "b", "c", "d"], "edges": edges}}
     found = reasons(data, "uniform")["network-in-pieces"]

@@ -1,4 +1,4 @@
-"""What is wrong with an instance is told by codes, before anything is solved."""
+"""Validation errors of instances and edge tables."""
 
 from pathlib import Path
 
@@ -24,8 +24,7 @@ SITES = yaml.safe_load((INSTANCES / "four_sites.yaml").read_text(encoding="utf-8
         ("a,b\n", "sidecar-shape"),
     ],
 )
-def test_bad_tables_give_findings(table, code, tmp_path):
-    """What is wrong with a table of edges has a code; there is never a traceback."""
+def test_invalid_edge_tables_give_error_codes(table, code, tmp_path):
     (tmp_path / "edges.csv").write_text(table, encoding="utf-8")
     topology = {"kind": "graph", "nodes": 4, "edge_table": {"file": "edges.csv"}}
     data = {"problem": "gossip_rates", "schema_version": 1, "name": "x", "topology": topology}
@@ -51,8 +50,7 @@ def test_bad_tables_give_findings(table, code, tmp_path):
             {"a": "node0", "b": "node1", "min_rate": 2, "max_rate": 1}]}}, "rates-crossed"),
     ],
 )  # fmt: skip
-def test_faults_of_an_instance_have_codes(changes, code):
-    """What concerns several entities is found before anything is solved."""
+def test_inconsistent_instances_give_error_codes(changes, code):
     with pytest.raises(pl.InputError) as error:
         pl.load({**SITES, **changes})
     assert code in {found.code for found in error.value.findings}

@@ -1,4 +1,4 @@
-"""Edges between the same two workers: which one is kept, and what may not be lost."""
+"""Merging parallel edges: which one is kept, and which constraints must survive."""
 
 import pytest
 
@@ -23,21 +23,19 @@ def test_a_forbidden_edge_hides_no_other(places):
     assert pl.solve(instance).status == "optimal"
 
 
-def test_only_forbidden_edges_leave_pieces():
-    """Where every parallel edge is forbidden, the two workers stay apart."""
+def test_workers_are_disconnected_if_all_their_parallel_edges_are_forbidden():
     instance = network((0, 1, {"max_rate": 0}), (0, 1, {"max_rate": 0}), (1, 2, {}))
     assert pl.solve(instance).status == "infeasible"
 
 
 def test_of_equal_edges_the_faster_is_kept():
-    """Among equal costs the largest most rate counts, and no most rate more than any."""
+    """At equal cost the larger `max_rate` wins, and an unlimited edge beats any other."""
     both = (0, 1, {"max_rate": 0.1}), (0, 1, {"max_rate": 0.3})
     assert network(*both, (1, 2, {})).view.max_rate[0] == 0.3
     assert network(*both, (0, 1, {}), (1, 2, {})).view.max_rate[0] > 1e300
 
 
-def test_a_choice_takes_the_largest_rate():
-    """`edge_selection` looks at rates alone: the costlier edge may be the better one."""
+def test_edge_selection_keeps_the_larger_rate_whatever_the_cost():
     both = (0, 1, {"max_rate": 1, "cost": 1}), (0, 1, {"max_rate": 5, "cost": 9})
     fields = {"objective": "edge_selection", "budget": {"edges": 2}}
     instance = network(*both, (1, 2, {"max_rate": 5}), **fields)
@@ -45,8 +43,7 @@ def test_a_choice_takes_the_largest_rate():
     assert pl.solve(instance).value == pytest.approx(5.0, rel=1e-6)
 
 
-def test_a_least_rate_that_would_be_lost_is_a_fault():
-    """The edge that stands for both has no `min_rate`: the fault names both."""
+def test_a_min_rate_on_the_dropped_edge_is_an_error():
     with pytest.raises(InputError) as caught:
         network((0, 1, {"cost": 1}), (0, 1, {"cost": 2, "min_rate": 0.1}), (1, 2, {}))
     (finding,) = caught.value.findings
@@ -54,7 +51,6 @@ def test_a_least_rate_that_would_be_lost_is_a_fault():
     assert "edges 0 and 1" in finding.message
 
 
-def test_a_least_rate_of_the_kept_edge_is_kept():
-    """The cheaper edge with a least rate stays, and the other goes."""
+def test_the_min_rate_of_the_kept_edge_is_preserved():
     instance = network((0, 1, {"cost": 1, "min_rate": 0.1}), (0, 1, {"cost": 2}), (1, 2, {}))
     assert instance.view.min_rate.tolist() == [0.1, 0.0]

@@ -21,8 +21,7 @@ def solved(request):
     return request.param, pl.solve(sites(objective=request.param), "newton")
 
 
-def test_nothing_changed_is_optimal(solved):
-    """On the same network plan and proof hold as they are."""
+def test_an_unchanged_network_stays_optimal(solved):
     objective, result = solved
     again = pl.recertify(sites(objective=objective), result)
     assert again.is_same_instance
@@ -43,7 +42,7 @@ def test_order_and_names_do_not_matter(solved):
 
 
 def test_lost_edge_leaves_a_valid_bound(solved):
-    """Without an edge the rest of the plan still runs, and the old points still bound."""
+    """The remaining rates are feasible, and the old embedding still gives a bound."""
     objective, result = solved
     changed = sites(tuple(link for link in LINKS if link != "a c"), objective=objective)
     again = pl.recertify(changed, result)
@@ -68,7 +67,7 @@ def test_lost_worker_leaves_a_valid_bound(solved):
 
 @pytest.mark.exhaustive
 def test_new_worker_without_rates_breaks_the_plan(solved):
-    """A worker whom no rate reaches leaves the network in pieces; the bound still is one."""
+    """The new worker is disconnected, but the bound stays valid."""
     objective, result = solved
     changed = sites((*LINKS, "f b", "f c"), "abcdef", objective=objective)
     again = pl.recertify(changed, result)
@@ -80,7 +79,7 @@ def test_new_worker_without_rates_breaks_the_plan(solved):
 
 
 def test_slower_links_break_budgets():
-    """Half the bandwidth doubles what workers are busy: the plan breaks their budget by name."""
+    """Half the bandwidth doubles each worker's busy time."""
     topology = {"kind": "family", "family": "cycle", "size": [6], "bandwidth": "10 Gbit/s"}
     data = {**HEAD, "topology": topology, "message_size": "1 Gbit", "budget": {"node": 1}}
     data |= {"objective": "fastest_mixing"}
@@ -107,8 +106,7 @@ def test_rounds_of_matchings_are_carried_over():
     assert again.objective.value < result.value
 
 
-def test_pieces_are_still_in_pieces():
-    """A proof that there is no plan survives a change that does not join the pieces."""
+def test_an_infeasibility_proof_survives_while_the_network_stays_disconnected():
     apart = ("a b", "c d")
     result = pl.solve(sites(apart, "abcd"), "newton")
     assert result.status == "infeasible"
@@ -129,8 +127,7 @@ def weighted(order, count, weights=(3, 1, 4, 1.5, 5, 9, 2), nodes="abcde"):
 
 
 @pytest.mark.parametrize("count", [4, 5])
-def test_choices_are_found_by_name(count):
-    """Other numbers of nodes and edges: the same cases, or all trees again, are the same proof."""
+def test_edge_selection_certificates_survive_renumbering(count):
     result = pl.solve(weighted(range(7), count), "select_edges")
     again = pl.recertify(weighted((3, 6, 0, 2, 5, 1, 4), count, nodes="edcba"), result)
     assert again.plan_holds
@@ -140,8 +137,7 @@ def test_choices_are_found_by_name(count):
 
 
 @pytest.mark.exhaustive
-def test_cases_without_an_edge_still_bound():
-    """Where a decided edge is gone, the case without it stands for both."""
+def test_a_branch_and_bound_tree_survives_the_loss_of_a_branching_edge():
     result = pl.solve(weighted(range(7), 5), "select_edges")
     for lost in (0, 2, 4, 5):
         changed = weighted([k for k in range(7) if k != lost], 5)
@@ -150,8 +146,7 @@ def test_cases_without_an_edge_still_bound():
         assert best.value * (1 - 1e-9) <= again.bound <= result.bound * (1 + 1e-9)
 
 
-def test_heavier_trees_have_a_bound_at_once():
-    """All trees are gone through, so that the best of the changed network is the bound."""
+def test_spanning_trees_are_enumerated_again_after_weights_change():
     result = pl.solve(weighted(range(7), 4), "select_edges")
     changed = weighted(range(7), 4, weights=(6, 2, 8, 3, 10, 18, 4))
     again = pl.recertify(changed, result)

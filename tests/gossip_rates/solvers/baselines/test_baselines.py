@@ -60,16 +60,14 @@ def test_matcha_reaches_its_own_optimum(share, node, mixing):
 @pytest.mark.parametrize(
     "text", ["", "node0,node9", "node0,node1; node1,node0", "node0,node1 node1,node2", "a,b", "x"]
 )
-def test_bad_matchings_are_findings(text):
-    """Matchings that are none of the network are refused by name."""
+def test_invalid_matchings_are_refused(text):
     with pytest.raises(InputError) as error:
         pl.solve(family("path", 4), "matcha", options={"matchings": text})
     assert {found.code for found in error.value.findings} == {"option-value"}
 
 
 @pytest.mark.parametrize("share", [0, 1.5, "much", True])
-def test_bad_share_is_a_finding(share):
-    """A communication budget lies above 0, and at 1 at most."""
+def test_a_communication_budget_out_of_range_is_refused(share):
     with pytest.raises(InputError) as error:
         pl.solve(family("path", 4), "matcha", options={"share": share})
     assert {found.code for found in error.value.findings} == {"option-value"}
@@ -84,7 +82,7 @@ def test_uniform_takes_colours_in_turn():
 
 
 @pytest.mark.exhaustive
-def test_fastest_mixing_rates_are_a_trap():
+def test_fastest_mixing_rates_can_need_more_messages_than_uniform_ones():
     """On a path of 36 the rates that mix fastest need 928.69 messages, equal ones 401.20."""
     table = pl.compare(family("path", 36), ["uniform", "lambda2_only"])
     values = {row.method: row.objective.value for row in table.rows}
@@ -107,16 +105,14 @@ def test_star_needs_n_minus_1_messages():
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("method", ["uniform", "metropolis", "matcha", "tree", "lambda2_only"])
-def test_baselines_keep_every_limit(method):
-    """Scaled to the first limit, the rates break none, and meet one."""
+def test_baselines_are_feasible_with_one_tight_constraint(method):
     data = family("lollipop", 4, 3, budget={"node": 1, "link": True}, objective="gradient_rate")
     result = pl.solve(data, method)
     assert result.violations == ()
     assert result.metrics["busiest_worker_load"] == pytest.approx(1, rel=1e-6)
 
 
-def test_methods_that_say_nothing_refuse():
-    """A baseline that makes no sense for an objective names another."""
+def test_a_baseline_refuses_an_unsupported_objective_and_names_another_method():
     with pytest.raises(CapabilityError, match="uniform"):
         pl.solve(family("path", 4), "max_degree")
     with pytest.raises(CapabilityError, match="best_constant"):
@@ -137,8 +133,7 @@ def test_colouring_needs_at_most_one_colour_above_the_degree(seed):
     assert len(np.unique(met)) == 2 * len(ends)
 
 
-def test_copies_of_edges_get_rounds_of_their_own():
-    """Every edge stands as often as asked, in rounds where no worker is twice."""
+def test_multigraph_colouring_puts_each_copy_of_an_edge_in_its_own_matching():
     ends = edges_of("complete", (6,))
     copies = np.random.default_rng(3).integers(1, 5, len(ends))
     rounds = colour_copies(6, ends, copies)

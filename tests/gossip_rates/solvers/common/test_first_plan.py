@@ -1,4 +1,4 @@
-"""Time limits: a plan with a bound at once, and methods that end before their time."""
+"""Time limits: an immediate initial solution with a bound, and methods that stop early."""
 
 import numpy as np
 import pytest
@@ -24,8 +24,7 @@ def family(name, size, objective):
 
 
 @pytest.mark.exhaustive
-def test_the_first_plan_keeps_all_limits_and_its_bound_holds():
-    """On random instances the opening breaks nothing, and no bound passes the optimum."""
+def test_the_initial_solution_is_feasible_and_its_bound_is_valid():
     for seed in range(8):
         instance = pl.load(draw(np.random.default_rng(seed)))
         run = Run()
@@ -43,8 +42,7 @@ def test_the_first_plan_keeps_all_limits_and_its_bound_holds():
         assert sign * bound <= sign * best * (1 + sign * 1e-6)
 
 
-def test_distances_prove_the_optimum_of_a_path_of_two():
-    """Two workers lie as far apart as their edge lets them: lambda_2 = 2."""
+def test_the_distance_embedding_proves_the_optimum_of_two_workers():
     instance = family("path", [2], "fastest_mixing")
     assert distance_certificate(instance.view).value == pytest.approx(2.0)
 
@@ -58,8 +56,7 @@ def test_distances_stretch_no_edge():
     assert (span[used] <= np.sqrt(view.cost[used]) * (1 + 1e-12)).all()
 
 
-def test_no_time_means_the_first_plan():
-    """Where the re-check would take the time that is left, the opening is the answer."""
+def test_the_initial_solution_is_returned_if_verification_needs_the_remaining_time():
     instance = family("grid", [60, 60], "fewest_messages")
     late = Run(Budget(time_limit=1.0), elapsed=0.99)
     answer = initial_answer(instance, late)
@@ -81,7 +78,6 @@ def test_no_time_means_the_first_plan():
     ],
 )
 def test_a_small_limit_leaves_a_plan(method, name, size, objective):
-    """Each method that may be late has a verified plan when its time is over."""
     result = pl.solve(family(name, size, objective), method, time_limit=1e-9)
     assert result.status == "feasible"
     assert result.value is not None
@@ -89,8 +85,7 @@ def test_a_small_limit_leaves_a_plan(method, name, size, objective):
     assert objective == "total_resistance" or result.bound is not None
 
 
-def test_larger_networks_reserve_more():
-    """The time kept for the re-check grows with the network and with what it has to compute."""
+def test_larger_networks_reserve_more_time_for_verification():
     small = family("grid", [20, 20], "fastest_mixing").view
     large = family("grid", [60, 60], "fastest_mixing").view
     messages = family("grid", [60, 60], "fewest_messages").view

@@ -1,4 +1,4 @@
-"""Least rates that leave no plan, or one alone, and proofs of both."""
+"""Minimum rates that make an instance infeasible or determine its plan, with certificates."""
 
 import numpy as np
 import pytest
@@ -23,8 +23,8 @@ def sites(links, **more):
 TRIANGLE = {"a b": 0.4, "b c": 0.4, "a c": 0.4, "c d": 0.0}
 
 
-def test_an_odd_set_that_asks_for_too_much_is_named():
-    """Three workers do one exchange at a time; least rates that ask for 1.2 leave no plan."""
+def test_an_overloaded_odd_set_is_named():
+    """Three workers can do one exchange at a time, but their minimum rates sum to 1.2."""
     instance = sites(TRIANGLE, budget={"matching": True})
     result = pl.solve(instance)
     assert result.status == "infeasible"
@@ -36,13 +36,12 @@ def test_an_odd_set_that_asks_for_too_much_is_named():
 
 
 @pytest.mark.parametrize("method", ["uniform", "matcha", "matching_rounds"])
-def test_every_method_of_rounds_knows_that_there_is_no_plan(method):
-    """Baselines say so too, instead of a plan that breaks a limit."""
+def test_every_method_for_rounds_reports_infeasibility(method):
     assert pl.solve(sites(TRIANGLE, budget={"matching": True}), method).status == "infeasible"
 
 
-def test_a_forged_odd_set_proves_nothing():
-    """Sets of an even number, with room, of strangers, or without rounds are refused."""
+def test_a_forged_odd_set_is_rejected():
+    """The set is even, has slack or names unknown workers, or there is no matching budget."""
     instance = sites(TRIANGLE, budget={"matching": True})
     proof = pl.solve(instance).certificate
     for members in ([0, 1], [0, 1, 3], [0, 1, 2, 3], [0], [0, 1, 9], [-1, 0, 1], [0, 0, 1, 2, 2]):
@@ -54,8 +53,7 @@ def test_a_forged_odd_set_proves_nothing():
     assert not check_certificate(sites(TRIANGLE, budget={"node": 1}), proof).infeasible
 
 
-def test_the_lost_member_of_an_odd_set_ends_the_proof():
-    """Without one of the three workers the old set is even and proves nothing."""
+def test_removing_a_member_invalidates_an_odd_set_certificate():
     result = pl.solve(sites(TRIANGLE, budget={"matching": True}))
     less = {"a b": 0.4, "b d": 0.0}
     again = pl.recertify(sites(less, budget={"matching": True}), result)
@@ -72,24 +70,21 @@ def test_the_lost_member_of_an_odd_set_ends_the_proof():
         ({"a b": 0.25, "b c": 0.75}, {"total": 2.0, "node": 1.0}),
     ],
 )
-def test_forced_rates_are_proved_best(links, budget):
-    """Least rates that use up a budget leave one plan: it is optimal, with a bound that says so."""
+def test_minimum_rates_that_exhaust_a_budget_are_proved_optimal(links, budget):
     result = pl.solve(sites(links, budget=budget), "newton")
     assert result.status == "optimal"
     assert result.plan.rate == pytest.approx(np.array(list(links.values())))
     assert result.bound == pytest.approx(result.value, rel=1e-6)
 
 
-def test_a_full_worker_leaves_the_others_free():
-    """Two of four edges are forced by a full worker; the rest is chosen, and proved best."""
+def test_edges_away_from_a_saturated_worker_are_still_optimised():
     links = {"a b": 0.5, "b c": 0.5, "a d": 0.0, "c d": 0.0}
     result = pl.solve(sites(links, budget={"node": 1.0}), "newton")
     assert result.status == "optimal"
     assert result.plan.rate == pytest.approx([0.5, 0.5, 0.5, 0.5], rel=1e-5)
 
 
-def test_a_worker_without_room_divides_the_network():
-    """Edges of a worker whose least rates take all its time can have no rate of their own."""
+def test_a_worker_saturated_by_minimum_rates_disconnects_the_network():
     instance = sites({"a b": 1.0, "b c": 0.0}, budget={"node": 1.0})
     result = pl.solve(instance)
     assert result.status == "infeasible"
@@ -100,8 +95,7 @@ def test_a_worker_without_room_divides_the_network():
     assert pl.solve(room).status == "optimal"
 
 
-def test_equal_rates_respect_least_rates():
-    """The first plan raises what has a least rate and keeps every limit."""
+def test_uniform_rates_respect_minimum_rates():
     instance = sites(TRIANGLE, budget={"node": 1.0, "total": 3.0})
     rate, view = equal_rates(instance.view), instance.view
     assert (rate >= view.min_rate).all()
@@ -115,8 +109,7 @@ FREE = {"a b": 0.0, "b c": 0.0, "c d": 0.0, "a d": 0.0}
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("objective", ["fewest_messages", "fastest_mixing"])
-def test_other_costs_leave_the_proportions_of_a_plan(objective):
-    """Without a budget the total of 1 is a unit: the old rates are scaled to it, and hold."""
+def test_changed_costs_rescale_a_plan_to_the_default_budget(objective):
     result = pl.solve(sites(FREE, objective=objective), "newton")
     dearer = sites(FREE, objective=objective, costs=[3, 1, 2, 1])
     again = pl.recertify(dearer, result)
@@ -128,8 +121,7 @@ def test_other_costs_leave_the_proportions_of_a_plan(objective):
     assert sign * again.bound <= sign * best.value * (1 + sign * 1e-6)
 
 
-def test_a_budget_that_was_given_is_not_moved():
-    """With a budget of the user's own, dearer averages break it, and that is said."""
+def test_higher_edge_costs_violate_an_explicit_budget():
     fields = {"budget": {"total": 2.0}}
     result = pl.solve(sites(FREE, **fields), "newton")
     again = pl.recertify(sites(FREE, costs=[3, 3, 3, 3], **fields), result)

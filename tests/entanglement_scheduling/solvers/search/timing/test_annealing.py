@@ -115,7 +115,7 @@ def test_a_deadline_keeps_the_gain_so_far():
 @pytest.mark.exhaustive
 @pytest.mark.usefixtures("in_process", "short_search")
 @pytest.mark.parametrize("arguments", [{}, {"method": "lns"}, {"time_limit": 600}])
-def test_only_the_default_effort_runs_out_of_patience(monkeypatch, arguments):
+def test_only_the_default_effort_stops_on_stagnation(monkeypatch, arguments):
     monkeypatch.setattr(
         rounds.NeighbourhoodSearch,
         "destroy_and_repair",

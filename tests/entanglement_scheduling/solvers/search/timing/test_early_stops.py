@@ -60,7 +60,7 @@ def test_a_passed_deadline_leaves_a_search_its_minimum_time(monkeypatch, tick, a
     assert len(instance._prepared(lambda: True)._warm_start) == admitted
 
 
-def test_only_a_search_for_a_timetable_gets_that_time(monkeypatch):
+def test_only_a_timetable_search_gets_a_minimum_time(monkeypatch):
     monkeypatch.setattr(preparation, "process_time", lambda: 0)
     assert len(pl.load(TEMPLATE)._prepared(lambda: True)._warm_start) == 4
     assert not variants(pl.load(TEMPLATE, overrides=["mode=reservations"]), "auto")

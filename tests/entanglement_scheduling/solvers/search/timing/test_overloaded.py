@@ -143,7 +143,7 @@ def test_a_common_period_wins_and_a_stored_result_has_the_same_baseline():
 
 
 @pytest.mark.exhaustive
-def test_a_menu_continues_from_the_scheduler_if_that_admits_more():
+def test_the_admission_search_can_restart_from_the_edf_timetable():
     instance = pl.load(switch(0))._with_chosen("hardware", link_success="fitted")
     menus = Menus(instance, range(18))
     search = AdmissionSearch(menus.view, {j: menus.options(j, 1) for j in menus.ranges})

@@ -1,4 +1,4 @@
-"""Dealing traffic by halving the spines: what always holds, and how near it comes to the LP."""
+"""Recursive bisection of the spines: its invariants, and its gap to the LP."""
 
 import numpy as np
 import pytest
@@ -44,8 +44,7 @@ def serves(problem, amounts):
 
 
 @pytest.mark.exhaustive
-def test_the_optimum_of_the_lp_is_kept():
-    """On small fabrics with many failures and mixed rates the time of the LP is nearly enough."""
+def test_bisection_nearly_reaches_the_lp_optimum():
     over = []
     for seed in range(15):
         problem = draw(seed, leaves=10, spines=6, mixed=seed % 2 == 1)
@@ -58,8 +57,7 @@ def test_the_optimum_of_the_lp_is_kept():
 
 
 @pytest.mark.exhaustive
-def test_few_pairs_are_cut():
-    """A large irregular fabric meets its degree bound with fewer cuts than links."""
+def test_a_large_fabric_meets_its_degree_bound_with_fewer_splits_than_links():
     problem = draw(1, leaves=64, spines=32, failures=0.02)
     time = problem.degree()
     amounts = deal(problem, time)
@@ -68,8 +66,7 @@ def test_few_pairs_are_cut():
 
 
 @pytest.mark.exhaustive
-def test_some_links_need_mending(monkeypatch):
-    """Halving alone leaves an excess where many links are down; exchanges take it away."""
+def test_exchanges_repair_the_overload_that_bisection_leaves(monkeypatch):
     problem = draw(5, leaves=24, spines=16, failures=0.3)
     time = solve_load_lp(problem, Run()).value
     mended = highest_load(problem, deal(problem, time))
@@ -78,7 +75,7 @@ def test_some_links_need_mending(monkeypatch):
     assert mended <= time * (1 + 1e-6)
 
 
-def test_whole_numbers_stay_whole():
+def test_integer_flow_counts_stay_integer():
     """An all-to-all of 16 flows per pair with failed links: 60 or 64 flows a leaf, 20 a link."""
     up = np.full((5, 4), 20.0)
     up[0, 0] = up[1, 2] = 0.0
@@ -91,8 +88,7 @@ def test_whole_numbers_stay_whole():
     assert highest_load(LoadProblem(source, target, pairs.size, up, up), amounts) <= 22 / 20
 
 
-def test_a_stopped_run_still_deals_everything():
-    """Without any time the traffic is dealt in haste, but all of it and over links that are up."""
+def test_a_stopped_run_still_routes_all_traffic_over_working_links():
     problem = draw(2, leaves=12, spines=7, failures=0.3)
     run = Run(Budget(time_limit=1.0), elapsed=2.0)
     assert serves(problem, deal(problem, problem.degree(), run))

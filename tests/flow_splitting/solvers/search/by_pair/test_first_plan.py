@@ -1,4 +1,4 @@
-"""Plans without search where flows may be cut: near the bound also where sizes differ much."""
+"""Initial solutions for splittable flows are near the bound, even for very unequal sizes."""
 
 import numpy as np
 import pytest
@@ -31,8 +31,7 @@ def irregular(on_fabric):
     )  # fmt: skip
 
 
-def test_first_plan_is_near_the_bound(irregular, judge, monkeypatch):
-    """The plan that any method starts from, with few cuts."""
+def test_initial_solution_is_near_the_bound_with_few_splits(irregular, judge, monkeypatch):
     monkeypatch.setattr(round_robin, "MAX_SPLITS", 100)
     run = Run()
     initial_plan.report_initial_plan(irregular, run)
@@ -40,8 +39,9 @@ def test_first_plan_is_near_the_bound(irregular, judge, monkeypatch):
     assert found.objective.value < bound.bounds["completion_time"] * 1.1
 
 
-def test_many_flows_are_cut_and_dealt(irregular, judge, monkeypatch):
-    """Where halving would take too long flows are dealt in short parts: further, but not far."""
+def test_round_robin_of_subflows_stays_near_the_bound_where_bisection_is_too_slow(
+    irregular, judge, monkeypatch
+):
     monkeypatch.setattr(initial_plan, "MAX_BISECTED_FLOWS", 0)
     monkeypatch.setattr(round_robin, "MAX_SPLITS", 6_000)
     run = Run()
@@ -51,8 +51,7 @@ def test_many_flows_are_cut_and_dealt(irregular, judge, monkeypatch):
     assert found.metrics["max_parts"] <= 12
 
 
-def test_stopped_run_shares_out_in_haste(irregular, judge, monkeypatch):
-    """A run without time left halves the spines without any LP."""
+def test_a_stopped_run_bisects_the_spines_without_an_lp(irregular, judge, monkeypatch):
     monkeypatch.setattr(rounding, "MAX_INITIAL_SHARES", 0)
     answer = solve(irregular, Run(Budget(time_limit=1.0), elapsed=2.0))
     found, bound = judge(irregular, answer)
@@ -60,8 +59,7 @@ def test_stopped_run_shares_out_in_haste(irregular, judge, monkeypatch):
     assert found.objective.value < bound.bounds["completion_time"] * 1.1
 
 
-def test_large_pairs_are_cut_in_proportion_and_small_ones_stay_whole():
-    """Three units of room here and one there; a path to one group only leaves no choice."""
+def test_large_pairs_are_split_by_free_capacity_and_small_ones_stay_unsplit():
     size = np.array(
         [
             8.0,

@@ -52,8 +52,7 @@ def test_two_failed_links(size, rate):
 
 
 @repeated("seed", range(25), quick=8)
-def test_prices_prove_the_value(seed):
-    """The metric bound of the LP's prices equals its value: primal and dual agree."""
+def test_the_metric_bound_of_the_duals_equals_the_lp_value(seed):
     problem = random_problem(seed)
     spread = solve_load_lp(problem, Run())
     bound = metric(problem, spread.up_length, spread.down_length)
@@ -73,15 +72,13 @@ def test_amounts_serve_every_pair(seed):
     assert spread.value == highest_load(problem, amounts)
 
 
-def test_floor_is_good_enough():
-    """Below the floor nothing is gained: the LP may stop there."""
+def test_the_lp_may_stop_at_a_given_lower_bound():
     problem = random_problem(3)
     best = solve_load_lp(problem, Run()).value
     assert solve_load_lp(problem, Run(), lower_bound=2 * best).value <= 2 * best * (1 + 1e-9)
 
 
 def test_stopped_run_has_no_solution():
-    """A run that is over gives no solution instead of a wrong one."""
     run = Run(Budget(time_limit=10.0), elapsed=11.0)
     assert solve_load_lp(random_problem(1), run) is None
 
@@ -108,8 +105,7 @@ def test_balancing_closes_the_gap_on_a_moe_step():
     assert found.value <= problem.degree() * 1.005
 
 
-def test_prove_is_the_metric_bound():
-    """The bound of prices equals the formula of the metric bound on their lengths."""
+def test_the_bound_from_duals_matches_the_metric_bound_formula():
     problem = random_problem(4)
     rng = np.random.default_rng(0)
     prices = [-rng.random(rate.shape) * (rate > 0) for rate in (problem.up, problem.down)]

@@ -1,4 +1,4 @@
-"""The method `halving`: whole flows of one size where single links are down."""
+"""The method `halving`: unsplittable flows of equal size on fabrics with failed links."""
 
 import pytest
 
@@ -33,7 +33,7 @@ def test_all_to_all_with_failures_is_optimal(on_fabric, judge, hosts):
 
 
 def test_flows_are_counted_and_never_listed(on_fabric, judge):
-    """16.8 million flows: amounts per pair of leaves, in whole flows, at the counting bound."""
+    """16.8 million flows: amounts per pair of leaves, in unsplit flows, at the counting bound."""
     instance = all_to_all(on_fabric, leaves=16, spines=16, hosts=256)
     assert first_fit(METHODS, instance).method == "halving"
     answer = solve(instance, Run())
@@ -68,7 +68,6 @@ def test_mixed_rates(on_fabric, judge):
 
 
 def test_stopped_run_has_a_plan(on_fabric, judge):
-    """Without time the plan is made in haste and says so."""
     instance = all_to_all(on_fabric, leaves=8, spines=8, hosts=4)
     answer = solve(instance, Run(Budget(time_limit=1.0), elapsed=2.0))
     judge(instance, answer)
@@ -86,7 +85,6 @@ def test_nothing_crosses_the_fabric(on_fabric, judge):
 
 
 def test_refuses_flows_of_different_sizes(on_fabric):
-    """Counting needs flows of one size."""
     flows = [("host0", "host1", 1.0), ("host1", "host0", 2.0)]
     instance = on_fabric(leaves=2, spines=2, hosts_per_leaf=1, flows=flows, splitting="whole")
     assert "differ in size" in (refuses(instance) or "")
@@ -111,8 +109,7 @@ def test_a_step_below_the_leaves_takes_no_time(on_fabric, judge):
     assert found.objective.value == pytest.approx(bound.bounds["completion_time"], rel=1e-9)
 
 
-def test_alone_below_a_leaf(on_fabric, judge):
-    """The only flow stays below its leaf, beside a link that is down."""
+def test_a_single_local_flow_is_solved_despite_a_failed_link(on_fabric, judge):
     instance = on_fabric(
         leaves=3, spines=2, hosts_per_leaf=3, parallel_links=3, splitting="whole",
         failed_links=failed((1, 0)), flows=[("host1", "host2", 1)],

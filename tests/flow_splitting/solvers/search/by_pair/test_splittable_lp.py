@@ -18,7 +18,7 @@ def failed(*links):
 
 
 def test_two_flows_three_spines(parallel, judge):
-    """n f / s = 2/3 with n + s - gcd(n, s) = 4 parts."""
+    """The load is n f / s = 2/3, with n + s - gcd(n, s) = 4 subflows."""
     instance = parallel([1.0, 1.0], spines=3)
     found, bound = judge(instance, solve(instance, Run()))
     assert found.objective.value == pytest.approx(2 / 3, rel=1e-12)
@@ -26,7 +26,7 @@ def test_two_flows_three_spines(parallel, judge):
 
 
 def test_two_failed_links_split_nothing(on_fabric, judge):
-    """3 x 3 with two links down: 1.0, where an equal split gives 1.5, and no flow is cut."""
+    """3 x 3 with two links down: 1.0, where an equal split gives 1.5, and no flow is split."""
     instance = on_fabric(
         leaves=3, spines=3, failed_links=failed((0, 0), (1, 1)), demands={"uniform": 1.0}
     )
@@ -46,8 +46,8 @@ def test_mixed_speeds(on_fabric, judge):
 
 
 @pytest.mark.exhaustive
-def test_three_failures_cut_two_flows(on_fabric, judge):
-    """16 x 16, links (0,0), (1,1), (0,2) down: 15/14; leaf 0 cuts one flow out and one in."""
+def test_three_failures_split_two_flows(on_fabric, judge):
+    """16 x 16, links (0,0), (1,1), (0,2) down: 15/14; leaf 0 splits one flow out and one in."""
     links = failed((0, 0), (1, 1), (0, 2))
     instance = on_fabric(leaves=16, spines=16, failed_links=links, demands={"uniform": 1.0})
     found, _ = judge(instance, solve(instance, Run()))
@@ -57,7 +57,7 @@ def test_three_failures_cut_two_flows(on_fabric, judge):
 
 
 def test_unequal_capacities(parallel, judge):
-    """Five unit flows on rates 2, 2, 1, 1: 5/6, and eight parts are the least."""
+    """Five unit flows on rates 2, 2, 1, 1 take 5/6, and need eight subflows."""
     groups = [{"count": 2, "link_rate": 2.0}, {"count": 2, "link_rate": 1.0}]
     instance = parallel([1.0] * 5, spine_groups=groups)
     found, bound = judge(instance, solve(instance, Run()))
@@ -79,8 +79,7 @@ def test_metric_proof_where_no_leaf_is_the_bottleneck(on_fabric, judge):
     assert answer.certificate.steps[0].proof == "metric"
 
 
-def test_nic_time_leaves_room_for_whole_flows(on_fabric, judge):
-    """One failed link of 16 x 16 x 16 hosts: all-to-all meets its bound without a cut."""
+def test_an_all_to_all_with_a_failed_link_meets_its_bound_unsplit(on_fabric, judge):
     instance = on_fabric(
         leaves=16, spines=16, hosts_per_leaf=16, nic_rate=1.0, failed_links=failed((0, 0)),
         collective={"operation": "all_to_all", "size": 256.0},
@@ -115,8 +114,7 @@ def test_huge_all_to_all_is_aggregated(on_fabric, judge):
 
 
 @pytest.mark.exhaustive
-def test_irregular_flows_are_hardly_cut(between_leaves, judge):
-    """20,000 irregular flows on 8 x 8 with failures: fewer cuts than uplinks and downlinks."""
+def test_irregular_flows_need_fewer_splits_than_there_are_links(between_leaves, judge):
     rng = np.random.default_rng(2)
     source = rng.integers(0, 8, 20_000)
     target = (source + rng.integers(1, 8, 20_000)) % 8
@@ -130,8 +128,7 @@ def test_irregular_flows_are_hardly_cut(between_leaves, judge):
 
 
 @pytest.mark.exhaustive
-def test_balanced_goal_is_reached_or_the_lp_is_asked(on_fabric, judge, monkeypatch):
-    """With balancing in place of the small LP the optimum is the same."""
+def test_balancing_with_lp_fallback_reaches_the_same_optimum(on_fabric, judge, monkeypatch):
     monkeypatch.setattr(flow_lp, "MAX_DIRECT_COLUMNS", 0)
     rng = np.random.default_rng(8)
     for links in (failed((0, 0), (1, 1)), failed((0, 0), (0, 1), (1, 2), (2, 2))):
@@ -141,8 +138,7 @@ def test_balanced_goal_is_reached_or_the_lp_is_asked(on_fabric, judge, monkeypat
         assert found.objective.value == pytest.approx(bound.bounds["completion_time"], rel=1e-6)
 
 
-def test_without_any_room_for_search_the_plan_still_stands(on_fabric, judge, monkeypatch):
-    """Dealt in haste by halving, pairs are spread over their paths as by rate."""
+def test_a_stopped_run_spreads_pairs_over_their_paths_by_rate(on_fabric, judge, monkeypatch):
     monkeypatch.setattr(rounding, "MAX_INITIAL_SHARES", 0)
     instance = on_fabric(leaves=5, spines=4, failed_links=failed((0, 0)), demands={"uniform": 2.0})
     run = Run(Budget(time_limit=10.0), elapsed=20.0)
@@ -161,8 +157,7 @@ def test_stopped_run_keeps_the_first_plan(on_fabric, judge):
     assert found.objective.value > bound.bounds["completion_time"] * 1.1
 
 
-def test_incumbent_comes_first(on_fabric):
-    """The first report brings a complete plan, before any LP is solved."""
+def test_an_incumbent_is_reported_before_any_lp_is_solved(on_fabric):
     reports = []
     instance = on_fabric(leaves=3, spines=2, demands={"uniform": 1.0})
     run = Run(listener=lambda progress, answer: reports.append((progress.phase, answer)))
@@ -172,7 +167,6 @@ def test_incumbent_comes_first(on_fabric):
 
 
 def test_unreachable_pair_is_infeasible(on_fabric):
-    """A leaf without links gives the proof that there is no plan."""
     instance = on_fabric(
         leaves=3, spines=2, failed_links=failed((0, 0), (0, 1)), demands={"uniform": 1.0}
     )
@@ -182,7 +176,6 @@ def test_unreachable_pair_is_infeasible(on_fabric):
 
 
 def test_same_plan_every_time(on_fabric):
-    """Two runs give the same plan to the last bit."""
     instance = on_fabric(
         leaves=6, spines=4, failed_links=failed((0, 0), (2, 1)), demands={"uniform": 3.0}
     )
@@ -193,7 +186,6 @@ def test_same_plan_every_time(on_fabric):
 @pytest.mark.exhaustive
 @repeated("count", [30, 90], quick=1)
 def test_random_instances_reach_their_optimum(count, judge):
-    """On random small instances the objective meets its own proof, and enumeration."""
     taken = 0
     for seed in range(count):
         data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
@@ -208,8 +200,7 @@ def test_random_instances_reach_their_optimum(count, judge):
     assert taken >= count // 5
 
 
-def test_whole_flows_are_preferred_where_they_are_as_fast(on_fabric, judge):
-    """Eleven flows placed longest first keep the time of the LP, so that none is cut."""
+def test_unsplit_flows_are_preferred_where_they_are_as_fast(on_fabric, judge):
     rates = [(0, 0), (0, 2), (1, 1), (1, 3), (2, 0), (2, 2)]
     flows = [(0, 1, 2), (0, 1, 2), (0, 1, 1), (0, 2, 1), (1, 2, 1), (1, 2, 1), (1, 2, 2)]
     flows += [(2, 0, 1), (2, 0, 1), (2, 0, 1), (2, 1, 1)]
@@ -227,8 +218,7 @@ def test_whole_flows_are_preferred_where_they_are_as_fast(on_fabric, judge):
 
 
 @pytest.mark.slow
-def test_large_irregular_demand_meets_its_bound_with_few_parts(on_fabric, judge):
-    """62,496 variables, no symmetry: the degree bound, and fewer cuts than links."""
+def test_large_irregular_demand_meets_its_bound_with_fewer_splits_than_links(on_fabric, judge):
     rng = np.random.default_rng(4)
     matrix = rng.lognormal(0.0, 1.0, (32, 32)).round(3)
     np.fill_diagonal(matrix, 0.0)
@@ -242,8 +232,8 @@ def test_large_irregular_demand_meets_its_bound_with_few_parts(on_fabric, judge)
 
 
 @pytest.mark.slow
-def test_small_flows_stay_whole_on_a_large_fabric(between_leaves, judge, monkeypatch):
-    """Twenty flows for each pair of leaves: fewer parts than halving would make."""
+def test_small_flows_stay_unsplit_on_a_large_fabric(between_leaves, judge, monkeypatch):
+    """With twenty flows per leaf pair, there are fewer subflows than bisection would make."""
     monkeypatch.setattr(flow_lp, "MAX_DIRECT_COLUMNS", 1_000)
     rng = np.random.default_rng(7)
     source = rng.integers(0, 24, 12_000)

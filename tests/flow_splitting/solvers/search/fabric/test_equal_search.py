@@ -1,4 +1,4 @@
-"""Equal cuts reach the optimum of every objective in turn, found here by trying everything."""
+"""Search over equal splits, against the lexicographic optimum by brute force."""
 
 import itertools
 
@@ -94,8 +94,8 @@ def draw(seed):
 
 
 @repeated("seed", range(10), quick=3)
-def test_every_objective_is_least(on_fabric, judge, seed):
-    """Time, parts, split flows and most parts are those of the best plan there is."""
+def test_the_plan_is_lexicographically_optimal(on_fabric, judge, seed):
+    """The order is time, subflows, split flows, and the most subflows of one flow."""
     instance = on_fabric(**draw(seed))
     best = optimum(instance)
     if best is None:
@@ -106,7 +106,7 @@ def test_every_objective_is_least(on_fabric, judge, seed):
 
 
 def test_parallel_links_may_share_their_other_end(on_fabric, judge):
-    """One fast link up and two slow ones down: both flows are cut across the slow ones, to 6."""
+    """One fast link up and two slow ones down: both flows are split and take 6."""
     fast = {"leaf": "leaf0", "spine": "spine0", "up_rate": 2, "down_rate": 2, "parallel_links": 1}
     fields = {"leaves": 2, "spines": 1, "parallel_links": 2, "link_overrides": [fast]}
     flows = [("leaf0", "leaf1", 6), ("leaf0", "leaf1", 6), ("leaf0", "leaf1", 3)]
@@ -123,7 +123,7 @@ def test_parallel_links_may_share_their_other_end(on_fabric, judge):
 
 @pytest.mark.exhaustive
 def test_insertion_comes_close_to_the_bound(on_fabric):
-    """Flows of mixed sizes on an irregular fabric: near the bound, and few of them are cut."""
+    """Flows of mixed sizes on an irregular fabric: near the bound, and few of them are split."""
     rng = np.random.default_rng(3)
     ends = [(int(a), int((a + b) % 4)) for a, b in rng.integers(1, 3, (40, 2))]
     flows = [(f"leaf{a}", f"leaf{b}", int(rng.integers(1, 100))) for a, b in ends]
@@ -143,8 +143,7 @@ def test_insertion_comes_close_to_the_bound(on_fabric):
     assert len(lean) < 1.2 * len(traffic)
 
 
-def test_a_run_that_is_over_keeps_a_plan(on_fabric, judge):
-    """Without any time left the best simple plan is returned, and the reason is given."""
+def test_a_stopped_run_returns_a_plan_and_the_stop_reason(on_fabric, judge):
     instance = on_fabric(**draw(1))
     answer = equal_search.solve(instance, Run(Budget(time_limit=5.0), elapsed=6.0))
     judge(instance, answer)
@@ -152,8 +151,7 @@ def test_a_run_that_is_over_keeps_a_plan(on_fabric, judge):
 
 
 @pytest.mark.exhaustive
-def test_equal_cuts_prove_nothing_of_free_ones(on_fabric):
-    """Where parts may differ in size, the best equal cuts are no bound."""
+def test_the_equal_split_optimum_is_no_bound_for_free_splitting(on_fabric):
     groups = [{"count": 1, "link_rate": 3.0}, {"count": 1, "link_rate": 1.0}]
     fields = {"leaves": 2, "spine_groups": groups, "flows": [("leaf0", "leaf1", 5)]}
     answer = equal_search.solve(on_fabric(**fields, splitting="free"), one_worker())
@@ -165,8 +163,7 @@ def test_equal_cuts_prove_nothing_of_free_ones(on_fabric):
 
 
 @pytest.mark.exhaustive
-def test_bound_is_told_on_the_way(on_fabric):
-    """Listeners see a bound beside every plan."""
+def test_every_incumbent_is_reported_with_a_bound(on_fabric):
     run = one_worker()
     equal_search.solve(on_fabric(**draw(5)), run)
     assert run.trace

@@ -40,8 +40,7 @@ def test_improves_on_longest_first(parallel, judge, sizes, links, value):
     assert found.objective.value == value
 
 
-def test_gap_of_whole_flows(on_fabric, judge):
-    """Where whole flows need 1.5 and split ones 1.0, the plan of 1.5 is found."""
+def test_finds_the_unsplittable_optimum_above_the_splittable_one(on_fabric, judge):
     flows = [(f"leaf{source}", f"leaf{target}", size) for source, target, size in GAP]
     instance = on_fabric(leaves=4, spines=2, link_rate=2.0, flows=flows, splitting="whole")
     found, _ = judge(instance, routing.solve(instance, Run()))
@@ -49,7 +48,7 @@ def test_gap_of_whole_flows(on_fabric, judge):
 
 
 def test_two_failures_leave_a_link_for_every_flow(on_fabric, judge):
-    """After two failures 15 whole flows per leaf still fit on one link each, on 15 or 16 spines."""
+    """After two failures 15 unsplit flows per leaf fit on one link each, on 15 or 16 spines."""
     failed = [{"leaf": f"leaf{number}", "spine": f"spine{number}"} for number in range(2)]
     instance = on_fabric(
         leaves=16, spines=16, failed_links=failed, demands={"uniform": 1.0}, splitting="whole"
@@ -60,7 +59,7 @@ def test_two_failures_leave_a_link_for_every_flow(on_fabric, judge):
 
 
 def test_slow_link_stays_empty(on_fabric, judge):
-    """A flow that alone overloads its far link pushes nobody out; it stays where it was."""
+    """A flow that alone would overload a slow link is not moved there."""
     slow = [{"leaf": "leaf1", "spine": "spine1", "down_rate": 0.25}]
     flows = [("leaf0", "leaf1", 1)] * 2
     instance = on_fabric(leaves=2, spines=2, link_overrides=slow, flows=flows, splitting="whole")
@@ -94,8 +93,7 @@ def test_failed_and_parallel_links(random_flows, judge):
     assert found.objective.value <= bound.bounds["completion_time"] * 1.05
 
 
-def test_swaps_are_priced_as_they_turn_out(random_flows):
-    """The predicted change of the squared overloads is that of loads computed afresh."""
+def test_the_predicted_cost_change_of_a_swap_matches_recomputation(random_flows):
     instance = random_flows(40, leaves=3, spines=2, parallel_links=2)
     routes = Routes(instance.view.fabric, instance.view.steps[0].flows)
     parts, time = random_routes(routes, np.random.default_rng(0)), 10.0
@@ -127,7 +125,6 @@ def test_stops_at_the_time_limit_with_a_plan(random_flows, judge):
 
 @pytest.mark.exhaustive
 def test_same_seed_same_plan(random_flows):
-    """Two runs with one seed end in the same plan."""
     instance = random_flows(40, leaves=4, spines=3, splitting="whole")
     plans = [routing.solve(instance, Run(seed=3)).plan for _ in range(2)]
     assert (plans[0].spine == plans[1].spine).all()

@@ -37,8 +37,8 @@ def test_a_flow_that_fits_elsewhere_is_not_split(parallel):
     assert plan.route.tolist() == [0, 1]
 
 
-def test_pieces_take_different_working_paths(parallel):
-    """With one spine of four down, a flow of 6 has at most three pieces, however wide one is."""
+def test_subflows_take_different_working_paths(parallel):
+    """With one spine of four down, a flow of 6 has at most three subflows, however wide one is."""
     links = {
         "failed_links": [{"leaf": "leaf0", "spine": "spine3"}],
         "spine_groups": [{"count": 1, "link_rate": 2.5}, {"count": 3, "link_rate": 1.0}],

@@ -1,4 +1,4 @@
-"""Exact placement of whole flows by CP-SAT and by the PuLP programme."""
+"""Exact routing of unsplittable flows by CP-SAT and by the ILP in PuLP."""
 
 import numpy as np
 import pytest
@@ -47,7 +47,7 @@ def hard(on_fabric):
 
 @METHODS
 def test_unsplittable_gap_is_proved(gap, judge, method):
-    """1.5 is optimal among whole flows, and enumeration proves it without a solver."""
+    """Enumeration proves the unsplittable optimum of 1.5 without a solver."""
     found, bound = judge(gap, method.solve(gap, one_worker()))
     assert found.objective.value == pytest.approx(1.5, rel=1e-12)
     assert bound.bounds["completion_time"] == pytest.approx(1.5, rel=1e-12)
@@ -68,8 +68,7 @@ def test_unequal_sizes(parallel, judge, method, sizes, spines, best):
 
 
 @pytest.mark.exhaustive
-def test_solver_word_where_no_certificate_reaches(hard, judge):
-    """The gap that bounds leave is closed by the word of each solver, and the words agree."""
+def test_solver_reported_bounds_close_the_gap_that_certificates_leave(hard, judge):
     values = []
     for method, solver, options in (
         (by_cpsat, "CP-SAT", {}),
@@ -91,8 +90,8 @@ def test_solver_word_where_no_certificate_reaches(hard, judge):
 
 
 @METHODS
-def test_parallel_links_are_told_apart(on_fabric, judge, method):
-    """Flows 3, 3, 2, 2, 2 on two lanes: 6 at best, and every part names its lanes."""
+def test_parallel_links_are_separate(on_fabric, judge, method):
+    """Flows 3, 3, 2, 2, 2 on two lanes take 6 at best, and every subflow names its lanes."""
     flows = [("leaf0", "leaf1", size) for size in (3, 3, 2, 2, 2)]
     instance = on_fabric(
         leaves=2, spines=1, parallel_links=2, hosts_per_leaf=1, flows=flows, splitting="whole"
@@ -115,8 +114,7 @@ def test_time_limit_keeps_a_plan_and_claims_nothing(hard, judge, method):
 
 @METHODS
 @pytest.mark.parametrize("splitting", ["free", "equal"])
-def test_refuses_flows_that_may_be_cut(parallel, method, splitting):
-    """Only whole flows; the message names what to change."""
+def test_refuses_splittable_flows_with_a_suggested_fix(parallel, method, splitting):
     instance = parallel([1.0, 2.0], spines=2, splitting=splitting)
     assert "workload.splitting" in method.refuses(instance)
     with pytest.raises(CapabilityError):
@@ -132,7 +130,6 @@ def test_refuses_too_many_choices(on_fabric, monkeypatch):
 
 @METHODS
 def test_unreachable_pair_is_infeasible(on_fabric, method):
-    """A leaf without links gives the proof that there is no plan."""
     failed = [{"leaf": "leaf0", "spine": "spine0"}]
     instance = on_fabric(
         leaves=2, spines=1, failed_links=failed, demands={"uniform": 1.0}, splitting="whole"
@@ -143,7 +140,6 @@ def test_unreachable_pair_is_infeasible(on_fabric, method):
 @pytest.mark.exhaustive
 @METHODS
 def test_random_instances_reach_the_enumerated_optimum(judge, method):
-    """On random small instances with whole flows the optimum is that of enumeration."""
     taken = 0
     for seed in range(60):
         data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}

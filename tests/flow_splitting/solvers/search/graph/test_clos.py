@@ -55,7 +55,7 @@ def solved(judge, instance):
     ("splitting", "time", "parts"), [("free", 8 / 7, 44), ("equal", 8 / 7, 44), ("whole", 2, 32)]
 )
 def test_eight_flows_on_seven_uplinks(judge, splitting, time, parts):
-    """One flow out of the leaf and one into it are split in seven; whole flows share a link."""
+    """One flow out of the leaf and one into it are split in seven; unsplit flows share a link."""
     flows = [(host, (host + 8) % 32, 1.0) for host in range(32)]
     instance = with_hosts(two_tiers(4, 4, lanes=2)[1:], 8, 4, flows, splitting)
     value, bound, plan = solved(judge, instance)
@@ -66,7 +66,7 @@ def test_eight_flows_on_seven_uplinks(judge, splitting, time, parts):
 
 
 @repeated("seed", range(40), quick=1, in_ci=6)
-def test_damaged_fabrics_meet_the_arc_programme(judge, monkeypatch, seed):
+def test_damaged_fabrics_match_the_arc_lp(judge, monkeypatch, seed):
     """Two and three tiers with missing and slow cables, and flows of any size between any hosts."""
     rng = np.random.default_rng(seed)
     if seed % 3 == 2:
@@ -102,7 +102,7 @@ def test_flows_within_a_pod_use_the_switch_that_lost_an_uplink(judge):
 
 
 def test_detours_are_taken_where_they_are_faster(judge):
-    """Two leaves share one of their two spines each; the way over a third leaf halves the time."""
+    """Two leaves share one of their two spines each; the path over a third leaf halves the time."""
     cables = [cable for cable in two_tiers(3, 3) if cable not in ((0, 3), (1, 5))]
     instance = with_hosts(cables, 2, 3, [(0, 2, 1.0), (1, 3, 1.0)])
     value, _, plan = solved(judge, instance)

@@ -1,4 +1,4 @@
-"""Equal parts on graphs: never worse than whole flows, and the best plan of small graphs."""
+"""Equal splits on graphs: never worse than unsplit routing, and optimal on small graphs."""
 
 import numpy as np
 import pytest
@@ -45,8 +45,7 @@ def grid():
     return build(16, links, [(a, b, float(rng.integers(1, 9))) for a, b in pairs])
 
 
-def test_parallel_links_share_a_flow(judge):
-    """One flow over three equal links is cut into three parts: a third each, proved."""
+def test_one_flow_is_split_equally_over_three_parallel_links(judge):
     instance = build(2, [(0, 1, 1.0)] * 3, [(0, 1, 1.0)])
     assert first_fit(METHODS, instance).method == "equal_paths"
     found, bound = judge(instance, equal_paths.solve(instance, Run()))
@@ -56,8 +55,7 @@ def test_parallel_links_share_a_flow(judge):
 
 
 @repeated("seed", range(20), quick=2, in_ci=7)
-def test_small_graphs_reach_the_optimum(seed, judge):
-    """What enumeration finds is found, and proved."""
+def test_small_graphs_reach_and_prove_the_enumerated_optimum(seed, judge):
     instance = random_graph(np.random.default_rng(seed))
     best = optimum(instance)
     found, bound = judge(instance, equal_paths.solve(instance, Run()))
@@ -66,8 +64,7 @@ def test_small_graphs_reach_the_optimum(seed, judge):
     assert bound.bounds["max_utilisation"] == pytest.approx(best, rel=1e-9)
 
 
-def test_programme_alone_reaches_the_optimum():
-    """From a bad start the integer programme finds the cuts, and its bound holds."""
+def test_the_ilp_alone_reaches_the_optimum_from_a_bad_start():
     for seed in range(8):
         instance = random_graph(np.random.default_rng(100 + seed))
         paths = PathSet(instance.view.network, instance.view.steps[0].traffic)
@@ -85,8 +82,7 @@ def test_programme_alone_reaches_the_optimum():
 
 
 @pytest.mark.exhaustive
-def test_grids_are_better_than_whole_flows(grid, judge, monkeypatch):
-    """Where nothing can be enumerated cutting beats longest first, within the bound."""
+def test_equal_splits_beat_unsplit_longest_first_on_grids(grid, judge, monkeypatch):
     monkeypatch.setattr(equal_paths, "PATIENCE", 5)
     whole, _ = judge(grid, greedy_paths.solve(grid, Run()))
     found, bound = judge(grid, equal_paths.solve(grid, Run()))
@@ -95,15 +91,13 @@ def test_grids_are_better_than_whole_flows(grid, judge, monkeypatch):
 
 
 def test_a_run_without_time_keeps_longest_first(grid, judge):
-    """A limit leaves a plan, and claims no more than that."""
     answer = equal_paths.solve(grid, Run(Budget(time_limit=1.0), elapsed=2.0))
     found, _ = judge(grid, answer)
     assert answer.stopped_by == "time"
     assert found.metrics["split_flows"] == 0
 
 
-def test_parts_are_saved(judge):
-    """A flow that needs no cut has none beside a flow that needs two parts."""
+def test_only_the_flow_that_needs_it_is_split(judge):
     links = [(0, 1, 1.0), (0, 1, 1.0), (2, 3, 4.0), (2, 3, 4.0), (1, 2, 9.0)]
     instance = build(4, links, [(0, 1, 4.0), (2, 3, 3.0)])
     found, _ = judge(instance, equal_paths.solve(instance, Run()))
@@ -111,8 +105,7 @@ def test_parts_are_saved(judge):
     assert found.metrics["parts"] == 3
 
 
-def test_parts_are_saved_before_a_limit(grid, monkeypatch):
-    """Ruin and recreate leaves time for that."""
+def test_ruin_and_recreate_leaves_time_to_reduce_subflows(grid, monkeypatch):
     left, saved = [], []
 
     def recreate(routing, floor, run, rng, tries):
@@ -127,8 +120,7 @@ def test_parts_are_saved_before_a_limit(grid, monkeypatch):
     assert len(saved) == 1
 
 
-def test_loads_follow_every_change(grid):
-    """Loads after any changes are those of the plan counted anew."""
+def test_incremental_loads_match_recomputation(grid):
     flows = grid.view.steps[0].traffic
     paths = PathSet(grid.view.network, flows)
     rng = np.random.default_rng(0)
@@ -147,8 +139,7 @@ def test_loads_follow_every_change(grid):
     assert sum(map(len, routing.chosen)) == len(plan.flow)
 
 
-def test_a_pair_has_few_different_paths():
-    """A path is taken over once, and no pair has more than `MAX_LP_PATHS`."""
+def test_candidate_paths_of_a_pair_are_distinct_and_limited():
     instance = build(2, [(0, 1, 1.0)] * 40, [(0, 1, 1.0)])
     paths = PathSet(instance.view.network, instance.view.steps[0].traffic)
     arcs = np.repeat(np.flatnonzero(instance.view.network.tail == 0), 2)
@@ -168,6 +159,5 @@ def test_other_splittings_are_refused(splitting, named):
 
 
 def test_unreachable_target_is_infeasible():
-    """A flow to an island gives the proof that there is no plan."""
     instance = build(3, [(0, 1, 1.0)], [(0, 2, 1.0)])
     assert equal_paths.solve(instance, Run()).infeasible

@@ -1,4 +1,4 @@
-"""Whole flows on graphs: one path each."""
+"""Unsplittable flows on graphs."""
 
 import numpy as np
 import pytest
@@ -30,7 +30,7 @@ SIX = [(a, b) for a in range(6) for b in range(a)]
 
 
 def test_square_is_a_partition_problem(judge):
-    """Sizes 5, 5, 4, 4, 3, 3, 3 over two ways: 14, proved by counting."""
+    """Sizes 5, 5, 4, 4, 3, 3, 3 over two paths: 14, proved by counting."""
     flows = [(0, 3, float(size)) for size in (5, 5, 4, 4, 3, 3, 3)]
     instance = build(4, SQUARE, flows)
     found, bound = judge(instance, exact_paths.solve(instance, Run()))
@@ -38,8 +38,7 @@ def test_square_is_a_partition_problem(judge):
     assert bound.bounds["max_utilisation"] == pytest.approx(14.0, rel=1e-12)
 
 
-def test_programme_finds_the_optimum_from_a_bad_start(judge):
-    """All flows on one way of a square: the integer programme halves the load."""
+def test_the_ilp_finds_the_optimum_from_a_bad_start(judge):
     instance = build(4, SQUARE, [(0, 3, 1.0)] * 4)
     view = instance.view
     flows = view.steps[0].traffic
@@ -57,7 +56,7 @@ def test_programme_finds_the_optimum_from_a_bad_start(judge):
 
 
 def test_rerouting_relieves_the_busiest_arc():
-    """Flows that all start on one way end evenly on two."""
+    """Flows that all start on one path end evenly on two."""
     view = build(4, SQUARE, [(0, 3, 1.0)] * 6).view
     routing = SinglePathRouting(view.network, view.steps[0].traffic)
     way = routing.least_busy_path(0)[1]
@@ -77,8 +76,7 @@ def test_least_busy_path_is_short():
 
 
 @pytest.mark.exhaustive
-def test_greedy_is_a_plan_of_whole_flows(judge):
-    """Longest first serves everything whole, at or above the exact value."""
+def test_greedy_splits_no_flow_and_never_beats_the_optimum(judge):
     rng = np.random.default_rng(3)
     flows = [(a, b, float(rng.integers(1, 9))) for a in range(6) for b in range(6) if a != b]
     instance = build(6, SIX[5:], flows)
@@ -89,8 +87,7 @@ def test_greedy_is_a_plan_of_whole_flows(judge):
 
 
 @pytest.mark.exhaustive
-def test_solver_word_is_named(judge):
-    """Where only the integer programme closes the gap, HiGHS is named."""
+def test_a_solver_reported_bound_names_highs(judge):
     rng = np.random.default_rng(5)
     flows = [(int(a), int(b), float(w)) for a, b, w in zip(
         rng.integers(0, 3, 8), rng.integers(3, 6, 8), rng.integers(20, 60, 8), strict=True
@@ -130,12 +127,11 @@ def test_few_flows_are_placed_longest_first_after_the_limit(judge, monkeypatch, 
 
 @pytest.mark.parametrize("method", [exact_paths, greedy_paths])
 def test_unreachable_target_is_infeasible(method):
-    """A flow to an island gives the proof that there is no plan."""
     assert method.solve(build(3, [(0, 1)], [(0, 2, 1.0)]), Run()).infeasible
 
 
 def test_refusals_name_the_right_method(on_fabric):
-    """Fabrics and flows that may be cut are for other methods."""
+    """Fabrics and flows that may be split are for other methods."""
     fabric = on_fabric(leaves=2, spines=2, demands={"uniform": 1.0}, splitting="whole")
     free = build(4, SQUARE, [(0, 3, 1.0)], splitting="free")
     assert "`exact`" in exact_paths.refuses(fabric)
@@ -146,7 +142,6 @@ def test_refusals_name_the_right_method(on_fabric):
 
 @pytest.mark.exhaustive
 def test_random_graphs_reach_the_enumerated_optimum(judge):
-    """On random small graphs with whole flows the optimum is that of enumeration."""
     taken = 0
     for seed in range(300):
         data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
@@ -161,8 +156,8 @@ def test_random_graphs_reach_the_enumerated_optimum(judge):
     assert taken >= 20
 
 
-def test_whole_numbers_round_the_metric_bound_up(judge):
-    """Sizes 2, 4 and 4 over two ways: loads are even, so 6 is the least, not 5."""
+def test_integer_sizes_round_the_metric_bound_up(judge):
+    """Sizes 2, 4 and 4 over two paths: loads are even, so 6 is the least, not 5."""
     instance = build(4, SQUARE, [(0, 3, 2.0), (0, 3, 4.0), (0, 3, 4.0)])
     view = instance.view
     leaving = np.where(view.network.tail == 0, 1.0, 0.0)
@@ -176,7 +171,6 @@ def test_whole_numbers_round_the_metric_bound_up(judge):
 
 @pytest.mark.exhaustive
 def test_rounded_bounds_never_exceed_the_optimum():
-    """On random small graphs of whole flows no lengths prove more than enumeration finds."""
     taken = 0
     for seed in range(400):
         rng = np.random.default_rng(seed)
@@ -204,8 +198,7 @@ def test_widest_path_bounds_a_large_flow():
     assert widest_time(view.network, view.steps[0].traffic) == pytest.approx(10.0, rel=1e-12)
 
 
-def test_recreating_leaves_a_local_optimum():
-    """Rerouting one flow at a time is stuck; taking several out reaches the even split."""
+def test_ruin_and_recreate_escapes_a_local_optimum():
     sizes = (6, 6, 4, 5, 5, 2)
     view = build(4, SQUARE, [(0, 3, float(size)) for size in sizes]).view
     routing = SinglePathRouting(view.network, view.steps[0].traffic)

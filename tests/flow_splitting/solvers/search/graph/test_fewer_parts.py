@@ -1,4 +1,4 @@
-"""Parts of freely split flows on graphs, against every set of paths there is."""
+"""Minimising the subflows of splittable flows on graphs, against brute force."""
 
 import itertools
 
@@ -47,8 +47,7 @@ def fewest(arcs, flows, utilisation):
     return None
 
 
-def test_one_cut_where_one_does(judge):
-    """Two parallel arcs twice: a flow of 2 needs both of rate 1, and the first arc alone."""
+def test_a_flow_is_split_only_once_where_that_suffices(judge):
     arcs = [(1, 2, 3.0), (1, 2, 0.5), (2, 0, 1.0), (2, 0, 1.0)]
     instance = pl.load(directed(3, arcs, [(1, 0, 2.0)]))
     found, bound = judge(instance, solve(instance, Run()))
@@ -57,8 +56,7 @@ def test_one_cut_where_one_does(judge):
 
 
 @pytest.mark.exhaustive
-def test_no_plan_as_good_has_fewer_parts(judge):
-    """On small random graphs the plan has the fewest parts of all plans with its utilisation."""
+def test_no_plan_with_the_same_utilisation_has_fewer_subflows(judge):
     rng, seen = np.random.default_rng(0), 0
     while seen < 60:
         nodes = int(rng.integers(3, 5))

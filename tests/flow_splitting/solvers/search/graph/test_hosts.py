@@ -107,8 +107,7 @@ def by_brute_force(times):
     quick=1,
     in_ci=ALL,
 )
-def test_against_references(seed, judge):
-    """Free splitting equals an LP over all paths, and whole flows the best of all choices."""
+def test_optima_match_the_path_lp_and_brute_force(seed, judge):
     links, hosts, flows = random_case(seed)
     times = [path_times(links, hosts, *flow) for flow in flows]
     for splitting, reference in (("free", by_linear_program), ("whole", by_brute_force)):
@@ -217,7 +216,7 @@ def test_links_are_not_blamed_for_a_slow_nic():
     assert "`b` runs at 25% of the median" in reason.message
 
 
-def test_many_whole_flows_follow_the_lp(judge):
+def test_many_unsplittable_flows_follow_the_lp(judge):
     """The 24 x 24 flows each way between two switches fill cables of rate 1, 2 and 3 equally."""
     hosts = [f"h{host}" for host in range(48)]
     links = [(host, f"s{at % 2}", 100) for at, host in enumerate(hosts)]

@@ -20,7 +20,7 @@ from planner.solvers.flow_splitting.search.graph.multi_commodity import refuses,
 
 
 def test_square_with_unequal_rates(judge):
-    """Rates 3 and 1 on two ways of a square: 4 units give utilisation 1, cut 3 to 1."""
+    """Rates 3 and 1 on two paths of a square: 4 units give utilisation 1, split 3 to 1."""
     instance = graph(4, [(0, 1, 3.0), (1, 3, 3.0), (0, 2, 1.0), (2, 3, 1.0)], [(0, 3, 4.0)])
     answer = solve(instance, Run())
     found, _ = judge(instance, answer)
@@ -56,8 +56,7 @@ def test_shortest_of_equally_good_paths(judge):
     assert np.diff(answer.plan.path_start).tolist() == [1, 1]
 
 
-def test_incumbent_and_stopped_run(judge):
-    """Shortest paths come first, and are what is left when time is over."""
+def test_a_stopped_run_keeps_shortest_paths_and_a_bound(judge):
     instance = graph(3, [(0, 1, 1.0), (1, 2, 1.0), (0, 2, 1.0)], [(0, 2, 2.0)])
     answer = solve(instance, Run(Budget(time_limit=5.0), elapsed=6.0))
     found, bound = judge(instance, answer)
@@ -68,13 +67,11 @@ def test_incumbent_and_stopped_run(judge):
 
 
 def test_unreachable_target_is_infeasible():
-    """A flow to an island gives the proof that there is no plan."""
     instance = graph(3, [(0, 1, 1.0)], [(0, 2, 1.0)])
     assert solve(instance, Run()).infeasible
 
 
-def test_refuses_fabrics_and_whole_flows(on_fabric):
-    """Fabrics and whole flows are for other methods, which are named."""
+def test_refuses_fabrics_and_unsplittable_flows_and_names_other_methods(on_fabric):
     fabric = on_fabric(leaves=2, spines=2, demands={"uniform": 1.0})
     pair = graph(2, [(0, 1, 1.0)], [(0, 1, 1.0)])
     data = pair.data()
@@ -85,8 +82,7 @@ def test_refuses_fabrics_and_whole_flows(on_fabric):
     assert refuses(pair) is None
 
 
-def test_decomposition_drops_circles():
-    """Traffic in a circle is taken out; the rest goes to paths that carry it all."""
+def test_path_decomposition_removes_cycles():
     links = [(0, 1, 1.0), (1, 2, 1.0), (2, 3, 1.0)]
     network = graph(4, links, [(0, 3, 1.0)]).view.network
     amount = np.zeros(6)
@@ -111,8 +107,7 @@ def grid(side, size=1.0):
     return graph(nodes, across + down, [(a, b, size * (1 + (a * b) % 5)) for a, b in pairs])
 
 
-def test_grid_meets_the_arc_programme(judge):
-    """Every pair of a 5 x 5 grid: the value of the arc LP, its proof, and few flows cut."""
+def test_a_grid_matches_the_arc_lp_with_few_split_flows(judge):
     instance = grid(5)
     found, bound = judge(instance, solve(instance, Run()))
     assert found.objective.value == pytest.approx(arc_optimum(instance), rel=1e-7)
@@ -121,8 +116,7 @@ def test_grid_meets_the_arc_programme(judge):
 
 
 @repeated("seed", range(6), quick=1, in_ci=2)
-def test_small_graphs_meet_the_arc_programme(judge, seed):
-    """Random rates and demands on random graphs give the value of the arc LP."""
+def test_small_graphs_match_the_arc_lp(judge, seed):
     rng = np.random.default_rng(seed)
     nodes = int(rng.integers(4, 9))
     links = [(int(rng.integers(0, a)), a, float(rng.choice([1, 2.5, 10]))) for a in range(1, nodes)]
@@ -133,8 +127,7 @@ def test_small_graphs_meet_the_arc_programme(judge, seed):
     assert found.objective.value == pytest.approx(arc_optimum(instance), rel=1e-7)
 
 
-def test_exponential_prices_bring_plan_and_bound_near(judge):
-    """A grid where many demands share an arc: a few sweeps leave less than 20 % of gap."""
+def test_flow_deviation_leaves_a_gap_below_20_percent(judge):
     view = grid(6).view
     demand = demand_of(view.network, view.steps[0].traffic)
     length = np.ones(len(view.network.rate))
@@ -182,7 +175,6 @@ def test_trees_hold_shortest_paths():
 @pytest.mark.exhaustive
 @repeated("count", [120, 400], quick=1)
 def test_random_graphs_reach_their_optimum(count, judge):
-    """On random small graphs the objective meets its own proof, and enumeration."""
     taken = 0
     for seed in range(count):
         data = samples.draw(np.random.default_rng(seed)) | {"pin": {}}
@@ -197,8 +189,7 @@ def test_random_graphs_reach_their_optimum(count, judge):
     assert taken >= count // 20
 
 
-def test_a_tree_is_proved_optimal(judge):
-    """No path is better than the only one; the prices of the LP prove it all the same."""
+def test_lp_duals_prove_the_only_routing_of_a_tree_optimal(judge):
     instance = graph(10, [(2, 3, 2.0), (2, 4, 2.0), (3, 9, 3.0)], [(3, 2, 1.0)])
     found, bound = judge(instance, solve(instance, Run()))
     assert found.objective.value == pytest.approx(0.5, rel=1e-12)

@@ -1,4 +1,4 @@
-"""Edge colouring of whole flows on fabrics: optimal counts, speeds, missing spines, links."""
+"""Routing unsplittable flows on fabrics by bipartite edge colouring."""
 
 import math
 
@@ -21,7 +21,7 @@ HALVING_DOUBLING = {
 
 
 def test_halving_doubling_needs_no_split(on_fabric, judge):
-    """A cross-rack step of 256 hosts runs at the NIC bound with 256 whole flows."""
+    """A cross-rack step of 256 hosts runs at the NIC bound with 256 unsplit flows."""
     instance = on_fabric(
         leaves=16,
         spines=16,
@@ -108,7 +108,7 @@ def test_leaves_of_different_speed(on_fabric, judge):
 
 
 def test_all_to_all_of_uneven_leaves_is_never_listed(on_fabric):
-    """Steps too long to list get an aggregated plan of whole flows."""
+    """Steps too long to list get an aggregated plan of unsplit flows."""
     instance = on_fabric(
         leaves=24,
         spines=8,
@@ -141,8 +141,7 @@ def test_all_to_all_of_uneven_leaves_is_never_listed(on_fabric):
         ),
     ],
 )
-def test_refusals_say_why(on_fabric, fields, word):
-    """Unequal flows and single failures are refused in words, and `solve` refuses them too."""
+def test_unequal_flows_and_single_link_failures_are_refused_with_a_reason(on_fabric, fields, word):
     instance = on_fabric(leaves=3, spines=3, **fields)
     assert word in matchings.refuses(instance)
     with pytest.raises(CapabilityError, match=word):

@@ -47,7 +47,7 @@ def test_uniform_demand_that_divides(on_fabric, judge):
 
 
 def test_refused_where_splitting_is_better(on_fabric):
-    """15 whole flows on 16 spines need 1, split ones 15/16: no rule is optimal, and it says so."""
+    """15 unsplit flows on 16 spines need 1, split ones 15/16: no rule is optimal."""
     instance = on_fabric(leaves=16, spines=16, demands={"uniform": 1.0})
     assert "the bound is 0.9375" in rules.refuses(instance)
     with pytest.raises(CapabilityError, match=r"0\.9375"):
@@ -57,7 +57,6 @@ def test_refused_where_splitting_is_better(on_fabric):
 
 
 def test_refused_where_a_link_is_down(on_fabric):
-    """A rule that would use a failed link is not offered."""
     failed = [{"leaf": "leaf0", "spine": "spine0"}]
     instance = on_fabric(leaves=4, spines=3, failed_links=failed, demands={"uniform": 1.0})
     assert "down" in rules.refuses(instance)

@@ -1,4 +1,4 @@
-"""The wrap-around rule: worked examples, proved numbers of parts, and time to spare."""
+"""The wrap-around rule: worked examples, minimal subflow counts, and the use of slack."""
 
 from math import gcd
 
@@ -16,8 +16,8 @@ TWO_SPEEDS = [{"count": 2, "link_rate": 2.0}, {"count": 2, "link_rate": 1.0}]
 @pytest.mark.parametrize(
     ("flows", "spines"), [(2, 3), (3, 4), (4, 6), (15, 16), (16, 16), (33, 32), (63, 64)]
 )
-def test_equal_flows_take_the_least_parts(parallel, judge, flows, spines):
-    """n equal flows on s links take n + s - gcd(n, s) parts, which the certificate proves least."""
+def test_equal_flows_take_the_fewest_subflows(parallel, judge, flows, spines):
+    """n equal flows on s links need n + s - gcd(n, s) subflows, as the certificate proves."""
     instance = parallel([1.0] * flows, spines=spines)
     found, bound = judge(instance, matchings.solve(instance, Run()))
     assert found.objective.value == pytest.approx(flows / spines, rel=1e-12)
@@ -27,22 +27,22 @@ def test_equal_flows_take_the_least_parts(parallel, judge, flows, spines):
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(("flows", "spines"), [(777_777, 60)])
 def test_rounding_loses_no_flow(between_leaves, judge, flows, spines):
-    """A remainder of a few flows out of a million is cut as exactly as a few flows alone."""
+    """A remainder of a few flows out of a million is split as exactly as a few flows alone."""
     source, target = np.zeros(flows, dtype=int), np.ones(flows, dtype=int)
     instance = between_leaves(source, target, 0.1, leaves=2, spines=spines, link_rate=0.7)
     found, bound = judge(instance, matchings.solve(instance, Run()))
     assert found.metrics["parts"] == bound.bounds["parts"] == flows + spines - gcd(flows, spines)
 
 
-def test_balanced_groups_are_not_cut(parallel, judge):
-    """Sizes 5,5,4,4,3,3,3 fit whole on three links of 9, so that nothing is cut."""
+def test_balanced_groups_are_not_split(parallel, judge):
+    """Sizes 5, 5, 4, 4, 3, 3, 3 pack exactly into three links of capacity 9."""
     instance = parallel([5, 5, 4, 4, 3, 3, 3], spines=3)
     found, _ = judge(instance, routing.solve(instance, Run()))
     assert (found.objective.value, found.metrics["parts"]) == (9.0, 7)
 
 
 def test_unequal_capacities(parallel, judge):
-    """Five unit flows on capacities 2, 2, 1, 1 finish at 5/6 with 8 parts."""
+    """Five unit flows on capacities 2, 2, 1, 1 finish at 5/6 with 8 subflows."""
     instance = parallel([1.0] * 5, spine_groups=TWO_SPEEDS)
     found, bound = judge(instance, matchings.solve(instance, Run()))
     assert found.objective.value == pytest.approx(5 / 6, rel=1e-12)
@@ -50,7 +50,7 @@ def test_unequal_capacities(parallel, judge):
 
 
 def test_uniform_demand_on_a_fabric(on_fabric, judge):
-    """All leaves saturated: 15/16 with 480 parts, the proved least, in whole and cut matchings."""
+    """With all leaves saturated, the time is 15/16 and the proved minimum is 480 subflows."""
     instance = on_fabric(leaves=16, spines=16, demands={"uniform": 1.0})
     found, bound = judge(instance, matchings.solve(instance, Run()))
     assert found.objective.value == pytest.approx(15 / 16, rel=1e-12)
@@ -58,7 +58,7 @@ def test_uniform_demand_on_a_fabric(on_fabric, judge):
 
 
 def test_mixed_speeds_on_a_fabric(on_fabric, judge):
-    """Eight fast and eight slow spines: 10.0, with as few parts as the certificate allows."""
+    """Eight fast and eight slow spines: 10.0, with as few subflows as the certificate allows."""
     groups = [{"count": 8, "link_rate": 2.0}, {"count": 8, "link_rate": 1.0}]
     instance = on_fabric(leaves=16, spine_groups=groups, demands={"uniform": 16.0})
     found, bound = judge(instance, matchings.solve(instance, Run()))
@@ -66,8 +66,7 @@ def test_mixed_speeds_on_a_fabric(on_fabric, judge):
     assert found.metrics["parts"] == bound.bounds["parts"] == 448
 
 
-def test_time_to_spare_saves_parts(on_fabric, judge):
-    """Where the NICs need longer than the links, flows that fit whole stay whole."""
+def test_a_nic_bottleneck_leaves_flows_unsplit_that_fit_a_link(on_fabric, judge):
     flows = [(f"host{n}", f"host{n + 3}", 4.0) for n in range(3)]
     tight = on_fabric(leaves=2, spines=4, hosts_per_leaf=3, flows=flows)
     roomy = on_fabric(leaves=2, spines=4, hosts_per_leaf=3, nic_rate=1.0, flows=flows)
@@ -78,8 +77,7 @@ def test_time_to_spare_saves_parts(on_fabric, judge):
     assert parts == [6, 3]
 
 
-def test_pairs_that_share_no_leaf_use_what_they_have(on_fabric, judge):
-    """After failures every pair is cut over its own surviving links."""
+def test_disjoint_pairs_are_split_over_their_own_surviving_links(on_fabric, judge):
     failed = [{"leaf": "leaf0", "spine": "spine1"}, {"leaf": "leaf3", "spine": "spine2"}]
     flows = [("leaf0", "leaf1", 3), ("leaf1", "leaf0", 3), ("leaf2", "leaf3", 2)]
     instance = on_fabric(leaves=4, spines=4, failed_links=failed, flows=flows)
@@ -88,16 +86,14 @@ def test_pairs_that_share_no_leaf_use_what_they_have(on_fabric, judge):
     assert bound.bounds["completion_time"] == pytest.approx(1.0, rel=1e-9)
 
 
-def test_flows_of_any_size_on_alike_spines(on_fabric, judge):
-    """An irregular demand matrix still finishes at the bound of its busiest leaf."""
+def test_irregular_demand_on_identical_spines_meets_the_degree_bound(on_fabric, judge):
     matrix = [[0, 5, 2], [1, 0, 9], [4, 3, 0]]
     instance = on_fabric(leaves=3, spines=4, demands={"matrix": matrix})
     found, _ = judge(instance, routing.solve(instance, Run()))
     assert found.objective.value == pytest.approx(11 / 4, rel=1e-12)
 
 
-def test_shares_of_pairs_grow_with_time_to_spare(on_fabric, judge):
-    """With T_nic = 3 the shares of both pairs on the fast spine take their flows whole."""
+def test_slack_from_a_nic_bottleneck_leaves_both_pairs_unsplit(on_fabric, judge):
     groups = [{"count": 1, "link_rate": 2.0}, {"count": 1, "link_rate": 1.0}]
     flows = [("host0", "host2", 3), ("host1", "host4", 2)]
     instance = on_fabric(leaves=3, spine_groups=groups, hosts_per_leaf=2, nic_rate=1.0, flows=flows)
@@ -105,8 +101,7 @@ def test_shares_of_pairs_grow_with_time_to_spare(on_fabric, judge):
     assert (found.objective.value, found.metrics["split_flows"]) == (3.0, 0)
 
 
-def test_refusals_say_why(on_fabric):
-    """Equal splits and single failures between many leaves are refused in words."""
+def test_equal_splits_and_single_link_failures_are_refused_with_a_reason(on_fabric):
     equal = on_fabric(leaves=4, spines=2, demands={"uniform": 1.0}, splitting="equal")
     assert "equal splits" in matchings.refuses(equal)
     failed = [{"leaf": "leaf0", "spine": "spine0"}]

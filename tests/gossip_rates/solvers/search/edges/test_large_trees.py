@@ -52,8 +52,7 @@ def test_packed_trees_span_the_usable_edges(tmp_path):
         ([1, 2, 3], {"objective": "fewest_messages", "budget": {}}, "budget-unused"),
     ],
 )
-def test_faults_of_the_column_of_rates(tmp_path, rate, more, code):
-    """They are those of rates in a list of edges."""
+def test_rates_in_a_table_are_validated_like_those_in_an_edge_list(tmp_path, rate, more, code):
     with pytest.raises(pl.InputError, match=code):
         complete(tmp_path, 3, rate, **more)
 

@@ -1,4 +1,4 @@
-"""Pruning, and which plans a bound speaks of."""
+"""Edge pruning, and the scope of its bounds."""
 
 import pytest
 
@@ -34,7 +34,7 @@ def test_pruning_is_never_worse_than_keeping_all_edges():
     assert pruned.bound <= pruned.value
 
 
-def test_bounds_of_plans_that_keep_all_edges_do_not_judge_others():
+def test_a_bound_for_plans_on_all_edges_does_not_apply_to_pruned_plans():
     """The star beats the bound of the wheel, and is neither optimal nor a contradiction."""
     instance = pl.load(family("wheel", 8))
     answer = newton.solve(instance, Run(Budget()))
@@ -53,8 +53,7 @@ def test_bounds_of_plans_that_keep_all_edges_do_not_judge_others():
 
 
 @pytest.mark.exhaustive
-def test_the_floor_counts_costs():
-    """With unequal costs the floor is below every plan, and above the one by the least cost."""
+def test_the_lower_bound_is_valid_and_within_a_factor_of_two_under_unequal_costs():
     edges = [("node0", "node1", 1.0), ("node1", "node2", 5.0), ("node0", "node2", 3.0)]
     rows = [{"a": a, "b": b, "cost": cost} for a, b, cost in edges]
     data = {**HEAD, "topology": {"kind": "graph", "nodes": 3, "edges": rows}}

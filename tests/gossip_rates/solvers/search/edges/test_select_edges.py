@@ -66,7 +66,6 @@ def test_choices_agree_with_enumeration():
 
 @repeated("nodes", [4, 5, 6], quick=2)
 def test_best_tree_agrees_with_enumeration(nodes):
-    """The cuts of the tree search lose no best tree."""
     rng = np.random.default_rng(0)
     for _ in range(2):
         network = nx.complete_graph(nodes)
@@ -81,8 +80,7 @@ def test_best_tree_agrees_with_enumeration(nodes):
         assert search.cutoff == pytest.approx(best, rel=1e-8)
 
 
-def test_too_many_edges_break_the_plan():
-    """A plan with one edge more than may be chosen is refused by name."""
+def test_selecting_too_many_edges_is_a_violation():
     data = choice([(0, 1, 1.0), (1, 2, 1.0), (0, 2, 1.0)], 3, 2)
     plan = {"kind": "rates", "rate": [1.0, 1.0, 1.0]}
     evaluation = pl.evaluate(pl.load(data), plan)
@@ -90,8 +88,7 @@ def test_too_many_edges_break_the_plan():
 
 
 @pytest.mark.slow
-def test_a_good_tree_of_any_size():
-    """More edges than cases are searched for: no worse than the best star, and a bound."""
+def test_a_tree_too_large_for_exact_search_has_a_bound_and_matches_or_beats_the_best_star():
     rng, nodes = np.random.default_rng(0), 36
     edges = [(a, b, float(rng.uniform(1, 10))) for a, b in itertools.combinations(range(nodes), 2)]
     stars = [[edge for edge in edges if centre in edge[:2]] for centre in range(nodes)]

@@ -77,7 +77,7 @@ def test_a_plan_is_not_recertified_once_its_dropped_link_is_fast(solved):
     assert pl.recertify(changed, solved).status == "feasible"
 
 
-def test_long_scopes_differ():
+def test_scopes_that_drop_many_edges_have_distinct_labels():
     instance, edges = pl.load(with_backup()), np.arange(15)
     assert len({edge_scope(instance, (edges > 2) & (edges != last)) for last in (7, 8)}) == 2
 
@@ -127,7 +127,7 @@ def test_a_round_waits_only_for_usable_links():
 
 
 @pytest.mark.parametrize("algorithm", ["a2cid2", None])
-def test_the_lead_says_how_to_fit_the_bandwidths(algorithm):
+def test_the_warning_says_how_to_fit_the_bandwidths(algorithm):
     data = network(nx.path_graph(2), [(1, 2, 1)], budget={}, algorithm=algorithm)
     result = pl.solve(data)
     assert result.headline == "Do not use these rates: they exceed the stated bandwidths."
@@ -140,6 +140,6 @@ def test_the_lead_says_how_to_fit_the_bandwidths(algorithm):
     assert "exceed" not in fitted.headline
 
 
-def test_the_slowest_link_can_go_alone():
+def test_the_slowest_link_alone_is_a_candidate_for_dropping():
     graph = network(nx.path_graph(6), [(0, 2, 60), (0, 3, 30), (0, 4, 10), (0, 5, 1)])
     assert [slow.sum() for slow in slow_sets(pl.load(graph).view)] == [1, 2, 3]

@@ -1,4 +1,4 @@
-"""Gaps that close where the usual multipliers leave something open, each against another solver."""
+"""Optimality proofs where the dual variables are degenerate or inaccurate."""
 
 import numpy as np
 import pytest
@@ -81,8 +81,7 @@ def test_orbits_are_exact_without_symmetry(objective, draws):
     quick=["fastest_mixing"],
     in_ci=ALL,
 )
-def test_least_rates_may_fill_an_odd_set(objective):
-    """A triangle whose least rates take every round: no multiplier, and yet a price."""
+def test_the_gap_closes_when_minimum_rates_saturate_an_odd_set(objective):
     least = {(0, 1): 0.3, (1, 2): 0.5, (0, 2): 0.2}
     pairs = [(0, 1), (1, 2), (0, 2), (2, 3), (3, 4), (0, 5), (4, 5)]
     edges = [(a, b, {"min_rate": least.get((a, b), 0.0)}) for a, b in pairs]
@@ -93,8 +92,7 @@ def test_least_rates_may_fill_an_odd_set(objective):
 
 
 @pytest.mark.exhaustive
-def test_rounds_keep_least_rates_exactly():
-    """What rounding takes from the rounds is not taken from edges at their least rate."""
+def test_rounding_of_matchings_preserves_minimum_rates():
     rng = np.random.default_rng(0)
     for _ in range(4):
         data = drawn(rng, 0.0, "fastest_mixing")

@@ -1,4 +1,4 @@
-"""Condensed Newton: published optima, agreement with CVXPY, limits of time, and odd limits."""
+"""Condensed Newton method: published optima, CVXPY, time limits and degenerate constraints."""
 
 import networkx as nx
 import numpy as np
@@ -52,8 +52,7 @@ def draw(rng, objective):
 
 
 @repeated("objective", OBJECTIVES, quick=["fastest_mixing"], in_ci=3)
-def test_newton_agrees_with_the_semidefinite_programme(objective):
-    """Two formulations and two solvers: same values, and no plan passes either bound."""
+def test_newton_agrees_with_the_sdp_in_value_and_bound(objective):
     rng, seen = np.random.default_rng(7), 0
     for _ in range(2):
         instance = pl.load(draw(rng, objective))
@@ -102,7 +101,7 @@ def test_total_resistance_of_a_tree():
 
 
 def test_rates_that_are_fixed_or_fill_a_limit_stay():
-    """A fixed edge keeps its rate; least rates that fill a node's time leave the others least."""
+    """A fixed edge keeps its rate; if minimum rates saturate a node, its edges stay at them."""
     fixed = {"min_rate": 0.4, "max_rate": 0.4}
     edges = [(0, 1, fixed), (1, 2, {"min_rate": 0.6}), (2, 3, {}), (0, 3, {}), (1, 3, {})]
     data = graph(edges, 4, objective="fastest_mixing", budget={"node": 1})
@@ -112,7 +111,7 @@ def test_rates_that_are_fixed_or_fill_a_limit_stay():
     assert result.plan.rate[[0, 2, 3]] == pytest.approx([0.4, 0.6, 0.0], abs=1e-12)
 
 
-def test_least_rates_over_a_limit_are_infeasible_by_proof():
+def test_minimum_rates_above_a_budget_are_proved_infeasible():
     """The certificate names the node, and a node within its limit does not prove it."""
     edges = [(0, 1, {"min_rate": 0.8}), (1, 2, {"min_rate": 0.8})]
     data = graph(edges, 3, objective="fastest_mixing", budget={"node": 1})

@@ -55,7 +55,7 @@ def judged(instance: Instance, answer: Any) -> tuple[float, float]:
     [("barbell", [3], 2 / 19), ("barbell", [8], 2 / 64), ("grid", [12, 12], 6 / (144 * 143))],
 )
 def test_unfolding_closes_in_on_known_optima(name: str, size: list[int], value: float) -> None:
-    """Rates and points enclose the optimum (derived) within the gap asked for."""
+    """The plan and the dual bound bracket the derived optimum within the requested gap."""
     instance = family(name, size, MIXING)
     found, bound = judged(instance, unfolding.solve(instance, Run(Budget(gap=2e-3))))
     assert found <= value * (1 + 1e-9)
@@ -111,8 +111,7 @@ def test_classes_are_those_of_the_symmetries() -> None:
     assert int(orbits.edge_classes(irregular).max()) + 1 > 5
 
 
-def test_costs_split_classes() -> None:
-    """Edges of different cost are never taken for alike."""
+def test_edges_of_different_cost_are_in_different_classes() -> None:
     view = family("cycle", [8]).view
     view = replace(view, cost=np.where(np.arange(8) == 0, 2.0, 1.0))
     assert int(orbits.edge_classes(view).max()) + 1 == 5
@@ -139,8 +138,7 @@ def test_a_pair_outside_the_pattern_is_refused() -> None:
         selected_inverse(factors, np.array([0]), np.array([4]))
 
 
-def test_coupling_is_the_weighted_square_of_the_table() -> None:
-    """The sums without the table of all pairs are those with it, and never below."""
+def test_coupling_matches_the_dense_sum_of_squares_and_is_never_below_it() -> None:
     view = family("lollipop", [5, 4]).view
     rng = np.random.default_rng(2)
     rate, weights = rng.uniform(0.1, 1, view.edges), rng.random(view.edges)
@@ -161,8 +159,7 @@ def test_large_second_eigenvalues(name: str, size: list[int]) -> None:
     assert fiedler(view.nodes, view.ends, np.ones(view.edges))[0] == pytest.approx(wanted, rel=1e-9)
 
 
-def test_orbits_survive_the_border() -> None:
-    """A path of centres that rounding ends at the border still leaves a plan that is verified."""
+def test_orbits_gives_a_verified_plan_if_the_central_path_hits_the_boundary() -> None:
     found = pl.solve(draw(np.random.default_rng(3284694397)), "orbits")
     assert found.verified
     assert found.bound <= found.value

@@ -77,7 +77,7 @@ SINGLE = ({"max_rate": 0}, {"min_rate": 0.4}, {"max_rate": 0.05}, {"cost": 3})
     in_ci=(0, 1, 5, 9, 10),
 )
 def test_every_objective_and_limit_against_cvxpy(objective, budget, first):
-    """Limits of workers, links and cost, least rates and forbidden edges."""
+    """Budgets of workers, links and cost, minimum rates and forbidden edges."""
     instance = planar(7, objective, budget, first)
     assert_encloses_cvxpy(instance, unfolding.solve(instance, Run(Budget(gap=0.01))), 0.0101)
 
@@ -106,8 +106,8 @@ def test_newton_closes_the_gap_that_reweighting_leaves(objective, monkeypatch):
     assert low <= high <= low * (1 + 1e-6)
 
 
-def test_fill_that_underflows_keeps_its_place():
-    """Along the slow rim of a wheel whose hub is held at zero, entries of the factors vanish."""
+def test_fill_in_that_underflows_stays_in_the_sparsity_pattern():
+    """The factor's entries vanish along the slow rim of a wheel whose hub is grounded."""
     rng, ends = np.random.default_rng(0), 240 - family("wheel", [241]).view.ends
     theta = np.full(480, 1 / 480)
     for _ in range(10):
@@ -117,8 +117,7 @@ def test_fill_that_underflows_keeps_its_place():
         np.testing.assert_allclose(found, dense, rtol=1e-8)
 
 
-def test_without_factors(monkeypatch):
-    """Conjugate gradients reach the optimum where factors would fill up."""
+def test_conjugate_gradients_reach_the_optimum_without_a_factorisation(monkeypatch):
     monkeypatch.setattr(
         "planner.solvers.gossip_rates.search.large.embedding.has_heavy_fill", lambda *_: True
     )
@@ -149,7 +148,7 @@ def test_sparse_terms_are_rounded_outward(decades):
 
 
 def test_a_changed_sparse_certificate_is_refuted():
-    """Neither a higher claim nor rates too far apart for their digits pass."""
+    """An inflated bound is rejected, and so are rates too ill-conditioned to verify."""
     instance = family("lollipop", [4, 4])
     proof = unfolding.solve(instance, Run(Budget(gap=0.01))).certificate
     assert proof.inverse == "selected"
@@ -196,6 +195,5 @@ def test_wrong_classes_are_left_to_newton(monkeypatch):
 @repeated(
     ("method", "name"), [("mix", "path"), ("best_rule", "star")], quick=["best_rule"], in_ci=ALL
 )
-def test_earlier_names_reach_the_default_gap(method, name):
-    """Reweighting goes on as far as it is asked to."""
+def test_aliases_of_reweighting_reach_the_default_gap(method, name):
     assert pl.solve(family(name, [8], "fastest_mixing"), method).status == "optimal"

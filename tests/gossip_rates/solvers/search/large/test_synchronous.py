@@ -57,5 +57,5 @@ def test_the_best_constant_of_a_chain_is_capped_by_the_largest_degree():
 
 
 @pytest.mark.exhaustive
-def test_auto_reweights_where_newton_ends():
+def test_auto_reweights_beyond_the_size_limit_of_newton():
     assert choose(instance_of(nx.gnm_random_graph(200, 5100, seed=0), "fmmc")).method == "unfolding"

@@ -1,4 +1,4 @@
-"""Total resistance without the whole inverse, and what is left out where factors fill up."""
+"""Total effective resistance without a dense inverse, and the fallback under heavy fill-in."""
 
 import numpy as np
 import pytest
@@ -32,8 +32,7 @@ def family(name, size, objective="total_resistance", **more):
     quick=all_but("random_regular"),
     in_ci=ALL,
 )
-def test_trace_and_slopes_are_those_of_the_inverse(name, size, monkeypatch):
-    """Closed form, selected inversion and solves by the block agree with the pseudo-inverse."""
+def test_trace_and_gradient_match_the_pseudo_inverse(name, size, monkeypatch):
     view = Instance.model_validate(family(name, size)).view
     rate = np.random.default_rng(0).random(view.edges) + 0.01
     inverse, (i, j) = pseudo_inverse(view.nodes, view.ends, rate), view.ends.T
@@ -48,8 +47,7 @@ def test_trace_and_slopes_are_those_of_the_inverse(name, size, monkeypatch):
 
 
 @pytest.mark.exhaustive
-def test_no_whole_inverse_for_large_networks(monkeypatch):
-    """A star of 20,000 workers is proved best, a large grid evaluated, without a dense matrix."""
+def test_large_networks_need_no_dense_inverse(monkeypatch):
     monkeypatch.delattr("planner.models.gossip_rates.laplacian.resistances.per_edge.pseudo_inverse")
     monkeypatch.delattr("planner.models.gossip_rates.laplacian.resistances.trace.pseudo_inverse")
     star = pl.solve(family("star", [20_000]))
@@ -64,8 +62,7 @@ def test_random_trees_take_the_closed_form():
     assert (result.method, result.status) == ("closed_form", "optimal")
 
 
-def test_factors_out_of_the_question_are_left_out(monkeypatch):
-    """A wide network gets a plan and a bound, its objective left open and a note why."""
+def test_excessive_fill_in_gives_a_plan_and_a_bound_but_an_unknown_objective(monkeypatch):
     monkeypatch.setattr("planner.models.gossip_rates.laplacian.fill_in.MAX_FILLED_NODES", 5_500)
     monkeypatch.setattr(
         "planner.models.gossip_rates.laplacian.resistances.per_edge.factorise", None

@@ -85,8 +85,7 @@ def test_rounds_agree_with_the_list_of_all_matchings():
         assert result.value == pytest.approx(best_over_all_matchings(instance), rel=1e-5)
 
 
-def test_prices_of_even_or_made_up_sets_prove_nothing():
-    """Node limits and sets of an odd number of nodes are all that may be priced."""
+def test_duals_of_even_or_invalid_sets_are_rejected():
     data = {**HEAD, **ROUNDS, "topology": {"kind": "family", "family": "cycle", "size": [5]}}
     instance, result = pl.load(data), pl.solve(data, "matching_rounds")
     nodes = np.arange(4)
@@ -97,7 +96,7 @@ def test_prices_of_even_or_made_up_sets_prove_nothing():
     assert check_certificate(by_node, result.certificate).violations
 
 
-def test_the_most_exceeded_triangle_is_found():
+def test_the_most_violated_triangle_is_found():
     """Rates of 1/2 on a triangle fill every node, and want 1.5 exchanges where one can run."""
     instance = pl.load(graph(["01", "12", "02", "23"], 4, **ROUNDS))
     used = np.array([0.5, 0.5, 0.5, 0.0])
@@ -115,8 +114,7 @@ def test_matchings_make_up_the_rates():
     assert plan.share.sum() == pytest.approx(1.0, abs=1e-6)
 
 
-def test_sets_are_found_where_free_time_is_only_rounding():
-    """Nodes at their limit up to rounding do not hide the set that is exceeded."""
+def test_a_violated_odd_set_is_found_when_node_slack_is_only_rounding():
     data = graph(["02", "03", "04", "12", "23", "34"], 5, **ROUNDS)
     used = [0.3693123241236614, 0.07670445989587024, 0.5035865080413273, 0.03694074109880092]
     used = np.array([*used, 0.5846429371757825, 0.33865260292834715])
@@ -189,7 +187,7 @@ def test_minimum_rates_get_rounds_without_any_time(method):
     assert pl.evaluate(instance, answer.plan).violations == ()
 
 
-def test_coarse_peeling_serves_faint_edges_and_never_too_much():
+def test_coarse_peeling_serves_tiny_rates_and_exceeds_no_rate():
     """Rates over six orders of magnitude take fewer matchings than edges."""
     view = large(0.0).view
     used = 10 ** np.random.default_rng(0).uniform(-7, -1, view.edges)

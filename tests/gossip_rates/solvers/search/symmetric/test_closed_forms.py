@@ -1,4 +1,4 @@
-"""Closed forms: values, their proofs, and what they leave to others."""
+"""Closed-form optima, their certificates, and the instances that they refuse."""
 
 import math
 from typing import Any
@@ -69,8 +69,9 @@ def test_values_are_reached_and_proved(
 @pytest.mark.exhaustive
 @repeated("seed", range(3), quick=1)
 @pytest.mark.parametrize("objective", [MIXING, RESISTANCE])
-def test_random_trees_with_costs(seed: int, objective: str) -> None:
-    """The balance of a tree with any costs gives rates whose points prove them."""
+def test_the_closed_form_is_proved_optimal_on_random_trees_with_costs(
+    seed: int, objective: str
+) -> None:
     rng = np.random.default_rng(seed)
     count = int(rng.integers(2, 14))
     edges = [
@@ -84,7 +85,7 @@ def test_random_trees_with_costs(seed: int, objective: str) -> None:
 
 
 def test_unequal_sides_multiply() -> None:
-    """Factors of different length share the budget: 1 / lambda_2 adds up over them."""
+    """The factors of a grid share the budget, so 1 / lambda_2 is a weighted sum over them."""
     found, bound = solved(family("grid", [2, 3, 4], MIXING))
     single = [12 / (n * (n * n - 1)) for n in (2, 3, 4)]
     shares = [24 / n for n in (2, 3, 4)]
@@ -106,5 +107,4 @@ def test_unequal_sides_multiply() -> None:
 def test_what_has_no_closed_form_is_refused(
     name: str, size: list[int], objective: str, more: dict[str, Any]
 ) -> None:
-    """Other networks, objectives and limits are refused with a reason."""
     assert closed_forms.refuses(family(name, size, objective, **more)) is not None
