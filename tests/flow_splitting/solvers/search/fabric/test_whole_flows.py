@@ -86,7 +86,7 @@ def test_solver_reported_bounds_close_the_gap_that_certificates_leave(hard, judg
         told = [point.bound for point in run.trace if point.bound is not None]
         assert told == sorted(told)
         values.append(found.objective.value)
-    assert values == pytest.approx([values[0]] * 3, rel=1e-9)
+    assert values == pytest.approx([values[0]] * len(values), rel=1e-9)
 
 
 @METHODS
