@@ -1,5 +1,6 @@
-"""Sites whose links set the pace: further sites are left out, and the answer names the link."""
+"""Sites with bottleneck links: further sites stay unused, and the answer names the link."""
 
+import re
 from itertools import combinations
 from types import SimpleNamespace
 
@@ -121,7 +122,7 @@ def test_an_idle_gpu_in_a_used_node_is_no_reason_for_a_slower_plan():
 
 
 @pytest.mark.parametrize(("interleave", "crossings"), [(1, 1), (2, 4)])
-def test_the_pacing_link_takes_the_time_of_its_bytes(interleave, crossings):
+def test_the_bottleneck_link_takes_the_time_of_its_bytes(interleave, crossings):
     iteration = Iteration(sites(2, "100 Mbit/s").view, chain([16, 16], interleave=interleave))
     (link,) = pacing_links(iteration, iteration.time)
 
@@ -132,7 +133,7 @@ def test_the_pacing_link_takes_the_time_of_its_bytes(interleave, crossings):
 
 
 @pytest.mark.parametrize(("interleave", "sets_the_pace"), [(1, True), (2, False)])
-def test_latency_sets_the_pace_only_where_sends_block(interleave, sets_the_pace):
+def test_latency_is_the_bottleneck_only_with_blocking_sends(interleave, sets_the_pace):
     instance = pl.load(sites(2, "100 Gbit/s"), overrides={"cluster.links[0].latency": "1 s"})
     iteration = Iteration(instance.view, chain([16, 16], interleave=interleave))
     assert bool(pacing_links(iteration, iteration.time)) == sets_the_pace
@@ -141,17 +142,34 @@ def test_latency_sets_the_pace_only_where_sends_block(interleave, sets_the_pace)
 @pytest.mark.parametrize(
     ("trunks", "words"),
     [
-        ((0.1, 0.1), "The links `s0`-`s1` and `s1`-`s2` slow the pipeline"),
-        ((1, 0.1), "The link between `s1` and `s2` slows the pipeline"),
+        ((0.1, 0.1), "The links `s0`-`s1` and `s1`-`s2` are each in use for"),
+        ((1, 0.1), "The link between `s1` and `s2` is in use for"),
         ((100, 100), None),
     ],
 )
-def test_the_answer_names_all_links_that_set_the_pace(trunks, words):
+def test_the_answer_names_all_bottleneck_links(trunks, words):
     rates = {
         f"cluster.links[{at}].trunk": f"{x} Gbit/s" for at, x in zip((0, 2), trunks, strict=True)
     }
     answer = " ".join(str(pl.evaluate(sites(3), chain([11, 11, 10]), overrides=rates)).split())
-    assert words in answer if words else "the pace" not in answer
+    assert words in answer if words else "in use for" not in answer
+    assert "bottleneck" not in answer
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("nic_rate", "is_named"), [("100 Gbit/s", True), ("100 Mbit/s", False)])
+def test_a_trunk_is_named_if_it_keeps_a_site_idle(nic_rate, is_named):
+    nodes = {"cluster.pools[*].gpus_per_node": 4, "cluster.pools[*].nics[0].bandwidth": nic_rate}
+    instance = pl.load(sites(2, "100 Mbit/s"), overrides=nodes)
+    result = pl.solve(instance)
+    unlimited = pl.solve(instance, overrides=["cluster.links[0].trunk=null"])
+
+    (idle,) = (each.message for each in pl.explain(result).reasons if each.code == "gpus-idle")
+    assert ("`trunk`" in idle) == is_named
+    if is_named:
+        promised = float(re.search(r"at most ([\d.]+) s", idle)[1])
+        assert round(unlimited.value, 2) <= promised < 0.7 * result.value
+    assert "a trunk that delivers its full 100 Mbit/s" in " ".join(str(result).split())
 
 
 @pytest.mark.exhaustive
