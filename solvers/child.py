@@ -28,7 +28,7 @@ _POLL_SECONDS = 0.05
 _STALLED = 1.0
 """Seconds without a byte after which `end_after_message` gives up on a partly received message."""
 _MAX_IDLE_MEMORY_SHARE = 0.5
-"""Share of the memory limit from which an idle worker is not reused; a tuning value."""
+"""Share of the memory limit from which an idle worker is not reused."""
 
 
 class Gone:

@@ -35,7 +35,7 @@ Change = Literal["constraints", "objective"] | None
 """What a user has changed in a model. `objective` includes the case that both were changed."""
 
 MOST_VARIABLES = 200_000
-"""The largest number of variables for which a PuLP model is built; a tuning value."""
+"""The largest number of variables for which a PuLP model is built."""
 
 FORMULATION = "formulation"
 """The name of the method that solves a formulation."""

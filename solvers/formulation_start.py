@@ -22,10 +22,10 @@ from planner.solvers.engines.pulp_arrays import sense_of, values_of
 from planner.solvers.formulation import Agreement, Formulation
 
 _AGREEMENT_SHARE = 0.5
-"""Share of the remaining time for step 1, and then for its repair; a tuning value."""
+"""Share of the remaining time for step 1, and then for its repair."""
 _SETUP_FACTOR = 4
 """Step 3 begins with a set-up that cannot be interrupted. Its duration is estimated as this
-multiple of the duration of step 2; a tuning value."""
+multiple of the duration of step 2."""
 
 
 def solve_from(

@@ -47,7 +47,7 @@ WARNINGS = {
 NOTABLE_SHARE = 0.1
 """Prefill attention is mentioned if it would add at least this share to the counted FLOPs."""
 NOTABLE_SLOWDOWN = 1e-3
-"""Share by which vLLM or SGLang must be slower than the plan for a warning. A tuning value."""
+"""Share by which vLLM or SGLang must be slower than the plan for a warning."""
 
 
 def warnings(instance: Fields, plan: RhythmPlan, halves_from: int | None) -> Iterator[PlanWarning]:

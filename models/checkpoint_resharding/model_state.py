@@ -20,7 +20,7 @@ from planner.models.descriptions.transformer import Transformer
 MAX_TENSORS = 1_000
 """The maximum length of `state.tensors`."""
 MAX_PATTERN_LAYERS = 16
-"""A limit on the layers in a block, before the first block and after the last. A tuning value."""
+"""A limit on the layers in a block, before the first block and after the last."""
 
 
 class _Pattern(NamedTuple):

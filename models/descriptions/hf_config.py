@@ -34,7 +34,7 @@ from planner.models.descriptions.variants import MAX_LAYERS
 __all__ = ["is_hf_config", "longest_sequence", "model_types", "read_hf_config", "unread_keys"]
 
 _MISSPELLING_SIMILARITY = 0.93
-"""Similarity from which an unused key counts as a misspelling of an absent one; a tuning value."""
+"""Similarity from which an unused key counts as a misspelling of an absent one."""
 
 
 def is_hf_config(data: object) -> bool:

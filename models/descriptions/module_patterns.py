@@ -7,7 +7,7 @@ estimates the number of ways in which a pattern can match, and refuses one that 
 import math
 import re
 
-# Tuning values that limit the backtracking of a user's regular expression.
+# These limit the backtracking of a user's regular expression.
 _WILDCARD_CHOICES = 25
 """The number of lengths that one repetition, such as `.*`, is assumed to try."""
 _MOST_CHOICES = 500_000

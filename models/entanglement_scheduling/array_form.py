@@ -6,9 +6,9 @@ repetitions, and `score` returns the objective and feasibility of a stack of suc
 protocols are taken from a given plan, `around`. Plans without a timetable are handed to
 `RouteMemories` or `Memories`.
 
-A pool is the communication or storage qubits of one node. A timetable repeats after the
-hyperperiod. Rigid tasks are demands whose qubit usage is given in the input, in place of a
-protocol. Under a qubit budget, the nodes share some spare communication qubits.
+A timetable repeats after the hyperperiod. Rigid tasks are demands whose qubit usage is given in the
+input, in place of a protocol. Under a qubit budget, the nodes share some spare communication
+qubits.
 """
 
 from dataclasses import replace

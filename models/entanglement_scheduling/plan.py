@@ -1,8 +1,7 @@
 """The plans of entanglement scheduling: timetables, standing reservations and allocations.
 
-- `SchedulePlan` is a periodic timetable. Time is divided into slots, and the timetable repeats
-  after the hyperperiod of H slots. An admitted demand with period p runs its `Protocol` H/p times.
-  A rigid task has no protocol, since the input gives its qubit usage.
+- `SchedulePlan` is a periodic timetable. An admitted demand with period p runs its `Protocol` H/p
+  times. A rigid task has no protocol, since the input gives its qubit usage.
 - `PreemptedPlan` is the same, but a protocol may pause.
 - `ReservationPlan` gives each admitted demand its own memories (communication qubits) for good.
 - `AllocationPlan` only gives the number of memories of each router, for random requests.

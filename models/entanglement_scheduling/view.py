@@ -3,11 +3,10 @@
 Evaluators, bounds and solvers all read an instance through its `View`, in which nodes are indices
 and times are slots. An admitted demand runs one of its candidate protocols once per period, in one
 or more parallel copies (lanes). A protocol consists of generations, which are attempts to entangle
-a link, and of swaps and distillations. Its shape says when it holds qubits of which pool.
+a link, and of swaps and distillations.
 
-A pool is a set of interchangeable qubits: pool 2v is the communication qubits of node v, and pool
-2v + 1 its storage qubits. A workload of rigid tasks has no protocols. Each task instead names the
-qubits that it holds and when, so there every qubit is a pool of its own.
+A workload of rigid tasks has no protocols. Each task instead names the qubits that it holds and
+when, so there every qubit is a pool of its own.
 """
 
 import functools

@@ -1,8 +1,8 @@
 """The plan of expert placement, and the placement that serving engines use by default.
 
-A plan holds one of E experts in each of c slots of G GPUs in L layers. For the objective
-`step_load`, it is made from all recorded steps. It then carries a *trial*: a second plan, made
-without the last steps, which shows how well the method does on traffic that it has not seen.
+For the objective `step_load`, a plan is made from all recorded steps. It then carries a *trial*: a
+second plan, made without the last steps, which shows how well the method does on traffic that it
+has not seen.
 """
 
 from typing import Literal

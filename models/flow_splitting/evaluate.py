@@ -1,7 +1,6 @@
 """The evaluator: completion time or maximum link utilisation of a plan, and its violations.
 
-A workload is a sequence of steps, each a set of concurrent flows, which a plan may split into
-subflows. The topology is a Clos *fabric* or a general *graph*. `evaluate` works in four stages:
+`evaluate` works in four stages:
 
 1. Check that the plan suits the topology and is well formed.
 2. Find each step's busiest link, whose load / rate is called theta.

@@ -5,7 +5,7 @@ together (`cross_check`), and adds NCCL's behaviour before a new solve (`correct
 
 `workload.routes` says what a plan controls: the paths of each flow (`per_flow`), or the next hop of
 each switch for each target NIC (`per_target`). With `per_target_or_ecmp`, it may also leave targets
-to the switches' hashing. A pin is a spine or path that the user has fixed for a flow.
+to the switches' hashing.
 
 A fabric may have planes, which are parallel copies of the network. Each NIC then has one port in
 every plane. Without a plan, NCCL *stripes* each flow equally over these ports. If `planes.striped`

@@ -2,11 +2,10 @@
 
 Leaf-spine fabrics have the kinds `explicit`, `aggregated` and `rule`; fat-trees and planes have
 `tiered`. Graphs have `explicit_paths` and `aggregated_arcs`, or `paths_by_step` for several steps.
-A step is a set of concurrent flows, and each step numbers its flows from 0. Traffic within one leaf
-takes no path and is omitted.
+Each step numbers its flows from 0. Traffic within one leaf takes no path and is omitted.
 
-A lane is one of the parallel links between a leaf and a spine. A multi-plane fabric consists of
-parallel copies (planes) of the network, each with a port of every NIC. Its lanes are the planes.
+A multi-plane fabric consists of parallel copies (planes) of the network, each with a port of every
+NIC. Its lanes are the planes.
 """
 
 from typing import Literal, TypeGuard

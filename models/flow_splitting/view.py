@@ -6,9 +6,9 @@
 2. On a graph with hosts, each flow is mapped to the vertices at which it enters and leaves.
 3. Traffic within a server is taken off the network, and uses the scale-up links (NVLink) instead.
 
-The network is either a fabric (leaves and spines) or a general graph. A host is one NIC, so a
-server with eight NICs has eight hosts. On a graph, no path may lead through a host. It is therefore
-folded into its switch, or becomes two vertices, of which one only sends and one only receives.
+The network is either a fabric (leaves and spines) or a general graph. On a graph, no path may lead
+through a host. It is therefore folded into its switch, or becomes two vertices, of which one only
+sends and one only receives.
 """
 
 from dataclasses import dataclass, replace

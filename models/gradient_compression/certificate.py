@@ -35,8 +35,8 @@ REASONS = {
 MAX_PARTIAL_PLANS = 10_000_000
 """Partial plans that the enumeration may form, which takes less than a second."""
 _PRICE_FACTORS = np.exp(np.sinh(np.linspace(7, -7, 41)) / 100)
-"""Multiples of a certificate's price at which `RemainderBounds` tabulates its sums. They are tuning
-values, which fall from about 240 to 1/240 and are densest near 1."""
+"""Multiples of a certificate's price at which `RemainderBounds` tabulates its sums. They fall from
+about 240 to 1/240 and are densest near 1."""
 
 
 class PricesCertificate(Certificate):

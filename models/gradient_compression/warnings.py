@@ -39,7 +39,7 @@ WARNINGS = {
 }
 
 NOTABLE_SLOWDOWN = 1e-3
-"""Share by which a plan must finish later than `uniform` for a warning. A tuning value."""
+"""Share by which a plan must finish later than `uniform` for a warning."""
 
 
 def warnings(instance: GradientCompression, chosen: IntArray) -> Iterator[PlanWarning]:

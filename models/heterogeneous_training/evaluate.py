@@ -4,8 +4,7 @@ A pipeline plan is first checked for consistency. `Iteration` then simulates it,
 against the search space, the available GPUs and their memory. Two other kinds of instance have
 their own evaluators: `scattered` devices, which a plan puts in a grid, and a `graph` of layers.
 
-A `Place` is the GPUs of a stage, with one part for each cluster. With interleaving, a stage's
-layers form several *chunks* (virtual stages).
+A `Place` is the GPUs of a stage, with one part for each cluster.
 """
 
 import math

@@ -2,8 +2,7 @@
 
 The states are the parameters, their optional secondary copy for the backward pass (hpZ of ZeRO++),
 the gradients and the optimizer state. The levels are those of the cluster, such as GPU, node and
-rack. A schedule is a choice of micro-batch size and activation recomputation. A class is a named
-set of identical layers.
+rack.
 
 `Precisions` names the collectives of a step. Each micro-batch all-gathers the parameters for its
 `forward` and `backward` pass, and reduce-scatters its `gradients`. Once per step, `sync` reduces

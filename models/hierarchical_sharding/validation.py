@@ -3,9 +3,7 @@
 The schemas in `input/` check single fields. `INPUT_ERRORS` documents the error codes for the
 reference, each with its meaning, an example and a fix.
 
-A layer *class* is a set of equally sized layers. A *level* is a tier of the network, such as the
-GPUs of a node, and its *fanout* is the number of units that it joins. With `policy.mixed`, layers
-may differ in their sharding.
+With `policy.mixed`, layers may differ in their sharding.
 """
 
 import itertools

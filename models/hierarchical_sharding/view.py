@@ -4,9 +4,7 @@ The evaluator, the bounds and the searches all read a `View` instead of the user
 narrower question, such as the cost of one layer or the best plan of one framework, they copy the
 view with `dataclasses.replace`.
 
-A layer class is a set of equally sized layers. A schedule is a choice of micro-batch size and
-activation recomputation. A unit is a set of parameters that is all-gathered at once, usually one
-layer. A shard group is a set of devices that together hold one copy of a state. An export is a
+A shard group is a set of devices that together hold one copy of a state. An export is a
 configuration file that the planner writes for a framework. The machine is a tree whose levels,
 innermost first, each have a fanout of children: 8 GPUs per node and 4 nodes, say.
 """

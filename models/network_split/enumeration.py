@@ -66,7 +66,7 @@ def optimum(instance: NetworkSplit) -> float | None:
         in_cloud, ready, device_time, link_time, cloud_time = stack.pop()
         node, *ready = ready
 
-        # The divisors are tuning values for operating on a bit mask and copying `ready`.
+        # The divisors estimate the work of operating on a bit mask and copying `ready`.
         work += 1 + n // 2048 + len(ready) // 16 + len(inputs[node]) + len(readers[node])
         if work > MAX_WORK and n > ALWAYS_ENUMERATED:
             return None

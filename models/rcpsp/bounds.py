@@ -29,9 +29,9 @@ from planner.models.rcpsp.view import View
 
 MAX_ACTIVITIES_FOR_CLIQUES = 600
 """The greedy search for cliques needs the longest paths between all pairs of activities, which take
-cubic time. A tuning value."""
+cubic time."""
 MAX_ACTIVITIES_FOR_INTERVALS = 150
-"""Energetic reasoning tests a quadratic number of intervals. A tuning value."""
+"""Energetic reasoning tests a quadratic number of intervals."""
 
 
 def find_impossible(view: View) -> CycleCertificate | DemandCertificate | None:

@@ -12,7 +12,7 @@ from planner.models.rcpsp.breaks import Shifts, extent
 from planner.models.rcpsp.fields import Activity, Fields
 
 MAX_SHIFT_CELLS = 20_000_000
-"""Limit on the number of shifts times the periods stored for each. A tuning value."""
+"""Limit on the number of shifts times the periods stored for each."""
 
 
 def break_issues(instance: Fields) -> Iterator[Issue]:

@@ -21,7 +21,7 @@ from planner.models.rcpsp.lags import distances, heads, tails
 from planner.models.rcpsp.view import View
 
 _MAX_HEADS = 256
-"""`one_machine` tries this many of the smallest heads per machine. A tuning value."""
+"""`one_machine` tries this many of the smallest heads per machine."""
 
 
 def incompatible(view: View) -> NDArray[np.bool_]:

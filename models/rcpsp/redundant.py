@@ -18,7 +18,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.rcpsp.cliques import greedy_cliques
 from planner.models.rcpsp.view import View
 
-# Each constraint makes propagation slower. These limits are tuning values.
+# Each constraint makes propagation slower.
 _MAX_PARAMETERS = 64
 """Values tried for the parameter of each function."""
 _MAPPINGS_PER_RESOURCE = 2

@@ -31,7 +31,7 @@ from planner.models.rcpsp.windows import frame as frame_of
 NOT_BEFORE, NOT_AFTER, IN_ORDER = 0, 1, 2
 """The kinds of facts."""
 
-# These tuning values keep a verification short.
+# These values keep a verification short.
 MAX_FACTS = 4000
 MAX_WORK = 50_000_000
 """Limit on facts times activities times periods."""

@@ -25,7 +25,7 @@ from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.lags import NEVER, distances, heads
 from planner.models.rcpsp.view import View
 
-# These tuning values limit the time of a search.
+# These values limit the time of a search.
 MAX_SEARCH_ACTIVITIES = 60
 """The most activities for which a search is tried."""
 STEPS = 4000

@@ -36,7 +36,7 @@ SCALE = 4096
 EXACT = 2**51
 """Sums of integers up to this size are exact in floating point, and so are their differences."""
 MAX_CELLS = 2_000_000
-"""Limit on the size of the relaxation's tables. A tuning value."""
+"""Limit on the size of the relaxation's tables."""
 ROUNDINGS = 5
 """The most rounded copies of one resource; see `capacities`."""
 

@@ -27,7 +27,7 @@ Node = NDArray[np.bool_]
 BY_MODE, BY_START = 0, 1
 """The kinds of branches."""
 
-# These tuning values let a verification finish within seconds.
+# These values let a verification finish within seconds.
 MAX_ACTIVITIES = 400
 MAX_WORK_PER_PASS = 2_000_000
 MAX_PAIR_CELLS = 500_000

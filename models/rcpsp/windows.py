@@ -27,11 +27,11 @@ from planner.models.rcpsp.redundant import cumulative_constraints
 from planner.models.rcpsp.view import View
 
 MAX_ACTIVITIES = 400
-"""The rules keep tables of all pairs of activities. A tuning value."""
+"""The rules keep tables of all pairs of activities."""
 MAX_HORIZON = 2000
-"""The longest horizon, since the rules keep tables by period. A tuning value."""
+"""The longest horizon, since the rules keep tables by period."""
 _BATCH_SIZE = 128
-"""Beginnings of intervals that energetic reasoning tests in one pass. A tuning value."""
+"""Beginnings of intervals that energetic reasoning tests in one pass."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,7 +27,7 @@ Curve = Callable[[FloatArray], FloatArray]
 BANDWIDTH_TOLERANCE = 1e-13
 """The relative width of the interval at which the search for a bandwidth stops."""
 POINTS_PER_ROUND = 200
-"""The number of bandwidths in each round of that search. A tuning value."""
+"""The number of bandwidths in each round of that search."""
 TARGET_TOLERANCE = 1e-11
 """The relative error that thousands of steps may add up; a target missed by less is reached."""
 

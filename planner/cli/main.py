@@ -134,8 +134,8 @@ def _tune_process(words: list[str]) -> None:
 
     verb = words[0] if words else None
 
-    # Imports make many objects and no garbage, so collect rarely, and not at all at exit.
-    # The threshold counts allocations between collections; both numbers are tuning values.
+    # Imports make many objects and no garbage, so collect rarely, and not at all at exit. The
+    # threshold counts allocations between collections.
     gc.set_threshold(500_000 if verb == "train" else 50_000)
     atexit.register(gc.freeze)
 

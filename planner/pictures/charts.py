@@ -1,7 +1,7 @@
 """Bar charts, line charts and heat maps, each drawn on a panel of `style.canvas`.
 
 Values are in base units, such as seconds or bytes, and NaN where there is none. Whatever is drawn
-with a label appears in the picture's legend. Sizes and limits are tuning values.
+with a label appears in the picture's legend.
 
 `axes` is always matplotlib's panel. `name_axis` puts names on the ticks of one of its two axes, and
 `measure_axis` puts numbers there, in a unit that suits the values.

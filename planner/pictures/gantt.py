@@ -2,8 +2,7 @@
 
 A `Timeline` lists bars, each with a start, an end, a *lane* (its row) and a *group* (its colour).
 These four are arrays with one entry per bar; `lane` and `group` index the names in `lanes` and
-`groups`. Up to `MAX_BARS` bars are drawn as boxes, and more as an image of their density. The
-constants are tuning values.
+`groups`. Up to `MAX_BARS` bars are drawn as boxes, and more as an image of their density.
 """
 
 import math

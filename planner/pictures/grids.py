@@ -1,7 +1,7 @@
 """Charts on a grid of cells: marks of an assignment, and the parts of a heat map.
 
 The cell in row i and column j is centred on (x, y) = (j, i), and row 0 is at the top.
-`charts.heat_map` puts the parts together. Lengths are in inches, and are tuning values.
+`charts.heat_map` puts the parts together. Lengths are in inches.
 """
 
 import math

@@ -1,7 +1,7 @@
 """Maps of networks: a layout of the nodes, and links whose width and colour show a value.
 
 `positions` [nodes, 2] are points in the unit square. `ends` [links, 2] has the two nodes of each
-link, so `positions[ends]` gives the links' `segments` [links, 2, 2]. Sizes are tuning values.
+link, so `positions[ends]` gives the links' `segments` [links, 2, 2].
 """
 
 from collections.abc import Sequence

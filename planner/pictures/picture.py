@@ -1,8 +1,8 @@
 """A figure with its title, caption and table, and its output as SVG, PNG or PDF.
 
-Output is reproducible: the same figure gives the same bytes. Lengths are in inches, and are tuning
-values. A plot that fails is replaced by a sentence, so that the rest of a report survives.
-Inside `styled()`, matplotlib uses the project's style instead of the user's settings.
+Output is reproducible: the same figure gives the same bytes. Lengths are in inches. A plot that
+fails is replaced by a sentence, so that the rest of a report survives. Inside `styled()`,
+matplotlib uses the project's style instead of the user's settings.
 """
 
 import functools

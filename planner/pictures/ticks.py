@@ -22,7 +22,7 @@ from planner.models.base.readable import natural_unit
 from planner.pictures.style import AXIS_MARGIN, ROW, SHARE, short
 from planner.results import shown
 
-# The constants of this module are tuning values, and lengths are in inches.
+# Lengths are in inches.
 NARROW_LOG_RANGE = 60
 """The ratio of largest to smallest value below which a log axis also has ticks at 2 and 5."""
 SIDE_MARGIN = 1.8

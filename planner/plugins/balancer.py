@@ -18,9 +18,9 @@ from planner.solvers.rebalancing.history import sampled, weighted_steps
 from planner.solvers.rebalancing.policy import move_counts, next_map, peak_sums
 
 SAME_MIX = 0.02
-"""L1 change in the experts' shares of the tokens that warrants another search. A tuning value."""
+"""L1 change in the experts' shares of the tokens that warrants another search."""
 SAME_BALANCE = 0.003
-"""Relative rise of the max/mean GPU load that warrants another search. A tuning value."""
+"""Relative rise of the max/mean GPU load that warrants another search."""
 
 
 @dataclass

@@ -15,7 +15,7 @@ TEXT_BYTES = 100_000
 _MARKUP_BYTES = 10
 """An allowance for the HTML tags around one cell."""
 _PROSE_LENGTH = 36
-"""A column with a cell of more characters than this is set as prose; a tuning value."""
+"""A column with a cell of more characters than this is set as prose."""
 
 Row = tuple[str, str]
 """A label and a text."""

@@ -25,9 +25,9 @@ from planner.solvers.contract import Answer, Run
 STEP_LIMITS = 2_000, 16_000, 128_000, 512_000
 """Steps allowed for one tree, round by round, so that no hard split holds up the others."""
 MAX_WASTED_STEPS = 250_000
-"""Steps in undecided trees after which a run without a time limit ends. A tuning value."""
+"""Steps in undecided trees after which a run without a time limit ends."""
 FALLBACK_BISECTIONS = 3
-"""Shorter periods tested for a split after a test has run out of steps. A tuning value."""
+"""Shorter periods tested for a split after a test has run out of steps."""
 REPORT_INTERVAL = 0.2
 """Minimum seconds between progress reports."""
 

@@ -30,8 +30,8 @@ from planner.solvers.engines.versions import require
 _POLL_SECONDS = 0.02
 
 # The grace period is the time that CBC gets to write its solution after SIGINT. The process that
-# starts CBC is itself killed after a grace period (`supervision._grace`), so these tuning values
-# keep CBC's shorter.
+# starts CBC is itself killed after a grace period (`supervision._grace`), so these values keep
+# CBC's shorter.
 _INTERRUPT_GRACE = 0.8
 """Seconds of grace after a user's interrupt."""
 _BASE_GRACE = 0.25

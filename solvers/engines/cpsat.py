@@ -36,9 +36,9 @@ from planner.solvers.engines.versions import require
 
 _POLL_SECONDS = 0.02
 _NEAR_LIMIT = 0.9
-"""Share of a time limit from which a stop is attributed to that limit; a tuning value."""
+"""Share of a time limit from which a stop is attributed to that limit."""
 _EARLY_SECONDS = 0.05
-"""Further seconds by which a stop may precede the wall-clock limit; a tuning value."""
+"""Further seconds by which a stop may precede the wall-clock limit."""
 _DEFAULT_WORKERS = 8
 """Independent of the cores: with few workers, CP-SAT may never prove an assignment optimal."""
 

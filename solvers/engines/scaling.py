@@ -16,7 +16,7 @@ from planner.models.base.arrays import FloatArray
 from planner.solvers.engines.linear import Linear
 
 _PASSES = 8
-"""Rounds of alternating row and column scaling; a tuning value."""
+"""Rounds of alternating row and column scaling."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)

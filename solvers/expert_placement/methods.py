@@ -44,7 +44,7 @@ _INITIAL_SOLUTION = f"{_HERE}.search.initial_solution:report_initial_solution"
 _EFFORT = "Multiplier for the search length; 1 by default."
 _PARTITIONING_OBJECTIVES = ("affinity", "max_link", "fan_out")
 _MAX_QUICK_VITERBI_WORK = 2e7
-"""The most work for which `viterbi` counts as quick. A tuning value."""
+"""The most work for which `viterbi` counts as quick."""
 
 Refusal = Callable[[ExpertPlacement], str | None]
 

@@ -30,7 +30,7 @@ from planner.solvers.gradient_compression.prices import (
 )
 
 BEAM_WIDTHS = (128, 1024, 8192, 65536)
-"""Partial plans that each pass keeps for their bound. These are tuning values."""
+"""Partial plans that each pass keeps for their bound."""
 MAX_PARTIAL_PLANS = 50_000_000
 """Partial plans that one pass may form: some seconds, and 400 MB to trace its plan back."""
 

@@ -37,7 +37,7 @@ from planner.solvers.engines.prices import best_price, least_price
 RELATIVE_TOLERANCE = 1e-12
 """Relative differences of prices or objectives up to this size are treated as rounding error."""
 PRICE_DISCOUNTS = np.geomspace(1e-9, 0.9, 40)
-"""Shares by which `_round_relaxation` lowers the price in turn. These are tuning values."""
+"""Shares by which `_round_relaxation` lowers the price in turn."""
 
 
 def infeasible_answer(instance: GradientCompression) -> Answer | None:

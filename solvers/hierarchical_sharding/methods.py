@@ -1,7 +1,7 @@
 """Registry of the methods of hierarchical sharding, in the order in which `auto` tries them.
 
-A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. `auto`
-takes the first method that accepts the instance and suits it. These fields describe a `Method`:
+`auto` takes the first method that accepts the instance and suits it. These fields describe a
+`Method`:
 
 - `refuses` returns why it cannot run, and `fits` why `auto` selects it; otherwise they give `None`.
 - `proves` is `exact` if it proves optimality, and `bounded` if it returns a lower bound.
@@ -31,7 +31,7 @@ SECONDS_PER_DEVICE = 3e-6
 SECONDS_PER_PLAN = 2e-7
 """Estimated time of a certificate check, per enumerated plan."""
 QUICK_SECONDS = 0.1
-"""If an evaluation takes longer, a time limit is enforced in a worker process; a tuning value."""
+"""If an evaluation takes longer, a time limit is enforced in a worker process."""
 _BASELINES = {
     "ddp": "Plain data parallelism (DDP): everything replicated.",
     "zero1": "ZeRO stage 1: optimizer state sharded over all devices.",

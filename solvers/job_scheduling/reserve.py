@@ -4,7 +4,7 @@ The rule has two settings. The *threshold*, `short_task`, is the longest task ti
 short, and `reserved` is the number of cores that long tasks may not take. A few thresholds are
 taken from the gaps between the task times, and `reserved` is searched for each of them.
 
-Task times are in integer ticks, of which a second has `SECOND`. The constants are tuning values.
+Task times are in integer ticks, of which a second has `SECOND`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -32,7 +32,6 @@ from planner.solvers.engines.outcome import is_closed
 from planner.solvers.job_scheduling import MAX_ORDERED_JOBS, MAX_SIMULATED_TASKS
 from planner.solvers.job_scheduling.reserve import short_task_thresholds, tune_reserve
 
-# Tuning values.
 _HOLD_WIDTHS = (3.0, 1.5, 6.0)
 """The rule `hold` lets a job keep its cores between tasks, which saves the delay of moving them.
 The width scales how many it may take: few suit a long queue, and many an empty cluster."""

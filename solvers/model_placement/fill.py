@@ -34,7 +34,7 @@ from planner.solvers.engines.prices import Relaxation, best_prices
 from planner.solvers.model_placement.greedy import INFEASIBLE, by_popularity, pinned_copies, score
 from planner.solvers.model_placement.packing import Packing, unpinned_copies
 
-# All of these are tuning values. Successive rounds cycle through the first two.
+# Successive rounds cycle through the first two.
 COPY_TIME_SHARES = (0.95, 1.0, 0.9, 0.8)
 """The share of a node's time that one copy may take. Larger copies are fewer and save memory, but
 leave their nodes no time for other models."""

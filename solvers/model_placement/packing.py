@@ -18,9 +18,9 @@ from planner.solvers.contract import Run
 from planner.solvers.model_placement.greedy import ROUNDING, complete, pinned_copies
 
 MARGINAL_COPIES = 10
-"""How many of the best unpacked copies stand for those that might fill a gap. A tuning value."""
+"""How many of the best unpacked copies stand for those that might fill a gap."""
 MIN_GAIN_FACTOR = 1e-3
-"""Scales the gain below which a swap is not worth making. A tuning value."""
+"""Scales the gain below which a swap is not worth making."""
 
 # The rows of a packing's arrays: the scarcer of GPU memory and slots, the other one, and time.
 _SCARCE_ROW, _AMPLE_ROW, _TIME_ROW = range(3)

@@ -112,7 +112,7 @@ class Elimination:
         self._forward(tables, lambda: None)
         optimum = _optimum(tables)
 
-        # Start well below a variable's mean share of the time. 16 and 3 are tuning values.
+        # Start well below a variable's mean share of the time.
         threshold = optimum / (16 * len(self.costs.variables))
         pending = {variable for variable in wanted if self.factors.sizes[variable] > 1}
         losses: dict[int, FloatArray] = {}

@@ -20,9 +20,9 @@ from planner.models.operator_sharding.tables.factors import (
 )
 
 MAX_WORK = 2e10
-"""The most entries in all joins of one elimination. A tuning value."""
+"""The most entries in all joins of one elimination."""
 MAX_TOTAL_ENTRIES = 400_000_000
-"""The most entries in all tables that one elimination keeps. A tuning value."""
+"""The most entries in all tables that one elimination keeps."""
 
 
 class Bucket(NamedTuple):

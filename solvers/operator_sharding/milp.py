@@ -26,10 +26,9 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.operator_sharding import baselines, pricing
 
 MAX_QUICK_COLUMNS = 100_000
-"""Up to this size, the method `auto` prefers the ILP to variable elimination on relaxed costs. A
-tuning value."""
+"""Up to this size, the method `auto` prefers the ILP to variable elimination on relaxed costs."""
 MAX_COLUMNS = 600_000
-"""A larger program is not built. A tuning value."""
+"""A larger program is not built."""
 
 _SOURCE_AXIS, _READER_AXIS = 0, 1
 """The axes of a term's table."""

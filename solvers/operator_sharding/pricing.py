@@ -52,7 +52,6 @@ from planner.solvers.operator_sharding.search_tree import TreeNode
 from planner.solvers.operator_sharding.splicing import fill, rounded, splice
 
 # Work is counted in estimated seconds, not by the clock, so every machine returns the same plan.
-# These limits and estimates are tuning values.
 GOOD_GAP = 2e-3
 WORK_WITH_GOOD_GAP = 1.0
 """The search ends after this much work if it is within `GOOD_GAP` and no gap was requested."""

@@ -21,9 +21,9 @@ from planner.models.passing_order.view import Arc, Times, View
 StayKey = tuple[int, bool, float, int]
 """Sorts the stays in a place: (tick of entry, comes from outside, tick of leaving, stay)."""
 MAX_REBOOKED = 8
-"""Robots that are rebooked together. A tuning value."""
+"""Robots that are rebooked together."""
 SHUFFLE_PROBABILITY = 0.2
-"""How often these robots are rebooked in a new random order. A tuning value."""
+"""How often these robots are rebooked in a new random order."""
 
 
 def entry_order_key(view: View, times: Times, index: int) -> StayKey:

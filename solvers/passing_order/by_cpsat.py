@@ -36,8 +36,7 @@ def solve(instance: PassingOrder, run: Run) -> Answer:
     search = Search(view, run)
     search.begin()
 
-    # Each step gets a share of the remaining time; these are tuning values. A small fleet leaves
-    # time for CP-SAT.
+    # Each step gets a share of the remaining time. A small fleet leaves time for CP-SAT.
     is_small = view.pair_count <= FEW_PAIRS
     share = 0.4 if is_small else 1.0
     search.improve(0.3 * share, patience=1)  # Local search, until one sweep gains nothing.

@@ -35,9 +35,9 @@ from planner.solvers.passing_order.booking import Bookings, entry_order_key
 from planner.solvers.passing_order.groups import Tree, conflicts, merge_groups, solve_group
 
 FEW_STAYS = 60
-"""A fleet with at most this many stays is also solved as a single group. A tuning value."""
+"""A fleet with at most this many stays is also solved as a single group."""
 FLEET_SPLITS = 1_500
-"""The branchings allowed in that group's tree. A tuning value."""
+"""The branchings allowed in that group's tree."""
 BOOKING_TRIES = 50
 """The orders of booking that are tried if there is no other first plan."""
 _SECONDS_PER_EVENT = 4e-5

@@ -28,7 +28,6 @@ from planner.solvers.rank_placement.starts import best_start
 _EFFORT_PER_NODE = 500_000
 """About 30 ms of search."""
 _MAX_EFFORT = 400_000_000
-"""A tuning value."""
 _MAX_TRADE_ROUTES = 1024
 """The most routes with which the search also has *trade-off rounds*.
 

@@ -28,7 +28,6 @@ from planner.solvers.rank_placement.exchanges import BATCH, ExchangeSampler
 from planner.solvers.rank_placement.loads import Loads
 from planner.solvers.rank_placement.permutations import random_permutations
 
-# These constants are tuning values.
 _PATIENCE = 200
 """Steps without a better order after which a round ends."""
 _PATIENCE_AFTER_SUCCESS = 3 * _PATIENCE

@@ -14,7 +14,6 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rank_placement.cables import Cables
 from planner.solvers.rank_placement.loads import Loads
 
-# This constant, and the probabilities of the moves, are tuning values.
 BATCH = 64
 """Pairs of nodes that one step of the search tries."""
 

@@ -24,7 +24,6 @@ from planner.models.base.arrays import IntArray
 from planner.models.rank_placement.groups import Grouping
 from planner.solvers.rank_placement.swap_gains import SwapGains
 
-# All of these constants are tuning values.
 LAYOUTS_IMPROVED = 12
 """Layouts that reach steps 2 and 3 in the first pass."""
 WORK = 30_000_000

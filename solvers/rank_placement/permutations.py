@@ -4,8 +4,6 @@ An order gives each of the job's `nodes` positions a node, and lists the spare n
 The positions form a grid of `width` columns, with position = stage * width + column; a column is a
 pipeline. A *move* says for each position where its new node comes from, so it turns `order` into
 `order[move]`.
-
-The probabilities of the moves, and their number, are tuning values.
 """
 
 import numpy as np

@@ -33,7 +33,7 @@ from planner.solvers.rcpsp.incumbent import SOLVER, Incumbent
 from planner.solvers.rcpsp.shaving import PROBES, Stop, proof_of, refuted
 from planner.solvers.rcpsp.tabu import Tabu, is_shop
 
-# These tuning values keep the opening within some tenths of a second.
+# These values keep the opening within some tenths of a second.
 _MAX_OPENING_ACTIVITIES = 400
 _OPENING_POPULATION = 48
 _OPENING_PROBES = 60
@@ -44,7 +44,7 @@ _MAX_PROVABLE_RATIO = 1.1
 """Shaving seldom closes a larger ratio of makespan to bound, unless there are few activities."""
 _FEW_ACTIVITIES = 45
 _CELLS_PER_PROBE = 2500
-"""Activities times periods above which a probe counts as more than one. A tuning value."""
+"""Activities times periods above which a probe counts as more than one."""
 
 
 def opening(instance: Rcpsp, run: Run) -> Answer | None:

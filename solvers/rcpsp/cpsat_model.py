@@ -22,7 +22,7 @@ from planner.models.rcpsp.lags import distances, heads, tails
 from planner.models.rcpsp.view import View
 from planner.solvers.engines.cp_model import load_cp_model
 
-# Larger projects get no order variables, whose number grows quadratically. Both are tuning values.
+# Larger projects get no order variables, whose number grows quadratically.
 _MAX_ORDER_VARIABLES = 3000
 _MAX_ORDERED_ACTIVITIES = 600
 

@@ -13,7 +13,6 @@ A population is an array (p, n): the starts of n activities in p schedules. In e
    evolutionary algorithms").
 
 Every few generations the whole population is *mirrored*, which reverses the direction of time.
-All constants are tuning values.
 """
 
 from collections.abc import Callable, Iterator

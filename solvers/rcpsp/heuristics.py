@@ -6,7 +6,7 @@ search with CP-SAT. The `Incumbent` is shared with other threads. It holds the b
 clock may influence the result.
 
 A call ends after its `seconds`, which may be infinite, or after the iterations that its `effort`
-allows: each level from 0 on triples them. All sizes in this file are tuning values.
+allows: each level from 0 on triples them.
 """
 
 import math

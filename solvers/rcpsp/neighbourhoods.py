@@ -18,7 +18,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.rcpsp.view import View
 
 _SEGMENT_FACTORS = (1, 1, 2, 4)
-"""Activities in the segment per freed one; one of these tuning values is drawn."""
+"""Activities in the segment per freed one; one of these values is drawn."""
 
 
 def around(view: View, start: IntArray, size: int, rng: np.random.Generator) -> View:

@@ -19,8 +19,7 @@ For example, the improver spends at most these seconds on 100 activities without
     1       6         1.8   -         6
     2       18        5.4   -         18
 
-With a time limit, a step also ends after its share of the remaining time. All numbers are tuning
-values.
+With a time limit, a step also ends after its share of the remaining time.
 """
 
 import math

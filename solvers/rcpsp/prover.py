@@ -6,8 +6,6 @@ excluded to close the gap.
 
 CP-SAT has two models. The *interval* model suits any project. The *time-indexed* model proves
 faster, but it grows with the activities' time windows, so it needs a short makespan.
-
-All shares of time and seconds in this file are tuning values.
 """
 
 import math

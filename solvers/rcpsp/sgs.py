@@ -136,8 +136,8 @@ def _trials(view: View, run: Run, samples: int) -> Iterator[tuple[str, FloatArra
         yield "serial", priority
         yield "parallel", priority
 
-    # Two samples in three are near the best schedule. The third perturbs the latest finish times,
-    # by a share of their range that is a tuning value.
+    # Two samples in three are near the best schedule. The third perturbs the latest finish times by
+    # a share of their range.
     rng = run.rng("samples")
     latest_finish = priorities(view, "lft")
     spread = 0.2 * (latest_finish.max() - latest_finish.min() + 1.0)

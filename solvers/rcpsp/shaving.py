@@ -49,7 +49,7 @@ Stop = Callable[[], bool]
 PROBES = 1000
 """The default number of probes for proving a solver-reported bound of a small project."""
 _MIN_FACTS_PER_PASS = 8
-"""A tuning value; see `_Shaver.shave_starts`."""
+"""See `_Shaver.shave_starts`."""
 
 
 def improved_bounds(

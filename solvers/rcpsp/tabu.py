@@ -22,9 +22,9 @@ from planner.models.rcpsp.view import View
 from planner.solvers.rcpsp.generation import has_cycle
 
 _TENURE = (4, 10)
-"""Range of the number of moves for which a reversed pair stays tabu. A tuning value."""
+"""Range of the number of moves for which a reversed pair stays tabu."""
 _PATIENCE = 2500
-"""Moves without a gain after which the search returns to its best schedule. A tuning value."""
+"""Moves without a gain after which the search returns to its best schedule."""
 
 Move = tuple[list[int], bool]
 """`(segment, is_forward)`: consecutive activities on a machine, and the direction of the move.

@@ -17,14 +17,14 @@ from planner.solvers.rebalancing import Float32Array, FloatArray, IntArray
 from planner.solvers.rebalancing.forecast import Forecast, on_grid
 
 SHARPNESS = 2.0
-"""A tuning value in the choice of b, which is 1 / sqrt((d / SHARPNESS)^2 + v).
+"""A constant in the choice of b, which is 1 / sqrt((d / SHARPNESS)^2 + v).
 
 Here d is the standard deviation of the mean times across the GPUs, and v is their mean variance
 over time. So b is SHARPNESS / d if loads do not vary, and 1 / sqrt(v) if that variation
 dominates. A larger b would overrate the variation, because the GPUs' loads are correlated.
 """
 RESCALE_FACTOR = 1.4
-"""A layer is recomputed once its ideal b exceeds the b in use by this factor. A tuning value."""
+"""A layer is recomputed once its ideal b exceeds the b in use by this factor."""
 MIN_LARGEST_TERM = 1e-3
 """A layer is also recomputed once its largest term, which starts at 1, has fallen below this."""
 SQUARINGS = 5

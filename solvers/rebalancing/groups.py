@@ -21,7 +21,7 @@ from planner.solvers.rebalancing.replicas import holds, occurrences, tally
 from planner.solvers.rebalancing.search import descend
 
 GROUP_PRICE = 0.005
-"""Minimum gain for which a group changes node, relative to a node's mean load. A tuning value."""
+"""Minimum gain for which a group changes node, relative to a node's mean load."""
 
 # Priorities for a spare slot that rank below every load.
 _ALREADY_ON_GPU = -1.0

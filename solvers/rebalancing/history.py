@@ -7,8 +7,6 @@ between their mixes.
 
 `sampled` thins a window out as it ages. `weighted_steps` predicts the next window: it drops the
 windows before the latest jump in the mix, and weights the others by their age.
-
-The thresholds are tuning values.
 """
 
 from typing import NamedTuple

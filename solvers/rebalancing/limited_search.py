@@ -9,7 +9,7 @@ replica that a GPU has to fetch. Moves may be limited in total, and for each GPU
 
 `forecast` models the experts' loads. `drift` is the relative standard deviation of their unforeseen
 change, and `DRIFT` its default. `rules.is_move` [L, G, E] says whether putting an expert on a GPU
-counts as a move. The constants are tuning values.
+counts as a move.
 """
 
 import numpy as np

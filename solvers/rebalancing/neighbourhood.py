@@ -22,7 +22,7 @@ from planner.solvers.rebalancing.forecast import Forecast
 from planner.solvers.rebalancing.replicas import even_shares
 
 FREE_MOVE = 0.3
-"""Moves charged to a change that needs none, if the loads do not vary. A tuning value."""
+"""Moves charged to a change that needs none, if the loads do not vary."""
 MOVES_BY_ACCESS = np.array([0, 1, np.inf], np.float32)
 """Moves for a GPU to receive an expert, by *access code*: 0 is free, 1 a move, and 2 `BARRED`."""
 BARRED = np.uint8(2)

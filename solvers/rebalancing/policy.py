@@ -12,8 +12,6 @@ An *expert group* is a set of experts that should share a node.
 4. Descend on a bound on the expected peak GPU load, within the budget of moves.
 5. Accept a new layer if it lowers the peaks of the recorded steps, or if it gathers a group that
    was spread over several nodes.
-
-The constants are tuning values.
 """
 
 import numpy as np

@@ -16,7 +16,7 @@ from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
 from planner.solvers.rebalancing.forecast import Forecast
 
 RISK = 1.0
-"""Standard deviations that are added to an expert's mean load. A tuning value."""
+"""Standard deviations that are added to an expert's mean load."""
 TIE_BREAK = 1e-3
 """Weight of a GPU's other load in the choice of a slot. It is small, to decide only near ties."""
 

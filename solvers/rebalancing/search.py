@@ -10,8 +10,6 @@ busiest GPU (the *source*), and makes the changes that the budget allows. A GPU 
 change is *settled*: it is skipped until a change involves it, as with don't-look bits.
 
 `swap_in_teams` is a faster first phase, which makes many swaps per layer in each round.
-
-The constants are tuning values.
 """
 
 from collections.abc import Callable

@@ -37,7 +37,7 @@ _CPSAT_OPTIONS = {"num_workers": 1, "linearization_level": 2, "cp_model_presolve
 counting argument rules out a ring."""
 
 RING_TIME_SHARE = 0.75
-"""The share of the time limit for finding the ring. A tuning value."""
+"""The share of the time limit for finding the ring."""
 
 
 def with_ring(

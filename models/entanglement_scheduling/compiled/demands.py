@@ -1,9 +1,8 @@
 """Compilation of the workload (listed demands, random demands or tasks) to periodic demands.
 
-Time is divided into slots. A demand asks for entangled pairs between two nodes; if it is admitted,
-it runs a protocol once in each period. A rigid task is a demand whose period and qubit usage are
-given in the input. This module gives both the same form, `DemandSpec`: it replaces node names by
-indices, and converts rates and jitter limits to slots.
+A rigid task is a demand whose period and qubit usage are given in the input. This module gives both
+the same form, `DemandSpec`: it replaces node names by indices, and converts rates and jitter limits
+to slots.
 
 `limits.rates` says what a rate counts: runs of the protocol (`scheduled`), or pairs that arrive
 (`delivered`). `rate_of(n, slots, slot)` is n / (slots * slot) in Hz, for slots of `slot` seconds.

@@ -1,8 +1,7 @@
 """The quantum network as arrays: qubit pools of the nodes, link settings and noise parameters.
 
-Each node has two pools of interchangeable qubits. Communication qubits generate entangled pairs
-over the node's links, and storage qubits only hold them. A link offers one or more settings, each
-with its own fidelity and rate.
+Communication qubits generate entangled pairs over the node's links, and storage qubits only hold
+them. A link offers one or more settings, each with its own fidelity and rate.
 
 With a qubit budget, the planner decides how many communication qubits each node gets. The count in
 the input is then the node's minimum, and the rest of the budget is called spare. An allocation

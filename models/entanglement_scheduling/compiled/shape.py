@@ -1,9 +1,8 @@
 """Shapes: reservation tables that say when a protocol holds qubits of which pool.
 
-A pool is a set of interchangeable qubits: the communication qubits or the storage qubits of one
-node. A repetition is one run of a protocol, and its shape is all that a scheduler needs to know
-about it. The resource profile of a shape is the number of qubits held, by pool and time slot.
-`capacity` is the number of qubits in each pool.
+A repetition is one run of a protocol, and its shape is all that a scheduler needs to know about it.
+The resource profile of a shape is the number of qubits held, by pool and time slot. `capacity` is
+the number of qubits in each pool.
 """
 
 from dataclasses import dataclass

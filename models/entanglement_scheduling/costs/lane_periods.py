@@ -8,7 +8,7 @@ times as many qubits at once. `_period_costs` weighs both effects.
 
 `reference_for` first picks one protocol per demand. `choose_periods` then tries every hyperperiod,
 the time after which the schedule repeats, and gives each demand its cheapest divisor as the period.
-Periods are in slots. A pool is the communication qubits or the storage qubits of one node.
+Periods are in slots.
 """
 
 from bisect import bisect_left

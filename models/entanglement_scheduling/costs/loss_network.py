@@ -22,7 +22,7 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.entanglement_scheduling.compiled.traffic import Traffic
 
 MAX_ITERATIONS = 500
-"""A tuning value. An allocation that needs more iterations is reported as not converged."""
+"""An allocation that needs more iterations is reported as not converged."""
 FIRST_STEP = 0.5
 """The first step size: the share of the residual by which an iteration moves."""
 STEP_RANGE = (0.05, 10.0)

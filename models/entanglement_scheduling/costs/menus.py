@@ -10,8 +10,6 @@ menu of an odd base b has the periods of b 2^i and 3 b 2^i slots; for the base 5
 2. Unless the slot is fixed, it chooses one that is short enough to resolve these periods.
 3. For a given base, `Menus.options` takes the menu's periods within a demand's range. For each, it
    returns protocols whose links generate for just long enough to reach the rate in that period.
-
-The numeric factors in this module are tuning values, unless a reason is given.
 """
 
 from collections.abc import Iterable

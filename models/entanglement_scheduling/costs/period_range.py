@@ -5,7 +5,7 @@ protocols that reach the demand's fidelity. It gives for each its success probab
 its load (the busy time of its busiest qubits) and the most lanes that fit.
 
 Of the protocols that also reach the rate, those with little qubit time per delivered pair are
-called *useful*. Times are in seconds, and the constants are tuning values.
+called *useful*. Times are in seconds.
 """
 
 from typing import NamedTuple

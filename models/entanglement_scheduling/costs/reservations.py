@@ -1,7 +1,5 @@
 """Enumeration of the smallest sets of standing reservations that serve a demand.
 
-A reservation of size m permanently holds m memories (communication qubits) at both ends of each
-link of a route. Each link runs in one of its settings, which trade fidelity against rate.
 A reservation *promises* its predicted rate and fidelity, less a safety margin.
 
 A candidate is one or more reservations whose promised rates add up to a demand's rate, each at the
@@ -11,7 +9,7 @@ demand's fidelity. Solvers choose one candidate per admitted demand. `candidates
 2. Split the rate among several routes, in a limited number of ways.
 3. Drop each candidate that holds at least as many memories as another at every node.
 
-The limits below are tuning values that bound the work.
+The limits below bound the work.
 """
 
 import itertools

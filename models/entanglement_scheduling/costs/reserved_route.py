@@ -1,8 +1,7 @@
 """What one standing reservation means in the network: its nodes, memories, delivery and name.
 
-A reservation of size m permanently holds m memories (communication qubits) at both ends of each
-link of a route. Each link runs in one of its settings, which trade fidelity against rate. The links
-are listed from the node that makes the request: the demand's source, or its target if `reverse`.
+The links are listed from the node that makes the request: the demand's source, or its target if
+`reverse`.
 """
 
 from collections.abc import Iterable

@@ -1,11 +1,9 @@
 """Sizing of a standing reservation on one route: the fewest memories that promise a given rate.
 
-A reservation of size m permanently holds m memories (communication qubits) at both ends of each
-link of a route. Each link runs in one of its settings, which trade fidelity against rate. The
-promised rate and fidelity are the predicted ones, less a safety margin.
+The promised rate and fidelity are the predicted ones, less a safety margin.
 
 `routes_for` gives the routes of a demand. A `Route` tries several choices of settings, from either
-end, and finds sizes by exponential search. The limits below are tuning values that bound the work.
+end, and finds sizes by exponential search. The limits below bound the work.
 """
 
 import bisect

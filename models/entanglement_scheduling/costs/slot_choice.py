@@ -4,7 +4,7 @@ Durations are rounded to slots, so a short slot loses less time. But the hyperpe
 a schedule repeats, is limited in slots, so the slot must not be too short either.
 
 A demand's `PeriodRange` describes its useful protocols, which are those that reach its rate with
-little qubit time. The counts below are tuning values.
+little qubit time.
 """
 
 import numpy as np

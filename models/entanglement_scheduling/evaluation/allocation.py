@@ -30,7 +30,7 @@ VIOLATIONS = {
     ),
 }
 MAX_PHASES = 64
-"""Most starts within a period that `budget_to_admit` tries. A tuning value."""
+"""Most starts within a period that `budget_to_admit` tries."""
 
 
 def peak_occupation(view: View, timetable: Timetable, pools: int) -> IntArray:

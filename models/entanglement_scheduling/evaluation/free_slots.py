@@ -1,6 +1,5 @@
 """First-fit search for the start times of one more periodic demand in a fixed schedule.
 
-The schedule repeats after the hyperperiod of H slots, and has P pools of interchangeable qubits.
 The new demand must run its protocol once in each window; the windows are consecutive, and last one
 period each. The protocol's shape says when, in its `length` slots, it holds qubits of which pool.
 

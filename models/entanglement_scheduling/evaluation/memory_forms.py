@@ -1,8 +1,8 @@
 """Vectorised evaluation of the two kinds of plan that only assign memories, and have no timetable.
 
-A memory is a communication qubit. An array form encodes a plan as an integer vector, and its
-`score` returns the objective and feasibility of a stack of such vectors. Its `axes` name the
-vector's entries, and `work_size` is the entries per plan of the largest temporary array.
+An array form encodes a plan as an integer vector, and its `score` returns the objective and
+feasibility of a stack of such vectors. Its `axes` name the vector's entries, and `work_size` is the
+entries per plan of the largest temporary array.
 
 - `RouteMemories` is for standing reservations, in which a demand keeps its own memories along a
   route. The vector has the size of each reservation. Its link settings are fixed: they come from a

@@ -1,8 +1,8 @@
 """Check of the cumulative resource constraints: no pool has more qubits in use than it owns.
 
-A pool is a set of interchangeable qubits. Pool 2v is the communication qubits of node v, and is
-named `<node>-C`; pool 2v + 1 is its storage qubits, `<node>-S`. A *rigid* workload names the very
-qubits that each task uses. Each qubit is then a pool of its own, such as `<node>-C0`.
+Pool 2v is the communication qubits of node v, and is named `<node>-C`; pool 2v + 1 is its storage
+qubits, `<node>-S`. A *rigid* workload names the very qubits that each task uses. Each qubit is then
+a pool of its own, such as `<node>-C0`.
 
 A timetable holds qubits in intervals of slots, and repeats after the hyperperiod of H slots. The
 check counts the intervals that cover each slot. In cyclic time (`view.wraps`), intervals may cross

@@ -1,12 +1,11 @@
 """Assignment of physical qubits to reservations, by circular-arc graph colouring.
 
-A pool is a set of interchangeable qubits, and a reservation holds one of them for an interval of
-slots. The schedule repeats after the hyperperiod, so the reservations of a pool are arcs on a
-cycle. Its qubits are the colours, and overlapping arcs need different colours.
+A reservation holds one qubit of a pool for an interval of slots. The schedule repeats after the
+hyperperiod, so the reservations of a pool are arcs on a cycle. Its qubits are the colours, and
+overlapping arcs need different colours.
 
 Greedy colouring in order of start is exact if no arc wraps around. The general problem is NP-hard
-(Garey, Johnson, Miller and Papadimitriou 1980), so the search may miss a colouring. Its limits are
-tuning values.
+(Garey, Johnson, Miller and Papadimitriou 1980), so the search may miss a colouring.
 """
 
 import numpy as np

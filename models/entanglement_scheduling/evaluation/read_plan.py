@@ -1,9 +1,8 @@
 """Parsing of a plan into a timetable, with the checks that the plan is well formed.
 
-An admitted demand repeats its protocol once per period, and the whole timetable repeats after the
-*hyperperiod*. A plan has one row per admitted demand. Its columns are arrays: `demand`, `protocol`
-(indices into the list `protocols`), and the `start` slot of every repetition, row after row.
-`parse_plan` works in three steps, and stops at the first that finds a violation:
+A plan has one row per admitted demand. Its columns are arrays: `demand`, `protocol` (indices into
+the list `protocols`), and the `start` slot of every repetition, row after row. `parse_plan` works
+in three steps, and stops at the first that finds a violation:
 
 1. Check the indices and lengths of the columns.
 2. Find each row's shape (when it holds which qubits) and quality (fidelity and success

@@ -51,7 +51,7 @@ WARNINGS = {
 LOW_SHARE = 0.9
 """Share of the requested rate below which the expected rate of a demand is a warning."""
 NOTED_SHARE = 0.99
-"""Share of the requested rate below which the expected rate gets a note. Both are tuning values."""
+"""Share of the requested rate below which the expected rate gets a note."""
 SEPARABLE = 0.5
 """Fidelity up to which a Werner state is not entangled."""
 LOSSLESS_REACH = 30_000.0

@@ -23,7 +23,7 @@ from planner.models.entanglement_scheduling.input.slot import (
 SWAP_TIME = 1e-3
 """Seconds for gates, readout and signalling in a metropolitan network."""
 MAX_ROUTED_LINKS = 200
-"""Links up to which timetables get alternative routes; a tuning value."""
+"""Links up to which timetables get alternative routes."""
 MAX_ROUTING_WORK = 200_000
 """Demands times links up to which reservations get alternative routes."""
 

@@ -1,8 +1,8 @@
 """Input schema of an instance: topology, hardware, workload, objective and limits.
 
 A *demand* asks for entangled pairs between two nodes. It is served by repeating a *protocol*, which
-generates pairs on links (*generations*) and then swaps and distils them. Time is divided into
-slots. A *task* is a demand that states its use of qubits directly.
+generates pairs on links (*generations*) and then swaps and distils them. A *task* is a demand that
+states its use of qubits directly.
 """
 
 from collections.abc import Sequence

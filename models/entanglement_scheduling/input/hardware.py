@@ -1,8 +1,7 @@
 """Input schema of the hardware (timing, noise, link models) and of the protocol search.
 
-A generation is a run of attempts on one link that should yield one entangled pair, and its herald
-is the signal that an attempt has succeeded. Generations are fitted if the planner chooses the
-length of each to suit its demand; see `Hardware.link_success`.
+Generations are fitted if the planner chooses the length of each to suit its demand; see
+`Hardware.link_success`.
 
 A timetable lets demands share qubits by the clock, whereas a standing reservation gives a demand
 its own qubits. "Version 2" means an input file with `schema_version: 2`, which has other defaults.

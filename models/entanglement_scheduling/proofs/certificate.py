@@ -1,8 +1,7 @@
 """Certificates of bounds and of infeasibility, which `check` verifies without a solver.
 
-A demand asks for entangled pairs between two nodes. If it is admitted, it runs one of its candidate
-protocols once in each period; these periods are its windows. A pool is the communication qubits or
-the storage qubits of one node. Demands, the P pools and the n nodes are given by their indices.
+An admitted demand runs one of its candidate protocols once in each period; these periods are its
+windows. Demands, the P pools and the n nodes are given by their indices.
 
 `value` is the proven bound. It is a lower bound for the objective `latency`, and an upper bound for
 the objectives that are maximised. Fields whose names end in `price` hold dual variables.

@@ -1,9 +1,6 @@
 """Conflict sets: proof by memoised backtracking that some demands cannot all be admitted.
 
-An admitted demand runs one of its alternatives (candidate protocols) once in each of its windows,
-which are consecutive intervals of one period. The shape of an alternative says when it holds qubits
-of which pool (set of interchangeable qubits). A set of demands conflicts if every choice of
-alternatives and starts overloads a pool.
+A set of demands conflicts if every choice of alternatives and starts overloads a pool.
 
 With harmonic periods (each divides the next) and non-cyclic time, windows nest: a window of 8 slots
 consists of two windows of 4, and no run with a period of 4 or less crosses from one to the other.

@@ -1,8 +1,8 @@
 """Brute-force optimum of a tiny instance.
 
-An admitted demand runs one of its alternatives (candidate protocols) once in each period p. The
-schedule repeats after the hyperperiod of H slots, so the demand has H / p repetitions. Together,
-the running protocols must never hold more qubits than any of the P pools has.
+An admitted demand runs one of its alternatives once in each period p. The schedule repeats after
+the hyperperiod of H slots, so the demand has H / p repetitions. Together, the running protocols
+must never hold more qubits than any of the P pools has.
 
 All choices of admitted demands and their alternatives are sorted by objective value. The first one
 for which backtracking finds feasible start times is optimal.

@@ -1,10 +1,9 @@
 """Multiple-choice knapsack bound on the qubit-slots of one pool, by dynamic programming.
 
-A pool is the communication or storage qubits of one node. Within the hyperperiod, after which the
-schedule repeats, it offers its number of qubits times that many time slots. The items of the
-knapsack are the alternatives (candidate protocols) of the demands. An item's weight is the
-qubit-slots that all its repetitions take of the pool, and its value is its objective coefficient.
-Start times and all other pools are ignored, so the optimum is an upper bound.
+Within the hyperperiod, after which the schedule repeats, it offers its number of qubits times that
+many time slots. The items of the knapsack are the alternatives of the demands. An item's weight is
+the qubit-slots that all its repetitions take of the pool, and its value is its objective
+coefficient. Start times and all other pools are ignored, so the optimum is an upper bound.
 """
 
 from fractions import Fraction

@@ -1,8 +1,5 @@
 """Lagrangian bound that dualises the constraint "one start in each window".
 
-A schedule repeats after the hyperperiod of H slots. An admitted demand runs one of its alternatives
-(candidate protocols) once in each of its windows, which are consecutive intervals of one period.
-
 A certificate names groups of qubit pools, and each group gets its own copy of the schedule. If a
 demand's alternative uses the group, that copy must have a start in each window of the demand. This
 constraint is relaxed with one multiplier y >= 0 per group and window. The problem then falls into
@@ -38,7 +35,7 @@ from planner.models.entanglement_scheduling.proofs.utilisation import (
 )
 from planner.models.entanglement_scheduling.view import View
 
-# Tuning values that limit the time and memory of a verification.
+# These limit the time and memory of a verification.
 MAX_HYPERPERIOD = 4096
 """Longest hyperperiod, in slots."""
 MAX_ALTERNATIVES = 600

@@ -1,9 +1,8 @@
 """Bounds by weak duality from the utilisation LP, which limits only the mean use of each pool.
 
-A pool is the communication or the storage qubits of one node; there are P pools, and pool q has C_q
-qubits. An admitted demand j runs one of its alternatives (candidate protocols) once in each period
-of p_j slots. Alternative a has the value v_ja, and holds pool q for busy_jaq qubit-slots. The LP
-ignores start times:
+Pool q has C_q qubits. An admitted demand j runs one of its alternatives once in each period of p_j
+slots. Alternative a has the value v_ja, and holds pool q for busy_jaq qubit-slots. The LP ignores
+start times:
 
     maximise    sum_ja v_ja x_ja
     subject to  sum_ja x_ja busy_jaq / p_j <= C_q   for each pool q, with the dual y_q,

@@ -3,10 +3,10 @@
 These checks come before its bound is recomputed. Each returns a refusal, which is a `CheckedBound`
 with a violation, or `None` if it passes.
 
-A pool is the communication or storage qubits of one node. A clique is a set of demands of which at
-most one can be admitted, and a conflict set (`crowds`) is one whose demands cannot all be admitted.
-Fields named `price` hold dual variables. A branch-and-bound tree branches on whether a demand is
-admitted, and has one row of dual variables for each leaf.
+A clique is a set of demands of which at most one can be admitted, and a conflict set (`crowds`) is
+one whose demands cannot all be admitted. Fields named `price` hold dual variables. A
+branch-and-bound tree branches on whether a demand is admitted, and has one row of dual variables
+for each leaf.
 """
 
 from planner.models.base.arrays import FloatArray

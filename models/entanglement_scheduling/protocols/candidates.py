@@ -1,17 +1,15 @@
 """Candidate protocols of a demand: generation on its routes, and Pareto filtering.
 
-A protocol is a timed list of operations (generations on links, swaps and distillations) that makes
-one entangled pair between two nodes. The scheduler chooses among a few candidates per demand, which
-`find_candidates` computes in three steps:
+The scheduler chooses among a few candidates per demand, which `find_candidates` computes in three
+steps:
 
 1. On each route, run the protocol searches that `protocols.schemes` names: `published` or `pareto`.
    They see only the hardware along a route, its `Chain`, so equal routes share cached results.
 2. Drop the protocols that miss the fidelity, exceed the period or do not fit the qubits.
 3. Drop the dominated protocols, and keep a small, diverse subset of the rest.
 
-The shape of a protocol says when it holds qubits of which pool. Pool 2v is the communication qubits
-of node v, and pool 2v + 1 its storage qubits. Lanes are parallel copies of a protocol, which a
-demand needs if one run per period delivers too few pairs.
+Lanes are parallel copies of a protocol, which a demand needs if one run per period delivers too few
+pairs.
 """
 
 from collections.abc import Sequence

@@ -1,9 +1,8 @@
 """Repeater chains: a route as a hashable linear network, and a builder of protocols on it.
 
-A protocol is a timed list of operations (generations on links, swaps and distillations) that makes
-one entangled pair between the ends of a route. The protocol searches work on chains, whose nodes
-and links are numbered from 0 along the route, so that routes with equal hardware share cached
-results. `chain_of` cuts a chain out of the network, and `on_path` maps a chain's protocol back.
+The protocol searches work on chains, whose nodes and links are numbered from 0 along the route, so
+that routes with equal hardware share cached results. `chain_of` cuts a chain out of the network,
+and `on_path` maps a chain's protocol back.
 """
 
 from dataclasses import dataclass

@@ -1,11 +1,7 @@
 """The valid protocols that the searches find on one repeater chain, for a minimum fidelity.
 
-A protocol is a timed list of operations (generations on links, swaps and distillations) that makes
-one entangled pair between the ends of the chain. A `Chain` is a route whose nodes and links are
-numbered from 0 along it, so routes with equal hardware share the cached results.
-
-The shape of a protocol says when it holds qubits of which pool. Pool 2v is the communication qubits
-of node v, and pool 2v + 1 its storage qubits.
+A `Chain` is a route whose nodes and links are numbered from 0 along it, so routes with equal
+hardware share the cached results.
 """
 
 from dataclasses import dataclass

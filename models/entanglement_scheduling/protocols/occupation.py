@@ -1,8 +1,7 @@
 """The shape (reservation table) of a protocol: when it holds qubits of which pool.
 
-Pool 2v is the communication qubits of node v, and pool 2v + 1 its storage qubits. A half is one of
-the two qubits of an entangled pair. `trace_protocol` finds the lifetime of each half, and this
-module turns it into segments, each of which holds one qubit of a pool for an interval of slots.
+`trace_protocol` finds the lifetime of each half, and this module turns it into segments, each of
+which holds one qubit of a pool for an interval of slots.
 """
 
 import numpy as np

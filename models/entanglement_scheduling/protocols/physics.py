@@ -9,9 +9,8 @@ Single-click generation gives pairs that are not Bell-diagonal: with the probabi
 qubits are in the bright state |1>. EPL distillation removes this error, so its inputs have their
 own form, `BrightPair`.
 
-A half is one of the two qubits of a pair. Waiting times are in units of the depolarising time T of
-the qubit's memory: after the time t, the qubit is intact with probability exp(-t), and otherwise
-fully mixed.
+Waiting times are in units of the depolarising time T of the qubit's memory: after the time t, the
+qubit is intact with probability exp(-t), and otherwise fully mixed.
 """
 
 import math

@@ -1,9 +1,8 @@
 """Fidelity and success probability of a protocol, by propagating Bell-diagonal states.
 
-A protocol is a timed list of operations that makes one entangled pair: generations on links
-(`Link`), swaps and distillations. `validity` traces it, and finds how long each half (one qubit of
-a pair) waits. This module then applies the formulas of `physics` operation by operation, once
-without noise and once with it. Waits are in units of the memory's depolarising time.
+`validity` traces it, and finds how long each half (one qubit of a pair) waits. This module then
+applies the formulas of `physics` operation by operation, once without noise and once with it. Waits
+are in units of the memory's depolarising time.
 
 A herald is the signal that a generation has succeeded. It may come well before the end of the slots
 that the generation has reserved. A state (`Bell`) is the probabilities of the four Bell states, of

@@ -30,7 +30,7 @@ from planner.models.entanglement_scheduling.protocols.paths import (
     shortest_paths,
 )
 
-# Tuning values of the penalty method.
+# Constants of the penalty method.
 AUTO_ROUTES = 5
 """Largest number of routes that it returns, and the number of its searches per link cost."""
 DETOUR_HOPS = 3

@@ -1,8 +1,8 @@
 """Explanation of a result: binding constraints from the duals, and why demands were rejected.
 
 A plan admits some demands for entangled pairs, and a *certificate* proves a bound on the value of
-any plan. A *pool* is the communication qubits or the storage qubits of one node. A `Reason` has a
-message, the input field that it concerns (`constraint`), and the items concerned (`where`).
+any plan. A `Reason` has a message, the input field that it concerns (`constraint`), and the items
+concerned (`where`).
 """
 
 import numpy as np

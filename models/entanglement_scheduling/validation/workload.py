@@ -1,8 +1,8 @@
 """Validation of the workload: the names, end nodes, rates and weights of its demands or tasks.
 
 A demand asks for entangled pairs between two end nodes, at a rate. It makes an attempt once in each
-period, which is a whole number of time slots. A rigid task is a demand whose period and qubit usage
-the user gives. A workload lists demands or tasks (its *entries*), or draws random demands.
+period, which is a whole number of time slots. A workload lists demands or tasks (its *entries*), or
+draws random demands.
 """
 
 from collections import Counter

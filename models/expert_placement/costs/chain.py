@@ -1,7 +1,6 @@
 """Traffic between GPUs if each token goes from its expert straight to that of the next layer.
 
-A placement `placed` [L, G, c] holds one of E experts, or -1, in each of c slots of G GPUs in L
-layers; `slots` [G, c] is one layer of it. An expert in several slots has *replicas*. A token takes
+`slots` [G, c] is one layer of a placement. An expert in several slots has *replicas*. A token takes
 the nearest one, so its place after a layer depends on where it came from. The *transitions*
 [L - 1, E, E] count the tokens from each expert to each expert of the next layer.
 

@@ -1,13 +1,9 @@
 """The tokens on each GPU and on each link in the instance's runtime, for metrics and reports.
 
-A placement `placed` [L, G, c] holds one of E experts, or -1, in each of c slots of G GPUs in L
-layers; `slots` [G, c] is one layer of it. An expert in several slots has *replicas*. A slot's
-*share* is the fraction of its expert's tokens that it takes, and `shares=None` means equal shares.
-An *exchange* is one round in which the GPUs send tokens to one another.
+`slots` [G, c] is one layer of a placement. `shares=None` means equal shares.
 
 A `Routing` records the tokens: `loads` [L, E] for each expert, and `transitions` [L - 1, E, E] from
-an expert to one of the next layer. An instance may have a *replica rule*, by which its serving
-engine chooses among replicas.
+an expert to one of the next layer.
 """
 
 from collections.abc import Iterator

@@ -1,10 +1,7 @@
 """The loads of a placement's slots and its peak GPU loads, in total and in each recorded step.
 
-A placement `placed` [L, G, c] holds one of E experts, or -1, in each of c slots of G GPUs in L
-layers; `slots` [G, c] is one layer of it. An expert in several slots has *replicas*. A slot's
-*share* is the fraction of its expert's tokens that it takes; a serving engine's *replica rule* may
-dictate it. Loads are in tokens. A layer's *peak* is the maximum over its GPUs of load / speed. A
-*step* is one of T recorded batches or time windows.
+`slots` [G, c] is one layer of a placement. Loads are in tokens. A *step* is one of T recorded
+batches or time windows.
 
 The functions also take a stack of placements [..., L, G, c], and keep its leading axes.
 """

@@ -1,7 +1,6 @@
 """The objective of an expert placement: the cost of each layer, plus a penalty for moves.
 
-A placement `placed` [L, G, c] holds an expert, or -1, in each of c slots of G GPUs in L layers. A
-slot's *share* is the fraction of its expert's tokens that it takes. The objectives are:
+The objectives are:
 
 - `load`, `step_load` and `activated_experts`: sums of *peaks*, the highest load / speed of a GPU.
 - `affinity`: the cost of the tokens that change GPU between layers.

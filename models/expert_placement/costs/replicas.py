@@ -1,7 +1,6 @@
 """Counts and locates the replicas of each expert in a placement.
 
-A placement `placed` [L, G, c] holds one of E experts, or -1, in each of c slots of G GPUs in L
-layers; `slots` [G, c] is one layer of it. An expert in several slots has *replicas*.
+`slots` [G, c] is one layer of a placement.
 """
 
 from typing import Any

@@ -1,10 +1,8 @@
 """Load balance of a placement: the busiest GPU's load over the mean, as serving engines log it.
 
-A placement `placed` [L, G, c] holds an expert id, or -1, in each of c slots of G GPUs in L layers.
-An expert in several slots has *replicas*, and a slot's *share* is its fraction of the expert's
-tokens. Loads [L, G] are in tokens. The *profile* is the recorded routing that is planned on, and a
-*step* is one batch or time window of it. Its `loads` [L, E] are the tokens of each of E experts.
-A GPU's load is divided by its relative speed, `view.speed` [G], before peaks are taken.
+Loads [L, G] are in tokens. The *profile* is the recorded routing that is planned on, and a *step*
+is one batch or time window of it. Its `loads` [L, E] are the tokens of each of E experts. A GPU's
+load is divided by its relative speed, `view.speed` [G], before peaks are taken.
 """
 
 import numpy as np

@@ -1,7 +1,7 @@
 """Warnings about the instance: a doubtful recording, objective or topology, or missing values.
 
-Each function is an independent check, which yields its warnings. The *profile* is the recorded
-routing that is planned on, and `view.evaluation` is any held-out part. A recording is one of:
+Each function is an independent check, which yields its warnings. `view.evaluation` is any held-out
+part of the recording. A recording is one of:
 
 - `workload.loads`: token counts [steps, layers, experts], where a *step* is a batch or time window;
 - `workload.trace`: the ids [tokens, layers, k] of the k experts that each token chose.

@@ -1,9 +1,4 @@
-"""The memory that a placement's experts take, and the cost of copying them to their GPUs.
-
-A placement `placed` [L, G, c] holds an expert id, or -1, in each of c slots of G GPUs in L layers.
-An expert in several slots has *replicas*. A *move* copies an expert to a GPU that does not hold it
-in the current placement.
-"""
+"""The memory that a placement's experts take, and the cost of copying them to their GPUs."""
 
 import numpy as np
 

@@ -2,10 +2,7 @@
 
 `measure` is the entry point; `reporting/metrics.py` describes each metric to the user.
 
-A placement [L, G, c] holds an expert id, or -1, in each of c slots of G GPUs in L layers. A slot's
-*share* is its fraction of its expert's tokens. The *profile* is the recorded routing that is
-planned on. The metrics `evaluation_...` use the held-out routing instead. The *contiguous*
-placement, with the experts in index order, is the serving engines' default.
+The metrics `evaluation_...` use the held-out routing instead.
 """
 
 from planner.models.base.evaluation import Metric

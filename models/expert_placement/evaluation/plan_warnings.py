@@ -1,12 +1,9 @@
 """Warnings about a placement: it exceeds memory, is overfitted, or has costs that are not counted.
 
-Each function is an independent check, which yields its warnings. The *profile* is the recorded
-routing that is planned on, and a *step* is one batch or time window of it. The *contiguous*
-placement has the experts in index order. An expert *group* is a block of consecutive experts; in
-group-limited routing, a token chooses its experts from only a few groups.
+Each function is an independent check, which yields its warnings.
 
-A GPU has `view.slots` *slots* per layer, each of which holds one expert. An expert in several slots
-has *replicas*. A *traffic* objective minimises communication, and not the peak load of a GPU.
+A GPU has `view.slots` *slots* per layer, each of which holds one expert. A *traffic* objective
+minimises communication, and not the peak load of a GPU.
 """
 
 from collections.abc import Iterator, Mapping
@@ -23,7 +20,6 @@ from planner.models.expert_placement.evaluation.remote_nodes import remote_nodes
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 
-# The following are tuning values.
 UNBALANCED_RATIO = 1.25
 """Peak-to-average load above which a plan for traffic gets a warning."""
 UNDERSTATED_RATIO = 1.01

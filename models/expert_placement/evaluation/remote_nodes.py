@@ -3,9 +3,7 @@
 A token *misses* a node if it is sent to no expert there. With N nodes and a mean chance p of a
 miss, the result is (N - 1) * (1 - p).
 
-An expert in several slots has *replicas*, among which a token chooses at random. An expert *group*
-is a block of consecutive experts; in group-limited routing, a token chooses its experts from only a
-few groups.
+An expert in several slots has *replicas*, among which a token chooses at random.
 
 The constants are tuning values.
 """

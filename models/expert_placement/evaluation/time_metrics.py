@@ -1,8 +1,8 @@
 """Estimates of a placement's compute and transfer times, for L layers on G GPUs.
 
-The *profile* is the recorded routing that is planned on. `load` counts its tokens on each GPU, and
-`traffic` its tokens from GPU to GPU in each *exchange*. A layer has two exchanges, the *dispatch*
-to its experts and the *combine* back, unless tokens go straight from layer to layer.
+`load` counts the profile's tokens on each GPU, and `traffic` its tokens from GPU to GPU in each
+*exchange*. A layer has two exchanges, the *dispatch* to its experts and the *combine* back, unless
+tokens go straight from layer to layer.
 """
 
 import numpy as np

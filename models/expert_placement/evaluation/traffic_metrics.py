@@ -1,6 +1,5 @@
 """The tokens that a placement sends between GPUs and between nodes.
 
-A placement `placed` [L, G, c] holds an expert id, or -1, in each of c slots of G GPUs in L layers.
 An *exchange* is one round of sending tokens. Most runtimes have two in each layer, to the experts
 and back. A *context-coherent* runtime has one between layers, from expert straight to expert.
 """

@@ -3,8 +3,7 @@
 `Fields`, at the end, is the whole input, and the classes before it are its sections. Their
 docstrings become the reference manual.
 
-A *slot* holds one expert of one layer on a GPU, and an expert in several slots has *replicas*. A
-*step* is one batch or time window of the recording. EPLB is DeepSeek's expert load balancer.
+EPLB is DeepSeek's expert load balancer.
 
 A stored result contains its input, and must evaluate to the same numbers later. So `schema_version`
 selects the defaults, and fields that are marked `FORMER` or `Correction` keep old behaviour usable.

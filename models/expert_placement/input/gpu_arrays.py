@@ -1,8 +1,7 @@
 """Derives the GPUs' slots, distances and current placement from an instance's fields.
 
-There are L mixture-of-experts layers. A *slot* holds one expert of one layer, and each GPU has c of
-them in each layer. Failed GPUs are left out of all arrays: `working` [G] is the index of each of
-the other G GPUs among all, and `node` [G] is its node.
+There are L mixture-of-experts layers. Failed GPUs are left out of all arrays: `working` [G] is the
+index of each of the other G GPUs among all, and `node` [G] is its node.
 """
 
 import math

@@ -1,9 +1,7 @@
 """Reads and validates `workload`, the recorded routing of L layers of E experts.
 
-A recording is either a *trace*, which lists the k experts of every token in every layer, or token
-counts per expert for one or more *steps*, which are batches or time windows. *Transitions* count
-the tokens from each expert to each expert of the next layer. A *dense* layer has no experts, and
-its rows are dropped.
+*Transitions* count the tokens from each expert to each expert of the next layer. A *dense* layer
+has no experts, and its rows are dropped.
 
 `read_routing` also holds out the end of the recording, so that a plan can be tested on tokens that
 it was not made for.
@@ -25,7 +23,7 @@ from planner.models.expert_placement.input.synthetic import synthetic_loads
 HELD_OUT_SHARE = 0.2
 """Fraction of a recording that is held out, unless the user sets `workload.held_back`."""
 MIN_LENGTH_TO_SPLIT = {"tokens": 100, "steps": 5}
-"""Minimum length of a recording for part of it to be held out by default. Tuning values."""
+"""Minimum length of a recording for part of it to be held out by default."""
 MAX_TOP_K = 64
 """Maximum number of experts per token and layer in a trace."""
 

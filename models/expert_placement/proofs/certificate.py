@@ -9,8 +9,6 @@ called prices or multipliers). Each kind of certificate serves some of the objec
     PartitionCertificate  traffic objectives, if the instance is small enough to enumerate
     FanOutCertificate     `fan_out`, which counts the destinations of each token
     PriceCertificate      `distance`, which adds up the tokens' ways to their experts and back
-
-A *slot* holds one expert of one layer on a GPU. A layer's *peak* is the load of its busiest GPU.
 """
 
 from typing import Literal

@@ -4,7 +4,6 @@
 whose arrays have the wrong shape or range, recomputes the bound from the certificate's dual
 variables, and compares the result with the claimed bound.
 
-There are L layers of E experts and G GPUs. A layer's *peak* is the load of its busiest GPU.
 `lower(x, n)` and `upper(x, n)` widen x by the rounding error of n floating-point operations.
 `keeps_digits` says that numbers are neither so small nor so large that this error bound fails.
 """

@@ -3,9 +3,6 @@
 `shortage` compares counts: experts with slots, slots with memory, and forced moves with their
 limits. `overload` shows that one layer cannot keep every GPU below the load cap,
 `limits.peak_to_average`. Both return a `Reason` for the user, or `None` if they prove nothing.
-
-A *slot* holds one expert of one layer on a GPU. A *move* copies an expert to a GPU that does not
-hold it in the current placement. A *pin* restricts an expert to given GPUs.
 """
 
 import math

@@ -1,13 +1,13 @@
 """Exhaustive bin-packing search for a placement of one small layer with a given peak GPU load.
 
-A layer has E experts, and each of G GPUs has a fixed number of slots. An expert may take several
-slots, its *replicas*, which divide its load. A memoised depth-first search chooses each expert's
-number of replicas and their GPUs, so that every slot is filled and no GPU's load, divided by its
-speed, exceeds the peak. If there is no such packing, the peak is a lower bound.
+A layer has E experts, and each of G GPUs has a fixed number of slots. A memoised depth-first search
+chooses each expert's number of replicas and their GPUs, so that every slot is filled and no GPU's
+load, divided by its speed, exceeds the peak. If there is no such packing, the peak is a lower
+bound.
 
 `can_pack` is the entry point. It handles three extensions:
 
-- *Pins* restrict experts to some GPUs. GPUs that may hold the same experts form a *pin class*.
+- GPUs that may hold the same experts form a *pin class*.
 - If expert *groups* must stay on nodes, it tries each assignment of the groups to the nodes, and
   packs every node separately.
 - Under an engine's *replica rule* (`view.planning_rule`), replicas take unequal shares of the
@@ -35,7 +35,7 @@ from planner.models.expert_placement.proofs.step_packings import placements_belo
 from planner.models.expert_placement.view import BoolArray, View
 
 MAX_SLOTS = 32
-"""Maximum slots of a layer, or of a node if groups stay on nodes. A tuning value."""
+"""Maximum slots of a layer, or of a node if groups stay on nodes."""
 MAX_STEPS = 150_000
 """Partial packings of a layer after which the search gives up: about half a second."""
 

@@ -23,15 +23,15 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.view import BoolArray, View, holdings
 
 MAX_STATES = 50_000
-"""Maximum number of partitions of a layer. A tuning value."""
+"""Maximum number of partitions of a layer."""
 WORK = 3e9
 """Maximum pairs of partitions to evaluate over all layers; they take a few seconds."""
 MAX_SLOTS = 20
-"""Maximum number of slots of a layer. A tuning value."""
+"""Maximum number of slots of a layer."""
 BLOCK_ENTRIES = 500_000
-"""Pairs of partitions that are evaluated in one array, which limits the memory. A tuning value."""
+"""Pairs of partitions that are evaluated in one array, which limits the memory."""
 MIN_BLOCK_STATES = 16
-"""Lower limit on the block size in states, however many partitions there are. A tuning value."""
+"""Lower limit on the block size in states, however many partitions there are."""
 
 
 def partition_count(parts: int, size: int) -> int:

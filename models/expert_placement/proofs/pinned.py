@@ -1,8 +1,8 @@
 """Feasibility of pinned experts by maximum flow, and lower bounds on the peak load under pins.
 
-A *pin* restricts an expert to some GPUs. The mask `allowed` [L, G, E] says, for each of L layers,
-which of G GPUs may hold which of E experts. Each GPU has `view.slots` slots per layer. If
-`view.groups` is set, the experts form groups, and every node must hold equally many whole groups.
+The mask `allowed` [L, G, E] says, for each of L layers, which of G GPUs may hold which of E
+experts. Each GPU has `view.slots` slots per layer. If `view.groups` is set, the experts form
+groups, and every node must hold equally many whole groups.
 
 `pin_shortage` explains why the pins allow no placement. Its main test is Hall's condition: no set
 of experts may outnumber the slots of the GPUs that it is allowed on. `pinned_peak_bounds` bounds

@@ -5,9 +5,8 @@ makes a replica's share depend on which of the G GPUs hold the other replicas, s
 interchangeable. The search therefore picks a *replica set* for each expert: its number of replicas
 on each GPU. All replica sets and their shares are enumerated beforehand.
 
-A GPU has `view.slots` slots, and a layer has `view.width` in all, which must all be filled. *Spare*
-slots are those left over when each expert has one. `distinct_gpus` forbids two replicas of an
-expert on one GPU.
+A GPU has `view.slots` slots, and a layer has `view.width` in all, which must all be filled.
+`distinct_gpus` forbids two replicas of an expert on one GPU.
 """
 
 import functools
@@ -21,7 +20,7 @@ from planner.models.base.errors import SpentError
 from planner.models.expert_placement.view import View
 
 MAX_SETS = 10_000
-"""Maximum number of replica sets to enumerate over all experts of a layer. A tuning value."""
+"""Maximum number of replica sets to enumerate over all experts of a layer."""
 MAX_STEPS = 20_000
 """Partial placements of a layer after which the search gives up: about a second."""
 ROUND_DOWN = 1 - 1e-14

@@ -1,9 +1,9 @@
 """Breadth-first branch and bound for the objective `step_load` of one tiny layer.
 
-`step_load` is the load of the busiest GPU, summed over T steps. There are G GPUs with c slots. Each
-level of the search tree gives one expert its *replica set*, the number of its replicas on each GPU,
-heaviest expert first. All n partial placements of a level are held in one array [n, G, c] of expert
-ids, with -1 for an empty slot.
+`step_load` is the load of the busiest GPU, summed over T steps. Each level of the search tree gives
+one expert its *replica set*, the number of its replicas on each GPU, heaviest expert first. All n
+partial placements of a level are held in one array [n, G, c] of expert ids, with -1 for an empty
+slot.
 
 The bound of a partial placement sums, over the steps, the larger of its peak so far and the mean
 load of the GPUs once all experts are placed. Loads are divided by the GPUs' relative `speed` [G].
@@ -19,7 +19,7 @@ from planner.models.expert_placement.proofs.replica_sets import can_enumerate, r
 from planner.models.expert_placement.view import BoolArray, View
 
 MAX_SLOTS = 16
-"""Maximum slots of a layer for the search to run. A tuning value."""
+"""Maximum slots of a layer for the search to run."""
 MAX_ENTRIES = 20_000_000
 """Array entries of one level at which the search gives up: about half a second."""
 

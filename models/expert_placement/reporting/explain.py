@@ -7,7 +7,6 @@ ratio, and its busiest GPU and expert.
 If every layer is balanced on the *profile* (the routing that the plan was made for), it looks for
 imbalance in single steps (batches) and in the held-out steps instead.
 
-Shapes use L layers, G working GPUs and c slots per GPU. An expert in several slots has *replicas*.
 The flag `balances` says that the objective is a peak load, rather than the traffic between GPUs.
 """
 

@@ -1,9 +1,7 @@
 """The meaning, label and unit of each metric; `evaluation/metric_values.py` computes them.
 
-The *profile* is the recorded routing that the plan was made for, and a *step* is one batch or time
-window of it. Metrics named `evaluation_...` are measured on the held-out end of the recording. The
-*contiguous* placement is the engines' default, with the experts in index order. A *transition* is a
-token's passage from an expert of one layer to an expert of the next.
+Metrics named `evaluation_...` are measured on the held-out end of the recording. A *transition* is
+a token's passage from an expert of one layer to an expert of the next.
 
 The objective `affinity` is the total cost of the transitions that change GPU. The input `split`
 says how an expert's tokens are divided among its replicas.

@@ -5,8 +5,8 @@ objective, the cost of moves (copying an expert to another GPU), and the assumpt
 wrapped in `Aside` is left out of short answers.
 
 `view` is the instance as arrays. Its `profile` is the routing that is planned on, and `evaluation`
-the routing that is held out to test the plan, or `None`. A *step* is a batch or time window of the
-recording. An instance `balances` if its objective is a peak load, and not a measure of traffic.
+the routing that is held out to test the plan, or `None`. An instance `balances` if its objective is
+a peak load, and not a measure of traffic.
 """
 
 from collections.abc import Iterator

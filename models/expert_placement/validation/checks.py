@@ -4,9 +4,9 @@ Validation has two stages. `find_issues` looks only at the fields as written. If
 the instance's arrays are read into a `View`, and `find_size_issues` checks what depends on their
 sizes. Each error names the field's path, the problem and a suggested fix.
 
-A *slot* holds one expert on one GPU in one layer. *Redundant experts* are the slots of a layer
-beyond one per expert, and hold replicas. The *load objectives* minimise the peak load of a GPU;
-`fields.balances` says whether the instance has one of them.
+*Redundant experts* are the slots of a layer beyond one per expert, and hold replicas. The *load
+objectives* minimise the peak load of a GPU; `fields.balances` says whether the instance has one of
+them.
 """
 
 from collections.abc import Iterator

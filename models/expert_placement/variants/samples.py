@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 OPTION_PROBABILITY = 0.3
 """Probability that a drawn instance uses each optional feature, such as GPU speeds or pins."""
 SINKHORN_ITERATIONS = 20
-"""Rounds of scaling for each transition matrix; a tuning value."""
+"""Rounds of scaling for each transition matrix."""
 
 
 def draw(rng: np.random.Generator) -> dict[str, Any]:

@@ -6,7 +6,7 @@ its demand.
 
 The subflows follow from McNaughton's wrap-around rule (`plans/wrap_around.py`): the flows of a pair
 are laid end to end and fill its entries in order. A cut is a point inside a flow at which an entry
-ends, so a flow with k cuts has k + 1 subflows. In violation codes, a subflow is called a part.
+ends, so a flow with k cuts has k + 1 subflows.
 """
 
 from collections.abc import Iterator

@@ -1,13 +1,12 @@
 """Link loads, subflow counts and violations of explicit plans on Clos fabrics.
 
-Such a plan lists the flow, size, spine and lanes of every subflow. A lane is one of the parallel
-links between a leaf and a spine, or a plane. On fat-trees and multi-plane fabrics the plan is
-tiered, and also lists a core switch.
+Such a plan lists the flow, size, spine and lanes of every subflow. On fat-trees and multi-plane
+fabrics the plan is tiered, and also lists a core switch.
 
 A step is a set of concurrent flows. Its subflows that name an unknown flow, switch or lane are
 reported and dropped. The others are summed into link loads, whose largest load / rate is the step's
 time, theta. Lastly, each flow must be sent in full, on distinct paths, and split only as
-`workload.splitting` allows. In violation codes, a subflow is called a part.
+`workload.splitting` allows.
 """
 
 from collections.abc import Callable

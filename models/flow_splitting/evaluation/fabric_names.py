@@ -1,8 +1,7 @@
 """Names of the switches, links and paths of a Clos fabric, such as `plane1/pod0/spine3`.
 
-A *lane* is one of the parallel links between a leaf and a spine, and a *tier* is one direction of
-one layer of links. *Planes* are parallel copies of the network, in each of which every NIC has one
-port. The arrays hold them in one of two ways:
+*Planes* are parallel copies of the network, in each of which every NIC has one port. The arrays
+hold them in one of two ways:
 
 - As lanes, if the plan chooses each flow's port. A link's lane then gives its plane.
 - *Unfolded*, if flows are striped equally over all ports. Each plane's copy of a leaf is then a

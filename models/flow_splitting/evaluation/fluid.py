@@ -1,8 +1,7 @@
 """Completion times of a plan's flows and jobs, by fluid simulation under max-min fair sharing.
 
-A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. Each
-step is simulated by itself (`simulation/`). This module lists the subflows of a plan, chooses the
-precision, and turns the simulated times into metrics.
+Each step is simulated by itself (`simulation/`). This module lists the subflows of a plan, chooses
+the precision, and turns the simulated times into metrics.
 
 A simulation's `flow` is the flow of each subflow. Its `ends(subflows)` runs it with only these
 subflows, and returns the completion time of every flow.

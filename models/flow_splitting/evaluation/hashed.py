@@ -4,8 +4,8 @@ Such a plan has one row per flow, which either pins the flow to a spine or has t
 The switches hash each queue pair of a hashed flow onto a path, and do the same for a flow that is
 pinned to a failed link. Times are therefore means over samples of the hash (`plans/hashing.py`).
 
-A step is a set of concurrent flows, and a `Routes` object holds its flows with their possible
-paths. A queue pair is one RDMA connection, and theta is the largest load / rate of a link.
+A `Routes` object holds a step's flows with their possible paths. A queue pair is one RDMA
+connection, and theta is the largest load / rate of a link.
 """
 
 from collections.abc import Iterator

@@ -1,6 +1,5 @@
 """The objectives and metrics of a plan, from the outcomes of its steps.
 
-A step is a set of concurrent flows, and its theta is the maximum of load / rate over the links.
 The first objective is one of two:
 
 - Completion time. The time of a step is the larger of theta and the time of its busiest NIC. These

@@ -1,8 +1,4 @@
-"""The result of evaluating one step, and the constraint checks that all kinds of plan share.
-
-A *step* is a set of concurrent flows, and a plan divides each flow into *subflows* on paths. The
-network is either a leaf-spine *fabric* or a general graph.
-"""
+"""The result of evaluating one step, and the constraint checks that all kinds of plan share."""
 
 import functools
 import math

@@ -3,9 +3,9 @@
 In path form, each subflow must follow consecutive arcs from its source to its target. The paths are
 concatenated in `plan.arcs`, and that of subflow i is the slice from `path_start[i]` to
 `path_start[i + 1]`. In arc form, the traffic of each source is a commodity, which must satisfy flow
-conservation at every node. In violation codes, a subflow is called a part.
+conservation at every node.
 
-A step is a set of concurrent flows. An arc leads from `network.tail[arc]` to `network.head[arc]`.
+An arc leads from `network.tail[arc]` to `network.head[arc]`.
 """
 
 import numpy as np

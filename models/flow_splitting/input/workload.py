@@ -1,8 +1,7 @@
 """Input records of a workload: flows, demand matrices, collectives, jobs and subflow budgets.
 
 The network is either a *fabric* of leaf and spine switches, whose *hosts* are NICs, or a general
-*graph*. A *step* is a set of concurrent flows. A plan may split a flow into *subflows* that take
-different paths. A `Sidecar` is a data file that the input refers to.
+*graph*. A `Sidecar` is a data file that the input refers to.
 """
 
 import functools

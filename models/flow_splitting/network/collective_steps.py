@@ -1,8 +1,6 @@
 """The steps of a collective as NCCL runs it: one for each distinct phase of its algorithm.
 
-A step is a set of concurrent flows between hosts. A host is one NIC, so a server with eight NICs
-has eight hosts, which are also called its ports. A *phase* is a pattern of messages that the
-algorithm repeats `phase.times` times.
+A *phase* is a pattern of messages that the algorithm repeats `phase.times` times.
 
 A *channel* is one of NCCL's copies of a ring or tree, and the *members* are the participants
 between which it crosses the network: servers, or single NICs.

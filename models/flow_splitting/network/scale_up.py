@@ -1,9 +1,8 @@
 """Moves the traffic within servers from the network to the scale-up links (NVLink).
 
-The time of the busiest scale-up link is a lower bound on that of the step (a set of concurrent
-flows). A host is one NIC. A flow records the switch (`source`, `target`) and the host at each end;
-the host is -1 if the user named only the switch. A flow whose two switches are equal loads no link
-between switches.
+The time of the busiest scale-up link is a lower bound on that of the step. A flow records the
+switch (`source`, `target`) and the host at each end; the host is -1 if the user named only the
+switch. A flow whose two switches are equal loads no link between switches.
 
 The traffic of a step is either listed flow by flow, or is an implicit all-to-all (`AllPairs`),
 which lists only its ranks.

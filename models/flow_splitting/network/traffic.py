@@ -1,11 +1,11 @@
 """Traffic as arrays: listed flows or an implicit all-to-all, and their demands and NIC loads.
 
-A workload is a sequence of steps. The traffic of a `Step` is either `Flows`, with one array entry
-per flow, or `AllPairs`, which describes an all-to-all without listing its quadratically many flows.
+The traffic of a `Step` is either `Flows`, with one array entry per flow, or `AllPairs`, which
+describes an all-to-all without listing its quadratically many flows.
 
 A flow enters and leaves the network at leaf switches (on a graph, at nodes), and crosses the fabric
-if these differ. A host is one NIC. Before it is sent, a flow may be handed to another host of the
-same server, its relay, over the scale-up links (NVLink).
+if these differ. Before it is sent, a flow may be handed to another host of the same server, its
+relay, over the scale-up links (NVLink).
 """
 
 import functools

@@ -5,8 +5,7 @@ On a two-tier fabric, a switch takes this pinned hop if it works. Otherwise it h
 pair (RDMA connection) uniformly over its working shortest paths.
 
 A hashed flow is divided equally among its queue pairs, which are its subflows. One sample draws a
-path for every such subflow of a step (a set of concurrent flows). The time of the sample is the
-largest load / rate of a link.
+path for every such subflow of a step. The time of the sample is the largest load / rate of a link.
 
 The random bits come from a counter-based generator, so any sample can be drawn by itself. Stored
 results are verified with these samples, so the order of the counters must never change.

@@ -1,9 +1,9 @@
 """Plans that leave flows to ECMP: their number of samples, and the routing of each step.
 
-A step is a set of concurrent flows. A plan pins the route of some flows, and the switches hash the
-others. A hashed flow is divided equally among its queue pairs (RDMA connections), which are its
-subflows. One *sample* draws a path for every such subflow. The time of a plan is a mean over its
-samples. Verifying a stored result draws them again, so their number must never change.
+A plan pins the route of some flows, and the switches hash the others. A hashed flow is divided
+equally among its queue pairs (RDMA connections), which are its subflows. One *sample* draws a path
+for every such subflow. The time of a plan is a mean over its samples. Verifying a stored result
+draws them again, so their number must never change.
 """
 
 from collections.abc import Iterator

@@ -2,9 +2,8 @@
 
 An explicit plan lists its subflows already. An aggregated plan gives the traffic of each pair of
 leaves on each spine, and its subflows follow from McNaughton's wrap-around rule. A rule plan gives
-each flow one spine by a formula. A lane is one of the parallel links between a leaf and a spine.
+each flow one spine by a formula.
 
-A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path.
 Exports, simulations and checks all work on this common form.
 """
 

@@ -1,7 +1,7 @@
 """Random access to the flows and spines of a rule plan, without listing all of them.
 
-A rule plan stores only a formula for each step (a set of concurrent flows), which gives every flow
-a spine. Its *rows* are the *crossing* flows, those that leave their leaf, step by step.
+A rule plan stores only a formula for each step, which gives every flow a spine. Its *rows* are the
+*crossing* flows, those that leave their leaf, step by step.
 
 An all-to-all (`AllPairs`) may have millions of flows, and stores only the host and the leaf of each
 rank. The two ranks of a row are then computed from its number.

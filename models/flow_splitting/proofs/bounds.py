@@ -5,9 +5,9 @@
 - Metric: give each link e of rate c_e a length l_e, and let d_f be the length of the shortest path
   of flow f, whose size is D_f. Then T >= sum_f D_f d_f / sum_e c_e l_e.
 
-A step is a set of concurrent flows, and its NIC time is the time that the busiest NIC needs. The
-topology is either a Clos fabric (`view.fabric`) or a general graph (`view.network`); the other of
-the two is `None`. All bounds are rounded down.
+A step's NIC time is the time that the busiest NIC needs. The topology is either a Clos fabric
+(`view.fabric`) or a general graph (`view.network`); the other of the two is `None`. All bounds are
+rounded down.
 """
 
 from planner.models.base.arrays import FloatArray, IntArray

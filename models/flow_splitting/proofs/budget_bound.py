@@ -1,7 +1,6 @@
 """Lower bound on the time of a step that the subflow (queue pair) budgets imply.
 
-A step is a set of concurrent flows, each of which may be split into subflows on different routes. A
-budget limits the subflows of each flow, of each sending host, or of the whole step; these are the
+A budget limits the subflows of each flow, of each sending host, or of the whole step; these are the
 budget's owners. Every flow needs one subflow, so only the extra ones, beyond its first, are scarce.
 
 The starting point is the degree bound, the largest traffic / total link rate of a NIC, leaf or pair

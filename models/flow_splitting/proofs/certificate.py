@@ -1,8 +1,7 @@
 """Certificates: a lower-bound proof for each step, or a flow that has no path.
 
-A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. The
-`value` of a proof is a lower bound on the time of its step under any allowed routing. Verification
-recomputes it from the instance and the proof's other fields.
+The `value` of a proof is a lower bound on the time of its step under any allowed routing.
+Verification recomputes it from the instance and the proof's other fields.
 `docs/problems/flow_splitting.md` gives the main arguments.
 """
 

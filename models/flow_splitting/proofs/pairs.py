@@ -5,10 +5,10 @@ The sum of these minima over the spines is the pair's minimum cut. If flows are 
 of rate c carries at most floor(T c / D) flows of size D in time T, and the same minimum and sum
 apply to these counts. Each pair is considered as if it had the fabric to itself.
 
-Leaves with identical link rates form a kind, which is computed once. A lane is one of the parallel
-links between a leaf and a spine. `fabric.up` and `fabric.down` are the rates [leaf, spine, lane],
-and `up_total` and `down_total` their sums over the lanes. Traffic is either a list of `Flows`, or
-`AllPairs`: one flow of the same size from every rank to every other.
+Leaves with identical link rates form a kind, which is computed once. `fabric.up` and `fabric.down`
+are the rates [leaf, spine, lane], and `up_total` and `down_total` their sums over the lanes.
+Traffic is either a list of `Flows`, or `AllPairs`: one flow of the same size from every rank to
+every other.
 """
 
 from typing import NamedTuple

@@ -1,7 +1,6 @@
 """Lists all ways to route each flow of a small step, as vectors of link loads.
 
-A step is a set of concurrent flows. A *choice* is one way to route a flow: a path, or with equal
-splitting a subset of its paths. A pin is a spine or path that the user has fixed for a flow.
+A *choice* is one way to route a flow: a path, or with equal splitting a subset of its paths.
 
 The network is a leaf-spine fabric or a general graph. A tiered fabric (one with core switches or
 planes) is not supported. Exactly one of `view.fabric` and `view.network`, the graph, is used. A
@@ -26,7 +25,7 @@ from planner.models.topologies.fabrics.arrays import Fabric
 MAX_FLOWS = 200
 MAX_PATHS = 64
 MAX_CHOICES = 4_096
-"""Limits on the flows of a step, and on the paths and choices of one flow (tuning values)."""
+"""Limits on the flows of a step, and on the paths and choices of one flow."""
 MAX_CHOICE_ENTRIES = 8_000_000
 """Limit on choices times links, summed over flows; all are in memory at once."""
 

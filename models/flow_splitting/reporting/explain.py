@@ -1,9 +1,9 @@
 """Binding constraints of a plan: whether NICs, intra-server links or fabric links limit it.
 
-A step is a set of concurrent flows, which runs `repeat` times. It takes the larger of two times.
-The NIC time is that of its busiest NIC or link within a server, and no routing changes it; it is
-`None` if these have no rates. The link time, theta, is the largest load / rate of a fabric link.
-A step is link-bound if theta is the larger.
+A step runs `repeat` times. It takes the larger of two times. The NIC time is that of its busiest
+NIC or link within a server, and no routing changes it; it is `None` if these have no rates. The
+link time, theta, is the largest load / rate of a fabric link. A step is link-bound if theta is the
+larger.
 
 `explain` names the hosts or links behind these times. Times within the relative tolerance
 `COMBINATORIAL` count as equal.

@@ -1,6 +1,5 @@
 """Parses a plan from its table, which a user may have edited.
 
-A plan routes the flows of each *step*, a set of concurrent flows, and may split them into subflows.
 `table.positions(column, names)` converts each cell of a column to its index among the names.
 
 The columns determine the kind of plan. On a graph, `path` gives a plan of paths, and otherwise the

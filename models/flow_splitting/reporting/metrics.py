@@ -2,7 +2,6 @@
 
 A normalised instance has no physical units, so its values have the unit "1". If the demands are
 steady rates instead of sizes, a link's "time", load / rate, is its utilisation, also of unit "1".
-A step is a set of concurrent flows, and the keys call subflows "parts".
 """
 
 from collections.abc import Sequence

@@ -4,7 +4,6 @@ A flow is a message between hosts, leaves or nodes of a graph. A demand is an en
 matrix between leaves or nodes. Either may come from a sidecar, which is a CSV or NPZ file. Each
 check yields all its errors. `loc` is the path of the offending field, and `kind` is the word that
 messages use for an endpoint. If an instance is `normalised`, its sizes and rates have no units.
-A *fabric* is a leaf-spine topology, as opposed to a general graph.
 """
 
 import itertools

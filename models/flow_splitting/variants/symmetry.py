@@ -5,8 +5,8 @@ sorts the leaves and spines by colour refinement (Weisfeiler and Leman 1968), in
 colour is a hash of its links' rates and its neighbours' colours. The key is the digest of the
 instance in that order. `rename` then maps a plan and its certificate between instances of one key.
 
-A workload is a sequence of steps. The traffic of a step is either listed flow by flow (`Flows`), or
-an all-to-all that only lists its ranks (`AllPairs`). A host is one NIC.
+The traffic of a step is either listed flow by flow (`Flows`), or an all-to-all that only lists its
+ranks (`AllPairs`).
 
 Equal keys imply isomorphic instances; a missed isomorphism only costs a solve.
 """
@@ -27,7 +27,7 @@ from planner.models.flow_splitting.proofs.certificate import BoundsCertificate, 
 from planner.models.topologies.fabrics.arrays import Fabric
 
 REFINEMENT_ROUNDS = 2
-"""Rounds of colour refinement; a tuning value, as fewer can only miss isomorphisms."""
+"""Rounds of colour refinement; fewer can only miss isomorphisms."""
 MAX_FLOWS = 200_000
 """Listed flows up to which sorting them is cheap compared with a solve."""
 

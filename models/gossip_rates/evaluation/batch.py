@@ -1,7 +1,6 @@
 """Objective and feasibility of a stack of plans, by batched dense eigenvalues and inverses.
 
-A plan has one exchange rate or mixing weight per edge, and L is its Laplacian on the n nodes. L^+
-is the pseudo-inverse of L.
+L^+ is the pseudo-inverse of L.
 
 Weights (the `SYNCHRONOUS` objectives) define the mixing matrix W = I - L. They are scored by the
 spectral radius of the error matrix W - 11^T / n. That has the eigenvalues of W, except that the

@@ -5,7 +5,6 @@ has k effective neighbours if gossip reduces the noise of a worker as much as ex
 k workers would. All three metrics are informative only, and need dense linear algebra, so large
 graphs go without them.
 
-L is the Laplacian of the exchange rates on n nodes, and lambda_2 its second smallest eigenvalue.
 The m edges have the nodes `ends` (m, 2) and the rates `rate` (m,).
 """
 

@@ -4,8 +4,7 @@ L is the Laplacian weighted by the rates, lambda_2 its second smallest eigenvalu
 largest effective resistance of an edge. Accelerated gossip sustains sqrt(lambda_2 / R_max) gradient
 rounds per unit of time (DADAO; Nabli and Oyallon 2023).
 
-The graph has n nodes and m edges. `view.ends` (m, 2) has the nodes of each edge, and `view.cost`
-(m,) the cost of one exchange on it.
+`view.ends` (m, 2) has the nodes of each edge, and `view.cost` (m,) the cost of one exchange on it.
 """
 
 from dataclasses import dataclass

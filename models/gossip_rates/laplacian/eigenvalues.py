@@ -7,12 +7,11 @@
 - Clustered eigenvalues are separated by spectrum slicing: the negative pivots of L - s I count the
   eigenvalues below s (Sylvester's law of inertia), and inverse iteration refines the vector.
 
-The graph has n nodes. `ends` (m, 2) holds the nodes of each edge, and `rate` (m,) its weight. The
-Fiedler value lambda_2 is the second smallest eigenvalue of L. The smallest is 0 and belongs to the
-constant vector, which the iterations remove by subtracting the mean.
+`ends` (m, 2) holds the nodes of each edge, and `rate` (m,) its weight. The smallest is 0 and
+belongs to the constant vector, which the iterations remove by subtracting the mean.
 
 The Chebyshev polynomial is called the filter. It damps the eigenvalues above a cutoff and amplifies
-those below it. The iteration limits and filter settings are tuning values.
+those below it.
 """
 
 from typing import Any

@@ -6,8 +6,6 @@ predict it from the n nodes and the edges `ends` (m, 2), without a factorisation
 1. Each level of a breadth-first search is a separator, so narrow levels rule out heavy fill-in.
 2. Otherwise, the start of a minimum-degree elimination is run on the sparsity pattern alone, to see
    whether the number of non-zeros grows.
-
-All thresholds are tuning values.
 """
 
 import functools

@@ -1,8 +1,8 @@
 """Incidence matrix, Laplacian L and pseudo-inverse L^+ of a weighted graph, sparse and dense.
 
-The graph has n nodes and m edges. `ends` (m, 2) holds the nodes i, j of each edge, and `rate` (m,)
-its weight. With the incidence vectors b_e = e_i - e_j, the Laplacian is L = sum rate_e b_e b_e^T.
-A shape such as (..., m) allows leading axes, for a stack of weightings of the same graph.
+`ends` (m, 2) holds the nodes i, j of each edge, and `rate` (m,) its weight. With the incidence
+vectors b_e = e_i - e_j, the Laplacian is L = sum rate_e b_e b_e^T. A shape such as (..., m) allows
+leading axes, for a stack of weightings of the same graph.
 
 L is singular, because it maps constant vectors to zero. To ground a node is to delete its row and
 column, which makes the Laplacian of a connected graph positive definite.
@@ -18,9 +18,9 @@ from planner.models.gossip_rates.laplacian.factorisation.factors import sparse_l
 
 # The modules that build on these matrices share the next two thresholds.
 DENSE_SOLVE_NODES = 600
-"""Number of nodes up to which dense linear algebra is used; a tuning value."""
+"""Number of nodes up to which dense linear algebra is used."""
 DENSE_DEGREE = 6
-"""Edges per node above which sparse factorisation is avoided; a tuning value."""
+"""Edges per node above which sparse factorisation is avoided."""
 PYTHON_COMPONENTS_SIZE = 400
 """Nodes plus edges up to which union-find in Python is faster than building a sparse matrix."""
 BLOCK_ENTRIES = 4_000_000

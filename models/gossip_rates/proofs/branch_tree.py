@@ -5,7 +5,6 @@ maximum rate. For any centred embedding x, lambda_2 <= sum_e rate_e |x_i - x_j|^
 over the selected edges. A leaf is thus bounded by the terms of its included edges, plus the largest
 terms of as many undecided edges as it may still select.
 
-The graph has n nodes and m edges, and lambda_2 is the second smallest eigenvalue of its Laplacian.
 An embedding gives each node i a point x_i. `tree_bound` replays the branching decisions, and
 returns the largest bound of any leaf.
 """

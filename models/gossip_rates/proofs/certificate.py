@@ -1,8 +1,8 @@
 """Certificates: dual solutions and infeasibility witnesses that can be verified by arithmetic.
 
-The graph has n nodes and m edges with incidence vectors b_e (the columns of B) and costs c_e. L is
-its Laplacian weighted by the rates, and lambda_2 the algebraic connectivity. Fields named `*_price`
-are dual variables. `proofs.check` recomputes the bounds, and `proofs.bounds` derives them.
+The graph has n nodes and m edges with incidence vectors b_e (the columns of B) and costs c_e.
+Fields named `*_price` are dual variables. `proofs.check` recomputes the bounds, and `proofs.bounds`
+derives them.
 
 L^+ is the pseudo-inverse of L, and b_e^T L^+ b_e the effective resistance of edge e. With R_max the
 largest of these, accelerated gossip (with momentum) has two objectives: `gradient_rate` maximises

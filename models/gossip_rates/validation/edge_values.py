@@ -1,7 +1,7 @@
 """Input validation of the bandwidths, costs and rates of a gossip graph's edges.
 
-An edge's *rate* is how often its two nodes exchange a message. Each check yields an `Issue` per
-error. The graph must be well formed already, since some checks compile it to arrays.
+Each check yields an `Issue` per error. The graph must be well formed already, since some checks
+compile it to arrays.
 """
 
 from collections.abc import Iterator, Mapping

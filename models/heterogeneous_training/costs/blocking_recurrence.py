@@ -13,9 +13,9 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 
 _TURNS_PER_TICK = 256
-"""The turns between two calls of `tick`; a tuning value."""
+"""The turns between two calls of `tick`."""
 _TURNS_PER_CHECK = 8
-"""The turns between two tests for a steady state; a tuning value."""
+"""The turns between two tests for a steady state."""
 _SAME_PERIOD = 1e-13
 """Relative difference between the periods of two stages that is only rounding."""
 

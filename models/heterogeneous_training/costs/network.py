@@ -1,7 +1,6 @@
 """Latency-bandwidth model of the sends between pipeline stages, within and between clusters.
 
-A stage has several data-parallel *replicas*, each a tensor-parallel group of `tensor` GPUs. A
-`Place` is the GPUs of a stage, and has one part for each cluster in which the stage has replicas.
+A `Place` is the GPUs of a stage, and has one part for each cluster in which the stage has replicas.
 At a *boundary*, each replica sends to the same replica of the next stage.
 
 A send stays inside an NVLink *domain* (usually one node), or else gets a share of the NICs, of the

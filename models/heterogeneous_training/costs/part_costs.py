@@ -4,9 +4,9 @@ The formulas are in `models/costs`. This module supplies their inputs: the devic
 cluster, and the latency and bandwidth of the ring collectives over a stage's data-parallel groups.
 A caller gets the `rings` of a stage first, and passes them to `costs` for each of its clusters.
 
-A `Layout` holds the parallel degrees of a stage, and a `Place` its GPUs. Despite its name, the
-type `Part` in `place.parts` is no part of the model, but a range of GPUs in one cluster: (cluster,
-first GPU, replicas). A domain is a set of GPUs that NVLink joins, usually one node.
+A `Layout` holds the parallel degrees of a stage, and a `Place` its GPUs. Despite its name, the type
+`Part` in `place.parts` is no part of the model, but a range of GPUs in one cluster: (cluster, first
+GPU, replicas).
 
 Under hybrid sharding, a stage consists of *shard groups* that each hold one copy of the state.
 `layout.shard_group` is their size in tensor groups, and `None` if the whole stage is one group.

@@ -1,8 +1,7 @@
 """The GPUs of pipeline stages, and which replicas of two stages send to each other.
 
-A stage has several data-parallel *replicas*, each a tensor-parallel group of `tensor` GPUs. A
-`Place` is the GPUs of a stage, and has one `Part` for each cluster in which the stage has replicas.
-A *boundary* joins a stage to the next one. `network` prices the traffic within and between places.
+A `Place` is the GPUs of a stage, and has one `Part` for each cluster in which the stage has
+replicas. `network` prices the traffic within and between places.
 """
 
 from collections.abc import Iterator, Sequence

@@ -24,9 +24,9 @@ from planner.models.base.arrays import FloatArray
 from planner.models.heterogeneous_training.costs.blocking_recurrence import blocking_finish_times
 
 _MAX_SCALAR_PLANS = 4
-"""Up to this many plans are simulated one by one, on Python floats; a tuning value."""
+"""Up to this many plans are simulated one by one, on Python floats."""
 _PASSES_PER_TICK = 8_192
-"""The passes between two calls of `tick`; a tuning value."""
+"""The passes between two calls of `tick`."""
 
 
 def usual_depth(stage: Any, stages: int, interleave: int) -> Any:

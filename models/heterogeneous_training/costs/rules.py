@@ -20,7 +20,7 @@ class CostRules(NamedTuple):
     """Whether this is cost model 2, which covers CP, EP, FSDP and the kernels of a framework."""
     max_families: int
     """The largest search space that is accepted, in combinations of all degrees but the number of
-    stages. The limits are tuning values."""
+    stages."""
     collectives_label: str
     """The name that reports give to the communication time within a stage's passes."""
     may_repeat_cluster: bool

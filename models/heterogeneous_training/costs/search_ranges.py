@@ -1,9 +1,9 @@
 """The search space of context parallelism (CP), expert parallelism (EP) and sharding.
 
 Each range is what the field `search` lists, or else a default that suits the model and the GPUs.
-With hybrid sharding (HSDP), a *shard group* of replicas shards one copy of the state. An NVLink
-*domain* is a set of GPUs that NVLink joins. `search.per_stage` names the settings that each
-pipeline stage may choose for itself, such as `tensor`, the degree of tensor parallelism (TP).
+With hybrid sharding (HSDP), a *shard group* of replicas shards one copy of the state.
+`search.per_stage` names the settings that each pipeline stage may choose for itself, such as
+`tensor`, the degree of tensor parallelism (TP).
 """
 
 from planner.models.costs.layout import LOSS_CHUNKS, Layout, Sharding, Values

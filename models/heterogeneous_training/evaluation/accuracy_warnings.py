@@ -1,9 +1,9 @@
 """Warnings on what makes the predicted time of a plan less certain than usual.
 
 The *constants* (calibration) of the cost model are fitted to measured runs. They are either
-*shipped* with the planner, or the user's own. A *trial* is a run that the user has measured.
-`WARNINGS` documents each code, with its meaning, an example and a suggested fix. An `Iteration` is
-the simulated training step of a plan, with a layout for each pipeline stage.
+*shipped* with the planner, or the user's own. `WARNINGS` documents each code, with its meaning, an
+example and a suggested fix. An `Iteration` is the simulated training step of a plan, with a layout
+for each pipeline stage.
 """
 
 from collections.abc import Iterator
@@ -57,7 +57,7 @@ WARNINGS = {
 }
 
 POOR_FIT = 0.25
-"""Expected error above which a warning names the user's own constants; a tuning value."""
+"""Expected error above which a warning names the user's own constants."""
 
 
 def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:

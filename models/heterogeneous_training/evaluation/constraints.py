@@ -3,9 +3,8 @@
 An `Iteration` holds a plan, its simulated costs, and the instance as its `view`. The instance's
 field `search` lists the choices that a plan may make.
 
-A stage's *place* is its GPUs. It consists of *parts*, each a range of GPUs in one cluster. A
-*fabric* is a network that joins nodes, such as InfiniBand. The codes are documented in
-`evaluate.VIOLATIONS`.
+A stage's *place* is its GPUs. It consists of *parts*, each a range of GPUs in one cluster. The
+codes are documented in `evaluate.VIOLATIONS`.
 """
 
 import math

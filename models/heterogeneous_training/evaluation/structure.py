@@ -1,9 +1,8 @@
 """The checks that a pipeline plan is consistent, so that it can be simulated.
 
 Its clusters must exist, its degrees must suit the model and the batch, and its stages must hold all
-layers. A `Place` is the GPUs of a stage, with one part for each cluster. With interleaving, a
-stage's layers form several *chunks* (virtual stages). A *spread* stage is placed round-robin on the
-nodes of its cluster.
+layers. A `Place` is the GPUs of a stage, with one part for each cluster. A *spread* stage is placed
+round-robin on the nodes of its cluster.
 """
 
 from collections.abc import Iterator

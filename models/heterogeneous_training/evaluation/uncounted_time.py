@@ -13,7 +13,6 @@ from planner.models.base.readable import readable
 from planner.models.costs.passes import FITTED_PAIRED_SHARE
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
-# Both thresholds are tuning values.
 NOTICEABLE_EXCHANGE = 0.01
 """The share of an iteration above which an uncounted exchange of a tied embedding is reported."""
 NOTICEABLE_SLOWDOWN = 0.02

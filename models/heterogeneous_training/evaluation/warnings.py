@@ -6,7 +6,7 @@ its meaning, an example and a suggested fix.
 
 The layers of an instance are either profiled (`profiles`) or predicted from a `model`. There are
 two cost models for such predictions, and `prices_layouts` is true under cost model 2. MFU is model
-FLOP utilisation. Messages call a cluster a *pool*.
+FLOP utilisation.
 """
 
 from collections.abc import Iterator
@@ -93,8 +93,7 @@ WARNINGS = {
 
 LOWEST_USUAL_RATIO = 2 / 3
 HIGHEST_USUAL_RATIO = 3
-"""A run whose measured over predicted time lies outside these two is reported as an outlier; both
-are tuning values."""
+"""A run whose measured over predicted time lies outside these two is reported as an outlier."""
 
 
 def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:

@@ -2,8 +2,7 @@
 
 Users describe their hardware and workload in a form that all problems share. Here each *pool* of
 identical nodes becomes an entry of `clusters`, the transformer becomes `model`, and the job becomes
-`training` and `limits`. A *fabric* is a network that NICs attach to, and a *trunk* is a link of
-limited bandwidth between two pools.
+`training` and `limits`.
 
 The helpers fill in one `Expansion`, which has:
 
@@ -36,7 +35,7 @@ from planner.models.heterogeneous_training.input.fields import Model
 from planner.models.heterogeneous_training.input.machines import Gpu, Link
 
 MOST_CHUNKS = 16
-"""The most virtual stages per stage that the search tries for a `job`; a tuning value."""
+"""The most virtual stages per stage that the search tries for a `job`."""
 FASTEST_TCP = 12.5e9
 """The highest rate of an assumed TCP interface, in B/s (100 Gbit/s); a tuning value."""
 _PER_LAYER_COST_MODEL = 1

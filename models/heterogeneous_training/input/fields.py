@@ -6,8 +6,7 @@ which plans may be chosen, and `Limits` how much memory they may use.
 
 A plan is a pipeline of *stages*, each with some of the layers. A stage has several data-parallel
 *replicas*, which reduce their gradients on *rings*, and it passes activations to the next stage in
-*sends*. An NVLink *domain* is a set of GPUs that NVLink joins, usually one node. *Uplinks* lead
-from a switch to the tier above it. `chain` is the default search method.
+*sends*. *Uplinks* lead from a switch to the tier above it. `chain` is the default search method.
 
 A stored result contains its input, and must evaluate to the same numbers later. So `schema_version`
 selects the defaults of a file, and `cost_model`, independently, the formulas for time and memory.

@@ -14,7 +14,7 @@ from planner.models.base.record import Name, Record
 from planner.models.heterogeneous_training.input.machines import Degree
 
 MAX_CUTS = 300
-"""The most cuts that a graph may have, which limits the size of the search; a tuning value."""
+"""The most cuts that a graph may have, which limits the size of the search."""
 
 
 class Variant(Record):

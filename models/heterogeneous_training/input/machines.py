@@ -53,7 +53,7 @@ __all__ = [
 _USEFUL_PEAK_SHARE = 0.05
 _USEFUL_MEMORY_SHARE = 0.1
 """A job that uses *old* GPUs, which lack bf16, must do without FlashAttention. That pays only if
-they have the first share of all FLOP/s, or the second of all memory. Both are tuning values."""
+they have the first share of all FLOP/s, or the second of all memory."""
 
 
 class Gpu(Record):

@@ -1,8 +1,7 @@
 """Infeasibility diagnosis: why a configuration is rejected, and why an instance has no plan.
 
-A *configuration* fixes the parallelism degrees and the number of stages; a *family* leaves that
-number open. The causes of a rejection are degrees that do not divide the batch or the model, too
-little memory, and clusters without a common fabric.
+The causes of a rejection are degrees that do not divide the batch or the model, too little memory,
+and clusters without a common fabric.
 
 Two functions explain an instance that is already proved infeasible, and name the input field to
 change. `per_layer_reasons` is for costs that are given layer by layer, by measured `profiles` or by

@@ -4,7 +4,7 @@
 with its meaning and an example. A reason's `constraint` is the input field that it concerns.
 
 An `Iteration` simulates one training step of a pipeline plan. It has the step's `time`, and the
-number of micro-batches in `batches`. A *trunk* is a link between two clusters.
+number of micro-batches in `batches`.
 """
 
 from collections.abc import Iterator
@@ -48,7 +48,7 @@ REASONS = {
 NOTABLE_SAVING = 0.001
 """Share of the step from which the saving of a faster link is reported."""
 _FULL_SHARE = 2 / 3
-"""Share of its memory limit from which a stage is reported as a bottleneck; a tuning value."""
+"""Share of its memory limit from which a stage is reported as a bottleneck."""
 
 
 def report(instance: HeterogeneousTraining, plan: AnyPlan) -> dict[str, Any]:

@@ -28,7 +28,7 @@ from planner.models.heterogeneous_training.view import View
 HIGHEST_RATIO = 100
 """Measured over predicted time above which a step time must have the wrong unit."""
 LINK_BOUND_SHARE = 2 / 3
-"""A run with a smaller `compute_share` is link-bound; a tuning value."""
+"""A run with a smaller `compute_share` is link-bound."""
 _CANNOT_START = ("stages-malformed", "gpus-unavailable", "fabric-missing")
 """The violations with which a plan could not even have been launched."""
 _FORMULA_SWITCHES = ("shared_nics", "shared_ring_nics")

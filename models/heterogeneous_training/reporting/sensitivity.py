@@ -2,8 +2,7 @@
 
 The sensitivity to a bandwidth is a finite difference of the simulated iteration time. Robustness is
 a Monte Carlo estimate under uniform errors in all speeds and bandwidths. A value of the instance is
-named by its *path*, such as `links[0].trunk`. A *trunk* is the rate that all traffic between two
-clusters shares.
+named by its *path*, such as `links[0].trunk`.
 """
 
 from collections.abc import Mapping
@@ -19,9 +18,9 @@ from planner.models.heterogeneous_training.view import View
 NOISE = 0.1
 """The largest relative error of a speed or rate in the estimate of robustness."""
 DRAWS = 32
-"""Samples of that estimate; a tuning value."""
+"""Samples of that estimate."""
 MOVES_PER_STAGE = 4
-"""Limits the moves of layers with which a sample is rebalanced; a tuning value."""
+"""Limits the moves of layers with which a sample is rebalanced."""
 
 
 class RatedLink(NamedTuple):

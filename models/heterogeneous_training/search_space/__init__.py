@@ -1,9 +1,8 @@
 """The search space of a pipeline, which the searches and the certificate checks share.
 
-A plan is a *configuration* (parallelism degrees, sharding, micro-batch size), a *placement* (the
-GPUs of each pipeline stage) and a *partition* (the layers of each stage). `placements` enumerates
-the contiguous placements. Under cost model 2, `families` has all configurations as arrays, built
-from the `combinations` of degrees, and `checks` says which of them can run.
+`placements` enumerates the contiguous placements. Under cost model 2, `families` has all
+configurations as arrays, built from the `combinations` of degrees, and `checks` says which of them
+can run.
 
 `pipeline` evaluates one placement under many partitions, in the arrays of `stage_costs`; `factory`
 builds such a pipeline. `critical_paths` and `layer_counts` bound its times without a simulation.

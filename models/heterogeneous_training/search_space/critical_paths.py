@@ -3,10 +3,9 @@
 A critical path is a chain of passes and transfers of which each waits for the one before, so no
 iteration is shorter than it. The schedule is plain or interleaved 1F1B (Narayanan et al. 2021).
 
-A *chunk* is a virtual stage; with interleaving, each stage has several. The array axis `turn` lists
-the chunks of a stage, and the axis `plan` the partitions. A stage's *load* is its time per
-micro-batch. After its last pass it *closes*: it synchronises its gradients and runs the optimizer.
-All times are in seconds.
+The array axis `turn` lists the chunks of a stage, and the axis `plan` the partitions. After its
+last pass it *closes*: it synchronises its gradients and runs the optimizer. All times are in
+seconds.
 """
 
 import numpy as np

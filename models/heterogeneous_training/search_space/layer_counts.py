@@ -3,9 +3,8 @@
 Layers are of several *kinds*, such as dense and MoE, so a count alone does not fix their cost. The
 table therefore assumes either an average layer, or the cheapest run of consecutive layers.
 
-A stage's *load* is its time per micro-batch, and its *closing* time that of gradient
-synchronisation and optimizer step. A *chunk* is a virtual stage. A stage may span several clusters,
-and chooses one of several modes of recomputation; each of these is an array axis.
+A stage may span several clusters, and chooses one of several modes of recomputation; each of these
+is an array axis.
 """
 
 import numpy as np

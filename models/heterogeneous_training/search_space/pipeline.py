@@ -5,9 +5,8 @@ builds it. Only the *partition*, the number of layers on each stage, is then lef
 A stage's costs are linear in its number of layers of each kind, so `stage_costs` evaluates a batch
 of partitions by one matrix product. `simulate` then runs the plain or interleaved 1F1B schedule.
 
-Units are seconds and bytes. A *chunk* is a virtual stage; with interleaving, each stage has
-several. The array axis `turn` lists the chunks of a stage, and the axis `plan` the partitions of a
-batch. `PlacedPipeline` describes the other axes.
+Units are seconds and bytes. The array axis `turn` lists the chunks of a stage, and the axis `plan`
+the partitions of a batch. `PlacedPipeline` describes the other axes.
 """
 
 import functools
@@ -290,7 +289,7 @@ class PlacedPipeline:
         return np.asarray((pass_ends + costs.closing).max(axis=0))
 
     def simulation_steps(self, plans: int) -> int:
-        """Estimate the microseconds that `simulate` takes; the coefficients are tuning values."""
+        """Estimate the microseconds that `simulate` takes."""
         if self.blocks_sends:
             return int((self.batches + self.stages) * (12 + 0.012 * self.stages * plans))
 

@@ -2,8 +2,7 @@
 
 `StageCoefficients` has the costs of each part of the model on the GPUs of one stage. From these, a
 `PlacedPipeline` computes the `StageCosts` of many *partitions*, which say how many layers each
-stage has. A *chunk* is a virtual stage; with interleaving, each stage has several. The array axis
-`turn` lists the chunks of a stage, and the axis `plan` the partitions.
+stage has. The array axis `turn` lists the chunks of a stage, and the axis `plan` the partitions.
 """
 
 from typing import NamedTuple

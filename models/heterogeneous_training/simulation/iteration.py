@@ -5,8 +5,7 @@ simulates the 1F1B schedule. A *trial* is a measured run from the instance's `me
 instance has a `sailor_network` (`sailor_fits`), the closed form of the Sailor simulator replaces
 the simulation.
 
-The model is cut into *chunks* of consecutive layers. With p stages, chunk c is on stage c mod p,
-and is that stage's *turn* c div p. A *boundary* is the connection between two consecutive chunks.
+With p stages, chunk c is on stage c mod p, and is that stage's *turn* c div p.
 
 The base class `PlacedPlan` provides each stage's GPUs (`places`), each chunk's range of layers
 (`spans`), the micro-batches per pipeline (`batches`), and the `trials` of this very plan.

@@ -3,8 +3,8 @@
 `view.prices` gives the costs of the embedding, of each kind of layer and of the output layer, and
 a stage adds up the parts that it holds. This covers context and expert parallelism, and FSDP.
 
-With interleaving, a stage holds several *chunks* of consecutive layers. The replicas of a stage may
-lie in different clusters. Each cost is then computed for every cluster, and the worst one counts.
+The replicas of a stage may lie in different clusters. Each cost is then computed for every cluster,
+and the worst one counts.
 """
 
 import math

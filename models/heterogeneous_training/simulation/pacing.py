@@ -21,7 +21,7 @@ At worst, a stage receives for r seconds, computes for c and sends for s, withou
 both links pace it, then c <= r and c <= s, and so max(r, s) >= (r + c + s) / 3.
 """
 _TIE = 0.02
-"""A link is reported with the slowest one if it is faster by at most this share; a tuning value."""
+"""A link is reported with the slowest one if it is faster by at most this share."""
 
 
 class PacingLink(NamedTuple):

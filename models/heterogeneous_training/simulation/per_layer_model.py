@@ -4,8 +4,6 @@ The costs of the layers are either measured, or predicted for a dense transforme
 holds the model state of its layers, and their activations for each micro-batch in flight. The model
 covers tensor, pipeline and data parallelism, and ZeRO-1.
 
-With interleaving, a stage has several *chunks* of consecutive layers.
-
 `view.sailor_fits` are bandwidth curves in the form of the planner Sailor (Strati et al., SOSP
 2025). If they are given, the model follows Sailor's simulator, so that plans can be compared.
 """

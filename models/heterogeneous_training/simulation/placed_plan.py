@@ -2,7 +2,7 @@
 
 `PlacedPlan` resolves the GPUs, the layers and the parallel layout of each stage. A cost model
 (`layout_model` or `per_layer_model`) computes `StageCosts` from it, and `iteration` simulates the
-schedule. A *chunk* is a run of consecutive layers; with interleaving, a stage has several.
+schedule.
 """
 
 import math

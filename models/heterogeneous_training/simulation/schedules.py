@@ -6,8 +6,7 @@ its gradients and runs the optimizer. The iteration ends when all stages have do
 simulations record the `passes` of each stage; `batches` is the number of micro-batches.
 
 The model is cut into *chunks* of consecutive layers, `turns` of them on each stage. With p stages,
-chunk c is on stage c mod p, and is that stage's *turn* c div p. A *boundary* follows each chunk but
-the last.
+chunk c is on stage c mod p, and is that stage's *turn* c div p.
 """
 
 from collections.abc import Sequence

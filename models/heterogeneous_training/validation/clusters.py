@@ -1,6 +1,6 @@
 """Validation of the `clusters` of a training instance, and of the `links` between them.
 
-A *fabric* is a named network, such as InfiniBand. Two clusters share it if both have a NIC on it.
+Two clusters share a fabric if both have a NIC on it.
 """
 
 from collections.abc import Iterator

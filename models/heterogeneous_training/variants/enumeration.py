@@ -2,7 +2,7 @@
 
 A *configuration* fixes the data-parallel degree, the micro-batch size, and the numbers of stages
 and of chunks per stage. It also lists the tensor-parallel degrees and recomputations from which
-each stage chooses. A *family* is a configuration whose number of stages is still open.
+each stage chooses.
 
 An instance with `scattered` devices instead assigns these to a grid of stages and replicas.
 """

@@ -1,4 +1,4 @@
-"""Exhaustive enumeration of uniform plans (one sharding for all layers), and their Pareto front.
+"""Exhaustive enumeration of uniform plans, and their Pareto front.
 
 A plan is a chain and a `Variant`. A *degree vector* is a number of shards at each level of the
 machine, which divides that level's `fanout`. A *chain* has one for each of four states: the

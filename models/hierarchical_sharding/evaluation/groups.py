@@ -21,7 +21,7 @@ from planner.models.hierarchical_sharding.view import Layers
 _MAX_KEY = 2**40
 """Keys stay below this, so that products of columns never overflow."""
 _MAX_SPARSITY = 8
-"""Ratio of key range to key count above which keys are sorted, not tabulated; a tuning value."""
+"""Ratio of key range to key count above which keys are sorted, not tabulated."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,7 @@
 """Warnings that a prediction may not hold: missing inputs, and framework memory or traffic.
 
-A schedule is a choice of micro-batch size and activation recomputation. An export is a file that
-the planner writes to run a plan in a framework. `WARNINGS` documents the codes for the reference,
-each with its meaning, an example and a fix.
+An export is a file that the planner writes to run a plan in a framework. `WARNINGS` documents the
+codes for the reference, each with its meaning, an example and a fix.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -7,8 +7,8 @@ excess over the planned memory.
 
 `terms` is always the planned bytes per device by kind. Among its keys, `secondary` is the second
 parameter copy of ZeRO++ (hpZ), `kept` the parameters that stay gathered for the backward pass, and
-`reserve` the memory that the user sets aside. A unit is a set of parameters that is gathered at
-once, usually a layer. With `view.separate_output`, an untied output layer is a unit of its own.
+`reserve` the memory that the user sets aside. With `view.separate_output`, an untied output layer
+is a unit of its own.
 
 The formulas are those of DeepSpeed 0.20.3, PyTorch 2.13 and Megatron-Core 0.21; `tests/peers`
 measures them.

@@ -1,9 +1,7 @@
 """Certificate schemas: lower bounds on the objective, and proofs that no plan fits in memory.
 
-A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. A unit
-is a set of parameters that is gathered or reduced at once. A schedule is a choice of micro-batch
-size and recomputation. The policy is the user's restriction on the plans, such as the frameworks
-that must be able to run them.
+The policy is the user's restriction on the plans, such as the frameworks that must be able to run
+them.
 """
 
 from typing import Literal

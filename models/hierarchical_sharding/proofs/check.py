@@ -1,8 +1,8 @@
 """Solver-free verification of certificates: each bound is recomputed and compared with the claim.
 
-Depending on the certificate, this enumerates the uniform plans (one sharding for all layers),
-evaluates the Lagrangian of mixed plans (a sharding per layer) at the stored multipliers, or
-evaluates a closed-form bound on time or memory.
+Depending on the certificate, this enumerates the uniform plans, evaluates the Lagrangian of mixed
+plans (a sharding per layer) at the stored multipliers, or evaluates a closed-form bound on time or
+memory.
 
 The *policy* is the part of the input that restricts the plans, and `view.mixed` says whether it
 allows mixed ones. `view.memory` is the memory limit of a device, or `None` if there is none.

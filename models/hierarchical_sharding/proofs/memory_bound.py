@@ -1,8 +1,8 @@
 """Closed-form lower bound on the memory per device, under any sharding.
 
-Layers of one shape form a *class*. For each class, only ZeRO stages 1, 2 and 3 over all its devices
-need to be compared. A uniform plan uses the same stage for all classes, and a mixed plan may choose
-a stage for each. The states of the classes add up, whereas their communication buffers are shared.
+For each class, only ZeRO stages 1, 2 and 3 over all its devices need to be compared. A uniform plan
+uses the same stage for all classes, and a mixed plan may choose a stage for each. The states of the
+classes add up, whereas their communication buffers are shared.
 """
 
 import dataclasses

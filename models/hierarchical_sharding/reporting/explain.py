@@ -3,8 +3,8 @@
 `explain` evaluates the plan and words its metrics for `planner explain`. To find where more
 bandwidth helps most, it evaluates the same plan again with each kind of link at twice its rate.
 
-The network is a hierarchy of *levels*, innermost first. The links of a level join *units*: first
-devices, then for example nodes. `REASONS` gives the meaning and an example of each reported code.
+The links of a level join *units*: first devices, then for example nodes. `REASONS` gives the
+meaning and an example of each reported code.
 """
 
 from collections.abc import Container, Iterator, Mapping
@@ -30,7 +30,7 @@ from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
 from planner.models.topologies.hierarchy import Hierarchy
 
 BUSY_SHARE = 0.75
-"""Share of a step spent computing, below which a study states its scope; a tuning value."""
+"""Share of a step spent computing, below which a study states its scope."""
 
 REASONS = {
     "memory-binds": (
@@ -56,7 +56,7 @@ _COLLECTIVES = {
 }
 
 BINDING_HEADROOM = 0.02
-"""The memory limit counts as binding if less than this fraction of it is free; a tuning value."""
+"""The memory limit counts as binding if less than this fraction of it is free."""
 NOTABLE_SAVING = 0.02
 """It also binds if a plan beyond it saves this fraction of the time."""
 

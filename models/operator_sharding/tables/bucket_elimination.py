@@ -23,7 +23,7 @@ from planner.models.operator_sharding.tables.factors import (
 )
 
 _MIN_SLICED_ENTRIES = 1_000
-"""From this size on, a result is computed slice by slice to save memory. A tuning value."""
+"""From this size on, a result is computed slice by slice to save memory."""
 
 
 class TableSizeError(ValueError):

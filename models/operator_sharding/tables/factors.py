@@ -31,11 +31,11 @@ _Penalty = tuple[tuple[int, ...], float]
 """Some values of a variable, and the extra cost of taking one of them."""
 
 MAX_STORED_ENTRIES = 30_000_000
-"""The largest table that is kept in memory. A tuning value."""
+"""The largest table that is kept in memory."""
 MAX_JOINED_ENTRIES = 1_000_000_000
-"""The largest sum of tables from which a variable is eliminated, in slices. A tuning value."""
+"""The largest sum of tables from which a variable is eliminated, in slices."""
 _MIN_PAIRS_FOR_PROXIES = 50_000
-"""Two readers get proxies only if they have this many pairs of values. A tuning value."""
+"""Two readers get proxies only if they have this many pairs of values."""
 
 
 @dataclass(frozen=True, slots=True)

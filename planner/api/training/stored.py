@@ -33,7 +33,7 @@ from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.alternatives import SIMPLICITY_MARGIN
 
 SEARCH_SECONDS = 20.0
-"""The default time for runners-up and advice; a tuning value."""
+"""The default time for runners-up and advice."""
 
 
 def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSummary | None:

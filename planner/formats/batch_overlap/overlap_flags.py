@@ -66,7 +66,7 @@ _VLLM_BACKENDS = (
 _NEVER = 1_000_000_000
 """A threshold that no batch reaches: `--enable-dbo` has no switch for one phase alone."""
 _NOTABLE_SLOWDOWN = 1e-3
-"""Share by which the server must be slower than the plan for a warning. A tuning value."""
+"""Share by which the server must be slower than the plan for a warning."""
 
 log = logging.getLogger(__name__)
 

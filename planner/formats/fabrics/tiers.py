@@ -19,9 +19,9 @@ from planner.formats.fabrics.two_tiers import LEAST_LINKED
 from planner.formats.fabrics.wiring import Wiring
 
 MOST_MISPLACED = 0.05
-"""The share of a Clos network's cables that may run within a tier; a tuning value."""
+"""The share of a Clos network's cables that may run within a tier."""
 MOST_ON_SPINES = 0.25
-"""The share of end ports that may be on spines if some cables are misplugged; a tuning value."""
+"""The share of end ports that may be on spines if some cables are misplugged."""
 STARTS = 8
 """The most starts of the local search. A start near a misplugged cable can mislead it."""
 

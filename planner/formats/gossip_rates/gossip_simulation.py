@@ -46,7 +46,7 @@ FORMAT = Format(
 MAX_BUSY_SHARE = 0.5
 """Share of its time above which a worker is better served by a schedule than by clocks."""
 MAX_ACCELERATED_NODES = 40
-"""Most workers for which the exact rate of accelerated gossip is computed; a tuning value."""
+"""Most workers for which the exact rate of accelerated gossip is computed."""
 
 
 def write(result: "Result", instance: "GossipRates", path: Path, options: Options) -> list[Path]:

@@ -37,7 +37,7 @@ KEPT_RUNS = 64
 """The most runs that become `measurements`, so that the file stays readable."""
 _POOR_FITTED_ERROR = 0.1
 _POOR_SHIPPED_ERROR = 0.25
-"""Mean relative errors above which the user is asked to check the table; both are tuning values."""
+"""Mean relative errors above which the user is asked to check the table."""
 
 FORMAT = Format(
     name="training-runs",

@@ -50,7 +50,7 @@ Overrides = Mapping[str, Any] | Sequence[str | tuple[str, Any]]
 """Changes as a user gives them: values by path, `path=value` texts, or pairs."""
 
 _MAX_HINT_DEPTH = 4
-"""Levels below the top in which a field is sought for a hint. A tuning value."""
+"""Levels below the top in which a field is sought for a hint."""
 
 
 def parse_overrides(overrides: Overrides | None, label: str = "--set") -> list[Override]:

@@ -16,7 +16,7 @@ from planner.loading.data_files.headings import names_all
 
 SEPARATORS = (",", ";", "\t")
 SAMPLE_LINES = 200
-"""Lines from which the separator and the header are inferred. A tuning value."""
+"""Lines from which the separator and the header are inferred."""
 _SAMPLE_CHARACTERS = SAMPLE_LINES * 1000
 
 

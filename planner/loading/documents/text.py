@@ -107,7 +107,7 @@ def _unix(text: str) -> str:
 def _unmarked_utf16(raw: bytes) -> str | None:
     """Return the codec of a UTF-16 text that has no byte-order mark, or `None` for other bytes.
 
-    In UTF-16, an ASCII character has a zero as its high byte. The fractions are tuning values.
+    In UTF-16, an ASCII character has a zero as its high byte.
     """
     # The first character must have exactly one zero byte, whose position shows the byte order.
     head = raw[:4096]

@@ -27,8 +27,7 @@ from planner.models.base.quantities import Dimension, factor_of
 UNIT_IN_BRACKETS = re.compile(r"(.{1,80}?) ?[\[(]([^\[\]()]{1,30})[\])]")
 """Matches `size [MB]` or `size (MB)`; the groups are the name and the unit."""
 _MISSPELT = 0.8
-"""The `difflib` similarity from which an unknown column counts as a misspelt field. A tuning
-value."""
+"""The `difflib` similarity from which an unknown column counts as a misspelt field."""
 
 
 class ShapeError(PicklableError):

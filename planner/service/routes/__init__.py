@@ -31,7 +31,7 @@ PATHS = {"solve": "/v1/solves", "study": "/v1/studies"}
 """The address of the collection of each kind of job."""
 
 _MAX_ERRANDS = 4
-"""Errands of each queue that run at once; a tuning value."""
+"""Errands of each queue that run at once."""
 _MAX_STEM = 60
 """Characters of a job's name in the name of a download."""
 

@@ -23,7 +23,7 @@ from planner.studies.storage.rows import Outcome, Row
 BEGUN, ENDED = "method begun", "method ended"
 """Phases that a worker reports before and after a method; the time limit applies in between."""
 MAX_BATCH_SIZE = 32
-"""Maximum number of tasks in a batch; a tuning value."""
+"""Maximum number of tasks in a batch."""
 BATCHES_PER_WORKER = 4
 """Several batches for each worker even out their different run times."""
 

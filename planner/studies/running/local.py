@@ -38,7 +38,7 @@ OVERHEAD_SECONDS = 60.0
 """Seconds beyond the time limit for start-up, loading, plan reuse and verification."""
 OVERRUN_FACTOR = 1.1
 OVERRUN_SECONDS = 0.5
-"""A method is killed after `OVERRUN_FACTOR` times its limit plus these seconds; tuning values."""
+"""A method is killed after `OVERRUN_FACTOR` times its limit plus these seconds."""
 SECONDS_TO_STOP = 1.0
 """Seconds after a stop for a running method to end."""
 SECONDS_TO_RETURN_PLAN = 15.0

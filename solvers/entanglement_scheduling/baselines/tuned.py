@@ -8,8 +8,7 @@ period. These choices need not suit EDF, so a fair comparison takes the best EDF
 3. generations of one length, if there are few demands. This is the *published* pipeline, of
    Skrzypczyk and Wehner (arXiv 2111.13124).
 
-A *generation* is the time for which a link attempts to create an entangled pair. `view.instance` is
-the input together with the slot length and the periods that the planner chose.
+`view.instance` is the input together with the slot length and the periods that the planner chose.
 """
 
 from typing import NamedTuple, cast

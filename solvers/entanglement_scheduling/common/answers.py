@@ -1,9 +1,8 @@
 """Conversion between the searches' schedules and plans, and assembly of a method's answer.
 
-A search holds a schedule as `Starts`: for each admitted demand, the index of its alternative
-(candidate protocol) and the first slot of each repetition. The user receives a `SchedulePlan`,
-which lists the starts over the whole hyperperiod, in an `Answer` with the objective value and the
-certificate of a bound.
+A search holds a schedule as `Starts`: for each admitted demand, the index of its alternative and
+the first slot of each repetition. The user receives a `SchedulePlan`, which lists the starts over
+the whole hyperperiod, in an `Answer` with the objective value and the certificate of a bound.
 
 The scope of a bound is the set of plans for which it is valid. Most bounds cover only plans that
 use the candidate protocols; `widen_scope` looks for one that covers all plans.

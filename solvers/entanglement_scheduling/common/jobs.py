@@ -1,9 +1,6 @@
 """Demands as multi-mode periodic jobs with integer values, the input of the searches.
 
-Time is divided into slots, and a schedule repeats after the hyperperiod. A job is a demand for
-entangled pairs that runs once per period if it is admitted. Each of its modes is one alternative
-(candidate protocol), whose shape says when it holds qubits of which pool. A pool is a set of
-interchangeable qubits at one node. Values are scaled to integers, because CP-SAT needs them.
+Values are scaled to integers, because CP-SAT needs them.
 """
 
 import math

@@ -1,8 +1,8 @@
 """The best certified bound on a timetable without branching, or a certificate of infeasibility.
 
-A timetable admits demands for entangled pairs, and must admit the *mandatory* ones. A demand's
-*alternatives* are its candidate protocols, and `table` lists those of all demands. The value of the
-admitted demands is maximised, so `root_bound` returns the lowest of three upper bounds:
+A timetable admits demands for entangled pairs, and must admit the *mandatory* ones. `table` lists
+the alternatives of all demands. The value of the admitted demands is maximised, so `root_bound`
+returns the lowest of three upper bounds:
 
 - that of the utilisation LP, which limits only the mean use of each *pool*, the communication or
   the storage qubits of one node. Its certificate calls the duals of the pools `price`;

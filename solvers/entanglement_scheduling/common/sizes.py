@@ -3,8 +3,8 @@
 A timetable repeats each demand once per period, throughout the hyperperiod (their least common
 multiple). It has three main methods. `windows` is a CP-SAT model with a start for every repetition,
 whose size is its number of interval variables. `strict` has one start (phase) per demand, and a
-constraint for each pair of alternatives (candidate protocols). `lns` is a large neighbourhood
-search, which keeps a table of the free qubits of every pool in every slot.
+constraint for each pair of alternatives. `lns` is a large neighbourhood search, which keeps a table
+of the free qubits of every pool in every slot.
 
 A `refuses_*` function returns the reason why a method cannot be used, or `None` if it can. A
 `fits_*` function returns the reason why `auto` should choose the method, or `None` if it should
@@ -17,7 +17,6 @@ from collections.abc import Callable
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.view import View
 
-# All limits are tuning values.
 MAX_TABLE_CELLS = 50_000_000
 """Largest table of free qubits, in pools times slots."""
 MAX_QUICK_TASKS = 100

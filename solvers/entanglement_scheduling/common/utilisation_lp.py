@@ -1,9 +1,8 @@
 """The utilisation LP with clique cuts, whose duals certify the root bound or infeasibility.
 
-The LP ignores start times, and limits only the mean use of each pool of qubits. Pool 2v is the
-communication qubits of node v, and pool 2v + 1 its storage qubits. Demand j runs once per period of
-p_j slots. Its alternative (candidate protocol) a has the value v_ja, and takes busy_jaq qubit-slots
-of pool q. With x_ja as the fraction of demand j that alternative a serves:
+The LP ignores start times, and limits only the mean use of each pool of qubits. Demand j runs once
+per period of p_j slots. Its alternative a has the value v_ja, and takes busy_jaq qubit-slots of
+pool q. With x_ja as the fraction of demand j that alternative a serves:
 
     maximise    sum v_ja x_ja
     subject to  sum (busy_jaq / p_j) x_ja <= C_q   for each pool q of C_q qubits

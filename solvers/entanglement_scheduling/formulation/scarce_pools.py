@@ -1,9 +1,9 @@
 """Presolve: removal of redundant pool constraints, and decomposition into connected components.
 
-A pool is a set of interchangeable qubits at one node. A job is a periodic demand, which runs in one
-of several modes (protocols); a mode holds qubits of some pools in given intervals. A pool is scarce
-if its capacity constraint is needed: the jobs could overfill it, and no other pool's constraint
-prevents that. Jobs that are not connected through scarce pools can be scheduled independently.
+A job is a periodic demand, which runs in one of several modes (protocols); a mode holds qubits of
+some pools in given intervals. A pool is scarce if its capacity constraint is needed: the jobs could
+overfill it, and no other pool's constraint prevents that. Jobs that are not connected through
+scarce pools can be scheduled independently.
 """
 
 import math

@@ -1,8 +1,7 @@
 """The rows of details under a headline: demands, causes of rejection, margins and qubits.
 
-A demand asks for entangled pairs between two nodes, at some rate and fidelity. A *qubit budget* is
-a total of communication qubits that the plan may divide among the nodes. Throughout, `metrics` are
-those of the plan's evaluation.
+A *qubit budget* is a total of communication qubits that the plan may divide among the nodes.
+Throughout, `metrics` are those of the plan's evaluation.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -32,9 +32,9 @@ TOLERANCE = 1e-4
 CHUNK = 500_000
 """Array entries between two checks of the time limit; an allocation takes `traffic.work_size`."""
 SHORTLIST = 3
-"""Number of best donors, and of best receivers, whose pairs are all tried. A tuning value."""
+"""Number of best donors, and of best receivers, whose pairs are all tried."""
 FIRST_STEP_DIVISOR = 6
-"""The first step is about a router's mean memories divided by this. A tuning value."""
+"""The first step is about a router's mean memories divided by this."""
 
 
 def even_answer(network: Network) -> Answer:

@@ -22,9 +22,9 @@ from planner.solvers.expert_placement.formulation.decoding import chosen_parts
 DEFAULT_SECONDS = 60.0
 """Seconds for all programs together if there is no time limit."""
 NODE_TIME_SHARE = 0.5
-"""Share of the time for the partition among nodes. A tuning value."""
+"""Share of the time for the partition among nodes."""
 GPU_TIME_SHARE = 0.9
-"""Share of the remaining time that is divided among the remaining nodes. A tuning value."""
+"""Share of the remaining time that is divided among the remaining nodes."""
 
 
 @method

@@ -1,9 +1,7 @@
 """Which instances each method supports, and on which it is fast.
 
 A function `refuses_...` returns why a method does not support the instance, or `None` if it does.
-`packing` is the exact method for the objectives on GPU load, and `balance` their local search. A
-*peak* is the load of a layer's busiest GPU. A *step* is one recorded batch or time window, and a
-*move* copies an expert to a GPU that now lacks it. The limits on sizes are tuning values.
+`packing` is the exact method for the objectives on GPU load, and `balance` their local search.
 
 The functions read `instance.view`. Its `slots` are those of one GPU in one layer, and its `width`
 those of a whole layer. With `fills_slots`, replicas fill the spare slots; otherwise each expert is

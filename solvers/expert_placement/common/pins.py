@@ -22,7 +22,7 @@ from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.expert_placement.common.symmetry import linear_assignment
 
 GROUP_ATTEMPTS = 30
-"""Random assignments of a layer's groups to nodes that are tried for its pins. A tuning value."""
+"""Random assignments of a layer's groups to nodes that are tried for its pins."""
 
 
 class GroupAssignmentError(Exception):

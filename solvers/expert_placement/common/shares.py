@@ -22,7 +22,7 @@ from planner.solvers.contract import Run
 from planner.solvers.engines.highs import solve_lp
 
 TERMS = 200_000
-"""Limit on slots times steps, above which consecutive steps are merged. A tuning value."""
+"""Limit on slots times steps, above which consecutive steps are merged."""
 
 
 def best_shares(view: View, placed: IntArray, run: Run) -> FloatArray | None:

@@ -43,8 +43,8 @@ from planner.solvers.expert_placement.formulation.scaled_program import has_inte
 from planner.solvers.expert_placement.formulation.swap_repair import repair_by_swaps
 from planner.solvers.formulation import Agreement, Builder, Formulation, Library, too_large
 
-# Tuning values for `_agreement`, which scores how near a solution is to a given plan. A replica
-# that stays on its GPU scores 100 to 120, by its load. Each replica of an expert that the plan
+# Constants of `_agreement`, which scores how near a solution is to a given plan. A replica that
+# stays on its GPU scores 100 to 120, by its load. Each replica of an expert that the plan
 # replicates scores another 300. Moving two replicas thus costs less than dropping one of those.
 _UNMOVED_WEIGHT = 100
 _HEAVIEST_BONUS = 20

@@ -1,8 +1,8 @@
 """Min-max bin packing with replicas: the ILP of `load`, `step_load` and `activated_experts`.
 
 In each layer of a mixture-of-experts model, the GPUs' slots are filled with replicas of experts so
-that the busiest GPU has the fewest tokens. A *move* is a replica that a GPU has to fetch, given the
-current placement. The code uses the symbols below, and has one function for each constraint.
+that the busiest GPU has the fewest tokens. The code uses the symbols below, and has one function
+for each constraint.
 
 The three objectives differ only in the data w. `load` has the total tokens, `step_load` those of
 each recorded batch or time window (a *step*), and `activated_experts` the share of the steps in
@@ -42,15 +42,13 @@ Minimise the sum of P[t] over layers and steps, plus p M, subject to:
     11. moves          the sum of f over all layers <= M
     12. served         sum_g n[e, g] >= 1
 
-A *pin* restricts an expert to some GPUs. A *group* is a range of consecutive experts that must stay
-on one node. By default the replicas of an expert split its tokens evenly. With `split: uneven` they
-may take any shares, so s is a variable, and 13 replaces 2 to 4.
+By default the replicas of an expert split its tokens evenly. With `split: uneven` they may take any
+shares, so s is a variable, and 13 replaces 2 to 4.
 
-A serving engine may have a *replica rule* for which replica each rank uses, so that the shares
-depend on where all replicas are. The sets q of GPUs for an expert's replicas are then enumerated
-with their shares beforehand, and the binary b[e, q] only chooses among them. 14 replaces 2 and 3.
-Constraint 4 becomes n[e, g] = sum_q b[e, q] (replicas that q has on g), and the shares become
-s[e, g] = sum_q b[e, q] (share that q gives to g).
+The sets q of GPUs for an expert's replicas are then enumerated with their shares beforehand, and
+the binary b[e, q] only chooses among them. 14 replaces 2 and 3. Constraint 4 becomes n[e, g] =
+sum_q b[e, q] (replicas that q has on g), and the shares become s[e, g] = sum_q b[e, q] (share that
+q gives to g).
 
 If the number of replicas r[e] is given, 15 replaces 2 to 4, and s[e, g] = n[e, g] / r[e].
 

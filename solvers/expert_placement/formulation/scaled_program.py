@@ -25,7 +25,7 @@ from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import Outcome
 
 SCALED_BOUND = 1e3
-"""Value of the largest lower bound on a peak in a PuLP model. A tuning value."""
+"""Value of the largest lower bound on a peak in a PuLP model."""
 MAX_SCALED_LOAD = 1e13
 """Limit on the scaled total load of a CP-SAT model, well within the exact integers of a float."""
 

@@ -4,7 +4,7 @@ EPLB is DeepSeek's Expert Parallelism Load Balancer, which serving engines run. 
 scored on the same routing as the plan, and the headline advises EPLB if it is significantly better.
 
 A *step* is a batch or time window of the recorded routing, and its *peak* is the load of its
-busiest GPU. A *move* copies an expert to a GPU, and adds `view.price` to the objective.
+busiest GPU. A move adds `view.price` to the objective.
 
 A view is the instance as arrays. Its `profile` has the steps for planning, and its `evaluation` the
 last steps, which are *held out* for the comparison; it is `None` if there are none.
@@ -43,7 +43,7 @@ from planner.solvers.formulation import EXTENDED
 from planner.solvers.headline import Baseline, Headline, Outcome, joined
 
 NOTABLE_SAVING = 0.02
-"""Share of a layer's time that dropping the spare slots must save to be shown; a tuning value."""
+"""Share of a layer's time that dropping the spare slots must save to be shown."""
 NOTICEABLE_GAP = 1e-4
 """Relative gap above which the answer says that a bound may be out of reach."""
 

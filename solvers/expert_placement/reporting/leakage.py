@@ -23,7 +23,7 @@ from planner.models.expert_placement.view import View
 MIN_SHORTFALL = 0.2
 """Mean of (expected - gain) / (expected + gain) above which a placement counts as fitted.
 
-It is a tuning value, and corresponds to two thirds of the expected gain.
+It corresponds to two thirds of the expected gain.
 """
 STANDARD_ERRORS = 3.0
 """Standard errors by which the gain must also fall short of the expected one."""

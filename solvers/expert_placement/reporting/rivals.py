@@ -4,10 +4,9 @@ The baselines are the current placement, the *contiguous* one (experts in index 
 DeepSeek's Expert Parallelism Load Balancer. Hierarchical EPLB keeps each group of experts on one
 node, and global EPLB does not.
 
-A *step* is a batch or time window of the recorded routing. For a fair test, the plan and EPLB are
-both made from the earlier steps, and scored on the last ones, which are *held out*. `test_view` is
-the view of the instance with that division: `profile` has the earlier steps, and `evaluation` the
-held-out ones, or `None` if there are none.
+For a fair test, the plan and EPLB are both made from the earlier steps, and scored on the last
+ones, which are *held out*. `test_view` is the view of the instance with that division: `profile`
+has the earlier steps, and `evaluation` the held-out ones, or `None` if there are none.
 """
 
 from collections.abc import Iterator

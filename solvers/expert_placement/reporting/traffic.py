@@ -4,8 +4,6 @@ The objectives `affinity`, `max_link`, `fan_out` and `distance` count tokens tha
 GPUs. The baseline is the current placement if one is given, and otherwise the *contiguous* one,
 which has the experts in index order. The table compares on the tokens that the plan was made for.
 A remark adds the gain on the tokens that were held out from planning.
-
-A *trace* [tokens, layers, k] lists the k experts that each token visits in each layer.
 """
 
 from dataclasses import replace

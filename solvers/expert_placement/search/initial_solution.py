@@ -1,9 +1,7 @@
 """A fast heuristic expert placement, which every search reports before it starts.
 
 It is the fallback if a short time limit ends before the search has a plan. Load objectives start
-from EPLB's greedy placement, and traffic objectives from the experts in index order. A placement
-[L, G, c] holds the expert in each of c slots of G GPUs in L layers. A *move* is a replica that a
-GPU has to fetch, given the current placement. A *pin* restricts the GPUs of an expert.
+from EPLB's greedy placement, and traffic objectives from the experts in index order.
 
 `instance.balances` is true for a load objective. Among the traffic objectives, `affinity` is the
 total cost of the tokens that change GPU between layers, and `max_link` that on the worst links.
@@ -32,9 +30,9 @@ from planner.solvers.expert_placement.search.traffic.search import initial_affin
 from planner.solvers.rebalancing.search import QUICK
 
 INITIAL_MIGRATION_SECONDS = 3.0
-"""Time that the initial solution may spend on moves from the current placement. A tuning value."""
+"""Time that the initial solution may spend on moves from the current placement."""
 INITIAL_MIGRATION_SHARE = 0.8
-"""Share of the remaining time that it may spend on them. A tuning value."""
+"""Share of the remaining time that it may spend on them."""
 
 
 def report_initial_solution(instance: ExpertPlacement, run: Run) -> Answer | None:

@@ -42,7 +42,6 @@ from planner.solvers.flow_splitting.common.answer import (
 )
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer, statistics
 
-# The limits below are tuning values.
 DRAWS = 2_000
 """Draws unless the option `draws` says otherwise."""
 MAX_BATCH = 100

@@ -3,8 +3,6 @@
 Each flow is split into equal subflows, and each subflow is hashed independently onto a shortest
 path. A sample, or draw, is one outcome of all hashes. `Sampler` draws the time of the busiest link,
 load over rate, for one step on any topology. `sample_plan` draws the paths of all steps as a plan.
-
-A lane is one of the parallel links between a leaf and a spine.
 """
 
 from collections.abc import Sequence
@@ -28,7 +26,6 @@ from planner.solvers.flow_splitting.baselines.leaf_spine_hash import (
 from planner.solvers.flow_splitting.common.heuristics import construction
 from planner.solvers.flow_splitting.common.subflows import explicit_plan, max_link_time, on_paths
 
-# The constants below are tuning values.
 ROUTED_WORK = 8
 """Work per subflow on a graph, fat-tree or multi-plane fabric. On two tiers it is 1."""
 CALL_WORK = 4_000

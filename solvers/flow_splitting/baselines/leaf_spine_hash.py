@@ -3,7 +3,7 @@
 Each flow is split into equal subflows, and each subflow is hashed independently onto a shortest
 path. A draw is one outcome of all hashes. There are two methods, of which the cheaper is used:
 drawing a path for every subflow or, if all subflows have one size, drawing only their number on
-each link. A lane is one of the parallel links between a leaf and a spine.
+each link.
 """
 
 import functools
@@ -24,7 +24,7 @@ from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import (
 from planner.solvers.flow_splitting.common.two_tier.uplinks import Uplinks, find_uplinks
 
 DENSE_TARGETS = 64
-"""Target leaves per leaf from which up and down loads count as independent; a tuning value."""
+"""Target leaves per leaf from which up and down loads count as independent."""
 
 
 @dataclass(frozen=True, eq=False)

@@ -5,9 +5,9 @@ Each queue pair of a connection is hashed independently, so more of them balance
 count that comes within 5 % of the best mean. With concurrent jobs, it chooses the largest such
 count if the smallest slows any job.
 
-Where paths differ in speed, ECMP is also tried with weights by link bandwidth. A *step* is a set
-of concurrent flows, a *draw* is one random outcome of the hash, and a `Spread` has the mean and the
-standard error of a time over the draws.
+Where paths differ in speed, ECMP is also tried with weights by link bandwidth. A *draw* is one
+random outcome of the hash, and a `Spread` has the mean and the standard error of a time over the
+draws.
 """
 
 from contextlib import suppress
@@ -37,7 +37,7 @@ from planner.solvers.flow_splitting.common.queue_pairs import (
 NEGLIGIBLE_RATIO = 1.05
 """Ratio of two times up to which the simpler setting is preferred."""
 
-# The limits below are tuning values. Work is measured by `Sampler.work`, in random numbers.
+# Work is measured by `Sampler.work`, in random numbers.
 USUAL_WORK = 600_000
 """Sampling work for one count of queue pairs."""
 EXTENDED_WORK = 3 * USUAL_WORK

@@ -1,9 +1,8 @@
 """Assembles a method's `Answer` from the plans and lower-bound proofs of its steps.
 
-A *method* is a routing algorithm, which may split each flow into subflows on different paths. A
-*step* is a set of concurrent flows, which the workload may repeat. The objective is the sum over
-steps of repeats times duration. The `value` of a step's proof is a lower bound on its duration, and
-the certificate sums these bounds in the same way.
+A *method* is a routing algorithm, which may split each flow into subflows on different paths. The
+objective is the sum over steps of repeats times duration. The `value` of a step's proof is a lower
+bound on its duration, and the certificate sums these bounds in the same way.
 
 An instance in which some flow has no path is answered with a certificate of infeasibility.
 """

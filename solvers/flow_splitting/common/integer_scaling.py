@@ -22,7 +22,7 @@ MAX_SCALED_VALUE = 2**40
 MAX_LINEAR_SUM = 2**60
 """CP-SAT computes with 64-bit integers."""
 _MAX_DENOMINATOR = 10**6
-"""Largest denominator of the fraction that a float may stand for; a tuning value."""
+"""Largest denominator of the fraction that a float may stand for."""
 
 
 @dataclass(frozen=True, eq=False)

@@ -1,9 +1,7 @@
 """The incumbent of one step, and the loop that runs search stages over all steps.
 
-A step is a set of concurrent flows. The steps of a workload are routed independently, and the
-objective is the sum of their times. A stage is a function that reads the state of one step and
-submits solutions or bounds to it. A step is closed once its best time is within the allowed gap of
-its bound. A proof is a lower bound (`proof.value`) with the data to verify it without a solver.
+The steps of a workload are routed independently, and the objective is the sum of their times. A
+proof is a lower bound (`proof.value`) with the data to verify it without a solver.
 
 `FabricState` and `GraphState` add the solution type of each topology.
 """

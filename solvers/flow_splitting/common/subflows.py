@@ -1,6 +1,5 @@
 """Conversions between the subflows of a step (`Routed`), their paths, and explicit plans.
 
-A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path.
 `Routed` has the arrays `flow`, `route` and `size`, with one entry per subflow. On two tiers, a path
 is an uplink lane, a spine and a downlink lane; lanes are parallel links. Its route number is
 

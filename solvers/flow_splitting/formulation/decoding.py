@@ -4,8 +4,7 @@ There is one function for each model of a step: `fabric_lp`, `fabric_ilp` and `g
 `shares` say how much of a flow takes each spine or arc. They cover only the flows that leave their
 leaf or node. `flows.crosses` lists these flows by number, and a *position* is an index into it.
 
-A fabric is a leaf-spine network, and `view.fabric` is `None` on a general graph. A lane is one of
-the parallel links between a leaf and a spine.
+A fabric is a leaf-spine network, and `view.fabric` is `None` on a general graph.
 """
 
 from typing import Any

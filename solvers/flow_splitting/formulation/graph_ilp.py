@@ -1,6 +1,6 @@
 """The arc-flow ILP of one step on a graph, in PuLP. Its LP relaxation is multi-commodity flow.
 
-A step is a set of concurrent flows, and R (`reference`) is a known lower bound on its duration.
+R (`reference`) is a known lower bound on a step's duration.
 
 Sets
     f   classes of N[f] flows with the same source, target and size D[f]

@@ -1,8 +1,8 @@
 """The names and units under which `planner.formulate` shows variables and constraints.
 
-The model of a step (a set of concurrent flows) indexes flows, spines and arcs by number, and
-measures time in multiples of the step's lower bound. Users index them by the names in their input,
-as in `share["flow0", "spine1"]`, and read times in the unit of the objective. This file translates.
+The model of a step indexes flows, spines and arcs by number, and measures time in multiples of the
+step's lower bound. Users index them by the names in their input, as in `share["flow0", "spine1"]`,
+and read times in the unit of the objective. This file translates.
 """
 
 from collections import Counter

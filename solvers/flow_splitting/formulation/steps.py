@@ -1,4 +1,4 @@
-"""Builds the PuLP model of each step (a set of concurrent flows), in one form for all three kinds.
+"""Builds the PuLP model of each step, in one form for all three kinds.
 
 The kinds are the LP of splittable flows on a leaf-spine fabric, the ILP of unsplittable flows on
 such a fabric, and the arc-flow program on a graph. Each measures time in multiples of a lower

@@ -29,7 +29,6 @@ from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
 from planner.solvers.flow_splitting.baselines.ecmp_sampling import Sampler
 from planner.solvers.flow_splitting.baselines.queue_pairs import format_time, tune_queue_pairs
 
-# The limits below are tuning values.
 MIN_SAMPLES = 50
 MAX_SAMPLES = 2_000
 """Samples per failed link."""

@@ -30,11 +30,11 @@ from planner.solvers.gossip_rates.common.time_estimates import verification_seco
 ACCURACY = 1e-6
 """Relative excess of the largest ratio over n - 1 at which the iteration stops."""
 MAX_WORK = 1e11
-"""Limit on nodes cubed times rounds; a tuning value."""
+"""Limit on nodes cubed times rounds."""
 MIN_ROUNDS, MAX_ROUNDS = 12, 1_000
-"""Range of the number of rounds, whatever `MAX_WORK` allows; tuning values."""
+"""Range of the number of rounds, whatever `MAX_WORK` allows."""
 MAX_EXTRAPOLATION = 50.0
-"""Limit on the step length of SQUAREM, at which 1 means no extrapolation; a tuning value."""
+"""Limit on the step length of SQUAREM, at which 1 means no extrapolation."""
 MIN_RELATIVE_RATE = 1e-9
 """Lower limit relative to the largest rate; a multiplicative update cannot leave zero."""
 

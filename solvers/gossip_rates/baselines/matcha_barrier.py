@@ -22,7 +22,6 @@ from planner.models.gossip_rates.laplacian.matrices import components, dense_lap
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Run
 
-# Tuning values of the barrier method.
 RELATIVE_GAP = 1e-8
 """Duality gap, relative to the level s, at which the method stops."""
 WEIGHT_GROWTH = 20

@@ -29,7 +29,6 @@ from planner.solvers.gossip_rates.common.with_view import with_view
 from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.symmetric import closed_forms
 
-# The numbers below are tuning values.
 MAX_EDGES = 200
 """Size up to which the interior-point method optimises the rates on the tree."""
 BLENDS = 9

@@ -1,7 +1,7 @@
 """Initial solution: uniform rates, with a dual bound from a shortest-path embedding on a line.
 
 A method reports this answer before it searches, so that even a very short time limit gives a plan
-and a bound. A plan gives each of the m edges between the n nodes a rate of exchanges.
+and a bound.
 
 The bound uses the Rayleigh quotient. Give each node i a position x_i, with mean 0, and each edge
 e = (i, j) the length h_e = |x_i - x_j|. The algebraic connectivity is then at most

@@ -1,6 +1,5 @@
 """The budgets as linear constraints on the edge rates, and the scaling of rates to meet them.
 
-A rate is the number of exchanges per unit of time on one of the m edges of the network (`view`).
 Each edge has its own minimum and maximum rate; an edge whose maximum rate is zero is forbidden, and
 all others are usable. A budget limits several edges together. It is stored as a row that is divided
 by its limit, weight @ rate <= 1.

@@ -3,7 +3,7 @@
 Verifying a plan recomputes its objective from the graph's Laplacian: the second eigenvalue
 lambda_2, the effective resistances, or the whole spectrum. Sparse algorithms take time in
 proportion to the nodes plus the edges. Dense ones, and sparse factorisations that fill in, take
-time in proportion to the cube of the nodes. The coefficients are rough tuning values.
+time in proportion to the cube of the nodes. The coefficients are rough.
 """
 
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS

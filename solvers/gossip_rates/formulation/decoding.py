@@ -1,12 +1,10 @@
 """Reads a solved gossip SDP: the plan from its variables, and the certificate from its multipliers.
 
 The solver meets the constraints only to its tolerance, so the rates are clipped and scaled to be
-exactly feasible. A certificate is a dual solution from which a bound is recomputed without a
-solver.
+exactly feasible.
 
 The program has variables only for the usable edges (`sdp.used`), in multiples of `sdp.unit`. Its
-matrices are written in `sdp.basis`, a basis of the vectors with sum zero. L is the Laplacian of the
-rates, lambda_2 its second smallest eigenvalue, and L^+ its pseudo-inverse.
+matrices are written in `sdp.basis`, a basis of the vectors with sum zero.
 """
 
 from typing import Any

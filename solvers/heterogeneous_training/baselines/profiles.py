@@ -3,10 +3,9 @@
 Both use `ProfileSearch`, the planner's search for the fastest pipeline. One restricts it to a
 cluster, and the other makes it rank plans by a closed-form iteration time.
 
-A *configuration* is a choice of the parallelism degrees and the number of stages; `search.configs`
-pairs each with a lower bound on its time. An `Order` lists the clusters in the order in which the
-stages may take them, and `None` allows any order. `view.alive` has the indices of the clusters with
-GPUs. An *effort* limits a search by a count of its steps.
+`search.configs` pairs each configuration with a lower bound on its time. An `Order` lists the
+clusters in the order in which the stages may take them, and `None` allows any order. `view.alive`
+has the indices of the clusters with GPUs. An *effort* limits a search by a count of its steps.
 """
 
 import contextlib

@@ -20,7 +20,6 @@ NOISE = 0.03
 OUTLIER = 0.2
 """Relative error beyond which the loss grows only logarithmically."""
 
-# Tuning values of the minimisation.
 _MAX_ITERATIONS = 25
 _REWEIGHTINGS = 5  # Rounds of reweighted least squares in each iteration.
 _CONVERGED = 3e-4  # Relative change of the objective at which the iterations end.

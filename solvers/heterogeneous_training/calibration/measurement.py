@@ -1,7 +1,6 @@
 """A measured training run, and the errors of its simulation with given constants.
 
-The constants (a `Calibration`) are values such as the efficiency of matrix products. The *shipped*
-ones are those that come with the planner.
+The constants (a `Calibration`) are values such as the efficiency of matrix products.
 """
 
 from typing import NamedTuple

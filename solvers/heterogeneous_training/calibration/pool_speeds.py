@@ -171,7 +171,7 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float]
         scale = np.log(speeds).mean()
         return np.concatenate([within_layouts, between_layouts, prior, [scale]])
 
-    # Each evaluation simulates all plans, so the tolerances are coarse; they are tuning values.
+    # Each evaluation simulates all plans, so the tolerances are coarse.
     start = np.ones(len(pools))
     fit = least_squares(
         residuals, start, bounds=SPEED_RANGE, diff_step=0.01, xtol=2e-3, max_nfev=12

@@ -30,7 +30,7 @@ TIE = 2e-10
 CHECK_STEPS = 10 * STEPS_PER_SECOND
 """The verification effort that a certificate may need, if the run has no time limit."""
 _SHORT_SHARE = 0.2
-"""The share of that effort for a bound that leaves a gap; a tuning value."""
+"""The share of that effort for a bound that leaves a gap."""
 _BISECTIONS = 3
 """The attempts at weaker values, if the search's own bound takes too long to verify."""
 

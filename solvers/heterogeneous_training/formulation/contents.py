@@ -1,9 +1,9 @@
 """The data of the integer program `layer_partition`: the ways to fill each stage, and their costs.
 
-Layers of the same *kind*, such as dense or MoE, cost the same. A pipeline stage runs one *chunk* of
-consecutive layers in each *turn* of a micro-batch through the pipeline; there are several turns
-only with interleaving. A *content* of a stage is its number of layers of each kind in each chunk,
-which determines its time and memory. The program has a binary for each content that fits.
+A pipeline stage runs one *chunk* of consecutive layers in each *turn* of a micro-batch through the
+pipeline; there are several turns only with interleaving. A *content* of a stage is its number of
+layers of each kind in each chunk, which determines its time and memory. The program has a binary
+for each content that fits.
 """
 
 from itertools import product

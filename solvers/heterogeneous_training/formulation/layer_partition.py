@@ -1,9 +1,9 @@
 """Integer linear program for the layer partition of a pipeline with fixed degrees and GPUs.
 
-A stage has one *chunk* of consecutive layers, or several if it is interleaved. Layers of one
-*kind*, such as dense or MoE, cost the same. So a chunk is described by its *mix*, its number of
-layers of each kind, and a stage by its *content*, the mix of each of its chunks. For example, one
-content of a stage with 5 layers in two chunks is "1 dense and 2 MoE layers, then 2 MoE layers".
+Layers of one *kind*, such as dense or MoE, cost the same. So a chunk is described by its *mix*, its
+number of layers of each kind, and a stage by its *content*, the mix of each of its chunks. For
+example, one content of a stage with 5 layers in two chunks is "1 dense and 2 MoE layers, then 2 MoE
+layers".
 
 The module `contents` enumerates and prices the contents, and this program chooses one for each
 stage. Memory is no constraint, since a content that does not fit has no variable.

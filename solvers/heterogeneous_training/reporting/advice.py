@@ -1,8 +1,7 @@
 """What-if searches around a training plan: only its fastest GPU type, or a nearby global batch.
 
 Each piece of advice solves a modified instance briefly, and returns a sentence that compares the
-throughputs. `seconds` is always the iteration time of the given plan. A *pool* is one of the
-instance's clusters, and `view.alive` has the indices of those with nodes.
+throughputs. `seconds` is always the iteration time of the given plan.
 
 `quick_search` spends a given number of search steps. It returns its best plan as `solution`, or
 `None` there, and that plan's iteration time as `objective`. It raises `StoppedError` when its run

@@ -4,9 +4,8 @@ Each function returns its sentences, or an empty string if it has nothing to say
 the plan's step time as `value`, its metrics, and the step times of the baselines that have already
 been solved. An `Iteration` is the simulation of one step of a plan.
 
-A *pool* is a set of identical nodes; the code also calls it a cluster. A *spread* stage takes its
-GPUs from several nodes in turn, in order to use more NICs. `plan.spread` names the pools whose
-stages do so.
+A *spread* stage takes its GPUs from several nodes in turn, in order to use more NICs. `plan.spread`
+names the pools whose stages do so.
 """
 
 import math
@@ -27,7 +26,7 @@ from planner.solvers.heterogeneous_training.methods import (
 )
 
 WIDE_GAP = 1.1
-"""Ratio of the step time to its bound from which the gap is explained; a tuning value."""
+"""Ratio of the step time to its bound from which the gap is explained."""
 NO_BASELINE = "The plan is one of the usual layouts, so there is no separate baseline."
 
 

@@ -8,7 +8,6 @@ import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 
-# Tuning values.
 _CHUNK = 256
 """Candidate rows that are compared at a time."""
 _SKYLINE_CHUNK = 1024

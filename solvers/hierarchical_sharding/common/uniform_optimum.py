@@ -1,9 +1,9 @@
 """The optimal uniform plan and the Pareto front, by enumeration or by dynamic programming.
 
-A uniform plan has one sharding for all layers. The front holds the plans that no other beats in
-both memory and time, by increasing memory. Enumeration (`PlanSpace`) and the dynamic program over
-the cluster's levels, such as nodes and racks (`LevelSpace`), are both exact. The dynamic program
-scales further, but needs a time that is a sum over the levels.
+The front holds the plans that no other beats in both memory and time, by increasing memory.
+Enumeration (`PlanSpace`) and the dynamic program over the cluster's levels, such as nodes and racks
+(`LevelSpace`), are both exact. The dynamic program scales further, but needs a time that is a sum
+over the levels.
 
 A plan *fits* if it needs at most `view.memory` bytes per device; `None` means no limit.
 """

@@ -1,8 +1,8 @@
 """The Pareto front of uniform plans and the near-optimal alternatives, from one enumeration.
 
-A uniform plan shards all layers alike. The front holds the plans that no other beats in both memory
-and time, whether or not they fit. The runners-up are the plans that fit in memory and are almost as
-fast as the optimum. Values within the relative tolerance `TIE` count as equal.
+The front holds the plans that no other beats in both memory and time, whether or not they fit. The
+runners-up are the plans that fit in memory and are almost as fast as the optimum. Values within the
+relative tolerance `TIE` count as equal.
 
 Plans are enumerated in batches of `Points`. These are columns of `memory` and `time`, and of each
 plan's position in the enumeration: `plan` for its sharding, and `variant` for its other choices.

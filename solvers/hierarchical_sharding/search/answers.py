@@ -1,9 +1,8 @@
 """Attaches certificates to plans, and builds the answers for infeasible instances.
 
-A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. The
-policy is the user's restrictions on the plans, such as the allowed frameworks, and `view.mixed`
-says whether it allows mixed plans. A schedule is a micro-batch size with a choice of recomputation.
-Functions named `why_...` return the reason why something is impossible, or `None` if it is not.
+The policy is the user's restrictions on the plans, such as the allowed frameworks, and `view.mixed`
+says whether it allows mixed plans. Functions named `why_...` return the reason why something is
+impossible, or `None` if it is not.
 
 Every method reports the strongest bound available: the enumerated uniform optimum or, if mixed
 plans are allowed, the Lagrangian bound. Failing that, it reports the all-reduce bound, by which no

@@ -10,8 +10,7 @@ A *budget* is a non-renewable resource. Each sample takes these steps:
    the schedule: shift it to the end and back (Valls, Ballestin, Quintanilla 2005).
 4. Make the plan the current one, unless it is worse by more than a random threshold.
 
-An activity's *tail* is the longest path from its start to the end of the project. All amounts of
-noise and other constants are tuning values.
+An activity's *tail* is the longest path from its start to the end of the project.
 """
 
 from collections.abc import Callable, Iterator

@@ -13,8 +13,6 @@ one row for each of the p schedules of the population. In each generation:
 Generation respects capacities, breaks and the acyclic part of the lag graph. A schedule may violate
 budgets, deadlines and the other, *soft* arcs, which are mostly maximum lags. Its total violation,
 the *excess*, is added to the objective with a penalty factor that adapts.
-
-All constants are tuning values.
 """
 
 import numpy as np

@@ -29,7 +29,6 @@ from planner.solvers.rcpsp.modes.proofs import Trees
 Proved = tuple[int, TardinessProof]
 """A lower bound on the weighted tardiness, and its proof."""
 
-# These constants are tuning values.
 _MOMENTUM = 0.7
 """Share of the last direction in the next one; it damps the zigzag of subgradients."""
 _INITIAL_STEP_FACTOR = 0.5

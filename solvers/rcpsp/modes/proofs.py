@@ -29,13 +29,13 @@ from planner.solvers.contract import Run
 _MAX_PRICE = 2**36
 """The largest price is scaled to this integer before all are rounded."""
 
-# Tuning values of `resource_prices`.
+# Constants of `resource_prices`.
 _PRICE_UPDATES = 60
 _FIRST_STEP, _LAST_STEP = 0.5, 0.01
 _OVERUSE_GAIN = 20
 
 _RATING_STEP = 0.3
-"""Weight of the latest branching in the moving average that rates it. A tuning value."""
+"""Weight of the latest branching in the moving average that rates it."""
 
 
 def best_prices(project: Project, horizon: int, run: Run) -> PricesProof:
@@ -239,7 +239,7 @@ class Trees:
     ) -> Iterator[TreeProof]:
         """Yield refutations of ever later horizons between the two bounds on the makespan.
 
-        Each tree gets a share of the remaining `work`. The shares are tuning values.
+        Each tree gets a share of the remaining `work`.
         """
         low, high = lower_bound, upper_bound
         # If the upper bound is likely to be optimal, most of the work goes into proving that. All

@@ -13,7 +13,7 @@ between the best plan and the lower bound remains:
 The bounds of steps 1, 4 and 5 are *verified*: they have a proof that can be checked without a
 solver. CP-SAT's bound has none, so if it closes the gap, steps 4 and 5 try to prove it again.
 
-Each step gets a share of the remaining time. All shares and sizes are tuning values.
+Each step gets a share of the remaining time.
 """
 
 import sys

@@ -28,7 +28,7 @@ from planner.models.rcpsp.lags import heads
 from planner.models.rcpsp.project import NO_START, Project
 from planner.solvers.rcpsp.cycle_structures import strong_components
 
-# Tuning values: an attempt is given up after this many repairs of one constraint, or placements.
+# An attempt is given up after this many repairs of one constraint, or placements.
 _MAX_LAG_REPAIRS = 25
 _MAX_DEADLINE_REPAIRS = 3
 _MAX_PLACEMENTS_PER_ACTIVITY = 40

@@ -7,7 +7,7 @@ Plans come from sampling, a genetic algorithm and CP-SAT. Verified bounds come f
 duals of a linear relaxation), Lagrangian relaxation and branch-and-bound trees. If any plan exists,
 some optimal one ends by `project.horizon`, with an objective of at most `project.max_objective`.
 
-A step takes a `share` of the remaining time. All shares and sizes are tuning values.
+A step takes a `share` of the remaining time.
 """
 
 import math

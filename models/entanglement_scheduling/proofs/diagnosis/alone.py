@@ -11,8 +11,7 @@ the demand is served alone. It also tries other settings:
 
 Such a change is an *override*, and is written as the argument of the command-line option `--set`.
 
-An instance is *fitted* if the time that a link spends on generating a pair is adapted to each
-demand's period. Instances are immutable: `_with_fields` and `_with_chosen` return changed copies.
+Instances are immutable: `_with_fields` and `_with_chosen` return changed copies.
 """
 
 from collections.abc import Iterator
@@ -41,10 +40,10 @@ from planner.models.entanglement_scheduling.view import View
 
 RATE_MARGIN = 1.01
 """A suggested target must also hold at this multiple of its rate, because other demands may change
-the length of a slot. A tuning value."""
+the length of a slot."""
 SLOW_SHARE = 0.25
 """If both targets must fall, the fidelity is sought at this share of the highest rate that any
-entangled pairs reach. A tuning value."""
+entangled pairs reach."""
 COHERENCE_FACTORS = (10, 100)
 """Multiples of the coherence time that are tried."""
 WITH_DEJMPS = "protocols.distillation=[bbpssw, dejmps]"

@@ -5,8 +5,7 @@ fidelity (its *targets*) or other settings, and looks for any way to serve it (a
 instance's mode decides what counts: standing reservations of qubits along a route, or a protocol
 that a timetable repeats once per period.
 
-An instance is *fitted* if the time that a link spends on generating a pair is adapted to each
-demand's period. Instances are immutable: `_with_fields` and `_with_chosen` return changed copies.
+Instances are immutable: `_with_fields` and `_with_chosen` return changed copies.
 """
 
 from typing import Any, NamedTuple

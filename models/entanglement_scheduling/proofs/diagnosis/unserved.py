@@ -30,8 +30,7 @@ from planner.models.entanglement_scheduling.protocols.routes import routes_of
 from planner.models.entanglement_scheduling.view import View
 
 HOPELESS_SHARE = 0.01
-"""A link is named as the cause if it generates less than this share of the requested rate. A tuning
-value."""
+"""A link is named as the cause if it generates less than this share of the requested rate."""
 
 
 def why_unserved(view: View, demand: int, *, round_down: bool = True) -> str:

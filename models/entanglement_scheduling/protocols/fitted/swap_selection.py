@@ -7,9 +7,6 @@ runs it once per period, in one or more parallel copies (lanes). `select_swap_fi
    probability that each case needs.
 2. Fit the durations of the generations to each case, in every layout of the chain.
 3. Of the feasible protocols of each period, keep the winners by several criteria.
-
-The shape of a protocol says when it holds qubits of which pool. Pool 2v is the communication qubits
-of node v, and pool 2v + 1 its storage qubits.
 """
 
 from functools import lru_cache

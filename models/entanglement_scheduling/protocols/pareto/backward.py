@@ -31,8 +31,7 @@ from planner.models.entanglement_scheduling.protocols.time_limit import raise_if
 from planner.models.entanglement_scheduling.protocols.tree import ProtocolTree, Task, flatten
 
 BASE_TRIALS = 40
-"""A tree is abandoned after this many placements, plus `TRIALS_PER_TASK` per operation. Both are
-tuning values."""
+"""A tree is abandoned after this many placements, plus `TRIALS_PER_TASK` per operation."""
 TRIALS_PER_TASK = 6
 MAX_TASKS = 150
 """Largest tree that is scheduled, since the search is recursive."""

@@ -33,7 +33,7 @@ MAX_FRONT_SIZE = 60
 MIN_FIDELITY_GAIN = 1e-6
 """Least gain in fidelity that justifies a higher cost."""
 MAX_GENERATIONS = 40
-"""Most generations in a tree that ends with a distillation. All three limits are tuning values."""
+"""Most generations in a tree that ends with a distillation."""
 
 
 @dataclass(frozen=True, slots=True)

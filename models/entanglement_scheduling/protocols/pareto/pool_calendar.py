@@ -1,9 +1,8 @@
 """Interval reservations on the qubit pools of a repeater chain, with undo for backtracking.
 
-A pool is a set of interchangeable qubits. Node v has the pools 2v (communication qubits) and 2v + 1
-(storage qubits). A reservation takes one qubit of a pool in a half-open interval of slots, and a
-pool is full in the slots in which all its qubits are taken. The caller looks up the full slots
-first, and reserves only outside them.
+Node v has the pools 2v (communication qubits) and 2v + 1 (storage qubits). A reservation takes one
+qubit of a pool in a half-open interval of slots, and a pool is full in the slots in which all its
+qubits are taken. The caller looks up the full slots first, and reserves only outside them.
 """
 
 from planner.models.entanglement_scheduling.protocols.chain import Chain

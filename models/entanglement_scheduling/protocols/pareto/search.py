@@ -50,7 +50,6 @@ from planner.models.entanglement_scheduling.protocols.time_limit import raise_if
 from planner.models.entanglement_scheduling.protocols.tree import ProtocolTree, Scheme
 from planner.models.entanglement_scheduling.protocols.validity import length_of
 
-# Tuning values.
 DISTILLATION_ROUNDS = 3
 """Most levels of distillation on one subchain."""
 LABELS_PER_RANKING = 8

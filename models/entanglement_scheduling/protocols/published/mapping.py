@@ -1,9 +1,9 @@
 """List scheduling of a protocol tree on qubits and slots: an ASAP pass, then an ALAP pass.
 
 The tasks of a tree are generations of entangled pairs on the links of a chain (its leaves), swaps
-and distillations. A half is one of the two qubits of a pair. A generation uses a communication
-qubit at both nodes. Each half then moves to a storage qubit if one is free, and otherwise blocks
-its communication qubit until a swap or distillation measures it.
+and distillations. A generation uses a communication qubit at both nodes. Each half then moves to a
+storage qubit if one is free, and otherwise blocks its communication qubit until a swap or
+distillation measures it.
 
 `map_tree` assigns qubits and start times, and `protocol_of` turns the result into a protocol. This
 follows Skrzypczyk and Wehner (arXiv 2111.13124) and their code,

@@ -23,7 +23,7 @@ from planner.models.expert_placement.proofs.locality.relaxations import (
 from planner.models.expert_placement.view import View
 
 _DUAL_ITERATIONS = 8
-"""Updates of the duals in the bound on `fan_out`. A tuning value: any duals give a valid bound."""
+"""Updates of the duals in the bound on `fan_out`. Any duals give a valid bound."""
 
 
 def fan_out_bound(view: View) -> float:

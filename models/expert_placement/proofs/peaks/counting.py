@@ -1,8 +1,7 @@
 """Counting bounds on the peak GPU load of one layer, as for makespan on parallel machines.
 
-A layer has E experts, and G GPUs with c slots each (`view.slots`). Of the G c slots, G c - E are
-*spare* and hold extra replicas of experts. An expert's *weight* is its load, which its replicas
-divide. The *peak* is the maximum over the GPUs of load / speed.
+Of the G c slots, G c - E are *spare* and hold extra replicas of experts. An expert's *weight* is
+its load, which its replicas divide.
 
 `counting_bound` bounds it by the mean load, and by the GPUs that hold the heaviest replicas. It
 treats n independent rows of weights at once.

@@ -1,9 +1,8 @@
 """Lower bounds on the peak GPU load of each layer, and on the objective that sums them.
 
-There are L layers of E experts. A layer has `view.width` slots on all GPUs, and those beyond E are
-*spare*. An expert's *weight* is its load, and a layer's *peak* is the maximum over the GPUs of
-load / speed. A *group* of experts may have to stay on one node, and *pins* restrict experts to some
-GPUs. Each of these functions builds on the one before:
+An expert's *weight* is its load, and a layer's *peak* is the maximum over the GPUs of load / speed.
+A *group* of experts may have to stay on one node, and *pins* restrict experts to some GPUs. Each of
+these functions builds on the one before:
 
 1. `peak_bounds` applies the counting bound, which needs only the weights, the slots and the speeds.
    It then strengthens that bound for groups and pins.

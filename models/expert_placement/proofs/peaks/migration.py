@@ -1,8 +1,6 @@
 """Lower bounds on the peak GPU loads if changing the current placement has a price or a limit.
 
-There are L layers of E experts on G GPUs, and a GPU has `view.slots` slots for experts in each
-layer. A layer's *peak* is the maximum over the GPUs of load / speed. A *move* copies an expert to a
-GPU that does not hold it in the current placement, and adds `view.price` to the objective.
+A move adds `view.price` to the objective.
 
 Some moves are *forced*, because no valid placement does without them. The others are *optional*,
 and each can relieve only a few of the busiest GPUs. `bound_with_moves` divides the budget of moves

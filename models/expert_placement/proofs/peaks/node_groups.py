@@ -15,7 +15,7 @@ from planner.models.expert_placement.proofs.pinned import feasible_assignments
 from planner.models.expert_placement.view import View
 
 MAX_ASSIGNMENTS = 3_000
-"""Maximum assignments of groups to nodes that are bounded individually. A tuning value."""
+"""Maximum assignments of groups to nodes that are bounded individually."""
 
 
 def group_assignments(view: View, *, in_every_order: bool = False) -> IntArray | None:

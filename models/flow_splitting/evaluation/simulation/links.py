@@ -1,8 +1,8 @@
 """Sets up the fluid simulation of one step: the links of every subflow, and their rates.
 
-A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. Paths
-are stored as links[hop, subflow], where a hop is a position on the path. Link 0 pads short paths,
-and has an infinite rate. The arrays `flow` and `size` give the flow and the bytes of each subflow.
+Paths are stored as links[hop, subflow], where a hop is a position on the path. Link 0 pads short
+paths, and has an infinite rate. The arrays `flow` and `size` give the flow and the bytes of each
+subflow.
 
 A plan gives the hops within the network. The NICs (hosts) at both ends are added as further hops,
 and so are, on a fabric, the scale-up links within a server (NVLink).

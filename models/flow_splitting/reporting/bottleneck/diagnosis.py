@@ -1,8 +1,8 @@
 """Finds the leaf, pair of leaves or cut that determines the time of a step.
 
-A step is a set of concurrent flows, and a cut is a set of links that some of them cannot avoid. A
-cut explains a time if this traffic divided by its capacity nearly reaches that time. `find_cause`
-tries these cuts, simplest first:
+A cut is a set of links that some flows of a step cannot avoid. A cut explains a time if this
+traffic divided by its capacity nearly reaches that time. `find_cause` tries these cuts, simplest
+first:
 
 1. the outgoing or incoming links of one *end*, which is a leaf of a fabric or a node of a graph;
 2. the paths between one pair of leaves;

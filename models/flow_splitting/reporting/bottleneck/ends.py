@@ -1,8 +1,8 @@
 """Bottlenecks at the ends of flows: one leaf or node, several that tie, or a pair of leaves.
 
-An *end* is a leaf of a fabric or a node of a graph. All that it sends in a step (a set of
-concurrent flows) must cross its outgoing links, so the step takes at least this load divided by
-their total rate. The same holds for what it receives, and for the paths between a pair of leaves.
+An *end* is a leaf of a fabric or a node of a graph. All that it sends in a step must cross its
+outgoing links, so the step takes at least this load divided by their total rate. The same holds for
+what it receives, and for the paths between a pair of leaves.
 
 A view has either a leaf-spine `fabric` or a graph, `network`; the other is `None`. Times count as
 equal within the relative tolerance `COMBINATORIAL`. A `Cause` is a bottleneck's place and message,

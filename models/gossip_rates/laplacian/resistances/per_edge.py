@@ -1,7 +1,7 @@
 """The effective resistance b_e^T L^+ b_e of every edge of a weighted graph.
 
-The graph has n nodes and m edges. L is its Laplacian with the edge weights `rate` (m,), and b_e the
-incidence vector of edge e, whose nodes are in `ends` (m, 2). The method depends on the graph:
+L is the Laplacian with the edge weights `rate` (m,), and b_e the incidence vector of edge e, whose
+nodes are in `ends` (m, 2). The method depends on the graph:
 
 - Small graphs use the dense pseudo-inverse L^+.
 - Symmetric graphs whose sparse factors would fill in use one solve per orbit of equivalent edges.

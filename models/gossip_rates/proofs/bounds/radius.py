@@ -1,9 +1,9 @@
 """Weak-duality bound on the convergence factor of synchronous averaging.
 
-The graph has n nodes. Edge k has the incidence vector b_k and the weight w_k. The Laplacian L(w)
-has the second smallest eigenvalue lambda_2, and the largest lambda_max. The convergence factor is
-the spectral radius of I - L(w) - 11^T / n. The certificate has two embeddings, each a matrix with a
-row per node: one for each end of the spectrum.
+Edge k has the incidence vector b_k and the weight w_k. The Laplacian L(w) has the second smallest
+eigenvalue lambda_2, and the largest lambda_max. The convergence factor is the spectral radius of I
+- L(w) - 11^T / n. The certificate has two embeddings, each a matrix with a row per node: one for
+each end of the spectrum.
 
 `upper` and `lower` round outwards, allowing for a given number of floating-point operations.
 """

@@ -1,8 +1,7 @@
 """Latency-bandwidth model of the ring collectives that reduce the gradients of a pipeline stage.
 
-A stage has several data-parallel *replicas*, each a tensor-parallel group of `tensor` GPUs. A
-`Place` is the GPUs of a stage, and has one `Part` for each cluster in which the stage has replicas.
-A part is a tuple (cluster, first GPU, replicas) of consecutive GPUs.
+A `Place` is the GPUs of a stage, and has one `Part` for each cluster in which the stage has
+replicas. A part is a tuple (cluster, first GPU, replicas) of consecutive GPUs.
 
 The GPUs of an NVLink *domain* (usually one node) communicate directly; `Topology.width` is their
 number. A ring that leaves a domain takes a `Hop` through the NICs, and between clusters a *trunk*.

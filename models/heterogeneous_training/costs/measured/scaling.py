@@ -2,8 +2,8 @@
 
 A *trial* is a real run of a plan, and its *ratio* is its measured over its predicted step time. It
 also says something about the plans of the same `Kind`, which have the same TP, PP, EP and use of
-FSDP. A *pool* is a cluster of the instance. A trial's record `on` holds the circumstances of its
-run: the number of GPUs, the precision and hardware (`conditions`), and the time predicted then.
+FSDP. A trial's record `on` holds the circumstances of its run: the number of GPUs, the precision
+and hardware (`conditions`), and the time predicted then.
 """
 
 import math

@@ -1,6 +1,5 @@
 """The rules of TorchTitan on parallel layouts, as read in the source of version 0.4.0.
 
-TP, DP, CP and EP are the degrees of tensor, data, context and expert parallelism.
 The degrees may be numpy arrays, which is why conditions on them are joined by `&`.
 """
 

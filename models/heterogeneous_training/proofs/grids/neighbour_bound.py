@@ -21,7 +21,7 @@ from planner.models.heterogeneous_training.costs.grid import device_regions, pai
 from planner.models.heterogeneous_training.input.machines import Scattered
 
 _MEAN_WEIGHTS = (0.01, 0.25, 0.5, 0.75, 0.99)
-"""Weights of the means that `_stage_bounds` tries. Any are valid; these are tuning values."""
+"""Weights of the means that `_stage_bounds` tries. Any are valid."""
 
 _MAX_ENTRIES = 3e8
 """The joint bound is skipped above this many array entries, which take about a second."""

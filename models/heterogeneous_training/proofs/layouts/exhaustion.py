@@ -10,8 +10,8 @@ tabulated lower bounds cannot rule out, three choices are enumerated, one inside
 A partition is simulated only if it fits into memory, and if the lower bounds from the critical
 paths of its schedule are below the *cutoff*, the iteration time to beat.
 
-The arguments of `effort.spend` are tuning values that estimate the microseconds of the work beside
-them. The search raises `SpentError` when the effort is used up.
+The arguments of `effort.spend` estimate the microseconds of the work beside them. The search raises
+`SpentError` when the effort is used up.
 """
 
 from collections.abc import Iterator

@@ -1,9 +1,8 @@
 """Diagnosis of an infeasible `model`: memory shortfall, broken framework rules, empty ranges.
 
-A *configuration* fixes the parallelism degrees and the numbers of stages and chunks; a *family*
-leaves these two numbers open. The *shortfall* of a configuration is the memory that every GPU would
-need in addition. It is found by bisection, until a relaxation of the stage placement can hold all
-layers, and is therefore a lower bound.
+The *shortfall* of a configuration is the memory that every GPU would need in addition. It is found
+by bisection, until a relaxation of the stage placement can hold all layers, and is therefore a
+lower bound.
 
 `closest` finds the configuration with the smallest shortfall in a `FamilyTable`, which lists all
 families with their costs. If no configuration can run at all, `out_of_range` and `obstacles` name
@@ -38,7 +37,7 @@ from planner.models.heterogeneous_training.view import View
 _MAX_BYTES = 2.0**53
 """The upper end of the bisection, far above any real shortfall."""
 _SAMPLED_FAMILIES = 300
-"""The number of families in the first, coarse pass of `closest`; a tuning value."""
+"""The number of families in the first, coarse pass of `closest`."""
 
 
 def shortfalls(

@@ -7,9 +7,8 @@ holds the layers from its *start* to before its *end*. `partitions_below` has th
 2. A backward pass over the stages finds the earliest start from which the rest can be covered.
 3. A forward pass extends all partial partitions within these limits, one stage at a time.
 
-A stage's *load* is its time per micro-batch, and its *closing* time is its gradient synchronisation
-and optimizer step. An iteration has `pipeline.batches` micro-batches. With interleaving, each stage
-has `pipeline.chunks` separate ranges of layers; otherwise that number is 1.
+An iteration has `pipeline.batches` micro-batches. With interleaving, each stage has
+`pipeline.chunks` separate ranges of layers; otherwise that number is 1.
 """
 
 import numpy as np
@@ -29,7 +28,7 @@ from planner.models.heterogeneous_training.search_space.stage_costs import (
 )
 
 MAX_PARTITIONS = 100_000
-"""The enumeration gives up above this many partial partitions; a tuning value."""
+"""The enumeration gives up above this many partial partitions."""
 _ROUNDING = 1 + 1e-11
 """Limits are widened by this factor, so that rounding errors exclude no partition."""
 

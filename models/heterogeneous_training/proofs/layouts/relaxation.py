@@ -6,9 +6,7 @@ which have the GPUs of one stage. A `Relaxation` says how many slots there are, 
 costs in each at best.
 
 Unless noted, arrays are `[type of slot, cluster, variant, position, configuration]`, or broadcast
-to that. Clusters are sorted from fastest to slowest. A *variant* is a stage's TP degree and
-recomputation, a *position* is a run of consecutive stages that are treated alike, and a
-*configuration* is a choice of parallelism degrees.
+to that. Clusters are sorted from fastest to slowest.
 """
 
 from dataclasses import dataclass, fields, replace

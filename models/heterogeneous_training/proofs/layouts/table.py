@@ -1,8 +1,7 @@
 """Pruning of parallelism configurations by two lower bounds on their iteration time.
 
-A *family* is a set of configurations that differ only in their numbers of pipeline stages and
-interleaved chunks. The families of one *style* share their categorical choices, such as sharding,
-and are evaluated together. `Families` and `Configurations` are tables with an array per column.
+The families of one *style* share their categorical choices, such as sharding, and are evaluated
+together. `Families` and `Configurations` are tables with an array per column.
 
 1. `FamilyTable` gives every family the cheap *work bound*: total work over total GPU capacity.
 2. `below` selects the families whose work bound beats a cutoff, and `configurations` expands them.
@@ -55,7 +54,7 @@ from planner.models.heterogeneous_training.view import View
 Tick = Callable[[], None]
 """A callback that is called at regular intervals, and may raise to stop the computation."""
 
-# Tuning values for speed and memory.
+# These affect only speed and memory.
 _FAMILIES_AT_ONCE = 16_384
 _MAX_CACHED_BYTES = 32 * 2**20
 """The costs behind the work bounds are cached up to this size; the others are recomputed."""

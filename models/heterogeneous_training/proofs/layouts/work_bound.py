@@ -1,7 +1,7 @@
 """The work bound on the iteration time: the model's total work over the total GPU capacity.
 
-One call bounds many *families*: parallelism degrees with any numbers of stages and chunks. They
-must have the same `Style`, that is, the same categorical choices.
+One call bounds many families. They must have the same `Style`, that is, the same categorical
+choices.
 
 Costs are arrays `[kind of stage, cluster, variant, part, family]`, some without the axis `part`. A
 `PURE` stage lies in one cluster, and the other kinds span several. A *variant* is a TP degree and a

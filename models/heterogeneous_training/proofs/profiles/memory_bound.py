@@ -4,8 +4,7 @@
 the real layers, and says how many bytes are lacking. Both are valid for every placement.
 
 A *family* fixes the DP degree (`data`), the micro-batch size, whether the optimizer is `sharded`,
-and the allowed recomputations; it leaves the number of stages open. A *runner* is a pair of a
-cluster and a TP degree (`tensor`) on which a replica of a stage can run.
+and the allowed recomputations; it leaves the number of stages open.
 
 `view.layer_costs` gives one GPU's `parameters`, and its bytes of activations per micro-batch
 (`kept`) and of `logits`, as arrays by layer. Its `workspace` is the bytes that any stage needs.

@@ -6,8 +6,7 @@ They are for per-layer costs, and are valid for every placement:
 - `_total_work_bound`: no GPU is busy for longer than the iteration.
 
 A *configuration* fixes the parallelism degrees and the number of stages; a *family* leaves that
-number open. Its `data` is the DP degree, so each stage has `data` replicas. A *runner* is a pair of
-a cluster and a TP degree on which a replica can run.
+number open. Its `data` is the DP degree, so each stage has `data` replicas.
 """
 
 import functools

@@ -25,7 +25,7 @@ from planner.solvers.heterogeneous_training.search.layouts.narrowing import vari
 MOST_GPUS = 32_768
 """Larger pools are not tried."""
 DOUBLINGS = 6
-"""How often the starting size is doubled before the search gives up; a tuning value."""
+"""How often the starting size is doubled before the search gives up."""
 
 
 def fewest_gpus(question: Question, instance: HeterogeneousTraining, run: Run) -> Enough | None:

@@ -47,7 +47,7 @@ from planner.solvers.heterogeneous_training.search.layouts.narrowing import (
 )
 
 _LEAST_GAIN = 0.01
-"""Share of the step time that a feature must save to be part of a combination; a tuning value."""
+"""Share of the step time that a feature must save to be part of a combination."""
 
 TENSOR_OVERLAP = Change("overlapped TP", {"overlap_tensor": True})
 EXPERT_OVERLAP = Change("overlapped all-to-all", {"overlap_experts": True})

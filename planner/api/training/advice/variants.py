@@ -25,7 +25,7 @@ from planner.solvers.heterogeneous_training.search.layouts.narrowing import (
 )
 
 SEARCH_STEPS = 300_000
-"""The effort of the search for one variant, in steps of about a microsecond; a tuning value."""
+"""The effort of the search for one variant, in steps of about a microsecond."""
 
 
 class Change(NamedTuple):

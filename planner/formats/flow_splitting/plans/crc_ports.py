@@ -29,7 +29,7 @@ ROCE_PORT = 4791
 """The UDP target port of RoCEv2."""
 FIRST_TRIES_PER_PATH = 8
 """A first attempt tries this many ports per possible path, and only a second one tries all `PORTS`,
-the dynamic UDP ports. This tuning value only saves time."""
+the dynamic UDP ports. It only saves time."""
 
 
 class _Choice(NamedTuple):

@@ -40,7 +40,7 @@ from planner.formats.frameworks.shell.words import ShellError, Word
 from planner.formats.source import Source
 
 MOST_STEPS = 20_000
-"""Limit on the statements that are followed, so that nested loops end soon. A tuning value."""
+"""Limit on the statements that are followed, so that nested loops end soon."""
 
 _CALCULATION = re.compile(
     r"(?:let |\(\() *(?P<target>\w+) *"

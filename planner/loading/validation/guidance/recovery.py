@@ -40,7 +40,7 @@ INPUT_ERRORS = {
 _MAX_ROUNDS = 5
 """Validations after the first; each reaches one level deeper into misnamed sections."""
 _MANY_WRONG_KEYS = 3
-"""From this many wrong keys on, the user is taken to have guessed the layout. A tuning value."""
+"""From this many wrong keys on, the user is taken to have guessed the layout."""
 _GUESSED_SECTIONS: dict[str, Path] = {"clusters": ("cluster", "pools"), "training": ("job",)}
 """Derived sections whose names users also guess, and where such guessed content belongs."""
 

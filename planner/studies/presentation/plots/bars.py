@@ -2,7 +2,7 @@
 
 Cases of one method with the same value, or without a plan for the same reason, form a *tie* and
 share a bar. Each method's bars run from the worst to the best. If there are too many, those just
-before the best are left out. The sizes of the layout are tuning values.
+before the best are left out.
 
 `metric.values` has the value of each case by its number, or NaN. A *scale* is the label and the
 unit of a plot's axis.

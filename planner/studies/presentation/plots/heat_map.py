@@ -1,7 +1,7 @@
 """The heat map of a metric of a study, with one axis across the top and the others down the side.
 
 A cell is the mean over the seeds of a case. A cell without a plan shows its status in a small map,
-and a cross in a large one. The sizes of the layout are tuning values.
+and a cross in a large one.
 """
 
 from collections.abc import Sequence

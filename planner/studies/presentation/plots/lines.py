@@ -1,8 +1,7 @@
 """The plot of a metric over a numeric axis of a study, with a line for each value of the others.
 
 A point is the mean over the seeds of a case, and a band shows their spread. A cross at the bottom
-marks a case without a plan. Dotted lines give the best baseline. The thresholds of the layout are
-tuning values.
+marks a case without a plan. Dotted lines give the best baseline.
 
 `x_axis` and `other_axes` name fields that the study varies.
 """

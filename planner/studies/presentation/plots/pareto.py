@@ -12,7 +12,7 @@ from planner.studies.presentation.plots.metric import PlottedMetric, caveats
 from planner.studies.presentation.table import CaseTable
 
 MAX_NAMED_FRONTS = 2 * len(COLOURS)
-"""More fronts than this get no entries in the legend. A tuning value."""
+"""More fronts than this get no entries in the legend."""
 
 
 @guarded

@@ -4,10 +4,9 @@ The pipeline of Skrzypczyk and Wehner (arXiv 2111.13124) maps one protocol of ea
 qubits before anything is scheduled; from then on a task is a length, a period and busy intervals.
 All times are in slots.
 
-A *pool* is a set of interchangeable qubits at one node. A protocol's `Shape` lists *segments*:
-segment i holds one qubit of `pool[i]` in the slots [`begin[i]`, `end[i]`). `QubitMapper` chooses
-the physical qubits. A *rigid task* is given in the input by its named qubits and their busy
-intervals, so it needs no mapping, and has no protocol.
+A protocol's `Shape` lists *segments*: segment i holds one qubit of `pool[i]` in the slots
+[`begin[i]`, `end[i]`). `QubitMapper` chooses the physical qubits. A *rigid task* is given in the
+input by its named qubits and their busy intervals, so it needs no mapping, and has no protocol.
 """
 
 import functools

@@ -27,8 +27,8 @@ from planner.solvers.entanglement_scheduling.common.edf.tasks import (
 )
 
 MAX_WORK = 30_000
-"""Limit on the work of all variants; a tuning value. The work of one is the number of demands times
-the number of their runs in the cycle, the least common multiple of the periods."""
+"""Limit on the work of all variants. The work of one is the number of demands times the number of
+their runs in the cycle, the least common multiple of the periods."""
 
 
 class Modes(NamedTuple):

@@ -35,7 +35,6 @@ from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
 )
 from planner.solvers.entanglement_scheduling.formulation.timetable import build_model
 
-# The limits and the branching rule are tuning values.
 MAX_LEAVES = 400
 """Most leaves of a certificate."""
 MAX_VERIFICATION_STEPS = 200_000

@@ -39,7 +39,7 @@ from planner.solvers.entanglement_scheduling.search.reservations.greedy import (
 ILP_SHARE, ILP_SECONDS = 0.7, 20.0
 """The ILP's share of a time limit, and its time without one."""
 CERTIFICATE_SHARE = 0.5
-"""Share of the remaining time for one certificate. A tuning value."""
+"""Share of the remaining time for one certificate."""
 MAX_TREE_COLUMNS = 60_000
 """Most leaves times columns of a tree, which bounds the effort independently of the clock."""
 

@@ -64,7 +64,7 @@ class TimeShare(NamedTuple):
         return run.part(seconds=self.seconds) if run.remaining() is None else run.part(self.share)
 
 
-# Tuning values for one master ILP, one subproblem, the even allocation, and all of step 3.
+# Limits for one master ILP, one subproblem, the even allocation, and all of step 3.
 ILP = TimeShare(share=0.2, seconds=3.0)
 SCHEDULE = TimeShare(share=0.3, seconds=5.0)
 EVEN = TimeShare(share=0.7, seconds=40.0)

@@ -36,7 +36,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.incumbent import S
 from planner.solvers.entanglement_scheduling.search.timetable.patience import Patience
 
 PROOF_SHARE, PROOF_SECONDS = 0.5, 10.0
-"""Share of the remaining time, and most seconds, for finding a certificate. Tuning values."""
+"""Share of the remaining time, and most seconds, for finding a certificate."""
 
 
 @dataclass(frozen=True, slots=True)

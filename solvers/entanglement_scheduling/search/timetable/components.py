@@ -1,8 +1,7 @@
 """One pass of CP-SAT over the independent components of a periodic timetable.
 
-A job is a demand that, if admitted, runs one of its protocols (modes) once per period. A component
-is a set of jobs that compete for the same pools of qubits. Each component passes on the time that
-it does not use, and its better schedules go to the `incumbent`, the best timetable so far.
+Each component passes on the time that it does not use, and its better schedules go to the
+`incumbent`, the best timetable so far.
 
 A component has two models. In the small, `strict` one, each job repeats exactly after its period.
 In the full one, a repetition may start anywhere in its window of one period. Unless only strict
@@ -28,7 +27,6 @@ from planner.solvers.entanglement_scheduling.search.timetable.incumbent import (
 )
 from planner.solvers.entanglement_scheduling.search.timetable.patience import Patience, is_brief
 
-# These are tuning values.
 STRICT_SHARE, STRICT_SECONDS = 0.25, 4.0
 """Share of a component's time, and most seconds, for its strictly periodic warm start."""
 

@@ -1,8 +1,8 @@
 """Exact search for a periodic timetable with CP-SAT, decomposed into independent components.
 
-The search chooses the demands to admit, a protocol for each, and the start of every repetition. A
-component is a set of demands (jobs) that compete for the same pools of qubits. The method `windows`
-lets a repetition start anywhere in its window of one period; `strict` repeats it exactly.
+The search chooses the demands to admit, a protocol for each, and the start of every repetition. The
+method `windows` lets a repetition start anywhere in its window of one period; `strict` repeats it
+exactly.
 
 1. The utilisation LP, which limits only the mean use of each pool, gives a bound. Heuristics give
    the first incumbent, the best schedule so far.
@@ -44,7 +44,6 @@ from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
 )
 from planner.solvers.entanglement_scheduling.search.timetable.patience import concluded
 
-# All time limits are tuning values.
 BRIEF_SHARE, BRIEF_SECONDS = 0.1, 3.0
 """Share of the time, and most seconds, for the brief pass of CP-SAT that precedes step 3."""
 ADMISSION_SHARE, ADMISSION_SECONDS = 0.2, 5.0

@@ -1,12 +1,11 @@
 """The incumbent of the exact search: the best schedule and certified bound, kept per component.
 
-A component is a set of demands that compete for the same pools of qubits. Components are
-independent, so each keeps the best schedule that any stage has found. Two stages between the runs
-of CP-SAT are called from here: admission control, which adds rejected demands one by one, and the
-Lagrangian search, which improves both the bound and the schedule.
+Components are independent, so each keeps the best schedule that any stage has found. Two stages
+between the runs of CP-SAT are called from here: admission control, which adds rejected demands one
+by one, and the Lagrangian search, which improves both the bound and the schedule.
 
 A schedule (`Starts`) maps each admitted demand to its chosen protocol (*alternative*) and the first
-slot of each repetition. A *job* is a demand as the search sees it, with its period in slots.
+slot of each repetition.
 """
 
 from collections.abc import Sequence

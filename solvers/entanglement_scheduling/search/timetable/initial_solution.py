@@ -1,8 +1,7 @@
 """The initial solution: protocol search and greedy insertion, before the worker process starts.
 
-A demand asks for entangled pairs between two nodes, and is served by repeating a *protocol* once
-per period. The main search runs in a worker process, which may have no plan by the time limit. The
-steps here run before it, so that some plan is always reported:
+The main search runs in a worker process, which may have no plan by the time limit. The steps here
+run before it, so that some plan is always reported:
 
 1. Report the warm start, if any. It is a timetable that was found while the demands' periods were
    being chosen, which happens before this module runs.
@@ -29,7 +28,6 @@ from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     warm_start,
 )
 
-# The times and shares are tuning values.
 SECONDS_PER_REPETITION = 3e-5
 """Time to verify and write one repetition of a protocol."""
 MIN_RESERVE, MAX_RESERVE = 0.05, 0.3

@@ -15,8 +15,8 @@ from planner.solvers.entanglement_scheduling.common.answers import admits_mandat
 from planner.solvers.run import Part
 
 PATIENCE = 1.5
-"""Processor seconds of all threads; a tuning value. CP-SAT's deterministic time would be
-repeatable, but misses most of its work on these models."""
+"""Processor seconds of all threads. CP-SAT's deterministic time would be repeatable, but misses
+most of its work on these models."""
 NOTE = "auto ended when CP-SAT found no better timetable; a time limit lets it search for longer."
 
 

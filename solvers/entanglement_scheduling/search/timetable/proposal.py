@@ -9,8 +9,7 @@ also chooses a protocol for each demand that it admits. It has two forms:
 - In the relaxed form, they need only cover each protocol's own peak, and the mean use of all
   protocols together. A schedule may not exist, but the optimum is a bound.
 
-A pool is the qubits of one kind at one node. Pool 2v is the communication qubits of node v, and
-pool 2v + 1 its storage qubits. `COMMUNICATION_POOLS` turns an array by pool into one by node.
+`COMMUNICATION_POOLS` turns an array by pool into one by node.
 """
 
 import math

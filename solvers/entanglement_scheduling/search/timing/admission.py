@@ -1,10 +1,7 @@
 """Ruin-and-recreate search over the admissions, periods and protocols of one menu of periods.
 
-A demand asks for entangled pairs between two nodes, and if admitted runs a protocol once per
-period. An *option* is one way to serve it: a protocol, a number of parallel copies (lanes), and a
-period from the *menu*, a set of periods with a short common cycle. The search chooses the demands
-to admit, an option for each, and a start in each of its periods. It maximises the value of the
-admitted demands, without overfilling any pool of qubits.
+The search chooses the demands to admit, an option for each, and a start in each of its periods. It
+maximises the value of the admitted demands, without overfilling any pool of qubits.
 
 It begins with greedy insertion. Each round then draws a few rejected demands, removes some admitted
 ones that use the same congested pools, and inserts all of them again in a random order. An
@@ -27,7 +24,7 @@ from planner.solvers.entanglement_scheduling.common.edf.tuned import Modes, tune
 from planner.solvers.entanglement_scheduling.search.timing.option_table import OptionTable
 from planner.solvers.entanglement_scheduling.search.timing.packing import Packing, Placement
 
-# All constants are tuning values. These govern the removal of demands.
+# These govern the removal of demands.
 MAX_REMOVED, MAX_ADDED = 8, 3
 """Most admitted demands that a round takes out, and most rejected ones that it tries."""
 MIN_OVERLAP = 1e-9

@@ -31,7 +31,6 @@ from planner.solvers.entanglement_scheduling.search.timing.occupancy import (
 from planner.solvers.entanglement_scheduling.search.timing.packing import MAX_ALTERNATING, Placement
 from planner.solvers.entanglement_scheduling.search.timing.pool_duals import pool_duals
 
-# All constants, including those of the random choices in `Annealing`, are tuning values.
 MIN_ADMITTED = 20
 """Fewest admitted demands for annealing a mix of periods. With fewer, CP-SAT can replan most."""
 COST_SHARE = 0.5

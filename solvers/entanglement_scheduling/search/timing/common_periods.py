@@ -14,9 +14,9 @@ from planner.models.entanglement_scheduling.protocols.fitted.options import Opti
 from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
 
 FACTORS = (0.5, 0.7, 1.0, 1.5, 2.0, 2.5, 3.0)
-"""The common periods, in multiples of the fast demands' longest useful period. Tuning values."""
+"""The common periods, in multiples of the fast demands' longest useful period."""
 MAX_WORK = 100_000
-"""Limit on periods times squared demands for EDF on assigned qubits. A tuning value."""
+"""Limit on periods times squared demands for EDF on assigned qubits."""
 
 
 def common_period_searches(menus: Menus) -> list[AdmissionSearch]:

@@ -31,7 +31,6 @@ from planner.solvers.entanglement_scheduling.search.timing.trials import (
     servable_demands,
 )
 
-# All constants are tuning values.
 FIRST_BATCH = 4
 """Demands of the first timetable, which no deadline interrupts."""
 BATCH_GROWTH = 2

@@ -1,9 +1,5 @@
 """The options of each demand on one menu of periods, with their mean use of qubits and their costs.
 
-A demand asks for entangled pairs between two nodes, and if admitted runs a protocol once per
-period. An *option* is one way to serve it: a protocol, a number of parallel copies (lanes), and a
-period from the *menu*, a set of periods with a short common cycle.
-
 An option's cost is the qubit time that it takes from each pool of qubits, weighted by that pool's
 congestion. Throughout, j is the index of a demand.
 """
@@ -17,7 +13,6 @@ from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.protocols.fitted.options import Option
 from planner.models.entanglement_scheduling.view import View
 
-# All constants are tuning values.
 HARMONIC_SHARE = 0.3
 """Probability that noisy costs favour one period and its double, which leave the fewest gaps."""
 LONG_PERIOD_BIAS = 0.03

@@ -25,9 +25,9 @@ from planner.solvers.entanglement_scheduling.search.timing.option_table import O
 ROUNDING = 1e-9
 """Tolerance on a mean number of qubits."""
 MAX_TRIED = 40
-"""Options that an insertion tries; a tuning value."""
+"""Options that an insertion tries."""
 MAX_ALTERNATING = 256
-"""Most repetitions of a demand whose starts may alternate; a tuning value."""
+"""Most repetitions of a demand whose starts may alternate."""
 
 
 class Placement(NamedTuple):

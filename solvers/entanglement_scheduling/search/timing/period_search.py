@@ -2,7 +2,7 @@
 
 In each period, a demand runs an integer number of lanes (parallel attempts), which is rounded up to
 reach its rate. A poor period therefore wastes attempts. The hyperperiod, the least common multiple
-of all periods, must also stay short. A *pool* is a set of interchangeable qubits at one node.
+of all periods, must also stay short.
 
 The attempts that a demand needs depend on its protocol, which is chosen only later. The search
 therefore assumes a reference protocol for each demand: the one that would serve it best if it were
@@ -38,7 +38,6 @@ from planner.models.entanglement_scheduling.protocols.candidates import (
 from planner.models.entanglement_scheduling.protocols.routes import search_order
 from planner.models.entanglement_scheduling.view import View, compile_view, count_demands
 
-# All constants are tuning values.
 MAX_HARMONIC_SETS, MAX_INSERTIONS = 24, 600
 """Most sets of harmonic periods that are tried, and most demands inserted over all of them."""
 MAX_TABLE_CELLS = 2_000_000

@@ -12,7 +12,6 @@ from planner.models.base.arrays import FloatArray
 from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.solvers.entanglement_scheduling.search.timing.option_table import OptionTable
 
-# All constants are tuning values.
 DUAL_STEPS = 40
 """Subgradient steps on the multipliers."""
 FULL_LOAD = 0.9

@@ -25,7 +25,6 @@ from planner.solvers.entanglement_scheduling.search.timing.common_periods import
     common_period_searches,
 )
 
-# All constants are tuning values.
 ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 200
 """Rounds of the admission search on each menu."""
 FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 20, 400

@@ -1,9 +1,8 @@
 """Load balancing by greedy construction and local search: the methods `quick` and `balance`.
 
-A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. An expert in
-several slots has several replicas, which share its load. Both methods minimise the *peak*, the
-highest load of a GPU divided by its speed, summed over the layers. If `view.sums_steps`, there is
-one peak for each recorded step of the serving engine. The stages are:
+An expert in several slots has several replicas, which share its load. Both methods minimise the sum
+of the layers' peaks. If `view.sums_steps`, there is one peak for each recorded step of the serving
+engine. The stages are:
 
 1. `quick_placement`: the greedy replication and packing of DeepSeek's EPLB, then a few swaps.
 2. `improve_placement`, only in `balance`: other assignments of expert groups to nodes, and iterated
@@ -11,8 +10,6 @@ one peak for each recorded step of the serving engine. The stages are:
 3. If each step has its own peak, a descent on the expected peak of a step.
 4. `finish_answer`: the price of and limits on *moves*, which are the replicas that GPUs have to
    fetch given the current placement, and the replicas' shares of the tokens.
-
-The constants are tuning values.
 """
 
 from dataclasses import replace

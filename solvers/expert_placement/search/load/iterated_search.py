@@ -1,14 +1,13 @@
 """Iterated local search for the minimum peak GPU load, over replica swaps and replica counts.
 
 The search is vectorised over n independent packing problems (layers, or their nodes), one per row.
-A placement [n, G, c] holds one of E experts in each of c slots of G GPUs. An expert in several
-slots has several *replicas*, which share its load, and all but one of those slots are *redundant*.
-The *peak* is the highest load of a GPU divided by its speed. The replicas' shares are equal, unless
-the serving engine has a *replica rule* (`batch.rule`), such as sending tokens to the nearest one.
+An expert in several slots has several *replicas*, which share its load, and all but one of those
+slots are *redundant*. The replicas' shares are equal, unless the serving engine has a *replica
+rule* (`batch.rule`), such as sending tokens to the nearest one.
 
 `iterated_local_search` perturbs the replica counts and positions, and descends by swaps.
-`anneal_replica_counts` prepares its start in the special case of two slots per GPU. All constants,
-and the lengths of the descents, are tuning values. `batch.weights` [n, E] has the experts' loads.
+`anneal_replica_counts` prepares its start in the special case of two slots per GPU. `batch.weights`
+[n, E] has the experts' loads.
 """
 
 import numpy as np

@@ -1,16 +1,12 @@
 """Re-planning under a budget of moves: greedy descent, then a multiple-choice knapsack.
 
-A placement [L, G, c] holds one of E experts in each of c slots of G GPUs in L layers. A *move* is
-an expert that a GPU has to fetch, because it does not hold it in the current placement
-(`view.held` [L, G, E]). Moves may have a price (`view.price`), a total limit, and a limit per GPU
-and layer. The cost of a layer is its peak GPU load. If `view.sums_steps`, it is the sum of the
-peaks of all recorded inference steps, and otherwise the peak under the total loads.
+Moves may have a price (`view.price`), a total limit, and a limit per GPU and layer. The cost of a
+layer is its peak GPU load. If `view.sums_steps`, it is the sum of the peaks of all recorded
+inference steps, and otherwise the peak under the total loads.
 
 1. `repair_current` makes the current placement feasible with few moves, as after a GPU failure.
 2. A descent from there gives each layer a sequence of candidates that trade moves for peak load.
 3. A knapsack picks one candidate per layer, at the lowest cost within the total limit.
-
-The constants are tuning values.
 """
 
 from typing import NamedTuple

@@ -1,13 +1,7 @@
 """Makes the current placement feasible with few moves, by linear assignment of experts to slots.
 
-This is needed after a GPU has failed, or the limits have changed. A placement [L, G, c] holds one
-of E experts in each of c slots of G GPUs in L layers. A *move* is an expert that a GPU has to
-fetch, because it does not hold it in the current placement (`view.held` [L, G, E]). *Pins*
-(`view.allowed`) restrict experts to some GPUs, and a *group* of consecutive experts may have to
-stay on one node; `view.groups` counts such groups, and is 0 without this rule. An empty slot holds
--1, and `holdings` turns slots [..., c] into a mask of the experts in them [..., E].
-
-The constants are tuning values.
+This is needed after a GPU has failed, or the limits have changed. An empty slot holds -1, and
+`holdings` turns slots [..., c] into a mask of the experts in them [..., E].
 """
 
 import numpy as np

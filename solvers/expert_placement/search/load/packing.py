@@ -1,7 +1,6 @@
 """The method `packing`: local search, then exact search and the ILP for layers with a gap.
 
-The method minimises the *peak*, the highest load of a GPU divided by its speed, summed over L
-layers. A placement [L, G, c] holds the expert in each of c slots of G GPUs. There are three phases:
+The method minimises the sum of the layers' peaks. There are three phases:
 
 1. The local search of `balance` finds a placement.
 2. Exhaustive searches try to prove each layer optimal. Their bounds go into the certificate, since
@@ -9,8 +8,7 @@ layers. A placement [L, G, c] holds the expert in each of c slots of G GPUs. The
 3. Each layer whose cost still exceeds its lower bound goes to the integer program of
    `formulation/load_ilp.py`. The solver's bound is reported separately.
 
-A *move* is a replica that a GPU has to fetch, given the current placement. Moves may have a price,
-which is added to the objective (`view.price` per move), or a limit.
+Moves may have a price, which is added to the objective (`view.price` per move), or a limit.
 """
 
 import math
@@ -44,7 +42,7 @@ from planner.solvers.expert_placement.search.load.stages.quick_start import quic
 DEFAULT_SECONDS = 60.0
 """Seconds for all programs together if there is no time limit."""
 MAX_TIME_SHARE = 0.9
-"""Largest share of the remaining time that one program gets. A tuning value."""
+"""Largest share of the remaining time that one program gets."""
 _SOLVER_TOLERANCE = 1e-9
 """Relative error that is allowed for in the objective and the bound of a program."""
 _ROUNDING = 1e-12

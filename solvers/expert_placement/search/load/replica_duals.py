@@ -26,7 +26,7 @@ from planner.solvers.contract import Run
 ROUNDS = 30
 """Rounds of scaling; three times as many raise the bound by about 0.2 %."""
 MAX_FACTOR = 2
-"""Largest factor by which a round raises or lowers a multiplier. A tuning value."""
+"""Largest factor by which a round raises or lowers a multiplier."""
 MAX_SLOTS = 4
 """Slots per GPU above which a single replica seldom decides the peak."""
 MIN_TIME_IN_CHECKS = 5

@@ -1,8 +1,6 @@
 """Multi-start local search for `step_load`, the peak GPU load summed over the steps.
 
-A step is a batch or a time window of the recording, and a placement [L, G, c] holds one of E
-experts in each of c slots of G GPUs in L layers. The related objective `load` has only one peak
-per layer, for the loads summed over all steps.
+The related objective `load` has only one peak per layer, for the loads summed over all steps.
 
 The descent of `solvers.rebalancing` minimises a bound on the expected peak under a Gaussian
 forecast of the loads. This module runs it from several starts, under an instance's constraints.
@@ -26,9 +24,9 @@ from planner.solvers.rebalancing.replicas import apportion, even_shares
 from planner.solvers.rebalancing.search import QUICK, THOROUGH, Effort, descend, swap_in_teams
 
 STEADY_SLACK = 0.005
-"""Share by which the option `steady` may raise a layer's `load`. A tuning value."""
+"""Share by which the option `steady` may raise a layer's `load`."""
 RESTART_NOISE = 0.7
-"""Standard deviation of the log-normal noise on the loads of a restart. A tuning value."""
+"""Standard deviation of the log-normal noise on the loads of a restart."""
 
 _QUICK_SWAPS = QUICK._replace(replaces=False)
 """A short descent that only swaps replicas, and so keeps their counts."""

@@ -1,9 +1,8 @@
 """Decomposition of an expert placement into independent packing problems.
 
-A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. The peak GPU load
-of one layer does not depend on the other layers, so each layer is one problem. If groups of experts
-must each stay on one node (`view.groups` is not 0), and the groups have been assigned to nodes,
-then each node of each layer is one problem.
+The peak GPU load of one layer does not depend on the other layers, so each layer is one problem. If
+groups of experts must each stay on one node (`view.groups` is not 0), and the groups have been
+assigned to nodes, then each node of each layer is one problem.
 
 A *local* placement [problems, GPUs of a problem, c] numbers each problem's experts from 0.
 """
@@ -25,9 +24,9 @@ from planner.solvers.expert_placement.search.load.iterated_search import (
 from planner.solvers.expert_placement.search.load.packing_batch import PackingBatch
 
 MIN_ANNEALING_GPUS = 8
-"""GPUs from which a problem with two slots per GPU is annealed first. A tuning value."""
+"""GPUs from which a problem with two slots per GPU is annealed first."""
 MAX_ANNEALING_FACTOR = 100
-"""Annealing takes min(GPUs of a problem, this number) steps per iteration. A tuning value."""
+"""Annealing takes min(GPUs of a problem, this number) steps per iteration."""
 
 
 class Subproblems:

@@ -21,7 +21,7 @@ from planner.solvers.expert_placement.search.load.replica_layout.swap_ranges imp
 )
 
 PARTNER_SLOTS = 128
-"""Number of slots, on the lightest GPUs, with which the busiest GPU may swap. A tuning value."""
+"""Number of slots, on the lightest GPUs, with which the busiest GPU may swap."""
 
 
 def descend(batch: PackingBatch, placed: IntArray, rounds: int, steps: int) -> IntArray:

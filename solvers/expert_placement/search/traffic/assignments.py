@@ -13,9 +13,9 @@ from planner.models.expert_placement.view import BoolArray
 from planner.solvers.expert_placement.common.symmetry import linear_assignment
 
 COST_NOISE = 0.3
-"""Amplitude of the uniform noise on the scaled costs of a soft assignment. A tuning value."""
+"""Amplitude of the uniform noise on the scaled costs of a soft assignment."""
 SINKHORN_ITERATIONS = 6
-"""Row and column scalings that balance a soft assignment. A tuning value."""
+"""Row and column scalings that balance a soft assignment."""
 MIN_EXPONENT = -25
 """Lower limit on the exponents of the softmin, so that no column's sum underflows to zero."""
 

@@ -14,8 +14,6 @@ its matrix. This module finds the windows, and `proofs/locality/` computes the b
 2. `WindowBounds.tighten` improves on these by a semidefinite relaxation of each *span* of several
    layers. If that proves more, its one window replaces those of the span's pairs. It works in
    rounds, and gives each round to the level that gains most per unit of work.
-
-The constants are tuning values.
 """
 
 import math

@@ -8,8 +8,6 @@ GPU of each expert. The objective is a quadratic assignment along the chain of l
 With its two neighbours fixed, the best placement of one layer is a linear assignment. `LayerChain`
 builds on that: `anneal` constructs a solution, `descend` takes it to a local optimum, and
 `iterated_local_search` escapes from local optima by random *kicks*.
-
-The constants are tuning values.
 """
 
 from dataclasses import dataclass

@@ -13,7 +13,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 
-# The result mixes the denoised and the recorded counts. The weights are tuning values.
+# The result mixes the denoised and the recorded counts.
 DENOISED_WEIGHT = 0.9
 RECORDED_WEIGHT = 0.1
 

@@ -1,8 +1,8 @@
 """Exact traffic minimisation: linear assignment, and the Viterbi algorithm over partitions.
 
-Each of L layers has E experts on G GPUs with c slots. The objectives `affinity` and `max_link`
-count the tokens that change GPU between consecutive layers, in total or for the costliest pair of
-GPUs. `fan_out` counts the GPUs or nodes that tokens reach within a layer.
+The objectives `affinity` and `max_link` count the tokens that change GPU between consecutive
+layers, in total or for the costliest pair of GPUs. `fan_out` counts the GPUs or nodes that tokens
+reach within a layer.
 
 `assignment` needs one expert per GPU. Each pair of consecutive layers is then an independent
 matching.
@@ -36,9 +36,9 @@ from planner.solvers.expert_placement.common.symmetry import linear_assignment, 
 from planner.solvers.expert_placement.search.traffic.bounds import column_duals
 
 BLOCK_ENTRIES = 500_000
-"""Pairs of states whose costs are computed together, which limits the memory. A tuning value."""
+"""Pairs of states whose costs are computed together, which limits the memory."""
 MIN_BLOCK_ROWS = 16
-"""Fewest target states in such a block. A tuning value."""
+"""Fewest target states in such a block."""
 
 
 @method

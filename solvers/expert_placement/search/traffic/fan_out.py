@@ -8,8 +8,6 @@ nodes. Each level has its own cost.
 `gpu_of` [n] gives the GPU of each expert, with equally many on each of G GPUs. The search starts
 from a clustering of the experts that tokens choose together. It then repeatedly makes the best
 swap of two experts, even if that is a loss, and keeps both from moving again for a few steps.
-
-The constants are tuning values.
 """
 
 import numpy as np

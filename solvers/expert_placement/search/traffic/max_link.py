@@ -6,7 +6,7 @@ its distance. The objective sums, over consecutive layers, the cost of the costl
 
 Few swaps of two experts change a maximum, so the search minimises the p-norm of the link costs
 instead. It raises p step by step, with p = 2^`squarings`. `norm_descent` finds a local optimum, and
-`iterate_norm_descent` tries to escape from it by random *kicks*. The constants are tuning values.
+`iterate_norm_descent` tries to escape from it by random *kicks*.
 
 `chain.counts` [L - 1, n, n] has the tokens from each expert to each expert of the next layer, and
 `chain.distance` [G, G] the distance of each link.

@@ -9,7 +9,7 @@ each expert. Idle dummy experts fill any empty slots, so a layer has `view.width
 A *start* is a new solution, constructed by graduated assignment (annealing) and taken to a local
 optimum by descent. A *round* is one iterated local search: it repeatedly perturbs a solution by a
 random *kick*, and descends again. `multi_start_search` runs one round on the best of several
-starts, and `further_rounds` continues if time is left. The constants are tuning values.
+starts, and `further_rounds` continues if time is left.
 """
 
 import functools

@@ -10,8 +10,6 @@ The method places the experts of L layers on G GPUs with c slots per layer, for 
 The searches place every expert exactly once: `gpu_of` [L, experts] gives the GPU of each. A dummy
 expert without tokens stands for each empty slot. There are two optional constraints: *pins*
 restrict experts to some GPUs, and the *load cap* limits the tokens of a GPU.
-
-The constants are tuning values.
 """
 
 from collections.abc import Iterator

@@ -14,8 +14,6 @@ The spectral set is a scaled Fantope (Vu, Cho, Lei and Rohe, NeurIPS 2013). The 
 direction method of multipliers (ADMM) projects onto the two sets in turn. Its multipliers for the
 entry constraints are the certificate of an upper bound on the tokens that stay.
 Any multipliers give a valid bound, so single precision and approximate eigenvectors will do.
-
-The constants are tuning values.
 """
 
 import numpy as np

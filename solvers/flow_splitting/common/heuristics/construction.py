@@ -1,13 +1,12 @@
 """Initial routes on a multi-tier fabric, by hierarchical edge colouring or by random hashing.
 
-A route chooses a lane, a spine and a core switch. A lane is one of the parallel links between a
-leaf and a spine, or one plane of a multi-plane fabric, in which each NIC has a port in every plane.
-`colour_routes` balances all three choices but ignores failures; `rehash_broken` then moves subflows
-off the links that are down. `random_routes` places subflows as ECMP does.
+A route chooses a lane, a spine and a core switch. `colour_routes` balances all three choices but
+ignores failures; `rehash_broken` then moves subflows off the links that are down. `random_routes`
+places subflows as ECMP does.
 
-A tier is one direction of one layer of links, such as all uplinks from leaves to spines. The lower
-end of a link is a host, a leaf or a pod. `routes.ends[tier][flow]` is that end for a flow, or -1 if
-the flow can skip the tier. `routes.routed` lists the flows that use at least one tier.
+The lower end of a link is a host, a leaf or a pod. `routes.ends[tier][flow]` is that end for a
+flow, or -1 if the flow can skip the tier. `routes.routed` lists the flows that use at least one
+tier.
 """
 
 import numpy as np

@@ -19,7 +19,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 NEGLIGIBLE = 1e-10
 """Pieces smaller than this share of their item are rounding errors, not subflows."""
 MAX_DP_STATES = 600
-"""Distinct subsets of the bins up to which the dynamic program runs; a tuning value."""
+"""Distinct subsets of the bins up to which the dynamic program runs."""
 _FIT_FACTOR = 1 + 1e-12
 """Factor by which rounding error may exceed a capacity."""
 _INFEASIBLE = -(1 << 40)

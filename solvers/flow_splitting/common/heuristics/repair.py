@@ -10,8 +10,8 @@ load, and is negative if the link is overloaded. Each round has two steps:
 A subflow that fits nowhere is a *misfit*: it takes the path that ends up least overloaded. Later
 rounds evict its flow last, so that it displaces other flows.
 
-`Routed` lists the flow, route and size of each subflow. A route is the number of one of a flow's
-paths. A path has one link in each tier, which is one direction of one layer of links.
+`Routed` lists the flow, route and size of each subflow. A path has one link in each tier, which is
+one direction of one layer of links.
 """
 
 import numpy as np
@@ -22,7 +22,6 @@ from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, merge_subflows
 
-# These constants are tuning values.
 PATIENCE = 8
 """Rounds without progress after which the repair ends."""
 PROGRESS_FACTOR = 0.9

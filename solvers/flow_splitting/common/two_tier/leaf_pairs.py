@@ -4,8 +4,8 @@ A step is a set of concurrent flows. Its `Traffic` is either `Flows`, which list
 target leaf and size of each, or `AllPairs`, an implicit all-to-all with one `size`. A pair is
 identified by the key source * leaves + target.
 
-A lane is one of the parallel links between a leaf and a spine. `fabric.up` and `fabric.down` are
-rate[leaf, spine, lane], and `up_total` and `down_total` are their sums over the lanes.
+`fabric.up` and `fabric.down` are rate[leaf, spine, lane], and `up_total` and `down_total` are their
+sums over the lanes.
 """
 
 from dataclasses import dataclass

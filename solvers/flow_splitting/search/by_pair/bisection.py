@@ -25,7 +25,7 @@ from planner.solvers.flow_splitting.search.by_pair.items import Items, LinkCapac
 from planner.solvers.flow_splitting.search.by_pair.pair_division import GroupCapacity, divide_pairs
 
 EXCHANGES = 12
-"""Most rounds of `rebalance_spine_pairs`, per spine; a tuning value."""
+"""Most rounds of `rebalance_spine_pairs`, per spine."""
 EXCESS_TOLERANCE = 1e-9
 """Relative overload that is rounding error."""
 IMPROVEMENT_FACTOR = 1 - 1e-6

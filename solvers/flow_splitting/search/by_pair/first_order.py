@@ -27,7 +27,7 @@ from planner.solvers.flow_splitting.search.by_pair.load_lp import LoadSolution, 
 DAMPING = 0.7
 """Exponent of the weight update. It is below 1, since both links of a path are updated at once."""
 BOUND_INTERVAL = 10
-"""Rounds between two evaluations of the bound; a tuning value."""
+"""Rounds between two evaluations of the bound."""
 _MIN_RELATIVE_LOAD = 1e-6
 """Lower limit on relative loads, which keeps their logarithms finite."""
 

@@ -1,8 +1,7 @@
 """The symmetry-reduced flow LP of one step: its least time, a dual proof, and the traffic shares.
 
-A step is a set of concurrent flows. The LP divides the demand of each pair of leaves among the
-spines, and minimises the time (load over rate) of the busiest link. Interchangeable leaves and
-spines are merged into classes.
+The LP divides the demand of each pair of leaves among the spines, and minimises the time (load over
+rate) of the busiest link. Interchangeable leaves and spines are merged into classes.
 
 `FlowLP` offers four solvers, from cheap to exact. Each returns a `FractionalSolution`, whose time
 is the *target* that the caller then tries to reach with a real routing:
@@ -40,7 +39,6 @@ from planner.solvers.flow_splitting.search.by_pair.orbits import (
     reduce,
 )
 
-# The limits on variables and the stopping rules are tuning values.
 MAX_DIRECT_COLUMNS = 20_000
 """With more variables, the LP `is_large`: an approximation is tried before the exact solver."""
 MAX_QUICK_COLUMNS = 100_000

@@ -1,8 +1,8 @@
 """The method `halving`: very many flows on two tiers, routed by recursive bisection of the spines.
 
 Flows are counted per pair of leaves, and the counts are divided among ever smaller sets of spines.
-The effort thus grows with the pairs, not with the flows. Each step (a set of concurrent flows) has
-a `LinearState`, which keeps the best plan submitted to it, and that plan's time as `objective`.
+The effort thus grows with the pairs, not with the flows. Each step has a `LinearState`, which keeps
+the best plan submitted to it, and that plan's time as `objective`.
 
 Bisection needs a target time, which gives each link a capacity. The first target is the lower
 bound. With few failed links it is nearly always met, which proves the plan optimal; otherwise the
@@ -21,7 +21,6 @@ from planner.solvers.flow_splitting.search.by_pair.items import TIME_TOLERANCE
 from planner.solvers.flow_splitting.search.by_pair.splittable_lp import search_by_lp
 from planner.solvers.flow_splitting.search.by_pair.state import LinearState, is_aggregated
 
-# These constants are tuning values.
 MAX_LEAF_PAIRS = 4_000_000
 """Most pairs of leaves, summed over the steps."""
 MIN_FLOWS = 20_000

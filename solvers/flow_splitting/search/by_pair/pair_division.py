@@ -28,7 +28,6 @@ from planner.solvers.flow_splitting.search.by_pair.transport import (
     node_limits,
 )
 
-# The constants below are tuning values.
 MAX_UNSPLIT_SHARE = 0.02
 """Without an LP, a pair stays unsplit up to this share of its path capacity in either group."""
 MIN_SPLIT_SHARE = 1e-3

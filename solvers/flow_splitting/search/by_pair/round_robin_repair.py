@@ -35,7 +35,6 @@ from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FA
 from planner.solvers.flow_splitting.common.heuristics.repair import repair_overloads
 from planner.solvers.flow_splitting.search.by_pair import splittable_lp
 
-# These three limits are tuning values.
 MIN_FLOWS = 200_000
 """Flows from which the LP takes seconds, so that avoiding it pays."""
 MAX_OVERFLOWING_FLOWS = 10_000

@@ -34,7 +34,7 @@ from planner.solvers.flow_splitting.search.by_pair.items import (
 )
 from planner.solvers.flow_splitting.search.by_pair.lanes import assign_lanes
 
-# Limits on leaf pairs times spines up to which the LP's shares are copied; tuning values.
+# Limits on leaf pairs times spines up to which the LP's shares are copied.
 MAX_INITIAL_SHARES = 500_000
 """For the first plan."""
 MAX_FINAL_SHARES = 5_000_000

@@ -1,8 +1,8 @@
 """Splittable flows on two tiers: the min-max-load flow LP, rounded to few subflows.
 
-The LP, reduced by symmetry, gives the least time of a step (a set of concurrent flows), and its
-duals prove it. Its solution may split many flows, so recursive bisection of the spines then looks
-for an equally fast routing that splits few. If that fails, the LP's own shares become the plan.
+The LP, reduced by symmetry, gives the least time of a step, and its duals prove it. Its solution
+may split many flows, so recursive bisection of the spines then looks for an equally fast routing
+that splits few. If that fails, the LP's own shares become the plan.
 """
 
 from planner.models.flow_splitting.instance import FlowSplitting

@@ -15,7 +15,6 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run
 
-# The constants below are tuning values.
 CANDIDATES = (16, 96)
 """Sampled pairs per leaf in the first LPs; the last attempt uses all pairs."""
 USABLE_SLACK = 0.5

@@ -1,8 +1,8 @@
 """The initial plan on a two-tier fabric: round-robin, refined for a few tenths of a second.
 
 The plan is reported before a method starts, so that even a very short time limit leaves an answer.
-Each *step* (a set of concurrent flows) first assigns its flows to the spines round-robin. A step
-that is slower than its lower bound is *open*, and is then refined according to `splitting`:
+Each *step* first assigns its flows to the spines round-robin. A step that is slower than its lower
+bound is *open*, and is then refined according to `splitting`:
 
 - `free` (any proportions): by recursive bisection of the spines, without an LP.
 - `whole` (no splitting): by edge colouring, the longest-processing-time (LPT) rule and tabu search.
@@ -38,7 +38,7 @@ from planner.solvers.flow_splitting.search.fabric.round_robin import (
 )
 from planner.solvers.flow_splitting.search.fabric.tabu.search import minimise_time
 
-# The limits below are tuning values, which keep the refinement short.
+# The limits below keep the refinement short.
 MAX_BISECTED_FLOWS = 100_000
 """Flows of a step up to which bisection is tried."""
 MIN_BISECTION_GAP = 1e-3

@@ -3,8 +3,7 @@
 A target time gives each link the capacity rate * time. Each link keeps its largest flows up to that
 capacity, and the other flows overflow. These are placed again one by one: unsplit if a path has
 enough free capacity, and otherwise in equal subflows on the widest paths. The width of a path is
-the least free capacity of its links. A tier is one layer of links in one direction, such as all
-uplinks of the leaves.
+the least free capacity of its links.
 
 `Routes` numbers the `count` candidate paths (routes) of each flow. A `Routed` is a table of
 subflows, each with its `flow`, `route` and `size`. `FIT_FACTOR`, just above 1, allows for rounding.
@@ -20,7 +19,7 @@ from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, merge_subflows
 
 MAX_PLACEMENTS = 50_000
-"""Most subflows that are placed for one target time, over all attempts; a tuning value."""
+"""Most subflows that are placed for one target time, over all attempts."""
 
 
 def split_overflow(routes: Routes, unsplit: Routed, time: float, run: Run) -> Iterator[Routed]:

@@ -20,7 +20,7 @@ from planner.solvers.flow_splitting.common.trees import spans
 from planner.solvers.flow_splitting.common.two_tier.uplinks import find_uplinks
 
 MAX_SUBFLOW_SHARE = 0.01
-"""Share of the bound for which a single subflow may occupy the fastest link; a tuning value."""
+"""Share of the bound for which a single subflow may occupy the fastest link."""
 MAX_SPLITS = 2_000_000
 """Most subflows that splitting may add, which limits the size of the plan."""
 

@@ -1,8 +1,6 @@
 """The method `routing`: a staged search for any fabric whose flows can be listed.
 
-Each step of the workload (a set of concurrent flows) has a `RoutingState` with its best subflows
-and a lower bound on its time. A stage is a function that submits better subflows or bounds to a
-state. A step is closed once its time is within the allowed gap of its bound.
+Each step of the workload has a `RoutingState` with its best subflows and a lower bound on its time.
 
 1. `ROUTING_STAGES` lower the time of the steps that are not closed. Edge colouring usually meets
    the bound on a fabric without failures. Tabu search, greedy splitting, equal splits, the flow LP

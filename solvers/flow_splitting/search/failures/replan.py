@@ -1,8 +1,7 @@
 """Minimum-change rerouting: a plan as fast as a new one that keeps most previous subflows.
 
 After a failure or a change of traffic, every subflow with a new path or size has to be
-reconfigured; it counts as one change. Each *step* of the workload (a set of concurrent flows) is
-treated separately:
+reconfigured; it counts as one change. Each *step* of the workload is treated separately:
 
 1. A plan from scratch sets the target time, and is the first solution.
 2. Heuristics repair the previous plan. A result is kept if it meets the target with fewer changes.
@@ -26,7 +25,6 @@ from planner.solvers.flow_splitting.common.subflows import explicit_plan
 from planner.solvers.flow_splitting.search.fabric.stages.state import limited_run
 from planner.solvers.flow_splitting.search.failures.step_repair import StepRepair
 
-# The constants below are tuning values.
 STAGE_SECONDS = 5.0
 """Time for each *stage*, the heuristics and then the MILPs, where the run has no limit."""
 SCRATCH_TIME_SHARE, STAGE_TIME_SHARE = 0.5, 0.8

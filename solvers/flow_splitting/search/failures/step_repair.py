@@ -4,9 +4,8 @@ Every subflow with a new path or size counts as one change. Repairs of increasin
 search, greedy splitting, the flow LP) are applied to the old subflows, and a MILP then improves the
 best result.
 
-A *step* is a set of concurrent flows, and its time is load / rate of its busiest link. `Routed`
-holds subflows as the columns `flow`, `route` and `size`. A route is one of the `routes.count`
-candidate paths of a flow, and `routes.routed` lists the flows that need a path.
+`Routed` holds subflows as the columns `flow`, `route` and `size`. A route is one of the
+`routes.count` candidate paths of a flow, and `routes.routed` lists the flows that need a path.
 
 `view.splitting` allows subflows of any size (`free`), of equal size on distinct paths (`equal`), or
 only one per flow (`whole`). `TARGET_FACTOR` and `FIT_FACTOR` are just above 1, for rounding errors.
@@ -38,7 +37,6 @@ from planner.solvers.flow_splitting.search.fabric.stages.state import TARGET_FAC
 from planner.solvers.flow_splitting.search.fabric.tabu.search import tabu_search
 from planner.solvers.flow_splitting.search.failures.change_bounds import least_changes
 
-# The constants below are tuning values.
 MAX_MILP_CHOICES = 10_000
 """Flows times paths that the MILP chooses among; other flows stay as they are."""
 CHANGED_PRIORITY = 10

@@ -29,7 +29,6 @@ _OVERLOAD_TOLERANCE = 1e-9
 HOPS_WITHIN_POD = 2
 """Arcs of a path from a leaf to a switch above it, and down to another leaf."""
 
-# The constants below are tuning values.
 PATIENCE = 2
 """Moves in a row without gain, per item, at which a repair ends."""
 RETRIES = 10

@@ -17,7 +17,7 @@ from planner.solvers.flow_splitting.common.heuristics.mcnaughton import NEGLIGIB
 from planner.solvers.flow_splitting.search.graph.clos_items import SLACK, ClosItems
 
 MAX_EQUAL_SUBFLOWS = 64
-"""Most equal subflows of a flow; a tuning value."""
+"""Most equal subflows of a flow."""
 
 
 def split_excess(

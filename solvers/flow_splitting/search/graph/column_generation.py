@@ -27,7 +27,6 @@ CLOSED_GAP = 1e-10
 _MIN_GAIN = 1e-13
 """Reduced cost, relative to the utilisation, that counts as rounding error."""
 
-# The constants below are tuning values.
 VERTEX_GAP = 1e-5
 """Relative gap below which the master is solved to a vertex."""
 MIN_BATCH = 1_000

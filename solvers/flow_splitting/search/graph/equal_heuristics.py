@@ -22,7 +22,6 @@ from planner.solvers.flow_splitting.search.graph.equal_routing import (
 )
 from planner.solvers.flow_splitting.search.graph.rerouting import flows_to_remove
 
-# The limits below are tuning values.
 MAX_ROUNDS = 5
 """Most rounds of insertion for one target utilisation."""
 BISECTION_TOLERANCE = 2e-3

@@ -27,9 +27,9 @@ from planner.solvers.flow_splitting.common.trees import Paths
 from planner.solvers.flow_splitting.search.graph.equal_routing import EqualSplitRouting, PathChoice
 
 MAX_VARIABLES = 4_000
-"""Most variables of a program; a tuning value."""
+"""Most variables of a program."""
 MAX_NODES = 2_000
-"""Most nodes of the branch-and-bound tree where the run has no time limit; a tuning value."""
+"""Most nodes of the branch-and-bound tree where the run has no time limit."""
 
 
 class EqualSplitMilp:

@@ -40,7 +40,6 @@ from planner.solvers.flow_splitting.search.graph.path_set import PathSet
 from planner.solvers.flow_splitting.search.graph.rerouting import PATIENCE
 from planner.solvers.flow_splitting.search.graph.state import GraphState, in_any_step, solve_steps
 
-# The shares and limits below are tuning values.
 LP_TIME_SHARE = 0.4
 """Share of the remaining time for the flow LP."""
 RECREATE_TIME_SHARE = 0.9

@@ -1,7 +1,7 @@
 """Unsplittable flows on a graph: local search, LP rounding, and a MILP on small instances.
 
 Each flow takes one path, and the objective is the highest utilisation (load over rate) of any arc.
-The stages below run on each step (a set of concurrent flows) until it meets its lower bound:
+The stages below run on each step until it meets its lower bound:
 
 1. `route_initially` builds a greedy routing.
 2. The multi-commodity flow LP gives a bound, and its solution is rounded to a second routing. Every
@@ -47,7 +47,6 @@ from planner.solvers.flow_splitting.search.graph.state import (
     solve_steps,
 )
 
-# The limits below are tuning values.
 MAX_MILP_VARIABLES = 20_000
 """Classes of identical flows times arcs up to which the MILP is solved."""
 BRIEF_MILP_WORK = 6_000_000

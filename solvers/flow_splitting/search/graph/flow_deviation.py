@@ -23,7 +23,6 @@ from planner.models.flow_splitting.plan import AggregatedArcsPlan
 from planner.solvers.flow_splitting.common.trees import Trees, shortest_trees
 from planner.solvers.flow_splitting.search.graph.demand import Demand
 
-# The constants below are tuning values.
 GROUPS = 16
 """Groups of sources that shift one after another."""
 MAX_SWEEPS = 30

@@ -36,7 +36,6 @@ from planner.solvers.flow_splitting.search.graph.flow_deviation import (
 from planner.solvers.flow_splitting.search.graph.paths_plan import master_plan
 from planner.solvers.flow_splitting.search.graph.state import GraphState, StepPlan, clos_of
 
-# The limits below are tuning values.
 MIN_DEVIATION_DEMANDS_PER_ARC = 10
 """Demands per arc from which flow deviation runs before column generation."""
 MAX_PLAIN_START_ARCS = 200

@@ -5,8 +5,7 @@ the other graph methods a plan to report before they start. Both try plain short
 greedy routing is slow on large graphs. No flow is split.
 
 A *step* is a set of concurrent flows. Its `GraphState` keeps the best plan that was submitted, and
-a lower `bound` on the utilisation. A step is *closed* once its plan meets that bound, and otherwise
-*open*. A *stage* is a function that works on one such state.
+a lower `bound` on the utilisation.
 """
 
 from dataclasses import replace

@@ -46,7 +46,7 @@ UTILISATION_SLACK = 1 + COMBINATORIAL / 4
 _ACCEPTED_SLACK = UTILISATION_SLACK**2
 """The factor allowed for a finished plan: once for the search, and once for evaluating it again."""
 MAX_SEARCHES = 10_000
-"""Most shortest-path searches of the local search; a tuning value."""
+"""Most shortest-path searches of the local search."""
 
 
 def minimise_latency(state: GraphState) -> None:

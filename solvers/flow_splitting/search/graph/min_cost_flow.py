@@ -32,7 +32,7 @@ from planner.solvers.flow_splitting.search.graph.paths_plan import PathFlows, al
 COST_GAP = 1e-3
 """Relative gap at which the cost counts as minimal."""
 NEW_PATHS = 3_000
-"""Most paths that enter the master in a round; a tuning value."""
+"""Most paths that enter the master in a round."""
 IDLE_PATHS = 1_500
 """Most paths without traffic that stay in the master; they keep the duals from oscillating."""
 MAX_ROUNDS = 100

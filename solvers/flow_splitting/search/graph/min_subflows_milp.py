@@ -30,7 +30,7 @@ from planner.solvers.flow_splitting.search.graph.paths_plan import utilisation
 MAX_PATH_CHOICES = 1_000
 """Most choices of a path for a flow; more take long, and seldom save a subflow."""
 MAX_NODES = 20
-"""Most nodes of the branch-and-bound tree; a tuning value."""
+"""Most nodes of the branch-and-bound tree."""
 SLACK = 1e-9
 """Relative excess over the utilisation that counts as rounding error."""
 

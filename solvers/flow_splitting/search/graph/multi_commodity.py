@@ -10,7 +10,7 @@ number of subflows. On a WAN that is overloaded or has latencies, a second LP mi
 above the links' rates and the mean latency instead.
 
 A *step* is a set of concurrent flows, and a *stage* is a function that improves the `GraphState` of
-one step: its best plan and its bound. A subflow is the part of a flow that takes one path.
+one step: its best plan and its bound.
 """
 
 import numpy as np

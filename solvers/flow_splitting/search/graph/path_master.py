@@ -22,7 +22,6 @@ from planner.solvers.contract import Run, StopReason
 from planner.solvers.flow_splitting.common.trees import Paths, concatenate_paths
 from planner.solvers.flow_splitting.search.graph.demand import Commodities
 
-# The constants below are tuning values.
 SIMPLEX_COLUMNS = 8_000
 """Paths up to which warm-started simplex is faster than the interior-point method."""
 _SHARPNESS = 10.0

@@ -17,7 +17,6 @@ from planner.solvers.flow_splitting.common.trees import Paths
 from planner.solvers.flow_splitting.search.graph.path_master import PathMaster
 from planner.solvers.flow_splitting.search.graph.paths_plan import flow_paths
 
-# The limits below are tuning values.
 MAX_LP_PATHS = 16
 """Most paths per pair that are taken from the LP."""
 MAX_ENUMERATED_PAIRS = 400

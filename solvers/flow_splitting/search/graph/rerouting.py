@@ -29,11 +29,11 @@ from planner.solvers.flow_splitting.common.trees import Paths, shortest_trees
 _IMPROVEMENT_FACTOR = 1 - 1e-12
 """A utilisation must fall below this factor to be better by more than rounding error."""
 MAX_REMOVED_FLOWS = 40
-"""Limit on the flows that are removed at a time; a tuning value."""
+"""Limit on the flows that are removed at a time."""
 PATIENCE = 150
-"""Failed attempts in a row after which ruin and recreate ends; a tuning value."""
+"""Failed attempts in a row after which ruin and recreate ends."""
 POWER = 20
-"""Exponent of a utilisation in the congestion; a tuning value."""
+"""Exponent of a utilisation in the congestion."""
 _MAX_RATIO = 1e6
 """Utilisations are capped at this multiple of the reference, so that their powers stay finite."""
 

@@ -44,7 +44,7 @@ from planner.solvers.flow_splitting.search.graph.paths_plan import tree_plan, ut
 from planner.solvers.flow_splitting.search.graph.rerouting import SinglePathRouting
 
 MAX_SEPARATE_FLOWS = 5_000
-"""Splittable flows of a Clos network above which they are routed by switch pair; a tuning value."""
+"""Splittable flows of a Clos network above which they are routed by switch pair."""
 NEGLIGIBLE_GAP = 0.005
 """Relative gap within which, by default, a MILP gets only a brief attempt at the optimum."""
 

@@ -3,8 +3,6 @@
 Each round moves some groups off the links that exceed a goal time, and raises the weights of the
 links that are overloaded, so that the search leaves a local minimum.
 
-A *group* is the traffic of all steps from one leaf to one target, and takes one *route*, which is
-the number of a path. A route has one link in each *tier*, such as the uplinks and the downlinks.
 Groups with the same target that meet at a switch must leave it on the same link. An *entry* is a
 group together with a step in which it sends.
 
@@ -20,7 +18,6 @@ from planner.models.flow_splitting.network.routes import NO_LINK
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
-# The constants below are tuning values.
 PATIENCE = 50
 """Rounds without progress after which local search gives up a goal time."""
 PROGRESS_FACTOR = 0.99

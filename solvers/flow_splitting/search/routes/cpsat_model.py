@@ -1,9 +1,7 @@
 """CP-SAT model of routes per target, which minimises the sum of the steps' times.
 
-A *step* is a set of concurrent flows in a Clos fabric. A *group* is the traffic of all steps from
-one leaf to one target, and takes one *route*, which is the number of a path. A path has at most one
-link in each *tier*, such as the leaves' uplinks. A *choice* is a group with a working route, and
-has a Boolean variable:
+A *step* is a set of concurrent flows in a Clos fabric. A *choice* is a group with a working route,
+and has a Boolean variable:
 
 - each group makes exactly one choice;
 - a choice fixes the next hop towards its target at every switch on its route;
@@ -28,7 +26,6 @@ if TYPE_CHECKING:
 TICKS = 1e9
 """Integer time units of the CP-SAT model per completion time of the best routes."""
 
-# The constants below are tuning values.
 CPSAT_SECONDS, CPSAT_TIME_SHARE = 5.0, 0.9
 """Time for CP-SAT without a time limit, and its share of the remaining time with one."""
 

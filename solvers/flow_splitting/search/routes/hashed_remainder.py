@@ -31,7 +31,6 @@ from planner.solvers.flow_splitting.search.routes.state import DestinationRoutin
 NOISE_FACTOR = 1.005
 """Ratio by which two sampled times must differ for one to be *measurably* faster."""
 
-# The constants below are tuning values.
 LEVELS = (1.0, 0.9, 0.75, 0.5)
 """The levels, as shares of the bound for splittable flows."""
 BELOW_PINNED = 0.95

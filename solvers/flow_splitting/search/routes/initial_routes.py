@@ -1,8 +1,6 @@
 """Initial routes per target: by the index of the target (mod-k), or by edge colouring.
 
-A *route* is the number of a path: a spine, with one of the parallel links (*lanes*) up to it and
-one down from it. A *group* is the traffic from one leaf to one target. Both rules ignore failed
-links.
+A *group* is the traffic from one leaf to one target. Both rules ignore failed links.
 """
 
 import numpy as np

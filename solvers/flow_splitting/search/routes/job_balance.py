@@ -24,7 +24,6 @@ from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FA
 from planner.solvers.flow_splitting.search.routes.breakout import PROGRESS_FACTOR
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
-# The limits in this block are tuning values.
 MAX_MOVES = 10_000
 """Most moves of a search."""
 MAX_WORK = 100_000_000

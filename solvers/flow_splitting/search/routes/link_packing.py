@@ -24,9 +24,9 @@ from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FA
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 SWEEPS = 12
-"""Passes over the hashed groups in one phase of `improve`; a tuning value."""
+"""Passes over the hashed groups in one phase of `improve`."""
 PATIENCE = 4
-"""Phases in a row that pin no further group, after which the search ends; a tuning value."""
+"""Phases in a row that pin no further group, after which the search ends."""
 MAX_ATTEMPTS = 100_000
 """Most attempts to pin a group; a permutation of 10,240 NICs needs about this many."""
 

@@ -1,8 +1,8 @@
 """Partial pinning: the fastest of the plans that pin all, some or none of the targets.
 
-A target is the destination of some flows. To pin it is to give it one fixed next hop in a switch's
-table. Pinning every target cannot spread, say, eight flows evenly over seven spines. The flows
-whose target is not pinned are hashed by ECMP, and can fill the gaps.
+To pin a target is to give it one fixed next hop in a switch's table. Pinning every target cannot
+spread, say, eight flows evenly over seven spines. The flows whose target is not pinned are hashed
+by ECMP, and can fill the gaps.
 
 The time of such a plan is a mean over sampled hashes. One time therefore counts as measurably
 shorter than another only if they differ by `NOISE_FACTOR`, which is slightly above 1.
@@ -36,7 +36,7 @@ from planner.solvers.flow_splitting.search.routes.per_target import close_gap, r
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 PINNING_SHARE = 0.5
-"""Share of a time limit for the local search of a fully pinned plan; a tuning value."""
+"""Share of a time limit for the local search of a fully pinned plan."""
 MAX_DELAY = 1.03
 """Factor by which balancing may delay the last job, in return for `LARGE_GAIN`."""
 LARGE_GAIN = 0.1

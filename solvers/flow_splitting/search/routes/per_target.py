@@ -1,11 +1,10 @@
 """Destination-based routing: mod-k or edge colouring, breakout local search, then CP-SAT.
 
-A workload is a sequence of *steps*, each a set of concurrent flows. Step k runs repeat[k] times,
-and takes the time t[k] of its busiest link. The objective is the sum of repeat[k] * t[k]. A switch
-has the same next hop for a target in every step, so all steps are searched together.
+Step k runs repeat[k] times, and takes the time t[k] of its busiest link. The objective is the sum
+of repeat[k] * t[k]. A switch has the same next hop for a target in every step, so all steps are
+searched together.
 
-A *group* is the traffic of all steps from one leaf to one target, and takes one *route*, which is
-the number of a path. The search proceeds for as long as the time exceeds its lower bound:
+The search proceeds for as long as the time exceeds its lower bound:
 
 1. Routes follow from the target's index modulo k spines (mod-k), or from an edge colouring.
 2. Local search moves groups off the links that exceed a goal time.
@@ -24,7 +23,6 @@ from planner.solvers.flow_splitting.search.routes.cpsat_model import solve_by_cp
 from planner.solvers.flow_splitting.search.routes.initial_routes import coloured_routes
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
-# The constants below are tuning values.
 MAX_CPSAT_CHOICES = 20_000
 """Groups times routes up to which CP-SAT is used."""
 QUICK_FLOWS, QUICK_ROUNDS, QUICK_WORK = 500_000, 100, 3_000_000

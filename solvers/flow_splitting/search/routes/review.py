@@ -16,7 +16,7 @@ from planner.solvers.flow_splitting.search.routes.per_target import prefer_route
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 WARNED_GAIN = 1.02
-"""Ratio of the pinned to the hashed time above which a plan gets a warning; a tuning value."""
+"""Ratio of the pinned to the hashed time above which a plan gets a warning."""
 
 
 def review_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:

@@ -1,13 +1,9 @@
 """The state of a search for routes per target: the groups of flows, and their best routes.
 
-A switch has one next hop per destination (*target*), in all steps of the workload. A step is a set
-of concurrent flows. If step s runs r_s times, and its busiest link takes t_s, then the completion
-time is the sum of r_s t_s.
+A switch has one next hop per destination (*target*), in all steps of the workload. If step s runs
+r_s times, and its busiest link takes t_s, then the completion time is the sum of r_s t_s.
 
-A *group* is the traffic of all steps from one leaf to one target, and takes one route. A *route* is
-the number of a path: a spine, with one of the parallel links (*lanes*) up to it and one down from
-it. A route has one link in each *tier*, such as the uplinks and the downlinks. Groups with the same
-target that meet at a switch must leave it on the same link.
+Groups with the same target that meet at a switch must leave it on the same link.
 """
 
 import numpy as np
@@ -30,7 +26,7 @@ UPLINKS, DOWNLINKS = 0, 1
 """The first two tiers. Multi-port NICs add two more, for their ports up and down."""
 
 MAX_ROUNDS = 500
-"""Most rounds of local search, if the run has no time limit; a tuning value."""
+"""Most rounds of local search, if the run has no time limit."""
 
 
 class DestinationRoutingSearch:

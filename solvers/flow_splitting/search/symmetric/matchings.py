@@ -8,8 +8,8 @@ As many flows as fit in the optimal time stay unsplit. The others form matchings
 over the remaining capacity by McNaughton's wrap-around rule (1959). A slot is a spine with one of
 its parallel links.
 
-A step is a set of concurrent flows, and is planned on its own. `view.splitting` says how a flow may
-be split: not at all (`whole`), into `equal` subflows, or freely.
+Each step is planned on its own. `view.splitting` says how a flow may be split: not at all
+(`whole`), into `equal` subflows, or freely.
 """
 
 import numpy as np

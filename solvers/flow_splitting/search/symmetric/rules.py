@@ -7,9 +7,9 @@ A rule computes a flow's spine from the indices of its hosts:
     source_index   the index of the sending host on its leaf, modulo the spines
     target_index   the same for the receiving host (destination-mod-k)
 
-A step is a set of concurrent flows, and its proof's `value` is a lower bound on its time. Each
-rule's link loads are counted in closed form and compared with that bound. No flow is listed, so the
-work for an all-to-all depends on the number of leaves, not of hosts.
+The `value` of a step's proof is a lower bound on its time. Each rule's link loads are counted in
+closed form and compared with that bound. No flow is listed, so the work for an all-to-all depends
+on the number of leaves, not of hosts.
 """
 
 from typing import NamedTuple

@@ -29,7 +29,7 @@ from planner.solvers.gossip_rates.common.matchings.peeling import (
 )
 
 MAX_ITERATIONS = 2_000
-"""Limit on the columns that pricing generates; a tuning value."""
+"""Limit on the columns that pricing generates."""
 OPTIMALITY_TOLERANCE = 1e-9
 """Relative tolerance on the total share and on reduced costs."""
 PEEL_EVERY = 20

@@ -27,11 +27,11 @@ BUSIEST_TOLERANCE = 1e-7
 BUSY_SHARE = 0.9
 """A coarse step is short enough that every node above this relative load has an eligible edge."""
 NEGLIGIBLE = 3e-3
-"""Fraction of an edge's demand that coarse steps may leave unserved; a tuning value."""
+"""Fraction of an edge's demand that coarse steps may leave unserved."""
 ROUNDING = 1e-12
 """Fraction of its demand that may be left unserved even on an edge at its minimum rate."""
 URGENCY_EXPONENT = 4
-"""Power of a node's relative load in the weights of its edges; a tuning value."""
+"""Power of a node's relative load in the weights of its edges."""
 
 
 class Decomposition(NamedTuple):

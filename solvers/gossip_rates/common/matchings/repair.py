@@ -5,7 +5,7 @@ to at most 1, and if the resulting edge rates meet the budgets and the minimum r
 schedule down meets the budgets, but can violate minimum rates. A convex combination with a
 `minimum` schedule, which serves just the minimum rates, lowers the load and still satisfies them.
 
-`view` is the network of m edges as arrays. An edge is `usable` if its `max_rate` is positive.
+An edge is `usable` if its `max_rate` is positive.
 """
 
 from dataclasses import replace

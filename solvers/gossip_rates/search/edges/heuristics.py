@@ -33,7 +33,6 @@ from planner.solvers.gossip_rates.search.edges.local_search import (
 )
 from planner.solvers.gossip_rates.search.edges.tree_packing import packed_trees
 
-# Tuning values of the heuristics.
 RANDOM_STARTS = 4
 """Random perturbations of each edge ranking that start a local search."""
 PACKING_ABOVE_NODES, ONLY_PACKING_ABOVE_NODES = 12, 30

@@ -25,7 +25,6 @@ MIN_IMPROVEMENT = 1e-9
 SMALL_NODES = 100
 """Nodes up to which dense eigensolvers evaluate a swap in well below a millisecond."""
 
-# The numbers below are tuning values.
 MAX_SWAPS, MIN_SWAPS = 2_000, 20
 """Swaps that are tried before a selection counts as a local optimum; fewer on larger graphs."""
 REMOVAL_CANDIDATES, ADDITION_CANDIDATES = 500, 2_000

@@ -34,7 +34,7 @@ from planner.solvers.gossip_rates.search.exact.programs import rates_model
 MAX_EDGES = 400
 """Size limit, since every move is evaluated by a full optimisation of the rates."""
 RANDOM_TREES = 4
-"""Number of random spanning trees among the starts; a tuning value."""
+"""Number of random spanning trees among the starts."""
 MIN_IMPROVEMENT = 1e-7
 """Relative improvement below which a change is rounding."""
 BOUND_TIME_SHARE = 0.3

@@ -43,7 +43,6 @@ from planner.solvers.gossip_rates.search.edges.relaxation import (
 )
 from planner.solvers.gossip_rates.search.edges.search_tree import Node, branch_tree
 
-# The limits on sizes are tuning values.
 MAX_EDGES = 600
 """Edges up to which the search branches."""
 MAX_RELAXATION_EDGES = 3_000

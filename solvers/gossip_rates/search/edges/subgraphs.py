@@ -35,7 +35,7 @@ from planner.solvers.gossip_rates.search.exact.incumbent import objective_of
 from planner.solvers.gossip_rates.search.large import unfolding
 
 SCREENING_GAP = 0.05
-"""Relative gap of the first, rough solves; a tuning value."""
+"""Relative gap of the first, rough solves."""
 MIN_GAIN = 1.001
 """Factor by which dropping links must raise the objective, so that near ties keep every link."""
 

@@ -31,7 +31,6 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.view import NetworkView
 
-# The numbers below are tuning values.
 CENTRE_BUDGET = 1_200
 """Limit on the number of centres times the number of nodes."""
 MIN_CENTRES = 3

@@ -23,7 +23,7 @@ BLOCK_ENTRIES = 30_000
 LARGE_NODES = 150
 """Node count from which products may be sparse, and the step to the boundary is only estimated."""
 LANCZOS_STEPS = 24
-"""Lanczos steps for that estimate; a tuning value."""
+"""Lanczos steps for that estimate."""
 LANCZOS_BREAKDOWN = 1e-8
 """Share of a vector's length outside the Krylov space, below which that space is complete."""
 SPARSE_SHARE = 0.05

@@ -17,7 +17,6 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
 from planner.solvers.gossip_rates.search.exact.cones import Cone
 
-# The numbers below are tuning values.
 MAX_STEPS = 100
 MIN_STEP = 1e-7
 """Step length below which the method counts as having broken down."""

@@ -1,8 +1,7 @@
 """Driver of the interior-point method: optimal gossip rates on up to a few thousand edges.
 
-A rate is how often the two ends of an edge exchange values. Under a `SYNCHRONOUS` objective, the
-"rates" are instead the weights of a mixing matrix, which all nodes apply in rounds, and may be
-negative. `solve` has four steps:
+Under a `SYNCHRONOUS` objective, the "rates" are instead the weights of a mixing matrix, which all
+nodes apply in rounds, and may be negative. `solve` has four steps:
 
 1. A large graph first gets an incumbent from multiplicative reweighting (`unfolding`).
 2. `iterates.optimise` runs the interior-point method. It keeps the best plan, and the best
@@ -43,7 +42,7 @@ MAX_RESTART_EDGES = 600
 REWEIGHTING_SHARE = 0.5
 """Share of a time limit that reweighting gets on a graph of up to `SLOW_EDGES` edges."""
 REWEIGHTING_GAP = 0.05
-"""Relative gap at which reweighting hands over to the interior-point method; a tuning value."""
+"""Relative gap at which reweighting hands over to the interior-point method."""
 NEGLIGIBLE_ROUNDS_NOTE = (
     "The search ended once the gap was worth less than one round in a hundred. "
     "The method `newton` closes it."

@@ -30,7 +30,7 @@ from planner.models.gossip_rates.view import NetworkView
 
 MAX_STEPS = 60
 PATIENCE = 3
-"""Consecutive steps without improvement that are tolerated. Both limits are tuning values."""
+"""Consecutive steps without improvement that are tolerated."""
 MIN_IMPROVEMENT = 1e-10
 """Relative improvement below which a step counts as none."""
 MIN_FACTOR = 0.5

@@ -25,7 +25,6 @@ from planner.models.gossip_rates.laplacian.matrices import (
 )
 from planner.models.gossip_rates.view import NetworkView
 
-# The numbers below are tuning values.
 INITIAL_RANK = 8
 """Dimensions at the start, and the number that is added at a time."""
 MAX_RANK = 64

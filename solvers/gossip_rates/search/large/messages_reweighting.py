@@ -30,7 +30,6 @@ from planner.solvers.gossip_rates.search.large.embedding import Embedding
 from planner.solvers.gossip_rates.search.large.local_resistances import local_estimates
 from planner.solvers.gossip_rates.search.large.reweighting import DECAY_STEP, Reweighting
 
-# The numbers below are tuning values.
 LAWSON_EXPONENT = 1.5
 """Power of the resistances by which theta is multiplied."""
 ADDITIVE_DAMPING = 0.5

@@ -38,7 +38,6 @@ from planner.solvers.gossip_rates.search.large.rate_allocation import RateAlloca
 
 Proof = EmbeddingCertificate | MessagesCertificate | ReferenceCertificate
 
-# The numbers below are tuning values.
 MOMENTUM = 0.95
 """Largest share of its last change that a rate repeats while its gain points the same way."""
 MOMENTUM_BACKOFF = 0.7

@@ -42,7 +42,6 @@ from planner.solvers.gossip_rates.search.large.reweighting import (
     Reweighting,
 )
 
-# The numbers below are tuning values.
 MAX_WORK = 8e6
 """Limit on steps times edges."""
 MIN_STEPS, MAX_STEPS = 80, 480

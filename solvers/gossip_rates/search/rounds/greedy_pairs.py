@@ -25,7 +25,7 @@ from planner.solvers.gossip_rates.common.matchings.peeling import greedy_matchin
 MAX_NODES = 2_000
 """Limit on the workers, because the state is a dense matrix."""
 PERSISTENCE = 0.99
-"""Share of the disagreement that outlasts a gradient step; a tuning value."""
+"""Share of the disagreement that outlasts a gradient step."""
 SLOT_QUANTILES = (0.1, 0.25, 0.5, 0.75, 0.9, 1.0)
 """Quantiles of the exchange times that are tried as the length of a slot."""
 

@@ -37,7 +37,7 @@ from planner.solvers.gossip_rates.search.exact.programs import rates_model
 from planner.solvers.gossip_rates.search.rounds import relaxed
 
 MAX_EDGES, MAX_NODES = 1_000, 120
-"""Size up to which the exact method is used; tuning values."""
+"""Size up to which the exact method is used."""
 MAX_SETS = 200
 """Number of odd-set constraints from which no more are separated."""
 COARSE_THRESHOLD, FINE_THRESHOLD = 1e-6, 1e-9

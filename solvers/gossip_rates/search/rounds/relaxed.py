@@ -37,7 +37,6 @@ from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.exact.incumbent import minimising_sign, objective_of
 from planner.solvers.gossip_rates.search.large import unfolding
 
-# The numbers below are tuning values.
 RATES_SHARE = 0.5
 """Share of the remaining time for the relaxation, and likewise for scheduling the minimum rates."""
 RATES_GAP = 0.01

@@ -7,7 +7,7 @@ random matrix product hashes these multisets.
 
 Edges in one orbit always share a class, but the converse can fail, as on strongly regular graphs.
 
-The network has n nodes and m edges. `view.ends`, of shape (m, 2), has the two nodes of each edge.
+`view.ends`, of shape (m, 2), has the two nodes of each edge.
 """
 
 import numpy as np

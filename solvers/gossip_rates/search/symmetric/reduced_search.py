@@ -4,8 +4,7 @@ An iterate z of the reduced program begins with the class rates, and ends with t
 Near the optimum, each iterate's rates are scaled to the budget, and its dual solution is expanded
 to a certificate (proof), whose bound is verified. The best of each are kept.
 
-lambda_2 is the algebraic connectivity, and R the largest effective resistance of an edge. The
-objective `fastest_mixing` maximises lambda_2, and `gradient_rate` maximises sqrt(lambda_2 / R),
+The objective `fastest_mixing` maximises lambda_2, and `gradient_rate` maximises sqrt(lambda_2 / R),
 each within a budget on the total cost. `fewest_messages` minimises total cost / sqrt(lambda_2 / R).
 """
 

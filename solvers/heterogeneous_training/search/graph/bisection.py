@@ -28,7 +28,6 @@ from planner.solvers.heterogeneous_training.search.graph.cut_program import (
     plan_of,
 )
 
-# All of these are tuning values.
 _MAX_CUTOFF_RATIO = 1_000
 """If no plan is found up to this multiple of the work bound, the cutoff becomes infinite."""
 _CUTOFF_GROWTH = 1.5

@@ -19,7 +19,7 @@ from planner.solvers.heterogeneous_training.search.graph.stage_variants import N
 
 Cuts = list[frozenset[str]]
 
-_COARSE_BLOCKS = (8, 16, 32)  # Tuning values.
+_COARSE_BLOCKS = (8, 16, 32)
 """The first searches divide the layers into this many blocks, and cut only between blocks."""
 
 

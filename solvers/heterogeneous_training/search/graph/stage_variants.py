@@ -22,7 +22,7 @@ Names = tuple[str, ...]
 TimedVariants = list[tuple[float, Variant]]
 """The variants of a layer as (seconds per micro-batch, variant), the fastest first."""
 
-_MAX_FRONT = 2_000  # A tuning value.
+_MAX_FRONT = 2_000
 """Most entries of a Pareto front. A larger one is thinned, which may lose the optimum."""
 
 

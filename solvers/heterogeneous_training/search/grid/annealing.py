@@ -22,7 +22,6 @@ from planner.models.heterogeneous_training.plan import GridPlan
 from planner.solvers.contract import Part
 from planner.solvers.heterogeneous_training.search.grid.moves import RandomMoves
 
-# All of these are tuning values.
 WALKS = 24
 """The number of arrangements that are annealed together."""
 _REPORT_INTERVAL = 256

@@ -26,7 +26,6 @@ from planner.solvers.heterogeneous_training.common.proof import WorkBoundIncumbe
 from planner.solvers.heterogeneous_training.search.grid.annealing import WALKS, GridAnnealer
 from planner.solvers.heterogeneous_training.search.grid.mixes import best_mixes_below
 
-# These three are tuning values.
 _SURVIVORS = 4
 """The best walks, from which all start in the next round."""
 _MIN_ROUND_SECONDS = 0.2

@@ -21,7 +21,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.grid import pair_costs
 from planner.models.heterogeneous_training.input.machines import Scattered
 
-# Limits on time and memory, beyond which the program gives up. All are tuning values.
+# Limits on time and memory, beyond which the program gives up.
 MAX_LABELS = 1_000_000
 _MAX_EXTENSIONS = 10 * MAX_LABELS  # Pairs of a label and a next mix, in one stage.
 _MAX_WORK = 200 * MAX_LABELS  # In all; an extension counts 1, and a new label 20 more.

@@ -1,12 +1,11 @@
 """The search stages that certify a lower bound on the iteration time.
 
-A *configuration* is a choice of parallelism degrees. There are two proofs that no configuration has
-a plan below a given number of seconds:
+There are two proofs that no configuration has a plan below a given number of seconds:
 
 - The *period bound* is a relaxation that tests whether the pipeline could process all layers in
   that time. A configuration is *open* at a time if this test cannot refute it there.
 - The *exhaustion* is a branch and bound over the plans of the open configurations. It covers only
-  *contiguous* placements, in which stages take consecutive GPUs of one cluster after another.
+  contiguous placements.
 
 A certificate stores only the time, so each stage first confirms it by the test that verification
 will run. The time `None` claims that there is no plan.

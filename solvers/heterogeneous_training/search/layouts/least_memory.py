@@ -19,7 +19,7 @@ from planner.models.heterogeneous_training.search_space.placements import Placem
 from planner.models.heterogeneous_training.view import View
 
 _MAX_PLACEMENTS = 20
-"""How many placements are compared; a tuning value. A single cluster has few."""
+"""How many placements are compared. A single cluster has few."""
 
 
 def least_memory_plan(view: View) -> PipelinePlan | None:

@@ -253,5 +253,5 @@ def descend_by_score(candidate: Candidate, spend: Callable[[int], None]) -> Cand
 
 
 def _scoring_microseconds(partitions: IntArray, chunks: int) -> int:
-    """Estimate the time to score some partitions; the coefficients are tuning values."""
+    """Estimate the time to score some partitions."""
     return 300 + partitions.size * (3 + chunks) // 12

@@ -24,7 +24,6 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.over
 )
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph
 
-# All of these are tuning values.
 _SUFFIXES_PER_NODE = 6
 _BEAM_WIDTH = 1_500
 _MAX_PLANS = 256

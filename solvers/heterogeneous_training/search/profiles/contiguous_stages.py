@@ -1,16 +1,15 @@
 """Beam search, and then branch and bound, over contiguous placements of a pipeline.
 
-In a *contiguous* placement, the pipeline visits each cluster at most once and takes consecutive
-GPUs. Each *configuration* (parallelism degrees and number of stages) has a *stage graph*, whose
-paths are its contiguous plans that may beat the *cutoff*: the time of the best plan so far
+Each *configuration* (parallelism degrees and number of stages) has a *stage graph*, whose paths are
+its contiguous plans that may beat the *cutoff*: the time of the best plan so far
 (`search.solution`), less the permitted gap.
 
 The beam searches find good plans and so lower the cutoff, which keeps the graphs small enough for
 the exact search. With many clusters, a graph over all their orders is *oversized*: too large to
 build. Single orders of the clusters are therefore searched too.
 
-The phases of the search run in the order of this file, from `list_open_configs` on.
-Effort is counted in steps of a few nanoseconds, and all constants here are tuning values.
+The phases of the search run in the order of this file, from `list_open_configs` on. Effort is
+counted in steps of a few nanoseconds.
 """
 
 import math

@@ -25,7 +25,7 @@ Stages = tuple[Stage, ...]
 _MIN_GAIN = 1e-9
 """Relative gain below which a neighbour is taken to differ only by rounding."""
 _STEPS = 1_000_000
-"""Effort of one local search, in steps of about a microsecond; a tuning value."""
+"""Effort of one local search, in steps of about a microsecond."""
 _DEADLINE = 0.7
 """Share of the available time at which the last local search ends."""
 

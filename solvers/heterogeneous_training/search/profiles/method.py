@@ -1,8 +1,8 @@
 """The method `chain` for per-layer costs: a relaxation, heuristics, then branch and bound.
 
 The *pooled relaxation* merges similar clusters, and gives plans and a bound for every placement of
-the pipeline. If a gap remains, the *contiguous* placements are searched, in which a pipeline visits
-each cluster at most once and takes consecutive GPUs: first by beam search, and then exactly.
+the pipeline. If a gap remains, the contiguous placements are searched: first by beam search, and
+then exactly.
 
 `STAGES` lists the phases of the search. Each reads the `ProfileSearch` and submits plans or bounds,
 or returns at once where it does not apply. A *configuration* fixes the parallelism degrees and the

@@ -2,8 +2,8 @@
 
 With many clusters there are too many placements to enumerate. The relaxation therefore chooses for
 each stage only a *pool*, a set of similar clusters, and charges the lowest cost within that pool.
-Its optimum is a lower bound for every placement on real GPUs. It is solved for each *family*: a
-choice of all parallelism degrees except the number of stages. The search
+Its optimum is a lower bound for every placement on real GPUs. It is solved for each family. The
+search
 
 1. *opens* each family, that is, tabulates lower bounds for the first stages of its pipelines
    (`PrefixBounds`), among them the `root_bound` for a whole pipeline;
@@ -45,7 +45,7 @@ from planner.solvers.heterogeneous_training.search.profiles.state import (
     iteration_time,
 )
 
-# All constants are tuning values. These two are the limits of `suits_contiguous_search`.
+# These two are the limits of `suits_contiguous_search`.
 _FEW_CLUSTERS = 4
 _FEW_GPUS = 64
 

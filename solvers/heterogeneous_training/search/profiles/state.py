@@ -1,8 +1,6 @@
 """The state that the phases of the profile search share: incumbent, bounds and effort.
 
-This search serves tables of per-layer costs, such as measured profiles. A *configuration* fixes the
-parallelism degrees and the number of pipeline stages. A placement of the stages is *contiguous* if
-the pipeline visits each cluster at most once and takes consecutive GPUs.
+This search serves tables of per-layer costs, such as measured profiles.
 
 The search keeps two lower bounds on the seconds of an iteration:
 
@@ -39,7 +37,6 @@ STEPS_PER_SECOND = 2e8
 """`ProfileSearch` counts its effort in steps of a few nanoseconds instead of reading the clock, so
 that answers without a time limit do not depend on the machine."""
 
-# These estimates of effort are tuning values.
 _OVERSIZED_GRAPH_STEPS = 2 * STEPS_PER_SECOND
 _BEAM_STEPS_PER_STAGE = 2e5
 _BEAM_STEPS_PER_CANDIDATE = 200

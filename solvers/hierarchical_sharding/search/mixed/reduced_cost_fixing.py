@@ -39,9 +39,9 @@ from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import (
 )
 
 CORE_COLUMNS = 24
-"""Options of all classes together in the first ILP; a tuning value."""
+"""Options of all classes together in the first ILP."""
 MAX_COLUMNS = 6_000
-"""Limit on the options of the second ILP; a tuning value. Those of least reduced cost are kept."""
+"""Limit on the options of the second ILP. Those of least reduced cost are kept."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

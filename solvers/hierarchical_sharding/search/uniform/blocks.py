@@ -1,12 +1,11 @@
 """Heuristic: enumeration of only those uniform plans that shard over consecutive ranks.
 
-A uniform plan shards all layers alike. Block plans fill each level of the cluster before using the
-next, so they are few on any machine. They serve as the initial solution of the exact methods, and
-as the fallback where none of those applies.
+Block plans fill each level of the cluster before using the next, so they are few on any machine.
+They serve as the initial solution of the exact methods, and as the fallback where none of those
+applies.
 
-A chain is one choice of sharding degrees for the parameters, their secondary copy (hpZ), the
-gradients and the optimizer state. A plan is a chain with a variant, which fixes the rest: the
-micro-batch schedule, the framework, and whether gathered parameters stay for the backward pass.
+A plan is a chain with a variant, which fixes the rest: the micro-batch schedule, the framework, and
+whether gathered parameters stay for the backward pass.
 """
 
 from dataclasses import replace

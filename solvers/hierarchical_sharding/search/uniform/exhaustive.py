@@ -1,4 +1,4 @@
-"""Exact methods for uniform plans (one sharding for all layers): `exhaustive` and `uniform`.
+"""Exact methods for uniform plans: `exhaustive` and `uniform`.
 
 Both compute the Pareto front of memory and time, and return its fastest plan within the memory
 limit. `exhaustive` always enumerates; `uniform` may use dynamic programming over the levels.

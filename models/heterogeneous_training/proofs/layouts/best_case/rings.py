@@ -4,9 +4,8 @@ A *pure* stage lies in one cluster, and its rings are priced on that cluster's f
 stage has replicas in several clusters, so some of its rings run at the rate between clusters.
 
 A `Layout` here holds arrays, with an entry for each *family*: a combination of parallelism degrees.
-A `Ring` is the cost of one collective: `latency` + `per_byte` * bytes. A *domain* is a set of GPUs
-that NVLink joins, and a *fabric* is a network between NICs. `stages_in_domain` is 2 if two
-neighbouring mixed stages share a domain, and otherwise 1.
+A `Ring` is the cost of one collective: `latency` + `per_byte` * bytes. `stages_in_domain` is 2 if
+two neighbouring mixed stages share a domain, and otherwise 1.
 """
 
 import functools

@@ -2,12 +2,9 @@
 
 The time of a transfer depends on the kind of stage that sends it:
 
-- A *pure* stage lies in one cluster.
-- A *mixed* stage has replicas in several clusters.
 - A *sharing* stage is mixed, and has a neighbour with the same mix in the same NVLink domain.
 
-A stage's *mix* is its number of replicas in each cluster. One call evaluates many *families*, which
-are combinations of parallelism degrees.
+A stage's *mix* is its number of replicas in each cluster. One call evaluates many families.
 
 A transfer of b bytes occupies its link for b x `busy` seconds, and arrives a further
 `latency` + b x `handling` seconds later, where `handling` is software overhead.

@@ -1,9 +1,9 @@
 """Lagrangian upper bound on the profit of assigning pipeline stages to slots of GPUs.
 
-Each stage takes a *slot* (GPUs for one stage), and earns a profit there, such as the layers that it
-can hold. No slot can serve two stages, but this constraint is relaxed by charging a multiplier
-u >= 0 for each slot. Every stage then takes the slot with its best profit less u. A real assignment
-pays for each slot at most once, so (Geoffrion 1974)
+Each stage takes a *slot*, and earns a profit there, such as the layers that it can hold. No slot
+can serve two stages, but this constraint is relaxed by charging a multiplier u >= 0 for each slot.
+Every stage then takes the slot with its best profit less u. A real assignment pays for each slot at
+most once, so (Geoffrion 1974)
 
     total profit <= sum over slots of u + sum over stages of max over slots of (profit - u).
 
@@ -11,8 +11,7 @@ For example, take three stages, one slot for 8 layers and five slots for 3. With
 slot and 0 on the others, the bound is 5 + 3 x 3 = 14 layers.
 
 Unless noted, arrays are `[type of slot, cluster, variant, position, configuration]`. Clusters are
-sorted from fastest to slowest. A *variant* is a stage's TP degree and recomputation, a *position*
-is a run of stages that are treated alike, and a *configuration* is a choice of parallelism degrees.
+sorted from fastest to slowest.
 """
 
 from collections.abc import Callable, Iterator

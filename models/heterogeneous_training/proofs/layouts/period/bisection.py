@@ -14,7 +14,7 @@ from planner.models.heterogeneous_training.proofs.layouts.best_case.sends import
 from planner.models.heterogeneous_training.proofs.layouts.period.sweep import is_open
 from planner.models.heterogeneous_training.proofs.layouts.relaxation import Relaxation
 
-# Tuning values for speed.
+# These affect only the speed.
 _FIRST_GROWTH = 1.2
 """The factor by which the first round of a bisection tries to raise a bound."""
 _PROBES_AT_ONCE = 32

@@ -1,16 +1,14 @@
 """Whether the stages of a pipeline can hold the model, given a limit on the layers of each.
 
-A stage's limit depends on its *slot* (GPUs for one stage), and the stages compete for the slots.
-Limits are in units of *weight*: a `LayerWeighting` gives each kind of layer a weight, so that
-unequal layers can be counted together.
+A stage's limit depends on its *slot*, and the stages compete for the slots. Limits are in units of
+*weight*: a `LayerWeighting` gives each kind of layer a weight, so that unequal layers can be
+counted together.
 
 - `usable_limits` prepares the limits for the other two functions.
 - `covers_model` tests whether any assignment of stages to slots could hold the model's weight.
 - `round_trip_bound` bounds the time that one micro-batch then spends on all stages.
 
-Unless noted, arrays are `[type of slot, cluster, variant, position, configuration]`. A *variant* is
-a stage's TP degree and recomputation, a *position* a run of stages that are treated alike, and a
-*configuration* a choice of parallelism degrees.
+Unless noted, arrays are `[type of slot, cluster, variant, position, configuration]`.
 """
 
 from collections.abc import Iterator

@@ -1,8 +1,8 @@
 """The period bound: a vectorised proof that no 1F1B pipeline of a configuration takes T seconds.
 
-A *configuration* is a choice of parallelism degrees. Critical paths of its schedule limit the
-layers that each stage can hold. If no assignment of stages to GPUs then holds the model, T is a
-lower bound on the iteration time of every placement. The limits depend on:
+Critical paths of a configuration's schedule limit the layers that each stage can hold. If no
+assignment of stages to GPUs then holds the model, T is a lower bound on the iteration time of every
+placement. The limits depend on:
 
     R   the *round trip*: the time that one micro-batch spends on all stages
     E   the length of a critical path through the forward and backward passes
@@ -23,7 +23,7 @@ from planner.models.heterogeneous_training.proofs.layouts.period.coverage import
 )
 from planner.models.heterogeneous_training.proofs.layouts.relaxation import Relaxation
 
-# These three are tuning values. They affect the strength and speed of the bound, not its validity.
+# These three affect the strength and speed of the bound, not its validity.
 _MIN_WIDTH = 0.002
 """The proof gives up if it cannot refute an interval of E whose width is this share of T."""
 _MAX_INTERVALS = 60

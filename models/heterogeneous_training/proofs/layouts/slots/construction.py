@@ -9,8 +9,7 @@ Each cluster is divided into *slots* with the GPUs of one stage. The stages are 
 that fit into memory. Each value is the best case over all placements.
 
 Unless noted, arrays are `[type of slot, cluster, variant, part or position, configuration]`, in
-seconds or bytes. A variant is a stage's choice of TP degree and recomputation. The parts are the
-kinds of layer, then the embedding, then the output layer.
+seconds or bytes. The parts are the kinds of layer, then the embedding, then the output layer.
 """
 
 import numpy as np

@@ -1,8 +1,7 @@
 """The best-case costs of a batch of configurations, and their extremes over slots or layers.
 
-Costs are arrays `[type of slot, cluster, variant, part, configuration]`. A *slot* is the GPUs for
-one stage, and a *variant* is the stage's choice of TP degree and recomputation. The *parts* are the
-kinds of layer, then the embedding, then the output layer.
+Costs are arrays `[type of slot, cluster, variant, part, configuration]`. The *parts* are the kinds
+of layer, then the embedding, then the output layer.
 """
 
 from typing import NamedTuple

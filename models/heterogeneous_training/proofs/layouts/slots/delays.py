@@ -4,10 +4,9 @@ The pipeline has m micro-batches and v chunks (virtual stages) per stage, and an
 time T. The *load* of a stage is its time per micro-batch. It consists of *work* (the forward and
 the backward pass), of *handoffs* (the fixed overhead of each pass), and of transfers.
 
-Costs are arrays [type of slot, cluster, variant, part, configuration]. A *slot* is the GPUs for one
-stage, and a *variant* is a stage's tensor degree and recomputation. The *parts* are the kinds of
-layer (`LAYER_PARTS`), the embedding and the output layer. A *configuration* is a choice of
-parallelism degrees. Each result has an entry per configuration, and holds on any GPUs.
+Costs are arrays [type of slot, cluster, variant, part, configuration]. The *parts* are the kinds of
+layer (`LAYER_PARTS`), the embedding and the output layer. Each result has an entry per
+configuration, and holds on any GPUs.
 """
 
 from typing import NamedTuple

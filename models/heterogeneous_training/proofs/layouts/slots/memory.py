@@ -4,9 +4,8 @@ The pipeline has p stages, m micro-batches, and v chunks (virtual stages) per st
 hold more chunks in flight, so the bounds depend on the *position*: a run of consecutive stages. To
 count unequal layers together, each kind of layer has a *weight*, and the bounds are on the total.
 
-Arrays are `[type of slot, cluster, variant, part or position, configuration]`. A *slot* is the GPUs
-for one stage, a *variant* its TP degree and recomputation, and a *configuration* a choice of the
-parallelism degrees. The parts are the kinds of layer, the embedding and the output layer.
+Arrays are `[type of slot, cluster, variant, part or position, configuration]`. The parts are the
+kinds of layer, the embedding and the output layer.
 """
 
 from typing import NamedTuple

@@ -12,7 +12,7 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT
 
 COARSE, FINE = 2, 24
-"""Numbers of middle positions. More give a tighter but slower bound; both are tuning values."""
+"""Numbers of middle positions. More give a tighter but slower bound."""
 
 
 class Positions(NamedTuple):

@@ -1,15 +1,14 @@
 """Division of each cluster into *slots* with the GPUs of one stage, and the transfers of each slot.
 
-A *pure* stage lies in one cluster, and a *mixed* stage has replicas in several. The type of a slot
-decides how fast its stage can send:
+The type of a slot decides how fast its stage can send:
 
 0. An *inner* slot holds a pure stage whose neighbours may be in the same cluster.
 1. An *edge* slot holds a pure stage that must send to another cluster.
 2. A *mixed* slot holds a mixed stage, which sends over NICs.
 3. A *sharing* slot is a mixed one whose stage has a neighbour in the same NVLink domains.
 
-A *variant* is a stage's choice of TP degree and recomputation. `BestCaseCosts` has the axes
-`[kind of stage, cluster, variant, ...]`, where the kinds are `PURE`, `MIXED` and `SHARING`.
+`BestCaseCosts` has the axes `[kind of stage, cluster, variant, ...]`, where the kinds are `PURE`,
+`MIXED` and `SHARING`.
 """
 
 import numpy as np

@@ -6,9 +6,9 @@ must hold the model's total weight, so several are tried.
 A layer's *work* is its forward and backward time for one micro-batch. Its *closing* is its gradient
 synchronisation and optimizer step, once per iteration.
 
-A *slot* is a set of GPUs for one stage. Costs are `[type of slot, cluster, variant, part,
-configuration]`, where a variant is a choice of TP degree and recomputation. The *parts* of the
-model are the kinds of layer, followed from the index `EMBEDDING` on by the embedding and output.
+Costs are `[type of slot, cluster, variant, part, configuration]`, where a variant is a choice of TP
+degree and recomputation. The *parts* of the model are the kinds of layer, followed from the index
+`EMBEDDING` on by the embedding and output.
 """
 
 from collections.abc import Iterator

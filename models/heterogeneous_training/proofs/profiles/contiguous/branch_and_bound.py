@@ -1,7 +1,6 @@
 """Depth-first branch and bound over the contiguous plans of a pipeline with per-layer costs.
 
-A plan is *contiguous* if its stages take consecutive GPUs of one cluster after another. Given the
-parallelism degrees and the number of stages (a *configuration*), a `StageGraph` lists the
+Given the parallelism degrees and the number of stages (a *configuration*), a `StageGraph` lists the
 *candidates* for each stage, which are GPUs with a range of layers. Every contiguous plan that may
 beat a cutoff time is a path through these candidates.
 
@@ -39,7 +38,6 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import P
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import bounded_configurations
 from planner.models.heterogeneous_training.view import Configuration, View
 
-# Tuning values.
 MAX_STEPS = 2e10
 """The default limit on the steps for one configuration."""
 _STEPS_PER_EFFORT_UNIT = 200

@@ -4,9 +4,8 @@ The search for plans that fill the clusters in order discards a partial pipeline
 stages cannot hold the remaining layers. From the lowest costs of any n layers (`LeastLayerCosts`),
 `LayerCapacity` derives each stage's *capacity*: the most layers that it can hold.
 
-A *runner* is a cluster with a TP degree, and a *slot* is the GPUs of one stage on a runner. A stage
-that spans clusters holds no more than on its weakest runner, and takes a fraction of a slot from
-each. The stages compete for the best slots, which is a transportation problem. The layers of
+A stage that spans clusters holds no more than on its weakest runner, and takes a fraction of a slot
+from each. The stages compete for the best slots, which is a transportation problem. The layers of
 several stages together are therefore bounded by dual solutions of that problem.
 """
 
@@ -19,7 +18,7 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.least_cost
 from planner.models.heterogeneous_training.view import Configuration
 
 _PROPAGATION_ROUNDS = 3
-"""How often capacities and path lengths tighten each other; a tuning value."""
+"""How often capacities and path lengths tighten each other."""
 _TOLERANCE = 1e-9
 """Rounding error allowed for in a count of layers or slots."""
 

@@ -56,9 +56,9 @@ from planner.models.heterogeneous_training.view import Configuration, View
 _MAX_ARCS_EXAMINED = 4 * MAX_CANDIDATES
 """The limit on the arcs that are generated for one graph, pruned ones included."""
 _MAX_CACHED_STATES = 300_000
-"""The cache of placement graphs is cleared above this many states; a tuning value."""
+"""The cache of placement graphs is cleared above this many states."""
 _CAPACITY_TERMS_PER_ARC = 32
-"""Converts the effort of bounding a stage's layers into that of arcs; a tuning value."""
+"""Converts the effort of bounding a stage's layers into that of arcs."""
 
 
 class StageGraphBuilder:

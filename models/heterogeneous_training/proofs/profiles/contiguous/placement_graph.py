@@ -26,7 +26,7 @@ from planner.models.heterogeneous_training.simulation import sailor
 from planner.models.heterogeneous_training.view import Configuration, View
 
 MAX_PLACES = 20_000
-"""The search gives up above this many placements of one stage; a tuning value."""
+"""The search gives up above this many placements of one stage."""
 
 
 class Edges(NamedTuple):

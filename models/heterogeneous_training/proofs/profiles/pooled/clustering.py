@@ -17,7 +17,6 @@ import numpy as np
 from planner.models.heterogeneous_training.simulation import sailor
 from planner.models.heterogeneous_training.view import View
 
-# Tuning values.
 _MAX_TIERS, _MAX_REGIONS = 4, 3
 _SLOWER_TIER = 1.05
 """GPUs that take more than this many times as long as others belong to another tier."""

@@ -9,7 +9,7 @@ Each round of `search_labels` prepends one stage to all labels. It then drops th
 label dominates, and those whose lower bound reaches the cutoff. The bounds come from
 `PrefixBounds`, which estimates the stages that must still precede a suffix, its *prefix*.
 
-One search covers a *family*: fixed parallelism degrees, with any number of stages.
+One search covers a family.
 """
 
 import functools
@@ -37,7 +37,7 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.transfers impo
 from planner.models.heterogeneous_training.view import Configuration
 
 _MAX_PIPELINES = 4
-"""The number of best pipelines that a search returns; a tuning value."""
+"""The number of best pipelines that a search returns."""
 
 
 class PooledPipeline(NamedTuple):

@@ -9,7 +9,7 @@ A *limit* is a constraint on a set of clusters: the stages that must lie in the 
 GPUs than it has. The bounds are computed case by case, and each case is called a *box*: it confines
 the times of a plan's slowest stages to intervals.
 
-The arguments of `effort.spend` are tuning values that estimate microseconds.
+The arguments of `effort.spend` estimate microseconds.
 """
 
 from typing import NamedTuple
@@ -23,7 +23,6 @@ from planner.models.heterogeneous_training.proofs.index_arrays import (
 )
 from planner.models.heterogeneous_training.proofs.profiles.pooled.prefixes import PrefixBounds
 
-# Tuning values.
 _BATCH_SIZE = 4_096
 """The number of labels that are processed at once."""
 _DOMINANCE_TESTS = 3

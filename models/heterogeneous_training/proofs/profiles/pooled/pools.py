@@ -33,7 +33,6 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.stage_kinds im
 )
 from planner.models.heterogeneous_training.view import View
 
-# Tuning values.
 _MAX_ENTRIES = 20_000_000
 """The most entries of all cost tables together. One table is counted per *family*, which is a
 choice of parallelism degrees; families that are bounded together count once."""

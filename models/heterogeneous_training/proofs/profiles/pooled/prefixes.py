@@ -31,7 +31,7 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import P
 from planner.models.heterogeneous_training.proofs.profiles.pooled.stage_kinds import StageTables
 from planner.models.heterogeneous_training.view import Configuration
 
-# Any values of the following give valid bounds; these are tuning values.
+# Any values of the following give valid bounds.
 _EXPONENTS = np.array([1.0, 0.0, 0.7, 1.3])
 """Each *weight vector* gives every GPU a weight: its speed to one of these powers."""
 _MULTIPLIERS = np.array([0.0, 1.0, 3.0, 8.0])

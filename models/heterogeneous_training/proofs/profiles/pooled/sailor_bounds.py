@@ -34,7 +34,7 @@ from planner.models.heterogeneous_training.simulation import sailor
 from planner.models.heterogeneous_training.view import Configuration
 
 _BOXES_PER_AXIS = 6
-"""The number of intervals into which each range of a box is split; a tuning value."""
+"""The number of intervals into which each range of a box is split."""
 
 
 class _SuffixTimes(NamedTuple):

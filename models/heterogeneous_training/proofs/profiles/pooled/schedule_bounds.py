@@ -6,8 +6,7 @@ recomputation.
 
 An iteration takes at least as long as any chain of dependent passes and transfers. A labelling
 algorithm builds pipelines from the last stage backwards, and `ScheduleBounds` keeps track of the
-longest chains through each pipeline suffix. A stage *closes* after its last pass, by synchronising
-its gradients and taking the optimizer step.
+longest chains through each pipeline suffix.
 
 A stage holds the layers from `start` to before `end`. The arrays in `tables` give its lowest costs
 as `[kind, start, end]`; `work` is the time of both passes of one of the `batches` micro-batches.
@@ -31,7 +30,7 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.transfers impo
 from planner.models.heterogeneous_training.view import Configuration
 
 _TAIL_INTERVALS = 12
-"""The number of intervals into which `ScheduleBounds._split` divides a range; a tuning value."""
+"""The number of intervals into which `ScheduleBounds._split` divides a range."""
 _TINY = 1e-300
 """The smallest divisor, which avoids divisions by zero."""
 

@@ -1,7 +1,6 @@
 """Beam search for a periodic schedule, slot by slot, guided by a Lagrangian bound.
 
-An *alternative* is one protocol of one demand. An admitted demand must start one alternative once
-in each of its *windows*, which last one period. In each slot of the hyperperiod, the search
+In each slot of the hyperperiod, the search
 
 1. extends every partial schedule by each set of alternatives that can start together (`_extend`);
 2. rejects the demands whose windows close without a start, and moves on one slot (`_advance`);
@@ -32,7 +31,7 @@ from planner.solvers.entanglement_scheduling.search.bounds.sequences.usage_state
 )
 
 EXPANSION = 20
-"""Most partial schedules generated in one slot, as a multiple of the beam's width; tuning value."""
+"""Most partial schedules generated in one slot, as a multiple of the beam's width."""
 
 
 BeamEntry = tuple[float, UsageState, int, int, int, int, Any]

@@ -1,8 +1,6 @@
 """What the beam search looks up: the value of each start, and the slots in which it may be made.
 
-An *alternative* is one protocol of one demand. An admitted demand must start one alternative once
-in each of its *windows*, which last one period. Sets of alternatives are bit masks, in which bit a
-stands for alternative a. A *pool* is the communication or the storage qubits of one network node.
+Sets of alternatives are bit masks, in which bit a stands for alternative a.
 
 The Lagrangian relaxation schedules each *group* of pools separately, and has a multiplier for each
 group and window. A partial schedule is valued thus:

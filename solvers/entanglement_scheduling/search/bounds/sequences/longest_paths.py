@@ -1,9 +1,7 @@
 """The most rewarding sequence of starts on a group of pools: a longest path in its automaton.
 
-An *alternative* is one candidate protocol of one demand, and a demand's *windows* are its
-consecutive periods. Each start of an alternative earns the Lagrange multiplier of its window. The
-group's *collision automaton* has a path for each sequence of starts that do not collide on its
-pools of qubits.
+Each start of an alternative earns the Lagrange multiplier of its window. The group's *collision
+automaton* has a path for each sequence of starts that do not collide on its pools of qubits.
 
 In the shapes of arrays, there are A alternatives, W windows and H slots in all.
 """

@@ -3,7 +3,7 @@
 A larger group sees more of the collisions between protocols, but has a larger automaton. Groups are
 therefore made as large as the limit `windows.max_edges` on the automata's edges allows.
 
-`windows.table` lists the A *alternatives*, each of which is one candidate protocol of one demand.
+`windows.table` lists the A alternatives.
 """
 
 import numpy as np
@@ -13,7 +13,7 @@ from planner.models.entanglement_scheduling.proofs.sequences import WindowModel
 from planner.solvers.contract import Run
 
 MAX_GROUPS = 8
-"""Most groups of pools; a tuning value."""
+"""Most groups of pools."""
 
 
 def pool_groups(windows: WindowModel, run: Run) -> dict[tuple[int, ...], Automaton]:

@@ -1,8 +1,7 @@
 """Subgradient optimisation of the Lagrange multipliers of "one start in each window".
 
-An admitted demand starts one of its alternatives (candidate protocols) once in each of its windows,
-which last one period. The pools of qubits are grouped, and each group has a multiplier y >= 0 for
-each window. The relaxation has two kinds of subproblem, whose optima add up to an upper bound:
+The pools of qubits are grouped, and each group has a multiplier y >= 0 for each window. The
+relaxation has two kinds of subproblem, whose optima add up to an upper bound:
 
 - A demand gains the value of one alternative, but pays the multipliers of all its windows to each
   group that this alternative uses (`LagrangianRelaxation.surplus`). A rejected one gains zero.
@@ -27,7 +26,6 @@ from planner.solvers.entanglement_scheduling.search.bounds.sequences.longest_pat
     LongestPaths,
 )
 
-# All constants are tuning values.
 SOFTMAX_TEMPERATURE = 0.3
 """Temperature at which a start is shared among windows, as a fraction of the step size."""
 STEP_DECAY = 0.05

@@ -36,7 +36,6 @@ from planner.solvers.entanglement_scheduling.search.bounds.sequences.relaxation 
 )
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.usage_states import UsageStates
 
-# All constants are tuning values.
 MAX_LEAVES = 100
 """Most leaves of a certificate."""
 MAX_STALLED_BRANCHINGS = 6

@@ -1,8 +1,7 @@
 """The qubit usage of running protocols, as a lazily built graph of states for the beam search.
 
-An *alternative* is one protocol of one demand, and its *shape* says when it holds qubits of which
-pools. A state records the busy qubits from the current time slot on, and so which alternatives can
-start. It has two kinds of successor: `start` adds a shape, and `tick` moves on by one slot.
+A state records the busy qubits from the current time slot on, and so which alternatives can start.
+It has two kinds of successor: `start` adds a shape, and `tick` moves on by one slot.
 
 Sets of alternatives are bit masks, in which bit a stands for alternative a.
 """

@@ -20,7 +20,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.large_neighbourhoo
 from planner.solvers.entanglement_scheduling.search.timetable.patience import Patience, concluded
 
 MAX_STALLED_ROUNDS = 30
-"""Rounds without a better schedule after which a run without a time limit ends; a tuning value."""
+"""Rounds without a better schedule after which a run without a time limit ends."""
 
 
 def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -> Answer:

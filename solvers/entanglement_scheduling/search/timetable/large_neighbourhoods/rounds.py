@@ -1,7 +1,6 @@
 """Large neighbourhood search (Shaw 1998) for a periodic timetable, with CP-SAT as the repair step.
 
-A job is a demand that, if admitted, runs one of its protocols once per period. A scarce pool is a
-set of interchangeable qubits that the jobs could overfill.
+A scarce pool is a set of interchangeable qubits that the jobs could overfill.
 
 Each round frees the jobs around one scarce pool or one rejected job, and reoptimises them with all
 others fixed. The neighbourhood grows after a round that is solved to optimality, and shrinks
@@ -40,7 +39,6 @@ from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
 )
 from planner.solvers.entanglement_scheduling.search.timetable.large_neighbourhoods import selection
 
-# All of these are tuning values.
 ROUND_SECONDS = 10.0
 """Longest search of one round."""
 MIN_NEIGHBOURHOOD, MAX_NEIGHBOURHOOD = 6, 60

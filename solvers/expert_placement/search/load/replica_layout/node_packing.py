@@ -1,7 +1,7 @@
 """Greedy packing of replicas onto nodes and GPUs, for equal shares under the rule `Nearest`.
 
 Placements [n, G, c] hold the expert in each of c slots of G GPUs, for n independent layers of E
-experts. An expert in several slots has several replicas, each with a *share* of its tokens.
+experts.
 
 Each GPU, as a *rank*, sends tokens. Under `Nearest` they go to a replica on the rank's own GPU,
 else to the first one in its node, else to any one. A replica's share therefore depends on where the

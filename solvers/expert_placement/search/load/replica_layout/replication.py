@@ -1,9 +1,9 @@
 """Greedy choice of the experts' numbers of replicas, if a replica rule makes shares unequal.
 
-Each of n independent layers has E experts, and `width` slots on G GPUs. An expert in several slots
-has several replicas, each with a *share* of its tokens. Each GPU, as a *rank*, sends tokens, and
-the serving engine's *replica rule* decides which replica gets them. Under the rule `Nearest`, that
-is a replica on the rank's own GPU, else the first one in its node, else any one.
+Each of n independent layers has E experts, and `width` slots on G GPUs. Each GPU, as a *rank*,
+sends tokens, and the serving engine's *replica rule* decides which replica gets them. Under the
+rule `Nearest`, that is a replica on the rank's own GPU, else the first one in its node, else any
+one.
 """
 
 from collections.abc import Iterator

@@ -1,8 +1,8 @@
 """The GPUs to which a replica can move without changing any share under a replica rule.
 
 Placements [n, G, c] hold the expert in each of c slots of G GPUs, for n independent layers of E
-experts. An expert in several slots has several replicas, each with a *share* of its tokens. Each
-GPU, as a *rank*, sends tokens, and the serving engine's *replica rule* decides who gets them:
+experts. Each GPU, as a *rank*, sends tokens, and the serving engine's *replica rule* decides who
+gets them:
 
 - `Nearest`: a replica on the rank's own GPU, else the first one in its node, else any one.
 - `ByRank`: of r replicas in the order of their GPUs, rank i takes number i mod r.

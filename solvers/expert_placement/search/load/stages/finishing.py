@@ -1,9 +1,4 @@
-"""Turns a balanced placement into an answer, allowing for moves and for uneven shares.
-
-A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. A *move* is an
-expert that a GPU has to fetch, given the current placement. An expert in several slots has several
-replicas, each with a *share* of its tokens.
-"""
+"""Turns a balanced placement into an answer, allowing for moves and for uneven shares."""
 
 from planner.models.base.arrays import IntArray
 from planner.models.expert_placement.proofs.certificate import PeakCertificate

@@ -1,8 +1,6 @@
 """A fast initial placement: the greedy packing of DeepSeek's EPLB, then a few swaps.
 
-A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. An expert in
-several slots has several replicas, which share its load. A layer's *peak* is the highest load of a
-GPU divided by its speed.
+An expert in several slots has several replicas, which share its load.
 
 EPLB ignores the GPUs' speeds, the user's constraints and the serving engine's *replica rule*, which
 may give replicas unequal shares. So its placement is repaired, and other starts are tried too.

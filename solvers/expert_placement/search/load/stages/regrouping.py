@@ -2,10 +2,7 @@
 
 A *group* is a range of consecutive experts that must stay on one node, so swaps within nodes never
 change the assignment. Here the assignments with the lowest bounds are repacked, and kept if they
-lower a layer's *peak*, the highest load of a GPU divided by its speed.
-
-A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. *Pins*
-(`view.allowed`) restrict experts to some GPUs. The constants are tuning values.
+lower a layer's *peak*.
 """
 
 import numpy as np

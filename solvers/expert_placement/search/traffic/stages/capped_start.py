@@ -2,8 +2,8 @@
 
 The *load cap* limits the tokens of each of G GPUs in each of L layers, and *pins* restrict experts
 to some GPUs. Every expert is placed exactly once: `gpu_of` [L, experts] gives the GPU of each. A
-dummy expert without tokens stands for each empty slot. A layer's *peak* is the highest load of a
-GPU divided by its speed, and `view.load_cap` [L] is the highest peak allowed.
+dummy expert without tokens stands for each empty slot. `view.load_cap` [L] is the highest peak
+allowed.
 """
 
 from dataclasses import replace

@@ -1,7 +1,7 @@
 """Adds a lower bound on the traffic between layers to an answer, within the run's time limit.
 
 The bounds are computed from the cheapest to the strongest, and each is reported as soon as it is
-known. The constants are tuning values.
+known.
 """
 
 from collections.abc import Iterator

@@ -1,9 +1,9 @@
 """Two stages that solve the equal splits of a small step by CP-SAT.
 
-A step is a set of concurrent flows, and an equal split divides a flow into subflows of one size.
-The first stage minimises the step's completion time, and the second the number of subflows at that
-time. Each submits every solution that the solver finds to the step's `state`. This holds the `best`
-subflows so far, their completion `time`, and a lower `bound` on that time.
+An equal split divides a flow into subflows of one size. The first stage minimises the step's
+completion time, and the second the number of subflows at that time. Each submits every solution
+that the solver finds to the step's `state`. This holds the `best` subflows so far, their completion
+`time`, and a lower `bound` on that time.
 """
 
 from collections.abc import Callable
@@ -24,11 +24,11 @@ from planner.solvers.flow_splitting.search.fabric.equal.cpsat_model import (
 from planner.solvers.flow_splitting.search.fabric.equal.split_options import split_options
 
 MAX_VARIABLES = 12_000
-"""Most variables of a model; a tuning value."""
+"""Most variables of a model."""
 TIME_STAGE_SHARE, SUBFLOW_STAGE_SHARE = 0.7, 0.9
-"""Shares of the remaining running time for the first and the second stage; tuning values."""
+"""Shares of the remaining running time for the first and the second stage."""
 MAX_DETERMINISTIC_TIME = 20.0
-"""Deterministic time of CP-SAT for one search where the run has no time limit; a tuning value."""
+"""Deterministic time of CP-SAT for one search where the run has no time limit."""
 
 
 def minimise_time_by_cpsat(state: FabricState) -> None:

@@ -1,8 +1,8 @@
 """Staged search for equal splits on any two-tier fabric: least time, then fewest subflows.
 
 A flow may be split into k equal subflows on k different paths. Each step of the workload has a
-state with its best solution and its lower bound, and is closed once the two meet. A stage is a
-function that submits better solutions or bounds to a state. The search runs in this order:
+state with its best solution and its lower bound, and is closed once the two meet. The search runs
+in this order:
 
 1. Constructions: a closed form for flows of one size (`equal_parts`), the round robin of Ethereal
    (arXiv 2407.00550), and every flow split over all its paths.
@@ -42,9 +42,9 @@ from planner.solvers.flow_splitting.search.fabric.stages.unsplit import (
 from planner.solvers.flow_splitting.search.symmetric import equal_parts
 
 MAX_CONSTRUCTED_SUBFLOWS = 5_000_000
-"""Flows times paths up to which constructions that split most flows are tried; a tuning value."""
+"""Flows times paths up to which constructions that split most flows are tried."""
 SUBFLOW_GAP = 1e-3
-"""Relative excess of the subflows over their bound that is not worth a search; a tuning value."""
+"""Relative excess of the subflows over their bound that is not worth a search."""
 
 
 def refuses(instance: FlowSplitting) -> str | None:

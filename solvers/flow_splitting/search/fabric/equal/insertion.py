@@ -40,7 +40,6 @@ _FIT_FACTOR = 1 + 1e-11
 """Factor by which rounding error may exceed a capacity."""
 _TINY = np.finfo(float).tiny
 
-# The limits below are tuning values.
 MAX_WORK = 200_000_000
 """Most paths examined for one target in all its rounds, which takes a few seconds."""
 MAX_ROUNDS = 40

@@ -34,7 +34,6 @@ from planner.solvers.flow_splitting.search.fabric.equal.insertion import (
     squeaky_wheel,
 )
 
-# The limits below are tuning values.
 MAX_FLOW_SWEEPS = 60
 """Most moves that reinsert every flow singly."""
 MAX_LEAF_REINSERTIONS = 300

@@ -25,9 +25,9 @@ from planner.solvers.flow_splitting.search.fabric.paths.master import Restricted
 from planner.solvers.flow_splitting.search.fabric.paths.program import link_utilisation
 
 MAX_NEW_PATHS = 6_000
-"""Most paths that enter the LP in one round; a tuning value."""
+"""Most paths that enter the LP in one round."""
 MIN_NEW_PATHS_PER_COMMODITY = 3
-"""A round takes so few commodities that each can get this many paths; a tuning value."""
+"""A round takes so few commodities that each can get this many paths."""
 MIN_TARGET_RATIO = 1 + 1e-11
 """A bound replaces the target time only if it is greater by more than this factor."""
 TIE_BREAK = 1e-10

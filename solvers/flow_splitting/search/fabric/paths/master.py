@@ -31,7 +31,7 @@ from planner.solvers.flow_splitting.search.fabric.paths.program import (
 )
 
 MAX_SIMPLEX_COLUMNS = 1_500
-"""Paths above which the interior-point method is used; a tuning value."""
+"""Paths above which the interior-point method is used."""
 MOVE_COST = 1e-4
 """Cost of moving traffic, relative to that of an overload."""
 

@@ -1,8 +1,7 @@
 """Stages that split flows into equal subflows, and place these by edge colouring and tabu search.
 
-A stage submits better subflows to the `RoutingState` of one step (a set of concurrent flows). The
-step is *closed* once its time is within the allowed gap of its lower `bound`. A link is overloaded
-if its time, load / rate, exceeds that bound times `TARGET_FACTOR`, a margin for rounding errors.
+A link is overloaded if its time, load / rate, exceeds that bound times `TARGET_FACTOR`, a margin
+for rounding errors.
 
 `state.routes` numbers the links, and the `count` paths (routes) that a flow can take. Its `routed`
 lists the flows that use any link.
@@ -27,7 +26,6 @@ from planner.solvers.flow_splitting.search.fabric.paths.program import optimise_
 from planner.solvers.flow_splitting.search.fabric.stages.state import TARGET_FACTOR, RoutingState
 from planner.solvers.flow_splitting.search.fabric.tabu.search import tabu_search
 
-# The constants below are tuning values.
 MAX_EQUAL_SUBFLOWS = 500_000
 """Most subflows of all flows in an equal split."""
 MAX_RESIZED_SUBFLOWS = 20_000

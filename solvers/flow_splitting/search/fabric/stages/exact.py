@@ -1,8 +1,4 @@
-"""Stages that solve small steps exactly by a MILP: for the least time, then the fewest subflows.
-
-A stage submits better subflows or bounds to the `RoutingState` of one step. The step is *closed*
-once its time is within the allowed gap of its lower bound.
-"""
+"""Stages that solve small steps exactly by a MILP: for the least time, then the fewest subflows."""
 
 from planner.solvers.flow_splitting.common.search_state import bound_by_enumeration
 from planner.solvers.flow_splitting.common.subflows import no_subflows
@@ -14,7 +10,6 @@ from planner.solvers.flow_splitting.search.fabric.stages.state import (
     solver_run,
 )
 
-# The constants below are tuning values.
 MAX_MILP_CHOICES = 2_000
 """Flows times paths up to which the MILP that minimises the time is solved."""
 MAX_SUBFLOW_MILP_CHOICES = 60

@@ -1,8 +1,5 @@
 """Stages that split flows into subflows of any size: greedy repair, with the flow LP as a fallback.
 
-A stage submits better subflows or bounds to the `RoutingState` of one step. The step is *closed*
-once its time is within the allowed gap of its lower bound.
-
 Greedy repair starts from an unsplit routing, and splits flows on the links that miss a target time.
 It applies only if `view.splitting` is `free`. `view.limits` holds the budgets of subflows.
 """
@@ -16,7 +13,6 @@ from planner.solvers.flow_splitting.search.fabric.stages.state import (
 )
 from planner.solvers.flow_splitting.search.fabric.tabu.search import tabu_search
 
-# The constants below are tuning values.
 MAX_SECOND_REPAIR_FLOWS = 2_000
 """Flows up to which repair is tried from both starts, even if the first meets the target."""
 MANY_SUBFLOWS = 1.1

@@ -1,8 +1,5 @@
 """The stage that solves the LP relaxation, in which flows split freely, and certifies its bound.
 
-A stage submits better subflows or bounds to the `RoutingState` of one step. The step is *closed*
-once its time is within the allowed gap of its lower bound.
-
 The LP's dual variables give each link a length, from which the bound can be verified without a
 solver.
 """

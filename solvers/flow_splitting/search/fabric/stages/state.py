@@ -1,8 +1,8 @@
 """The search state of one step on a fabric, which the stages of the method `routing` share.
 
 A step is a set of concurrent flows. Its state holds the best subflows and a lower bound on their
-time, and is *closed* once the time is within the allowed gap of the bound. A subflow is the part of
-a flow on one path. The stages are heuristics and exact solvers that improve the state in turn.
+time, and is *closed* once the time is within the allowed gap of the bound. The stages are
+heuristics and exact solvers that improve the state in turn.
 
 The instance (`state.view`) restricts the plans in three ways. `splitting` says whether a flow may
 be split into any sizes (`free`), into equal sizes (`equal`), or not at all (`whole`). The budgets
@@ -28,7 +28,7 @@ from planner.solvers.flow_splitting.common.heuristics.construction import (
 )
 
 SOLVER_SECONDS = 10.0
-"""Time for all steps' LPs, and again for their MILPs, without a time limit; a tuning value."""
+"""Time for all steps' LPs, and again for their MILPs, without a time limit."""
 
 TARGET_FACTOR = 1 + 1e-8
 """A time within this factor of the time aimed at, such as the bound, counts as reaching it."""

@@ -1,9 +1,8 @@
 """Stages that give each flow one path: edge colouring, longest flow first, and tabu search.
 
-A stage submits better subflows or bounds to the `RoutingState` of one step, a set of concurrent
-flows. The step is *closed* once its `time` is within the allowed `gap` of its lower `bound`. The
-state also keeps three routings for later stages: that of edge colouring (`coloured`), the fastest
-unsplit one (`unsplit`), and the one from which the flow LP starts (`lp_start`).
+The step is *closed* once its `time` is within the allowed `gap` of its lower `bound`. The state
+also keeps three routings for later stages: that of edge colouring (`coloured`), the fastest unsplit
+one (`unsplit`), and the one from which the flow LP starts (`lp_start`).
 
 `view.splitting` says whether a flow may later be split into any sizes (`free`), into equal sizes
 (`equal`), or not at all (`whole`). `FIT_FACTOR` and `TARGET_FACTOR` are just above 1, and allow
@@ -33,7 +32,7 @@ from planner.solvers.flow_splitting.search.fabric.stages.state import (
 from planner.solvers.flow_splitting.search.fabric.tabu.search import minimise_time, tabu_search
 
 MAX_LPT_FLOWS = 20_000
-"""Flows up to which the longest-processing-time (LPT) rule is tried as a start; a tuning value."""
+"""Flows up to which the longest-processing-time (LPT) rule is tried as a start."""
 
 
 def route_unsplit(state: RoutingState) -> None:

@@ -1,8 +1,8 @@
 """Double swaps: two exchanges of routes that together balance two links of one node.
 
 A swap exchanges the routes of two subflows. The *neighbours* of a link's subflows are those on the
-other links of the same node and tier. A tier is one layer of links in one direction, such as all
-uplinks of the leaves. `placement.scale` is the utilisation that one byte adds to each link.
+other links of the same node and tier. `placement.scale` is the utilisation that one byte adds to
+each link.
 """
 
 import numpy as np

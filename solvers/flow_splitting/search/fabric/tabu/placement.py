@@ -4,9 +4,9 @@ A link's utilisation is its load divided by the bytes that it can carry in the t
 of a routing is the sum over the links of weight * max(utilisation - 1, 0) ** 2. A *move* gives one
 subflow another route, and a *swap* exchanges the routes of a subflow and its *partner*.
 
-A route is the number of a path, and has one link in each tier. A tier is one layer of links in one
-direction, such as all uplinks of the leaves. `Routes.links(flow, route)` gives these links, with
-the tier as a new first axis, and `Routes.every(flow)` gives them for all routes.
+A tier is one layer of links in one direction, such as all uplinks of the leaves.
+`Routes.links(flow, route)` gives these links, with the tier as a new first axis, and
+`Routes.every(flow)` gives them for all routes.
 """
 
 import numpy as np
@@ -17,7 +17,7 @@ from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
 
 MAX_PARTNERS = 512
-"""Most subflows that are tried as partners for a swap; a tuning value."""
+"""Most subflows that are tried as partners for a swap."""
 
 
 class Placement:

@@ -6,9 +6,8 @@ overloaded link and makes the best move of one of its subflows, which may then n
 is tabu) for a few iterations. When moves are compared, each link's term has a weight, which rises
 while the link stays overloaded.
 
-A route is the number of a path, and has one link in each tier. A tier is one layer of links in one
-direction, such as all uplinks of the leaves. `Routed` holds the `flow`, `route` and `size` of each
-subflow, and `routes.time` gives the time that the busiest link needs for them.
+`Routed` holds the `flow`, `route` and `size` of each subflow, and `routes.time` gives the time that
+the busiest link needs for them.
 """
 
 from collections.abc import Iterator
@@ -23,7 +22,6 @@ from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FA
 from planner.solvers.flow_splitting.search.fabric.tabu.double_swap import swap_twice
 from planner.solvers.flow_splitting.search.fabric.tabu.placement import Placement, squared_overload
 
-# The constants below are tuning values.
 PATIENCE = 400
 """Iterations without progress after which a search ends."""
 PATIENCE_PER_SUBFLOW, PATIENCE_PER_SUBFLOW_WITH_SWAPS = 20, 2

@@ -22,7 +22,7 @@ from planner.solvers.flow_splitting.search.fabric.unsplittable.exact_search impo
 )
 
 MAX_CHOICES = 200_000
-"""Most choices in a step; a tuning value."""
+"""Most choices in a step."""
 
 
 def refuses(instance: FlowSplitting) -> str | None:

@@ -26,7 +26,6 @@ from planner.solvers.gossip_rates.search.symmetric.two_classes.surrogate import 
     Surrogate,
 )
 
-# The numbers below are tuning values.
 CONVERGENCE_TOLERANCE = 1e-7
 """Change of the log-odds, or imbalance of the secant method, at which a search has converged."""
 BISECTION_TOLERANCE = 1e-11

@@ -19,7 +19,6 @@ from planner.models.gossip_rates.laplacian.resistances.per_edge import resistanc
 from planner.models.gossip_rates.laplacian.symmetries import orbits
 from planner.models.gossip_rates.view import NetworkView
 
-# The numbers below are tuning values.
 EQUALITY_TOLERANCE = 1e-9
 """Relative difference up to which two resistances count as equal."""
 POTENTIAL_TOLERANCE = 1e-5

@@ -13,7 +13,6 @@ from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.laplacian.eigenvalues import bracket_fiedler
 from planner.models.gossip_rates.laplacian.factorisation.factors import sparse_lu
 
-# The numbers below are tuning values.
 EQUALITY_TOLERANCE = 1e-9
 """Relative difference up to which two eigenvalues count as equal."""
 CONVERGENCE_TOLERANCE = 1e-7

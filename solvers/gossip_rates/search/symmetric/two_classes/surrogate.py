@@ -3,7 +3,7 @@
 Class 0 gets the share s of the budget, given as the log-odds log(s / (1 - s)). The Laplacian is
 then L = s L_0 + (1 - s) L_1, where L_k gives class k the whole budget. The "merit" is the algebraic
 connectivity lambda_2 for `fastest_mixing`, and otherwise sqrt(lambda_2 / R), with R the largest
-effective resistance of an edge. The graph has n nodes and m edges.
+effective resistance of an edge.
 
 The surrogate overestimates lambda_2 by cutting planes, and underestimates R by a projection on a
 few vectors. It is exact at the splits where it was refined, and yields the final certificate.
@@ -26,7 +26,6 @@ from planner.solvers.gossip_rates.search.symmetric.two_classes.eigenspace import
     second_eigenspace,
 )
 
-# The tolerances are tuning values.
 CUT_TOLERANCE = 1e-7
 """Relative excess of the lowest cutting plane over lambda_2 beyond which another is added."""
 RANK_TOLERANCE = 1e-9

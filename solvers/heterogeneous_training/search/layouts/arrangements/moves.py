@@ -1,8 +1,8 @@
 """Random neighbourhood moves on an arrangement of pipeline stages, for hill climbing.
 
 An *arrangement* lists the `Allocation` of each stage: its TP degree (`tensor`), and how many of its
-data-parallel replicas lie in each cluster. A *pure* stage lies in one cluster, and a *mixed* one in
-several. A move reorders, drops, adds or replaces stages, so it may change their number.
+data-parallel replicas lie in each cluster. A move reorders, drops, adds or replaces stages, so it
+may change their number.
 
 The `Arranger` builds stages. Each has `arranger.replicas` replicas, and one of the TP degrees in
 `arranger.degrees.tensors`.
@@ -20,7 +20,7 @@ from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger
 )
 
 _MOVES = 2 * ("move_run",) + ("reverse", "move_stage", "drop", "add", "replace") + 3 * ("swap",)
-"""Drawn uniformly, so repetitions are weights; these are tuning values."""
+"""Drawn uniformly, so repetitions are weights."""
 
 
 def random_neighbour(

@@ -4,8 +4,7 @@ Any *chain* of dependent passes and transfers is a lower bound on the time of th
 The array `prefix[chain, prefix]` has the lengths of a few chains in the first stages of many
 pipelines, and a *suffix* is the remaining stages. Its first stage is called its *head*.
 
-A stage *closes* with its gradient synchronisation and optimizer step. The chain `ROUND_TRIP` takes
-one micro-batch forward and back, and then closes the first stage.
+The chain `ROUND_TRIP` takes one micro-batch forward and back, and then closes the first stage.
 """
 
 import numpy as np

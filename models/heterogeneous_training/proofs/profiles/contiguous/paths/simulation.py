@@ -1,9 +1,8 @@
 """Exact iteration times of many complete plans at once, by simulating the 1F1B schedule.
 
-With interleaving, the layers of a stage form several *chunks*, and each micro-batch passes through
-the stages once per chunk. A transfer occupies its link for `busy` seconds, and arrives after a
-further `delay`. A `state` identifies the GPUs of a stage, and `Edges` are pairs of states with the
-costs of a send from one to the other.
+A transfer occupies its link for `busy` seconds, and arrives after a further `delay`. A `state`
+identifies the GPUs of a stage, and `Edges` are pairs of states with the costs of a send from one to
+the other.
 """
 
 from collections.abc import Callable
