@@ -145,7 +145,7 @@ class StartSlots(ArrayForm):
         # Under a qubit budget, each node's capacity includes all spare qubits, since any one node
         # could get them. The nodes' peaks must therefore also fit the budget together, which
         # `affords` tests for each plan. `COMMUNICATION_POOLS` selects one pool per node.
-        if view.network.spare:
+        if view.network.spare_qubits:
             feasible &= view.network.affords(peak[:, COMMUNICATION_POOLS])
 
         # If a repetition wraps around the hyperperiod, a peak that fits does not ensure that

@@ -142,13 +142,13 @@ class View:
         request = demand.request if self.counts_pairs else None
         query = *demand.ends_and_fidelity, demand.period, rules, request
         candidates = find_candidates(self.network, *query)
-        if self.network.even is None:  # There are no spare qubits to distribute.
+        if self.network.evenly_allocated is None:  # There are no spare qubits to distribute.
             return candidates
 
         # A qubit budget lets the plan distribute spare qubits among the nodes. `network` gives each
         # node all of them, so its protocols may generate many pairs in parallel. Add the protocols
-        # of `network.even`, in which the budget is spread evenly.
-        even_candidates = find_candidates(self.network.even, *query)
+        # of `network.evenly_allocated`, in which the budget is spread evenly.
+        even_candidates = find_candidates(self.network.evenly_allocated, *query)
         distinct = {candidate.protocol: candidate for candidate in (*candidates, *even_candidates)}
         return tuple(sorted(distinct.values(), key=lambda candidate: candidate.shape.length))
 

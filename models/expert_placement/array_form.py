@@ -31,21 +31,21 @@ class ExpertMaps(ArrayForm):
     def __init__(self, instance: ExpertPlacement) -> None:
         self.view = view = instance.view
         self.quantity = f"the expert in each slot, or -1; each GPU has {view.slots} in a row"
-        self.axes = {"layer": range(view.layers), "slot": range(view.width)}
+        self.axes = {"layer": range(view.layers), "slot": range(view.slots_per_layer)}
         self.limits = (-1, view.experts - 1)
 
-        # The work size is the number of entries of the largest array that one plan needs.
-        # `width` is the slots of a layer on all GPUs. The `profile` is the recorded routing, whose
-        # steps (batches of tokens) count separately only if the objective sums their peak loads.
+        # The work size is the number of entries of the largest array that one plan needs. The
+        # `profile` is the recorded routing, whose steps (batches of tokens) count separately only
+        # if the objective sums their peak loads.
         steps = view.profile.step_count if view.sums_steps else 1
         # Only `fan_out` reads single tokens; `records[:, 0]` has one layer's experts [token, k].
         trace_entries = view.profile.records[:, 0].size if instance.objective == "fan_out" else 0
-        table_entries = view.layers * view.gpus * view.width
+        table_entries = view.layers * view.gpus * view.slots_per_layer
         is_load_objective = instance.balances
         if is_load_objective:
             # For loads, the tables [layer, GPU, expert] take a byte per entry instead of eight.
             table_entries //= 8
-        slot_entries = max(view.layers, steps) * view.width
+        slot_entries = max(view.layers, steps) * view.slots_per_layer
         self.work_size = max(table_entries, slot_entries, view.layers * steps, trace_entries)
 
     def score(self, plans: IntArray) -> Scores:
@@ -71,7 +71,7 @@ class ExpertMaps(ArrayForm):
 
     def array(self, plan: Placement) -> IntArray:
         """Return the map of a placement; raises `CapabilityError`."""
-        if plan.experts.shape != (self.view.layers, self.view.width):
+        if plan.experts.shape != (self.view.layers, self.view.slots_per_layer):
             raise CapabilityError("the plan has other layers or slots than the instance")
         if plan.shares is not None and self.view.has_replicas:
             raise CapabilityError(
@@ -93,7 +93,7 @@ class ExpertMaps(ArrayForm):
 
         # Drop the rows of the dense layers. `decoder_layers` has the rows of those with experts.
         dense_count = len(self.view.model.dense_layers or ())
-        full_shape = (self.view.layers + dense_count, self.view.width)
+        full_shape = (self.view.layers + dense_count, self.view.slots_per_layer)
         if dense_count and isinstance(given, np.ndarray) and given.shape[-2:] == full_shape:
             return given[..., self.view.decoder_layers, :]
         return given

@@ -85,10 +85,9 @@ def into_slots(view: View, gpu_of: IntArray) -> IntArray:
 
 def contiguous(view: View) -> IntArray:
     """Return the engines' default [L, G, c]: experts in index order, wrapping into spare slots."""
-    if not view.fills_slots:  # Each expert is placed once, and spare slots stay empty.
+    if not view.may_replicate:  # Each expert is placed once, and spare slots stay empty.
         gpu_of = np.arange(view.experts) * view.gpus // view.experts
         return into_slots(view, np.tile(gpu_of, (view.layers, 1)))
 
-    slots_per_layer = view.width
-    expert_of_slot = np.arange(slots_per_layer) % view.experts
+    expert_of_slot = np.arange(view.slots_per_layer) % view.experts
     return np.tile(expert_of_slot.reshape(view.gpus, view.slots), (view.layers, 1, 1))

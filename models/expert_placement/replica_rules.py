@@ -103,12 +103,12 @@ class ReplicaRule(ABC):
 
     ranks: int
     """The number of GPUs that send tokens. It is G, except in a rule from `within_node`."""
-    node: IntArray
+    node_of_gpu: IntArray
     """[G] node of each GPU of the placement, in ascending order."""
 
     def within_node(self) -> Self:
         """Return the rule for a placement of one node, to which the ranks of all nodes send."""
-        return replace(self, node=self.node[self.node == 0])
+        return replace(self, node_of_gpu=self.node_of_gpu[self.node_of_gpu == 0])
 
     def shares(self, placed: IntArray, ids: IntArray | None = None) -> FloatArray:
         """Return [n, G, c]: each slot's share of its expert's tokens; see `Replicas` for `ids`."""
@@ -158,7 +158,7 @@ class Nearest(ReplicaRule):
     @cached_property
     def node_sizes(self) -> IntArray:
         """The number of GPUs of each node."""
-        return np.bincount(self.node)
+        return np.bincount(self.node_of_gpu)
 
     def pinned(self, replicas: Replicas) -> FloatArray:
         """Return, for each replica, the number of ranks that always choose it for its expert.
@@ -166,7 +166,7 @@ class Nearest(ReplicaRule):
         For example, take an expert on the GPUs 0, 1 and 4 of two nodes with four GPUs each. Its
         replicas get the ranks {0, 2, 3}, {1} and {4, 5, 6, 7}, so the result is [3, 1, 4].
         """
-        node = self.node[replicas.gpu]
+        node = self.node_of_gpu[replicas.gpu]
         is_first_on_gpu = replicas.first_in(replicas.gpu)
         is_first_on_node = replicas.first_in(node)
         nodes_of_expert = run_totals(starts=replicas.is_first, amounts=is_first_on_node)
@@ -189,7 +189,7 @@ class Nearest(ReplicaRule):
 
     def choices(self, replicas: Replicas) -> FloatArray:
         """Return [ranks, replicas]: each rank spreads its tokens over its nearest replicas."""
-        node = self.node[replicas.gpu]
+        node = self.node_of_gpu[replicas.gpu]
         is_first_on_gpu = replicas.first_in(replicas.gpu)
         is_first_on_node = replicas.first_in(node)
         nodes_of_expert = run_totals(starts=replicas.is_first, amounts=is_first_on_node)
@@ -198,7 +198,7 @@ class Nearest(ReplicaRule):
         # A rank's priority is 2 for the replica of its GPU, 1 for that of its node, and else 0.
         # These tables are [ranks, replicas], and rank i is GPU i.
         is_gpu_choice = (np.arange(self.ranks)[:, None] == replicas.gpu) & is_first_on_gpu
-        is_node_choice = (self.node[:, None] == node) & serves_node
+        is_node_choice = (self.node_of_gpu[:, None] == node) & serves_node
         priority = np.select([is_gpu_choice, is_node_choice], [2, 1], default=0)
 
         # It takes the expert's replica with the highest priority, or any one if all have 0.
@@ -209,7 +209,7 @@ class Nearest(ReplicaRule):
         """Return lower bounds on the largest and the smallest share of `count` replicas."""
         nodes = len(self.node_sizes)
         node_size = int(self.node_sizes.max())
-        has_equal_nodes = nodes * node_size == len(self.node)
+        has_equal_nodes = nodes * node_size == len(self.node_of_gpu)
 
         # On one node, each replica gets its own rank and an equal part of the others.
         if nodes == 1 or count == 1:

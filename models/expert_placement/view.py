@@ -49,21 +49,21 @@ class View:
     experts: int
     slots: int
     """Slots of one GPU in one layer, c."""
-    fills_slots: bool
+    may_replicate: bool
     """Whether every slot must be filled; otherwise every expert is placed exactly once."""
     working: IntArray
     """[G] index of each working GPU among all `topology.gpus`."""
-    node: IntArray
+    node_of_gpu: IntArray
     """[G] node of each GPU, counted among the nodes that have a working GPU."""
     speed: FloatArray
     """[G] relative speed, by which a GPU's load is divided."""
     distance: FloatArray
     """[G, G] cost of sending a token from one GPU to another."""
-    groups: int
+    confined_groups: int
     """The number of expert groups if the plan must keep each on one node, and otherwise 0."""
     current: IntArray | None
     """[L, G, any number of slots]: the current placement, if the instance gives one."""
-    allowed: BoolArray | None
+    pin_mask: BoolArray | None
     """[L, G, E]: whether the user's *pins* let a GPU hold an expert; `None` without pins."""
     notes: tuple[str, ...]
     """Remarks for the user on how the recording was read."""
@@ -82,10 +82,10 @@ class View:
     @property
     def nodes(self) -> int:
         """Nodes with a working GPU."""
-        return int(self.node[-1]) + 1
+        return int(self.node_of_gpu[-1]) + 1
 
     @property
-    def width(self) -> int:
+    def slots_per_layer(self) -> int:
         """Slots of a layer, G x c."""
         return self.gpus * self.slots
 
@@ -94,10 +94,10 @@ class View:
         """The number of expert groups if they could be kept on nodes, and otherwise 0.
 
         That takes several nodes of equal size, and groups that divide evenly. It says what is
-        possible, whereas `groups` says what the instance requires.
+        possible, whereas `confined_groups` says what the instance requires.
         """
         group_count = self.model.groups or 1
-        has_equal_nodes = np.ptp(np.bincount(self.node)) == 0
+        has_equal_nodes = np.ptp(np.bincount(self.node_of_gpu)) == 0
         groups_divide = group_count % self.nodes == 0 and self.experts % group_count == 0
         if self.nodes > 1 and has_equal_nodes and groups_divide:
             return group_count
@@ -106,7 +106,7 @@ class View:
     @property
     def has_replicas(self) -> bool:
         """Whether some expert is in several slots."""
-        return self.fills_slots and self.width > self.experts
+        return self.may_replicate and self.slots_per_layer > self.experts
 
     def rule_of(self, split: Split) -> ReplicaRule | None:
         """Return the *replica rule* by which a serving engine divides tokens among replicas.
@@ -115,10 +115,10 @@ class View:
         no rule: replicas take equal shares (`even`), or those that the plan chooses (`uneven`).
         """
         if split == "nearest":
-            return Nearest(ranks=self.gpus, node=self.node)
+            return Nearest(ranks=self.gpus, node_of_gpu=self.node_of_gpu)
         if split == "by_rank":
             degree = self.fields.topology.tensor_parallel
-            return ByRank(ranks=self.gpus, node=self.node, tensor_parallel=degree)
+            return ByRank(ranks=self.gpus, node_of_gpu=self.node_of_gpu, tensor_parallel=degree)
         return None
 
     @functools.cached_property
@@ -136,7 +136,7 @@ class View:
     @property
     def _keeps_replicas_apart_on_one_node(self) -> bool:
         """Whether the limits put all replicas of an expert on different GPUs of the same node."""
-        on_one_node = self.nodes == 1 or self.groups > 0
+        on_one_node = self.nodes == 1 or self.confined_groups > 0
         return on_one_node and self.fields.limits.distinct_gpus
 
     @property
@@ -145,7 +145,7 @@ class View:
         return self.fields.split != "uneven" and self.planning_rule is None
 
     @functools.cached_property
-    def price(self) -> float:
+    def move_price(self) -> float:
         """The objective's penalty for a *move*: copying an expert to a GPU that now lacks it."""
         migration = self.fields.migration
         if migration is None:
@@ -164,7 +164,7 @@ class View:
     @property
     def counts_moves(self) -> bool:
         """Whether moves have a price or a limit."""
-        return self.price > 0 or self.fields.limits_moves
+        return self.move_price > 0 or self.fields.limits_moves
 
     @property
     def sums_steps(self) -> bool:
@@ -231,7 +231,7 @@ class View:
         return np.asarray(ratio * (1 + 1e-12) * self.profile.loads.sum(axis=1) / self.speed.sum())
 
     @functools.cached_property
-    def held(self) -> BoolArray:
+    def held_now(self) -> BoolArray:
         """[L, G, E]: whether a GPU holds an expert in the current placement."""
         assert self.current is not None
         return holdings(self.current, self.experts)
@@ -268,7 +268,7 @@ class View:
         gpus = np.arange(self.gpus)
         if self.fields.runtime_model != "hierarchical":
             return [(1.0, gpus)]
-        return [(topology.intra_node_cost, gpus), (topology.inter_node_cost, self.node)]
+        return [(topology.intra_node_cost, gpus), (topology.inter_node_cost, self.node_of_gpu)]
 
     @functools.cached_property
     def gpu_classes(self) -> list[IntArray]:
@@ -292,10 +292,10 @@ class View:
             return False  # A GPU's cost depends on where it is relative to the attention GPUs.
         if self.speed[one] != self.speed[other]:
             return False
-        if self.allowed is not None and (self.allowed[:, one] != self.allowed[:, other]).any():
+        if self.pin_mask is not None and (self.pin_mask[:, one] != self.pin_mask[:, other]).any():
             return False
 
-        same_node = bool(self.node[one] == self.node[other])
+        same_node = bool(self.node_of_gpu[one] == self.node_of_gpu[other])
         if self.fields.balances:
             return same_node or not self._nodes_affect_loads()
         if self.fields.objective == "fan_out":
@@ -305,7 +305,7 @@ class View:
 
     def _nodes_affect_loads(self) -> bool:
         """Return whether groups must stay on nodes, or tokens prefer a replica on their node."""
-        return bool(self.groups) or isinstance(self.planning_rule, Nearest)
+        return bool(self.confined_groups) or isinstance(self.planning_rule, Nearest)
 
     def _swap_keeps_distances(self, one: int, other: int) -> bool:
         """Return whether `distance` stays the same if two GPUs exchange their numbers."""
@@ -344,7 +344,7 @@ def compile_view(fields: Fields) -> View:
 
     # A load objective fills all spare slots with replicas. A traffic objective leaves them empty,
     # unless the instance asks for redundant experts.
-    fills_slots = fields.balances or (fields.limits.redundant_experts or 0) > 0
+    may_replicate = fields.balances or (fields.limits.redundant_experts or 0) > 0
 
     view = View(
         fields=fields,
@@ -354,14 +354,14 @@ def compile_view(fields: Fields) -> View:
         layers=layers,
         experts=experts,
         slots=slots_per_gpu(fields, experts),
-        fills_slots=fills_slots,
+        may_replicate=may_replicate,
         working=working,
-        node=node,
+        node_of_gpu=node,
         speed=np.array(topology.speeds or [1.0] * topology.gpus)[working],
         distance=distance_matrix(fields, working, node),
-        groups=groups_kept_on_nodes(fields, model, node),
+        confined_groups=groups_kept_on_nodes(fields, model, node),
         current=current_placement(fields, model, experts, working),
-        allowed=allowed_gpus(fields, layers, experts, working),
+        pin_mask=allowed_gpus(fields, layers, experts, working),
         notes=tuple(notes),
     )
     if temporal_split is None:

@@ -84,15 +84,17 @@ class SpineShares(ArrayForm):
             )
 
         self.paths_by_step = [Routes(view.fabric, step.flows) for step in view.steps]
-        """The flows of each step with their paths; `routed` lists the flows that use a link."""
+        """The flows of each step with their paths."""
         self.nic_time = np.array([nic_time(view, step) or 0.0 for step in view.steps])
         self.repeat = np.array([step.repeat for step in view.steps])
 
         by_step = self.paths_by_step
-        rows_per_step = [len(paths.routed) for paths in by_step]
+        rows_per_step = [len(paths.flows_to_route) for paths in by_step]
         self.step_of_row = np.repeat(np.arange(len(by_step)), rows_per_step)
-        self.flow_of_row = np.concatenate([paths.routed for paths in by_step])
-        self.size_of_row = np.concatenate([paths.flows.size[paths.routed] for paths in by_step])
+        self.flow_of_row = np.concatenate([paths.flows_to_route for paths in by_step])
+        self.size_of_row = np.concatenate(
+            [paths.flows.size[paths.flows_to_route] for paths in by_step]
+        )
 
         # The links of every path, as [tier, row, route]; see `_path_links`.
         links = np.concatenate([_path_links(paths) for paths in by_step], axis=1)
@@ -145,11 +147,11 @@ class SpineShares(ArrayForm):
         shares = []
         for paths, subflows in zip(self.paths_by_step, list_subflows(self.view, plan), strict=True):
             flow, route, size = subflows.routed(paths)  # One entry per subflow.
-            if not np.isin(flow, paths.routed).all():
+            if not np.isin(flow, paths.flows_to_route).all():
                 raise CapabilityError("the plan routes a flow within one leaf; evaluate it first")
             table = np.zeros((len(paths.flows), paths.count))
             np.add.at(table, (flow, route), size / paths.flows.size[flow])
-            shares.append(table[paths.routed])
+            shares.append(table[paths.flows_to_route])
         return np.concatenate(shares)
 
     def _violations(self, plans: FloatArray) -> Iterator[BoolArray]:
@@ -199,13 +201,15 @@ class SpineShares(ArrayForm):
         for step, paths in enumerate(self.paths_by_step):
             for budget in budgets(self.view.limits, paths.flows):
                 # `budget.owner` is by flow. Each row has one owner, so this is [1, row].
-                owner = budget.owner[None, paths.routed]
+                owner = budget.owner[None, paths.flows_to_route]
                 row_owners = _incidence(owner, len(budget.allowed_extra))
                 yield _RowBudget(self.step_of_row == step, row_owners, budget.allowed_extra)
 
     def _next_hops(self, links: IntArray) -> _NextHops:
         """Return the incidences of paths, hops and entries, given `_path_links`."""
-        target = np.concatenate([targets(paths)[paths.routed] for paths in self.paths_by_step])
+        target = np.concatenate(
+            [targets(paths)[paths.flows_to_route] for paths in self.paths_by_step]
+        )
         switch_of_link = link_tails(self.routes)
         link_count = len(switch_of_link)
 
@@ -239,7 +243,7 @@ def _path_links(paths: Routes) -> IntArray:
 
     A *tier* is one direction of one layer of links, and a path uses at most one link of each.
     """
-    return paths.every(paths.routed)
+    return paths.every(paths.flows_to_route)
 
 
 def _is_possible(links: IntArray) -> BoolArray:

@@ -82,8 +82,8 @@ class LayerPartitions(ArrayForm):
         if is_valid.any():
             costs = pipeline.stage_costs(plans[is_valid], self._recompute)
             value[is_valid] = pipeline.simulate(costs)
-            # `overflow[stage, plan]` is the memory above the limit, as a share of that limit.
-            feasible[is_valid] = (costs.overflow <= 0).all(axis=0)
+            # The excess [stage, plan] is a share of the memory limit.
+            feasible[is_valid] = (costs.excess_memory <= 0).all(axis=0)
 
         for layers, evaluation in self._measured:
             is_measured = (plans == layers).all(axis=1)

@@ -304,7 +304,7 @@ class View(BaseView):
     def islands(self) -> list[set[int]]:
         """The connected components of the clusters; a plan lies in one of them."""
         components: list[set[int]] = []
-        for index in self.alive:  # The clusters that have nodes.
+        for index in self.nonempty_clusters:
             # Merge the cluster with all components to which it has a network path (`hop`).
             reached = [
                 component

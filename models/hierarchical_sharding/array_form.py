@@ -26,7 +26,7 @@ from planner.models.hierarchical_sharding.frameworks.rules import active_collect
 from planner.models.hierarchical_sharding.hierarchy.divisors import PlanBatch, batch_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
-from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE_RTOL
 
 STATES = ("parameters", "secondary", "gradients", "optimizer")
 _KEEP_COLUMN = 0
@@ -107,12 +107,11 @@ class ShardingDegrees(ArrayForm):
         keep = example.sharding.keep
         activations = view.schedules[example.schedule].activations
 
-        # Bytes per device. `TIE` is a rounding tolerance, and `reserve` is the memory that is set
-        # aside for whatever is not modelled.
+        # Bytes per device.
         shards = list(degrees.prod(axis=2).T)  # For each state, the total shards of each plan.
         used = costs.state_bytes(view, shards, keep) + costs.buffer_bytes(view, shards, keep)
-        limit = np.inf if view.memory is None else view.memory * (1 + TIE)
-        headroom = limit - used - activations - view.reserve
+        limit = np.inf if view.memory is None else view.memory * (1 + TIE_RTOL)
+        headroom = limit - used - activations - view.reserved_memory
 
         # is_active[collective][plan] says whether the collective involves more than one device.
         is_active = active_collectives(self._tables.vectors, batch, keep)

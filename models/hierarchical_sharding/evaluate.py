@@ -29,7 +29,7 @@ from planner.models.hierarchical_sharding.frameworks.overhead import beyond_rese
 from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import MixedPlan, ShardingPlan, Share
-from planner.models.hierarchical_sharding.view import TIE, View
+from planner.models.hierarchical_sharding.view import TIE_RTOL, View
 
 VIOLATIONS = {
     "memory-over-limit": (
@@ -129,13 +129,13 @@ def _memory_terms(view: View, schedule: Schedule, costs: PlanCosts) -> dict[str,
         "gather_buffer": costs.gather_buffer,
         "scatter_buffer": costs.scatter_buffer,
         "activations": schedule.activations,
-        "reserve": view.reserve,
+        "reserve": view.reserved_memory,
     }
 
 
 def _memory_violations(view: View, used: float) -> Sequence[Violation]:
-    # `view.memory` is the limit per device, if there is one. `TIE` is a tolerance for rounding.
-    if view.memory is None or used <= view.memory * (1 + TIE):
+    # `view.memory` is the limit per device, if there is one.
+    if view.memory is None or used <= view.memory * (1 + TIE_RTOL):
         return ()
     over = Violation(
         code="memory-over-limit",

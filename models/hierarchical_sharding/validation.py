@@ -200,8 +200,7 @@ def _network_issues(instance: Fields, machine: MachineArrays) -> Iterator[Issue]
             fix = "Otherwise describe leaves and pods as levels."
             yield Issue(code="one-of", loc=("topology", "levels", index), message=message, fix=fix)
 
-    # `machine.rate` is the bandwidth of one device at each level.
-    rates = [rate for rate in machine.rate.tolist() if rate > 0]
+    rates = [rate for rate in machine.device_rate.tolist() if rate > 0]
     if any(high > MAX_RATE_RATIO * low for low, high in itertools.permutations(rates, 2)):
         message = "the bandwidths of the levels differ by more than a factor of 1e9"
         fix = "Check the units, or remove the level that is never the bottleneck."

@@ -28,7 +28,7 @@ Every micro-batch all-gathers the parameters for its `forward` and its `backward
 reduce-scatters its `gradients`. Once per step, `sync` reduces the gradients between replicas, and
 `update` all-gathers the updated parameters.
 """
-TIE = 1e-9
+TIE_RTOL = 1e-9
 """Relative tolerance within which times or sizes are equal, so that rounding breaks no tie."""
 
 
@@ -39,7 +39,7 @@ class Layers:
     name: str
     count: int
     parameters: float
-    unit: float
+    largest_unit: float
     """Parameters of the largest all-gather unit."""
     buckets: int
     """Calls into which each collective of one layer is split; every call pays the latency."""
@@ -98,7 +98,7 @@ class View:
     """Whether layers may be sharded differently."""
     secondary: bool
     """Whether a secondary parameter copy (hpZ) is allowed."""
-    keeps: tuple[bool, ...]
+    keep_choices: tuple[bool, ...]
     """Allowed values of `Sharding.keep`, which holds gathered parameters for the backward pass."""
     frameworks: tuple[str, ...]
     """One of these frameworks must run the plan; `any` allows every plan."""
@@ -122,7 +122,7 @@ class View:
     # Limits; `None` means unlimited.
     memory: float | None
     """Bytes per device."""
-    reserve: float
+    reserved_memory: float
     """Bytes of `memory` that are set aside for whatever is not modelled."""
     communicators: int | None
     """Number of distinct process groups of more than one device."""
@@ -255,7 +255,7 @@ def compile_view(instance: Fields) -> View:
         minimises_step_time=instance.objective == "step_time",
         mixed=policy.mixed,
         secondary=policy.secondary,
-        keeps=tuple(sorted(set(policy.keep))),
+        keep_choices=tuple(sorted(set(policy.keep))),
         frameworks=policy.frameworks,
         as_exported=policy.as_exported,
         suggests_only_exports=bool(policy.exported_causes and policy.as_exported and is_restricted),
@@ -263,7 +263,7 @@ def compile_view(instance: Fields) -> View:
         priced_frameworks=policy.frameworks if policy.by_framework and not policy.mixed else (),
         megatron_margin=policy.megatron_fsdp_margin,
         memory=_memory_limit(instance),
-        reserve=instance.limits.reserve,
+        reserved_memory=instance.limits.reserve,
         communicators=instance.limits.communicators,
     )
 

@@ -18,7 +18,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.timeline import Timeline
 from planner.models.expert_placement.costs.exchanges import gpu_loads, link_traffic
 from planner.models.expert_placement.costs.loads import slot_loads
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.evaluation.violations import malformations
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
@@ -48,7 +48,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     if any(malformations(view, plan)):
         return ()
     placed = plan.by_gpu(view)
-    copies = by_expert(placed, view.experts)
+    copies = sum_by_expert(placed, view.experts)
 
     plots = [_placement(view, placed, copies)]
     minimises_traffic = not view.fields.balances

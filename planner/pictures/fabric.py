@@ -172,12 +172,13 @@ def _times_by_tier(links: Links) -> dict[str, FloatArray]:
         return {"leaf and spine": links.time}
 
     # `routes.tiers` has two arrays of rates for each tier, up and then down. Here `links.time` is
-    # flat, and the links of array i begin at its index `routes.first[i]`.
+    # flat, and the links of array i begin at its index `routes.tier_start[i]`.
     times = {}
     for up in range(0, len(routes.tiers), 2):
         rates = routes.tiers[up]
         if rates.any():
-            times[TIER_NAMES[rates.ndim]] = links.time[routes.first[up] : routes.first[up + 2]]
+            start, end = routes.tier_start[up], routes.tier_start[up + 2]
+            times[TIER_NAMES[rates.ndim]] = links.time[start:end]
     return times
 
 

@@ -73,7 +73,7 @@ def pictures(result: Result, *, every: bool = False) -> tuple[Picture, ...]:
 
     # A single stage has no pipeline, so only the plots that compare something are drawn.
     plots = []
-    has_several_pools = len(instance.view.alive) > 1  # `alive` lists the pools that have nodes.
+    has_several_pools = len(instance.view.nonempty_clusters) > 1
     if has_several_pools:
         plots.append(layers(result, iteration))
     plots.extend(memory(iteration))

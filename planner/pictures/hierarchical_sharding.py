@@ -15,7 +15,7 @@ from matplotlib.axes import Axes
 from planner.models.base.quantities import MEMORY
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.reporting.levels import unit_names
-from planner.models.hierarchical_sharding.view import TIE, View
+from planner.models.hierarchical_sharding.view import TIE_RTOL, View
 from planner.pictures import charts
 from planner.pictures.hierarchy import levels
 from planner.pictures.picture import Picture, guarded
@@ -89,7 +89,7 @@ def pareto(view: View, front: Sequence[Candidate], chosen: charts.Point | None) 
         chosen_memory, chosen_time = chosen
         smaller_plans = sum(candidate.memory < chosen_memory for candidate in front)
         first_row = max(smaller_plans - ROWS_BEFORE_PLAN, 0)
-        if fastest.time < chosen_time * (1 - TIE):  # `TIE` is a relative tolerance.
+        if fastest.time < chosen_time * (1 - TIE_RTOL):
             saving = text(1 - fastest.time / chosen_time, SHARE)
             conclusion = f", and takes {saving} less time than this plan."
 
@@ -99,7 +99,7 @@ def pareto(view: View, front: Sequence[Candidate], chosen: charts.Point | None) 
         {
             "memory": text(memory, MEMORY),
             objective: text(time, "s"),
-            "fits": "yes" if memory <= (view.memory or math.inf) * (1 + TIE) else "no",
+            "fits": "yes" if memory <= (view.memory or math.inf) * (1 + TIE_RTOL) else "no",
         }
         for memory, time in points[first_row : first_row + TABLE_ROWS]
     ]

@@ -54,8 +54,7 @@ def layers(result: Result, iteration: Iteration) -> Picture:
     """Return the diagram, with the pools in the order of their stages and the unused ones last."""
     view, plan = iteration.view, iteration.plan
     used_pools = clusters_of(iteration.places)
-    pools_with_nodes = view.alive
-    pool_order = list(dict.fromkeys([*used_pools, *pools_with_nodes]))
+    pool_order = list(dict.fromkeys([*used_pools, *view.nonempty_clusters]))
 
     diagram = Diagram()
     plan_in_words = result.performance.plan if result.performance else "Infeasible plan"

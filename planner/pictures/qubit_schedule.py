@@ -77,7 +77,7 @@ def schedule(
         f"{short(view.pools[busiest_pools[0]])}, are in use "
         f"{text(mean_occupancy.max(), SHARE)} of the time."
     )
-    if not view.is_rigid:  # A rigid workload is a list of tasks, not of demands on a network.
+    if not view.is_rigid:
         caption += " C and S are communication and storage qubits."
     table = [
         {

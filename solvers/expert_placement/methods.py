@@ -208,14 +208,17 @@ def verification_seconds(instance: ExpertPlacement, answer: Answer) -> float:
     view = instance.view
     proof = answer.certificate
 
-    # Evaluation reads the recorded routing, and works on layers x slots per layer (`width`) x GPUs.
-    seconds = 6e-8 * view.profile.records.size + 5e-8 * view.layers * view.width * view.gpus
+    # Evaluation reads the recorded routing, and works on layers x slots per layer x GPUs.
+    seconds = (
+        6e-8 * view.profile.records.size + 5e-8 * view.layers * view.slots_per_layer * view.gpus
+    )
 
     if isinstance(proof, WindowCertificate):
         # This bounds the traffic between GPUs, and between nodes, in *windows* of consecutive
         # layers. A window without dual `prices` is checked by its eigenvalues, in cubic time.
         eigenproblems = sum(window.prices is None for window in (*proof.gpus, *proof.nodes))
-        seconds += (1.5e-9 * eigenproblems * view.width + 5e-8 * view.layers) * view.width**2
+        seconds_per_entry = 1.5e-9 * eigenproblems * view.slots_per_layer + 5e-8 * view.layers
+        seconds += seconds_per_entry * view.slots_per_layer**2
     if isinstance(proof, PeakCertificate) and proof.multipliers is not None:
         # This bounds peak loads. Only its Lagrange multipliers, for `step_load`, add to the time.
         seconds += check_seconds(view)

@@ -116,7 +116,7 @@ def test_data_parallel_layouts(name):
         layout = pl.evaluate(layouts, plan | {"stages": [stage]}).metrics
         # Only the layout has Megatron's buffers: the gradients of a layer and of the output, and a
         # 32-bit shard of 16-bit gradients.
-        buffers = 2 * sum(layer.unit for layer in instance.view.layers)
+        buffers = 2 * sum(layer.largest_unit for layer in instance.view.layers)
         buffers += ("gradient_bytes" in recipe) * 4 * model.parameters / 64
         assert own["memory"] + buffers == pytest.approx(layout["peak_memory"], rel=0.01)
         assert own["optimizer_time"] == pytest.approx(layout["update_time"], rel=0.01)

@@ -29,7 +29,7 @@ def random_pins(rng, layers, gpus, experts, share):
 
 def brute_force(view, places):
     """Return the least cost of plans that keep `places` and the rules of an unpinned `view`."""
-    ids = range(0 if view.fills_slots else -1, view.experts)
+    ids = range(0 if view.may_replicate else -1, view.experts)
     fillings = list(itertools.combinations_with_replacement(ids, view.slots))
 
     def layers(at):
@@ -39,7 +39,7 @@ def brute_force(view, places):
         ]
         for layer in itertools.product(*options):
             held = [e for slots in layer for e in slots if e >= 0]
-            if len(set(held)) == view.experts and (view.fills_slots or len(held) == view.experts):
+            if len(set(held)) == view.experts and (view.may_replicate or len(held) == view.experts):
                 yield layer
 
     plans = map(np.array, itertools.product(*map(layers, range(view.layers))))
@@ -144,7 +144,7 @@ def test_searches_keep_pins_beyond_brute_force(make, goal, fields):
 def test_a_full_name_goes_before_a_pattern(make):
     pin = {"layer_1_expert_0": "gpu_0", "expert_0": "node_1", "layer_*_expert_0": "node_1"}
     topology = {"gpus": 4, "nodes": 2, "failed_gpus": [2]}
-    allowed = make(topology, {"loads": [[1, 2, 3]] * 2}, pin=pin).view.allowed
+    allowed = make(topology, {"loads": [[1, 2, 3]] * 2}, pin=pin).view.pin_mask
     assert allowed[:, :, 0].tolist() == [[False, False, True], [True, False, False]]
     assert allowed[:, :, 1:].all()
 

@@ -73,7 +73,7 @@ def priced(result, stage):
     """Return the collectives of a GPU of a stage, and its bytes in the job's network traffic."""
     launch = launch_of(result)
     view, model, layout = launch.view, launch.model, launch.costs.layouts[stage]
-    spans = launch.costs.spans[stage :: layout.pipeline]
+    spans = launch.costs.chunk_ranges[stage :: layout.pipeline]
     layers = [layer for span in spans for layer in range(*span)]
     units = ["layer"] * len(layers)
     first, last = end_units(layout, is_tied=model.tied)

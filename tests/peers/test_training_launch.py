@@ -217,7 +217,7 @@ def check_torchtitan(launch, report):
     assert {name: report[name] for name in expected} == expected
     assert report["parameters"] == pytest.approx(launch.model.parameters, rel=COUNT_ERROR)
     chunks = [chunk["layers"] for turn in zip(*report["stages"], strict=True) for chunk in turn]
-    assert chunks == [list(range(*span)) for span in launch.costs.spans]
+    assert chunks == [list(range(*span)) for span in launch.costs.chunk_ranges]
 
 
 @needs("torchtitan", "0.4")

@@ -163,7 +163,7 @@ def _all_paths(view: Any) -> Figure:
     from planner.models.flow_splitting.network.routes import Routes
 
     routes = Routes(view.fabric, view.steps[0].flows)
-    links = routes.every(routes.routed)
+    links = routes.every(routes.flows_to_route)
     flow, route = np.nonzero(routes.rate[links].min(axis=0))
     path, links = np.arange(len(flow)), links[:, flow, route].ravel()
     load = csr_array((np.ones(len(links)), (links, np.tile(path, 4))))[2:]
@@ -221,7 +221,7 @@ def _plain_routes(data: dict[str, Any]) -> Figure:
     times, unit = [], 1e9 / 7  # Every flow is a whole number of these bytes.
     for step in view.steps:
         flows, loads = step.flows, defaultdict(list)
-        for flow in flows.crosses:
+        for flow in flows.crossing_ids:
             a, b = flows.source[flow], flows.target[flow]
             if (key := (a, flows.target_host[flow])) not in routes:
                 routes[key] = {

@@ -172,7 +172,7 @@ def _quick(instance: Any) -> Figure:
 def _vllm(instance: Any) -> Figure:
     view = instance.view
     loads = view.profile.loads[None]
-    layout = Layout(view.gpus, view.nodes, view.groups or 1)
+    layout = Layout(view.gpus, view.nodes, view.confined_groups or 1)
     rows = eplb(loads, initial_placement(loads, layout), layout)
     return Figure(total_cost(view, rows.reshape(view.layers, view.gpus, -1)))
 

@@ -68,7 +68,7 @@ class Network:
     names: tuple[str, ...]
     communication: IntArray
     """(n,): communication qubits. Under a budget, this is the most that each node can get: its
-    `minimum` plus all `spare` qubits."""
+    `minimum` plus all spare qubits."""
     storage: IntArray
     """(n,): storage qubits."""
     is_end: tuple[bool, ...]
@@ -80,9 +80,9 @@ class Network:
     settings: tuple[LinkSettings, ...]
     """Per link, in the order of the instance."""
     physics: Physics
-    spare: int = 0
+    spare_qubits: int = 0
     """Qubits of the budget beyond the sum of the nodes' minimums; 0 without a budget."""
-    even: "Network | None" = None
+    evenly_allocated: "Network | None" = None
     """The network with the spare qubits allocated evenly, if there are any."""
     delays: Mapping[int, float] = field(default_factory=dict)
     """Seconds of a message, for the links that state them."""
@@ -118,11 +118,11 @@ class Network:
     @property
     def minimum(self) -> IntArray:
         """(n,): communication qubits that each node has in every allocation."""
-        return self.communication - self.spare
+        return self.communication - self.spare_qubits
 
     def with_qubits(self, communication: IntArray) -> "Network":
         """Return the network with one allocation, (n,), in place of the budget."""
-        return replace(self, communication=communication, spare=0, even=None)
+        return replace(self, communication=communication, spare_qubits=0, evenly_allocated=None)
 
     def affords(self, peak: IntArray) -> BoolArray:
         """Return whether some allocation gives each node its `peak` of communication qubits.
@@ -130,7 +130,7 @@ class Network:
         `peak` is (..., n), and the result has its leading axes.
         """
         beyond_minimum = np.maximum(peak - self.minimum, 0)
-        return np.asarray(beyond_minimum.sum(axis=-1) <= self.spare)
+        return np.asarray(beyond_minimum.sum(axis=-1) <= self.spare_qubits)
 
     @property
     def capacity(self) -> IntArray:
@@ -169,7 +169,9 @@ def compile_network(instance: Fields) -> Network:
     even = network.with_qubits(apportion(minimum, graph.qubit_budget, equal_loads))
 
     # Any one node could get all spare qubits, so `communication` counts them at every node.
-    return replace(network, communication=minimum + spare, spare=spare, even=even)
+    return replace(
+        network, communication=minimum + spare, spare_qubits=spare, evenly_allocated=even
+    )
 
 
 def apportion(minimum: IntArray, total: int, load: FloatArray) -> IntArray:

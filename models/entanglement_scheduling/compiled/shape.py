@@ -41,9 +41,9 @@ class Shape:
 
     def load(self, capacity: IntArray) -> float:
         """Return the busy slots per qubit of the busiest pool: the maximum of busy / capacity."""
-        return float((self.busy(len(capacity)) / np.maximum(capacity, 1)).max())
+        return float((self.qubit_slots(len(capacity)) / np.maximum(capacity, 1)).max())
 
-    def busy(self, pools: int) -> IntArray:
+    def qubit_slots(self, pools: int) -> IntArray:
         """Return the qubit-slots that one repetition takes of each pool, (pools,)."""
         return np.bincount(self.pool, self.end - self.begin, minlength=pools).astype(np.int64)
 

@@ -90,7 +90,7 @@ def select_reference(
 def _affordable_lanes(shape: Shape, network: Network) -> int:
     """Return the most lanes that fit every pool and, summed over the nodes, the qubit budget."""
     lane_limit = max_lanes(shape, network.capacity)
-    if not network.spare:  # There is no budget with qubits left to distribute.
+    if not network.spare_qubits:
         return lane_limit
 
     # The communication qubits that one lane needs at each node.
@@ -226,10 +226,9 @@ def reference_for(view: View, demand: DemandSpec, rules: Protocols) -> Reference
     Under a qubit budget, a protocol that works with the budget spread evenly over the nodes is
     preferred, so that this even allocation is a fair baseline.
     """
-    # `even` is the network with that even allocation; it is `None` without spare qubits.
     networks = [view.network]
-    if view.network.even is not None:
-        networks = [view.network.even, view.network]
+    if view.network.evenly_allocated is not None:
+        networks = [view.network.evenly_allocated, view.network]
 
     for network in networks:
         candidates = all_candidates(network, *demand.ends_and_fidelity, rules)

@@ -44,7 +44,7 @@ def peak_occupation(view: View, timetable: Timetable, pools: int) -> IntArray:
 
 def with_allocation(view: View, timetable: Timetable) -> View:
     """Return the view with the timetable's allocation; it is unchanged without spare qubits."""
-    if not view.network.spare:
+    if not view.network.spare_qubits:
         return view
     peak = peak_occupation(view, timetable, len(view.pools))
     return view.with_qubits(np.maximum(peak[COMMUNICATION_POOLS], view.network.minimum))

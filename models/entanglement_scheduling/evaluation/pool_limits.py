@@ -133,8 +133,8 @@ def pool_words(view: View, pool: int) -> str:
         return f"the qubit {view.pools[pool]}"
 
     use = "storage" if pool % 2 else "communication"
-    # The plural is also used where the size is open: `spare` qubits are still to be divided.
-    noun = "qubit" if view.capacity[pool] == 1 and not view.network.spare else "qubits"
+    # The plural is also used where the size is open: spare qubits are still to be divided.
+    noun = "qubit" if view.capacity[pool] == 1 and not view.network.spare_qubits else "qubits"
     return f"the {use} {noun} of {view.network.names[pool // 2]}"
 
 

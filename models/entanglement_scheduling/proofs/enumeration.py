@@ -194,10 +194,10 @@ class _StartTimeSearch:
             new_usage = usage + self._usage_by_start(mode)[start % view.hyperperiod]
             peak = new_usage.max(axis=1)  # By pool.
 
-            # `spare` counts the qubits that the plan may distribute over the nodes. If there are
-            # any, one distribution must cover every node's peak use of communication qubits.
+            # One distribution of the spare qubits must cover every node's peak use of communication
+            # qubits.
             network = view.network
-            is_affordable = not network.spare or network.affords(peak[COMMUNICATION_POOLS])
+            is_affordable = not network.spare_qubits or network.affords(peak[COMMUNICATION_POOLS])
             if is_affordable and (peak <= view.capacity).all():
                 yield from self._placements(mode, is_first, [*starts, start], new_usage)
 

@@ -56,9 +56,12 @@ def node_use_bound(view: View, duals: FloatArray) -> float | None:
         for j in range(len(view.demands))
     ]
 
-    # The first sum. Under a qubit budget, each node has its `minimum`, and the `spare` qubits may
-    # go anywhere; they are worth most at the node with the largest dual.
-    terms = [*(duals * view.network.minimum).tolist(), view.network.spare * float(duals.max())]
+    # The first sum. Under a qubit budget, each node has its `minimum`, and the spare qubits may go
+    # anywhere; they are worth most at the node with the largest dual.
+    terms = [
+        *(duals * view.network.minimum).tolist(),
+        view.network.spare_qubits * float(duals.max()),
+    ]
 
     # The second sum. `lower(x, k)` and `upper(x, k)` move x down or up by the rounding error of k
     # floating-point operations. A need sums over the nodes; the constants allow for further steps.

@@ -90,7 +90,7 @@ class Knapsack:
         np.maximum.at(gain, self.demand[allowed], (self.value - cost)[allowed])
 
         # C_n is `minimum`, and the S spare qubits are worth most at the node with the largest dual.
-        capacity_value = duals @ self.network.minimum + self.network.spare * duals.max()
+        capacity_value = duals @ self.network.minimum + self.network.spare_qubits * duals.max()
 
         # Allow for the rounding errors of the sums, and of 16 further operations. `upper(x, k)` is
         # x plus the largest error of k floating-point operations.

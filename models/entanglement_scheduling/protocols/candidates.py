@@ -110,10 +110,10 @@ def _within_budget(
     candidates: list[CandidateProtocol], network: Network
 ) -> list[CandidateProtocol]:
     """Return the candidates that some allocation of the qubit budget can run."""
-    if not network.spare:
+    if not network.spare_qubits:
         return candidates
 
-    # A budget lets the plan distribute `spare` communication qubits over the nodes. `affords` tests
+    # A budget lets the plan distribute spare communication qubits over the nodes. `affords` tests
     # whether they can cover the peak use of the communication pools, which have the even indices.
     pools = len(network.capacity)
     return [
@@ -207,7 +207,7 @@ def _undominated(candidates: list[CandidateProtocol], pools: int) -> list[Candid
                 candidate.shape.length,
                 -quality.success,
                 -quality.decohered,
-                *candidate.shape.busy(pools),
+                *candidate.shape.qubit_slots(pools),
             ]
         )
         if not any((other <= cost + DOMINANCE_TOLERANCE).all() for other in costs):

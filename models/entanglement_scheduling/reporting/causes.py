@@ -78,8 +78,7 @@ def _needs(view: View, demand: int) -> list[FloatArray]:
         return [_in_communication_pools(each.held) for each in candidates_of(view, demand)]
 
     period = view.demands[demand].period
-    # `busy` gives the qubit-slots that one run of a protocol takes in each pool.
-    return [each.shape.busy(len(view.pools)) / period for each in view.candidates_of(demand)]
+    return [each.shape.qubit_slots(len(view.pools)) / period for each in view.candidates_of(demand)]
 
 
 def _in_communication_pools(qubits_by_node: IntArray) -> FloatArray:
@@ -173,7 +172,8 @@ def rival_reasons(view: View, plan: EntanglementPlan | ReservationPlan) -> list[
     """Return the admitted demands in the fullest pool that each rejected one needs."""
     if view.is_rigid:  # The user gave each task's qubit usage, so there are no candidates.
         return []
-    if view.network.spare:  # Under a qubit budget, the communication pools have no fixed size.
+    # Under a qubit budget, the communication pools have no fixed size.
+    if view.network.spare_qubits:
         return []
 
     use = mean_use(view, plan)

@@ -41,8 +41,8 @@ def question(asked: EntanglementScheduling) -> Iterator[tuple[str, str]]:
     workload = instance.workload
 
     nodes = counted(len(network.names), "node")
-    if network.spare:  # The qubits of a budget beyond each node's `minimum`.
-        nodes += f" with {counted(network.spare, 'more qubit')} to allocate"
+    if network.spare_qubits:
+        nodes += f" with {counted(network.spare_qubits, 'more qubit')} to allocate"
     has_physics = workload.kind not in ("requests", "tasks")
     if has_physics:
         nodes += f"; {_links(instance, network)}"
@@ -94,7 +94,7 @@ def _settings(view: View) -> Iterator[Setting]:
         return Setting(text, (f"hardware.{field}",))
 
     communication = qubits("communication", network.minimum)
-    if network.spare:  # The plan allocates further qubits from a budget.
+    if network.spare_qubits:
         communication = communication._replace(text=f"at least {communication.text}")
     yield communication
     if kind == "requests":

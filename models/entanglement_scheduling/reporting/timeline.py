@@ -94,7 +94,8 @@ def attempt_numbers(rows: Timetable) -> IntArray:
 def qubit_names(view: View, rows: Timetable) -> list[str]:
     """Return the qubit of each held interval of a schedule, as `<node>-C0` or `<node>-S0`."""
     pools = rows.held.pool.tolist()
-    if view.is_rigid:  # The workload's tasks name their qubits, so each pool is a single qubit.
+    # The workload's tasks name their qubits, so each pool is a single qubit.
+    if view.is_rigid:
         return [view.pools[pool] for pool in pools]
     qubit = assign_qubits(view, rows)
     if qubit is None:

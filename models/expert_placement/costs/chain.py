@@ -42,7 +42,7 @@ def dispatch(view: View, demand: FloatArray, slots: IntArray) -> tuple[FloatArra
     """
     # [G, E]: the replicas of each expert on a GPU, and in that GPU's node.
     replicas = replicas_by_gpu(slots, view.experts).astype(np.float64)
-    same_node = (view.node[:, None] == view.node).astype(np.float64)
+    same_node = (view.node_of_gpu[:, None] == view.node_of_gpu).astype(np.float64)
     node_replicas = same_node @ replicas
 
     # Divide the demand by the distance to the nearest replica.

@@ -28,8 +28,7 @@ def gpu_loads(
 
     # Under the objective `affinity`, a token goes on to the nearest replica of its next expert. So
     # from the second layer on, the replicas' loads depend on where the tokens were before.
-    may_have_replicas = view.fills_slots
-    if view.fields.objective == "affinity" and may_have_replicas:
+    if view.fields.objective == "affinity" and view.may_replicate:
         # [G, E]: the fraction of each expert's tokens that is on each GPU after the latest layer.
         locations = token_locations(view, placed[0])
         for layer, transitions in enumerate(routing.transitions, start=1):
@@ -99,11 +98,11 @@ def _traced_dispatch(view: View, layer: int, slots: IntArray) -> FloatArray:
     if view.fields.runtime_model != "hierarchical":
         return np.tile(to_gpu / gpus, (gpus, 1))
 
-    # `view.node` [G] is the node of each GPU. For each target GPU, `to_node` counts the tokens for
-    # its node, and `node_size` the GPUs that share the forwarding there.
-    by_node = _zero_extended(tokens_reaching(chosen, view.node[gpu_of]), view.nodes)
-    to_node = by_node[view.node]
-    node_size = np.bincount(view.node)[view.node]
+    # For each target GPU, `to_node` counts the tokens for its node, and `node_size` the GPUs that
+    # share the forwarding there.
+    by_node = _zero_extended(tokens_reaching(chosen, view.node_of_gpu[gpu_of]), view.nodes)
+    to_node = by_node[view.node_of_gpu]
+    node_size = np.bincount(view.node_of_gpu)[view.node_of_gpu]
 
     # Within a node, each GPU forwards an equal part of the tokens for a target.
     from_same_node = to_gpu / node_size
@@ -111,7 +110,7 @@ def _traced_dispatch(view: View, layer: int, slots: IntArray) -> FloatArray:
     from_other_node = to_node / gpus / node_size
 
     # The result is [source, target]. Both vectors are by target, and are repeated for each source.
-    same_node = view.node[:, None] == view.node
+    same_node = view.node_of_gpu[:, None] == view.node_of_gpu
     return np.asarray(np.where(same_node, from_same_node, from_other_node))
 
 

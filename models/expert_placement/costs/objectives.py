@@ -24,7 +24,7 @@ from planner.models.expert_placement.view import View, holdings
 
 def moves(view: View, placed: IntArray) -> IntArray:
     """Count [L, G] the experts that a GPU needs and does not hold in the current placement."""
-    return np.asarray((holdings(placed, view.experts) & ~view.held).sum(axis=-1))
+    return np.asarray((holdings(placed, view.experts) & ~view.held_now).sum(axis=-1))
 
 
 def layer_costs(
@@ -56,7 +56,7 @@ def layer_costs(
 
 def total_costs(view: View, placed: IntArray, shares: FloatArray | None = None) -> FloatArray:
     """Return the objective of each placement of a stack."""
-    penalty = view.price * moves(view, placed).sum(axis=(-2, -1)) if view.price else 0.0
+    penalty = view.move_price * moves(view, placed).sum(axis=(-2, -1)) if view.move_price else 0.0
     return np.asarray(layer_costs(view, view.profile, placed, shares).sum(axis=-1) + penalty)
 
 

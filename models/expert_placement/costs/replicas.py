@@ -12,7 +12,9 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.view import holdings
 
 
-def by_expert(placed: IntArray, experts: int, amounts: FloatArray | None = None) -> NDArray[Any]:
+def sum_by_expert(
+    placed: IntArray, experts: int, amounts: FloatArray | None = None
+) -> NDArray[Any]:
     """Return [n, E]: each expert's number of replicas in each row of `placed` [n, ...].
 
     If `amounts` gives a number for each slot, return its sum over the replicas instead.
@@ -27,15 +29,15 @@ def by_expert(placed: IntArray, experts: int, amounts: FloatArray | None = None)
 
 
 def by_layer(placed: IntArray, experts: int, amounts: FloatArray | None = None) -> NDArray[Any]:
-    """Return [..., E]: the result of `by_expert` for each layer of `placed` [..., G, c]."""
+    """Return [..., E]: the result of `sum_by_expert` for each layer of `placed` [..., G, c]."""
     layers = placed.reshape(-1, *placed.shape[-2:])
-    return by_expert(layers, experts, amounts).reshape(*placed.shape[:-2], experts)
+    return sum_by_expert(layers, experts, amounts).reshape(*placed.shape[:-2], experts)
 
 
 def replicas_by_gpu(slots: IntArray, experts: int) -> NDArray[Any]:
     """Return [..., G, E]: each expert's number of replicas on each GPU of `slots` [..., G, c]."""
     gpu_rows = slots.reshape(-1, slots.shape[-1])
-    return by_expert(gpu_rows, experts).reshape(*slots.shape[:-1], experts)
+    return sum_by_expert(gpu_rows, experts).reshape(*slots.shape[:-1], experts)
 
 
 def expert_gpus(placed: IntArray, experts: int) -> IntArray:

@@ -64,7 +64,7 @@ def replica_rule_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
     # `split` says how the instance divides tokens among replicas. If it is not SGLang's own rule,
     # `Nearest`, also report the balance under that rule.
     if view.fields.split != "nearest":
-        sglang_shares = Nearest(ranks=view.gpus, node=view.node).shares(placed)
+        sglang_shares = Nearest(ranks=view.gpus, node_of_gpu=view.node_of_gpu).shares(placed)
         metrics["peak_to_average_sglang"] = balance_with(view, view.profile, placed, sglang_shares)
     return metrics
 
@@ -83,9 +83,9 @@ def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
     # cluster is a single place. These and `layer` [L, 1, 1] broadcast against `placed` [L, G, c].
     layer = np.arange(view.layers)[:, None, None]
     gpu = np.arange(view.gpus)[:, None]
-    node = view.node[:, None]
+    node = view.node_of_gpu[:, None]
     cluster = np.zeros_like(gpu)
-    node_size = np.bincount(view.node)[node]
+    node_size = np.bincount(view.node_of_gpu)[node]
 
     def sum_within(place: IntArray, amounts: FloatArray) -> FloatArray:
         """Return, for each slot, the sum of `amounts` over its expert's replicas in its `place`."""

@@ -97,7 +97,7 @@ def ineffective_objective(view: View) -> Iterator[PlanWarning]:
 def irregular_topology(view: View) -> Iterator[PlanWarning]:
     """Warn if the working GPUs do not suit the expert groups or the engine's replica rule."""
     fields = view.fields
-    keeps_groups_on_nodes = view.groups > 0  # It is 0 if the limit cannot be applied.
+    keeps_groups_on_nodes = view.confined_groups > 0  # It is 0 if the limit cannot be applied.
     if fields.limits.groups_on_nodes and not keeps_groups_on_nodes:
         yield PlanWarning(
             code="expert-groups-ignored",
@@ -111,7 +111,7 @@ def irregular_topology(view: View) -> Iterator[PlanWarning]:
     if view.rule is None:
         return
 
-    sizes = np.bincount(view.node)  # The working GPUs of each node.
+    sizes = np.bincount(view.node_of_gpu)  # The working GPUs of each node.
     degree = fields.topology.tensor_parallel
     if fields.split == "nearest" and sizes.min() != sizes.max():
         message = (

@@ -30,7 +30,7 @@ def memory_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
 
     if expert_bytes:
         metrics["memory_per_gpu"] = experts_per_gpu * expert_bytes
-        if view.fills_slots:
+        if view.may_replicate:
             extra_replicas = int((placed >= 0).sum()) - view.layers * view.experts
             metrics["replica_memory"] = extra_replicas * expert_bytes / view.gpus
 

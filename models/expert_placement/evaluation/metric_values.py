@@ -93,7 +93,9 @@ def measure(
         gpu_of = expert_gpus(placed, view.experts)  # [L, experts]
         tokens = len(view.profile.trace)
         metrics["gpus_per_token"] = float(fan_out(view.profile, gpu_of).mean() / tokens)
-        metrics["nodes_per_token"] = float(fan_out(view.profile, view.node[gpu_of]).mean() / tokens)
+        metrics["nodes_per_token"] = float(
+            fan_out(view.profile, view.node_of_gpu[gpu_of]).mean() / tokens
+        )
 
     if view.profile.step_count > 1 and _has_fixed_shares(view):
         metrics["step_balance"] = step_balance(view, placed, shares_of(view, placed, plan.shares))
@@ -113,8 +115,7 @@ def _has_fixed_shares(view: View) -> bool:
         return True
 
     # Under a traffic objective, the replica that a token uses depends on where it comes from.
-    may_have_replicas = view.fills_slots
-    return not may_have_replicas
+    return not view.may_replicate
 
 
 def _against_contiguous(

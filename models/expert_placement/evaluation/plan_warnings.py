@@ -51,7 +51,7 @@ def uncapped_load(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWar
     is_traffic_objective = fields.objective in ("affinity", "max_link", "fan_out")
     if not is_traffic_objective or fields.limits.peak_to_average is not None:
         return
-    if view.fills_slots:
+    if view.may_replicate:
         return  # Spare slots are filled with replicas, which cannot be combined with a cap.
     if view.slots == 1:
         return  # The heaviest expert already has a GPU to itself.
@@ -133,7 +133,7 @@ def spread_groups(view: View, plan: Placement) -> Iterator[PlanWarning]:
 
 def _groups_must_stay_on_nodes(view: View) -> bool:
     """Return whether `limits.groups_on_nodes` is in force."""
-    return view.groups > 0
+    return view.confined_groups > 0
 
 
 def _groups_can_stay_on_nodes(view: View) -> bool:

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.view import View
 
 MAX_SAMPLED_TOKENS = 1024
@@ -43,7 +43,7 @@ def remote_nodes(view: View, experts: IntArray) -> float:
 
 def _dispatch_chances(view: View, slot_experts: IntArray) -> FloatArray:
     """Return [nodes, experts]: the chance that a node gets another node's token for an expert."""
-    replicas = by_expert(slot_experts.reshape(view.nodes, -1), view.experts)  # [nodes, experts]
+    replicas = sum_by_expert(slot_experts.reshape(view.nodes, -1), view.experts)  # [nodes, experts]
     chances: FloatArray = replicas / replicas.sum(axis=0)
     if view.fields.split == "nearest":
         # Tokens go to the nearest replica, so only the nodes without one send any to another node.

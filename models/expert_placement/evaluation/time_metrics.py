@@ -101,10 +101,10 @@ def _transfer_times(view: View, traffic: FloatArray) -> FloatArray | None:
 
     # An exchange takes the time of the busiest GPU within a node, plus that of the busiest node.
     # The times are for tokens of one byte, and are scaled at the end.
-    same_node = view.node[:, None] == view.node  # [G, G]; `view.node` is the node of each GPU.
+    same_node = view.node_of_gpu[:, None] == view.node_of_gpu  # [G, G]
     exchange_times = _busiest_port(np.where(same_node, traffic, 0.0)) / topology.gpu_bandwidth
     if topology.node_bandwidth:
-        is_in_node = np.eye(view.nodes)[view.node]  # [G, nodes]
+        is_in_node = np.eye(view.nodes)[view.node_of_gpu]  # [G, nodes]
         # Sum the senders and the receivers by node, which gives [exchanges, nodes, nodes].
         node_traffic = is_in_node.T @ np.where(same_node, 0.0, traffic) @ is_in_node
         exchange_times += _busiest_port(node_traffic) / topology.node_bandwidth

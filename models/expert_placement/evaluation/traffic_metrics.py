@@ -38,7 +38,9 @@ def layer_to_layer_metrics(view: View, routing: Routing, placed: IntArray) -> di
         "max_link": float(link_costs.max(axis=(1, 2)).sum()),
         "hops_per_token": float(link_costs.sum() / tokens),
         "cross_gpu_share": float(link_tokens[~np.eye(view.gpus, dtype=bool)].sum() / total),
-        "cross_node_share": float(link_tokens[view.node[:, None] != view.node].sum() / total),
+        "cross_node_share": float(
+            link_tokens[view.node_of_gpu[:, None] != view.node_of_gpu].sum() / total
+        ),
     }
 
     # The objective is reported on its own.
@@ -55,7 +57,7 @@ def traffic_metrics(view: View, plan: Placement, load: FloatArray) -> dict[str, 
     # Tokens that stay on their GPU are not traffic.
     traffic = np.where(np.eye(view.gpus, dtype=bool), 0.0, np.array(exchanges))
     link_tokens = traffic.sum(axis=0)
-    same_node = view.node[:, None] == view.node
+    same_node = view.node_of_gpu[:, None] == view.node_of_gpu
 
     # Of the links that tie up to rounding, name the first.
     is_busiest = link_tokens >= link_tokens.max() * (1 - 1e-9)

@@ -19,7 +19,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.expert_placement.costs.loads import slot_loads
 from planner.models.expert_placement.costs.objectives import moves
-from planner.models.expert_placement.costs.replicas import by_expert, by_layer
+from planner.models.expert_placement.costs.replicas import by_layer, sum_by_expert
 from planner.models.expert_placement.evaluation.memory_metrics import resident_slots
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View, holdings
@@ -73,19 +73,19 @@ def malformations(view: View, plan: Placement) -> Iterator[Violation]:
 
     Consume only the first: later checks assume that the earlier ones have passed.
     """
-    # Both tables are [layers, slots of all GPUs], and `view.width` is that number of slots.
+    # Both tables are [layers, slots of all GPUs].
     experts = plan.experts
     shares = plan.shares  # The fraction of its expert's tokens that each slot serves, if given.
     for table in (experts, shares):
-        if table is not None and table.shape != (view.layers, view.width):
-            where = f"{list(table.shape)} for {view.layers} layers of {view.width} slots"
+        if table is not None and table.shape != (view.layers, view.slots_per_layer):
+            where = f"{list(table.shape)} for {view.layers} layers of {view.slots_per_layer} slots"
             yield Violation(code="plan-shape", constraint="model", where=where)
 
     is_unknown = (experts < -1) | (experts >= view.experts)
     yield from _violation("expert-unknown", "model.experts", "slot", is_unknown)
 
-    # `by_expert` gives [layers, experts]: the number of replicas, or the sum of a value over them.
-    is_missing = by_expert(experts, view.experts) == 0
+    # The sums are [layers, experts]; without amounts, they count replicas.
+    is_missing = sum_by_expert(experts, view.experts) == 0
     yield from _violation("expert-uncovered", "model.experts", "expert", is_missing)
 
     if shares is not None:
@@ -93,7 +93,7 @@ def malformations(view: View, plan: Placement) -> Iterator[Violation]:
         shares_are_forbidden = view.fields.split != "uneven"
         yield from _violation("expert-shares", "split", "slot", (shares < 0) | shares_are_forbidden)
 
-        has_wrong_sum = np.abs(by_expert(experts, view.experts, shares) - 1) > SHARE_TOLERANCE
+        has_wrong_sum = np.abs(sum_by_expert(experts, view.experts, shares) - 1) > SHARE_TOLERANCE
         yield from _violation("expert-shares", "split", "expert", has_wrong_sum)
 
 
@@ -116,7 +116,7 @@ def excesses(view: View, placed: IntArray) -> Iterator[Excess]:
     limits = view.fields.limits
 
     # Either every slot is filled, or every expert is placed exactly once.
-    if view.fills_slots:
+    if view.may_replicate:
         empty_slots = (placed < 0).sum(axis=-1)
         yield Excess("expert-slot-empty", "limits.redundant_experts", "GPU", empty_slots)
     else:
@@ -128,11 +128,11 @@ def excesses(view: View, placed: IntArray) -> Iterator[Excess]:
     if limits.distinct_gpus:
         repeats = (placed >= 0).sum(axis=-1) - holdings(placed, view.experts).sum(axis=-1)
         yield Excess("expert-repeated", "limits.distinct_gpus", "GPU", repeats)
-    if view.groups:  # The number of expert groups, or 0 if they need not stay on one node each.
+    if view.confined_groups:
         surplus = surplus_groups(view, placed)
         yield Excess("expert-group-split", "limits.groups_on_nodes", "node", surplus)
-    if view.allowed is not None:  # [layers, GPUs, experts]: what the user's pins permit.
-        forbidden_gpus = (holdings(placed, view.experts) & ~view.allowed).sum(axis=-2)
+    if view.pin_mask is not None:
+        forbidden_gpus = (holdings(placed, view.experts) & ~view.pin_mask).sum(axis=-2)
         yield Excess("expert-off-pin", "pin", "expert", forbidden_gpus)
 
     # A GPU has limits on its tokens in each layer, and on its experts over all layers.
@@ -157,12 +157,12 @@ def excesses(view: View, placed: IntArray) -> Iterator[Excess]:
 
 def surplus_groups(view: View, placed: IntArray) -> IntArray:
     """Return [layers, nodes]: how many more expert groups a node holds than its equal share."""
-    group_size = view.experts // view.groups
+    group_size = view.experts // view.confined_groups
 
     # A group is a range of consecutive experts. The array is [layers, nodes, slots of a node].
     group_of_slot = placed.reshape(*placed.shape[:-2], view.nodes, -1) // group_size
-    groups_held = holdings(group_of_slot, view.groups).sum(axis=-1)
-    return np.asarray(groups_held - view.groups // view.nodes)
+    groups_held = holdings(group_of_slot, view.confined_groups).sum(axis=-1)
+    return np.asarray(groups_held - view.confined_groups // view.nodes)
 
 
 def _violation(

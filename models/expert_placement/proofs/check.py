@@ -85,8 +85,8 @@ def lagrangian_bound(view: View, slot_duals: FloatArray, gpu_duals: FloatArray) 
 
     # The reduced costs [L, E, G] are infinite where a pin excludes the GPU.
     reduced_costs = loads[:, :, None] * detour[:, None] + (slot_duals + gpu_duals)[:, None]
-    if view.allowed is not None:  # [L, G, E]: the GPUs that the user allows for each expert.
-        reduced_costs[~view.allowed.swapaxes(1, 2)] = np.inf
+    if view.pin_mask is not None:
+        reduced_costs[~view.pin_mask.swapaxes(1, 2)] = np.inf
     assignment_cost = math.fsum(reduced_costs.min(axis=2).ravel())
 
     gpu_capacity, _ = view.capacity  # C, and the name of the field that sets it.
@@ -130,8 +130,7 @@ def _check_partitions(view: View, claimed: float) -> CheckedBound:
 
     # An integer optimum is taken as exact. Any other is lowered by the rounding error of its sums.
     if not optimum.is_integer():
-        slots_per_layer = view.width
-        optimum = lower(optimum, view.layers + slots_per_layer**2)
+        optimum = lower(optimum, view.layers + view.slots_per_layer**2)
     return _checked_bound(view, claimed, optimum, by_enumeration=True)
 
 
@@ -180,8 +179,7 @@ def _check_windows(view: View, certificate: WindowCertificate) -> CheckedBound:
     """
     # Traffic is bounded at two levels, between GPUs and between nodes, each with its own windows.
     windows_by_level = (certificate.gpus, certificate.nodes)
-    may_have_replicas = view.fills_slots
-    if may_have_replicas and any(windows_by_level):
+    if view.may_replicate and any(windows_by_level):
         return refused("certificate-kind", "window bounds are not valid with replicas")
     for level, windows in zip(levels(view), windows_by_level, strict=True):
         if not are_valid_windows(view, level, windows):

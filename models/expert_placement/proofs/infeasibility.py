@@ -41,13 +41,12 @@ def shortage(view: View) -> Reason | None:
 
 def _slot_shortage(view: View) -> Reason | None:
     """Return a reason if a layer has fewer slots than experts."""
-    layer_slots = view.width  # The slots of all working GPUs, whose number is `view.gpus`.
-    if layer_slots >= view.experts:
+    if view.slots_per_layer >= view.experts:
         return None
 
     topology = view.fields.topology
     needed_slots = math.ceil(view.experts / view.gpus)
-    message = f"{layer_slots} slots cannot hold {view.experts} experts; "
+    message = f"{view.slots_per_layer} slots cannot hold {view.experts} experts; "
     message += f"this needs {slots_setting(view, topology.gpus, needed_slots)}"
     field = "topology.failed_gpus" if topology.failed_gpus else "limits.slots_per_gpu"
     return Reason(
@@ -141,5 +140,5 @@ def _peak_lower_bound(view: View, layer: int) -> float:
 
 def _pin_remark(view: View) -> str:
     """Return the end of a message, which says that the proof assumes the pins, if any."""
-    has_pins = view.allowed is not None
+    has_pins = view.pin_mask is not None
     return " (with the experts placed as `pin` requires)" if has_pins else ""

@@ -140,13 +140,11 @@ def can_pack(view: View, layer: int, max_load: float) -> bool | None:
     `None` means that the layer is too large or unsupported, or that the search gave up.
     """
     # Unless groups stay on nodes, the whole layer is packed as if it were one node.
-    # `view.groups` is the number of groups that must do so, and otherwise 0.
-    nodes = view.nodes if view.groups else 1
+    nodes = view.nodes if view.confined_groups else 1
 
     # Under `split: uneven` the plan chooses the replicas' shares, which no search here enumerates.
-    layer_slots = view.width
-    has_free_shares = view.fields.split == "uneven" and layer_slots > view.experts
-    if has_free_shares or layer_slots > MAX_SLOTS * nodes:
+    has_free_shares = view.fields.split == "uneven" and view.slots_per_layer > view.experts
+    if has_free_shares or view.slots_per_layer > MAX_SLOTS * nodes:
         return None
 
     # The search under a replica rule lists each expert's possible sets of GPUs, which must be few.
@@ -159,16 +157,16 @@ def can_pack(view: View, layer: int, max_load: float) -> bool | None:
     # The search under a replica rule ignores pins, which can only turn a "no" into a "yes".
     pins = None
     pin_class = np.zeros(view.gpus, dtype=np.int64)
-    if view.allowed is not None and view.planning_rule is None:
-        # `allowed[layer]` [G, E] says which GPU may hold which expert. Its distinct rows are the
+    if view.pin_mask is not None and view.planning_rule is None:
+        # `pin_mask[layer]` [G, E] says which GPU may hold which expert. Its distinct rows are the
         # pin classes.
         padding = ((0, 0), (0, len(weights) - view.experts))
-        pins, pin_class = distinct_rows(np.pad(view.allowed[layer], padding, constant_values=True))
+        pins, pin_class = distinct_rows(np.pad(view.pin_mask[layer], padding, constant_values=True))
 
     # `assignments` [assignments, nodes, experts per node] lists the ways to divide the experts
     # among the nodes. Without groups there is only one, with all experts on the single node.
     assignments = np.arange(len(weights)).reshape(1, 1, -1)
-    if view.groups:
+    if view.confined_groups:
         # Pins can make nodes differ, and then it matters which node gets which set of groups.
         has_several_pin_classes = bool(pin_class.any())
         groups = group_assignments(view, in_every_order=has_several_pin_classes)

@@ -58,11 +58,9 @@ def labelled_partitions(parts: int, size: int) -> IntArray:
 def work(view: View) -> float:
     """Estimate the size of the enumeration in the unit of `WORK`; infinite if unsupported."""
     objective = view.fields.objective
-    may_have_replicas = view.fills_slots
-    layer_slots = view.width
 
     # The objective `distance`, the length of a token's path via its experts, is not covered here.
-    if may_have_replicas or objective == "distance" or layer_slots > MAX_SLOTS:
+    if view.may_replicate or objective == "distance" or view.slots_per_layer > MAX_SLOTS:
         return math.inf
     states = partition_count(view.gpus, view.slots)
     if states > MAX_STATES:
@@ -101,10 +99,9 @@ def peak_loads(view: View, assignments: IntArray, layer: int) -> FloatArray:
 
 def satisfy_pins(view: View, assignments: IntArray, layer: int) -> BoolArray:
     """Return [states]: whether every expert is on a GPU that `pin` allows."""
-    # `view.allowed` [layers, G, E] says whether a GPU may hold an expert; `None` without pins.
-    if view.allowed is None:
+    if view.pin_mask is None:
         return np.ones(len(assignments), dtype=bool)
-    return np.asarray(view.allowed[layer][assignments, np.arange(view.experts)].all(axis=1))
+    return np.asarray(view.pin_mask[layer][assignments, np.arange(view.experts)].all(axis=1))
 
 
 def optimal_cost(view: View) -> float:
@@ -152,7 +149,7 @@ def _break_symmetry(view: View, assignments: IntArray) -> IntArray:
     tables.append(np.diag(view.speed))
 
     for low, high in itertools.combinations(range(view.gpus), 2):
-        if view.allowed is not None and (view.allowed[:, low] != view.allowed[:, high]).any():
+        if view.pin_mask is not None and (view.pin_mask[:, low] != view.pin_mask[:, high]).any():
             continue
         swap = np.arange(view.gpus)
         swap[[low, high]] = high, low

@@ -1,8 +1,8 @@
 """Feasibility of pinned experts by maximum flow, and lower bounds on the peak load under pins.
 
 The mask `allowed` [L, G, E] says, for each of L layers, which of G GPUs may hold which of E
-experts. Each GPU has `view.slots` slots per layer. If `view.groups` is set, the experts form
-groups, and every node must hold equally many whole groups.
+experts. Each GPU has `view.slots` slots per layer. If `view.confined_groups` is set, the experts
+form groups, and every node must hold equally many whole groups.
 
 `pin_shortage` explains why the pins allow no placement. Its main test is Hall's condition: no set
 of experts may outnumber the slots of the GPUs that it is allowed on. `pinned_peak_bounds` bounds
@@ -33,9 +33,9 @@ def pin_shortage(view: View) -> Reason | None:
     `None` proves that a placement exists, unless the instance also has groups, limits the load of
     a GPU, or limits how many experts may move from an earlier placement.
     """
-    if view.allowed is None:
+    if view.pin_mask is None:
         return None
-    obstacle = next(_obstacles(view, view.allowed), None)
+    obstacle = next(_obstacles(view, view.pin_mask), None)
     if obstacle is None:
         return None
 
@@ -76,7 +76,7 @@ def _obstacles(view: View, allowed: BoolArray) -> Iterator[tuple[str, str]]:
 
     # If no slot may stay empty, each GPU must be allowed enough experts. One suffices, unless
     # `distinct_gpus` forbids two replicas of an expert on one GPU.
-    if view.fills_slots:
+    if view.may_replicate:
         min_experts = view.slots if view.fields.limits.distinct_gpus else 1
         for layer, gpu in np.argwhere(allowed.sum(axis=2) < min_experts):
             message = (
@@ -85,7 +85,7 @@ def _obstacles(view: View, allowed: BoolArray) -> Iterator[tuple[str, str]]:
             )
             yield f"MoE layer {layer}", message
 
-    if view.groups:
+    if view.confined_groups:
         yield from _group_obstacles(view)
 
 
@@ -97,7 +97,7 @@ def _group_obstacles(view: View) -> Iterator[tuple[str, str]]:
         message = f"no node can hold all of group {group}, as `limits.groups_on_nodes` requires"
         yield f"MoE layer {layer}", message
 
-    groups_per_node = view.groups // view.nodes
+    groups_per_node = view.confined_groups // view.nodes
     has_one_node = can_hold.sum(axis=1, keepdims=True) == 1  # [L, 1, groups]
     confined_groups = (can_hold & has_one_node).sum(axis=2)  # [L, nodes]
     for layer, node in np.argwhere(confined_groups > groups_per_node):
@@ -181,9 +181,9 @@ def distinct_rows(mask: BoolArray) -> tuple[BoolArray, IntArray]:
 
 def group_nodes(view: View, layer: int) -> BoolArray:
     """Return [nodes, groups]: whether a node has an allowed GPU for every expert of a group."""
-    assert view.allowed is not None
-    shape = (view.nodes, -1, view.groups, view.experts // view.groups)
-    allowed = view.allowed[layer].reshape(shape)  # [nodes, GPUs of a node, groups, members]
+    assert view.pin_mask is not None
+    shape = (view.nodes, -1, view.confined_groups, view.experts // view.confined_groups)
+    allowed = view.pin_mask[layer].reshape(shape)  # [nodes, GPUs of a node, groups, members]
     node_allows = allowed.any(axis=1)  # [nodes, groups, members]
     return np.asarray(node_allows.all(axis=2))
 
@@ -221,9 +221,9 @@ def pinned_peak_bounds(view: View) -> FloatArray:
     A GPU's load counts relative to its `speed`, so the mean of a set is its total load divided by
     its total speed.
     """
-    assert view.allowed is not None
+    assert view.pin_mask is not None
     bounds = np.zeros(view.layers)
-    for layer, allowed in enumerate(view.allowed):
+    for layer, allowed in enumerate(view.pin_mask):
         weights = view.profile.weights[layer]
         gpu_sets, _ = distinct_rows(allowed.T)
         for gpus in gpu_sets:
@@ -258,7 +258,7 @@ def _load_range(
     # The load is lowest with the lightest optional experts. Of the free slots, at most
     # `spare_slots` can be empty or hold extra replicas, because the layer has only that many more
     # slots than experts. With 5 free and 2 spare slots, 3 optional experts are thus forced here.
-    spare_slots = view.width - view.experts  # `width` is the slots of all GPUs in a layer.
+    spare_slots = view.slots_per_layer - view.experts
     forced_count = max(free_slots - spare_slots, 0)
     if not view.has_replicas:
         return confined_load + float(optional_weights[:forced_count].sum()), max_load

@@ -5,8 +5,8 @@ makes a replica's share depend on which of the G GPUs hold the other replicas, s
 interchangeable. The search therefore picks a *replica set* for each expert: its number of replicas
 on each GPU. All replica sets and their shares are enumerated beforehand.
 
-A GPU has `view.slots` slots, and a layer has `view.width` in all, which must all be filled.
-`distinct_gpus` forbids two replicas of an expert on one GPU.
+A GPU has `view.slots` slots, and a layer has `view.slots_per_layer` in all, which must all be
+filled. `distinct_gpus` forbids two replicas of an expert on one GPU.
 """
 
 import functools
@@ -30,16 +30,15 @@ ROUND_DOWN = 1 - 1e-14
 def _node_count(view: View) -> int:
     """Return the number of nodes, where all replicas of an expert must lie in one node.
 
-    That is required if groups of experts stay on nodes (`view.groups`). Otherwise all GPUs count as
-    a single node.
+    That is required if groups of experts stay on nodes. Otherwise all GPUs count as a single node.
     """
-    return view.nodes if view.groups else 1
+    return view.nodes if view.confined_groups else 1
 
 
 def max_replicas(view: View) -> int:
     """Return the largest number of replicas that one expert can have."""
     nodes = _node_count(view)
-    spare_slots = (view.width - view.experts) // nodes
+    spare_slots = (view.slots_per_layer - view.experts) // nodes
     replicas_per_gpu = 1 if view.fields.limits.distinct_gpus else view.slots
     return min(spare_slots + 1, view.gpus // nodes * replicas_per_gpu)
 

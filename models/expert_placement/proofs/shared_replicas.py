@@ -1,9 +1,9 @@
 """LP dual bound on `step_load` from the replica counts, which all steps must share.
 
 `step_load` is the load of the busiest GPU, summed over T steps (recorded batches) and L layers. A
-layer has E experts and `view.width` slots, `view.slots` per GPU. The S slots beyond E are spare,
-and hold extra replicas. Each step would like to replicate its own hot experts, but one choice of S
-replicas must serve all steps. The bound of a layer is derived in four parts:
+layer has E experts and `view.slots_per_layer` slots, `view.slots` per GPU. The S slots beyond E are
+spare, and hold extra replicas. Each step would like to replicate its own hot experts, but one
+choice of S replicas must serve all steps. The bound of a layer is derived in four parts:
 
 1. `_replicate_greedily` finds the S replicas that each step *wants*.
 2. `peaks` bounds a step's peak load, as the step gets these replicas one by one.
@@ -35,7 +35,7 @@ ENTRIES_PER_SPARE_SLOT = 16
 def check_seconds(view: View) -> float:
     """Estimate the seconds that checking the bound takes; finding it takes twice as long."""
     # The time grows with the steps times the slots, until steps are merged.
-    return min(2e-7 * view.profile.step_count * view.layers * view.width, 0.7)
+    return min(2e-7 * view.profile.step_count * view.layers * view.slots_per_layer, 0.7)
 
 
 class _Rounds(NamedTuple):
@@ -104,7 +104,7 @@ class ReplicaDemand:
 
     def __init__(self, view: View) -> None:
         self.view = view
-        self.spare = view.width - view.experts
+        self.spare = view.slots_per_layer - view.experts
         entries_per_step = view.layers * (view.experts + ENTRIES_PER_SPARE_SLOT * self.spare)
         self.steps = step_weights(view, max(MAX_ENTRIES // entries_per_step, 1))
 

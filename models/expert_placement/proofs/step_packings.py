@@ -26,9 +26,11 @@ MAX_ENTRIES = 20_000_000
 
 def applies(view: View) -> bool:
     """Return whether a layer is small enough, and its placement determines the shares."""
-    # `width` is G c, and `can_enumerate` says that the replica sets are few enough to list.
-    # Under `split: uneven`, the replicas' shares of the tokens would be further variables.
-    return view.width <= MAX_SLOTS and view.fields.split != "uneven" and can_enumerate(view)
+    # `can_enumerate` says that the replica sets are few enough to list. Under `split: uneven`, the
+    # replicas' shares of the tokens would be further variables.
+    return (
+        view.slots_per_layer <= MAX_SLOTS and view.fields.split != "uneven" and can_enumerate(view)
+    )
 
 
 def placements_below(view: View, layer: int, value: float) -> IntArray | None:
@@ -92,12 +94,12 @@ def _branches(
 
     # The replicas must fit into the slots that pins and expert groups allow them to take.
     usable_slots = free_slots
-    # `allowed` [layer, G, expert] has the pins, and `node` [G] the node of each GPU.
-    if view.allowed is not None:
-        usable_slots = np.where(view.allowed[layer, :, expert], usable_slots, 0)
-    if view.groups:
+    # The pins are [layer, G, expert].
+    if view.pin_mask is not None:
+        usable_slots = np.where(view.pin_mask[layer, :, expert], usable_slots, 0)
+    if view.confined_groups:
         node_accepts = _nodes_accepting(view, placed, expert)
-        usable_slots = np.where(node_accepts[:, view.node], usable_slots, 0)
+        usable_slots = np.where(node_accepts[:, view.node_of_gpu], usable_slots, 0)
     for gpu in range(view.gpus):
         is_feasible &= replicas[:, gpu] <= usable_slots[:, gpu, None]  # [n, sets]
 
@@ -116,13 +118,14 @@ def _branches(
 def _nodes_accepting(view: View, placed: IntArray, expert: int) -> BoolArray:
     """Return [n, nodes]: whether a node can add `expert` within its equal share of the groups.
 
-    The experts form `view.groups` groups of consecutive ids, each of which must stay on one node.
+    The experts form `view.confined_groups` groups of consecutive ids, each of which must stay on
+    one node.
     """
-    group_size = view.experts // view.groups
-    node_slots = placed.reshape(len(placed), view.nodes, view.width // view.nodes)
+    group_size = view.experts // view.confined_groups
+    node_slots = placed.reshape(len(placed), view.nodes, view.slots_per_layer // view.nodes)
     group_of_slot = node_slots // group_size  # -1 for an empty slot
 
     # [n, nodes, groups]: the groups that a node would hold after adding the expert.
-    holds_group = (group_of_slot[..., None] == np.arange(view.groups)).any(axis=2)
+    holds_group = (group_of_slot[..., None] == np.arange(view.confined_groups)).any(axis=2)
     holds_group[..., expert // group_size] = True
-    return np.asarray(holds_group.sum(axis=2) <= view.groups // view.nodes)
+    return np.asarray(holds_group.sum(axis=2) <= view.confined_groups // view.nodes)

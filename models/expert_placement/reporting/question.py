@@ -57,9 +57,9 @@ def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
         yield "batch", _describe_forward_pass(instance, view)
     yield "objective", f"{_OBJECTIVES[instance.objective]} (`{instance.objective}`)"
 
-    if view.price:  # The objective's penalty for each move.
+    if view.move_price:
         unit = "experts" if instance.objective == "activated_experts" else "tokens"
-        saving = f"each must lower the peak by {view.price:,g} {unit}"
+        saving = f"each must lower the peak by {view.move_price:,g} {unit}"
         yield "moves", f"{saving}; `migration.price: 0` makes them free"
     elif instance.limits_moves:
         yield "moves", "cost nothing within the limit, as there is no `migration.relative_price`"

@@ -159,8 +159,8 @@ def _unevenly_filled_gpus(view: View) -> Iterator[Issue]:
     experts = view.experts
     gpus = view.fields.topology.gpus
     redundant = view.fields.limits.redundant_experts
-    # Without `fills_slots`, every expert is placed exactly once, and slots may stay empty.
-    if not view.fills_slots or redundant is None or (experts + redundant) % gpus == 0:
+    # Without `may_replicate`, every expert is placed exactly once, and slots may stay empty.
+    if not view.may_replicate or redundant is None or (experts + redundant) % gpus == 0:
         return
 
     # `view.slots` is per GPU. Suggest the number of redundant experts that fills these slots, and
@@ -190,14 +190,13 @@ def _replica_rule_conflicts(fields: Fields) -> Iterator[Issue]:
 def _expert_count_issues(view: View) -> Iterator[Issue]:
     """Yield an error if the experts do not form equal groups, or are too few to fill a GPU."""
     experts = view.experts
-    # `view.groups` counts the expert groups if each must stay on one node, and is 0 otherwise.
-    if view.groups and experts % view.groups:
-        message = f"{experts} experts cannot be divided into {view.groups} equal groups"
+    if view.confined_groups and experts % view.confined_groups:
+        message = f"{experts} experts cannot be divided into {view.confined_groups} equal groups"
         yield _size_issue("model.groups", message, "Give a divisor of the experts.")
         return
 
     # If groups are kept on nodes, a GPU can hold only the experts of its own node.
-    eligible = experts // view.nodes if view.groups else experts
+    eligible = experts // view.nodes if view.confined_groups else experts
 
     # To fill more slots than that, a GPU must repeat an expert. This is accepted only for a load
     # objective (`balances`) with `distinct_gpus` switched off.
@@ -232,7 +231,7 @@ def _layer_count_issues(view: View) -> Iterator[Issue]:
 
 def _oversized_arrays(view: View) -> Iterator[Issue]:
     """Yield an error if planning would need an array of more than `MAX_ENTRIES` entries."""
-    layer_slots = view.width  # GPUs times slots per GPU.
+    layer_slots = view.slots_per_layer
     counts_expert_pairs = view.fields.objective in ("affinity", "max_link", "fan_out")
     entries_per_slot = layer_slots if counts_expert_pairs else max(view.gpus, view.slots)
     entries = view.layers * layer_slots * entries_per_slot

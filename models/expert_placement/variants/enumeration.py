@@ -29,7 +29,7 @@ def optimum(instance: ExpertPlacement) -> float | None:
 
     # The order of a GPU's slots does not matter, so its content is a multiset of expert ids.
     # The id -1 stands for an empty slot.
-    slot_values = range(0 if view.fills_slots else -1, view.experts)
+    slot_values = range(0 if view.may_replicate else -1, view.experts)
     multiset_count = math.comb(len(slot_values) + view.slots - 1, view.slots)
     if instance.split == "uneven" or multiset_count**view.gpus > MAX_LAYER_CANDIDATES:
         return None
@@ -40,7 +40,7 @@ def optimum(instance: ExpertPlacement) -> float | None:
         experts = [expert for slots in layout for expert in slots if expert >= 0]
         has_every_expert = len(set(experts)) == view.experts
         # Replicas are allowed only where every slot must be filled.
-        if has_every_expert and (view.fills_slots or len(experts) == view.experts):
+        if has_every_expert and (view.may_replicate or len(experts) == view.experts):
             layouts.append(layout)
     if len(layouts) ** view.layers > MAX_PLACEMENTS:
         return None

@@ -75,7 +75,7 @@ def redundancy(instance: ExpertPlacement, *, steps: int = 4) -> Scenarios:
     view = instance.view
     min_slots = math.ceil(view.experts / view.gpus)
     # A GPU needs at most one slot per expert, or per expert of its node if groups stay on nodes.
-    max_slots = view.experts // view.nodes if view.groups else view.experts
+    max_slots = view.experts // view.nodes if view.confined_groups else view.experts
 
     for slots in range(min_slots, min(min_slots + steps, max_slots) + 1):
         redundant = slots * instance.topology.gpus - view.experts

@@ -42,8 +42,7 @@ def evaluate_explicit(
 ) -> StepOutcome:
     """Evaluate one step on a leaf-spine fabric; its subflows are the given `rows` of the plan."""
     fabric, labels = context.fabric, context.labels
-    # `flows.crosses` lists the flows that leave their leaf, and so need a path.
-    subflows = _valid_subflows(context, plan, step, rows, flows, routed=flows.crosses)
+    subflows = _valid_subflows(context, plan, step, rows, flows, routed=flows.crossing_ids)
     spine, size = subflows.spine, subflows.size
     up_lane, down_lane = subflows.up_lane, subflows.down_lane
     source, target = flows.source[subflows.flow], flows.target[subflows.flow]
@@ -62,7 +61,7 @@ def evaluate_explicit(
     path = spine
     if fabric.lanes > 1:
         path = (spine * fabric.lanes + up_lane) * fabric.lanes + down_lane
-    counts = _count_and_check(subflows, flows, flows.crosses, path)
+    counts = _count_and_check(subflows, flows, flows.crossing_ids, path)
     return StepOutcome(busiest_link(fabric, loads, labels), counts, tuple(subflows.violations))
 
 
@@ -70,9 +69,9 @@ def evaluate_tiered(
     context: EvaluationContext, plan: TieredPlan, step: int, rows: IntArray
 ) -> StepOutcome:
     """Evaluate one step on a fat-tree or a multi-plane fabric, from the given `rows` of a plan."""
-    # `Routes` numbers the candidate paths and the links. `routed` lists the flows that need a path.
+    # `Routes` numbers the candidate paths and the links.
     routes = Routes(context.fabric, context.steps[step].flows)
-    subflows = _valid_subflows(context, plan, step, rows, routes.flows, routes.routed)
+    subflows = _valid_subflows(context, plan, step, rows, routes.flows, routes.flows_to_route)
 
     def remaining_routes() -> IntArray:
         """Return the route number of each subflow that has not been dropped so far."""
@@ -91,7 +90,7 @@ def evaluate_tiered(
     subflows.drop(uplink == NO_PATH, "path-broken", "flow")
 
     route = remaining_routes()
-    counts = _count_and_check(subflows, routes.flows, routes.routed, route)
+    counts = _count_and_check(subflows, routes.flows, routes.flows_to_route, route)
 
     load = routes.loads(Routed(subflows.flow, route, subflows.size))
     times = routes.times(load)  # By link; infinite for a failed link that has a load.
@@ -197,7 +196,7 @@ def _valid_subflows(
     fabric = context.fabric
     subflows.drop(_outside(subflows.flow, len(flows)), "unknown-flow", "flow")
     if len(routed) < len(flows):
-        is_local = np.bincount(routed, minlength=len(flows)) == 0  # Not in `routed`.
+        is_local = np.bincount(routed, minlength=len(flows)) == 0  # Not in `flows_to_route`.
         subflows.drop(is_local[subflows.flow], "unknown-flow", "flow")
     subflows.drop(_outside(subflows.spine, fabric.spines), "unknown-spine", "spine")
     subflows.drop(_outside(subflows.up_lane, fabric.lanes), "lane-unknown", "up_lane")

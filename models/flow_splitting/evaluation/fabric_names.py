@@ -69,12 +69,13 @@ class FabricNames:
 
     def link(self, routes: Routes, link: int) -> LinkLabel:
         """Return the ends and the lane of a link that `routes` has numbered."""
-        # Links are numbered tier by tier, from `routes.first[tier]` on. Within a tier they follow
-        # the array `routes.tiers[tier]`, whose last axis is the lane. The tiers are up and down
-        # at the leaves, then at the core switches (if `fabric.core` is given), then at the ports.
+        # Links are numbered tier by tier, from `routes.tier_start[tier]` on. Within a tier they
+        # follow the array `routes.tiers[tier]`, whose last axis is the lane. The tiers are up and
+        # down at the leaves, then at the core switches (if `fabric.core` is given), then at the
+        # ports.
         fabric = routes.fabric
-        tier = int(np.searchsorted(routes.first, link, side="right")) - 1
-        index = np.unravel_index(link - routes.first[tier], routes.tiers[tier].shape)
+        tier = int(np.searchsorted(routes.tier_start, link, side="right")) - 1
+        index = np.unravel_index(link - routes.tier_start[tier], routes.tiers[tier].shape)
         *position, lane = map(int, index)
 
         if tier in (LEAF_UP, LEAF_DOWN):
@@ -102,7 +103,7 @@ class FabricNames:
         tiers_in_path_order = [LEAF_UP, CORE_UP, CORE_DOWN, LEAF_DOWN]
         if routes.fabric.core is None:
             tiers_in_path_order = [LEAF_UP, LEAF_DOWN]
-        first_real_link = routes.first[0]  # Lower numbers are placeholders for skipped tiers.
+        first_real_link = routes.tier_start[0]  # Lower numbers are placeholders for skipped tiers.
 
         # `links` is one flow's link in each tier.
         for links in routes.links(flow, route).T.tolist():

@@ -107,9 +107,9 @@ def evaluate_hashed(context: EvaluationContext, plan: ExplicitPlan) -> Iterator[
 def expected_loads(step: Forwarding) -> Loads:
     """Return the loads of a step's uplinks and downlinks, as means over the hash."""
     routes = step.routes
-    # `Routes` numbers the uplinks from `first[0]` on, and then the downlinks. Lower numbers are
-    # placeholders that stand for no link.
-    link_loads = step.mean_loads()[routes.first[0] :]
+    # `Routes` numbers the uplinks from `tier_start[0]` on, and then the downlinks. Lower numbers
+    # are placeholders that stand for no link.
+    link_loads = step.mean_loads()[routes.tier_start[0] :]
 
     # Each direction is [leaf, spine, parallel link].
     up, down = link_loads.reshape(2, *routes.fabric.up.shape)

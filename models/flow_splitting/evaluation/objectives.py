@@ -69,11 +69,11 @@ def utilisation_evaluation(
 
     # On a general graph, `view.network` is set, and `all_loads` is an array of each arc's load.
     # Mean latency = (sum over the arcs of load x latency) / traffic. The traffic counts only the
-    # flows between different nodes, whose indices are `crosses`.
+    # flows between different nodes.
     view = context.view
     if view.network is not None and view.has_latency and isinstance(busiest.all_loads, np.ndarray):
         flows = view.steps[0].flows
-        traffic = flows.size[flows.crosses].sum()
+        traffic = flows.size[flows.crossing_ids].sum()
         if traffic:
             metrics["mean_latency"] = float(busiest.all_loads @ view.network.latency / traffic)
 

@@ -57,7 +57,7 @@ def evaluate_paths(
     demand = np.where(flows.source != flows.target, flows.size, 0.0)
     violations += context.service_violations(step, served, demand, np.arange(len(flows)))
 
-    local_flows = len(flows) - len(flows.crosses)  # `crosses` lists those that need a path.
+    local_flows = len(flows) - len(flows.crossing_ids)
     counts, per_flow = count_subflows(flow, len(flows), local_flows)
 
     # Unless splitting is `free`, flows must stay unsplit or have equal subflows.

@@ -91,11 +91,11 @@ class Routes:
             self.ends += flows.nics
 
         # The links 0 and 1 are the placeholders, so tier 0 starts at 2.
-        self.first = np.cumsum([2, *(tier.size for tier in self.tiers)])
+        self.tier_start = np.cumsum([2, *(tier.size for tier in self.tiers)])
         """Number of the first link of each tier, followed by the number of links."""
         self.rate = np.concatenate([[np.inf, 0.0], *(tier.ravel() for tier in self.tiers)])
         """Rate[link], beginning with the two placeholders; 0 for a link that is down."""
-        self.routed = np.flatnonzero(np.max(self.ends, axis=0) >= 0)
+        self.flows_to_route = np.flatnonzero(np.max(self.ends, axis=0) >= 0)
         """The flows that use a link, and therefore appear in a plan."""
 
     def number(self, up: IntArray, spine: IntArray, core: IntArray, down: IntArray) -> IntArray:
@@ -140,7 +140,7 @@ class Routes:
         links = np.empty((len(path_ends), *uses_spine.shape), dtype=np.int64)
         for tier, (end, rates) in enumerate(zip(path_ends, self.tiers, strict=True)):
             links_per_end = rates[0].size
-            first_link_of_end = self.first[tier] + end * links_per_end
+            first_link_of_end = self.tier_start[tier] + end * links_per_end
             links[tier] = np.where(end < 0, NO_LINK, first_link_of_end + offsets[tier])
         links[LEAF_UP, is_invalid] = NO_PATH
         return links
@@ -216,7 +216,7 @@ class Routes:
             The first flow of each group, and group[flow], which is -1 outside `among`.
         """
         if among is None:
-            among = self.routed
+            among = self.flows_to_route
 
         source, target = self.flows.source, self.flows.target
         if self.fabric.port is not None:
@@ -250,7 +250,7 @@ class Routes:
         """Return the flows without a path."""
         # Only flows whose route 0 is down need a search over all routes.
         first_route = np.zeros(1, dtype=np.int64)
-        suspects: IntArray = self.routed[self.width(self.routed, first_route) == 0]
+        suspects: IntArray = self.flows_to_route[self.width(self.flows_to_route, first_route) == 0]
         # With all lengths 0, a distance is 0 if there is a working path, and otherwise infinite.
         distance = self.distances(suspects, np.zeros(len(self.rate)))
         return np.asarray(suspects[np.isinf(distance)])

@@ -89,7 +89,7 @@ class Flows:
         return len(self.size)
 
     @functools.cached_property
-    def crosses(self) -> IntArray:
+    def crossing_ids(self) -> IntArray:
         """Numbers of the flows that leave their leaf."""
         return np.flatnonzero(self.source != self.target)
 
@@ -97,14 +97,14 @@ class Flows:
     def crossing(self) -> tuple[IntArray, IntArray, FloatArray]:
         """Source, target and size of the flows that leave their leaf."""
         # If all flows cross, a slice avoids copying the arrays.
-        selected = slice(None) if len(self.crosses) == len(self) else self.crosses
+        selected = slice(None) if len(self.crossing_ids) == len(self) else self.crossing_ids
         return self.source[selected], self.target[selected], self.size[selected]
 
     @functools.cached_property
     def largest_first(self) -> list[int]:
         """The flows that leave their leaf, by descending size and then by source and target."""
         source, target, size = self.crossing
-        order: list[int] = self.crosses[np.lexsort((target, source, -size))].tolist()
+        order: list[int] = self.crossing_ids[np.lexsort((target, source, -size))].tolist()
         return order
 
     @functools.cached_property
@@ -268,4 +268,4 @@ def crossing_count(traffic: Traffic) -> int:
     if isinstance(traffic, AllPairs):
         ranks_per_leaf = np.bincount(traffic.leaf)
         return int(len(traffic.leaf) ** 2 - (ranks_per_leaf**2).sum())
-    return len(traffic.crosses)
+    return len(traffic.crossing_ids)

@@ -63,10 +63,10 @@ class Forwarding:
         self.routes = routes
         self._first_counter = stream * STREAM_LENGTH
 
-        # A route's width is the rate of its slowest link. `routed` lists the flows that need one.
+        # A route's width is the rate of its slowest link.
         is_working = routes.width(pinned.flow, pinned.route) > 0
         self.pinned = pinned.take(np.flatnonzero(is_working))
-        self.hashed = np.setdiff1d(routes.routed, self.pinned.flow, assume_unique=True)
+        self.hashed = np.setdiff1d(routes.flows_to_route, self.pinned.flow, assume_unique=True)
         """The flows that are hashed."""
         self.subflows = np.broadcast_to(count_of(subflows, self.hashed), self.hashed.shape)
         """The number of subflows of each hashed flow."""

@@ -27,9 +27,9 @@ MAX_SUBFLOWS, MAX_PATHS = 4_000_000, 10_000_000
 
 def all_hashed(view: View, queue_pairs: int) -> ExplicitPlan:
     """Return plain ECMP as a plan: every flow that leaves its leaf is hashed."""
-    # The plan has a row for each flow in `crosses`, the indices of those that leave their leaf.
+    # The plan has a row for each flow that leaves its leaf.
     steps = [step.flows for step in view.steps]
-    step_of_row = np.repeat(np.arange(len(steps)), [len(flows.crosses) for flows in steps])
+    step_of_row = np.repeat(np.arange(len(steps)), [len(flows.crossing_ids) for flows in steps])
 
     # A lane is one of the parallel links between a leaf and a spine. Without any, the plan's
     # columns for lanes are empty.
@@ -37,9 +37,9 @@ def all_hashed(view: View, queue_pairs: int) -> ExplicitPlan:
     lane = np.zeros(len(step_of_row) if has_parallel_links else 0, dtype=np.int64)
     return ExplicitPlan(
         step=step_of_row,
-        flow=np.concatenate([flows.crosses for flows in steps]),
+        flow=np.concatenate([flows.crossing_ids for flows in steps]),
         spine=np.full(len(step_of_row), HASHED),  # A marker in place of the index of a spine.
-        size=np.concatenate([flows.size[flows.crosses] for flows in steps]),
+        size=np.concatenate([flows.size[flows.crossing_ids] for flows in steps]),
         up_lane=lane,
         down_lane=lane,
         queue_pairs=queue_pairs,

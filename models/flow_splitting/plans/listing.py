@@ -242,7 +242,7 @@ def _from_rule(rule: Rule, flows: Flows, fabric: Fabric) -> ListedSubflows:
     if reason is not None:
         raise CapabilityError(f"the rule `{rule.rule}` does not fit the workload: {reason}")
 
-    flow = flows.crosses  # The indices of the flows that leave their leaf.
+    flow = flows.crossing_ids
     spine = rule_spines(rule, fabric, flows)
     lane = np.zeros(len(flow), dtype=np.int64)
     return ListedSubflows(flows, flow, spine, flows.size[flow], up_lane=lane, down_lane=lane)

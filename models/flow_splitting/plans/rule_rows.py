@@ -46,8 +46,8 @@ class RuleRows:
             index = rows[in_step] - self._step_starts[number]  # Among the step's crossing flows.
 
             if isinstance(traffic, Flows):
-                # `crosses` has the number of each crossing flow, and `rule_spines` its spine.
-                flow[in_step] = traffic.crosses[index]
+                # `crossing_ids` has the number of each crossing flow, and `rule_spines` its spine.
+                flow[in_step] = traffic.crossing_ids[index]
                 spine[in_step] = rule_spines(rule, self._fabric, traffic)[index]
                 size[in_step] = traffic.size[flow[in_step]]
             else:
@@ -61,7 +61,7 @@ class RuleRows:
 def count_crossing(traffic: Traffic) -> int:
     """Return how many flows leave their leaf."""
     if isinstance(traffic, Flows):
-        return len(traffic.crosses)
+        return len(traffic.crossing_ids)
 
     # All ordered pairs of ranks, minus those within each leaf.
     return int(len(traffic.host) ** 2 - (np.bincount(traffic.leaf) ** 2).sum())

@@ -45,7 +45,7 @@ def why_inapplicable(rule: Rule, fabric: Fabric, traffic: Traffic) -> str | None
 def _deciding_hosts(rule: Rule, flows: Flows) -> IntArray:
     """Return the host whose index selects the spine, for each flow that leaves its leaf."""
     host = flows.source_host if rule.rule == "source_index" else flows.target_host
-    return host[flows.crosses]
+    return host[flows.crossing_ids]
 
 
 def rule_loads(rule: Rule, fabric: Fabric, traffic: Traffic) -> tuple[FloatArray, FloatArray]:
@@ -71,8 +71,8 @@ def rule_loads(rule: Rule, fabric: Fabric, traffic: Traffic) -> tuple[FloatArray
 
 
 def rule_spines(rule: Rule, fabric: Fabric, traffic: Flows) -> IntArray:
-    """Return the spine of each flow that leaves its leaf, in the order of `traffic.crosses`."""
-    flows = traffic.crosses  # The indices of the flows that leave their leaf.
+    """Return the spine of each flow that leaves its leaf, in the order of `crossing_ids`."""
+    flows = traffic.crossing_ids
     spines = rule.spines or fabric.spines
     if rule.rule == "local" or not len(flows):
         return np.zeros(len(flows), dtype=np.int64)
@@ -125,7 +125,7 @@ def _rotation_loads(
         flows_per_pair = _flows_per_pair(fabric, traffic) or 0
     else:
         used_leaves = _leaves_in_use(traffic)
-        flows_per_pair = len(traffic.crosses) // (len(used_leaves) * (len(used_leaves) - 1))
+        flows_per_pair = len(traffic.crossing_ids) // (len(used_leaves) * (len(used_leaves) - 1))
     spines = rule.spines or fabric.spines
     spine = np.arange(spines)
 

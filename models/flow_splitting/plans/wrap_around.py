@@ -164,9 +164,9 @@ def cuts_of(traffic: Traffic, entries: Entries, leaves: int) -> Cuts:
 
 def flow_intervals(flows: Flows, leaves: int) -> tuple[IntArray, Intervals]:
     """Return the flows that leave their leaf, sorted by pair, and the interval of each."""
-    # `flows.crosses` holds the numbers of those flows; `source` and `target` are leaf[flow].
-    pair = flows.source[flows.crosses] * leaves + flows.target[flows.crosses]
-    order = flows.crosses[np.argsort(pair, kind="stable")]
+    # `source` and `target` are leaf[flow].
+    pair = flows.source[flows.crossing_ids] * leaves + flows.target[flows.crossing_ids]
+    order = flows.crossing_ids[np.argsort(pair, kind="stable")]
     return order, lay_out(np.sort(pair), flows.size[order])
 
 

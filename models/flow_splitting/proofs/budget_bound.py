@@ -36,7 +36,7 @@ def budget_bound(view: View, step: Step) -> float:
     assert view.fabric is not None
     routes = Routes(view.fabric, step.flows)
     bound = degree_bound(view, step)
-    if not len(routes.routed):  # `routed` lists the flows that use any link.
+    if not len(routes.flows_to_route):
         return bound
 
     # Limit the extra subflows of each flow, and those of all flows together. Even without a budget,
@@ -46,7 +46,7 @@ def budget_bound(view: View, step: Step) -> float:
     for _, owner, allowed_extra in budgets(view.limits, step.flows):
         # The arrays are owner[flow] and allowed_extra[owner]. One flow may use the whole allowance.
         max_extra = np.minimum(max_extra, allowed_extra[owner])
-        routed_owners = np.unique(owner[routes.routed])
+        routed_owners = np.unique(owner[routes.flows_to_route])
         max_total = min(max_total, allowed_extra[routed_owners].sum())
 
     # First argument: a flow needs at least its size / the total rate of the links that it can use.
@@ -65,7 +65,7 @@ def budget_bound(view: View, step: Step) -> float:
         bound = max(bound, lower(time, links_per_end + 2))
 
     # Second argument: the time must be long enough for the extra subflows to fit the budgets.
-    max_per_flow = int(max_extra[routes.routed].max())
+    max_per_flow = int(max_extra[routes.flows_to_route].max())
     return _bisect_time(groups_by_tier(view, step), bound, max_per_flow, max_total)
 
 

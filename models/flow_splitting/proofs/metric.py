@@ -168,9 +168,8 @@ def route_metric(routes: Routes, length: FloatArray, *, whole: bool = False) -> 
     representative, commodity_of_flow = routes.commodities()
     length_with_placeholders = np.append([0.0, 0.0], length)
     commodity_distance = routes.distances(representative, length_with_placeholders)
-    routed = routes.routed  # The numbers of the flows that use a link.
-    distance = commodity_distance[commodity_of_flow[routed]]
-    size = routes.flows.size[routed]
+    distance = commodity_distance[commodity_of_flow[routes.flows_to_route]]
+    size = routes.flows.size[routes.flows_to_route]
     consumed = float(size @ np.where(np.isinf(distance), 0.0, distance))
 
     terms = len(size) + len(rate) + 16
@@ -186,7 +185,7 @@ def route_metric(routes: Routes, length: FloatArray, *, whole: bool = False) -> 
 
 def _common_unit(traffic: Flows) -> float | None:
     """Return the common size of the routed flows, or the GCD of integer sizes, else `None`."""
-    sizes = traffic.size[traffic.crosses]  # Those of the flows whose two ends differ.
+    sizes = traffic.size[traffic.crossing_ids]
     if traffic.equal_size is not None:
         return traffic.equal_size
 

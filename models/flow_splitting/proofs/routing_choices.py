@@ -53,8 +53,7 @@ def routing_choices(view: View, step: Step, *, equal_parts: bool) -> RoutingChoi
         return None
 
     flows = step.flows
-    routed = flows.crosses  # The indices of the flows between different switches.
-    largest_first = routed[np.argsort(-flows.size[routed], kind="stable")]
+    largest_first = flows.crossing_ids[np.argsort(-flows.size[flows.crossing_ids], kind="stable")]
     links = _Links(view)
     shares_of_pair: dict[tuple[int, int], FloatArray | None] = {}
     choices: list[FloatArray] = []

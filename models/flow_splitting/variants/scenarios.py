@@ -134,8 +134,7 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
 def _working_in_tier(routes: Routes, labels: Labels, tier: int) -> _TierLinks:
     """Yield the links of a tier whose rate is not zero."""
     rates = routes.tiers[tier]
-    # Links are numbered tier by tier, and `routes.first` holds the first number of each tier.
-    link_numbers = (routes.first[tier] + np.flatnonzero(rates)).tolist()
+    link_numbers = (routes.tier_start[tier] + np.flatnonzero(rates)).tolist()
     for number, coordinates in zip(link_numbers, np.argwhere(rates).tolist(), strict=True):
         label = labels.link(routes, number)
         yield (label.tail, label.head), coordinates

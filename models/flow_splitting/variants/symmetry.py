@@ -250,8 +250,8 @@ def _may_be_symmetric(traffic: Traffic, leaves: int) -> bool:
         return False
 
     # Listed flows qualify if they look like an all-to-all: equal, and enough for every leaf pair.
-    # `crosses` lists the flows that leave their leaf, and `equal_size` is `None` if sizes differ.
-    may_cover_all_pairs = len(traffic.crosses) >= leaves * (leaves - 1)
+    # `equal_size` is `None` if sizes differ.
+    may_cover_all_pairs = len(traffic.crossing_ids) >= leaves * (leaves - 1)
     return may_cover_all_pairs and traffic.equal_size is not None
 
 

@@ -32,7 +32,9 @@ class BaseView:
 
         self.index = {cluster.name: index for index, cluster in enumerate(self.clusters)}
         """The index of each cluster, by name."""
-        self.alive = tuple(index for index, cluster in enumerate(self.clusters) if cluster.nodes)
+        self.nonempty_clusters = tuple(
+            index for index, cluster in enumerate(self.clusters) if cluster.nodes
+        )
         """The clusters that have nodes."""
         self.gpus = sum(cluster.gpus for cluster in self.clusters)
         self.constants = [self._constants(cluster) for cluster in self.clusters]

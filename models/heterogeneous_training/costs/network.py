@@ -38,12 +38,12 @@ from planner.models.heterogeneous_training.input.machines import Calibration
 class Send(NamedTuple):
     """A stage boundary: a transfer occupies it for `busy` s/B, then arrives after a delay.
 
-    The delay is `latency` seconds plus `handling` s/B of software overhead.
+    The delay is `latency` seconds plus the software's `overhead_per_byte`, in s/B.
     """
 
     busy: float
     latency: float
-    handling: float
+    overhead_per_byte: float
     fabric: str
 
 

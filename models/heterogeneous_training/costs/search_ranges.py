@@ -41,8 +41,7 @@ class Ranges:
 
         self.shard_groups = sorted(set(search.shard_group or powers_of_two))
         """For hybrid sharding (HSDP), the numbers of replicas that may shard one copy."""
-        # `view.alive` lists the clusters that have nodes.
-        domains = (view.clusters[index].gpus_per_domain for index in view.alive)
+        domains = (view.clusters[index].gpus_per_domain for index in view.nonempty_clusters)
         self._smallest_domain = min(domains, default=1)
         self._needs_even_shards = bool(view.training.even_shards)
         self._min_tensor = tensors[0] if "tensor" in search.per_stage else None

@@ -179,7 +179,7 @@ class SpreadNetwork(Network):
         cluster = sender.parts[0].cluster
         tensor = sender.tensor
 
-        # Each tensor rank sends its slice of the bytes. `handling` is the software overhead in s/B.
+        # Each tensor rank sends its slice of the bytes.
         handling = self._handling[cluster] / tensor
         nvlink_rate = self.inside[cluster]
         inside_per_byte = 1 / (nvlink_rate * tensor)
@@ -187,7 +187,7 @@ class SpreadNetwork(Network):
         # The sending GPUs `[replica, tensor rank]` of the replicas whose sends leave NVLink.
         remote_gpus, _ = self.remote_replicas(sender, sender.parts[0], receiver, receiver.parts[0])
         if not remote_gpus.size:
-            return Send(inside_per_byte, latency=0.0, handling=handling, fabric=INSIDE)
+            return Send(inside_per_byte, latency=0.0, overhead_per_byte=handling, fabric=INSIDE)
 
         hop = self.hop((cluster,))
         if hop is None:

@@ -40,9 +40,9 @@ def clusters_with_shipped_constants(iteration: Iteration) -> list[int]:
 def trains_in_fp16(view: View, iteration: Iteration | None = None) -> bool:
     """Return whether the exported launch file trains in fp16 instead of bf16.
 
-    This depends on the clusters of the plan or, without one, on all that have nodes (`view.alive`).
+    This depends on the clusters of the plan or, without one, on all that have nodes.
     """
-    used = used_clusters(iteration) if iteration else view.alive
+    used = used_clusters(iteration) if iteration else view.nonempty_clusters
     # The launch files of Hugging Face's Trainer and of Megatron-LM can switch to fp16. They do so
     # if one of the GPUs lacks bf16.
     has_fp16 = view.training.uses_trainer or view.training.effective_framework == "megatron"

@@ -78,8 +78,7 @@ def _placement_violations(iteration: Iteration) -> Iterator[Violation]:
             where += ", which is off by default here; set the field to `true` to allow it"
         yield violation("outside-search", "search.spread_stages", where)
 
-    clusters_with_nodes = view.alive
-    if search.every_cluster and set(clusters_with_nodes).difference(*stage_clusters):
+    if search.every_cluster and set(view.nonempty_clusters).difference(*stage_clusters):
         yield violation("outside-search", "search.every_cluster", "a cluster is not used")
 
 

@@ -45,7 +45,7 @@ def mfu_warnings(iteration: Iteration, mfu: float) -> Iterator[PlanWarning]:
 
 def mfu_at_peak(view: View) -> float:
     """Return an MFU that no run can exceed, in the job's precision."""
-    return max(_peak_gain(view, index) for index in view.alive) / _executed_share(view)
+    return max(_peak_gain(view, index) for index in view.nonempty_clusters) / _executed_share(view)
 
 
 def _peak_gain(view: View, index: int) -> float:

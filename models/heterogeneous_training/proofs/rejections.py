@@ -6,8 +6,6 @@ and clusters without a common fabric.
 Two functions explain an instance that is already proved infeasible, and name the input field to
 change. `per_layer_reasons` is for costs that are given layer by layer, by measured `profiles` or by
 cost model 1. `layout_reasons` is for cost model 2, the default, which prices a whole layout.
-
-`view` is the compiled instance, and `view.alive` has the indices of the clusters with nodes.
 """
 
 import math
@@ -94,7 +92,7 @@ def _family_rejection(view: View, family: Configuration) -> str | None:
     # A family is also rejected if no cluster can run any of its tensor-parallel degrees.
     objections = [
         view.cannot_run(cluster, tensor, family.micro_batch)
-        for cluster in view.alive
+        for cluster in view.nonempty_clusters
         for tensor in family.tensors
     ]
     if objections and all(objections):
@@ -202,8 +200,10 @@ def _missing_fabrics(view: View) -> Iterator[Reason]:
     if view.sailor_fits:  # Bandwidth curves, imported from the planner Sailor, replace the fabrics.
         return
 
-    single_clusters = [(cluster,) for cluster in view.alive if view.clusters[cluster].nodes > 1]
-    for members in [*single_clusters, *combinations(view.alive, 2)]:
+    single_clusters = [
+        (cluster,) for cluster in view.nonempty_clusters if view.clusters[cluster].nodes > 1
+    ]
+    for members in [*single_clusters, *combinations(view.nonempty_clusters, 2)]:
         if view.network.hop(members) is None:  # No fabric joins their nodes.
             yield Reason(
                 code="no-common-fabric",

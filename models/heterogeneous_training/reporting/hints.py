@@ -44,7 +44,7 @@ def idle_words(instance: HeterogeneousTraining, plan: PipelinePlan) -> str | Non
         return None
 
     sentence = f"The plan leaves {sum(idle.values()):,} of {instance.view.gpus:,} GPUs idle"
-    if len(instance.view.alive) > 1:
+    if len(instance.view.nonempty_clusters) > 1:
         by_cluster = ", ".join(f"{count:,} in `{name}`" for name, count in idle.items())
         sentence += f" ({by_cluster})"
     return f"{sentence}."

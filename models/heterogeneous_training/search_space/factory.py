@@ -130,9 +130,9 @@ class PipelineFactory:
             if send is None:  # The two stages have no fabric in common.
                 return None
             # A transfer of `sent` bytes occupies the link for `busy`, and arrives `delay` later.
-            # `send.busy` and the software overhead `send.handling` are seconds per byte.
+            # `send.busy` is in seconds per byte.
             busy = sender.sent * send.busy
-            delay = send.latency + sender.sent * send.handling
+            delay = send.latency + sender.sent * send.overhead_per_byte
             boundaries.append((busy, delay))
 
         return PlacedPipeline(

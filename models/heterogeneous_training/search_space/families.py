@@ -222,10 +222,10 @@ def configurations_of(
     # The interleaved schedule needs the number of stages to divide that of the micro-batches.
     is_possible &= ~is_interleaved | (batches % stage_counts == 0)
     if view.search.every_cluster:
-        # The user requires a plan to use every cluster that has GPUs (`alive`). Each needs a stage,
-        # or a replica of one if stages may span clusters (`may_mix`).
+        # The user requires a plan to use every cluster that has GPUs. Each needs a stage, or a
+        # replica of one if stages may span clusters.
         clusters_per_stage = selected.data if view.may_mix else np.ones_like(selected.data)
-        is_possible &= clusters_per_stage[:, None] * stage_counts >= len(view.alive)
+        is_possible &= clusters_per_stage[:, None] * stage_counts >= len(view.nonempty_clusters)
     if view.costs.needs_full_pipeline:  # TorchTitan rejects fewer micro-batches than stages.
         is_possible &= batches >= stage_counts
     family, stage_choice = np.nonzero(is_possible)

@@ -241,7 +241,7 @@ class PlacedPipeline:
             forward=chosen(passes[FORWARD]),
             backward=chosen(passes[BACKWARD]),
             closing=chosen(closing),
-            overflow=chosen(overflow),
+            excess_memory=chosen(overflow),
             recompute=choice,
         )
 

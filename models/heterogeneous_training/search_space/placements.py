@@ -111,7 +111,7 @@ class Placements:
 
     def unused(self, entered: int) -> list[int]:
         """Return the allowed clusters that are not in the bit mask `entered`."""
-        clusters = self.order or self.view.alive  # `alive` lists the clusters that have nodes.
+        clusters = self.order or self.view.nonempty_clusters
         return [cluster for cluster in clusters if not entered >> cluster & 1]
 
     def _enter_clusters(

@@ -48,7 +48,7 @@ class StageCosts(NamedTuple):
     """The time of a micro-batch's passes through each chunk, as `[turn, stage, plan]`."""
     closing: FloatArray
     """The time to *close* an iteration: gradient synchronisation and optimizer step."""
-    overflow: FloatArray
+    excess_memory: FloatArray
     """Memory over the limit as a share of it; at most 0 where the stage fits."""
     recompute: IntArray
     """Index of the lightest recomputation that fits, which is also the fastest."""

@@ -8,7 +8,7 @@ the simulation.
 With p stages, chunk c is on stage c mod p, and is that stage's *turn* c div p.
 
 The base class `PlacedPlan` provides each stage's GPUs (`places`), each chunk's range of layers
-(`spans`), the micro-batches per pipeline (`batches`), and the `trials` of this very plan.
+(`chunk_ranges`), the micro-batches per pipeline (`batches`), and the `trials` of this very plan.
 """
 
 import functools
@@ -169,17 +169,16 @@ class Iteration(PlacedPlan):
         sends = self.view.sends(self.places, self.plan.interleave)
 
         boundaries = []
-        for chunk in range(len(self.spans) - 1):
+        for chunk in range(len(self.chunk_ranges) - 1):
             turn, index = divmod(chunk, len(self.places))
             send = sends[index]
             if send is None:  # The two stages have no fabric in common.
                 boundaries.append(Boundary(math.inf, math.inf, ""))
                 continue
 
-            # `size` is in bytes. `send.busy` (time on the link) and `send.handling` (software
-            # overhead) are in seconds per byte.
+            # `size` is in bytes. `send.busy`, the time on the link, is in seconds per byte.
             size = self.stages[index].output[turn]
-            delay = send.latency + size * send.handling
+            delay = send.latency + size * send.overhead_per_byte
             boundaries.append(Boundary(size * send.busy, delay, send.fabric))
         return boundaries
 
@@ -190,7 +189,7 @@ class Iteration(PlacedPlan):
         takes the sum of the loads, and every further one the largest load.
         """
         loads = [stage.work for stage in self.stages]
-        for index, (start, end) in enumerate(self.spans):
+        for index, (start, end) in enumerate(self.chunk_ranges):
             replicas = self.replica_costs(index)
             # Sailor charges each send 0, 1 or 2 times, depending on the stage's position. Its size
             # is the output of the stage's last layer forwards, and of its first layer backwards.

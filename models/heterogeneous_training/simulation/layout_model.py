@@ -73,10 +73,10 @@ def _stage_on_cluster(placed: PlacedPlan, index: int, costs: ModelCosts) -> Stag
     stage_count = len(placed.places)
     depth = placed.depth(index)
 
-    # `spans` has the layer range of each chunk of the model, and chunks go to the stages in turn.
+    # Chunks go to the stages in turn.
     layer_kinds = view.prices.kinds.tolist()
     chunk_parts = []
-    for start, end in placed.spans[index::stage_count]:
+    for start, end in placed.chunk_ranges[index::stage_count]:
         chunk_parts.append([costs.layers[kind] for kind in layer_kinds[start:end]])
 
     # A part's `kept` is its bytes of activations for one micro-batch. `depth` chunks are in flight

@@ -25,8 +25,8 @@ def per_layer_stage(placed: PlacedPlan, index: int) -> StageCosts:
     view = placed.view
     plan = placed.plan
     place = placed.places[index]
-    # `placed.spans` has the layer range of each chunk, and chunks go to the stages in turn.
-    spans = placed.spans[index :: len(plan.stages)]
+    # Chunks go to the stages in turn.
+    spans = placed.chunk_ranges[index :: len(plan.stages)]
     depth = placed.depth(index)
     is_sharded = plan.effective_sharding != "none"  # ZeRO-1, over the `plan.data` replicas.
 

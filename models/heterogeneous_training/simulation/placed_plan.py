@@ -110,7 +110,7 @@ class PlacedPlan:
         self.plan = plan
         self.places = view.places(plan)
         self.batches = view.batches(plan.data, plan.micro_batch)
-        self.spans = list(pairwise(accumulate(chunk_layers(plan), initial=0)))
+        self.chunk_ranges = list(pairwise(accumulate(chunk_layers(plan), initial=0)))
         self.scaling = view.corrections.scaling(self.places)
         self.degrees = Degrees.of(plan)
         self.trials = self.scaling.trials_of(plan)
@@ -140,7 +140,7 @@ class PlacedPlan:
     def layers_of(self, index: int) -> list[int]:
         """Return the layers of all chunks of stage `index`."""
         layers: list[int] = []
-        for start, end in self.spans[index :: len(self.places)]:
+        for start, end in self.chunk_ranges[index :: len(self.places)]:
             layers.extend(range(start, end))
         return layers
 

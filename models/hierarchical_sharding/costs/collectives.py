@@ -99,8 +99,9 @@ def _transfer_time(
             # The switch reduces, so a device receives the buffer at most once.
             moved = np.minimum(moved, np.where(degree > 1, buffer, 0.0))
 
-        # `machine.rate` is the B/s of one device while all devices of its unit send.
-        rate = machine.rate[level] * _efficiency(machine, level, operation, buffer / calls, degree)
+        rate = machine.device_rate[level] * _efficiency(
+            machine, level, operation, buffer / calls, degree
+        )
         seconds = moved / rate
         total = np.maximum(total, seconds) if machine.algorithm == "pipelined" else total + seconds
     return total
@@ -128,7 +129,7 @@ def _torus_rate(machine: MachineArrays, vectors: DegreeVectors) -> FloatArray:
     """Return for each vector the total B/s of the torus axes (the levels) that it spans."""
     # A part of an axis has no wrap-around link, and so half the rate.
     is_full_axis = vectors.table == np.array(machine.fanout)
-    axis_rate = np.where(is_full_axis, machine.rate, machine.rate / 2)
+    axis_rate = np.where(is_full_axis, machine.device_rate, machine.device_rate / 2)
     total_rate = np.where(vectors.table > 1, axis_rate, 0.0).sum(axis=1)
 
     # A single device moves no bytes; the placeholder only avoids a division by zero.
@@ -168,7 +169,7 @@ def _ring_rate(
             )
 
             # Only `rings` of a unit's `devices` send, which shortens that time in proportion.
-            # `slowdown` is its ratio to 1 / `rate`, the time on the unit's own links.
+            # `slowdown` is its ratio to 1 / `device_rate`, the time on the unit's own links.
             slowdown = rate * seconds_if_all_send * rings / devices
             rate = rate / np.maximum(slowdown, 1.0)
 

@@ -49,8 +49,8 @@ class PlanFamily:
     """The plans of one framework and preset; without a preset, any allowed bit width is used."""
 
     view: View
-    """The instance. Its *policy* is the user's restrictions: `keeps` lists the allowed values of
-    `keep`, and `bits(collective)` the allowed bit widths."""
+    """The instance. Its *policy* is the user's restrictions: `keep_choices` lists the allowed
+    values of `keep`, and `bits(collective)` the allowed bit widths."""
     framework: str = "any"
     preset: PrecisionPreset | None = None
 
@@ -77,7 +77,7 @@ class PlanFamily:
     def _allows_keep(self, plans: PlanBatch, keep: bool) -> BoolArray:
         """Return which plans may have this value of `keep`."""
         is_sharded = plans.parameters > _REPLICATED
-        policy_allows = keep in self.view.keeps
+        policy_allows = keep in self.view.keep_choices
 
         # Replicated parameters are never gathered, so they have no `keep`, whatever the policy.
         allowed = np.where(is_sharded, policy_allows, not keep)

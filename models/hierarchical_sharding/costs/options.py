@@ -119,8 +119,8 @@ def option_batches(
     else:
         batches = all_chains(layer.fanout, secondary=view.secondary)
 
-    # Replicated parameters need `keep=False`, even if the user's choices, `view.keeps`, lack it.
-    keeps = sorted({False, *view.keeps})
+    # Replicated parameters need `keep=False`, even if the user's choices lack it.
+    keeps = sorted({False, *view.keep_choices})
     for batch in batches:
         for keep in keeps:
             for index, family in enumerate(families):

@@ -1,7 +1,7 @@
 """Incremental Pareto front of memory and time, by sorting on memory and sweeping.
 
-A front is a `Points` with increasing memory and decreasing time. Values within the relative
-tolerance `TIE` count as equal.
+A front is a `Points` with increasing memory and decreasing time. Values within `TIE_RTOL`
+count as equal.
 """
 
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.hierarchical_sharding.view import TIE
+from planner.models.hierarchical_sharding.view import TIE_RTOL
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Points:
 
     def fitting(self, limit: float | None) -> "Points":
         """Return the points within a memory limit. Of a front, the last of them is the fastest."""
-        return self if limit is None else self.take(self.memory <= limit * (1 + TIE))
+        return self if limit is None else self.take(self.memory <= limit * (1 + TIE_RTOL))
 
 
 NO_POINTS = Points(np.zeros(0), np.zeros(0), np.zeros(0, np.int64), np.zeros(0, np.int64))
@@ -52,8 +52,8 @@ def join_points(*batches: Points) -> Points:
 def merge_front(front: Points, points: Points) -> Points:
     """Return the front of both arguments. A point of `front` wins a tie with a new one."""
     # A new point must beat the fastest point of the front that needs no more memory, if any.
-    smaller_count = np.searchsorted(front.memory, points.memory * (1 + TIE), side="right")
-    time_to_beat = np.append(np.inf, front.time * (1 - TIE))[smaller_count]
+    smaller_count = np.searchsorted(front.memory, points.memory * (1 + TIE_RTOL), side="right")
+    time_to_beat = np.append(np.inf, front.time * (1 - TIE_RTOL))[smaller_count]
     improving = np.flatnonzero(points.time < time_to_beat)
     if not len(improving):
         return front
@@ -67,9 +67,9 @@ def merge_front(front: Points, points: Points) -> Points:
     # The exact front is short; a second sweep over it applies the tolerance.
     survivors: list[int] = []
     for row in exact_front.tolist():
-        if survivors and time[row] >= time[survivors[-1]] * (1 - TIE):
+        if survivors and time[row] >= time[survivors[-1]] * (1 - TIE_RTOL):
             continue  # It is no faster than the previous point.
-        while survivors and memory[row] <= memory[survivors[-1]] * (1 + TIE):
+        while survivors and memory[row] <= memory[survivors[-1]] * (1 + TIE_RTOL):
             survivors.pop()  # The previous point is slower, and no smaller.
         survivors.append(row)
     return merged.take(np.array(survivors))

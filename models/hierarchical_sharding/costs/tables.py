@@ -227,7 +227,7 @@ def state_bytes(view: View, shard_counts: Sequence[FloatArray], keep: bool) -> F
 def buffer_bytes(view: View, shard_counts: Sequence[FloatArray], keep: bool) -> FloatArray:
     """Return the communication buffers per device: one unit of gradients, two of parameters."""
     p, _, g, _ = shard_counts
-    unit = max(layer.unit for layer in view.layers)  # The most parameters gathered at once.
+    unit = max(layer.largest_unit for layer in view.layers)
     scatter = np.where(g > 1, view.gradient_bytes * unit, 0.0)
     if keep:
         return scatter  # The gathered parameters count as state.

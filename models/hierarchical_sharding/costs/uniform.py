@@ -50,12 +50,11 @@ class Variant(NamedTuple):
 
 def variants(view: View) -> tuple[Variant, ...]:
     """Return all variants, in the order that breaks ties."""
-    # `view.keeps` holds the values of `keep` that the user allows. `False` is always added, because
-    # plans with replicated parameters have nothing to gather.
+    # `False` is always added, because plans with replicated parameters have nothing to gather.
     #
     # Of two plans that tie, the first wins. When memory includes the frameworks' own buffers, FSDP2
     # ties `keep=True` with an unsharded secondary copy. `True` is simpler, so it then comes first.
-    keeps = sorted({False, *view.keeps}, reverse=view.counts_framework_memory)
+    keeps = sorted({False, *view.keep_choices}, reverse=view.counts_framework_memory)
     choices = itertools.product(range(len(view.schedules)), keeps, range(len(plan_families(view))))
     return tuple(itertools.starmap(Variant, choices))
 
@@ -96,8 +95,7 @@ class PlanSpace:
                         view, framework, degrees, variant.keep, schedule.activations
                     )
 
-                # `reserve` is the memory that the user sets aside for whatever is not modelled.
-                memory = memory + schedule.activations + view.reserve
+                memory = memory + schedule.activations + view.reserved_memory
 
                 time = objective_time(view, schedule, durations)
                 yield Points(memory, time, batch_start + rows, np.full(len(rows), index))
@@ -151,7 +149,7 @@ def has_uniform_plans(view: View) -> bool:
 
 def uniform_plan_count(view: View) -> int:
     """Return the number of chains times the schedules and `keep` settings."""
-    choices = len(view.schedules) * len({False, *view.keeps})
+    choices = len(view.schedules) * len({False, *view.keep_choices})
     if "any" not in view.frameworks:  # Only chains that the listed frameworks can run count.
         return sum(map(len, candidate_batches(view))) * choices
     return chain_count(view.layers[0].fanout, secondary=view.secondary) * choices
@@ -163,7 +161,7 @@ def verification_size(view: View) -> int:
     # counted. It cannot skip them under a limit on process groups (`communicators`), because a
     # slower copy may reuse a group.
     secondary = view.secondary and view.communicators is not None
-    keep_settings = len({False, *view.keeps})
+    keep_settings = len({False, *view.keep_choices})
     if view.mixed:
         # Layers may be sharded differently. Each class is priced once, for all schedules.
         chains = sum(chain_count(layer.fanout, secondary=secondary) for layer in view.layers)

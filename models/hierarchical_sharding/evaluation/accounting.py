@@ -204,15 +204,15 @@ class CostAccumulator:
         memory["optimizer"] += view.optimizer_bytes * parameters / optimizer_shards
         self.total.updated += parameters / optimizer_shards
 
-        # Parameters that are not kept are gathered in units of up to `layer.unit` parameters. Two
-        # units are in memory at a time: the current one and the prefetched one.
+        # Parameters that are not kept are gathered in units of up to `layer.largest_unit`
+        # parameters. Two units are in memory at a time: the current one and the prefetched one.
         if sharding.keep:
             memory["kept"] += weight_bytes
         elif self._shard_count(layer, sharding.parameters) > 1:
-            buffer = 2 * view.parameter_bytes * layer.unit
+            buffer = 2 * view.parameter_bytes * layer.largest_unit
             self.total.gather_buffer = max(self.total.gather_buffer, buffer)
         if gradient_shards > 1:
-            buffer = view.gradient_bytes * layer.unit
+            buffer = view.gradient_bytes * layer.largest_unit
             self.total.scatter_buffer = max(self.total.scatter_buffer, buffer)
 
         # Each layer is padded to the next multiple of the largest shard count, the optimizer's.

@@ -154,9 +154,9 @@ def _torus(
     machine: MachineArrays, label: IntArray, stages: list[_Stage], volume: float, operation: str
 ) -> Traffic:
     """Return the cost on a torus, whose axes carry the bytes in proportion to their rates."""
-    # `machine.rate` is the bandwidth of one device on each axis, in both directions together.
+    # The device rate of an axis counts both directions together.
     axis_rates = []
-    for stage, rate, fanout in zip(stages, machine.rate, machine.fanout, strict=True):
+    for stage, rate, fanout in zip(stages, machine.device_rate, machine.fanout, strict=True):
         if stage.ring_size == 1:
             axis_rates.append(0.0)
         elif stage.ring_size == fanout:

@@ -170,9 +170,8 @@ def _share_policy_violations(view: View, share: Share, index: int) -> Iterator[V
     sharding = share.sharding
     label = f"`{share.layer}` (share {index})"
 
-    # `view.keeps` lists the allowed values of `keep`. It does not apply to replicated parameters,
-    # which are never gathered.
-    if sharding.keep not in view.keeps and max(sharding.parameters) > 1:
+    # `keep` does not apply to replicated parameters, which are never gathered.
+    if sharding.keep not in view.keep_choices and max(sharding.parameters) > 1:
         where = f"{label}: gathered parameters are {'' if sharding.keep else 'not '}kept"
         yield Violation(code="keep-not-allowed", constraint="policy.keep", where=where)
 

@@ -144,9 +144,8 @@ def framework_costs(
 def out_of_memory(view: View, framework: str, planned: float, extra: float) -> PlanWarning:
     """Return the warning that `planned` bytes plus a framework's `extra` exceed the limit."""
     assert view.memory is not None
-    # `planned` includes `view.reserve`, the bytes set aside for whatever is not modelled. The
-    # framework may use those for its `extra`.
-    needed = planned - view.reserve + extra
+    # `planned` includes the reserved memory, which the framework may use for its `extra`.
+    needed = planned - view.reserved_memory + extra
 
     return PlanWarning(
         code="framework-out-of-memory",

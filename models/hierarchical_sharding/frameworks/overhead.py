@@ -39,7 +39,7 @@ def beyond_reserve(view: View, extra: float) -> float:
     """Return the part of an overhead of `extra` bytes that the reserve does not cover."""
     if extra < 0:
         return extra  # The framework needs less than the plan counts, and that saving is kept.
-    return max(0.0, extra - view.reserve)
+    return max(0.0, extra - view.reserved_memory)
 
 
 def uniform_overheads(
@@ -58,7 +58,7 @@ def uniform_overheads(
         Bytes of activations per device.
     """
     weights = view.parameter_bytes * view.parameters
-    unit = max(layer.unit for layer in view.layers)  # The most parameters gathered at once.
+    unit = max(layer.largest_unit for layer in view.layers)
 
     extra = []
     for p, q, g, o in degrees.tolist():
@@ -72,7 +72,7 @@ def uniform_overheads(
             "gather_buffer": 2 * view.parameter_bytes * unit if max(p) > 1 and not keep else 0.0,
             "scatter_buffer": view.gradient_bytes * unit if max(g) > 1 else 0.0,
             "activations": activations,
-            "reserve": view.reserve,
+            "reserve": view.reserved_memory,
         }
 
         sharding = Sharding(parameters=p, secondary=q, gradients=g, optimizer=o, keep=keep)

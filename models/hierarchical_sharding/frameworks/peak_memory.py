@@ -20,7 +20,7 @@ from collections.abc import Mapping, Sequence
 from planner.models.costs.deepspeed import FLOAT32, zero_buffers
 from planner.models.costs.state.buckets import LONGEST_QUEUE, gradient_buckets
 from planner.models.hierarchical_sharding.plan import Sharding, Share
-from planner.models.hierarchical_sharding.view import TIE, View
+from planner.models.hierarchical_sharding.view import TIE_RTOL, View
 
 ADAM_MOMENTS = 2 * FLOAT32
 """Bytes per parameter of Adam's two moments."""
@@ -85,9 +85,10 @@ def fsdp2_saving(view: View, terms: Mapping[str, float]) -> float:
 def fits(view: View, planned: float, extra: float) -> bool:
     """Return whether `planned` plus `extra` bytes fit in memory; `extra` may use the reserve.
 
-    `view.memory` is `None` if there is no limit, and `TIE` is a tolerance for rounding errors.
+    `view.memory` is `None` if there is no limit.
     """
-    return view.memory is None or planned - view.reserve + extra <= view.memory * (1 + TIE)
+    needed = planned - view.reserved_memory + extra
+    return view.memory is None or needed <= view.memory * (1 + TIE_RTOL)
 
 
 def zero_stage(sharding: Sharding) -> int:
@@ -169,15 +170,14 @@ def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -
     optimizer = updated_parameters * (_moment_bytes(view) + FLOAT32)
     resident = terms["parameters"] + terms["gradients"] + optimizer
 
-    # `view.layers` lists classes of equal layers, and a class's `unit` is the parameters of its
-    # largest unit. Experts are a class of their own, but Megatron-FSDP gathers them with the rest
-    # of their layer. So its unit is taken as the sum over the classes.
-    unit = sum(layer.unit for layer in view.layers if layer.name != "embedding")
+    # Experts are a class of their own, but Megatron-FSDP gathers them with the rest of their layer.
+    # So its unit is taken as the sum over the classes.
+    unit = sum(layer.largest_unit for layer in view.layers if layer.name != "embedding")
 
     # The class `embedding` holds the input embedding and the output layer. These are two matrices
     # only if they are untied and `separate_output` is on; otherwise both sizes below are equal.
     embeddings = [layer for layer in view.layers if layer.name == "embedding"]
-    one_matrix = sum(layer.unit for layer in embeddings)
+    one_matrix = sum(layer.largest_unit for layer in embeddings)
     all_matrices = one_matrix
     if view.separate_output:
         all_matrices = sum(layer.parameters for layer in embeddings)
@@ -213,12 +213,12 @@ def _largest_units(view: View) -> list[float]:
     """
     units = [0.0]
     for layer in view.layers:
-        units.append(layer.unit)
+        units.append(layer.largest_unit)
 
         # A class with more than one unit, for example with several layers, may hold both of them.
-        has_second_unit = layer.count * layer.parameters > layer.unit
+        has_second_unit = layer.count * layer.parameters > layer.largest_unit
         # The embedding and the output layer are at opposite ends of a pass, so they never meet.
         is_split_embedding = view.separate_output and layer.name == "embedding"
         if has_second_unit and not is_split_embedding:
-            units.append(layer.unit)
+            units.append(layer.largest_unit)
     return sorted(units, reverse=True)[:2]

@@ -108,7 +108,7 @@ class MachineArrays:
         return np.cumprod([1, *self.fanout[:-1]])
 
     @cached_property
-    def rate(self) -> FloatArray:
+    def device_rate(self) -> FloatArray:
         """Rate of one device at each level while all devices of its unit share the unit's links."""
         if self.algorithm == "torus":  # Every device has links of its own.
             return self.unit_bandwidth

@@ -48,7 +48,7 @@ def all_reduce_bound(view: View) -> float | None:
     machine = view.machine
     levels = []
     for rate, efficiency, fanout in zip(
-        machine.rate, machine.efficiency, machine.fanout, strict=True
+        machine.device_rate, machine.efficiency, machine.fanout, strict=True
     ):
         if efficiency.constant is not None:  # Always true, as efficiency curves are refused above.
             levels.append((float(rate * efficiency.constant), fanout))

@@ -20,7 +20,7 @@ from planner.models.hierarchical_sharding.costs.uniform import why_not_verifiabl
 from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.proofs.lagrangian import min_allowed_memory
 from planner.models.hierarchical_sharding.proofs.memory_bound import smallest_memory
-from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE_RTOL, View
 
 REASONS = {
     "policy-excludes": (
@@ -77,7 +77,7 @@ def memory_reason(view: View) -> Reason:
 RELAXATIONS: dict[str, dict[str, Any]] = {
     "policy.frameworks": {"frameworks": ("any",)},
     "limits.communicators": {"communicators": None},
-    "policy.keep": {"keeps": (False, True)},
+    "policy.keep": {"keep_choices": (False, True)},
     "policy.secondary": {"secondary": True},
     "policy.mixed": {"mixed": True},
 }
@@ -88,7 +88,7 @@ def excludes_all(view: View, allowed_minimum: float | None) -> bool:
     """Return whether plans of at least `allowed_minimum` bytes do not fit."""
     if allowed_minimum is None:
         return True
-    return view.memory is not None and allowed_minimum > view.memory * (1 + TIE)
+    return view.memory is not None and allowed_minimum > view.memory * (1 + TIE_RTOL)
 
 
 def policy_reasons(view: View, allowed_minimum: float | None) -> tuple[Reason, ...]:
@@ -258,7 +258,7 @@ def _policy_reason(
 def _present_value_text(view: View, field: str) -> str:
     """Return the present value of a field such as `policy.mixed`, as a comma-separated list."""
     # The view has each field under the last part of its path, except for `keep`.
-    attribute = "keeps" if field == "policy.keep" else field.split(".")[-1]
+    attribute = "keep_choices" if field == "policy.keep" else field.split(".")[-1]
     setting = getattr(view, attribute, None)
     values = setting if isinstance(setting, tuple) else (setting,)
     return ", ".join(str(value).lower() for value in values)

@@ -53,7 +53,7 @@ from planner.models.hierarchical_sharding.frameworks.rules import Mask
 from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.proofs.all_reduce import ROUNDINGS
 from planner.models.hierarchical_sharding.proofs.certificate import Multipliers
-from planner.models.hierarchical_sharding.view import TIE, Layers, View
+from planner.models.hierarchical_sharding.view import TIE_RTOL, Layers, View
 
 _CHUNK_ENTRIES = 1 << 22
 """Most entries of a temporary matrix of weighted costs, which bounds its memory to 32 MiB."""
@@ -61,18 +61,15 @@ _CHUNK_ENTRIES = 1 << 22
 
 @dataclass(frozen=True, slots=True)
 class BufferSizes:
-    """The largest units, in parameters, that may be all-gathered and reduce-scattered.
-
-    A layer's `unit` is the most parameters that it gathers at once.
-    """
+    """The largest units, in parameters, that may be all-gathered and reduce-scattered."""
 
     gather_unit: float
     scatter_unit: float
 
     def allowed_buffers(self, layer: Layers) -> list[int]:
         """Return the buffer sets that a layer class may use, as masks of `GATHER` and `SCATTER`."""
-        gathers = (0, GATHER) if layer.unit <= self.gather_unit else (0,)
-        scatters = (0, SCATTER) if layer.unit <= self.scatter_unit else (0,)
+        gathers = (0, GATHER) if layer.largest_unit <= self.gather_unit else (0,)
+        scatters = (0, SCATTER) if layer.largest_unit <= self.scatter_unit else (0,)
         return [gather | scatter for gather in gathers for scatter in scatters]
 
     def allows(self, options: LayerOptions) -> Mask:
@@ -86,7 +83,7 @@ class BufferSizes:
 
 def buffer_cases(view: View) -> tuple[BufferSizes, ...]:
     """Return every combination of buffer sizes; only the largest if memory is unlimited."""
-    units = sorted({0.0, *(layer.unit for layer in view.layers)})
+    units = sorted({0.0, *(layer.largest_unit for layer in view.layers)})
     if view.memory is None:
         return (BufferSizes(units[-1], units[-1]),)
     return tuple(BufferSizes(*pair) for pair in itertools.product(units, repeat=2))
@@ -99,9 +96,8 @@ def has_overlap(view: View) -> bool:
 
 def state_budget(view: View, schedule: Schedule, case: BufferSizes) -> float:
     """Return the bytes available for model state; meaningless if memory is unlimited."""
-    # `TIE` is a tolerance for rounding. The reserve is set aside for whatever is not modelled.
-    limit = (view.memory or 0.0) * (1 + TIE)
-    return limit - schedule.activations - view.reserve - case.memory(view)
+    limit = (view.memory or 0.0) * (1 + TIE_RTOL)
+    return limit - schedule.activations - view.reserved_memory - case.memory(view)
 
 
 def term_weights(schedule: Schedule, duals: Multipliers) -> FloatArray:
@@ -263,7 +259,9 @@ def min_allowed_memory(view: View) -> float | None:
     smallest = float(front.memory.min(initial=np.inf))
 
     if view.mixed:
-        beside_state = min(schedule.activations for schedule in view.schedules) + view.reserve
+        beside_state = (
+            min(schedule.activations for schedule in view.schedules) + view.reserved_memory
+        )
         # Any limit other than `None` makes `buffer_cases` include the smaller buffers.
         state_by_case = min_state_bytes(replace(view, memory=math.inf), _stream_options(view))
         for case, state in state_by_case.items():

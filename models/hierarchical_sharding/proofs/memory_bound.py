@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from planner.models.hierarchical_sharding.frameworks.peak_memory import fsdp2_saving
-from planner.models.hierarchical_sharding.view import TIE, Layers, View
+from planner.models.hierarchical_sharding.view import TIE_RTOL, Layers, View
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,8 +49,8 @@ def smallest_memory(view: View) -> MemoryBreakdown:
 
 
 def is_too_big(view: View) -> bool:
-    """Return whether no plan fits the memory, by `smallest_memory`; `TIE` allows for rounding."""
-    return view.memory is not None and smallest_memory(view).total > view.memory * (1 + TIE)
+    """Return whether no plan fits the memory, by `smallest_memory`."""
+    return view.memory is not None and smallest_memory(view).total > view.memory * (1 + TIE_RTOL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,9 +75,9 @@ class _Footprint:
 def _zero_stage_footprints(view: View, layer: Layers) -> Iterator[_Footprint]:
     """Yield the memory of a class under ZeRO stages 1, 2 and 3 over all its devices.
 
-    The class has `count` layers of `parameters` each, of which at most `unit` are communicated at
-    once. `fanout` gives its branching at each level of the network. The view's `*_bytes` are per
-    parameter.
+    The class has `count` layers of `parameters` each, of which at most `largest_unit` are
+    communicated at once. `fanout` gives its branching at each level of the network. The view's
+    `*_bytes` are per parameter.
     """
     devices = math.prod(layer.fanout)
     parameters = layer.count * layer.parameters
@@ -89,17 +89,17 @@ def _zero_stage_footprints(view: View, layer: Layers) -> Iterator[_Footprint]:
     if devices == 1:
         return
 
-    scatter = view.gradient_bytes * layer.unit
+    scatter = view.gradient_bytes * layer.largest_unit
     stage_2 = dataclasses.replace(stage_1, gradients=gradients / devices, scatter=scatter)
     yield stage_2
 
     # Stage 3 either gathers its parameters again for the backward pass, or keeps them until then.
-    # `view.keeps` has `False` if the policy allows the former, and `True` if it allows the latter.
+    # `keep` is `False` for the former, and `True` for the latter.
     stage_3 = dataclasses.replace(stage_2, parameters=weights / devices)
-    if False in view.keeps:
+    if False in view.keep_choices:
         # The buffer holds two units: the one in use, and the next.
-        yield dataclasses.replace(stage_3, gather=2 * view.parameter_bytes * layer.unit)
-    if True in view.keeps:
+        yield dataclasses.replace(stage_3, gather=2 * view.parameter_bytes * layer.largest_unit)
+    if True in view.keep_choices:
         yield dataclasses.replace(stage_3, kept=weights)
 
 
@@ -134,7 +134,7 @@ def _breakdown(view: View, choice: Sequence[_Footprint]) -> MemoryBreakdown:
         "scatter_buffer": max(option.scatter for option in choice),
         # A schedule is a choice of micro-batch size and recomputation.
         "activations": min(schedule.activations for schedule in view.schedules),
-        "reserve": view.reserve,
+        "reserve": view.reserved_memory,
     }
 
     # With float32 gradients, FSDP2 stores no 16-bit shard of the parameters. It may therefore need

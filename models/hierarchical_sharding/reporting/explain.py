@@ -26,7 +26,7 @@ from planner.models.hierarchical_sharding.proofs.certificate import (
 )
 from planner.models.hierarchical_sharding.proofs.infeasible import FIELDS
 from planner.models.hierarchical_sharding.reporting.levels import link_words, unit_names
-from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE_RTOL, View
 from planner.models.topologies.hierarchy import Hierarchy
 
 BUSY_SHARE = 0.75
@@ -168,8 +168,7 @@ def _time_bottlenecks(
         field = "topology" if upgrade.is_joint else f"topology.levels[{level}].switches"
     else:
         received = mean_received(view, metrics)
-        # `rate` is one device's bytes per second at each level, while all devices send.
-        level = int((received / view.machine.rate).argmax())
+        level = int((received / view.machine.device_rate).argmax())
         field = "topology"
         sentences.append(
             f"The busiest links are {link_words(view.machine, level)}, where each "
@@ -207,7 +206,7 @@ def _best_upgrade(
         faster = instance.model_copy(update={"topology": upgraded})
 
         saving = time - (evaluate(faster, plan).objective.value or time)
-        if saving > best_saving + TIE * time:  # A smaller difference is only a rounding error.
+        if saving > best_saving + TIE_RTOL * time:
             best, best_saving = upgrade, saving
     return best, best_saving
 

@@ -35,7 +35,7 @@ from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.proofs.all_reduce import ROUNDINGS
 from planner.models.hierarchical_sharding.proofs.lagrangian import overprices_uniform_plans
-from planner.models.hierarchical_sharding.view import TIE, Layers, View
+from planner.models.hierarchical_sharding.view import TIE_RTOL, Layers, View
 
 MAX_CANDIDATES = 20_000
 """Limit on the shardings of a class, and on the partial sums compared for one layer."""
@@ -151,9 +151,10 @@ def _layer_costs(
     options = options.with_compute(compute_per_parameter(view, schedule))
 
     # `options.buffers` has a bit flag for each buffer that an option needs. Parameters are gathered
-    # `layer.unit` at a time, and the all-gather buffer holds the current and the prefetched unit.
-    gather = np.where(options.buffers & GATHER, 2 * view.parameter_bytes * layer.unit, 0.0)
-    scatter = np.where(options.buffers & SCATTER, view.gradient_bytes * layer.unit, 0.0)
+    # `layer.largest_unit` at a time, and the all-gather buffer holds the current and the prefetched
+    # unit.
+    gather = np.where(options.buffers & GATHER, 2 * view.parameter_bytes * layer.largest_unit, 0.0)
+    scatter = np.where(options.buffers & SCATTER, view.gradient_bytes * layer.largest_unit, 0.0)
 
     groups = np.zeros(len(options), dtype=np.int64)
     if view.communicators is not None:
@@ -174,8 +175,8 @@ def _fastest(view: View, schedule: Schedule, sums: PartialSums) -> float | None:
     costs, groups = sums
     fits = np.ones(len(costs), dtype=bool)
     if view.memory is not None:
-        used = costs[:, _BYTES].sum(axis=1) + schedule.activations + view.reserve
-        fits &= used <= view.memory * (1 + TIE)
+        used = costs[:, _BYTES].sum(axis=1) + schedule.activations + view.reserved_memory
+        fits &= used <= view.memory * (1 + TIE_RTOL)
     if view.communicators is not None:
         fits &= np.array([bits.bit_count() for bits in groups.tolist()]) <= view.communicators
 

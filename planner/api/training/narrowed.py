@@ -26,7 +26,7 @@ def pinned_paths(result: Result, instance: HeterogeneousTraining) -> list[str]:
 
     paths = [f"search.{name}" for name in pinned_fields(result.plan)]
     paths.append("training.loss_chunks")
-    has_several_pools = len(instance.view.alive) > 1
+    has_several_pools = len(instance.view.nonempty_clusters) > 1
     if has_several_pools and len(result.plan.stages) > 1:
         paths.append("limits.memory_share")
     return paths

@@ -16,7 +16,7 @@ from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
 from planner.formats.format import Format
 from planner.formats.options import Options
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.instance import ExpertPlacement
 
 FORMAT = Format(
@@ -32,7 +32,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     """Write the three maps, with the slots of each expert in ascending order."""
     view = instance.view
     phy2log = maps.placement_of(result, view).reshape(view.layers, -1)
-    logcnt = by_expert(phy2log, view.experts)
+    logcnt = sum_by_expert(phy2log, view.experts)
 
     # Sorting a layer's slots by their expert lists them in the order in which they fill `log2phy`.
     log2phy = np.full((*logcnt.shape, logcnt.max()), -1)

@@ -18,7 +18,7 @@ from planner.formats.options import Options
 from planner.loading.data_files.csv_table import read_csv
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.costs.replicas import by_expert, expert_gpus
+from planner.models.expert_placement.costs.replicas import expert_gpus, sum_by_expert
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import into_slots
 
@@ -36,7 +36,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     """Write the table; raises `CapabilityError` for a plan with replicas."""
     view = instance.view
     placed = maps.placement_of(result, view, filled=False)
-    if by_expert(placed, view.experts).max() > 1:
+    if sum_by_expert(placed, view.experts).max() > 1:
         raise CapabilityError("ExFlow does not support replicas; plan without redundant experts")
 
     gpu_of_expert = expert_gpus(placed, view.experts)

@@ -114,8 +114,8 @@ def _decoder_map(result: Any, view: View, options: Options) -> tuple[IntArray, I
     placed = maps.placement_of(result, view)  # [MoE layer, GPU, slot of the GPU]: the expert.
     moe_layers, layer_count = maps.decoder_rows(view, options)
 
-    # Dense layers need a row too. Theirs lists the experts cyclically over all `width` slots.
-    rows = np.tile(np.arange(view.width) % view.experts, (layer_count, 1))
+    # Dense layers need a row too. Theirs lists the experts cyclically over all slots.
+    rows = np.tile(np.arange(view.slots_per_layer) % view.experts, (layer_count, 1))
     rows[moe_layers] = placed.reshape(view.layers, -1)
     return rows, moe_layers
 
@@ -164,7 +164,7 @@ def _state_settings(view: View, plan: Placement, launch: Launch) -> None:
 
 def _state_balances(view: View, plan: Placement, launch: Launch) -> None:
     """Log the load balance under each way in which the server may choose among replicas."""
-    gpus_per_node = np.bincount(view.node)  # `view.node` has the node of each GPU.
+    gpus_per_node = np.bincount(view.node_of_gpu)
     if gpus_per_node.min() != gpus_per_node.max():
         log.warning(
             "SGLang assumes equal nodes. It starts only if `--nnodes` divides `--tp-size`, and "
@@ -225,7 +225,9 @@ def _lp_shares(view: View, plan: Placement) -> FloatArray:
     # that are pinned to each, and every rank is taken to send the same number of tokens.
     # `run_totals` gives each replica the sum over all replicas of its expert.
     replicas = Replicas(placed)
-    pinned_share = Nearest(ranks=view.gpus, node=view.node).pinned(replicas) / view.gpus
+    pinned_share = (
+        Nearest(ranks=view.gpus, node_of_gpu=view.node_of_gpu).pinned(replicas) / view.gpus
+    )
     unpinned_share = 1 - run_totals(replicas.is_first, pinned_share)
 
     # `replicas.slot` is each replica's index in the flattened array.

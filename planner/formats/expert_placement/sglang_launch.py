@@ -61,7 +61,10 @@ def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
     needs_deepep = not shards_shared_expert and not family.can_replicate_shared_expert
     uses_deepep = plans_deepep or needs_deepep
 
-    flags = [f"--ep-size {view.gpus}", f"--ep-num-redundant-experts {view.width - view.experts}"]
+    flags = [
+        f"--ep-size {view.gpus}",
+        f"--ep-num-redundant-experts {view.slots_per_layer - view.experts}",
+    ]
     if view.has_replicas:
         flags.append(f"--ep-dispatch-algorithm {'lp' if uses_lp else 'dynamic'}")
     if uses_deepep:

@@ -40,7 +40,7 @@ from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.input.array_checks import ids_of
 from planner.models.expert_placement.input.fields import MAX_SIZE
 
@@ -184,7 +184,7 @@ class _Recording:
             raise ValueError(f"the counts of pass {pass_id} do not fit the map of the dump")
 
         # Add up the slots of each expert: [layers, slots] becomes [layers, experts].
-        loads = by_expert(placement, int(placement.max()) + 1, slot_loads).astype(np.int64)
+        loads = sum_by_expert(placement, int(placement.max()) + 1, slot_loads).astype(np.int64)
         self.pass_loads[pass_id] = self.pass_loads.get(pass_id, 0) + loads
 
     def skipped_passes_note(self) -> str:

@@ -40,7 +40,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
 
     lines = [
         f"# Needs moe_expert_parallel_size: {view.gpus} and enable_attention_dp: true.",
-        f"num_slots: {view.width}",
+        f"num_slots: {view.slots_per_layer}",
         "layer_updates_per_iter: 0",
         "initial_global_assignments:",
         *(f"  {layer}: {row}" for layer, row in zip(layers, rows, strict=True)),

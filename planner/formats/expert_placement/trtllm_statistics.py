@@ -39,7 +39,7 @@ from planner.formats.yaml_writer import InstanceData
 from planner.loading.documents.json_reader import unique_keys
 from planner.loading.documents.text import decode
 from planner.models.base.arrays import IntArray
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.input.fields import MAX_SIZE
 
 FORMAT = Format(
@@ -155,7 +155,7 @@ def _through_placement(
 
     # Row i of `counts` [n, slots] is summed by the experts in `placement[placement_row[i]]`.
     placement_row = np.searchsorted(placed_layers, layers)
-    tokens = by_expert(placement[placement_row], experts, counts)
+    tokens = sum_by_expert(placement[placement_row], experts, counts)
     note(f"The counts of {slots} slots are mapped to {experts} experts through `{path.name}`.")
     return tokens.astype(counts.dtype)
 

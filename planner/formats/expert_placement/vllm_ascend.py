@@ -68,7 +68,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
 
 def _write_snapshot(result: Any, view: View, path: Path) -> list[Path]:
     """Write the newer format, whose runner rotates through the replicas token by token."""
-    redundant = view.width - view.experts  # `width` counts the slots of a layer on all GPUs.
+    redundant = view.slots_per_layer - view.experts
     target = {
         "num_logical_experts": view.experts,
         "num_redundant_experts": redundant,

@@ -98,8 +98,8 @@ def _limits(launch: Launch, layout: "Layout", layers: list[int]) -> list[feature
 
     # If the available clusters have no common RDMA fabric, the fix is to keep only the largest.
     view = launch.view
-    if features.lacks_common_rdma(launch, view.alive):
-        _, *smaller = sorted(view.alive, key=lambda index: -view.clusters[index].gpus)
+    if features.lacks_common_rdma(launch, view.nonempty_clusters):
+        _, *smaller = sorted(view.nonempty_clusters, key=lambda index: -view.clusters[index].gpus)
         affects_plan = features.lacks_common_rdma(launch, launch.used_clusters)
         changes = (f"clusters[{index}].nodes=0" for index in smaller)
         what = "clusters without a common RDMA fabric"

@@ -142,8 +142,8 @@ def _pipeline_limits(
     """Return what Holmes' pipeline lacks, each with whether the plan uses it and the fix."""
     # The number of stages must divide the layers, and the fix lists such divisors. A pipeline uses
     # a single network, so RDMA clusters that only TCP joins should have one stage each; the fix
-    # then lists at most two stages. It considers all clusters that have nodes (`alive`).
-    max_stages = 2 if features.lacks_common_rdma(launch, launch.view.alive) else None
+    # then lists at most two stages. It considers all clusters that have nodes.
+    max_stages = 2 if features.lacks_common_rdma(launch, launch.view.nonempty_clusters) else None
     stage_limit = features.dividing(
         "pipeline", launch.stage_count, count=layer_count, what="layers", most=max_stages
     )

@@ -159,7 +159,7 @@ def _attach(measured: Sequence[Measured], note: str, options: Options) -> Instan
 
     machine = sharding_instance.view.machine
     index = _level_index(machine.names, options)
-    rate = float(machine.rate[index])  # A device's peak bandwidth at that level, in B/s.
+    rate = float(machine.device_rate[index])  # A device's peak bandwidth at that level, in B/s.
     if "rate" in options:
         rate = options.quantity("rate", RATE, "1 GB/s")
 

@@ -41,10 +41,10 @@ def may_choose_periods(instance: EntanglementScheduling) -> bool:
     view = instance.view
     # Other periods are tried only if all of these hold:
     # - The generations are fitted, so that they can follow other periods.
-    # - No `spare` qubits remain to be allocated to the nodes, which EDF cannot do.
+    # - No spare qubits remain to be allocated to the nodes, which EDF cannot do.
     # - The objective is to admit demands, which is what EDF aims at.
     # - The user has not written the periods in the input.
-    if not view.is_fitted or view.network.spare or instance.objective == "latency":
+    if not view.is_fitted or view.network.spare_qubits or instance.objective == "latency":
         return False
     return not view.instance._is_written("limits.periods")
 

@@ -101,8 +101,8 @@ def root_bound(view: View, run: Run) -> CertifiedBound:
 def any_protocol_bound(view: View, run: Run) -> CertifiedBound:
     """Return the best bound that holds for all plans, not only for candidate protocols.
 
-    In general, only the node-use bound does. But a rigid workload (`view.is_rigid`) states its use
-    of qubits directly, and has no other protocols, so there the LP itself is such a bound.
+    In general, only the node-use bound does. But a rigid workload (`view.is_rigid`) states
+    its use of qubits directly, and has no other protocols, so there the LP itself is such a bound.
     """
     if view.instance.objective == "latency":
         value = chain_bound(view)

@@ -171,8 +171,10 @@ def is_quick(instance: EntanglementScheduling) -> bool:
 
 def has_many_demands(instance: EntanglementScheduling) -> bool:
     """Return whether `lns` may improve on a single model: many demands, and no qubit budget."""
-    # `spare` is the number of qubits of a budget that are still to be allocated to the nodes.
-    return len(instance.view.demands) > INITIAL_NEIGHBOURHOOD and not instance.view.network.spare
+    return (
+        len(instance.view.demands) > INITIAL_NEIGHBOURHOOD
+        and not instance.view.network.spare_qubits
+    )
 
 
 def _prefers_lns(instance: EntanglementScheduling) -> bool:

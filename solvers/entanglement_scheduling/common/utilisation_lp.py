@@ -102,8 +102,7 @@ def solve_pool_lp(
     from planner.solvers.engines.highs import solve_lp
 
     row_lower, row_upper = row_bounds
-    spare = view.network.spare
-    if not spare:
+    if not view.network.spare_qubits:
         column_lower = np.zeros(len(cost))
         return solve_lp(cost, matrix, row_lower, row_upper, column_lower, column_upper, run=run)
 
@@ -112,11 +111,11 @@ def solve_pool_lp(
     nodes = len(view.network.names)
     withheld = sparse.eye_array(matrix.shape[0], 2 * nodes, format="csc")[:, COMMUNICATION_POOLS]
     matrix = sparse.block_array([[matrix, withheld], [None, np.ones((1, nodes))]], format="csc")
-    row_lower = np.append(row_lower, (nodes - 1) * spare)
+    row_lower = np.append(row_lower, (nodes - 1) * view.network.spare_qubits)
     row_upper = np.append(row_upper, np.inf)
     cost = np.append(cost, np.zeros(nodes))
     column_lower = np.zeros(len(cost))
-    column_upper = np.append(column_upper, np.full(nodes, spare))
+    column_upper = np.append(column_upper, np.full(nodes, view.network.spare_qubits))
 
     outcome = solve_lp(cost, matrix, row_lower, row_upper, column_lower, column_upper, run=run)
     values = None if outcome.values is None else outcome.values[:-nodes]

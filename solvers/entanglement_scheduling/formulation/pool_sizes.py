@@ -103,11 +103,10 @@ def _add_one_protocol(model: Any, view: View, jobs: JobSet, *, is_relaxed: bool)
         literals = [model.new_bool_var("") for _ in job.modes]
         model.add_linear_constraint(sum(literals), int(job.mandatory), 1)
         for mode, literal in zip(job.modes, literals, strict=True):
-            # The shape says when the protocol holds which qubits; `busy` sums its qubit-slots.
             shape = view.shapes[job.demand][mode.alternative]
             peak = peak_use(shape, pools)
             # Reserving the peak for the whole period makes any start times feasible.
-            reserved = shape.busy(pools) if is_relaxed else peak * job.period
+            reserved = shape.qubit_slots(pools) if is_relaxed else peak * job.period
             choices.append(Choice(literal, job, mode, peak, reserved))
     return choices
 
@@ -149,5 +148,5 @@ def min_sizes(view: View) -> IntArray:
 
 
 def total_budget(view: View) -> int:
-    """Return the qubit budget: the `minimum` of each node, plus the `spare` qubits to allocate."""
-    return int(view.network.minimum.sum()) + view.network.spare
+    """Return the qubit budget: the `minimum` of each node, plus the spare qubits to allocate."""
+    return int(view.network.minimum.sum()) + view.network.spare_qubits

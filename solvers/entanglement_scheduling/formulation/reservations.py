@@ -8,7 +8,7 @@ Sets and data
     j          demands, with value v_j
     k          candidates of j, which hold h_jkn memories at node n
     n          nodes, each with at least C_n qubits (`network.minimum`)
-    S          further qubits that may go to any node (`network.spare`); 0 without a `qubit_budget`
+    S          spare qubits, which may go to any node; 0 without a `qubit_budget`
 
 Variables
     admitted   a_j in {0, 1}, and 1 for a mandatory demand
@@ -91,7 +91,7 @@ def add_budget(ilp: ReservationModel, network: Network) -> None:
     """(3) All nodes together have no more qubits than the budget."""
     import pulp
 
-    budget = int(network.minimum.sum()) + network.spare
+    budget = int(network.minimum.sum()) + network.spare_qubits
     ilp.model.addConstraint(pulp.lpSum(ilp.qubits.values()) <= budget, "budget")
 
 

@@ -100,8 +100,7 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
         return with_remark(parts, remark)
 
     note = "shortest routes, first come first served"
-    # If a budget leaves spare qubits to allocate, `even` is the network with an even allocation.
-    if view.network.even:
+    if view.network.evenly_allocated:
         note = f"{note}, on an even allocation"
     baseline = Baseline(
         name="plain reservations",

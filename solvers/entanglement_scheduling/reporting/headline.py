@@ -10,7 +10,7 @@ of its table, a remark, and labelled rows of details. There is one for each kind
 
 `plan.demand` lists the admitted demands, and an `Outcome` has the plan's objective `value` and its
 metrics. A demand's rate counts delivered pairs if `view.counts_pairs`, and otherwise attempts,
-which may fail. Rigid tasks (`view.is_rigid`) are demands that are given by their qubit usage alone.
+which may fail.
 """
 
 from collections.abc import Iterator
@@ -70,7 +70,7 @@ def _allocation(
     """Return the headline of an allocation of memories for random requests."""
     memories = f"{plan.memories.sum():,} memories"
     routers = counted(len(plan.routers), "router")
-    if instance.view.network.spare > 0:  # A budget has qubits beyond the nodes' minimums.
+    if instance.view.network.spare_qubits > 0:
         decision = f"Share {memories} among {routers}, {span(plan.memories)} each"
         reason = ""
         baselines = [Baseline(name="an even allocation", method="even")]

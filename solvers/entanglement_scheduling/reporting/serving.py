@@ -5,8 +5,7 @@ serves. `with_comparison` adds the rejected demands and the baselines. Planning 
 finding why demands are rejected take time, so both are deferred to `Headline.refined`.
 
 A demand's rate counts delivered pairs if `view.counts_pairs`, and otherwise attempts, which may
-fail. If `view.is_rigid`, the demands are *tasks*, which are given by their qubit usage alone and
-have no fidelity.
+fail. Rigid tasks have no fidelity.
 """
 
 from collections.abc import Callable

@@ -39,20 +39,19 @@ FIRST_STEP_DIVISOR = 6
 
 def even_answer(network: Network) -> Answer:
     """Return the even allocation, or the given memories if there is no budget."""
-    # `network.even` is the network with its spare memories spread evenly, or `None` without any.
     # `communication` is the number of memories of each router.
-    memories = (network.even or network).communication
+    memories = (network.evenly_allocated or network).communication
     return Answer(plan=AllocationPlan(routers=network.names, memories=memories))
 
 
 def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the best allocation found from two starts: by load, and even if that is better."""
     network, traffic = instance.view.network, instance.view.traffic
-    if network.even is None:  # No spare memories are left to allocate.
+    if network.evenly_allocated is None:  # No spare memories are left to allocate.
         return even_answer(network)
 
     answer = even_answer(network)
-    even = network.even.communication
+    even = network.evenly_allocated.communication
     with suppress(StoppedError):
         for memories, grants in _improvements(traffic, network.minimum, even, run):
             answer = Answer(plan=AllocationPlan(routers=network.names, memories=memories))

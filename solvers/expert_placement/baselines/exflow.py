@@ -36,14 +36,14 @@ def solve(view: View, run: Run) -> Answer:
     run.report("build", answer=answer_of(view, into_slots(view, gpu_of)))
 
     outcomes = []
-    node_of = view.node[gpu_of]
+    node_of = view.node_of_gpu[gpu_of]
     if view.nodes > 1:
         # All layers start alike, so layer 0 gives the initial partition.
         node_of, outcome = _partition(counts, node_of[0], ilp_run.part(NODE_TIME_SHARE))
         outcomes.append(outcome)
 
     layer = np.arange(view.layers)[:, None]
-    node_sizes = np.bincount(view.node)
+    node_sizes = np.bincount(view.node_of_gpu)
     for node, gpus in enumerate(node_sizes):
         # Select the node's m experts [L, m] and the tokens [L - 1, m, m] between them.
         _, flat_experts = np.nonzero(node_of == node)

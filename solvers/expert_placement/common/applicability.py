@@ -3,10 +3,10 @@
 A function `refuses_...` returns why a method does not support the instance, or `None` if it does.
 `packing` is the exact method for the objectives on GPU load, and `balance` their local search.
 
-The functions read `instance.view`. Its `slots` are those of one GPU in one layer, and its `width`
-those of a whole layer. With `fills_slots`, replicas fill the spare slots; otherwise each expert is
-placed once. `sums_steps` means that the objective adds up the peaks of several steps, and
-`counts_moves` that moves have a price or a limit.
+The functions read `instance.view`. Its `slots` are those of one GPU in one layer. With
+`may_replicate`, replicas fill the spare slots; otherwise each expert is placed once. `sums_steps`
+means that the objective adds up the peaks of several steps, and `counts_moves` that moves have a
+price or a limit.
 """
 
 from planner.models.expert_placement.instance import ExpertPlacement
@@ -25,14 +25,19 @@ _MAX_QUICK_RECORDS = 500_000
 
 def refuses_pins(instance: ExpertPlacement) -> str | None:
     """Refuse an instance that restricts experts to some GPUs."""
-    return None if instance.view.allowed is None else "it does not support `pin`"
+    return None if instance.view.pin_mask is None else "it does not support `pin`"
 
 
 def refuses_assignment(instance: ExpertPlacement) -> str | None:
     """Refuse an instance that is not one linear assignment per pair of layers."""
     view = instance.view
     # `is_uniform` means that all GPUs are equally far apart, and `peak_to_average` is the load cap.
-    if view.slots > 1 or view.fills_slots or not view.is_uniform or instance.limits.peak_to_average:
+    if (
+        view.slots > 1
+        or view.may_replicate
+        or not view.is_uniform
+        or instance.limits.peak_to_average
+    ):
         return "it needs one slot per GPU, equal distances, no replicas and no load cap"
     return refuses_pins(instance)
 
@@ -49,8 +54,8 @@ def refuses_packing(instance: ExpertPlacement) -> str | None:
     """Refuse an instance that is too large for the exact packing."""
     view = instance.view
     # A limit on the total moves couples all layers into one program.
-    coupled_slots = 0 if instance.limits.moves is None else view.layers * view.width
-    if view.width > _MAX_PACKING_WIDTH or coupled_slots > _MAX_PACKING_COUPLED_SLOTS:
+    coupled_slots = 0 if instance.limits.moves is None else view.layers * view.slots_per_layer
+    if view.slots_per_layer > _MAX_PACKING_WIDTH or coupled_slots > _MAX_PACKING_COUPLED_SLOTS:
         return (
             "it handles up to 96 slots per layer, and 1024 in total if moves are limited; use "
             "`balance`"
@@ -79,8 +84,8 @@ def _is_small_for_total_load(instance: ExpertPlacement) -> bool:
     view = instance.view
     # With `split: uneven`, the replicas' shares of the tokens are further variables.
     if view.counts_moves or instance.split == "uneven":
-        return view.width <= 16 and view.layers * view.width <= 48
-    return view.width <= 16
+        return view.slots_per_layer <= 16 and view.layers * view.slots_per_layer <= 48
+    return view.slots_per_layer <= 16
 
 
 def _is_small_for_step_load(instance: ExpertPlacement) -> bool:
@@ -91,7 +96,7 @@ def _is_small_for_step_load(instance: ExpertPlacement) -> bool:
     """
     view = instance.view
     peak_count = view.layers * view.profile.step_count
-    if view.gpus <= 4 and view.width <= 10 and peak_count <= 12:
+    if view.gpus <= 4 and view.slots_per_layer <= 10 and peak_count <= 12:
         return True
 
     # Those limits are for the ILP. The branch and bound of `step_packings` reaches further, but it
@@ -102,7 +107,9 @@ def _is_small_for_step_load(instance: ExpertPlacement) -> bool:
     # It is slow if it must try many orders of the GPUs. Their order does not matter if replicas
     # take equal shares and all GPUs are in one class of interchangeable ones.
     has_few_gpu_orders = view.gpus <= 4 or (view.splits_evenly and len(view.gpu_classes) == 1)
-    return has_few_gpu_orders and view.width <= 12 and view.layers <= 4 and peak_count <= 48
+    return (
+        has_few_gpu_orders and view.slots_per_layer <= 12 and view.layers <= 4 and peak_count <= 48
+    )
 
 
 def may_close_gap(instance: ExpertPlacement) -> bool:
@@ -113,15 +120,17 @@ def may_close_gap(instance: ExpertPlacement) -> bool:
     # and some tokens are held out for `evaluation`.
     plans_for_future = view.sums_steps or (view.evaluation is not None and view.can_steady)
 
-    # If `groups` of experts must each stay on one node, each node is packed on its own.
-    independent_packings = view.nodes if view.groups else 1
-    return view.width <= packings.MAX_SLOTS * independent_packings and not plans_for_future
+    # If groups of experts must each stay on one node, each node is packed on its own.
+    independent_packings = view.nodes if view.confined_groups else 1
+    return (
+        view.slots_per_layer <= packings.MAX_SLOTS * independent_packings and not plans_for_future
+    )
 
 
 def refuses_exflow(instance: ExpertPlacement) -> str | None:
     """Refuse an instance that ExFlow's program cannot express, or that makes it too large."""
     view = instance.view
-    if view.fills_slots or view.width != view.experts:
+    if view.may_replicate or view.slots_per_layer != view.experts:
         return "ExFlow supports neither replicas nor empty slots"
 
     # Each pair of experts with tokens between them has two rows per GPU.
@@ -137,7 +146,7 @@ def refuses_exflow(instance: ExpertPlacement) -> str | None:
 def refuses_eplb(instance: ExpertPlacement) -> str | None:
     """Refuse empty slots and pins, which EPLB does not have."""
     view = instance.view
-    if not view.fills_slots and view.width > view.experts:
+    if not view.may_replicate and view.slots_per_layer > view.experts:
         return "EPLB leaves no slot empty; use `contiguous`"
     return refuses_pins(instance)
 
@@ -154,5 +163,5 @@ def refuses_current(instance: ExpertPlacement) -> str | None:
 def is_small_instance(instance: ExpertPlacement) -> bool:
     """Return whether the model and its recording are so small that any heuristic is quick."""
     view = instance.view
-    has_few_slots = view.layers * view.width <= _MAX_QUICK_SLOTS
+    has_few_slots = view.layers * view.slots_per_layer <= _MAX_QUICK_SLOTS
     return has_few_slots and view.profile.records.size <= _MAX_QUICK_RECORDS

@@ -80,8 +80,8 @@ def take_by_row(values: IntArray, indices: IntArray) -> IntArray:
 
 def eplb_placement(view: View, loads: FloatArray) -> IntArray:
     """Return `eplb` for `loads` [L, E] on an instance's GPUs, ignoring speeds, pins and moves."""
-    if view.groups:  # The number of expert groups if each must stay on one node, and otherwise 0.
-        return eplb(loads, view.gpus, view.slots, view.groups, view.nodes)
+    if view.confined_groups:
+        return eplb(loads, view.gpus, view.slots, view.confined_groups, view.nodes)
     return eplb(loads, view.gpus, view.slots)
 
 

@@ -2,7 +2,7 @@
 
 A *pin* restricts an expert to some GPUs: the mask `allowed` [G, E] says which of G GPUs may hold
 which of E experts. A layer [G, c] holds the expert in each of a GPU's c slots, or -1 for none, and
-a placement [L, G, c] has L layers. The instance's masks are `view.allowed` [L, G, E], which is
+a placement [L, G, c] has L layers. The instance's masks are `view.pin_mask` [L, G, E], which is
 `None` without pins. `holdings` turns slots [..., c] into the mask [..., E] of the experts in them.
 
 `repair_pins` repairs a whole placement by linear assignment. `repair_by_swaps` changes the GPUs'
@@ -16,7 +16,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.costs.loads import slot_loads
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.proofs.pinned import group_nodes
 from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.expert_placement.common.symmetry import linear_assignment
@@ -37,14 +37,14 @@ def pin_violations(allowed: BoolArray, placed: IntArray) -> BoolArray:
 def repair_pins(view: View, placed: IntArray) -> IntArray:
     """Return the placement [L, G, c] repaired for its pins; raises `GroupAssignmentError`.
 
-    If `view.groups` is not 0, the experts form that many *groups* of consecutive experts, each of
-    which must stay on one node. Assigning the groups to nodes then narrows the mask.
+    If `view.confined_groups` is not 0, the experts form that many *groups* of consecutive experts,
+    each of which must stay on one node. Assigning the groups to nodes then narrows the mask.
     """
-    if view.allowed is None:
+    if view.pin_mask is None:
         return placed
 
-    needs_repair = pin_violations(view.allowed, placed).any(axis=(1, 2))
-    if view.groups:
+    needs_repair = pin_violations(view.pin_mask, placed).any(axis=(1, 2))
+    if view.confined_groups:
         # Check every layer, even one that breaks no pin. Its assignment of groups to nodes may
         # still leave a GPU with too few permitted experts to fill its slots with different ones.
         needs_repair = np.ones(len(placed), dtype=bool)
@@ -67,23 +67,23 @@ def _candidate_masks(view: View, layer: int, slots: IntArray) -> Iterator[BoolAr
     With groups, the first mask keeps together the groups that share a node in `slots`. The later
     masks come from random assignments.
     """
-    if not view.groups:
-        assert view.allowed is not None
-        yield view.allowed[layer]
+    if not view.confined_groups:
+        assert view.pin_mask is not None
+        yield view.pin_mask[layer]
         return
 
     yield pinned_group_mask(view, layer, _groups_by_node(view, slots))
 
     rng = np.random.default_rng(layer)
     for _ in range(GROUP_ATTEMPTS):
-        yield assign_groups(view, layer, rng.random((view.nodes, view.groups)))
+        yield assign_groups(view, layer, rng.random((view.nodes, view.confined_groups)))
 
 
 def _groups_by_node(view: View, slots: IntArray) -> IntArray:
     """Return the groups [nodes, groups per node] that the layer `slots` [G, c] has on each node."""
-    group_size = view.experts // view.groups
+    group_size = view.experts // view.confined_groups
     group_of_slot = slots.reshape(view.nodes, -1) // group_size
-    node_holds_group = holdings(group_of_slot, view.groups)  # [nodes, groups]
+    node_holds_group = holdings(group_of_slot, view.confined_groups)  # [nodes, groups]
     _, held_groups = np.nonzero(node_holds_group)  # These come node by node.
     return held_groups.reshape(view.nodes, -1)
 
@@ -94,20 +94,20 @@ def assign_groups(view: View, layer: int, preference: FloatArray) -> BoolArray:
     The assignment satisfies the pins if it can, and then maximises `preference` [nodes, groups].
     """
     costs = -1.0 * preference
-    if view.allowed is not None:
+    if view.pin_mask is not None:
         # `group_nodes` [nodes, groups] says whether each expert of a group may use some GPU of a
         # node. Putting a group on any other node outweighs all preferences together.
-        costs[~group_nodes(view, layer)] += (np.ptp(preference) + 1) * view.groups
+        costs[~group_nodes(view, layer)] += (np.ptp(preference) + 1) * view.confined_groups
 
     # `linear_assignment` returns a column for each row. A node has one column per group it takes.
-    groups_per_node = view.groups // view.nodes
+    groups_per_node = view.confined_groups // view.nodes
     column_costs = costs.T.repeat(groups_per_node, axis=1)  # [groups, columns]
     node_of_group = linear_assignment(column_costs) // groups_per_node
-    node_of_expert = node_of_group.repeat(view.experts // view.groups)
-    is_on_its_node = view.node[:, None] == node_of_expert  # `view.node` [G] is each GPU's node.
-    if view.allowed is None:
+    node_of_expert = node_of_group.repeat(view.experts // view.confined_groups)
+    is_on_its_node = view.node_of_gpu[:, None] == node_of_expert
+    if view.pin_mask is None:
         return np.asarray(is_on_its_node)
-    return np.asarray(is_on_its_node & view.allowed[layer])
+    return np.asarray(is_on_its_node & view.pin_mask[layer])
 
 
 def pinned_group_mask(view: View, layer: int, assignment: IntArray) -> BoolArray:
@@ -119,7 +119,7 @@ def pinned_group_mask(view: View, layer: int, assignment: IntArray) -> BoolArray
     reordered = assignment[linear_assignment(conflicts.astype(float))]
 
     # Then move single groups where the pins still demand it; the others prefer to stay.
-    node_holds_group = holdings(reordered, view.groups)
+    node_holds_group = holdings(reordered, view.confined_groups)
     return assign_groups(view, layer, preference=node_holds_group.astype(float))
 
 
@@ -132,7 +132,9 @@ def repair_layer_pins(
         return None
     distinct = view.fields.limits.distinct_gpus
     weights = view.profile.weights[layer]
-    return repair_by_assignment(allowed, slots, weights, distinct=distinct, fills=view.fills_slots)
+    return repair_by_assignment(
+        allowed, slots, weights, distinct=distinct, fills=view.may_replicate
+    )
 
 
 def repair_by_assignment(
@@ -237,7 +239,7 @@ def _fix_one_replica(
 
     # Way 2: the substitute is the expert with the highest load per replica that may take the slot.
     # It must not overwrite the last replica of the misplaced expert.
-    replica_counts = by_expert(placed, experts)  # [n, E]
+    replica_counts = sum_by_expert(placed, experts)  # [n, E]
     substitute = np.where(may_replace, weights / replica_counts, -1).argmax(axis=1)
     can_substitute = may_replace[layer, substitute] & (replica_counts[layer, misplaced] > 1)
 
@@ -260,11 +262,11 @@ def padded_pins(view: View) -> BoolArray | None:
 
     Each spare slot is represented by a dummy expert, which may be on any GPU.
     """
-    if view.allowed is None:
+    if view.pin_mask is None:
         return None
-    spare_slots = view.width - view.experts  # G c - E
+    spare_slots = view.slots_per_layer - view.experts
     padding = ((0, 0), (0, spare_slots), (0, 0))
-    return np.pad(view.allowed.swapaxes(1, 2), padding, constant_values=True)
+    return np.pad(view.pin_mask.swapaxes(1, 2), padding, constant_values=True)
 
 
 def may_swap(allowed: BoolArray, gpu_of: IntArray) -> BoolArray:

@@ -38,7 +38,7 @@ def best_shares(view: View, placed: IntArray, run: Run) -> FloatArray | None:
     # Slots, GPUs and experts are numbered consecutively over all layers.
     slot = np.arange(slot_count)
     gpu_of_slot = slot // view.slots
-    layer_of_slot = slot // view.width
+    layer_of_slot = slot // view.slots_per_layer
     expert_of_slot = layer_of_slot * view.experts + placed.ravel()
 
     # The columns are s and then z. There is a row for each expert, then for each step and GPU.

@@ -74,7 +74,7 @@ def _are_classes_interchangeable(view: View) -> bool:
     classes = view.gpu_classes
     has_equal_sizes = len({len(gpus) for gpus in classes}) == 1
     has_equal_speeds = np.ptp(view.speed) == 0
-    has_pins = view.allowed is not None  # Pins restrict experts to particular GPUs.
+    has_pins = view.pin_mask is not None
     if not has_equal_sizes or not has_equal_speeds or has_pins:
         return False
     if view.fields.objective not in _LAYER_COUPLING_OBJECTIVES:
@@ -99,8 +99,9 @@ def relabelled(view: View, placed: IntArray) -> IntArray:
         return placed
 
     # `overlap` [L, G, G] counts the experts that a GPU of `placed` shares with a current GPU.
-    # `holdings` and `view.held` are their masks [L, G, experts] of which GPU holds which expert.
-    overlap = holdings(placed, view.experts).astype(np.float64) @ view.held.swapaxes(1, 2)
+    # `holdings` and `view.held_now` are their masks [L, G, experts] of which GPU holds which
+    # expert.
+    overlap = holdings(placed, view.experts).astype(np.float64) @ view.held_now.swapaxes(1, 2)
     symmetry = Symmetry.of(view)
     result = np.empty_like(placed)
     if view.fields.objective in _LAYER_COUPLING_OBJECTIVES:

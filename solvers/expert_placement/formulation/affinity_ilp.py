@@ -98,10 +98,10 @@ def _partition(problem: pulp.LpProblem, layers: int, sizes: list[int]) -> Member
 
 
 def _by_node(view: View, n: Members) -> Members:
-    """Return n summed over the GPUs of each node; `view.node` gives the node of each GPU."""
+    """Return n summed over the GPUs of each node."""
     on_node = np.empty((view.layers, view.experts, view.nodes), dtype=object)
     for layer, expert, node in np.ndindex(on_node.shape):
-        on_node[layer, expert, node] = pulp.lpSum(n[layer, expert, view.node == node])
+        on_node[layer, expert, node] = pulp.lpSum(n[layer, expert, view.node_of_gpu == node])
     return on_node
 
 
@@ -130,9 +130,9 @@ def add_crossing(problem: pulp.LpProblem, a: FloatArray, n: Members, name: str) 
 
 def add_pin(view: View, n: Members) -> None:
     """(4) A pinned expert is on no other GPU; these are bounds of variables, not rows."""
-    if view.allowed is None:  # Without pins there is no mask [layer, GPU, expert].
+    if view.pin_mask is None:
         return
-    for layer, gpu, expert in np.argwhere(~view.allowed).tolist():
+    for layer, gpu, expert in np.argwhere(~view.pin_mask).tolist():
         n[layer, expert, gpu].upBound = 0
 
 

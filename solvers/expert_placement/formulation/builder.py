@@ -24,7 +24,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import PlanWarning
 from planner.models.expert_placement.costs.loads import slot_loads
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.evaluation.metric_values import OBJECTIVES
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement, into_slots
@@ -123,9 +123,7 @@ def _refuses_load(view: View, *, has_given_counts: bool = False) -> str | None:
 
 
 def _refuses_affinity(view: View) -> str | None:
-    slots_per_layer = view.width
-    may_replicate = view.fills_slots
-    if may_replicate or slots_per_layer != view.experts:
+    if view.may_replicate or view.slots_per_layer != view.experts:
         return "for affinity it supports neither replicas nor empty slots"
     if _level_costs(view) is None:
         return "for affinity it needs one cost within nodes and a higher one between them"
@@ -142,7 +140,7 @@ def _level_costs(view: View) -> tuple[float, float] | None:
     The result is `None` if these two costs do not describe all distances between GPUs.
     """
     is_other_gpu = ~np.eye(view.gpus, dtype=bool)
-    is_other_node = view.node[:, None] != view.node
+    is_other_node = view.node_of_gpu[:, None] != view.node_of_gpu
     largest = float(view.distance.max())
     gpu_cost = float(view.distance[is_other_gpu].min(initial=largest))
     node_cost = largest - gpu_cost
@@ -160,7 +158,7 @@ def _linear(instance: ExpertPlacement, around: Placement | None = None) -> Formu
 
     if not _is_complete(view, around):
         raise CapabilityError("`around` must fill every slot of this instance, with every expert")
-    replicas = by_expert(around.by_gpu(view), view.experts).astype(np.int64)
+    replicas = sum_by_expert(around.by_gpu(view), view.experts).astype(np.int64)
     return replace(
         _load_formulation(view, "pulp", replicas),
         accuracy="restriction",
@@ -173,7 +171,7 @@ def _linear(instance: ExpertPlacement, around: Placement | None = None) -> Formu
 
 def _is_complete(view: View, plan: Placement) -> bool:
     """Return whether each layer of a plan has every expert, and nothing else, in its slots."""
-    if plan.experts.shape != (view.layers, view.width):
+    if plan.experts.shape != (view.layers, view.slots_per_layer):
         return False
     return all(set(slots) == set(range(view.experts)) for slots in plan.experts.tolist())
 
@@ -289,7 +287,7 @@ def _agreement(
     """
     placed = plan.by_gpu(view)
     loads = slot_loads(view.profile.loads, placed, None)  # [layer, GPU, slot], with equal shares.
-    is_replicated = by_expert(placed, view.experts) > 1  # [layer, expert]
+    is_replicated = sum_by_expert(placed, view.experts) > 1  # [layer, expert]
 
     # A replica counts if it stays on its GPU, and counts more if it is heavy.
     unmoved_weights: dict[Any, int] = {}

@@ -134,7 +134,7 @@ def build_load_ilp(
 
     objective = sum(layer_peaks)
     if view.counts_moves:  # Moves have a price or a limit.
-        objective += program.scaled(view.price) * _move_count(program, view, layers, copies)
+        objective += program.scaled(view.move_price) * _move_count(program, view, layers, copies)
     program.minimise(objective)
     return program, copies
 
@@ -179,12 +179,10 @@ def _shares_by_rule(program: ScaledProgram, view: View, expert: int, n: list[Any
 def _move_count(program: ScaledProgram, view: View, layers: list[int], copies: list[Copies]) -> Any:
     """Count and limit the moves from the current placement, and return M."""
     limit = view.fields.limits.moves
-    slots_per_layer = view.width
-    total = program.variable(len(layers) * slots_per_layer if limit is None else limit)
+    total = program.variable(len(layers) * view.slots_per_layer if limit is None else limit)
 
-    # `view.held` [L, G, E] says whether a GPU holds an expert in the current placement.
     received = []
-    for n, held in zip(copies, view.held[layers], strict=True):
+    for n, held in zip(copies, view.held_now[layers], strict=True):
         for on_gpu, is_held in zip(n, held, strict=True):
             f = [add_fetched(program, view, on_gpu[e]) for e in np.flatnonzero(~is_held)]
             add_gpu_moves(program, view, f)
@@ -195,9 +193,9 @@ def _move_count(program: ScaledProgram, view: View, layers: list[int], copies: l
 
 def add_pin(program: ScaledProgram, view: View, layer: int, n: Copies) -> None:
     """(1) A pinned expert has no replica on other GPUs."""
-    if view.allowed is None:  # This mask [L, G, E] exists only if there are pins.
+    if view.pin_mask is None:
         return
-    for gpu, expert in np.argwhere(~view.allowed[layer]):
+    for gpu, expert in np.argwhere(~view.pin_mask[layer]):
         program.add("pin", n[gpu][expert] == 0)
 
 
@@ -246,14 +244,14 @@ def add_slots(program: ScaledProgram, view: View, n: Copies) -> None:
 
 def add_groups(program: ScaledProgram, view: View, n: Copies) -> None:
     """(8) Each node holds equally many expert groups, and no expert of another group."""
-    if not view.groups:  # The number of groups is 0 unless they must stay on one node.
+    if not view.confined_groups:
         return
     for node in range(view.nodes):
-        h = [program.variable(1) for _ in range(view.groups)]
-        program.add("groups", sum(h) == view.groups // view.nodes)
-        for gpu in np.flatnonzero(view.node == node).tolist():
+        h = [program.variable(1) for _ in range(view.confined_groups)]
+        program.add("groups", sum(h) == view.confined_groups // view.nodes)
+        for gpu in np.flatnonzero(view.node_of_gpu == node).tolist():
             for expert, copies in enumerate(n[gpu]):
-                group = expert * view.groups // view.experts
+                group = expert * view.confined_groups // view.experts
                 program.add("groups", copies <= _max_copies(view) * h[group])
 
 

@@ -6,7 +6,7 @@ multiplied by the least common multiple of all possible r. Programs that cannot 
 to HiGHS through PuLP. They are scaled so that the largest lower bound on a peak load is 1,000.
 
 A layer's peak load is that of its busiest GPU. The cost of a placement is the sum of these peaks,
-plus `view.price` for each move, which copies an expert to a GPU that does not hold it yet.
+plus `view.move_price` for each move, which copies an expert to a GPU that does not hold it yet.
 """
 
 import math
@@ -139,12 +139,12 @@ def has_integer_loads(view: View, layers: list[int]) -> bool:
         return False
 
     # The total load plus the price of a move must stay below the limit after scaling.
-    return _integer_scale(view) < MAX_SCALED_LOAD / max(float(loads.sum()) + view.price, 1.0)
+    return _integer_scale(view) < MAX_SCALED_LOAD / max(float(loads.sum()) + view.move_price, 1.0)
 
 
 def _integer_scale(view: View) -> int:
     """Return the factor that makes integers of the replicas' shares and of the price of a move."""
-    price_denominator = Fraction(str(view.price)).denominator
+    price_denominator = Fraction(str(view.move_price)).denominator
     scale = math.lcm(*range(1, max_replicas(view) + 1), price_denominator)
 
     # A `planning_rule` is a serving engine's rule for the replica to which each GPU sends its

@@ -98,8 +98,8 @@ class _SwapSearch:
 
         if view.counts_moves:
             # [E]: the further moves if a replica goes from the first GPU to the second.
-            extra_moves = view.held[layer, first].astype(int) - view.held[layer, second]
-            cost += view.price * (extra_moves[on_first] - extra_moves[on_second])
+            extra_moves = view.held_now[layer, first].astype(int) - view.held_now[layer, second]
+            cost += view.move_price * (extra_moves[on_first] - extra_moves[on_second])
 
         i, j = np.nonzero(cost < times.max(axis=0).sum() * (1 - CONTINUOUS))
         order = np.argsort(cost[i, j], kind="stable")
@@ -124,7 +124,7 @@ class _SwapSearch:
             return True
 
         limits = self.view.fields.limits
-        moves = ((self.counts > 0) & ~self.view.held).sum(axis=2)  # [L, G]
+        moves = ((self.counts > 0) & ~self.view.held_now).sum(axis=2)  # [L, G]
         if limits.moves is not None and moves.sum() > limits.moves:
             return False
         return limits.moves_per_gpu is None or bool(moves.max() <= limits.moves_per_gpu)

@@ -4,7 +4,7 @@ EPLB is DeepSeek's Expert Parallelism Load Balancer, which serving engines run. 
 scored on the same routing as the plan, and the headline advises EPLB if it is significantly better.
 
 A *step* is a batch or time window of the recorded routing, and its *peak* is the load of its
-busiest GPU. A move adds `view.price` to the objective.
+busiest GPU.
 
 A view is the instance as arrays. Its `profile` has the steps for planning, and its `evaluation` the
 last steps, which are *held out* for the comparison; it is `None` if there are none.
@@ -126,7 +126,7 @@ def _reversal_remark(view: View, plan: Placement, outcome: Outcome) -> str:
     That happens if it was made from these steps, which then cannot test it.
     """
     test_view, placed, shares = scored_placement(view, plan)
-    if view.current is None or not outcome.metrics["moves"] or not view.held.any(axis=1).all():
+    if view.current is None or not outcome.metrics["moves"] or not view.held_now.any(axis=1).all():
         return ""
 
     balance = figure_names(outcome)[-1]
@@ -163,7 +163,7 @@ def _objective_in_words(view: View, test_view: View, outcome: Outcome) -> str:
     else:
         words = "peak load"
 
-    if view.price:
+    if view.move_price:
         words += " plus the price of moves"
     if view.evaluation is not None:
         words += " over the steps that are not held out"
@@ -205,7 +205,7 @@ def _scored_baselines(view: View, plan: Placement, outcome: Outcome) -> Iterator
 
         # The peaks leave out the price of moves, so with a price they cannot show that EPLB wins.
         is_eplb = baseline.method == "eplb"
-        is_advised = beats_plan and is_eplb and not violations and not view.price
+        is_advised = beats_plan and is_eplb and not violations and not view.move_price
 
         if is_advised and not is_returned_by_method(test_view, rival):
             baseline = replace(baseline, method=None)

@@ -103,7 +103,7 @@ def peaks_sum_to_objective(view: View, test_view: View) -> bool:
     The figure `max_to_mean`, for example, is then proportional to the objective.
     """
     is_scored_on_held_out_steps = test_view.evaluation is not None
-    if is_scored_on_held_out_steps or view.price:  # The objective adds `price` for each move.
+    if is_scored_on_held_out_steps or view.move_price:
         return False
 
     # The objective must take a peak in each step: it sums over the steps, or there is only one.

@@ -14,7 +14,7 @@ import numpy as np
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.expert_placement.costs.memory import memory_fix, memory_taken, missing_memory
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
@@ -60,8 +60,7 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
 
     # Offer the exports for the runtime that the plan assumes. `context_coherent` is the runtime of
     # ExFlow, whose format holds each expert only once.
-    may_have_replicas = view.fills_slots
-    if instance.runtime_model == "context_coherent" and not may_have_replicas:
+    if instance.runtime_model == "context_coherent" and not view.may_replicate:
         return replace(parts, exports=["exflow"])
 
     refusal = sglang_refusal(view)  # Why SGLang could not run the plan, if there is a reason.
@@ -80,7 +79,7 @@ def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tu
     yield "per GPU", per_gpu
 
     # [layer, expert]: the copies of each expert beyond its first.
-    replicas = by_expert(plan.by_gpu(view), view.experts) - 1
+    replicas = sum_by_expert(plan.by_gpu(view), view.experts) - 1
     replicated = np.count_nonzero(replicas)
     if replicated:
         per_layer = f"{replicated / view.layers:.3g} of the {view.experts:,} experts of a layer"
@@ -114,7 +113,6 @@ def _migration_rows(view: View, outcome: Outcome) -> Iterator[tuple[str, str]]:
             text += f", a pause of {readable(pause, DURATION)}"
         yield "to copy", text
 
-    # `view.price` is what each move adds to the objective.
-    if view.price and metrics["moves"]:
-        total_price = view.price * metrics["moves"]
+    if view.move_price and metrics["moves"]:
+        total_price = view.move_price * metrics["moves"]
         yield "price", Aside(f"The moves add {total_price:,.6g} to the objective.")

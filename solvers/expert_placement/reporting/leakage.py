@@ -75,7 +75,7 @@ def _before_changes(view: View) -> View:
     speed = np.array(topology.speeds or [1.0] * topology.gpus)[used]
     current = placed[:, used]
     return replace(
-        view, working=used, node=node, speed=speed, current=current, slots=current.shape[2]
+        view, working=used, node_of_gpu=node, speed=speed, current=current, slots=current.shape[2]
     )
 
 
@@ -89,7 +89,7 @@ def _swap_gains(view: View, loads: FloatArray) -> FloatArray:
 
     A gain is the decrease of the sum over GPUs of load^2 / speed, averaged over the steps.
     """
-    stride = math.ceil(view.width / MAX_SLOTS)
+    stride = math.ceil(view.slots_per_layer / MAX_SLOTS)
     gpu = np.repeat(np.arange(view.gpus), view.slots)[::stride]
     slot_load = loads.reshape(len(loads), -1)[:, ::stride]  # [steps, slots]
     speed = view.speed[gpu]
@@ -106,7 +106,7 @@ def _swap_gains(view: View, loads: FloatArray) -> FloatArray:
 
     # Swaps stay within a node, since a balancer may have had to keep expert groups there.
     if view.nodes < view.gpus:
-        gains *= view.node[gpu][:, None] == view.node[gpu]
+        gains *= view.node_of_gpu[gpu][:, None] == view.node_of_gpu[gpu]
     return np.asarray(np.bincount(gpu, gains.sum(axis=1), view.gpus), dtype=np.float64)
 
 

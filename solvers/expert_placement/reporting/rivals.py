@@ -57,9 +57,8 @@ class ScoredPlacement(NamedTuple):
 def rivals(view: View, test_view: View, method: str) -> Iterator[Rival]:
     """Yield the baselines for an objective that balances loads; `method` has made the plan."""
     # The current placement is a baseline only if every expert still has a replica in it.
-    # `view.held` [L, G, experts] says whether a GPU holds an expert in that placement.
     current = view.current
-    if current is not None and view.held.any(axis=1).all():
+    if current is not None and view.held_now.any(axis=1).all():
         yield Rival(replace(CURRENT, short="current"), current, shares_of(view, current))
 
     # EPLB is not compared with itself.
@@ -75,8 +74,7 @@ def eplb_variants(view: View) -> Iterator[Rival]:
     """Yield the engine's EPLB, and global EPLB where that differs and the plan is as free."""
     yield engine_eplb(view)
 
-    # `view.groups` is the number of groups that the plan must keep on one node each, or 0.
-    plan_must_keep_groups = view.groups > 0
+    plan_must_keep_groups = view.confined_groups > 0
     # If the engine's EPLB keeps groups on nodes but the plan need not, give EPLB that freedom too.
     if _engine_is_hierarchical(view) and not plan_must_keep_groups:
         placed = eplb_placement(view, view.profile.loads)
@@ -109,7 +107,7 @@ def is_returned_by_method(view: View, rival: Rival) -> bool:
 def _hierarchical_eplb(view: View) -> Rival:
     """Return EPLB's placement with every group of experts on one node, and evenly split tokens."""
     # `node_groups` is the model's number of groups if they divide evenly over the nodes, or else 0.
-    with_groups_on_nodes = replace(view, groups=view.node_groups)
+    with_groups_on_nodes = replace(view, confined_groups=view.node_groups)
     placed = eplb_placement(with_groups_on_nodes, view.profile.loads)
     baseline = Baseline(name="hierarchical EPLB", short="EPLB", method="eplb")
     return Rival(baseline, placed, shares=None)

@@ -31,7 +31,7 @@ def traffic_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
 
     trace = view.profile.trace
     trace_cells = 0 if trace is None else trace.size
-    traffic_cells = view.layers * view.gpus * view.width  # `width` counts a layer's expert slots.
+    traffic_cells = view.layers * view.gpus * view.slots_per_layer
     is_too_large = max(traffic_cells, trace_cells) > MAX_CELLS
 
     metrics = outcome.metrics

@@ -74,8 +74,7 @@ def _heuristic_placement(instance: ExpertPlacement, run: Run) -> IntArray:
 
     # Index order seldom meets a load cap. The balanced placement is likelier to, but it fills every
     # slot. For a traffic objective it is therefore used only if there are no spare slots.
-    slots_per_layer = view.width
-    if instance.balances or (has_load_cap and slots_per_layer == view.experts):
+    if instance.balances or (has_load_cap and view.slots_per_layer == view.experts):
         placed = quick_placement(view, run)  # The balanced placement.
     else:
         placed = contiguous(view)  # Index order.

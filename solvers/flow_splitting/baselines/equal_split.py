@@ -8,8 +8,8 @@ The next hops towards one target form a directed acyclic graph (DAG), along whic
 propagated. `ecmp_loads` gives only the total load of each arc, and `ecmp_plan` that of each source.
 
 An arc leads from its `tail` to its `head`. `Flows` has the arrays `source`, `target` and `size`,
-and `crosses` lists the flows whose two ends differ. `sum_by(index, values, n)` adds up the values
-by their index, into an array of length n.
+and `crossing_ids` lists the flows whose two ends differ. `sum_by(index, values, n)` adds up the
+values by their index, into an array of length n.
 """
 
 from collections.abc import Callable, Iterator
@@ -103,7 +103,7 @@ def ecmp_plan(network: ArcNetwork, flows: Flows, cost: FloatArray) -> Aggregated
     amount = np.zeros((len(network.rate), network.nodes))  # By [arc, source].
     for targets, shares in _next_hop_shares(network, flows, cost):
         for target, share in zip(targets, shares, strict=True):
-            to_target = flows.crosses[flows.target[flows.crosses] == target]
+            to_target = flows.crossing_ids[flows.target[flows.crossing_ids] == target]
             _add_target(network, share, flows, to_target, amount)
 
     arc, source = np.nonzero(amount)
@@ -116,7 +116,7 @@ def _next_hop_shares(
     """Yield batches of targets, with each arc's share[target, arc] of the traffic at its tail."""
     # Distances from a target in the reversed network are distances to it in the real one.
     reverse = replace(network, tail=network.head, head=network.tail)
-    all_targets = np.unique(flows.target[flows.crosses])
+    all_targets = np.unique(flows.target[flows.crossing_ids])
     batch_size = 1 + MAX_BATCH_ENTRIES // (network.nodes + len(cost))
     for first in range(0, len(all_targets), batch_size):
         targets = all_targets[first : first + batch_size]

@@ -28,4 +28,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 def _plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
     flows = step.flows
-    return list_schedule(fabric, flows, flows.crosses) if len(flows.crosses) else no_subflows()
+    return (
+        list_schedule(fabric, flows, flows.crossing_ids)
+        if len(flows.crossing_ids)
+        else no_subflows()
+    )

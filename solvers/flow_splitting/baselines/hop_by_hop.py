@@ -4,8 +4,8 @@ Each flow has a number of equal subflows. At every node, a subflow takes a unifo
 among those that bring it one hop closer to its target. All subflows advance together, hop by hop.
 Paths are stored as arc[subflow, hop], padded with -1.
 
-Only the flows between two different nodes (`flows.crosses`) get paths. The argument `subflows` is
-one count for all flows, or an array by flow; `count_of` reads either.
+Only the flows between two different nodes (`flows.crossing_ids`) get paths. The argument `subflows`
+is one count for all flows, or an array by flow; `count_of` reads either.
 """
 
 import numpy as np
@@ -82,7 +82,7 @@ class HashedHops:
 
     def draw_time(self, subflows: PerFlow, rng: np.random.Generator) -> float:
         """Return the time of the busiest link in one random sample."""
-        flow = np.repeat(self._flows.crosses, count_of(subflows, self._flows.crosses))
+        flow = np.repeat(self._flows.crossing_ids, count_of(subflows, self._flows.crossing_ids))
         size = self._flows.size[flow] / count_of(subflows, flow)
         return link_time(self._draw(flow, rng), size, self._network.rate)
 
@@ -93,7 +93,7 @@ class HashedHops:
 
         With `merge`, the subflows of a flow that drew the same path become one larger subflow.
         """
-        flow = np.repeat(self._flows.crosses, count_of(subflows, self._flows.crosses))
+        flow = np.repeat(self._flows.crossing_ids, count_of(subflows, self._flows.crossing_ids))
         size = self._flows.size[flow] / count_of(subflows, flow)
         paths = self._draw(flow, rng)
 

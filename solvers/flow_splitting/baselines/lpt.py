@@ -29,7 +29,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 def _plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
     flows = step.flows
-    if not len(flows.crosses):
+    if not len(flows.crossing_ids):
         return no_subflows()
-    order = flows.crosses[np.argsort(-flows.size[flows.crosses], kind="stable")]
+    order = flows.crossing_ids[np.argsort(-flows.size[flows.crossing_ids], kind="stable")]
     return list_schedule(fabric, flows, order)

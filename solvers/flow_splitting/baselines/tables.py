@@ -88,13 +88,14 @@ def _trace_flows(instance: FlowSplitting) -> tuple[FlowPlan, list[float]]:
     link_times = []
     for step in view.steps:
         flows = step.flows
-        # Only the flows that leave their leaf or node need a path. `crosses` lists their indices,
-        # and `crossing` their sources, targets and sizes.
+        # Only the flows that leave their leaf or node need a path.
         source, _, size = flows.crossing
-        paths = table_paths(cabling, forwarding, switch[source], flows.target_host[flows.crosses])
+        paths = table_paths(
+            cabling, forwarding, switch[source], flows.target_host[flows.crossing_ids]
+        )
         link_times.append(link_time(paths, size, cabling.rate))
         if view.fabric is None:
-            graph_steps.append(paths_plan(flows.crosses, size, paths))
+            graph_steps.append(paths_plan(flows.crossing_ids, size, paths))
         else:
             fabric_steps.append(_as_routes(view.fabric, cabling, flows, paths))
 
@@ -107,7 +108,7 @@ def _as_routes(fabric: Fabric, cabling: Cabling, flows: Flows, paths: IntArray) 
     """Return paths[flow that leaves its leaf, hop] as the routes of a leaf-spine or fat-tree."""
     source, target, size = flows.crossing
     if not len(source):
-        return Routed(flows.crosses, flows.crosses, size)  # All three are empty.
+        return Routed(flows.crossing_ids, flows.crossing_ids, size)  # All three are empty.
 
     # An up-down path has two links within a pod, and four through the core.
     hops = (paths >= 0).sum(axis=1)
@@ -117,8 +118,8 @@ def _as_routes(fabric: Fabric, cabling: Cabling, flows: Flows, paths: IntArray) 
         path = detours[0]
         raise CapabilityError(
             f"the forwarding tables take a detour from `{cabling.switches[source[path]]}` to "
-            f"`{cabling.hosts[flows.target_host[flows.crosses[path]]]}`, which a plan for this "
-            "kind of topology cannot express; describe the fabric as a `graph`"
+            f"`{cabling.hosts[flows.target_host[flows.crossing_ids[path]]]}`, which a plan for "
+            "this kind of topology cannot express; describe the fabric as a `graph`"
         )
 
     # Switches are numbered leaves first, then spines pod by pod, then cores spine by spine. A route
@@ -134,4 +135,4 @@ def _as_routes(fabric: Fabric, cabling: Cabling, flows: Flows, paths: IntArray) 
         core[changes_pod] = (core_switch - fabric.leaves - pods * spines) % cores
 
     route = Routes(fabric).number(cabling.lane[uplink], spine, core, cabling.lane[downlink])
-    return Routed(flows.crosses, route, size)
+    return Routed(flows.crossing_ids, route, size)

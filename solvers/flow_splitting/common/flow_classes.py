@@ -51,7 +51,7 @@ class SpineChoices:
 
 def group_flows(flows: Flows, limit: int | None = None) -> FlowClasses:
     """Group the flows that leave their leaf, or only the first `limit` of them."""
-    crossing = flows.crosses[:limit]  # The numbers of the flows between different leaves.
+    crossing = flows.crossing_ids[:limit]
 
     # Sort by source, then by target, then by size. As in `np.lexsort`, the main key comes last.
     order = order_by(flows.size[crossing], flows.target[crossing], flows.source[crossing])

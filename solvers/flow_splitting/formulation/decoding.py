@@ -2,7 +2,8 @@
 
 There is one function for each model of a step: `fabric_lp`, `fabric_ilp` and `graph_ilp`. Their
 `shares` say how much of a flow takes each spine or arc. They cover only the flows that leave their
-leaf or node. `flows.crosses` lists these flows by number, and a *position* is an index into it.
+leaf or node. `flows.crossing_ids` lists these flows by number, and a *position* is an index into
+it.
 
 A fabric is a leaf-spine network, and `view.fabric` is `None` on a general graph.
 """
@@ -51,7 +52,7 @@ def subflows_of_lp(fabric: Fabric, flows: Flows, problem: LoadProblem, shares: l
     position, spine, share = position[used], spine[used], share[used]
 
     # Rescale the remaining shares of each flow to sum to one.
-    flow = flows.crosses[position]
+    flow = flows.crossing_ids[position]
     total_share = np.bincount(position, share)
     size = flows.size[flow] * share / total_share[position]
 
@@ -79,7 +80,7 @@ def paths_of(program: GraphIlp, flows: Flows, *, is_unsplittable: bool) -> Expli
     The solution may contain cycles. They are dropped, also from the values of the variables.
     """
     network = program.network
-    shares = np.zeros((len(flows.crosses), len(network.rate)))  # By [position, arc].
+    shares = np.zeros((len(flows.crossing_ids), len(network.rate)))  # By [position, arc].
     for key, variable in program.shares.items():
         shares[key] = round(variable.varValue) if is_unsplittable else variable.varValue
 
@@ -87,7 +88,7 @@ def paths_of(program: GraphIlp, flows: Flows, *, is_unsplittable: bool) -> Expli
     path_sizes = []
     path_arcs = []
     acyclic_shares = np.zeros_like(shares)
-    for position, flow in enumerate(flows.crosses.tolist()):
+    for position, flow in enumerate(flows.crossing_ids.tolist()):
         # Decompose one unit of the flow into paths, so that a path's `size` is its share.
         decomposer = FlowDecomposer(network, int(flows.source[flow]), shares[position])
         paths = decomposer.take(int(flows.target[flow]), 1.0)

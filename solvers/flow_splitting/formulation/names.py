@@ -180,7 +180,9 @@ def _link_name_and_rate(
 
 def _flow_names(flows: Flows) -> list[str]:
     """Return the names of the flows that leave their leaf or node."""
-    return [flows.names[flow] if flows.names else f"flow{flow}" for flow in flows.crosses.tolist()]
+    return [
+        flows.names[flow] if flows.names else f"flow{flow}" for flow in flows.crossing_ids.tolist()
+    ]
 
 
 def _choice_names(instance: FlowSplitting) -> list[tuple[Any, ...]]:

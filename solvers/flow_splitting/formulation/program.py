@@ -103,9 +103,9 @@ def add_next_hop(problem: Any, view: View, models: list[StepModel]) -> None:
     first_share: dict[tuple[int, int, int], Any] = {}
     for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
         flows = step.flows
-        # The models number only the flows that leave their leaf, whose indices are `flows.crosses`.
-        leaf = flows.source[flows.crosses]
-        target = targets(Routes(view.fabric, flows))[flows.crosses]
+        # The models number only the flows that leave their leaf.
+        leaf = flows.source[flows.crossing_ids]
+        target = targets(Routes(view.fabric, flows))[flows.crossing_ids]
         for (flow, spine), share in model.shares.items():
             earlier = first_share.setdefault((leaf[flow], target[flow], spine), share)
             if earlier is not share:
@@ -118,7 +118,7 @@ def keep_pins(flows: Flows, model: StepModel) -> None:
         return
 
     # This is the spine of each flow that leaves its leaf, or -1 for a flow without a pin.
-    pinned = flows.pins.spine[flows.crosses]
+    pinned = flows.pins.spine[flows.crossing_ids]
     for (flow, spine), share in model.shares.items():
         if pinned[flow] not in (-1, spine):
             share.upBound = 0

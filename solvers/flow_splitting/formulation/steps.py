@@ -5,8 +5,8 @@ such a fabric, and the arc-flow program on a graph. Each measures time in multip
 bound, which keeps its coefficients near one.
 
 Every flow has its own variables, so that a user's constraint can single it out. Only flows that
-leave their leaf or node are modelled: `flows.crosses` holds their numbers, and `flows.crossing`
-their sources, targets and sizes.
+leave their leaf or node are modelled: `flows.crossing_ids` holds their numbers, and
+`flows.crossing` their sources, targets and sizes.
 """
 
 from collections.abc import Callable, Mapping
@@ -48,7 +48,8 @@ class StepModel:
     shares: Mapping[Any, Any]
     """The fraction of a flow that takes a spine or an arc, by (flow, spine) or (flow, arc).
 
-    A flow is given by its position in `flows.crosses`."""
+    A flow is given by its position in `flows.crossing_ids`.
+    """
     capacity: Mapping[Any, Any]
     """The row of each link. The key is (arc,) on a graph, and (is_down, leaf, spine) on a fabric.
 
@@ -90,7 +91,7 @@ def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> Ste
         for (leaf, spine, lane), row in row_of_link.items():
             capacity[is_down, leaf, spine, lane] = row
 
-    decode = partial(subflows_of_ilp, program) if len(flows.crosses) else no_subflows
+    decode = partial(subflows_of_ilp, program) if len(flows.crossing_ids) else no_subflows
     return StepModel(program.problem, program.time, program.shares, capacity, decode)
 
 
@@ -113,7 +114,7 @@ def _splittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepM
 
     # The assignment rows come first, and then one row for each link. `program.links` holds flat
     # indices into [is_down, leaf, spine].
-    assignment_rows = len(flows.crosses)
+    assignment_rows = len(flows.crossing_ids)
     links = list(zip(*np.unravel_index(program.links, (2, *fabric.up_total.shape)), strict=True))
     row_names = [f"assignment_{row}" for row in range(assignment_rows)]
     for is_down, leaf, link_spine in links:
@@ -144,5 +145,5 @@ def _graph_model(
 
 def _one_per_flow(flows: Flows) -> FlowClasses:
     """Return the flows as the classes of equal flows that the ILPs take, with one flow in each."""
-    flows_per_class = np.ones(len(flows.crosses), dtype=np.int64)
-    return FlowClasses(*flows.crossing, flows_per_class, flows.crosses)
+    flows_per_class = np.ones(len(flows.crossing_ids), dtype=np.int64)
+    return FlowClasses(*flows.crossing, flows_per_class, flows.crossing_ids)

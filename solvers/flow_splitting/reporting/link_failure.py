@@ -163,9 +163,8 @@ class _FailureSampler:
             load += step.repeat * intact.mean_loads()
             hashed_subflows += int(intact.subflows.sum())
 
-        # Links are numbered tier by tier, and `first` has the first link of each tier. Tiers 0 and
-        # 1 are the uplinks and the downlinks of the leaves.
-        leaf_links = load[routes.first[0] : routes.first[2]]
+        # Tiers 0 and 1 are the uplinks and the downlinks of the leaves.
+        leaf_links = load[routes.tier_start[0] : routes.tier_start[2]]
         return leaf_links.reshape(2, self.fabric.leaves, -1), hashed_subflows
 
     def work_per_sample(self, hashed_subflows: int) -> int:

@@ -84,7 +84,7 @@ def _places_in_listed_order(
     min_gpus = tensor if may_mix else tensor * config.data
     usable_clusters = [
         index
-        for index in view.alive  # The clusters that are available.
+        for index in view.nonempty_clusters
         if view.clusters[index].gpus >= min_gpus
         and not view.cannot_run(index, tensor, config.micro_batch)
     ]

@@ -4,8 +4,8 @@ Both use `ProfileSearch`, the planner's search for the fastest pipeline. One res
 cluster, and the other makes it rank plans by a closed-form iteration time.
 
 `search.configs` pairs each configuration with a lower bound on its time. An `Order` lists the
-clusters in the order in which the stages may take them, and `None` allows any order. `view.alive`
-has the indices of the clusters with GPUs. An *effort* limits a search by a count of its steps.
+clusters in the order in which the stages may take them, and `None` allows any order. An *effort*
+limits a search by a count of its steps.
 """
 
 import contextlib
@@ -52,7 +52,7 @@ def single_cluster(instance: HeterogeneousTraining, run: Run) -> Answer:
         all_configs = search.configs
         view = instance.view
 
-        for index in sorted(view.alive, key=lambda index: -view.clusters[index].gpus):
+        for index in sorted(view.nonempty_clusters, key=lambda index: -view.clusters[index].gpus):
             # Only the configurations for which this cluster has enough GPUs, at the smallest of
             # the tensor-parallel degrees (`tensors`) that they allow.
             search.configs = [
@@ -70,7 +70,7 @@ def best_pool_plan(instance: HeterogeneousTraining) -> PipelinePlan | None:
     Unlike `single_cluster`, it first takes a plan from a relaxation that is quick at every size,
     and then tries to improve on it. The clusters are searched in the order of their lower bounds.
     """
-    restricted = [on_clusters(instance, {index}) for index in instance.view.alive]
+    restricted = [on_clusters(instance, {index}) for index in instance.view.nonempty_clusters]
     bounds = [least_work_bound(alone.view) for alone in restricted]
 
     best_plan: PipelinePlan | None = None

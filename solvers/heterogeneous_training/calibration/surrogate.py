@@ -52,12 +52,11 @@ class RunSurrogate:
         self._rings = rings or NO_RINGS
 
         # How often each stage holds each part, as [stage, part]. The kinds of layer come first, and
-        # `EMBEDDING` and `OUTPUT` index the last two columns. `spans` has the range of layers of
-        # each chunk (virtual stage), and the chunks go to the stages in turn.
+        # `EMBEDDING` and `OUTPUT` index the last two columns. Chunks go to the stages in turn.
         kind_of_layer = view.prices.kinds
         kind_count = kind_of_layer.max() + 1
         self._part_counts = np.zeros((stages, kind_count + 2))
-        for chunk, (first, end) in enumerate(iteration.spans):
+        for chunk, (first, end) in enumerate(iteration.chunk_ranges):
             np.add.at(self._part_counts[chunk % stages], kind_of_layer[first:end], 1)
         self._part_counts[0, EMBEDDING] = 1
         self._part_counts[-1, OUTPUT] = 1

@@ -43,9 +43,9 @@ def fitting_contents(
         kinds = counts.swapaxes(0, 1)
 
         # `chunk_costs` prices whole pipelines, so every stage is given the same content. It takes
-        # the layers as `[turn, stage, content, kind]`. `overflow` is the memory above the limit.
+        # the layers as `[turn, stage, content, kind]`.
         costs = pipeline.chunk_costs(kinds[:, None].repeat(pipeline.stages, axis=1))
-        fits = costs.overflow[stage] <= 0
+        fits = costs.excess_memory[stage] <= 0
         contents.append(Contents(layers[fits], kinds[:, fits], costs.take(fits)))
     return contents, approximation
 

@@ -41,13 +41,15 @@ def mixing_advice(
     """Return the gain of a plan over its fastest GPU type alone; `None` if it uses one type."""
     view = instance.view
     idle_by_pool = idle_gpus(instance, plan)
-    pools = [view.clusters[index] for index in view.alive]
+    pools = [view.clusters[index] for index in view.nonempty_clusters]
     used_types = {pool.gpu.name for pool in pools if idle_by_pool.get(pool.name, 0) < pool.gpus}
     if len(used_types) < 2:
         return None
 
     fastest = max((pool.gpu for pool in pools), key=lambda gpu: (gpu.peak or 0, gpu.memory)).name
-    fast_pools = frozenset(i for i in view.alive if view.clusters[i].gpu.name == fastest)
+    fast_pools = frozenset(
+        i for i in view.nonempty_clusters if view.clusters[i].gpu.name == fastest
+    )
 
     gpus = f"{sum(view.clusters[index].gpus for index in fast_pools):,} {fastest} alone"
     # A GPU without bf16 cannot run FlashAttention.

@@ -24,7 +24,7 @@ from planner.models.hierarchical_sharding.costs.collectives import collective_ti
 from planner.models.hierarchical_sharding.hierarchy.divisors import DegreeVectors, vectors_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Precisions, Sharding, UniformPlan
-from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE_RTOL, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding.common.limits import why_no_single_sharding
 from planner.solvers.hierarchical_sharding.search.answers import certified_answer
@@ -58,7 +58,9 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     time = _times(view, vectors, factors, schedule)
     memory = _memory(view, vectors, factors, schedule)
 
-    fits = np.ones(len(time), bool) if view.memory is None else memory <= view.memory * (1 + TIE)
+    fits = (
+        np.ones(len(time), bool) if view.memory is None else memory <= view.memory * (1 + TIE_RTOL)
+    )
     best = _best(np.where(fits, time, np.inf), memory) if fits.any() else int(memory.argmin())
 
     s_p, s_g, s_o = (vectors.vector(int(column[best])) for column in factors)
@@ -125,10 +127,14 @@ def _memory(view: View, vectors: DegreeVectors, factors: Factors, schedule: int)
         + view.gradient_bytes / g_shards
         + view.optimizer_bytes / o_shards
     )
-    return view.parameters * per_parameter + view.schedules[schedule].activations + view.reserve
+    return (
+        view.parameters * per_parameter
+        + view.schedules[schedule].activations
+        + view.reserved_memory
+    )
 
 
 def _best(time: FloatArray, memory: FloatArray) -> int:
     """Return the fastest choice, the smallest among equally fast ones."""
-    ties = np.flatnonzero(time <= time.min() * (1 + TIE))
+    ties = np.flatnonzero(time <= time.min() * (1 + TIE_RTOL))
     return int(ties[memory[ties].argmin()])

@@ -17,7 +17,7 @@ from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Precisions, Sharding, UniformPlan
 from planner.models.hierarchical_sharding.reporting.levels import unit_names
-from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE_RTOL, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding.common.limits import why_no_single_sharding
 from planner.solvers.hierarchical_sharding.search.answers import certified_answer
@@ -98,12 +98,12 @@ def _within_memory(instance: HierarchicalSharding, plan: UniformPlan) -> Uniform
             compute = schedule.microbatches * (schedule.forward + schedule.backward)
             fitting.append((schedule.microbatches, compute, index))
 
-    # More micro-batches never send less, so they can win only with less compute, by more than the
-    # rounding tolerance `TIE`.
+    # More micro-batches never send less, so they can win only with less compute, by more than
+    # `TIE_RTOL`.
     candidates = []
     least_compute = math.inf
     for _, compute, index in sorted(fitting):
-        if compute < least_compute * (1 - TIE):
+        if compute < least_compute * (1 - TIE_RTOL):
             least_compute = compute
             candidates.append(plan.model_copy(update={"schedule": index}))
 

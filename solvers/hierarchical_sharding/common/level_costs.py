@@ -96,7 +96,7 @@ def level_time(
     # The closed form needs an efficiency that does not depend on the size of the message.
     efficiency = machine.efficiency[level].constant
     assert efficiency is not None
-    rate = float(machine.rate[level]) * efficiency
+    rate = float(machine.device_rate[level]) * efficiency
 
     # P (`below_*`) has one entry per row of the result, and R (`above_*`) one per column.
     # `by_state` puts the degrees of each chain into the order p, q, g, o.

@@ -68,7 +68,7 @@ def why_no_levels(view: View) -> str | None:
 def _why_too_large(view: View) -> str | None:
     """Return why the program would exceed its limits on time or memory, or `None`."""
     # A secondary copy serves the backward all-gather, so it matters only for plans without `keep`.
-    may_regather = False in view.keeps  # `keeps` lists the allowed values of `keep`.
+    may_regather = False in view.keep_choices
     secondary = view.secondary and may_regather
     fanout = view.layers[0].fanout  # By level, innermost first; all layers have the same.
 

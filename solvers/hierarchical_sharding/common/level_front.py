@@ -67,9 +67,9 @@ class LevelSpace:
         memory = state_bytes(view, (p, q, g, o), keep) + buffer_bytes(view, (p, q, g, o), keep)
         time = communication + optimizer_seconds(view, o)
 
-        # Sharded parameters (p > 1) need a `keep` setting that the user allows (`view.keeps`).
-        # Replicated ones are never gathered, so they take `keep` off, whatever the user allows.
-        allowed = np.where(p > 1, keep in view.keeps, not keep)
+        # Sharded parameters (p > 1) need a `keep` setting that the user allows. Replicated ones are
+        # never gathered, so they take `keep` off, whatever the user allows.
+        allowed = np.where(p > 1, keep in view.keep_choices, not keep)
 
         for index, variant in enumerate(self.variants):
             schedule = view.schedules[variant.schedule]
@@ -79,8 +79,7 @@ class LevelSpace:
             compute = 0.0
             if view.minimises_step_time:  # Otherwise the objective is communication alone.
                 compute = program.microbatches * (schedule.forward + schedule.backward)
-            # `view.reserve` is the memory that is set aside for whatever is not modelled.
-            used = memory + schedule.activations + view.reserve
+            used = memory + schedule.activations + view.reserved_memory
             points = Points(
                 memory=used,
                 time=time + compute,

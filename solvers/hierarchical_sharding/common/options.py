@@ -53,7 +53,7 @@ def option_count(view: View) -> int:
     if not per_layer_frameworks(view):
         return 0  # No framework of the policy can shard the layers differently.
     count = sum(chain_count(layer.fanout, secondary=view.secondary) for layer in view.layers)
-    if True in view.keeps:
+    if True in view.keep_choices:
         # Options that keep gathered parameters for the backward pass have no secondary copy.
         count += sum(chain_count(layer.fanout, secondary=False) for layer in view.layers)
     return count

@@ -194,14 +194,13 @@ def _add_communicators(program: KnapsackProgram, used: Iterable[Any], limit: int
 
 def _add_gather(program: KnapsackProgram, options: Sequence[LayerOptions]) -> None:
     """6. G is large enough for each class that gathers parameters without keeping them."""
-    # `layer.unit` is the number of parameters in the class's largest gather unit.
-    needs = [BufferSizes(gather_unit=each.layer.unit, scatter_unit=0.0) for each in options]
+    needs = [BufferSizes(gather_unit=each.layer.largest_unit, scatter_unit=0.0) for each in options]
     _add_buffer(program, "gather", GATHER, options, needs)
 
 
 def _add_scatter(program: KnapsackProgram, options: Sequence[LayerOptions]) -> None:
     """7. R is large enough for each class that shards gradients."""
-    needs = [BufferSizes(gather_unit=0.0, scatter_unit=each.layer.unit) for each in options]
+    needs = [BufferSizes(gather_unit=0.0, scatter_unit=each.layer.largest_unit) for each in options]
     _add_buffer(program, "scatter", SCATTER, options, needs)
 
 

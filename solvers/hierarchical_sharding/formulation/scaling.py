@@ -1,10 +1,11 @@
 """Scaling of the knapsack's rows, so that the solver's absolute tolerances act as relative ones."""
 
-from planner.models.hierarchical_sharding.view import TIE
+from planner.models.hierarchical_sharding.view import TIE_RTOL
 
 ROW_SCALE = 1e4
-"""Right-hand side of scaled rows, so that the solver's absolute tolerance is below `TIE`."""
-FEASIBILITY_TOLERANCE = TIE / 2
+"""Right-hand side of scaled rows, so that the solver's absolute tolerance is below `TIE_RTOL`.
+"""
+FEASIBILITY_TOLERANCE = TIE_RTOL / 2
 """Relative excess over a limit that is accepted, so that an exact fit is feasible."""
 
 
@@ -15,7 +16,7 @@ def scaled(value: float, reference: float) -> float:
 
 def scaled_memory_limit(budget: float, memory: float) -> float:
     """Return the right-hand side for `budget` bytes of state, on a device of `memory` bytes."""
-    # The budget includes the tolerance `TIE`; half of it is left for the solver's own.
+    # The budget includes `TIE_RTOL`; half of it is left for the solver's own.
     return scaled(budget - FEASIBILITY_TOLERANCE * memory, budget)
 
 

@@ -18,7 +18,7 @@ from planner.models.hierarchical_sharding.evaluate import evaluate, shares_of
 from planner.models.hierarchical_sharding.frameworks.rules import sent_bits
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, Share, UniformPlan
-from planner.models.hierarchical_sharding.view import TIE, Layers
+from planner.models.hierarchical_sharding.view import TIE_RTOL, Layers
 
 CAUTIONS = {
     "quantised-length": (
@@ -105,13 +105,13 @@ def _dominated_copy(instance: HierarchicalSharding, plan: ShardingPlan) -> Itera
     single_copy = plan.sharding.model_copy(update={"parameters": plan.sharding.secondary})
     alternative = evaluate(instance, plan.model_copy(update={"sharding": single_copy}))
 
-    # The two objectives are the step time and the memory. `TIE` is a relative rounding tolerance.
+    # The two objectives are the step time and the memory.
     time, memory = (objective.value for objective in evaluate(instance, plan).objectives)
     new_time, new_memory = (objective.value for objective in alternative.objectives)
     if time is None or memory is None or new_time is None or new_memory is None:
         return
 
-    if new_time <= time * (1 + TIE) and new_memory <= memory * (1 + TIE):
+    if new_time <= time * (1 + TIE_RTOL) and new_memory <= memory * (1 + TIE_RTOL):
         vector = ", ".join(str(entry) for entry in plan.sharding.secondary)
         yield Caution(
             "copy-dominated",

@@ -145,7 +145,7 @@ def _fsdp_baselines(
         return zero3, ""
 
     # Plain FSDP shards all layers alike, has no secondary copy, and reshards after each forward.
-    plain_view = replace(view, mixed=False, secondary=False, keeps=(False,))
+    plain_view = replace(view, mixed=False, secondary=False, keep_choices=(False,))
     best = framework_optimum(plain_view, "fsdp2")  # If there is no plan, this is a text on why.
     if isinstance(best, str):
         return zero3, "" if zero3 else "plain FSDP or HSDP in FSDP2 is not feasible"

@@ -16,7 +16,7 @@ from planner.models.base.evaluation import Evaluation
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, Share, UniformPlan
-from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE_RTOL, View
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import (
     why_no_uniform_optimum,
     why_not_enumerable,
@@ -154,9 +154,9 @@ def _alternatives(view: View, time: float, memory: float) -> dict[str, Any]:
         return {"front": None, "runner_ups": None, "front_note": why_no_uniform_optimum(view)}
 
     def is_other(candidate: Candidate) -> bool:
-        """Return whether it differs from the plan by more than the relative tolerance `TIE`."""
-        same_time = abs(candidate.time - time) <= TIE * time
-        return not (same_time and abs(candidate.memory - memory) <= TIE * memory)
+        """Return whether it differs from the plan by more than `TIE_RTOL`."""
+        same_time = abs(candidate.time - time) <= TIE_RTOL * time
+        return not (same_time and abs(candidate.memory - memory) <= TIE_RTOL * memory)
 
     front = [_candidate_values(candidate, view) for candidate in alternatives.front]
     if alternatives.near is None:  # There are too many plans to enumerate the runners-up.
@@ -209,8 +209,7 @@ def deepspeed_estimate(view: View) -> Mapping[str, float]:
     """
     parameters = view.parameters
     devices = view.machine.devices
-    # A layer's `unit` is the most parameters that it gathers at once.
-    largest_layer = max(layer.unit for layer in view.layers)
+    largest_layer = max(layer.largest_unit for layer in view.layers)
     return {
         "stage_2": 2 * parameters + 18 * parameters / devices,
         "stage_3": 4 * largest_layer + 18 * parameters / devices,

@@ -1,8 +1,8 @@
 """The Pareto front of uniform plans and the near-optimal alternatives, from one enumeration.
 
 The front holds the plans that no other beats in both memory and time, whether or not they fit. The
-runners-up are the plans that fit in memory and are almost as fast as the optimum. Values within the
-relative tolerance `TIE` count as equal.
+runners-up are the plans that fit in memory and are almost as fast as the optimum. Values within
+`TIE_RTOL` count as equal.
 
 Plans are enumerated in batches of `Points`. These are columns of `memory` and `time`, and of each
 plan's position in the enumeration: `plan` for its sharding, and `variant` for its other choices.
@@ -21,7 +21,7 @@ from planner.models.hierarchical_sharding.costs.pareto import (
 )
 from planner.models.hierarchical_sharding.costs.uniform import PlanSpace
 from planner.models.hierarchical_sharding.plan import UniformPlan
-from planner.models.hierarchical_sharding.view import TIE, View
+from planner.models.hierarchical_sharding.view import TIE_RTOL, View
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import (
     find_optimum,
     why_no_uniform_optimum,
@@ -103,7 +103,7 @@ def _front_by_dp(view: View) -> Alternatives | None:
 
 def _near(points: Points, best_time: float) -> Points:
     """Return the points that are slower than `best_time` by at most `MAX_SLOWDOWN`."""
-    return points.take(points.time <= best_time * (1 + MAX_SLOWDOWN) * (1 + TIE))
+    return points.take(points.time <= best_time * (1 + MAX_SLOWDOWN) * (1 + TIE_RTOL))
 
 
 def _distinct(points: Points) -> Points:
@@ -120,11 +120,11 @@ def _distinct(points: Points) -> Points:
 
 
 def _tolerant_ranks(values: FloatArray) -> IntArray:
-    """Return dense ranks, in which neighbouring values within `TIE` share a rank."""
+    """Return dense ranks, in which neighbouring values within `TIE_RTOL` share a rank."""
     order = np.argsort(values, kind="stable")
     ordered = values[order]
     starts_rank = np.zeros(len(values), dtype=bool)
-    starts_rank[1:] = ordered[1:] > ordered[:-1] * (1 + TIE)
+    starts_rank[1:] = ordered[1:] > ordered[:-1] * (1 + TIE_RTOL)
 
     ranks = np.empty(len(values), dtype=np.int64)
     ranks[order] = np.cumsum(starts_rank)

@@ -31,7 +31,7 @@ def perturbed(view, rng):
     """Return the contiguous map after some swaps, and perhaps with one slot overwritten."""
     rows = contiguous(view).reshape(view.layers, -1)
     for layer in rng.integers(view.layers, size=rng.integers(4)):
-        pair = rng.integers(view.width, size=2)
+        pair = rng.integers(view.slots_per_layer, size=2)
         rows[layer, pair] = rows[layer, pair[::-1]]
     if rng.random() < 0.5:
         rows.flat[rng.integers(rows.size)] = max(rng.integers(-3, view.experts), -1)

@@ -240,7 +240,7 @@ def test_subflows_of_random_aggregated_plans_match_flows_spine_loads_and_evaluat
     step, source, target, spine, size = (list(column) for column in zip(*rows, strict=True))
     plan = AggregatedPlan(step=step, source=source, target=target, spine=spine, size=size)
     (parts,) = list_subflows(instance.view, plan)
-    crossing = parts.flows.crosses
+    crossing = parts.flows.crossing_ids
     sent = np.bincount(parts.flow, parts.size, len(parts.flows))
     assert sent[crossing] == pytest.approx(parts.flows.size[crossing], rel=1e-9)
     key = (parts.flows.source[parts.flow] * 3 + parts.flows.target[parts.flow]) * 3 + parts.spine

@@ -219,7 +219,7 @@ def test_attached_to_a_named_cluster(tmp_path):
     before, after = pl.load(base), pl.load(dict(data))
     assert after.view.memory == before.view.memory == 81_559 * 2**20
     assert after.view.machine.fanout == before.view.machine.fanout
-    assert after.view.machine.rate.tolist() == before.view.machine.rate.tolist()
+    assert after.view.machine.device_rate.tolist() == before.view.machine.device_rate.tolist()
 
 
 @pytest.mark.parametrize(

@@ -141,8 +141,8 @@ def missing_qubits(view: View, demand: int, held: IntArray) -> IntArray | None:
         if memories <= MAX_MEMORIES:  # A larger result means that no size serves it.
             needs.append(memories_held(view, [route.reserve(memories)]))
 
-    # `minimum` is the qubits of each node. Under a qubit budget, it leaves out the `spare` ones
-    # that the planner may put anywhere, so these can still cover a shortfall.
+    # `minimum` is the qubits of each node. Under a qubit budget, it leaves out the spare ones that
+    # the planner may put anywhere, so these can still cover a shortfall.
     shortfalls = [np.maximum(held + need - view.network.minimum, 0) for need in needs]
     return min(shortfalls, key=np.sum, default=None)
 
@@ -177,7 +177,7 @@ def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason
     elif missing is None:
         field = f"{spec.field}.min_fidelity"
         message = f"{tried} miss its fidelity."
-    elif missing.sum() <= network.spare:  # Nothing is missing, or spare qubits of a budget suffice.
+    elif missing.sum() <= network.spare_qubits:
         message = f"{tried} can serve it: `--set mode=reservations --method auto` plans them."
         return reason(constraint=spec.field, message=message)
     elif view.instance.topology.qubit_budget:

@@ -4,10 +4,9 @@ A demand must run a protocol that reaches its fidelity once in each period. It i
 of its candidate protocols fits into that period and the qubits, even without other demands.
 `why_unserved` finds the cause, and the changes that were found to serve it.
 
-The shape of a candidate says how many time slots it takes, and which qubits it holds. If the view
-`is_rigid`, the demands are tasks, each with one shape that is given in the input. A rate normally
-counts runs of the protocol. If the view `counts_pairs`, it counts delivered pairs instead, so a
-protocol's success probability matters too.
+The shape of a candidate says how many time slots it takes, and which qubits it holds. A rigid task
+has one shape, which is given in the input. A rate normally counts runs of the protocol. If the view
+`counts_pairs`, it counts delivered pairs instead, so a protocol's success probability matters too.
 """
 
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec

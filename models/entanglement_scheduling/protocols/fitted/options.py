@@ -126,11 +126,12 @@ def _allocations(network: Network) -> list[Network]:
     """Return the network under each allocation of spare qubits to which protocols are fitted.
 
     A qubit budget lets the plan distribute spare qubits over the nodes. `network` counts all of
-    them at every node, which no plan can afford everywhere. `network.even` spreads them evenly.
+    them at every node, which no plan can afford everywhere. `network.evenly_allocated` spreads them
+    evenly.
     """
-    if network.even is None:  # There are no spare qubits.
+    if network.evenly_allocated is None:  # There are no spare qubits.
         return [network]
-    return [network, network.even]
+    return [network, network.evenly_allocated]
 
 
 def survey(network: Network, demand: DemandSpec, rules: Protocols) -> Survey:
@@ -197,8 +198,8 @@ def options_of(
         if route.distillation:
             options += _distilling_options(route, demand.request, periods, limit)
 
-    # `spare` counts the qubits that a budget leaves to distribute; without any, all options stand.
-    if not network.spare:
+    # Without spare qubits, all options stand.
+    if not network.spare_qubits:
         return options
 
     # The qubit budget must cover the peak use of communication qubits. `peak_use` is by pool, and

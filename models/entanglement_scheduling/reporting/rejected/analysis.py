@@ -181,7 +181,7 @@ def _bottleneck(
 ) -> tuple[int, float]:
     """Return the tightest pool that all shapes need, and their least mean use of it."""
     # `busy` is (shapes, P): the qubits that a shape holds on average over the period.
-    busy = np.stack([shape.busy(len(view.capacity)) for shape in shapes]) / period
+    busy = np.stack([shape.qubit_slots(len(view.capacity)) for shape in shapes]) / period
     needed = busy.min(axis=0)
     if not (needed > 0).any():  # The shapes share no pool, so the first stands for all.
         needed = busy[0]

@@ -76,7 +76,7 @@ class InsertionProbe:
         """Return whether a variant of the demand fits, optionally with other protocol settings."""
         view = self.view
         rules = rules or view.instance.protocols
-        if view.is_rigid:  # The workload consists of tasks with a fixed use of qubits.
+        if view.is_rigid:
             return self._rigid_task_fits(variant)
         if view.is_fitted:  # The links' generation times are fitted to each period.
             return self._fits_with_fitted_protocols(variant, rules)
@@ -136,7 +136,8 @@ class InsertionProbe:
 
     def lower_fidelity(self) -> float | None:
         """Return the highest of the lower fidelities tried at which it would fit."""
-        if self.view.is_rigid:  # A rigid task has no protocol that a lower fidelity could shorten.
+        # A rigid task has no protocol that a lower fidelity could shorten.
+        if self.view.is_rigid:
             return None
         for fidelity in lower_fidelities(self.requested):
             if self.admits(replace(self.requested, min_fidelity=fidelity)):

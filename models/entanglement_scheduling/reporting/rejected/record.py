@@ -3,8 +3,6 @@
 A `Rejection` names the bottleneck, which is a pool: the communication or the storage qubits of one
 node. It also lists relaxations, which are single changes that would each let the demand be inserted
 into the schedule. `describe_rejection` words both, and `describe_fixes` only the relaxations.
-
-If `view.is_rigid`, the input gives each demand's use of qubits directly, in place of a protocol.
 """
 
 from dataclasses import dataclass
@@ -101,6 +99,5 @@ def _tries_all_starts(view: View, demand: DemandSpec) -> bool:
     if demand.jitter:
         return False
 
-    # `spare` counts the qubits of a budget that the planner is free to assign to any node.
-    has_budget_to_divide = view.network.spare != 0
+    has_budget_to_divide = view.network.spare_qubits != 0
     return not has_budget_to_divide

@@ -43,10 +43,10 @@ def levels(view: View) -> tuple[Level, Level]:
     The objective `affinity` is the total cost of the tokens that change GPU between layers.
     `max_link` counts only the cost on the worst link after each layer.
     """
-    # `distance` [G, G] is the cost of a token between two of the G GPUs; `node` [G] is their node.
+    # `distance` [G, G] is the cost of a token between two of the G GPUs.
     gpus = np.arange(view.gpus)
     between_gpus = view.distance[gpus[:, None] != gpus]
-    between_nodes = view.distance[view.node[:, None] != view.node]
+    between_nodes = view.distance[view.node_of_gpu[:, None] != view.node_of_gpu]
 
     if view.fields.objective == "max_link":
         gpu_cost = _parallel_link_cost(between_gpus)
@@ -55,7 +55,7 @@ def levels(view: View) -> tuple[Level, Level]:
         # A token that changes node also changes GPU, so the node level has only the extra cost.
         gpu_cost = between_gpus.min() if between_gpus.size else 0.0
         node_cost = between_nodes.min() - gpu_cost if between_nodes.size else 0.0
-    return level_of(view, gpus, gpu_cost), level_of(view, view.node, node_cost)
+    return level_of(view, gpus, gpu_cost), level_of(view, view.node_of_gpu, node_cost)
 
 
 def _parallel_link_cost(link_costs: FloatArray) -> float:

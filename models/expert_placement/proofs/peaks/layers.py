@@ -45,20 +45,20 @@ def slot_weights(view: View) -> FloatArray:
 
 def _with_empty_slots(view: View, weights: FloatArray) -> FloatArray:
     # The spare slots are either all filled with replicas, or all left empty.
-    empty_slots = 0 if view.fills_slots else view.width - view.experts
+    empty_slots = 0 if view.may_replicate else view.slots_per_layer - view.experts
     return np.pad(weights, ((0, 0), (0, empty_slots)))
 
 
 def peak_bounds(view: View) -> FloatArray:
     """Return a lower bound [L] on each layer's peak of the total load, up to rounding."""
     bound = bounds_for_weights(view, view.profile.weights)
-    has_pins = view.allowed is not None
+    has_pins = view.pin_mask is not None
     return np.maximum(bound, pinned_peak_bounds(view)) if has_pins else bound
 
 
 def bounds_for_weights(view: View, weights: FloatArray) -> FloatArray:
     """Return the counting bound [L] for `weights` [L, E], strengthened if groups stay on nodes."""
-    if not view.groups:  # This is the number of groups, or 0 if they need not stay on nodes.
+    if not view.confined_groups:
         return counting_bound(view, _with_empty_slots(view, weights), view.speed)
 
     # Bound each assignment of groups to nodes, as [L, assignment]. A plan may choose the best.
@@ -68,9 +68,9 @@ def bounds_for_weights(view: View, weights: FloatArray) -> FloatArray:
 
     # With too many assignments to list, treat each group as one expert and each node as one GPU.
     gpu_bound = counting_bound(view, _with_empty_slots(view, weights), view.speed)
-    group_weights = weights.reshape(view.layers, view.groups, -1).sum(axis=2)
+    group_weights = weights.reshape(view.layers, view.confined_groups, -1).sum(axis=2)
     node_speeds = view.speed.reshape(view.nodes, -1).sum(axis=1)
-    node_bound = unreplicated_bound(group_weights, node_speeds, view.groups // view.nodes)
+    node_bound = unreplicated_bound(group_weights, node_speeds, view.confined_groups // view.nodes)
     return np.maximum(gpu_bound, node_bound)
 
 
@@ -110,12 +110,14 @@ def layer_bounds(view: View) -> FloatArray:
 def _work_per_step(view: View) -> int:
     """Estimate the work of one call of `peak_bounds`, in the unit of `STEP_WORK`."""
     # If groups stay on nodes, the counting bound runs for each set of groups that a node can hold.
-    # Otherwise `view.groups` is 0, and the whole layer is the only set.
-    nodes = view.nodes if view.groups else 1
-    group_sets = min(math.comb(view.groups, view.groups // nodes), MAX_ASSIGNMENTS)
+    # Otherwise the whole layer is the only set.
+    nodes = view.nodes if view.confined_groups else 1
+    group_sets = min(
+        math.comb(view.confined_groups, view.confined_groups // nodes), MAX_ASSIGNMENTS
+    )
 
     # The counting bound passes over the weights once per spare slot, and a few more times.
-    passes = max(view.width - view.experts, 0) // nodes + 3
+    passes = max(view.slots_per_layer - view.experts, 0) // nodes + 3
     elements = passes * view.layers * group_sets * view.experts // nodes
 
     # The pins add a bound for each set of GPUs that they name, in every layer.
@@ -126,15 +128,15 @@ def _work_per_step(view: View) -> int:
 def load_bound(view: View, bounds: FloatArray) -> float:
     """Return the bound on the objective from the layers' bounds [L], rounded down."""
     # A *move* copies an expert to a GPU that lacks it. `counts_moves` says that moves are limited,
-    # or that each adds `view.price` to the objective.
+    # or that each adds `view.move_price` to the objective.
     total = bound_with_moves(view, bounds) if view.counts_moves else float(bounds.sum())
 
     # A sum of integers is exact, unless the price of moves has entered it.
     is_sum_of_integers = total.is_integer() and (bounds == np.rint(bounds)).all()
-    if is_sum_of_integers and total < EXACT_INTEGER_SUM and not view.price:
+    if is_sum_of_integers and total < EXACT_INTEGER_SUM and not view.move_price:
         return total
 
     # Allow for the rounding errors of the sums over slots, layers and steps, and for a few more.
     step_additions = view.profile.step_count if view.sums_steps else 0
-    operations = view.width + view.layers + step_additions + 8
+    operations = view.slots_per_layer + view.layers + step_additions + 8
     return lower(total, operations)

@@ -1,7 +1,5 @@
 """Lower bounds on the peak GPU loads if changing the current placement has a price or a limit.
 
-A move adds `view.price` to the objective.
-
 Some moves are *forced*, because no valid placement does without them. The others are *optional*,
 and each can relieve only a few of the busiest GPUs. `bound_with_moves` divides the budget of moves
 among the layers in the most favourable way.
@@ -19,9 +17,8 @@ def needed_moves(view: View) -> tuple[IntArray, IntArray]:
 
     Moves are forced by experts that no GPU holds, and by slots that a GPU cannot fill.
     """
-    # These masks are [L, G, E]. `held` marks the experts that a GPU holds now, and `allowed` those
-    # that the user's pins let it hold; that is `None` without pins.
-    can_keep = view.held if view.allowed is None else view.held & view.allowed
+    # These masks are [L, G, E].
+    can_keep = view.held_now if view.pin_mask is None else view.held_now & view.pin_mask
     lost_experts = (~can_keep.any(axis=1)).sum(axis=1)
 
     # Without `distinct_gpus` a GPU may repeat an expert, so a single one can fill all its slots.
@@ -50,7 +47,7 @@ def bound_with_moves(view: View, bounds: FloatArray) -> float:
 
     # costs[l, m] bounds the cost of layer l with m optional moves, beyond the forced ones.
     costs = np.maximum(bounds[:, None], current_bounds)
-    costs += view.price * (forced_moves[:, None] + np.arange(costs.shape[1]))
+    costs += view.move_price * (forced_moves[:, None] + np.arange(costs.shape[1]))
 
     # The layers take fewer than `costs.size` optional moves in all. If the budget allows that many,
     # each layer takes its best number.
@@ -96,7 +93,7 @@ def _peaks_by_moves(view: View) -> FloatArray:
 
 def _can_shift_load_without_moves(view: View) -> bool:
     """Return whether the load of a GPU can fall although no expert is copied."""
-    has_spare_slots = view.width > view.experts  # `width` is the slots of a layer on all GPUs.
+    has_spare_slots = view.slots_per_layer > view.experts
     if not has_spare_slots:  # No expert has a second replica to take its load.
         return False
     if not view.fields.limits.distinct_gpus:  # A GPU may change how often it repeats an expert.
@@ -109,12 +106,13 @@ def _moves_to_relieve(view: View, layer: int, busiest_first: IntArray) -> IntArr
     k = np.arange(1, view.gpus + 1)
 
     # Without spare slots, a move relieves only the GPU on which it replaces an expert.
-    has_spare_slots = view.width > view.experts
+    has_spare_slots = view.slots_per_layer > view.experts
     if not has_spare_slots:
         return k
 
     # Otherwise it may add a replica, which also relieves every GPU that holds the copied expert.
-    holders = view.held[layer, busiest_first].cumsum(axis=0)  # [k, E]: among the k busiest GPUs.
+    # [k, E]: among the k busiest GPUs.
+    holders = view.held_now[layer, busiest_first].cumsum(axis=0)
     relieved_per_move = 1 + holders.max(axis=1)
     moves = _divide_rounding_up(k, relieved_per_move)
 

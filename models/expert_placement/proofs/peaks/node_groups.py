@@ -24,11 +24,11 @@ def group_assignments(view: View, *, in_every_order: bool = False) -> IntArray |
     If all nodes are equally fast, assignments that only permute the nodes count as one, unless
     `in_every_order` is set.
     """
-    groups_per_node = view.groups // view.nodes
+    groups_per_node = view.confined_groups // view.nodes
     node_speeds = view.speed.reshape(view.nodes, -1)
     ignores_order = bool((node_speeds == node_speeds[0]).all()) and not in_every_order
     if ignores_order and groups_per_node == 1:
-        return np.arange(view.groups).reshape(1, -1, 1)
+        return np.arange(view.confined_groups).reshape(1, -1, 1)
     if partition_count(view.nodes, groups_per_node) > MAX_ASSIGNMENTS:
         return None
 
@@ -43,7 +43,7 @@ def group_assignments(view: View, *, in_every_order: bool = False) -> IntArray |
 
 def experts_of(view: View, groups: IntArray) -> IntArray:
     """Return the experts [..., m x size of a group] of some groups [..., m]."""
-    members = np.arange(view.experts).reshape(view.groups, -1)
+    members = np.arange(view.experts).reshape(view.confined_groups, -1)
     return members[groups].reshape(*groups.shape[:-1], -1)
 
 
@@ -51,7 +51,7 @@ def assignment_bounds(view: View, weights: FloatArray, assignments: IntArray) ->
     """Return [L, A]: the counting bound of the worst node in each of the `group_assignments`.
 
     `weights` [L, E] are the experts' loads. The bound is infinite if the assignment violates the
-    *pins*, which restrict experts to the GPUs in `view.allowed`.
+    pins.
     """
     # A node's bound depends only on its set of groups and on its type, the speeds of its GPUs.
     node_speeds = view.speed.reshape(view.nodes, -1)
@@ -68,6 +68,6 @@ def assignment_bounds(view: View, weights: FloatArray, assignments: IntArray) ->
     set_by_assignment = set_of_node.reshape(assignments.shape[:2])  # [A, nodes]
     node_bounds = table[:, set_by_assignment, type_of_node.ravel()]  # [L, A, nodes]
     worst_node_bounds = node_bounds.max(axis=2)
-    if view.allowed is not None:
+    if view.pin_mask is not None:
         worst_node_bounds[~feasible_assignments(view, assignments)] = np.inf
     return np.asarray(worst_node_bounds)

@@ -29,14 +29,14 @@ def simulation_on_fabric(
 ) -> FluidSimulation:
     """Return the simulation of one step on a Clos fabric.
 
-    `routes` numbers the links and the routes of the step. Its `routed` lists the flows that use a
-    fabric link, and `subflows` has the plan's flow, route and size of each of their subflows.
+    `routes` numbers the links and the routes of the step. Its `flows_to_route` lists the flows that
+    use a fabric link, and `subflows` has the plan's flow, route and size of each of their subflows.
     """
     fabric, flows = routes.fabric, routes.flows
 
     # Flows that use no fabric link are not in the plan, but they still load their hosts. They are
     # given the route 0, on which a flow within one leaf has only padding links.
-    local = np.setdiff1d(np.arange(len(flows)), routes.routed)
+    local = np.setdiff1d(np.arange(len(flows)), routes.flows_to_route)
     flow = np.append(subflows.flow, local)
     size = np.append(subflows.size, flows.size[local])
     links = routes.links(flow, np.append(subflows.route, np.zeros_like(local)))

@@ -45,7 +45,7 @@ def tier_cause(
     routes = Routes(fabric, step.flows)
     if isinstance(proof, ArcMetricProof):
         # `routes` numbers its links after some placeholders, which have no length in the proof.
-        first_real_link = routes.first[0]
+        first_real_link = routes.tier_start[0]
         links = first_real_link + _long_arcs(proof)
     else:
         links = _saturated_links(routes, threshold)
@@ -62,8 +62,8 @@ def _saturated_links(routes: Routes, threshold: float) -> IntArray:
 
     A *tier* is one direction of one layer of links, such as the uplinks of all leaves. Each of its
     links has an *owner* at its lower side: a leaf, a pod or a host. By tier, `routes.tiers` has the
-    rates of the links, `routes.ends` the owner for each flow, and `routes.first` the number of the
-    first link. The rate of a failed link is 0.
+    rates of the links, `routes.ends` the owner for each flow, and `routes.tier_start` the number of
+    the first link. The rate of a failed link is 0.
     """
     links = []
     for tier, tier_rates in enumerate(routes.tiers):
@@ -73,7 +73,7 @@ def _saturated_links(routes: Routes, threshold: float) -> IntArray:
 
         is_saturated = load >= threshold * rate.sum(axis=1)
         is_in_cut = is_saturated[:, None] & (rate > 0)
-        first_link = routes.first[tier]
+        first_link = routes.tier_start[tier]
         links.append(first_link + np.flatnonzero(is_in_cut))
     return np.concatenate(links)
 

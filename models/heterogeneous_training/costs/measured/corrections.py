@@ -227,7 +227,7 @@ class Corrections:
         """
         needed_gpus = min(degrees.tensors) * degrees.data * degrees.context * degrees.stages
         scalings = [self._across_pools]
-        for index in self.view.alive:  # The pools that have nodes.
+        for index in self.view.nonempty_clusters:
             if self.view.clusters[index].gpus >= needed_gpus:
                 scalings.append(self._inside_pool[index])
         return min(scaling.factor(degrees) for scaling in scalings)

@@ -93,7 +93,7 @@ def least_crossings(
     clusters = [view.clusters[index] for index in best_case.clusters]
 
     # At most `stages_per_domain` consecutive stages can be joined by NVLink alone. If stages may
-    # span clusters (`may_mix`), they can have one domain in each cluster for that.
+    # span clusters, they can have one domain in each cluster for that.
     domain_sizes = [cluster.gpus_per_domain for cluster in clusters]
     domain_gpus = sum(domain_sizes) if best_case.may_mix else max(domain_sizes)
     stages_per_domain = np.maximum(domain_gpus // stage_gpus, 1)

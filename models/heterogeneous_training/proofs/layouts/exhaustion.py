@@ -139,9 +139,9 @@ def _fastest_partition(pipeline: PlacedPipeline, cutoff: float, effort: Effort) 
         layers = partitions[start : start + batch_size]  # [partition, stage]
         effort.spend(300 + layers.size * (3 + pipeline.chunks) * recomputations * clusters // 16)
 
-        # `overflow`, the memory above the limit, and the bounds have the partitions as last axis.
+        # The excess memory and the bounds have the partitions as last axis.
         costs = pipeline.stage_costs(layers)
-        fits_memory = (costs.overflow <= 0).all(axis=0)
+        fits_memory = (costs.excess_memory <= 0).all(axis=0)
         may_be_faster = path_bounds(pipeline, costs).max(axis=0) * _ROUNDING < cutoff
         survives = fits_memory & may_be_faster
         if not survives.any():

@@ -178,8 +178,12 @@ def out_of_range(view: View) -> Iterator[tuple[str, str]]:
         field = "search.interleave" if chunks > 1 else "search.pipeline"
         yield field, f"{view.layers} layers are too few for {stages * chunks:,} chunks"
 
-    # `every_cluster` requires a plan to use all clusters that have nodes (`alive`). Unless a stage
-    # may span clusters (`may_mix`), that takes a stage for each.
-    if view.search.every_cluster and not view.may_mix and view.pipelines[-1] < len(view.alive):
+    # `every_cluster` requires a plan to use all clusters that have nodes. Unless a stage may span
+    # clusters, that takes a stage for each.
+    if (
+        view.search.every_cluster
+        and not view.may_mix
+        and view.pipelines[-1] < len(view.nonempty_clusters)
+    ):
         reason = "there are fewer stages than clusters, and no stage spans clusters"
         yield "search.every_cluster", reason

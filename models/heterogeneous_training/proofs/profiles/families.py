@@ -22,7 +22,7 @@ def runners_of(view: View, config: Configuration) -> Runners:
     min_replicas = 1 if view.may_mix else config.data
 
     runners = []
-    for cluster in view.alive:
+    for cluster in view.nonempty_clusters:
         for tensor in config.tensors:
             has_gpus = tensor * min_replicas <= view.clusters[cluster].gpus
             if has_gpus and not view.cannot_run(cluster, tensor, config.micro_batch):

@@ -63,7 +63,7 @@ def _cluster_capacities(view: View, data: int, runners: Runners, speeds: _Speeds
     top_speed, replicas, total_speed, pipeline_gpus = np.zeros((4, len(view.clusters)))
     for (cluster, tensor), speed in zip(runners, speeds.relative_speeds, strict=True):
         gpus = view.clusters[cluster].gpus
-        if view.may_mix:  # A stage may have replicas in several clusters.
+        if view.may_mix:
             replica_count = gpus // tensor
             pipeline_gpus[cluster] = gpus / data
         else:  # Only whole stages count.

@@ -68,7 +68,7 @@ def _switch_tiers(instance: HeterogeneousTraining) -> list[str]:
 def _fabric_sentences(instance: HeterogeneousTraining, tiers: list[str]) -> Iterator[str]:
     """Yield what is assumed of the efficiency of the fabric, its uplinks, and the routing."""
     view = instance.view
-    used_pools = view.alive  # The indices of the pools that have nodes.
+    used_pools = view.nonempty_clusters
 
     # `network.nics` is indexed [pool][fabric]. `efficiency` is the achieved share of the line rate.
     nics = [nic for pool in used_pools for nic in view.network.nics[pool].values()]
@@ -126,7 +126,7 @@ def _oversubscription(instance: HeterogeneousTraining, tier: str) -> str:
 def _connection_sentences(instance: HeterogeneousTraining, tiers: list[str]) -> Iterator[str]:
     """Yield how the pools reach each other, with one sentence for the pairs that do so alike."""
     view = instance.view
-    pairs = list(combinations(view.alive, 2))
+    pairs = list(combinations(view.nonempty_clusters, 2))
     pairs_by_connection: dict[str, list[str]] = {}
     for pair in pairs:
         names = " and ".join(view.clusters[pool].name for pool in pair)

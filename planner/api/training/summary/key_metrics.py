@@ -174,7 +174,7 @@ def _memory(result: Result, iteration: Iteration) -> KeyMetric:
     view = iteration.view
     peaks = sorted(_pool_peaks(iteration), key=lambda peak: peak.free)
 
-    has_several_pools = len(view.alive) > 1  # `alive` lists the pools that have nodes.
+    has_several_pools = len(view.nonempty_clusters) > 1
     lines = []
     for peak in peaks:
         where = f" in `{peak.pool.name}`" if has_several_pools else ""

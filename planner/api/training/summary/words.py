@@ -275,7 +275,7 @@ def layout_rows(iteration: Iteration) -> Iterator[Row]:
     """Yield the settings of a plan, and the layers of its stages."""
     view, plan = iteration.view, iteration.plan
     yield from setting_rows(iteration)
-    has_one_pool = len(view.alive) == 1  # `alive` lists the pools that have nodes.
+    has_one_pool = len(view.nonempty_clusters) == 1
     if len(plan.stages) == 1 and has_one_pool:
         return
 

@@ -8,9 +8,10 @@ it. A row lists the neighbours of parallel links in order, and may match several
     leaf*,spine0,swp1 swp2
     spine0,leaf0,10.1.0.1 10.1.0.3
 
-`Routes` numbers the directed links tier by tier. `routes.first[tier]` is the number of a tier's
-first link, and `routes.rate[link]` is 0 for a link that is down. A link's *lane* is its number
-among the parallel links or, in a fabric with planes (parallel copies), the number of its plane.
+`Routes` numbers the directed links tier by tier. `routes.tier_start[tier]` is the number of a
+tier's first link, and `routes.rate[link]` is 0 for a link that is down. A link's *lane* is its
+number among the parallel links or, in a fabric with planes (parallel copies), the number of its
+plane.
 """
 
 import fnmatch
@@ -46,13 +47,13 @@ def leaf_spine_links(instance: FlowSplitting, routes: Routes) -> dict[int, LinkL
     """Return the switch, peer and lane of each uplink and downlink, by its number in `routes`."""
     labels = Labels(instance)
     # The two tiers are consecutive: from leaves up to spines, and from spines down to leaves.
-    links = range(routes.first[LEAF_UP], routes.first[LEAF_DOWN + 1])
+    links = range(routes.tier_start[LEAF_UP], routes.tier_start[LEAF_DOWN + 1])
     return {link: labels.link(routes, link) for link in links}
 
 
 def is_downlink(routes: Routes, link: int) -> bool:
     """Return whether one of the `leaf_spine_links` leads down; the uplinks are numbered first."""
-    return bool(link >= routes.first[LEAF_DOWN])
+    return bool(link >= routes.tier_start[LEAF_DOWN])
 
 
 def find_sessions(instance: FlowSplitting, routes: Routes, options: Options) -> Sessions:

@@ -191,7 +191,7 @@ def _ecmp_rows(instance: FlowSplitting, step: int, routing: Forwarding) -> Itera
     # List every flow that uses a link as a single subflow. A hashed flow gets route 0 as a
     # placeholder, whose spine is replaced in the path below.
     flows = routing.routes.flows
-    listed = routing.routes.routed  # The indices of the flows that use a link.
+    listed = routing.routes.flows_to_route
     route = np.zeros(len(flows), dtype=np.int64)
     route[routing.pinned.flow] = routing.pinned.route
     up_lane, spine, _, down_lane = routing.routes.choices(route[listed])

@@ -245,7 +245,7 @@ class Launch:
 
     def layers_per_chunk(self, options: Options) -> list[int]:
         """Return the transformer layers of each chunk, in the order of the model."""
-        counts = [end - start for start, end in self.costs.spans]
+        counts = [end - start for start, end in self.costs.chunk_ranges]
 
         # If the profiled layers differ, the first and the last may be the embedding and the loss.
         has_unequal_layers = any(len(profile.layers) > 1 for profile in self.view.profiles.values())

@@ -88,7 +88,7 @@ class _Relaxation:
     """The LP relaxation of the knapsack.
 
     Column k has the value value_k, and holds held_kn memories at node n. That node has minimum_n
-    memories, and a budget may provide `spare` further ones for the whole network.
+    memories, and a budget may provide `spare_qubits` further ones for the whole network.
 
     The variables are the columns x_k, the spare memories s_n that node n receives, and an excess e
     over the budget, which keeps the LP feasible under any fixings:
@@ -117,7 +117,7 @@ class _Relaxation:
         network = knapsack.network
         one_each = np.ones(by_demand.shape[0])
         self.row_lower = np.r_[np.full(nodes + 1, -np.inf), one_each]
-        self.row_upper = np.r_[network.minimum, network.spare, one_each]
+        self.row_upper = np.r_[network.minimum, network.spare_qubits, one_each]
 
     def solve(self, fixings: Fixings, parent_duals: FloatArray, run: Run) -> _Leaf:
         """Return the leaf of some fixings; if its LP is not solved, it keeps the parent's duals."""

@@ -35,8 +35,7 @@ def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> Reserv
 
     A demand is rejected if too few memories are left. A qubit budget is allocated evenly.
     """
-    # `even` is the network with a qubit budget spread evenly, or `None` if none is left to spread.
-    free_memories = (view.network.even or view.network).communication
+    free_memories = (view.network.evenly_allocated or view.network).communication
     granted = []
     for demand in demands:
         source, target, _ = view.demands[demand].ends_and_fidelity

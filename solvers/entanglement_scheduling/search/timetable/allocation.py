@@ -151,7 +151,7 @@ class _BendersSearch:
 
 def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the method's answer; under a qubit budget, its best over several allocations."""
-    even_network = instance.view.network.even  # The network with the budget divided evenly.
+    even_network = instance.view.network.evenly_allocated
     if even_network is None:  # There is no qubit budget.
         return method(instance, run)
 

@@ -131,11 +131,10 @@ def _before_verification(view: View, run: Run) -> Run:
 
 def _insert_greedily(view: View, deadline: Run, run: Run) -> Answer:
     """Return the better of the warm start and a schedule built by `deadline`; report to `run`."""
-    # Insertion needs to know the qubits of each node. If the plan may distribute spare qubits,
-    # `network.even` is the network with an even distribution, which is used here.
+    # Insertion needs to know the qubits of each node. Any spare qubits are distributed evenly here.
     fixed = view
-    if view.network.even:
-        fixed = view.with_qubits(view.network.even.communication)
+    if view.network.evenly_allocated:
+        fixed = view.with_qubits(view.network.evenly_allocated.communication)
 
     # Mandatory demands come first, and then the others by decreasing value per qubit and slot.
     greedy = greedy_schedule(fixed, by_density(jobs_of(fixed).jobs), deadline.stopping)

@@ -73,11 +73,11 @@ def suits_annealing(
 ) -> bool:
     """Return whether a timetable can be annealed.
 
-    The pools must have fixed sizes, so no `spare` qubits may be left to divide among the nodes. The
+    The pools must have fixed sizes, so no spare qubits may be left to divide among the nodes. The
     `admitted` demands must include all mandatory ones, and `min_admitted` with a positive value.
     """
     with_value = np.count_nonzero(demand_values(view)[list(admitted)])
-    if view.network.spare or with_value < min_admitted:
+    if view.network.spare_qubits or with_value < min_admitted:
         return False
     return all(j in admitted for j, demand in enumerate(view.demands) if demand.mandatory)
 

@@ -22,7 +22,7 @@ MAX_WORK = 100_000
 def common_period_searches(menus: Menus) -> list[AdmissionSearch]:
     """Return a search for each promising common period, at the better of its EDF timetables."""
     searches = [AdmissionSearch(menus.view, options) for options in _options_by_period(menus)]
-    if menus.view.network.spare:  # EDF on assigned qubits cannot divide a qubit budget.
+    if menus.view.network.spare_qubits:  # EDF on assigned qubits cannot divide a qubit budget.
         return searches
 
     demands = max(1, len(menus.ranges))

@@ -75,13 +75,13 @@ def _any_of_next(slots: int, count: int, stride: int = 1) -> int:
 class Occupancy:
     """The busy qubits of all pools over a cycle of slots.
 
-    Under a qubit budget, a pool starts with its `minimum` size. It grows by one of the `spare`
-    qubits when a placement needs that, so its size is the larger of its minimum and its peak use.
+    Under a qubit budget, a pool starts with its `minimum` size. It grows by one of the spare qubits
+    when a placement needs that, so its size is the larger of its minimum and its peak use.
     """
 
     def __init__(self, network: Network, cycle: int) -> None:
         self.cycle = cycle
-        self.spare = network.spare
+        self.spare_qubits = network.spare_qubits
         self.minimum: list[int] = network.with_qubits(network.minimum).capacity.tolist()
         """The qubits of each pool if its node gets none of the spare ones."""
         self.levels: list[list[int]] = [[] for _ in self.minimum]
@@ -166,7 +166,7 @@ class Occupancy:
     def _unspent(self) -> int:
         """Return the spare qubits of the budget that no pool has taken yet."""
         pools = zip(self.levels, self.minimum, strict=True)
-        return self.spare - sum(max(0, len(levels) - minimum) for levels, minimum in pools)
+        return self.spare_qubits - sum(max(0, len(levels) - minimum) for levels, minimum in pools)
 
     def one_per_period(self, feasible: int, period: int, *, alternates: bool) -> int:
         """Choose the earliest of the `feasible` starts in each period.

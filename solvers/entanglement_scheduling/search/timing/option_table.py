@@ -109,11 +109,11 @@ def _nominal_pool_sizes(view: View) -> IntArray:
     Under a *qubit budget* the sizes are not fixed: each node has a minimum, and the search places
     the spare qubits. The nominal sizes are then those with the spare qubits spread evenly.
     """
-    evenly_allocated = view.network.even  # A copy of the network; `None` without spare qubits.
-    return np.maximum((evenly_allocated or view.network).capacity, 1)
+    return np.maximum((view.network.evenly_allocated or view.network).capacity, 1)
 
 
 def _mean_use(option: Option, pools: int) -> FloatArray:
     """Return the mean number of qubits that all lanes of an option hold of each pool."""
-    # `busy` is the qubit-slots that one run of one lane takes of each pool, (pools,).
-    return np.asarray(option.shape.busy(pools) * (option.lanes / option.period), dtype=np.float64)
+    return np.asarray(
+        option.shape.qubit_slots(pools) * (option.lanes / option.period), dtype=np.float64
+    )

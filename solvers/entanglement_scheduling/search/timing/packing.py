@@ -92,7 +92,7 @@ class Packing:
 
         # Nothing fits the pools at their present sizes. Under a qubit budget, spare qubits may
         # enlarge them. Options with fewer lanes need fewer of these, so they come first.
-        if self.occupancy.spare:
+        if self.occupancy.spare_qubits:
             order.sort(key=lambda index: self.table.options[j][index].lanes)
             self._place_first_fit(j, order, alternates=alternates, may_spend=True)
 

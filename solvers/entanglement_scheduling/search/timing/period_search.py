@@ -144,9 +144,7 @@ def _rerouted(
     Demands with few routes choose first. Each takes the protocol with the most successes per slot
     whose mean use still fits into the pools, or else keeps its reference.
     """
-    # If the input gives only a total budget of qubits, `even` is the network in which it is divided
-    # evenly among the nodes. Otherwise `even` is `None`.
-    network = view.network.even or view.network
+    network = view.network.evenly_allocated or view.network
     rules = view.instance.protocols
     candidates = [
         all_candidates(network, *demand.ends_and_fidelity, rules) for demand in view.demands
@@ -167,7 +165,7 @@ def _rerouted(
                 continue
 
             # A pool's mean use is the qubit-slots of one attempt times the attempts per slot.
-            qubit_slots = candidate.shape.busy(len(available))  # By pool.
+            qubit_slots = candidate.shape.qubit_slots(len(available))  # By pool.
             pairs_per_second = demand.requested_rate
             seconds_per_slot = view.slot
             pairs_per_attempt = reference.success
@@ -205,8 +203,8 @@ class FirstFit(NamedTuple):
 def first_fit_score(view: View, *, per_load: bool = False) -> FirstFit:
     """Insert the demands by falling value, or value per load, and return what is admitted."""
     # Insertion needs fixed pools, so a qubit budget is spread evenly over the nodes.
-    if view.network.even is not None:
-        view = view.with_qubits(view.network.even.communication)
+    if view.network.evenly_allocated is not None:
+        view = view.with_qubits(view.network.evenly_allocated.communication)
 
     demands = view.demands
     # A demand's value is its best contribution to the objective with any candidate protocol.

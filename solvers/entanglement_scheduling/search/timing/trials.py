@@ -194,8 +194,7 @@ def _screen(search: AdmissionSearch, rounds: int) -> None:
         Annealing(search).run(SCREENING_ROUNDS)
         return
 
-    # `spare` counts the qubits of a budget that the search may still assign to any node. Earliest
-    # deadline first cannot assign them.
-    if not view.network.spare:
+    # Earliest deadline first cannot assign spare qubits to nodes.
+    if not view.network.spare_qubits:
         search.try_edf()
     search.improve(rounds)

@@ -90,7 +90,7 @@ def solve(view: View, run: Run) -> Answer:
     search_run = run.part(SEARCH_TIME_SHARE_WITH_MOVES if view.counts_moves else SEARCH_TIME_SHARE)
 
     initial = quick_placement(view, search_run)
-    if view.price:
+    if view.move_price:
         # Moves have a price, and the longer search may leave no time for the descent that saves
         # them. So finish the initial placement now, and report it to the run.
         early_answer = finish_answer(view, initial, proof, run, QUICK)
@@ -111,7 +111,7 @@ def solve(view: View, run: Run) -> Answer:
     placed = best if stopped_by else steadied
 
     answer = replace(finish_answer(view, placed, proof, run), stopped_by=stopped_by)
-    if view.price:
+    if view.move_price:
         answer = run.better(answer, proof.bound)  # Takes the early answer if that is better.
 
     steadied_layers = int((placed != best).any(axis=(1, 2)).sum())
@@ -137,8 +137,7 @@ def _short_descent_suffices(view: View, run: Run) -> bool:
     if wants_more_effort:
         return False
 
-    # `view.groups` counts the groups of experts that must each stay on one node; it may be 0.
-    has_side_constraints = view.groups or view.counts_moves or view.planning_rule
+    has_side_constraints = view.confined_groups or view.counts_moves or view.planning_rule
     if has_side_constraints:
         return False
 
@@ -148,7 +147,7 @@ def _short_descent_suffices(view: View, run: Run) -> bool:
 
 def _restarts(view: View, iterations: int) -> int:
     """Return how often a descent restarts: small layers have poor local optima, and are cheap."""
-    slots = view.layers * view.width  # `width` is the G c slots of one layer.
+    slots = view.layers * view.slots_per_layer
     return min(iterations // ITERATIONS_PER_RESTART, RESTART_WORK * iterations // slots)
 
 
@@ -189,7 +188,7 @@ def improve_placement(view: View, initial: IntArray, iterations: int, run: Run) 
     )
 
     # If moves count, `finish_answer` descends on the steps, but it leaves groups on their nodes.
-    later_descent_suffices = view.counts_moves and not view.groups
+    later_descent_suffices = view.counts_moves and not view.confined_groups
     if later_descent_suffices:
         return start
     return minimise_step_load(view, [initial, start], run, restarts=_restarts(view, iterations))
@@ -202,12 +201,12 @@ def _search_total_loads(view: View, initial: IntArray, iterations: int, run: Run
     """
     gap = run.budget.gap
     has_usual_effort = iterations <= ITERATIONS
-    if view.planning_rule and has_usual_effort and view.width > LARGE_LAYER_SLOTS:
+    if view.planning_rule and has_usual_effort and view.slots_per_layer > LARGE_LAYER_SLOTS:
         gap = max(gap, RULE_GAP)
     target = peak_bounds(view) * (1 + gap)  # [L]
 
     placed = initial.copy()
-    if view.groups:
+    if view.confined_groups:
         reassign_groups(view, placed, target, iterations // REGROUPING_DIVISOR, run)
 
     # Each layer is an independent packing problem, and with groups so is each of its nodes. `local`

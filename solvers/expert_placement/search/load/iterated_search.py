@@ -13,7 +13,7 @@ rule* (`batch.rule`), such as sending tokens to the nearest one.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.search.load.packing_batch import PackingBatch
 from planner.solvers.expert_placement.search.load.swaps import descend
@@ -209,7 +209,7 @@ def _reassign_redundant_slot(
     """
     row_count, experts = batch.weights.shape
     rows = np.arange(row_count)
-    counts = by_expert(slot_experts, experts)  # [n, E] replicas of each expert
+    counts = sum_by_expert(slot_experts, experts)  # [n, E] replicas of each expert
 
     # The largest of some random keys selects one redundant slot uniformly.
     is_redundant = counts[rows[:, None], slot_experts] > 1  # [n, G c]
@@ -239,7 +239,7 @@ def anneal_replica_counts(
     rows = np.arange(row_count)
 
     # The state is the `counts` [n, E], and the expert of each redundant slot [n, redundant].
-    counts = by_expert(placed, experts).copy()
+    counts = sum_by_expert(placed, experts).copy()
     redundant_experts = _list_experts(counts - 1)
     redundant = redundant_experts.shape[1]
     scores = np.full(row_count, np.inf)  # Any first trial is an improvement on this.

@@ -1,8 +1,8 @@
 """Re-planning under a budget of moves: greedy descent, then a multiple-choice knapsack.
 
-Moves may have a price (`view.price`), a total limit, and a limit per GPU and layer. The cost of a
-layer is its peak GPU load. If `view.sums_steps`, it is the sum of the peaks of all recorded
-inference steps, and otherwise the peak under the total loads.
+Moves may have a price, a total limit, and a limit per GPU and layer. The cost of a layer is its
+peak GPU load. If `view.sums_steps`, it is the sum of the peaks of all recorded inference steps, and
+otherwise the peak under the total loads.
 
 1. `repair_current` makes the current placement feasible with few moves, as after a GPU failure.
 2. A descent from there gives each layer a sequence of candidates that trade moves for peak load.
@@ -99,7 +99,7 @@ def _may_use_fresh(view: View, run: Run) -> bool:
     has_move_limit = view.fields.limits_moves  # In total, or per GPU.
     if has_move_limit:
         return True  # It may be the only candidate that meets the limit.
-    if view.price > 0:
+    if view.move_price > 0:
         # It could beat an interrupted descent merely because that did not get far. The user would
         # then pay for many moves that a finished descent does not need.
         has_descent_finished = run.stopping() is None
@@ -112,7 +112,7 @@ def _descend_from(view: View, start: IntArray, depth: Effort, run: Run) -> list[
     # The descent works on a forecast of the loads: a model fitted to the recorded steps, or else
     # the total loads without any variation. `state` is its placement, with the limits on changes.
     forecast = step_forecast(view) if view.sums_steps else Forecast.exact(view.profile.weights)
-    state = Neighbourhood(forecast, constraints(view, start, view.held), start)
+    state = Neighbourhood(forecast, constraints(view, start, view.held_now), start)
 
     # The moves that made `start` feasible are already spent.
     budget = view.fields.limits.moves
@@ -128,7 +128,7 @@ def _descend_from(view: View, start: IntArray, depth: Effort, run: Run) -> list[
         state,
         effort,
         max_moves=budget,
-        price=DISCOUNT * view.price,
+        price=DISCOUNT * view.move_price,
         should_stop=run.stopping,
         trajectories=trajectories,
     )
@@ -149,9 +149,9 @@ def _evaluate_candidates(view: View, layer: int, placed: IntArray) -> _Candidate
         peaks = split_peaks(view, total_loads, placed)  # [n]
 
     # `holdings` [n, G, E] says whether a GPU holds an expert, so `gpu_moves` is [n, G].
-    gpu_moves = (holdings(placed, view.experts) & ~view.held[layer]).sum(axis=2)
+    gpu_moves = (holdings(placed, view.experts) & ~view.held_now[layer]).sum(axis=2)
     total_moves = gpu_moves.sum(axis=1)
-    costs = peaks + view.price * total_moves
+    costs = peaks + view.move_price * total_moves
     gpu_limit = view.fields.limits.moves_per_gpu
     if gpu_limit is not None:
         costs[gpu_moves.max(axis=1) > gpu_limit] = np.inf

@@ -28,17 +28,17 @@ def repair_current(view: View, fresh: IntArray) -> IntArray:
     assert current is not None
 
     # `is_feasible` [L] marks the layers that can stay as they are.
-    has_every_expert = np.asarray(view.held.any(axis=1)).all(axis=1)
+    has_every_expert = np.asarray(view.held_now.any(axis=1)).all(axis=1)
     has_no_empty_slot = current.min(axis=(1, 2)) >= 0
     is_feasible = np.asarray(has_every_expert & has_no_empty_slot)
     if current.shape != fresh.shape:  # The number of slots per GPU has changed.
         is_feasible[:] = False
     if view.fields.limits.distinct_gpus:  # Each GPU needs as many different experts as slots.
-        is_feasible &= (view.held.sum(axis=2) == view.slots).all(axis=1)
-    if view.groups:  # No node may hold more than its equal share of the groups.
+        is_feasible &= (view.held_now.sum(axis=2) == view.slots).all(axis=1)
+    if view.confined_groups:  # No node may hold more than its equal share of the groups.
         is_feasible &= (surplus_groups(view, current) <= 0).all(axis=1)
-    if view.allowed is not None:  # No GPU may hold an expert against its pin.
-        is_feasible &= ~(view.held & ~view.allowed).any(axis=(1, 2))
+    if view.pin_mask is not None:  # No GPU may hold an expert against its pin.
+        is_feasible &= ~(view.held_now & ~view.pin_mask).any(axis=(1, 2))
 
     layers = []
     for layer in range(view.layers):
@@ -54,10 +54,10 @@ def _repair_layer(view: View, layer: int, fresh: IntArray) -> IntArray:
     weights = view.profile.weights[layer]
 
     # Keep the groups on their current nodes if the pins permit it, or else use those of `fresh`.
-    allowed = _allowed_gpus(view, layer, view.held[layer])
-    if view.allowed is not None and not _has_placement(view, layer, allowed, near=fresh):
+    allowed = _allowed_gpus(view, layer, view.held_now[layer])
+    if view.pin_mask is not None and not _has_placement(view, layer, allowed, near=fresh):
         allowed = _allowed_gpus(view, layer, holdings(fresh, view.experts))
-    can_stay = view.held[layer] & allowed
+    can_stay = view.held_now[layer] & allowed
 
     # A linear assignment gives each expert one slot: it returns an index into the G c slots for
     # each row of `costs.T` [E, G c].
@@ -96,7 +96,7 @@ def _slot_costs(
     keep, and `allowed` [G, E] those that it may hold at all. The costs encode four goals, in order
     of rising priority.
     """
-    layer_slots = view.width  # G c
+    layer_slots = view.slots_per_layer
     needs_move = ~can_stay.repeat(view.slots, axis=0)
 
     # 1. Balance the loads. These costs add up to less than one move, so they only break ties.
@@ -146,8 +146,10 @@ def _allowed_gpus(view: View, layer: int, has_expert: BoolArray) -> BoolArray:
 
     Each group goes, if it can, to the node that has most of it according to `has_expert` [G, E].
     """
-    if not view.groups:
-        return np.ones_like(has_expert) if view.allowed is None else view.allowed[layer]
+    if not view.confined_groups:
+        return np.ones_like(has_expert) if view.pin_mask is None else view.pin_mask[layer]
     # The axes are [node, GPU of the node, group, expert of the group].
-    by_node_and_group = has_expert.reshape(view.nodes, -1, view.groups, view.experts // view.groups)
+    by_node_and_group = has_expert.reshape(
+        view.nodes, -1, view.confined_groups, view.experts // view.confined_groups
+    )
     return assign_groups(view, layer, preference=by_node_and_group.sum(axis=(1, 3)))

@@ -8,7 +8,7 @@ The method minimises the sum of the layers' peaks. There are three phases:
 3. Each layer whose cost still exceeds its lower bound goes to the integer program of
    `formulation/load_ilp.py`. The solver's bound is reported separately.
 
-Moves may have a price, which is added to the objective (`view.price` per move), or a limit.
+Moves may have a price, which is added to the objective (`view.move_price` per move), or a limit.
 """
 
 import math
@@ -131,8 +131,8 @@ def _costs_by_layer(view: View, placed: IntArray, shares: FloatArray | None) -> 
     `view.profile` is the recorded load that is planned for.
     """
     costs = layer_costs(view, view.profile, placed, shares)
-    if view.price:
-        costs += view.price * moves(view, placed).sum(axis=1)  # Summed over the GPUs.
+    if view.move_price:
+        costs += view.move_price * moves(view, placed).sum(axis=1)  # Summed over the GPUs.
     return costs
 
 

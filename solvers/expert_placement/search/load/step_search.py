@@ -44,9 +44,9 @@ def _nodes_and_groups(view: View) -> tuple[int, int]:
     Such groups come from group-limited routing. An instance without this requirement counts as one
     group on one node, which admits every expert everywhere.
     """
-    if not view.groups:
+    if not view.confined_groups:
         return 1, 1
-    return view.nodes, view.groups
+    return view.nodes, view.confined_groups
 
 
 def constraints(
@@ -60,13 +60,12 @@ def constraints(
     A move is an expert that a GPU has to fetch. `current` [L, G, E] says which experts each GPU has
     already; without it, no moves are counted. `caps` [L] limit each layer's `load`.
     """
-    # `allowed` [L, G, E] admits an expert to the nodes that hold its group in `placed`. The mask
-    # `view.allowed` admits it to the GPUs to which the user has pinned it; `None` means no pins.
+    # `allowed` [L, G, E] admits an expert to the nodes that hold its group in `placed`.
     nodes, groups = _nodes_and_groups(view)
     allowed = group_mask(placed, nodes, groups)
     return Constraints(
         speed=view.speed,
-        allowed=allowed if view.allowed is None else allowed & view.allowed,
+        allowed=allowed if view.pin_mask is None else allowed & view.pin_mask,
         is_move=np.zeros_like(allowed) if current is None else ~current,
         nodes=nodes,
         moves_per_gpu=view.fields.limits.moves_per_gpu,
@@ -164,7 +163,7 @@ def _with_balanced_groups(view: View, forecast: Forecast, placed: IntArray) -> I
     if nodes == 1 or groups <= nodes:  # Balancing needs several nodes with several groups each.
         return placed
 
-    has_pins = view.allowed is not None
+    has_pins = view.pin_mask is not None
     if has_pins:  # Moving a group could take an expert off the GPUs to which it is pinned.
         return placed
 

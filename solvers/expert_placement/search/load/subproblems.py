@@ -1,8 +1,8 @@
 """Decomposition of an expert placement into independent packing problems.
 
 The peak GPU load of one layer does not depend on the other layers, so each layer is one problem. If
-groups of experts must each stay on one node (`view.groups` is not 0), and the groups have been
-assigned to nodes, then each node of each layer is one problem.
+groups of experts must each stay on one node (`view.confined_groups` is not 0), and the groups have
+been assigned to nodes, then each node of each layer is one problem.
 
 A *local* placement [problems, GPUs of a problem, c] numbers each problem's experts from 0.
 """
@@ -13,7 +13,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.costs.loads import split_peaks
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.common.greedy import take_by_row
@@ -61,10 +61,10 @@ class Subproblems:
         speed = np.tile(view.speed.reshape(self.per_layer, -1), (len(layers), 1))
         self.batch = PackingBatch(weights, speed, view.slots, view.fields.limits.distinct_gpus)
 
-        if view.allowed is not None:
+        if view.pin_mask is not None:
             # `allowed` [L, G, experts] says whether a GPU may hold an expert. Divide the GPUs among
             # the problems, and keep each problem's own experts: [problems, its GPUs, m].
-            allowed = view.allowed[layers].reshape(len(self.experts), -1, view.experts)
+            allowed = view.pin_mask[layers].reshape(len(self.experts), -1, view.experts)
             local_allowed = np.take_along_axis(allowed, self.experts[:, None], axis=2)
             self.batch = replace(self.batch, allowed=local_allowed)
 
@@ -72,15 +72,15 @@ class Subproblems:
         # one. The rule may depend on an expert's number in the model, which `ids` supplies.
         # Without a rule, the replicas of an expert get equal shares.
         if rule := view.planning_rule:
-            local_rule = rule.within_node() if view.groups else rule
+            local_rule = rule.within_node() if view.confined_groups else rule
             self.batch = replace(self.batch, rule=local_rule, ids=self.experts)
 
     @classmethod
     def of(cls, view: View, layers: IntArray, placed: IntArray) -> tuple["Subproblems", IntArray]:
         """Return the problems of some `layers` of a placement, and their local placement."""
-        per_layer = view.nodes if view.groups else 1
+        per_layer = view.nodes if view.confined_groups else 1
         by_problem = placed[layers].reshape(len(layers) * per_layer, -1, view.slots)
-        replica_counts = by_expert(by_problem, view.experts)  # [problems, experts of the model]
+        replica_counts = sum_by_expert(by_problem, view.experts)  # [problems, experts of the model]
         has_expert = replica_counts > 0
         _, experts = np.nonzero(has_expert)
 
@@ -115,8 +115,7 @@ class Subproblems:
 
         # With two slots per GPU, the best packing pairs heavy replicas with light ones. What
         # remains is the number of replicas of each expert, which annealing improves first.
-        slots_per_layer = self.view.width
-        has_redundant_slots = slots_per_layer > self.view.experts
+        has_redundant_slots = self.view.slots_per_layer > self.view.experts
         if batch.slots == 2 and batch.gpus >= MIN_ANNEALING_GPUS and has_redundant_slots:
             unfinished = np.flatnonzero(batch.peaks(local) > problem_target)
             if len(unfinished):

@@ -128,9 +128,9 @@ class _LevelBound:
         counts = view.profile.transitions  # Tokens by [pair of layers, expert, next expert].
 
         # Windows are useless if leaving a part is free (`cost` is 0). They are invalid if spare
-        # slots are filled with replicas (`fills_slots`), as an expert is then in several parts.
+        # slots are filled with replicas, as an expert is then in several parts.
         self.spans: list[_Span] = []
-        if level.cost and not view.fills_slots:
+        if level.cost and not view.may_replicate:
             for first in range(0, len(counts), pairs_per_span):
                 if run.stopping():
                     break

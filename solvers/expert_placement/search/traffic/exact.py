@@ -126,8 +126,7 @@ class PartitionStates:
     def holds(self) -> FloatArray:
         """[states, G, E]: 1 where a GPU holds an expert, else 0."""
         # The numbers of the experts and of the empty slots together run up to G c.
-        total_slots = self.view.width
-        holds = np.zeros((*self.experts.shape[:2], total_slots))
+        holds = np.zeros((*self.experts.shape[:2], self.view.slots_per_layer))
         np.put_along_axis(holds, self.experts, 1.0, axis=2)
         return np.ascontiguousarray(holds[:, :, : self.view.experts])
 
@@ -139,12 +138,11 @@ class PartitionStates:
         view = self.view
         holds = self.holds[self.representatives]
 
-        # `load_cap` is the limit on the tokens of a GPU of speed 1, and `allowed` [L, G, E] says
-        # which GPU may hold which expert.
+        # `load_cap` is the limit on the tokens of a GPU of speed 1.
         gpu_loads = holds @ view.profile.loads[layer]  # [orbits, G]
         is_infeasible = (gpu_loads > view.load_cap[layer] * view.speed).any(axis=1)
-        if view.allowed is not None:
-            breaks_pin = (holds > 0) & ~view.allowed[layer]
+        if view.pin_mask is not None:
+            breaks_pin = (holds > 0) & ~view.pin_mask[layer]
             is_infeasible |= breaks_pin.any(axis=(1, 2))
 
         costs = np.where(is_infeasible, np.inf, 0.0)

@@ -59,7 +59,8 @@ def tabu_search(
     rng, run
         The source of random numbers, and the run that tells the search when to stop.
     """
-    experts = view.width  # n is the number of slots of a layer, so it includes the dummy experts.
+    # n is the number of slots of a layer, so it includes the dummy experts.
+    experts = view.slots_per_layer
     tokens = _sample_tokens(view, layer)
     # [n, tokens]: whether each token chooses each expert.
     is_chosen = np.ascontiguousarray(holdings(tokens, experts).T)
@@ -165,7 +166,7 @@ def _clustered_starts(
     """
     # `together` [n, n] counts the tokens that choose two different experts, and `saving` [G, G] is
     # what such a token saves if these experts are on two given GPUs.
-    together = pair_counts(tokens, tokens, view.width)
+    together = pair_counts(tokens, tokens, view.slots_per_layer)
     np.fill_diagonal(together, 0.0)
     saving = np.zeros((view.gpus, view.gpus))
     for level_cost, part_of_gpu in view.fan_out_levels:
@@ -175,7 +176,7 @@ def _clustered_starts(
     for _ in range(CLUSTERED_STARTS):
         # Under the probabilities `soft` [n, G], an expert's cost on a GPU is minus its expected
         # saving there. Each sweep goes half of the way to the probabilities that these costs give.
-        soft = rng.dirichlet(np.ones(view.gpus), view.width)
+        soft = rng.dirichlet(np.ones(view.gpus), view.slots_per_layer)
         costs = -(together @ soft) @ saving
         for sharpness in SHARPNESS_SCHEDULE:
             soft = (soft + soft_assignment(costs, sharpness, rng, allowed)) / 2

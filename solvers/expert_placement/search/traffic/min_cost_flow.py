@@ -21,7 +21,7 @@ from ortools.graph.python.min_cost_flow import SimpleMinCostFlow
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import BackendError
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.proofs.certificate import PriceCertificate
 from planner.models.expert_placement.proofs.check import lagrangian_bound
@@ -55,9 +55,8 @@ def solve(view: View, run: Run) -> Answer:
     unit = 1.0 if is_integral else costs.max() / MAX_ARC_COST
     costs = np.rint(costs / unit)
 
-    # `allowed` [L, G, E] marks where the user's pins let an expert be; it is `None` without pins.
-    if view.allowed is not None:
-        costs[~view.allowed.swapaxes(1, 2)] = np.inf
+    if view.pin_mask is not None:
+        costs[~view.pin_mask.swapaxes(1, 2)] = np.inf
 
     gpu_of = _solve_flow(view, costs)
 
@@ -109,8 +108,8 @@ def _add_layer(
     """Add the experts and classes of a layer, given its `detour` [G] and its `costs` [E, G]."""
     # GPUs form a class if they have the same detour, and the pins allow them the same experts.
     _, key = np.unique(detour, return_inverse=True)
-    if view.allowed is not None:
-        _, pin_pattern = distinct_rows(view.allowed[layer])  # [G]: equal rows get equal numbers.
+    if view.pin_mask is not None:
+        _, pin_pattern = distinct_rows(view.pin_mask[layer])  # [G]: equal rows get equal numbers.
         key = key * view.gpus + pin_pattern
     _, representatives, class_of_gpu = np.unique(key, return_index=True, return_inverse=True)
 
@@ -155,8 +154,8 @@ def _capacity_duals(
     optimal if no expert has a lower cost plus potential on another GPU. Bellman-Ford raises them
     from zero until that holds.
     """
-    # `by_expert` counts how often each number occurs in each row. Here the numbers are GPUs.
-    experts_on_gpu = by_expert(gpu_of, view.gpus)  # [L, G]
+    # `sum_by_expert` counts how often each number occurs in each row. Here the numbers are GPUs.
+    experts_on_gpu = sum_by_expert(gpu_of, view.gpus)  # [L, G]
     has_free_slot = experts_on_gpu < view.slots
     # `saving` [L, E, G] is by how much an expert's cost would fall on another GPU.
     saving = np.take_along_axis(costs, gpu_of[:, :, None], axis=2) - costs

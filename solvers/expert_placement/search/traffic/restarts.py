@@ -1,10 +1,10 @@
 """Multi-start iterated local search for `affinity` and `max_link`, without replicas.
 
-Both objectives count the tokens that go from an expert on one GPU to an expert of the next layer
-on another: `affinity` in total, and `max_link` for the costliest pair of GPUs. A `LayerChain` has
-the token `counts`, the load `caps` of each layer, and the *pins* `allowed` [layers, experts, GPUs];
-the last two are `None` if there are none. A solution `gpu_of` [layers, experts] gives the GPU of
-each expert. Idle dummy experts fill any empty slots, so a layer has `view.width` of both.
+Both objectives count the tokens that go from an expert on one GPU to an expert of the next layer on
+another: `affinity` in total, and `max_link` for the costliest pair of GPUs. A `LayerChain` has the
+token `counts`, the load `caps` of each layer, and the *pins* `allowed` [layers, experts, GPUs]; the
+last two are `None` if there are none. A solution `gpu_of` [layers, experts] gives the GPU of each
+expert. Idle dummy experts fill any empty slots, so a layer has `view.slots_per_layer` of both.
 
 A *start* is a new solution, constructed by graduated assignment (annealing) and taken to a local
 optimum by descent. A *round* is one iterated local search: it repeatedly perturbs a solution by a
@@ -133,7 +133,7 @@ def further_rounds(view: View, chain: LayerChain, best: IntArray, run: Run) -> I
 
 def _size(view: View) -> int:
     """Return the number of slots in all layers."""
-    return view.layers * view.width
+    return view.layers * view.slots_per_layer
 
 
 def _kicks_to_recover(view: View) -> int:
@@ -167,7 +167,7 @@ def _best_start(
     A layer that cannot be repaired for the load cap is taken from the solution `feasible`.
     """
     size = _size(view)
-    has_equal_nodes = np.ptp(np.bincount(view.node)) == 0  # `view.node` is the node of each GPU.
+    has_equal_nodes = np.ptp(np.bincount(view.node_of_gpu)) == 0
     is_hierarchical = 1 < view.nodes < view.gpus and has_equal_nodes
 
     # Two kinds of start take turns below. If they differ, each gets at least one attempt.
@@ -237,13 +237,15 @@ def _repair_pins(view: View, chain: LayerChain, gpu_of: IntArray) -> IntArray:
     np.add.at(misplaced, gpu_of, np.where(chain.allowed, 0.0, loads[:, :, None]))
 
     # Only GPUs that are alike apart from their pins exchange labels, so the cost stays the same.
-    labels = Symmetry.of(replace(view, allowed=None)).best_labels(misplaced)
+    labels = Symmetry.of(replace(view, pin_mask=None)).best_labels(misplaced)
     gpu_of = labels[gpu_of]
 
     # Then give each layer in turn its cheapest assignment within the pins. `costs` is the traffic
     # cost by [expert, GPU], with the adjacent layers fixed.
     for layer, allowed in enumerate(chain.allowed):
-        costs = chain.expert_costs(gpu_of, layer, np.arange(view.width), np.arange(view.gpus))
+        costs = chain.expert_costs(
+            gpu_of, layer, np.arange(view.slots_per_layer), np.arange(view.gpus)
+        )
         gpu_of[layer] = balanced_assignment(costs, allowed)
     return gpu_of
 
@@ -252,7 +254,9 @@ def _repair_caps(view: View, chain: LayerChain, gpu_of: IntArray, feasible: IntA
     """Bring each layer of `gpu_of` within its load cap, or else copy it from `feasible`."""
     assert chain.caps is not None
     for layer, cap in enumerate(chain.caps):
-        costs = chain.expert_costs(gpu_of, layer, np.arange(view.width), np.arange(view.gpus))
+        costs = chain.expert_costs(
+            gpu_of, layer, np.arange(view.slots_per_layer), np.arange(view.gpus)
+        )
         repaired = cap.repair(gpu_of[layer], costs)
         gpu_of[layer] = feasible[layer] if repaired is None else repaired
 

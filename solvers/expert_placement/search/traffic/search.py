@@ -92,8 +92,9 @@ def solve(view: View, run: Run) -> Answer:
         # With zero costs, this finds any assignment that satisfies the pins.
         gpu_of = np.array([balanced_assignment(np.zeros(pins.shape), pins) for pins in allowed])
     else:
-        # Put the experts in index order on the `width` = G c slots of a layer.
-        contiguous = np.arange(unreplicated.width) // unreplicated.slots  # Such as [0, 0, 1, 1].
+        # Put the experts in index order on the G c slots of a layer.
+        # Such as [0, 0, 1, 1].
+        contiguous = np.arange(unreplicated.slots_per_layer) // unreplicated.slots
         gpu_of = np.tile(contiguous, (view.layers, 1))
 
     if view.fields.objective == "fan_out":
@@ -195,7 +196,9 @@ def _continue_search(answer: Answer, rounds: Iterator[Answer], run: Run) -> Answ
 def _solve_fan_out(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: Run) -> Answer:
     """Improve each layer of `gpu_of` in place by tabu search, and repeat while time is left."""
     proof = FanOutCertificate(bound=fan_out_bound(view))
-    steps_per_layer = int(np.clip(TABU_STEPS // view.layers, view.width // 2, 8 * view.width))
+    steps_per_layer = int(
+        np.clip(TABU_STEPS // view.layers, view.slots_per_layer // 2, 8 * view.slots_per_layer)
+    )
     allowed = padded_pins(view)
     rngs = [run.rng(f"layer {layer}") for layer in range(view.layers)]
 

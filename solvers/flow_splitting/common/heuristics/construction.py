@@ -5,8 +5,7 @@ ignores failures; `rehash_broken` then moves subflows off the links that are dow
 places subflows as ECMP does.
 
 The lower end of a link is a host, a leaf or a pod. `routes.ends[tier][flow]` is that end for a
-flow, or -1 if the flow can skip the tier. `routes.routed` lists the flows that use at least one
-tier.
+flow, or -1 if the flow can skip the tier.
 """
 
 import numpy as np
@@ -19,7 +18,7 @@ from planner.models.flow_splitting.network.traffic import PerFlow, count_of
 from planner.solvers.flow_splitting.common.edge_colouring.equitable import Multigraph, colour
 from planner.solvers.flow_splitting.common.edge_colouring.euler_splits import halve
 
-FIT_FACTOR = 1 + 1e-9
+TIME_SLACK = 1 + 1e-9
 """Factor by which rounding error may exceed a target time."""
 
 _LEAF_TIER = 0
@@ -40,8 +39,10 @@ def merge_subflows(*tables: Routed) -> Routed:
 
 def serves_every_flow(routes: Routes, subflows: Routed) -> bool:
     """Return whether the subflows of each routed flow add up to its size, within tolerance."""
-    served = sum_by(subflows.flow, subflows.size, len(routes.flows))[routes.routed]
-    return np.allclose(served, routes.flows.size[routes.routed], rtol=DEMAND_TOLERANCE, atol=0.0)
+    served = sum_by(subflows.flow, subflows.size, len(routes.flows))[routes.flows_to_route]
+    return np.allclose(
+        served, routes.flows.size[routes.flows_to_route], rtol=DEMAND_TOLERANCE, atol=0.0
+    )
 
 
 def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
@@ -53,7 +54,7 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
     """
     # Colouring balances numbers of subflows, not bytes: it spreads small blocks of consecutive
     # subflows over the options. Sorting by size makes the subflows of a block similar in size.
-    flow = np.repeat(routes.routed, pieces[routes.routed])
+    flow = np.repeat(routes.flows_to_route, pieces[routes.flows_to_route])
     size = routes.flows.size[flow] / pieces[flow]
     largest_first = np.argsort(-size, kind="stable")
     flow = flow[largest_first]
@@ -119,7 +120,7 @@ def _colour_subflows(
 
     # The keys for steps 1 and 2. The flow is a key only if some flow has several subflows.
     # Adding 1 to the ends gives the key 0 where a tier is skipped.
-    has_split_flows = len(flow) > len(routes.routed)
+    has_split_flows = len(flow) > len(routes.flows_to_route)
     flow_keys = [active_flow] if has_split_flows else []
     sender_keys = [routes.ends[tier][active_flow] + 1 for tier in tiers]
     receiver_keys = [routes.ends[tier + 1][active_flow] + 1 for tier in tiers]
@@ -207,7 +208,7 @@ def random_routes(routes: Routes, rng: np.random.Generator, pieces: PerFlow = 1)
 
     `pieces` is the number of subflows: one count for all flows, or an array with one per flow.
     """
-    flow = np.repeat(routes.routed, count_of(pieces, routes.routed))
+    flow = np.repeat(routes.flows_to_route, count_of(pieces, routes.flows_to_route))
     subflows = Routed(flow, _draw_route(routes, flow, rng), (routes.flows.size / pieces)[flow])
     return rehash_broken(routes, subflows, rng)
 

@@ -61,15 +61,14 @@ def why_not_covered(instance: FlowSplitting) -> str | None:
 
 def _group_flows(fabric: Fabric, flows: Flows) -> _Groups:
     """Group the flows that leave their leaf by sender and destination leaf."""
-    # `flows.source` and `flows.target` are leaves, and `crosses` lists the flows where they differ.
     # A flow without a host (-1) is sent by its leaf. Such senders are numbered after the hosts.
-    host = flows.source_host[flows.crosses]
-    leaf = flows.source[flows.crosses]
+    host = flows.source_host[flows.crossing_ids]
+    leaf = flows.source[flows.crossing_ids]
     sender = np.where(host >= 0, host, len(fabric.host_leaf) + leaf)
 
-    key = sender * fabric.leaves + flows.target[flows.crosses]
+    key = sender * fabric.leaves + flows.target[flows.crossing_ids]
     order = np.argsort(key, kind="stable")
-    flow = flows.crosses[order]
+    flow = flows.crossing_ids[order]
     _, first, count = np.unique(key[order], return_index=True, return_counts=True)
     return _Groups(flow, flows.size[flow], first, count)
 
@@ -77,7 +76,7 @@ def _group_flows(fabric: Fabric, flows: Flows) -> _Groups:
 def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
     """Return the subflows that the rule gives a step, which is a set of concurrent flows."""
     flows = step.flows
-    if not len(flows.crosses):
+    if not len(flows.crossing_ids):
         return no_subflows()
 
     groups = _group_flows(fabric, flows)

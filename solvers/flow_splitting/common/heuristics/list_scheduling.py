@@ -46,7 +46,7 @@ def list_schedule(fabric: Fabric, flows: Flows, order: IntArray) -> Routed:
 
 def longest_first(fabric: Fabric, flows: Flows, tie_order: IntArray | None = None) -> Routed:
     """Route the largest flow first (LPT); equal flows are taken in `tie_order`, or by number."""
-    flow = flows.crosses if tie_order is None else tie_order
+    flow = flows.crossing_ids if tie_order is None else tie_order
     return list_schedule(fabric, flows, flow[np.argsort(-flows.size[flow], kind="stable")])
 
 

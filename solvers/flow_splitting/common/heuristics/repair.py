@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, merge_subflows
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK, merge_subflows
 
 PATIENCE = 8
 """Rounds without progress after which the repair ends."""
@@ -56,8 +56,8 @@ def repair_overloads(
         if the run stops before all subflows have working paths.
     """
     capacity = routes.rate * time
-    # `FIT_FACTOR` is just above 1, so a residual may fall below zero by a rounding error.
-    min_residual = (1 - FIT_FACTOR) * capacity
+    # A residual may fall below zero by a rounding error.
+    min_residual = (1 - TIME_SLACK) * capacity
     rng = run.rng("pour")
     misfits = np.zeros(len(routes.flows))  # How often each flow has fitted nowhere.
 
@@ -129,8 +129,7 @@ def _evict(
         if run.stopping() is not None:
             return
 
-        # Links are numbered tier by tier, and `routes.first` holds the first link of each tier.
-        tier = np.searchsorted(routes.first, link, side="right") - 1
+        tier = np.searchsorted(routes.tier_start, link, side="right") - 1
         on_link = np.flatnonzero(links[tier] == link)
         while residual[link] < min_residual[link]:
             on_link = on_link[~is_evicted[on_link]]

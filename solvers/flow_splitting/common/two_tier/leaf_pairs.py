@@ -44,10 +44,9 @@ class LeafPairs:
 
 def group_by_pair(flows: Flows, leaves: int) -> tuple[LeafPairs, IntArray]:
     """Return the pairs, and the flow numbers sorted stably by pair."""
-    # `flows.crosses` holds the numbers of the flows that leave their leaf.
-    key = flows.source[flows.crosses] * leaves + flows.target[flows.crosses]
+    key = flows.source[flows.crossing_ids] * leaves + flows.target[flows.crossing_ids]
     order = np.argsort(key, kind="stable")
-    return _pairs(np.bincount(key), leaves), flows.crosses[order]
+    return _pairs(np.bincount(key), leaves), flows.crossing_ids[order]
 
 
 def count_pairs(traffic: Traffic, leaves: int) -> LeafPairs:

@@ -5,7 +5,7 @@ many, round-robin is nearly balanced. Only flows on overloaded links or at nearl
 are considered for moving or splitting. The aim is the *degree bound*: the largest ratio of a leaf's
 traffic to the total rate of its links. If the repair misses it, the flow LP takes over.
 
-Only flows between different leaves need a spine. `flows.crosses` lists their numbers, and
+Only flows between different leaves need a spine. `flows.crossing_ids` lists their numbers, and
 `flows.crossing` their source leaves, target leaves and sizes. A `Routed` lists subflows as three
 arrays: the flow that each belongs to, its route and its size.
 """
@@ -31,7 +31,7 @@ from planner.solvers.flow_splitting.common.answer import (
     simple_proofs,
 )
 from planner.solvers.flow_splitting.common.caching import cached_per_view
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.common.heuristics.repair import repair_overloads
 from planner.solvers.flow_splitting.search.by_pair import splittable_lp
 
@@ -53,7 +53,7 @@ They are followed by the uplinks [leaf, spine], and then by the downlinks."""
 
 
 class _Assignment(NamedTuple):
-    """A round-robin assignment. Flows are given by their position in `flows.crosses`."""
+    """A round-robin assignment. Flows are given by their position in `flows.crossing_ids`."""
 
     spine: IntArray
     """The spine of each flow."""
@@ -71,7 +71,7 @@ def refuses(instance: FlowSplitting) -> str | None:
     flows = view.steps[0].traffic
     if view.fabric is None or view.fabric.lanes > 1 or view.splitting != "free":
         return "it needs `splitting: free` and a leaf-spine fabric without parallel links"
-    if len(view.steps) > 1 or not isinstance(flows, Flows) or len(flows.crosses) < MIN_FLOWS:
+    if len(view.steps) > 1 or not isinstance(flows, Flows) or len(flows.crossing_ids) < MIN_FLOWS:
         return f"it is for one step of at least {MIN_FLOWS:,} listed flows; use `routing`"
     if is_infeasible(instance) or _assign_round_robin(view) is None:
         return "too many flows overflow; use `routing`"
@@ -121,7 +121,7 @@ def assign_and_repair(view: View, run: Run) -> tuple[Routed, float] | None:
     # The repair returns `None` if the run stops before it has a result.
     after = repair_overloads(routes, before, assignment.target_time, run, fixed_load) or before
     link_time = float(routes.times(fixed_load + routes.loads(after)).max())
-    if link_time > assignment.target_time * FIT_FACTOR:  # The factor allows for rounding error.
+    if link_time > assignment.target_time * TIME_SLACK:
         return None
     return _merge_repair(flows, assignment, after), link_time
 
@@ -130,13 +130,14 @@ def _merge_repair(flows: Flows, assignment: _Assignment, repaired: Routed) -> Ro
     """Return the subflows of the whole step, given those of the movable flows, sorted by flow."""
     _, _, size = flows.crossing
     movable = assignment.movable
-    number_in_step = flows.crosses[movable][repaired.flow]  # The flow of each repaired subflow.
+    # The flow of each repaired subflow.
+    number_in_step = flows.crossing_ids[movable][repaired.flow]
     is_first_subflow = np.diff(repaired.flow, prepend=-1) != 0
     is_extra = ~is_first_subflow
 
     # The result has one entry for each flow, followed by the further subflows of split flows.
     subflows = Routed(
-        flow=np.append(flows.crosses, number_in_step[is_extra]),
+        flow=np.append(flows.crossing_ids, number_in_step[is_extra]),
         route=np.append(assignment.spine, repaired.route[is_extra]),
         size=np.append(size, repaired.size[is_extra]),
     )
@@ -170,7 +171,7 @@ def _assign_round_robin(view: View) -> _Assignment | None:
     rate = Routes(fabric).rate
 
     # The traffic that each link cannot carry within the target time.
-    overload = np.maximum(load - rate * target_time * FIT_FACTOR, 0.0)
+    overload = np.maximum(load - rate * target_time * TIME_SLACK, 0.0)
     if np.ceil(overload / size.mean()).sum() > MAX_OVERFLOWING_FLOWS:
         return None
 
@@ -191,7 +192,7 @@ def _round_robin_spines(fabric: Fabric, flows: Flows) -> IntArray:
     turn = source + target
     has_hosts = len(fabric.host_leaf) > 0
     if has_hosts:
-        turn += (flows.source_host + flows.target_host)[flows.crosses]
+        turn += (flows.source_host + flows.target_host)[flows.crossing_ids]
 
     spine_of_turn = np.arange(turn.max() + 1) % fabric.spines  # A table saves a division per flow.
     return np.asarray(spine_of_turn[turn])

@@ -165,7 +165,7 @@ class FlowRounder:
         The field `route` of the given subflows holds a spine.
         Parallel links cause further splits only if a target `time` is given.
         """
-        flow = self.flows.crosses[subflows.flow]  # `crosses` is the flow of each item.
+        flow = self.flows.crossing_ids[subflows.flow]
         return assign_lanes(self.fabric, self.flows, flow, subflows.route, subflows.size, time=time)
 
 

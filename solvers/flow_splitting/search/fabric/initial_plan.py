@@ -91,8 +91,10 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     answer = replace(search.answer(is_final=False), notes=(note,))
     run.report("first plan", answer=answer, bound=certificate_for(view, simple_proofs(view)).value)
 
-    # No flow is split if there are as many subflows as flows between different leaves (`crosses`).
-    is_unsplit = all(len(state.best.flow) == len(state.flows.crosses) for state in search.states)
+    # No flow is split if there are as many subflows as flows between different leaves.
+    is_unsplit = all(
+        len(state.best.flow) == len(state.flows.crossing_ids) for state in search.states
+    )
     if is_unsplit and not search.open_steps():
         return answer
     return None
@@ -122,7 +124,7 @@ def _search_briefly(state: FabricState, time_share: float) -> None:
     source, target, _ = flows.crossing  # The two leaves of each flow that needs a spine.
     if max(np.bincount(source).max(), np.bincount(target).max()) <= MAX_LPT_FLOWS_PER_LEAF:
         # In random order, consecutive flows seldom share a leaf, so many are routed at once.
-        order = run.rng("haste").permutation(flows.crosses)
+        order = run.rng("haste").permutation(flows.crossing_ids)
         state.submit_subflows(longest_first(state.fabric, flows, order))
 
     tabu_run = run.part(seconds=tabu_seconds)

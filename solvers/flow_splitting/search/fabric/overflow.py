@@ -6,7 +6,7 @@ enough free capacity, and otherwise in equal subflows on the widest paths. The w
 the least free capacity of its links.
 
 `Routes` numbers the `count` candidate paths (routes) of each flow. A `Routed` is a table of
-subflows, each with its `flow`, `route` and `size`. `FIT_FACTOR`, just above 1, allows for rounding.
+subflows, each with its `flow`, `route` and `size`.
 """
 
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ import numpy as np
 from planner.models.base.grouping import rank_by
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, merge_subflows
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK, merge_subflows
 
 MAX_PLACEMENTS = 50_000
 """Most subflows that are placed for one target time, over all attempts."""
@@ -57,7 +57,7 @@ def separate_overflow(routes: Routes, unsplit: Routed, time: float) -> tuple[Rou
         running_sum = np.cumsum(size)
         first_on_link = np.arange(len(order)) - rank_by(link[order])
         load = running_sum - (running_sum - size)[first_on_link]
-        fits[order] &= load <= routes.rate[link[order]] * time * FIT_FACTOR
+        fits[order] &= load <= routes.rate[link[order]] * time * TIME_SLACK
 
     return flows.take(np.flatnonzero(fits)), flows.take(np.flatnonzero(~fits))
 
@@ -73,7 +73,7 @@ def _place_overflow(
         # `every` returns link[tier, flow, route], so for this one flow `links` is [tier, route].
         links = routes.every(np.array([flow]))[:, 0]
         is_available = routes.rate[links].min(axis=0) > 0  # A link that is down has the rate 0.
-        fits_unsplit = free_capacity[links].min(axis=0).max() * FIT_FACTOR >= size
+        fits_unsplit = free_capacity[links].min(axis=0).max() * TIME_SLACK >= size
         count = 1 if fits_unsplit else min(subflows_per_flow, int(is_available.sum()))
 
         # Paths may share links, so their widths change with every subflow.

@@ -5,7 +5,7 @@ as in a Latin square, so that incomplete rounds are also spread over the links o
 splitting is allowed, a variant first splits the large flows equally.
 
 A path is a slot: a spine with one of its parallel links, the same one upwards and downwards. Flows
-within a leaf (those not in `flows.crosses`) need no path.
+within a leaf (those not in `flows.crossing_ids`) need no path.
 """
 
 import numpy as np
@@ -30,7 +30,7 @@ def split_round_robin(fabric: Fabric, flows: Flows, bound: float) -> Routed:
 
     `bound` is a lower bound on the time of the step, which decides when a flow counts as large.
     """
-    flow = flows.crosses
+    flow = flows.crossing_ids
     size = flows.size[flow]
     source, target = flows.source[flow], flows.target[flow]
     uplinks = find_uplinks(fabric, source, target, same_lane=True)
@@ -54,7 +54,7 @@ def split_round_robin(fabric: Fabric, flows: Flows, bound: float) -> Routed:
 
 def route_round_robin(fabric: Fabric, flows: Flows) -> Routed:
     """Return one path for each flow that leaves its leaf."""
-    flow = flows.crosses
+    flow = flows.crossing_ids
     source, target = flows.source[flow], flows.target[flow]
     turn = _turns(fabric, source, target)
 

@@ -4,9 +4,8 @@ A subflow is *new* if its path or size differs from the old plan. An old subflow
 path still works. One bound counts by flows that have lost traffic, the other by links whose load
 must grow.
 
-`routes` describes the flows and their candidate paths on the changed network, and `routes.routed`
-lists the flows that need a path. `Routed` holds subflows as columns: the flow of each, the number
-of its path (`route`), and its size.
+`routes` describes the flows and their candidate paths on the changed network. `Routed` holds
+subflows as columns: the flow of each, the number of its path (`route`), and its size.
 """
 
 import numpy as np
@@ -20,7 +19,7 @@ from planner.solvers.flow_splitting.search.fabric.stages.state import TARGET_FAC
 
 def least_changes(routes: Routes, old: Routed, time: float) -> int:
     """Return a lower bound on the new subflows of any plan that finishes within `time`."""
-    if not len(routes.routed):
+    if not len(routes.flows_to_route):
         return 0
 
     # The width of a path is the rate of its slowest link, and so is zero if a link is down.
@@ -39,7 +38,7 @@ def _bound_by_lost_traffic(routes: Routes, surviving: Routed, time: float) -> in
     size = routes.flows.size
     lost = size - sum_by(surviving.flow, surviving.size, len(size))
     has_lost_traffic = lost > SIZE_TOLERANCE * size
-    affected = routes.routed[has_lost_traffic[routes.routed]]
+    affected = routes.flows_to_route[has_lost_traffic[routes.flows_to_route]]
 
     widest = []
     # `blocks` yields the links of all paths, for a batch of flows at a time.
@@ -83,8 +82,7 @@ def _count_growing_links(
     rate = routes.tiers[tier]  # The rates of the tier's links; the first axis is the node.
     node_count = len(rate)
 
-    # Links are numbered tier by tier, and `routes.first` has the first number of each tier.
-    tier_links = slice(routes.first[tier], routes.first[tier + 1])
+    tier_links = slice(routes.tier_start[tier], routes.tier_start[tier + 1])
 
     # Both arrays are indexed by [node, link of the node].
     staying = staying_load[tier_links].reshape(node_count, -1)

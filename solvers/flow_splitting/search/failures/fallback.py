@@ -238,8 +238,7 @@ def _rescale_over_surviving_paths(
 
     # A demand without a surviving path takes a shortest path by OSPF's costs, 1 / rate. There is
     # one tree of shortest paths for each distinct source.
-    needs_path = flows.crosses  # The demands whose two ends differ.
-    stranded = np.setdiff1d(needs_path, flow)
+    stranded = np.setdiff1d(flows.crossing_ids, flow)
     sources, tree_of_demand = np.unique(flows.source[stranded], return_inverse=True)
     _, trees = shortest_trees(network, sources, 1 / network.rate)
     path_end = tree_of_demand * network.nodes + flows.target[stranded]  # Flattens [tree, node].

@@ -5,10 +5,10 @@ search, greedy splitting, the flow LP) are applied to the old subflows, and a MI
 best result.
 
 `Routed` holds subflows as the columns `flow`, `route` and `size`. A route is one of the
-`routes.count` candidate paths of a flow, and `routes.routed` lists the flows that need a path.
+`routes.count` candidate paths of a flow.
 
 `view.splitting` allows subflows of any size (`free`), of equal size on distinct paths (`equal`), or
-only one per flow (`whole`). `TARGET_FACTOR` and `FIT_FACTOR` are just above 1, for rounding errors.
+only one per flow (`whole`). `TARGET_FACTOR` is just above 1, for rounding errors.
 """
 
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.heuristics.construction import (
-    FIT_FACTOR,
+    TIME_SLACK,
     merge_subflows,
     rehash_broken,
     serves_every_flow,
@@ -63,7 +63,7 @@ class StepRepair:
         self.routes = routes
         self.time = time
 
-        is_relevant = np.isin(old.flow, routes.routed) & (old.size > 0)
+        is_relevant = np.isin(old.flow, routes.flows_to_route) & (old.size > 0)
         self.old = merge_subflows(old.take(np.flatnonzero(is_relevant)))
 
         self.best = new
@@ -134,17 +134,19 @@ class StepRepair:
         # Changed flows rank first, and then those that share a leaf, pod or host with one.
         # Each array of `routes.ends` gives one such node for every flow, or -1 if it has none.
         changed = self._changed_flows(self.best)
-        priority = np.where(np.isin(routes.routed, changed), CHANGED_PRIORITY, 0)
+        priority = np.where(np.isin(routes.flows_to_route, changed), CHANGED_PRIORITY, 0)
         for node_of_flow in routes.ends:
             changed_nodes = node_of_flow[changed]
-            is_near = np.isin(node_of_flow[routes.routed], changed_nodes[changed_nodes >= 0])
+            is_near = np.isin(
+                node_of_flow[routes.flows_to_route], changed_nodes[changed_nodes >= 0]
+            )
             priority[is_near] += 1
 
         max_flows = max(1, MAX_MILP_CHOICES // routes.count)
-        free_flows = routes.routed[np.argsort(-priority, kind="stable")[:max_flows]]
+        free_flows = routes.flows_to_route[np.argsort(-priority, kind="stable")[:max_flows]]
         fixed = self.best.take(np.flatnonzero(~np.isin(self.best.flow, free_flows)))
 
-        time = self.time * FIT_FACTOR
+        time = self.time * TIME_SLACK
         subflows, outcome = solve_path_milp(self.view, routes, fixed, time, run, old=self.old)
         self._submit(subflows)
 
@@ -193,7 +195,7 @@ class StepRepair:
             return False
 
         if self.view.splitting == "whole":
-            return len(subflows.flow) <= len(self.routes.routed)
+            return len(subflows.flow) <= len(self.routes.flows_to_route)
         if self.view.splitting == "equal":
             return not len(unequal_flows(subflows.flow, subflows.size, len(flows)))
         return True

@@ -8,7 +8,8 @@ its switch, and a trunk arc joins two switches. `as_clos` works in three steps:
 3. The most loaded cut around a switch or a pod is found. It gives a lower bound, which routing on
    those paths usually meets. A pod is a group of leaves with the switches directly above them.
 
-`flows.crosses` lists the flows whose two ends differ, and `flows.crossing` their ends and sizes.
+`flows.crossing_ids` lists the flows whose two ends differ, and `flows.crossing` their ends and
+sizes.
 """
 
 from dataclasses import dataclass, replace
@@ -44,7 +45,7 @@ class Clos:
     target_arc: IntArray
     """The access arc on which each flow reaches its target; -1 if it has none."""
     pair: IntArray
-    """The pair of switches of each flow between different switches (`flows.crosses`)."""
+    """The pair of switches of each flow between different switches (`flows.crossing_ids`)."""
     start: IntArray
     """The first row of each pair in `table`, followed by the number of rows."""
     table: IntArray
@@ -98,7 +99,7 @@ def as_clos(network: ArcNetwork, flows: Flows) -> Clos | None:
     source_arc = _access_arcs(flows, flows.source, tail, is_host)
     target_arc = _access_arcs(flows, flows.target, head, is_host)
     flows_at_hosts = ((source_arc >= 0) | (target_arc >= 0)).sum()
-    has_hosts = 2 * flows_at_hosts > len(flows.crosses)
+    has_hosts = 2 * flows_at_hosts > len(flows.crossing_ids)
     switch_flows = replace(
         flows,
         source=np.where(source_arc >= 0, head[source_arc], flows.source),
@@ -171,7 +172,7 @@ def _access_arcs(
     arc_of_node[arc_end[access_arcs]] = access_arcs
 
     arc_of_flow = np.full(len(flows), -1)
-    arc_of_flow[flows.crosses] = arc_of_node[flow_end[flows.crosses]]
+    arc_of_flow[flows.crossing_ids] = arc_of_node[flow_end[flows.crossing_ids]]
     return arc_of_flow
 
 

@@ -64,8 +64,7 @@ class ClosRouting:
         """Return the plan with one path per flow, even if it misses the target time."""
         flows = self._clos.flows
         paths = self._clos.paths(self.path_of_flow)
-        between_switches = flows.crosses  # The numbers of the flows that need a path.
-        return self._clos.plan(between_switches, flows.size[between_switches], paths)
+        return self._clos.plan(flows.crossing_ids, flows.size[flows.crossing_ids], paths)
 
     def split(self, *, is_equal: bool) -> ExplicitPathsPlan | None:
         """Return a plan within the time, in which flows on overloaded arcs are split.

@@ -40,8 +40,7 @@ def split_excess(
         if not subflows[item] or run.stopping() is not None:
             return None
 
-    # The plan lists subflows flow by flow. `flows.crosses` has the numbers of the flows that leave
-    # their switch, and `of_flow` has the item of each of these.
+    # The plan lists subflows flow by flow. `of_flow` has the item of each crossing flow.
     subflow_counts = []
     paths: list[int] = []
     sizes: list[float] = []
@@ -50,7 +49,7 @@ def split_excess(
         paths.extend(subflows[item].keys())
         sizes.extend(subflows[item].values())
 
-    flow = np.repeat(items.clos.flows.crosses, subflow_counts)
+    flow = np.repeat(items.clos.flows.crossing_ids, subflow_counts)
     return items.clos.plan(flow, np.array(sizes), items.clos.paths(np.array(paths)))
 
 

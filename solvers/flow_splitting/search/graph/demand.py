@@ -9,7 +9,7 @@ maximum utilisation (load over rate) of the arcs is then at least the *metric bo
 
     sum over cells of (demand * distance) / sum over arcs of (length * rate)
 
-Only the flows that leave their node count here; `flows.crosses` has their indices.
+Only the flows that leave their node count here.
 """
 
 from collections.abc import Sequence
@@ -66,16 +66,15 @@ class Demand:
 
 def demand_of(network: ArcNetwork, flows: Flows) -> Demand:
     """Return the demand matrix of the flows."""
-    crossing = flows.crosses
     sources, row, pinned = _assign_rows(network, flows)
-    cell = row * network.nodes + flows.target[crossing]
-    amount = sum_by(cell, flows.size[crossing], len(sources), network.nodes)
+    cell = row * network.nodes + flows.target[flows.crossing_ids]
+    amount = sum_by(cell, flows.size[flows.crossing_ids], len(sources), network.nodes)
     return Demand(network, sources, amount, flows.pins, pinned)
 
 
 def _assign_rows(network: ArcNetwork, flows: Flows) -> tuple[IntArray, IntArray, list[int]]:
-    """Return source[row], the row of each flow in `flows.crosses`, and the pinned flows."""
-    crossing = flows.crosses
+    """Return source[row], the row of each flow in `flows.crossing_ids`, and the pinned flows."""
+    crossing = flows.crossing_ids
     is_pinned = np.isin(crossing, [] if flows.pins is None else list(flows.pins.hops))
 
     # A pinned flow's key is unique and exceeds every node, so its row comes after the nodes' rows.
@@ -91,7 +90,7 @@ class Commodities:
     demand: Demand
     flows: Flows
     of_flow: IntArray
-    """The commodity of each flow in `flows.crosses`."""
+    """The commodity of each flow in `flows.crossing_ids`."""
     cell: IntArray
     """The cell of each commodity in the demand matrix."""
     amount: FloatArray
@@ -118,12 +117,12 @@ def commodities_on_clos(clos: Clos, path_of_flow: IntArray) -> Commodities:
         path_of_flow, return_index=True, return_inverse=True
     )
     cell = _cells_of_flows(demand, flows)[first_flow]
-    amount = sum_by(of_flow, flows.size[flows.crosses], len(used_paths))
+    amount = sum_by(of_flow, flows.size[flows.crossing_ids], len(used_paths))
     return Commodities(demand, flows, of_flow, cell, amount, clos.paths(used_paths), clos)
 
 
 def _cells_of_flows(demand: Demand, flows: Flows) -> IntArray:
-    """Return the cell of each flow in `flows.crosses`."""
+    """Return the cell of each flow in `flows.crossing_ids`."""
     source, target, _ = flows.crossing  # The ends and the sizes of these flows.
     if demand.pinned:
         _, row, _ = _assign_rows(demand.network, flows)

@@ -170,7 +170,7 @@ class EqualSplitRouting:
 
     def plan(self) -> ExplicitPathsPlan:
         """Return the subflows of all flows as a plan."""
-        flows = self.flows.crosses  # The numbers of the flows whose two ends differ.
+        flows = self.flows.crossing_ids
         subflow_paths = []
         for flow, pair in zip(flows.tolist(), self.paths.pair[flows].tolist(), strict=True):
             for number in self.chosen[flow]:

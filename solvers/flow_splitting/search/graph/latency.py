@@ -63,9 +63,8 @@ def minimise_latency(state: GraphState) -> None:
     _, trees = demand.trees(costs.unit)
     commodities = commodities_on_trees(demand, flows, trees)
 
-    # `of_flow` gives the commodity of each entry of `flows.crosses`, the sorted list of the
-    # flows whose two ends differ.
-    commodity_of_subflow = commodities.of_flow[np.searchsorted(flows.crosses, plan.flow)]
+    # `of_flow` gives the commodity of each entry of the sorted `flows.crossing_ids`.
+    commodity_of_subflow = commodities.of_flow[np.searchsorted(flows.crossing_ids, plan.flow)]
 
     # Nothing can be gained if all subflows are on cheapest paths and there is no excess.
     paths = Paths(plan.path_start, plan.arcs)

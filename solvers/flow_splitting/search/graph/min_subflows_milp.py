@@ -9,7 +9,7 @@ whether the path is used:
                 sum of size * x(flow, path) over the paths through an arc <= utilisation * rate
 
 After the MILP, an LP on the chosen paths recomputes the shares. Only the flows that leave their
-node, which `flows.crosses` lists, need a path.
+node need a path.
 """
 
 from typing import Any
@@ -50,7 +50,7 @@ def with_fewer_subflows(
         candidates.add_master(master)
 
     choices = []
-    for flow in flows.crosses.tolist():
+    for flow in flows.crossing_ids.tolist():
         node_pair = int(candidates.pair[flow])  # Flows with the same ends share their candidates.
         choices += [(flow, path) for path in candidates.paths[node_pair]]
     if len(choices) > MAX_PATH_CHOICES:
@@ -96,8 +96,8 @@ class _FixedChargeMilp:
         )
         """By [arc, choice]: the share of the arc's allowed load that the whole flow would take."""
 
-        row = np.searchsorted(flows.crosses, self.flow)
-        shape = (len(flows.crosses), len(choices))
+        row = np.searchsorted(flows.crossing_ids, self.flow)
+        shape = (len(flows.crossing_ids), len(choices))
         self.demand_rows = csr_array((np.ones(len(row)), (row, np.arange(len(row)))), shape=shape)
         """By [flow that leaves its node, choice]: 1 if the choice belongs to the flow."""
 
@@ -106,7 +106,7 @@ class _FixedChargeMilp:
         from scipy import sparse
 
         choice_count = len(self.flow)
-        flow_count = len(self.flows.crosses)
+        flow_count = len(self.flows.crossing_ids)
         arc_count = len(self.network.rate)
 
         # The columns are x, then y.
@@ -138,7 +138,7 @@ class _FixedChargeMilp:
         share = self._best_shares(is_chosen, run)
         if share is None:
             return None
-        every_flow_has_path = np.isin(self.flows.crosses, flow).all()
+        every_flow_has_path = np.isin(self.flows.crossing_ids, flow).all()
         if not every_flow_has_path:
             return None
 
@@ -161,7 +161,7 @@ class _FixedChargeMilp:
         """Return the x of the chosen paths that minimise the utilisation, by an LP."""
         from scipy import sparse
 
-        flow_count = len(self.flows.crosses)
+        flow_count = len(self.flows.crossing_ids)
         arc_count = len(self.network.rate)
 
         # The columns are x, then the utilisation as a multiple of `max_utilisation`.

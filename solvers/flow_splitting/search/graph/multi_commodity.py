@@ -112,7 +112,7 @@ def minimise_subflows_by_milp(state: GraphState) -> None:
     # `subflow_bound` is a lower bound on the subflows of any plan with this utilisation. It also
     # counts the flows that stay within a node, which the plan does not list.
     flows = state.flows
-    flows_within_a_node = len(flows) - len(flows.crosses)
+    flows_within_a_node = len(flows) - len(flows.crossing_ids)
     min_subflows = subflow_bound(view, state.objective) - flows_within_a_node
     if subflow_count > min_subflows:
         state.submit_plan(with_fewer_subflows(plan, state.master, flows, min_subflows, state.run))

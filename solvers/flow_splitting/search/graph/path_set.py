@@ -34,13 +34,12 @@ class PathSet:
     def __init__(self, network: ArcNetwork, flows: Flows) -> None:
         self.network = network
 
-        # A pair is identified by the key source * nodes + target. `flows.crosses` lists the flows
-        # whose two ends differ.
-        key = flows.source[flows.crosses] * network.nodes + flows.target[flows.crosses]
+        # A pair is identified by the key source * nodes + target.
+        key = flows.source[flows.crossing_ids] * network.nodes + flows.target[flows.crossing_ids]
         self._pair_keys, pair = np.unique(key, return_inverse=True)
         self.pair: IntArray = np.full(len(flows), -1, dtype=np.int64)
         """The index of each flow's pair; -1 if a flow stays at its node."""
-        self.pair[flows.crosses] = pair
+        self.pair[flows.crossing_ids] = pair
 
         self.paths: list[list[Path]] = [[] for _ in self._pair_keys]
         """The candidates of each pair."""

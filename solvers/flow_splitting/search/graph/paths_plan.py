@@ -5,7 +5,7 @@ master LP gives the traffic on each path of a commodity. McNaughton's wrap-aroun
 these paths with the commodity's flows, one after another, and splits a flow only where a path is
 full. That costs at most one split per additional path.
 
-Only the flows with two different ends need a path. `flows.crosses` has their numbers, and
+Only the flows with two different ends need a path. `flows.crossing_ids` has their numbers, and
 `commodities.of_flow` has their commodities in the same order. On a Clos network, where
 `commodities.clos` is not `None`, commodities run between switches, and their paths are extended to
 the hosts.
@@ -71,10 +71,10 @@ def flow_paths(master: PathMaster, limit: int) -> tuple[IntArray, Paths]:
     count_of_flow = np.minimum(np.bincount(commodity), limit)[commodities.of_flow]
 
     # `spans` expands the ranges. The firsts [4, 9] and the counts [2, 1] give the flow positions
-    # [0, 0, 1] in `flows.crosses`, and the path positions [4, 5, 9] in `order`.
+    # [0, 0, 1] in `flows.crossing_ids`, and the path positions [4, 5, 9] in `order`.
     flow_position, path_position = spans(first_of_flow, count_of_flow)
 
-    flow = commodities.flows.crosses[flow_position]
+    flow = commodities.flows.crossing_ids[flow_position]
     selected_paths = paths.take(order[path_position])
     if commodities.clos is None:
         return flow, selected_paths
@@ -103,7 +103,7 @@ def _disaggregate(commodities: Commodities, path_flows: PathFlows) -> ExplicitPa
     """Fill the paths of each commodity with its flows; every commodity must have a path."""
     flows = commodities.flows
     flow_order = np.argsort(commodities.of_flow, kind="stable")
-    flow = flows.crosses[flow_order]
+    flow = flows.crossing_ids[flow_order]
 
     # The path of a commodity with the most traffic is filled first, so that few flows are split.
     path_order = np.lexsort((-path_flows.size, path_flows.commodity))

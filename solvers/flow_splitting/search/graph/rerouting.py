@@ -231,7 +231,7 @@ class SinglePathRouting:
 
     def plan(self) -> ExplicitPathsPlan:
         """Return the paths of all flows as a plan."""
-        flows = self._flows.crosses  # The flows of `crossing`, in the order of their indices.
+        flows = self._flows.crossing_ids  # The flows of `crossing`, in the order of their indices.
         paths = Paths.from_lists([self.paths[flow] for flow in flows.tolist()])
         return paths.plan(flows, self._flows.size[flows])
 

@@ -142,13 +142,13 @@ def clos_of(view: View) -> Clos | None:
 
 def _has_traffic(flows: Flows) -> bool:
     """Return whether some flow leaves its node."""
-    return len(flows.crosses) > 0
+    return len(flows.crossing_ids) > 0
 
 
 def route_on_shortest_paths(state: GraphState) -> None:
     """Route every flow on a shortest path under the lengths 1 / rate, which also give a bound."""
     if not _has_traffic(state.flows):
-        empty_plan = Paths.from_lists([]).plan(state.flows.crosses, np.zeros(0))
+        empty_plan = Paths.from_lists([]).plan(state.flows.crossing_ids, np.zeros(0))
         state.submit_plan(empty_plan)
         return
 

@@ -15,7 +15,7 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import rank_by
 from planner.models.flow_splitting.network.routes import NO_LINK
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 PATIENCE = 50
@@ -33,10 +33,10 @@ def tighten_each_step(search: DestinationRoutingSearch) -> None:
     largest_gap_first = np.argsort(search.repeat * (search.bound - search.times))
     for step in largest_gap_first:
         # Continue while the last descent has shortened the step, and it is above its bound by more
-        # than rounding error (`FIT_FACTOR`).
+        # than rounding error.
         previous_time = np.inf
         while (
-            search.bound[step] * FIT_FACTOR < search.times[step] < previous_time
+            search.bound[step] * TIME_SLACK < search.times[step] < previous_time
             and search.has_gap()
         ):
             previous_time = search.times[step]
@@ -64,7 +64,7 @@ def _descend(search: DestinationRoutingSearch, goal_times: FloatArray) -> None:
         # `submit` keeps the routes if they are the best so far. It returns time[step, link] and
         # link[tier, group].
         link_time, links = search.submit(route)
-        is_overloaded = link_time > limit * FIT_FACTOR
+        is_overloaded = link_time > limit * TIME_SLACK
         if not is_overloaded.any():
             return
 

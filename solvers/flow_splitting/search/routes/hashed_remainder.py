@@ -146,8 +146,7 @@ def _plans_by_level(
 
         # It then pins further groups of flows. A group has one source leaf and one target.
         route_of_group = packing.improve()
-        flows_on_links = search.routes.routed  # A plan lists only the flows that use a link.
-        route = route_of_group[search.group_of_flow[flows_on_links]]
+        route = route_of_group[search.group_of_flow[search.routes.flows_to_route]]
         is_hashed = route == HASHED
         if is_hashed.any() and not is_hashed.all():
             yield _with_routes(plain_ecmp, search.routes, route)

@@ -20,7 +20,7 @@ from planner.models.flow_splitting.network.routes import NO_LINK, Routed
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, pinned_part
 from planner.models.flow_splitting.plans.listing import list_subflows
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.routes.breakout import PROGRESS_FACTOR
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
@@ -164,10 +164,7 @@ class _JobBalance:
                 moves_left -= 1
 
     def _move(self, group: int) -> None:
-        """Give a group a random one of its cheapest permitted routes.
-
-        `FIT_FACTOR` is just above 1, and allows for rounding errors in comparisons.
-        """
+        """Give a group a random one of its cheapest permitted routes."""
         search = self.search
         links = search.links_of_all_routes(group)  # By [hop, route].
         # A link that is down has the rate 0 in `search.routes.rate`, but infinity in `search.rate`.
@@ -185,7 +182,7 @@ class _JobBalance:
         # Second, a link would take longer than the busiest one did at the start. All bytes of a
         # link pass before the largest flow of all ends, so its total is the maximum over the jobs.
         total_bytes = load_after[..., BYTES_UNTIL_DONE, :].max(axis=-1)
-        is_too_slow = total_bytes / rate > self.max_link_time * FIT_FACTOR
+        is_too_slow = total_bytes / rate > self.max_link_time * TIME_SLACK
 
         # Third, a switch already forwards other groups to this target on another link.
         # `link_of_switch` is that link for each switch, or `NO_LINK` if the switch is still free.
@@ -195,7 +192,7 @@ class _JobBalance:
 
         added_cost[(is_too_slow | has_conflict | is_down).any(axis=0)] = np.inf
         if np.isfinite(added_cost.min()):
-            cheapest_routes = np.flatnonzero(added_cost <= added_cost.min() * FIT_FACTOR)
+            cheapest_routes = np.flatnonzero(added_cost <= added_cost.min() * TIME_SLACK)
             self.route[group] = search.rng.choice(cheapest_routes)
         np.add.at(self.link_load, links[:, self.route[group]], self.group_load[group])
 
@@ -206,5 +203,5 @@ class _JobBalance:
         uses the link and has a slowdown above 1 adds slowdown ** POWER - 1 to the cost.
         """
         slowdown = load[..., BYTES_UNTIL_DONE, :] / (rate[..., None] * self.ideal_time)
-        is_slowed = (load[..., OWN_FLOWS, :] > 0) & (slowdown > FIT_FACTOR)
+        is_slowed = (load[..., OWN_FLOWS, :] > 0) & (slowdown > TIME_SLACK)
         return np.asarray(np.where(is_slowed, slowdown**POWER - 1, 0.0).sum(axis=-1))

@@ -20,7 +20,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.network.routes import NO_LINK
 from planner.models.flow_splitting.plan import HASHED
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 SWEEPS = 12
@@ -52,10 +52,9 @@ class LinkPacking:
         self._largest_first = np.argsort(-self._total_size, kind="stable")
         self._links_of_all_routes = functools.cache(search.links_of_all_routes)
 
-        # Only the placeholder `NO_LINK` has an infinite rate. `FIT_FACTOR` is just above 1, and
-        # allows for rounding errors.
+        # Only the placeholder `NO_LINK` has an infinite rate.
         finite_rate = np.where(np.isfinite(routes.rate), routes.rate, 0)
-        self._free_capacity = np.outer(finite_rate, time * FIT_FACTOR)
+        self._free_capacity = np.outer(finite_rate, time * TIME_SLACK)
         """Free bytes[link, step]."""
         self._groups_on: dict[int, set[int]] = defaultdict(set)
         """The pinned groups on each link."""

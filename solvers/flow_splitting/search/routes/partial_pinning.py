@@ -24,7 +24,7 @@ from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import completion_time
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.common.queue_pairs import job_startups, usable_counts
 from planner.solvers.flow_splitting.search.routes.hashed_remainder import (
     NOISE_FACTOR,
@@ -67,9 +67,9 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 def _with_exact_pinning(search: DestinationRoutingSearch, best: Answer) -> Answer:
     """Return the faster of `best` and the fully pinned plan, which CP-SAT solves if it is small."""
-    # This lower bound must be below the best time by more than rounding error (`FIT_FACTOR`).
+    # This lower bound must be below the best time by more than rounding error.
     fully_pinned_bound = search.total_bound
-    pinning_may_win = fully_pinned_bound * FIT_FACTOR < time_of(best)
+    pinning_may_win = fully_pinned_bound * TIME_SLACK < time_of(best)
     if not pinning_may_win or search.run.stopping() is not None:
         return best
 

@@ -17,7 +17,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.plans.next_hops import is_mod_k, next_hops
 from planner.solvers.contract import Answer, Run
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.routes.breakout import tighten_each_step
 from planner.solvers.flow_splitting.search.routes.cpsat_model import solve_by_cpsat
 from planner.solvers.flow_splitting.search.routes.initial_routes import coloured_routes
@@ -98,7 +98,6 @@ def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     search = DestinationRoutingSearch(view, run)
     search.rounds_left = min(QUICK_ROUNDS, QUICK_WORK // search.group_count)
     per_target = run_heuristics(search)
-    # `FIT_FACTOR` is just above 1, and allows for rounding errors.
-    if search.total_time <= (answer.objective or 0.0) * FIT_FACTOR:
+    if search.total_time <= (answer.objective or 0.0) * TIME_SLACK:
         return replace(answer, plan=per_target.plan, objective=per_target.objective)
     return answer

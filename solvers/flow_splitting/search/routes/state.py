@@ -18,7 +18,7 @@ from planner.models.flow_splitting.plans.next_hops import link_tails, targets
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import certificate_for, simple_proofs
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, rehash_broken
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK, rehash_broken
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
 from planner.solvers.flow_splitting.search.routes.initial_routes import mod_k_routes
 
@@ -39,7 +39,7 @@ class DestinationRoutingSearch:
     routes
         The numbering of routes and links, for the flows of all steps in one list. Real links come
         after two placeholders: `NO_LINK` for a skipped tier, and `NO_PATH` for an invalid route.
-        `routes.routed` lists the flows that use any link.
+        `routes.flows_to_route` lists the flows that use any link.
     group_of_flow, step_of_flow
         The group and the step of each flow in that list.
     first_flow, target
@@ -85,8 +85,8 @@ class DestinationRoutingSearch:
         self.target = targets(routes)[self.first_flow]
 
         # `cell` is the flat index of [group, step] for each flow that needs a route.
-        cell = (self.group_of_flow * step_count + self.step_of_flow)[routes.routed]
-        self.size = sum_by(cell, flows.size[routes.routed], self.group_count, step_count)
+        cell = (self.group_of_flow * step_count + self.step_of_flow)[routes.flows_to_route]
+        self.size = sum_by(cell, flows.size[routes.flows_to_route], self.group_count, step_count)
 
         self.group_of_entry, self.step_of_entry = np.nonzero(self.size)
 
@@ -106,7 +106,7 @@ class DestinationRoutingSearch:
 
     def answer(self) -> Answer:
         """Return the best plan, with the closed-form bounds."""
-        routed = self.routes.routed
+        routed = self.routes.flows_to_route
         subflows = Routed(
             flow=rank_by(self.step_of_flow)[routed],  # A plan numbers the flows within each step.
             route=self.best_route[self.group_of_flow[routed]],
@@ -195,8 +195,8 @@ class DestinationRoutingSearch:
         # A step is no faster than its bound, so nothing is gained by links that finish earlier.
         times = np.maximum(link_time.max(axis=1), self.bound)
 
-        # `FIT_FACTOR` is just above 1, so that a rounding error does not count as an improvement.
-        if self.repeat @ times * FIT_FACTOR < self.total_time:
+        # A rounding error does not count as an improvement.
+        if self.repeat @ times * TIME_SLACK < self.total_time:
             self.best_route = route.copy()
             self.times = times
         return link_time, links

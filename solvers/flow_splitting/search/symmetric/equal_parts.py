@@ -48,7 +48,7 @@ from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import (
 )
 from planner.solvers.flow_splitting.common.two_tier.uniform_spines import RATE_TOLERANCE
 from planner.solvers.flow_splitting.search.symmetric.identical_flows import (
-    FIT_FACTOR,
+    CAPACITY_SLACK,
     as_identical_flows,
     decompose,
 )
@@ -87,7 +87,7 @@ def min_subflows_per_flow(flows: int, paths: int, capacity: float) -> int:
     """
     p = np.arange(1, paths + 1)
     subflows_on_fullest_path = -(-flows * p // paths)  # Integer division that rounds up.
-    fits = subflows_on_fullest_path <= capacity * p * FIT_FACTOR
+    fits = subflows_on_fullest_path <= capacity * p * CAPACITY_SLACK
     return int(p[fits][0])
 
 

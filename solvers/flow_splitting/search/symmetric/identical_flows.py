@@ -36,7 +36,7 @@ from planner.solvers.flow_splitting.common.two_tier.uniform_spines import (
     find_uniform_spines,
 )
 
-FIT_FACTOR = 1 + 1e-12
+CAPACITY_SLACK = 1 + 1e-12
 """Factor by which rounding error may exceed a capacity."""
 
 
@@ -120,7 +120,7 @@ class IdenticalFlows:
 
     def integer_capacity(self, time: float) -> IntArray:
         """Return how many unsplit flows each slot of a leaf carries in `time`."""
-        return np.floor(self.capacity(time) * FIT_FACTOR).astype(np.int64)
+        return np.floor(self.capacity(time) * CAPACITY_SLACK).astype(np.int64)
 
 
 def as_identical_flows(fabric: Fabric, traffic: Traffic, pairs: LeafPairs) -> IdenticalFlows | str:

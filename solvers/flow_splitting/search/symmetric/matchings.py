@@ -31,7 +31,7 @@ from planner.solvers.flow_splitting.common.subflows import (
 )
 from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import count_pairs, group_by_pair
 from planner.solvers.flow_splitting.search.symmetric.identical_flows import (
-    FIT_FACTOR,
+    CAPACITY_SLACK,
     IdenticalFlows,
     as_identical_flows,
     decompose,
@@ -66,8 +66,8 @@ def why_unsupported(view: View, fabric: Fabric, step: Step) -> str | None:
         return "the leaves differ in speed"
 
     # The wrap-around rule makes subflows of different sizes. It is needed if the best time without
-    # splits exceeds the optimum by more than rounding error (`FIT_FACTOR`).
-    needs_splits = flows.unsplit_time() > _optimal_time(view, step, flows) * FIT_FACTOR
+    # splits exceeds the optimum by more than rounding error.
+    needs_splits = flows.unsplit_time() > _optimal_time(view, step, flows) * CAPACITY_SLACK
     if needs_splits and view.splitting == "equal":
         return "some flows need equal splits"
     return None

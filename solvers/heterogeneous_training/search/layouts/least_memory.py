@@ -42,7 +42,8 @@ def least_memory_plan(view: View) -> PipelinePlan | None:
         if pipeline is not None:
             layers = _partition_by_memory(pipeline)
             # `stage_costs` takes a batch of partitions, with the shape [partition, stage].
-            overflows[pipeline.plan(layers)] = pipeline.stage_costs(layers[None]).overflow.max()
+            excess = pipeline.stage_costs(layers[None]).excess_memory
+            overflows[pipeline.plan(layers)] = excess.max()
 
     return min(overflows, key=overflows.__getitem__, default=None)
 
@@ -68,6 +69,6 @@ def _partition_by_memory(pipeline: PlacedPipeline) -> IntArray:
     layers: IntArray = pipeline.min_layers.copy()
     for _ in range(pipeline.view.layers - layers.sum()):
         grown = layers + np.eye(pipeline.stages, dtype=int)  # Row s has one more layer on stage s.
-        overflow_of_grown_stage = pipeline.stage_costs(grown).overflow.diagonal()
+        overflow_of_grown_stage = pipeline.stage_costs(grown).excess_memory.diagonal()
         layers = grown[overflow_of_grown_stage.argmin()]
     return layers

@@ -43,7 +43,9 @@ def try_single_clusters(search: LayoutSearch) -> None:
 def _search_each_cluster(overall: LayoutSearch) -> None:
     """Search each cluster alone, the most powerful first, and submit the plans to `overall`."""
     instance = overall.instance
-    for cluster in sorted(instance.view.alive, key=lambda i: -_peak_flops(instance.clusters[i])):
+    for cluster in sorted(
+        instance.view.nonempty_clusters, key=lambda i: -_peak_flops(instance.clusters[i])
+    ):
         # An earlier search may have left its plan and time for this cluster in the view.
         earlier_result = instance.view.best_alone.get(frozenset({cluster}))
         if earlier_result is not None:

@@ -48,8 +48,8 @@ def scores(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
     bottleneck_share = ((paths / longest) ** parameters.TIE_BREAK_EXPONENT).mean(axis=0)
     discount = parameters.TIE_BREAK_WEIGHT * (1 - bottleneck_share)
 
-    # `costs.overflow` is the memory over each stage's limit, as a share of that limit.
-    overflow = np.maximum(costs.overflow, 0).sum(axis=0)
+    # The excess is a share of each stage's limit.
+    overflow = np.maximum(costs.excess_memory, 0).sum(axis=0)
     penalty = np.where(overflow > 0, OUT_OF_MEMORY * (1 + overflow), 0)
     return np.asarray(longest * (1 - discount) + penalty)
 
@@ -210,7 +210,7 @@ def _most_urgent_donors(pipeline: PlacedPipeline, layers: IntArray, donors: IntA
     max_donors = max(parameters.MAX_LAYER_MOVES // pipeline.stages, 2)
 
     # All but one are the stages that overflow memory, or have the longest paths.
-    penalty = OUT_OF_MEMORY * np.maximum(costs.overflow[:, 0], 0)
+    penalty = OUT_OF_MEMORY * np.maximum(costs.excess_memory[:, 0], 0)
     urgency = path_bounds(pipeline, costs)[:, 0] + penalty
     slowest = donors[np.argsort(-urgency[donors])[: max_donors - 1]]
 

@@ -68,7 +68,7 @@ class LayoutState(PipelineSearch):
         super().__init__(instance, run)
         self.objective = cutoff
         self.is_collecting = is_collecting
-        self.cluster_count = max(len(self.view.alive), 1)
+        self.cluster_count = max(len(self.view.nonempty_clusters), 1)
         """The number of clusters that have nodes, and at least 1."""
         self.factory = PipelineFactory(self.view)
 
@@ -97,7 +97,7 @@ class LayoutState(PipelineSearch):
         return self._steps + COST_MODEL_STEPS * self.factory.cost_model_calls
 
     @property
-    def has_cutoff(self) -> bool:
+    def has_time_to_beat(self) -> bool:
         """Whether there is a time to beat: that of a plan, or one that the caller has set."""
         return self.objective < math.inf
 

@@ -77,14 +77,16 @@ def sorted_orders(view: View) -> list[Order]:
         hop = view.network.hop((index,))  # The connection between the nodes of this cluster.
         return hop.rate if hop else 0.0
 
-    by_speed = sorted(view.alive, key=lambda index: (slowness(index), -bandwidth(index)))
+    by_speed = sorted(
+        view.nonempty_clusters, key=lambda index: (slowness(index), -bandwidth(index))
+    )
     by_bandwidth = sorted(by_speed, key=bandwidth, reverse=True)
     return list(dict.fromkeys([tuple(by_speed), tuple(by_bandwidth)]))
 
 
 def affordable_orders(view: View) -> list[Order]:
     """Return the sorted orders of many clusters; for a few, `[None]`, which allows every order."""
-    return sorted_orders(view) if len(view.alive) >= MANY_CLUSTERS else [None]
+    return sorted_orders(view) if len(view.nonempty_clusters) >= MANY_CLUSTERS else [None]
 
 
 def search_configs(search: ProfileSearch, orders: Sequence[Order], effort: float) -> None:
@@ -135,7 +137,7 @@ def list_open_configs(search: ProfileSearch) -> None:
 def search_sorted_orders(search: ProfileSearch) -> None:
     """With many clusters, find a first cutoff in the small graphs of the sorted orders."""
     search.set_deadline(_SORTED_DEADLINE)
-    if len(search.view.alive) >= MANY_CLUSTERS:
+    if len(search.view.nonempty_clusters) >= MANY_CLUSTERS:
         search_configs(search, sorted_orders(search.view), FIND_STEPS / 3)
 
 
@@ -163,7 +165,7 @@ def perturb_cluster_order(search: ProfileSearch) -> None:
 
         # Take the plan's clusters and then the unused ones, and move one to a random position.
         used = [view.index[host.cluster] for stage in plan.stages for host in stage.hosts]
-        order = list(dict.fromkeys([*used, *view.alive]))
+        order = list(dict.fromkeys([*used, *view.nonempty_clusters]))
         new_position = rng.integers(len(order))
         old_position = rng.integers(len(order))
         order.insert(new_position, order.pop(old_position))

@@ -132,6 +132,6 @@ def improve_contiguous_plan(search: ProfileSearch) -> None:
     # `configs` is empty until the search over contiguous placements has listed its configurations.
     has_contiguous_result = search.configs and search.is_contiguous
 
-    # The moves need measured layer times (`profiles`), and several clusters with nodes (`alive`).
-    if has_contiguous_result and view.profiles and len(view.alive) > 1:
+    # The moves need measured layer times (`profiles`), and several clusters with nodes.
+    if has_contiguous_result and view.profiles and len(view.nonempty_clusters) > 1:
         _descend(search)

@@ -95,7 +95,7 @@ def suits_contiguous_search(view: View) -> bool:
     is more accurate than pools are, but it finishes only with few clusters. Under the network model
     of the planner Sailor, it also needs few GPUs.
     """
-    if len(view.alive) > _FEW_CLUSTERS:  # `alive` lists the clusters that have GPUs.
+    if len(view.nonempty_clusters) > _FEW_CLUSTERS:
         return False
     uses_sailor_model = bool(view.sailor_fits)  # The instance gives Sailor's bandwidth curves.
     return not uses_sailor_model or view.gpus <= _FEW_GPUS

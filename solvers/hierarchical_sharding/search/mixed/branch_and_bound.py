@@ -172,8 +172,8 @@ def _fit_framework_buffers(
             evaluation = evaluate(instance, found.plan)
             if not evaluation.violations:
                 break
-            reserve = view.reserve + memory_terms(evaluation)["framework"]
-            tighter = Branches(dataclasses.replace(view, reserve=reserve), branches.options)
+            reserve = view.reserved_memory + memory_terms(evaluation)["framework"]
+            tighter = Branches(dataclasses.replace(view, reserved_memory=reserve), branches.options)
             found = branch_and_bound(tighter, copy.copy(best), run, backend, schedule)
         best = found
     return best

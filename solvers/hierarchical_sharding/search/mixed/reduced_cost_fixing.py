@@ -18,7 +18,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.hierarchical_sharding.costs.options import STATE, LayerOptions, process_groups
 from planner.models.hierarchical_sharding.plan import MixedPlan, Share
-from planner.models.hierarchical_sharding.view import TIE
+from planner.models.hierarchical_sharding.view import TIE_RTOL
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.engines.outcome import Status
 from planner.solvers.hierarchical_sharding.common.branches import (
@@ -104,7 +104,7 @@ def _solve_restricted(
     if outcome.status is Status.INFEASIBLE:
         bound = omitted_bound
     elif outcome.bound is not None:
-        ilp_bound = outcome.bound * time_scale * (1 - TIE)  # `TIE` allows for rounding errors.
+        ilp_bound = outcome.bound * time_scale * (1 - TIE_RTOL)
         bound = max(bound, min(ilp_bound, omitted_bound))
     result = BranchResult(bound=bound, stopped_by=outcome.stopped_by, backends=outcome.backends)
     if not outcome.has_solution:
@@ -144,7 +144,7 @@ def _break_tie_by_memory(
 
     smaller = layer_counts(program.x)
     is_smaller = memory(smaller) < memory(counts)
-    return smaller if is_smaller and time(smaller) <= time(counts) * (1 + TIE) else counts
+    return smaller if is_smaller and time(smaller) <= time(counts) * (1 + TIE_RTOL) else counts
 
 
 def _select_options(
@@ -162,11 +162,11 @@ def _select_options(
     view = branches.view
     costs = branches.reduced_costs(branch)
 
-    # An option can beat the cutoff only if its reduced cost is within the gap to the bound.
-    # The gap is widened by the relative tolerance `TIE`, so that rounding excludes no such option.
+    # An option can beat the cutoff only if its reduced cost is within the gap to the bound. The gap
+    # is widened by `TIE_RTOL`, so that rounding excludes no such option.
     slack = np.inf
     if cutoff is not None:
-        slack = max(cutoff - branch.bound, 0.0) * (1 + TIE) + cutoff * TIE
+        slack = max(cutoff - branch.bound, 0.0) * (1 + TIE_RTOL) + cutoff * TIE_RTOL
 
     candidates = []
     for options, cost in zip(branches.pool, costs, strict=True):

@@ -112,7 +112,7 @@ def test_no_candidate_is_dominated_in_length_use_success_and_fidelity(nv_line):
     costs = [
         np.array([
             offer.shape.length, -offer.quality.success, -offer.quality.decohered,
-            *offer.shape.busy(8),
+            *offer.shape.qubit_slots(8),
         ])
         for offer in offers
     ]  # fmt: skip

@@ -65,7 +65,7 @@ def test_no_candidate_uses_a_node_less_than_the_bound(network):
             for offer in find_candidates(
                 net, 0, 4, target, 200, Protocols(distillation=kinds, routes=3, most=9)
             ):
-                busy = offer.shape.busy(10)
+                busy = offer.shape.qubit_slots(10)
                 assert all(busy[2 * node] >= slots for node, slots in uses.items())
                 seen += 1
     assert seen > 10

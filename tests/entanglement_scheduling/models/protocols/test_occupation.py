@@ -48,7 +48,7 @@ def test_peak_use_counts_overlaps(nv_line):
     """The middle node holds two storage qubits at once."""
     shape = shape_of(nv_line(2), two_hops(), 0, 2)
     assert peak_use(shape, 6).tolist() == [1, 1, 1, 2, 1, 1]
-    assert np.array_equal(shape.busy(6), [8, 17, 16, 26, 8, 9])
+    assert np.array_equal(shape.qubit_slots(6), [8, 17, 16, 26, 8, 9])
 
 
 def test_the_shape_of_an_invalid_protocol_is_refused_with_the_reason(nv_line):

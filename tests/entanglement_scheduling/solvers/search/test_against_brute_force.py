@@ -87,6 +87,6 @@ def test_windows_finds_and_proves_the_optimum(seed):
         checked = check_certificate(instance, answer.certificate)
         assert checked.violations == ()
         assert checked.bounds[instance.objective] == pytest.approx(best)
-    if (even := instance.view.network.even) is not None:
+    if (even := instance.view.network.evenly_allocated) is not None:
         evenly = optimum(instance, tuple(even.communication.tolist()))
         assert answer.baselines.get("even_allocation") == evenly

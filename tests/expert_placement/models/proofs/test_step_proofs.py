@@ -71,7 +71,9 @@ def test_both_proofs_against_all_placements(make, seed):
     assert demand.bounds(rng.lognormal(0, 3, demand.shape)) <= optimum
 
     assert len(placements_below(view, 0, optimum)) == 0
-    found, feasible = evaluate(placements_below(view, 0, 1.1 * optimum).reshape(-1, 1, view.width))
+    found, feasible = evaluate(
+        placements_below(view, 0, 1.1 * optimum).reshape(-1, 1, view.slots_per_layer)
+    )
     assert feasible.all()
     assert found[0] == pytest.approx(optimum, rel=1e-12)
 

@@ -37,7 +37,7 @@ def test_the_price_is_that_of_the_balancer():
 )
 def test_explicit_settings_override_the_default_move_price(changes, price, moves):
     instance = pl.load(pl.load(RUNNING), overrides=changes)
-    assert instance.view.price == pl.load(instance.data()).view.price == price
+    assert instance.view.move_price == pl.load(instance.data()).view.move_price == price
     result = pl.solve(instance, "quick")
     assert result.metrics["moves"] == moves
     assert pl.verify(result).ok
@@ -48,15 +48,15 @@ def test_an_import_states_the_price_and_can_still_be_changed(tmp_path):
     np.save(tmp_path / "map.npy", [[0, 1, 2, 3]])
     options = {"gpus": 2, "kind": "loads", "placement": str(tmp_path / "map.npy")}
     data = pl.import_("expert-routing", tmp_path / "loads.npy", options=options)
-    assert pl.load(data).view.price == 1.4
+    assert pl.load(data).view.move_price == 1.4
     for change in ("migration.price=0", "objective=distance"):
-        assert pl.load(data, overrides=[change]).view.price == 0
+        assert pl.load(data, overrides=[change]).view.move_price == 0
 
 
 def test_a_placement_that_is_added_to_an_import_gets_the_default_price(tmp_path):
     np.save(tmp_path / "loads.npy", RUNNING["workload"]["loads"])
     data = pl.import_("expert-routing", tmp_path / "loads.npy", {"gpus": 2, "kind": "loads"})
-    assert pl.load({**data, "migration": RUNNING["migration"]}).view.price == 1.4
+    assert pl.load({**data, "migration": RUNNING["migration"]}).view.move_price == 1.4
 
 
 @pytest.mark.exhaustive

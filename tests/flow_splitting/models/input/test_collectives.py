@@ -66,7 +66,7 @@ def test_ring_partners(build, fabric):
     assert step.traffic.source_host.tolist() == [0, 1, 2, 3]
     assert step.traffic.target_host.tolist() == [1, 2, 3, 0]
     assert step.traffic.size.tolist() == [1.0] * 4
-    assert step.traffic.crosses.tolist() == [1, 3]
+    assert step.traffic.crossing_ids.tolist() == [1, 3]
 
 
 def test_block_placement_fills_leaves_and_striped_placement_is_round_robin(build, fabric):

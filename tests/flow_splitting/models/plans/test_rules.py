@@ -12,7 +12,7 @@ from planner.models.flow_splitting.proofs.bounds import degree_bound
 def listed_loads(fabric, flows, spine):
     """Return the loads of whole flows, one after another."""
     up, down = np.zeros(fabric.up_total.shape), np.zeros(fabric.up_total.shape)
-    for flow, k in zip(flows.crosses, spine, strict=True):
+    for flow, k in zip(flows.crossing_ids, spine, strict=True):
         up[flows.source[flow], k] += flows.size[flow]
         down[flows.target[flow], k] += flows.size[flow]
     return up, down
@@ -108,10 +108,10 @@ def test_rule_equals_its_explicit_plan(build, fabric):
     view, chosen = instance.view, Rule(rule="rotation")
     flows = view.steps[0].traffic.list_flows()
     plan = ExplicitPlan(
-        step=np.zeros(len(flows.crosses), int),
-        flow=flows.crosses,
+        step=np.zeros(len(flows.crossing_ids), int),
+        flow=flows.crossing_ids,
         spine=rule_spines(chosen, view.fabric, flows),
-        size=flows.size[flows.crosses],
+        size=flows.size[flows.crossing_ids],
     )
     assert evaluate(instance, plan) == evaluate(instance, RulePlan(rules=[chosen]))
 

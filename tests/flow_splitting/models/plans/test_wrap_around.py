@@ -44,7 +44,7 @@ def wrap_around(instance, amounts):
     traffic = instance.view.steps[0].traffic
     flows = traffic.list_flows() if isinstance(traffic, AllPairs) else traffic
     by_pair = defaultdict(list)
-    for flow in flows.crosses:
+    for flow in flows.crossing_ids:
         pair = int(flows.source[flow]), int(flows.target[flow])
         by_pair[pair].append((int(flow), Fraction(flows.size[flow])))
     parts = []

@@ -61,9 +61,9 @@ def test_subflow_bound_is_at_most_the_brute_force_minimum(view, slack):
     columns = sum(len(options) for _, options in choices(view))
     assume(columns <= 8)
     at = linear_programme(view) * slack
-    local = len(flows) - len(flows.crosses)
+    local = len(flows) - len(flows.crossing_ids)
     bound = subflow_bound(view, at) - local
-    for parts in range(len(flows.crosses), bound):
+    for parts in range(len(flows.crossing_ids), bound):
         for support in itertools.combinations(range(columns), parts):
             time = linear_programme(view, support)
             assert time is None or time > at * (1 + 1e-7)

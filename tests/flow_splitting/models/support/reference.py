@@ -61,7 +61,7 @@ def paths(fabric, i, j):
 def choices(view):
     """Return (flow, paths) of the flows that cross, or reject the case as cut off or too large."""
     flows, fabric = view.steps[0].traffic, view.fabric
-    found = [(q, paths(fabric, flows.source[q], flows.target[q])) for q in flows.crosses]
+    found = [(q, paths(fabric, flows.source[q], flows.target[q])) for q in flows.crossing_ids]
     assume(found)
     assume(all(options for _, options in found))
     return found
@@ -109,10 +109,12 @@ def linear_programme(view, support=None):
     for row, ((side, leaf, k, lane), used) in enumerate(links.items()):
         loads[row, used] = 1.0
         loads[row, -1] = -(fabric.up, fabric.down)[side][leaf, k, lane]
-    served = np.array([[q == flow for flow, _ in columns] + [False] for q in flows.crosses], float)
+    served = np.array(
+        [[q == flow for flow, _ in columns] + [False] for q in flows.crossing_ids], float
+    )
     cost = np.append(np.zeros(len(columns)), 1.0)
     zeros = np.zeros(len(links))
-    found = linprog(cost, A_ub=loads, b_ub=zeros, A_eq=served, b_eq=flows.size[flows.crosses])
+    found = linprog(cost, A_ub=loads, b_ub=zeros, A_eq=served, b_eq=flows.size[flows.crossing_ids])
     return found.fun if found.status == 0 else None
 
 

@@ -86,4 +86,4 @@ def test_the_template_is_valid_and_has_traffic_between_leaves():
     assert list(instance.cross_check()) == []
     assert find_unreachable(instance.view) is None
     (step,) = instance.view.steps
-    assert len(step.traffic.crosses) == 64
+    assert len(step.traffic.crossing_ids) == 64

@@ -162,7 +162,7 @@ def test_no_free_placement_beats_the_period_bound(seed):
                 costs = pipeline.stage_costs(layers)
                 times = pipeline.simulate(costs)
                 assert (path_bounds(pipeline, costs) <= times * (1 + 1e-12)).all()
-                times[(costs.overflow > 0).any(axis=0)] = np.inf
+                times[(costs.excess_memory > 0).any(axis=0)] = np.inf
                 if times.min() < (best[0] if best else np.inf):
                     best = times.min(), pipeline.plan(layers[times.argmin()])
         if best:

@@ -247,7 +247,8 @@ def test_an_interrupted_search_keeps_the_previous_plan(shipped):
 def test_the_best_pool_is_compared_at_every_size(values):
     instance = pl.load(values)
     alone = [
-        chain(on_clusters(instance, {index}), Run()).objective for index in instance.view.alive
+        chain(on_clusters(instance, {index}), Run()).objective
+        for index in instance.view.nonempty_clusters
     ]
     result = pl.solve(values)
     assert "the best pool alone" in result.headline

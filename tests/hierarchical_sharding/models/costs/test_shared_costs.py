@@ -155,7 +155,7 @@ def test_an_architecture_has_two_embeddings_unless_they_are_tied(build, name, is
     instance = build(model={"architecture": name, "separate_output": is_separate})
     tables = instance.view.layers[-1]
     assert tables.buckets == calls
-    assert tables.unit == pytest.approx(tables.parameters / calls, rel=1e-4)
+    assert tables.largest_unit == pytest.approx(tables.parameters / calls, rel=1e-4)
 
 
 def test_torchtitan_chunks_the_loss_when_it_recomputes():

@@ -6,8 +6,8 @@ The time of a transfer depends on the kind of stage that sends it:
 
 A stage's *mix* is its number of replicas in each cluster. One call evaluates many families.
 
-A transfer of b bytes occupies its link for b x `busy` seconds, and arrives a further
-`latency` + b x `handling` seconds later, where `handling` is software overhead.
+A transfer of b bytes occupies its link for b x `busy` seconds, and arrives a further `latency` + b
+x `overhead_per_byte` seconds later.
 """
 
 import functools
@@ -124,7 +124,8 @@ class BestCaseSends:
         """Return the costs of the fastest sends, as `[cluster, distance, coefficient]`.
 
         The distances are: within an NVLink domain, within the cluster, and out of the cluster. The
-        coefficients are `busy` and `handling` in seconds per byte, and `latency` in seconds.
+        coefficients are `busy` and `overhead_per_byte` in seconds per byte, and `latency` in
+        seconds.
         """
         network = self.view.network
 
@@ -139,7 +140,7 @@ class BestCaseSends:
             for place, neighbour in product(places, neighbours):
                 for sender, receiver in ((place, neighbour), (neighbour, place)):
                     if send := network.send(sender, receiver, link_users):
-                        coefficients.append((send.busy, send.handling, send.latency))
+                        coefficients.append((send.busy, send.overhead_per_byte, send.latency))
             return [min(values) for values in zip(*coefficients, strict=True)]
 
         def stage(cluster: int, first_gpu: int, replica_count: int) -> Place:

@@ -202,12 +202,12 @@ class _ForwardPass:
         min_end = np.maximum(start + chunks, view.layers - max_later_layers)
         max_end = np.minimum(start + max_own_layers, view.layers - later_stages * chunks)
 
-        # A plan may have to use every cluster that has GPUs (`view.alive`). A state's `entered` is
-        # the bit mask of those used so far. If one is missing at the last stage, an end of 0 leaves
-        # that stage no range of layers.
+        # A plan may have to use every cluster that has GPUs. A state's `entered` is the bit mask of
+        # those used so far. If one is missing at the last stage, an end of 0 leaves that stage no
+        # range of layers.
         if view.search.every_cluster and later_stages == 0:
             cluster_counts = [placements.states[number].entered.bit_count() for number in state]
-            max_end = np.where(np.array(cluster_counts) == len(view.alive), max_end, 0)
+            max_end = np.where(np.array(cluster_counts) == len(view.nonempty_clusters), max_end, 0)
         return min_end, max_end
 
     def _add_boundaries(

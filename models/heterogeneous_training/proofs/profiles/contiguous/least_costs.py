@@ -51,8 +51,8 @@ class LeastLayerCosts:
             self._clusters, return_index=True, return_inverse=True
         )
 
-        # A leftover fraction of a slot can be used only by a stage that spans clusters (`may_mix`)
-        # or has a smaller TP degree. If there are no such stages, the slots are rounded down.
+        # A leftover fraction of a slot can be used only by a stage that spans clusters or has a
+        # smaller TP degree. If there are no such stages, the slots are rounded down.
         self._slot_gpus = (tensors * family.data)[:, None]
         self._has_integer_slots = not view.may_mix and len(family.tensors) == 1
         all_gpus = np.array([[cluster.gpus for cluster in view.clusters]])  # A single case.
@@ -116,9 +116,9 @@ class LeastLayerCosts:
         options = [ring.per_byte for ring in network.rings(in_one_cluster)]
 
         # A stage may also span clusters, so that its ring crosses nodes. A reduction among n >= 2
-        # members sends (n - 1) / n of the bytes, which is at least half. `alive` lists the clusters
-        # with nodes, `hop` is the path between two nodes, and `width` the GPUs of an NVLink domain.
-        if view.may_mix and len(view.alive) > 1:
+        # members sends (n - 1) / n of the bytes, which is at least half. `hop` is the path between
+        # two nodes, and `width` the GPUs of an NVLink domain.
+        if view.may_mix and len(view.nonempty_clusters) > 1:
             if hop := network.hop((cluster,)):
                 rings_sharing_nics = min(tensor, network.width[cluster])
                 options.append(rings_sharing_nics / hop.rate / 2)

@@ -38,7 +38,7 @@ class Edges(NamedTuple):
     """The seconds per byte for which a transfer occupies the link."""
     latency: FloatArray
     """Seconds; infinite if the two stages have no fabric in common."""
-    handling: FloatArray
+    overhead_per_byte: FloatArray
     """The seconds per byte of software overhead."""
 
     @classmethod
@@ -131,7 +131,7 @@ class PlacementGraph:
         return Edges.from_rows(np.concatenate(blocks))
 
     def send(self, source: int, target: int) -> tuple[float, float, float]:
-        """Return `busy`, `latency` and `handling` of the send between two states; see `Edges`."""
+        """Return `busy`, `latency` and `overhead_per_byte` of the send between two states."""
         # Sailor's sends are not linear in their size, so these zeros are only placeholders.
         if self.view.sailor_fits:
             return 0.0, 0.0, 0.0
@@ -142,7 +142,7 @@ class PlacementGraph:
         [send] = network.with_uplinks([network.send(*places, self._link_users)], [places])
         if send is None:
             return 0.0, math.inf, 0.0
-        return send.busy, send.latency, send.handling
+        return send.busy, send.latency, send.overhead_per_byte
 
     def shape(self, state: int) -> object:
         """Return the TP degree of a state and its replicas by cluster, without the GPU numbers."""

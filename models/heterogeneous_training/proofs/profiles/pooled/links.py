@@ -108,7 +108,6 @@ class PoolLinks:
 
         A set is an array of two rows: the sending and the receiving clusters.
         """
-        # Unless `may_mix`, all replicas of a stage are in one cluster.
         hops = [(a, b) for a, b in product(pool.members, repeat=2) if self.view.may_mix or a == b]
 
         # A ring visits every replica, so it touches `slowest`, and crosses between their regions.

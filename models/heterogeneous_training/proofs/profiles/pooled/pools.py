@@ -72,7 +72,7 @@ class Pools:
         self.view = view
 
         # The GPU seconds per sample on each available cluster; infinite if it cannot run the model.
-        all_seconds = {cluster: sample_seconds(view, cluster) for cluster in view.alive}
+        all_seconds = {cluster: sample_seconds(view, cluster) for cluster in view.nonempty_clusters}
         seconds = {cluster: time for cluster, time in all_seconds.items() if time < np.inf}
         clusters = list(seconds)
         self.tier = assign_tiers(view, seconds)
@@ -103,7 +103,7 @@ class Pools:
 
     def _make_pools(self, clusters: list[int], tiers: list[int]) -> list[Pool]:
         """Return a pool for each tier in each region, and in all regions together."""
-        may_mix = self.view.may_mix  # Whether a stage may have replicas in several clusters.
+        may_mix = self.view.may_mix
 
         # An area is a single region, or the set of all regions.
         all_regions = set(self.region.values())
@@ -137,6 +137,7 @@ class Pools:
     def supply(self, data: int) -> IntArray:
         """Return the GPUs in each of `limits` that one replica can have, at DP degree `data`."""
         gpus = [cluster.gpus for cluster in self.view.clusters]
-        if not self.view.may_mix:  # A stage then takes a multiple of `data` from one cluster.
+        # A stage then takes a multiple of `data` from one cluster.
+        if not self.view.may_mix:
             gpus = [count - count % data for count in gpus]
         return np.array([sum(gpus[cluster] for cluster in limit) // data for limit in self.limits])

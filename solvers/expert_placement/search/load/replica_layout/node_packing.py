@@ -7,14 +7,15 @@ Each GPU, as a *rank*, sends tokens. Under `Nearest` they go to a replica on the
 else to the first one in its node, else to any one. A replica's share therefore depends on where the
 other replicas are, and `pack_by_node` first places the experts for which that matters.
 
-`rule.node` [G] is the node of each GPU, in rising order, and `rule.node_sizes` the GPUs per node.
+`rule.node_of_gpu` [G] is the node of each GPU, in rising order, and `rule.node_sizes` the GPUs per
+node.
 """
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.costs.loads import slot_loads
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.replica_rules import (
     Nearest,
 )
@@ -58,8 +59,7 @@ class _Packing:
         self.weights = weights
         self.speed = speed
         self.slots_per_gpu = replica_experts.shape[1] // gpus
-        # `by_expert` counts the replicas of each expert.
-        self.unplaced = by_expert(replica_experts, weights.shape[1]).copy()
+        self.unplaced = sum_by_expert(replica_experts, weights.shape[1]).copy()
         self.replica_load = weights / self.unplaced
         self.placed = np.full((layers, gpus, self.slots_per_gpu), -1)
         self.filled = np.zeros((layers, gpus), dtype=np.int64)
@@ -135,9 +135,11 @@ def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> Bo
 
     # Arrange the times as [n, nodes, GPUs of the largest node], padded with infinity. GPUs on the
     # nodes [0, 0, 1, 1, 1] have the positions [0, 1, 0, 1, 2].
-    position_in_node = np.arange(len(rule.node)) - np.searchsorted(rule.node, rule.node)
+    position_in_node = np.arange(len(rule.node_of_gpu)) - np.searchsorted(
+        rule.node_of_gpu, rule.node_of_gpu
+    )
     times = np.full((len(finish_time), nodes, node_size), np.inf)
-    times[:, rule.node, position_in_node] = finish_time
+    times[:, rule.node_of_gpu, position_in_node] = finish_time
 
     by_node = _NodeTimes(times)
     fewest_nodes = np.maximum(_ceil_divide(wanted, node_size), 1)
@@ -149,7 +151,7 @@ def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> Bo
     can_spread = wanted <= nodes
     prefers_spread = (spread_makespan <= compact_makespan) | (wanted > node_size)
     hosts = np.where((can_spread & prefers_spread)[:, None, None], spread, compact)
-    return hosts[:, rule.node, position_in_node]
+    return hosts[:, rule.node_of_gpu, position_in_node]
 
 
 class _NodeTimes:

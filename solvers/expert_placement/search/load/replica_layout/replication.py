@@ -27,7 +27,7 @@ def replications(rule: ReplicaRule, weights: FloatArray, width: int) -> Iterator
     """
     # For each number of replicas from 1 to G, `largest_share` is a lower bound on the share of the
     # heaviest replica, whatever the layout.
-    counts = np.arange(1, len(rule.node) + 1)
+    counts = np.arange(1, len(rule.node_of_gpu) + 1)
     largest_share, _ = np.array([rule.share_bounds(count) for count in counts.tolist()]).T
     best_with_fewer = np.minimum.accumulate(np.append(np.inf, largest_share[:-1]))
 

@@ -75,9 +75,9 @@ def _ranges_within_node(rule: Nearest, replicas: Replicas) -> IntArray:
     the leader also serves the node's ranks that have no replica, so it has to remain the first. For
     example, with replicas on GPUs 2 and 5 of 8, the ranges are then 0 to 2 and 3 to 7.
     """
-    # `rule.node` [G] is the node of each GPU, in ascending order. Start with the whole node.
-    node = rule.node[replicas.gpu]
-    lowest = np.searchsorted(rule.node, node)
+    # `rule.node_of_gpu` [G] is the node of each GPU, in ascending order. Start with the whole node.
+    node = rule.node_of_gpu[replicas.gpu]
+    lowest = np.searchsorted(rule.node_of_gpu, node)
     highest = lowest + rule.node_sizes[node] - 1
 
     # In the list of replicas, each leader is followed by its expert's other replicas in that node.

@@ -33,9 +33,9 @@ def finish_answer(
 
 def _too_few_moves_note(view: View) -> str:
     """Return the note that names the requirement which could not be met within the move limit."""
-    if view.allowed is not None:
+    if view.pin_mask is not None:
         requirement = "`pin`"
-    elif view.groups:
+    elif view.confined_groups:
         requirement = "the groups on their nodes"
     else:
         requirement = "every expert"

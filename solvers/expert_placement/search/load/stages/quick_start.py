@@ -13,7 +13,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.expert_placement.costs.loads import peaks, split_peaks
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.common.greedy import eplb_placement
@@ -58,7 +58,7 @@ def _few_swaps(batch: PackingBatch, local: IntArray, steps: int = 4) -> IntArray
 def _repack_over_replicated(batch: PackingBatch, local: IntArray) -> None:
     """Repack the problems in which an expert has too many replicas, which no swap can repair."""
     expert_count = batch.weights.shape[1]
-    most_replicas = by_expert(local, expert_count).max(axis=1)
+    most_replicas = sum_by_expert(local, expert_count).max(axis=1)
     over_replicated = np.flatnonzero(most_replicas > batch.max_replicas)
     if len(over_replicated):
         local[over_replicated] = batch[over_replicated].greedy()
@@ -68,7 +68,7 @@ def _try_other_starts(view: View, subproblems: Subproblems, placed: IntArray) ->
     """Improve `placed` in place from starts that allow for what EPLB ignores."""
     batch = subproblems.batch
     has_unequal_speeds = np.ptp(view.speed) > 0
-    has_pins = view.allowed is not None  # Pins restrict experts to some GPUs.
+    has_pins = view.pin_mask is not None
     if has_unequal_speeds or has_pins:
         subproblems.keep_if_better(_few_swaps(batch, batch.greedy()), placed)
 

@@ -78,9 +78,11 @@ def _promising_assignments(
 def _pack_groups_on_nodes(view: View, target: FloatArray, iterations: int, run: Run) -> IntArray:
     """Return [L, nodes, groups per node], by packing groups onto nodes like experts onto GPUs."""
     # The loads are [L, groups], and the speeds [L, nodes]: sums over the experts and over the GPUs.
-    group_loads = view.profile.weights.reshape(view.layers, view.groups, -1).sum(axis=2)
+    group_loads = view.profile.weights.reshape(view.layers, view.confined_groups, -1).sum(axis=2)
     node_speed = np.tile(view.speed.reshape(view.nodes, -1).sum(axis=1), (view.layers, 1))
-    batch = PackingBatch(group_loads, node_speed, view.groups // view.nodes, distinct=False)
+    batch = PackingBatch(
+        group_loads, node_speed, view.confined_groups // view.nodes, distinct=False
+    )
     return iterated_local_search(batch, batch.greedy(), target, iterations, run)
 
 
@@ -92,7 +94,7 @@ def _feasible_node_experts(
     `assignments` is [layers, nodes, groups per node]. The experts are returned as
     [layers, nodes, experts per node].
     """
-    if view.allowed is None:
+    if view.pin_mask is None:
         return layers, experts_of(view, assignments)
 
     feasible_layers = []

@@ -50,7 +50,7 @@ def start_within_cap(view: View, run: Run) -> IntArray | Answer:
     peaks = batch.peaks(placed)
     if (peaks > view.load_cap).any():
         return _answer_if_cap_is_missed(view, batch, peaks, run)
-    return expert_gpus(placed, view.width)  # `width` counts a layer's experts, with the dummies.
+    return expert_gpus(placed, view.slots_per_layer)  # This includes the dummies.
 
 
 def _packing_problems(view: View) -> PackingBatch:

@@ -6,7 +6,7 @@ further copies of experts.
 
 A placement [L, G, c] has the expert in each slot, or -1 if it is empty. `counts` [L - 1, E, E] has
 the recorded tokens from each expert to each of the next layer. `view.distance` [G, G] is the cost
-of moving a token. *Pins* (`view.allowed` [L, G, E], or `None`) restrict experts to some GPUs.
+of moving a token.
 """
 
 from dataclasses import replace
@@ -23,12 +23,11 @@ from planner.models.expert_placement.view import View, holdings
 
 def without_replicas(view: View) -> View:
     """Return the view in which every expert is placed exactly once, on as few slots as possible."""
-    wants_replicas = view.fills_slots
-    if not wants_replicas:
+    if not view.may_replicate:
         return view
 
     fewest_slots = -(-view.experts // view.gpus)  # The quotient, rounded up.
-    unreplicated = replace(view, slots=fewest_slots, fills_slots=False)
+    unreplicated = replace(view, slots=fewest_slots, may_replicate=False)
     if pin_shortage(unreplicated):
         # On so few slots the pinned experts do not fit their GPUs, so keep all slots.
         return replace(unreplicated, slots=view.slots)
@@ -38,7 +37,7 @@ def without_replicas(view: View) -> View:
 def full_placement(view: View, gpu_of: IntArray) -> IntArray:
     """Return the expert in each slot [L, G, c], with replicas if the instance asks for them."""
     placed = into_slots(view, gpu_of)
-    if view.fills_slots:
+    if view.may_replicate:
         _add_replicas(view, placed)
     return placed
 
@@ -75,8 +74,8 @@ def _fill_empty_slots(view: View, layer: int, slots: IntArray, saving: FloatArra
     saving[is_already_held] = -np.inf
 
     for gpu, ranking in enumerate(np.argsort(-saving, axis=1)):
-        if view.allowed is not None:
-            ranking = ranking[view.allowed[layer, gpu, ranking]]
+        if view.pin_mask is not None:
+            ranking = ranking[view.pin_mask[layer, gpu, ranking]]
         is_empty = slots[gpu] < 0
         slots[gpu, is_empty] = np.resize(ranking, is_empty.sum())  # A short ranking repeats.
 

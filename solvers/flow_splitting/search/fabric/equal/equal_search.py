@@ -136,10 +136,10 @@ def _may_improve(state: RoutingState) -> bool:
     if not state.is_closed:
         return True
 
-    # A solution has one entry per subflow, and `flows.crosses` one per flow that leaves its leaf.
-    # `min_subflows` is a lower bound on the subflows of any solution that is as fast.
+    # A solution has one entry per subflow, and `flows.crossing_ids` one per flow that leaves its
+    # leaf. `min_subflows` is a lower bound on the subflows of any solution that is as fast.
     subflows = len(state.best.flow)
-    is_split = subflows > len(state.flows.crosses)
+    is_split = subflows > len(state.flows.crossing_ids)
     return is_split and subflows > min_subflows(state) * (1 + SUBFLOW_GAP)
 
 
@@ -148,7 +148,7 @@ def _may_gain_unsplit(state: RoutingState) -> bool:
     if not state.is_closed:
         return True
 
-    flow_count = len(state.flows.crosses)
+    flow_count = len(state.flows.crossing_ids)
     is_split = len(state.best.flow) > flow_count
     return is_split and min_subflows(state) == flow_count
 

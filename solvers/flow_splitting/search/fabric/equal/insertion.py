@@ -4,7 +4,7 @@ On a two-tier fabric, a target time gives every link the capacity rate * time. A
 split over the fewest paths, k, that each have w / k of capacity free. A path is a spine with an
 uplink lane and a downlink lane, where a lane is one of several parallel links, so two paths may
 share a link. The width of a path is the smaller free capacity of its two links. `flows.source` and
-`flows.target` are leaves, and `flows.crosses` lists the flows for which these differ.
+`flows.target` are leaves, and `flows.crossing_ids` lists the flows for which these differ.
 
 There are three levels:
 
@@ -223,8 +223,8 @@ def release(flows: Flows, subflows: Routed, residual: ResidualCapacity) -> None:
 
 def rounds_for(fabric: Fabric, flows: Flows) -> int:
     """Return the rounds of insertion that the work limit allows, at least one."""
-    # Only the flows that leave their leaf, `flows.crosses`, need a path.
-    paths_per_round = len(flows.crosses) * fabric.spines * fabric.lanes**2
+    # Only the flows that leave their leaf need a path.
+    paths_per_round = len(flows.crossing_ids) * fabric.spines * fabric.lanes**2
     return max(1, min(MAX_ROUNDS, MAX_WORK // max(1, paths_per_round)))
 
 
@@ -257,7 +257,7 @@ def squeaky_wheel(
     fabric: Fabric, flows: Flows, time: float, rng: np.random.Generator, run: Run
 ) -> Iterator[Routed]:
     """Yield the subflows of every round of insertion in which all flows fit within `time`."""
-    flow = flows.crosses
+    flow = flows.crossing_ids
     priority = _initial_priority(fabric, flows)
 
     for round_number in range(rounds_for(fabric, flows)):
@@ -283,7 +283,7 @@ def _initial_priority(fabric: Fabric, flows: Flows) -> FloatArray:
 
     Both factors are divided by their maximum over the flows that need a path.
     """
-    flow = flows.crosses
+    flow = flows.crossing_ids
     sent = np.bincount(flows.source[flow], flows.size[flow], fabric.leaves)
     received = np.bincount(flows.target[flow], flows.size[flow], fabric.leaves)
     # `up_total` and `down_total` are rates by [leaf, spine], so both times are by leaf.

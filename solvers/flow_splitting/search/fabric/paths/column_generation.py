@@ -19,7 +19,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.proofs.metric import route_metric
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.fabric.paths.disaggregation import disaggregate
 from planner.solvers.flow_splitting.search.fabric.paths.master import RestrictedMaster
 from planner.solvers.flow_splitting.search.fabric.paths.program import link_utilisation
@@ -58,12 +58,12 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
     """
     master = RestrictedMaster(routes, subflows, run)
     rng = run.rng("paths")
-    first_real_link = routes.first[0]  # The links before it are placeholders.
+    first_real_link = routes.tier_start[0]  # The links before it are placeholders.
 
     while run.stopping() is None:
         # `amounts` is the current traffic on each path. A utilisation is load / (rate * time).
         utilisation = link_utilisation(routes, master.amounts, time)
-        is_target_met = utilisation.max() <= FIT_FACTOR  # The factor is 1 plus a tolerance.
+        is_target_met = utilisation.max() <= TIME_SLACK
         if is_target_met:
             master.minimise_moves(time)  # Keeps as much traffic as it can on its initial paths.
             break

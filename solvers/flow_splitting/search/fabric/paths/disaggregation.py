@@ -10,7 +10,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by, sum_by
 from planner.models.flow_splitting.network.routes import Routed, Routes
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, merge_subflows
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK, merge_subflows
 from planner.solvers.flow_splitting.common.heuristics.mcnaughton import wrap_around
 from planner.solvers.flow_splitting.search.fabric.paths.program import path_keys
 
@@ -34,7 +34,7 @@ def disaggregate(routes: Routes, subflows: Routed, commodity: IntArray, amounts:
     # On each path, the smallest subflows stay for as long as they fit.
     order = np.lexsort((subflows.size, path))
     subflows, path = subflows.take(order), path[order]
-    stays = _running_loads(path, subflows.size) <= amounts.size[path] * FIT_FACTOR
+    stays = _running_loads(path, subflows.size) <= amounts.size[path] * TIME_SLACK
 
     # The paths with free capacity are the bins into which the other subflows are packed.
     unfilled = amounts.size - sum_by(path[stays], subflows.size[stays], len(amounts.size))

@@ -18,7 +18,7 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, merge_subflows
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK, merge_subflows
 from planner.solvers.flow_splitting.search.fabric.paths.program import (
     MIN_SHARE,
     Entries,
@@ -65,8 +65,8 @@ class RestrictedMaster:
     def link_lengths(self, utilisation: FloatArray) -> FloatArray:
         """Return dual / rate of each link, given its `utilisation` load / (rate T)."""
         # A link that has not been in the LP has no dual. If it is overloaded, the guess is 1, which
-        # is the cost of a unit of delay. `FIT_FACTOR` is 1 plus a rounding tolerance.
-        guessed_dual = np.where(utilisation > FIT_FACTOR, 1.0, 0.0)
+        # is the cost of a unit of delay.
+        guessed_dual = np.where(utilisation > TIME_SLACK, 1.0, 0.0)
         dual = np.where(self._has_dual, self._dual, guessed_dual)
         return self._routes.times(dual)  # `times` divides each link's value by its rate.
 
@@ -131,7 +131,7 @@ class RestrictedMaster:
             return
 
         amounts, _, _ = solution
-        if self._routes.time(amounts) <= time * FIT_FACTOR:
+        if self._routes.time(amounts) <= time * TIME_SLACK:
             self.amounts = amounts
 
     def _solve(

@@ -8,8 +8,8 @@ x(f, p) is the share of flow f on its path p, and T is a target time. The MILP s
 where the delay is the relative excess of a link e over T. It adds a binary y per flow and path.
 
 A `Routed` lists subflows, each by its flow, its size and its *route*, the number of its path among
-those of the flow. `Routes` holds these paths. Its `routed` are the flows that use any link, and its
-`width` is the rate of a path's slowest link, which is 0 if the path does not work.
+those of the flow. `Routes` holds these paths. Its `flows_to_route` are the flows that use any link,
+and its `width` is the rate of a path's slowest link, which is 0 if the path does not work.
 """
 
 from collections.abc import Iterable
@@ -22,7 +22,7 @@ from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import Outcome
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, merge_subflows
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK, merge_subflows
 from planner.solvers.flow_splitting.search.fabric.paths.program import (
     Entries,
     concatenated,
@@ -89,7 +89,7 @@ class _PathMilp:
         self._time = time
 
         # A new candidate has the size of its whole flow, which is the most that it can carry.
-        flows = np.setdiff1d(routes.routed, fixed.flow)
+        flows = np.setdiff1d(routes.flows_to_route, fixed.flow)
         candidates = _working_paths(routes, flows)
         self._new_count = len(candidates.flow)
         if old is not None:
@@ -124,8 +124,7 @@ class _PathMilp:
     def add_path_capacities(self) -> None:
         """Add x <= capacity * y, the share that a path's slowest link carries without a delay."""
         slowest_rate = self._routes.width(self._candidates.flow, self._candidates.route)
-        # `FIT_FACTOR` is just above 1, and allows for rounding errors.
-        capacity = slowest_rate * self._time * FIT_FACTOR / self._flow_size
+        capacity = slowest_rate * self._time * TIME_SLACK / self._flow_size
         terms = (self._x_column, 1.0), (self._y_column, -np.minimum(capacity, 1.0))
         self._add_row_per_candidate(terms, upper=0.0)
 
@@ -151,7 +150,7 @@ class _PathMilp:
         routes = self._routes
         candidate_flow = self._candidates.flow
         for _, owner, spare in budgets(self._view.limits, routes.flows):
-            flow_count = np.bincount(owner[routes.routed], minlength=len(spare))
+            flow_count = np.bincount(owner[routes.flows_to_route], minlength=len(spare))
             fixed_count = np.bincount(owner[self._fixed.flow], minlength=len(spare))
             # No owner can use more subflows than there are candidates.
             max_subflows = np.minimum(spare + flow_count - fixed_count, len(candidate_flow))

@@ -3,8 +3,7 @@
 A link is overloaded if its time, load / rate, exceeds that bound times `TARGET_FACTOR`, a margin
 for rounding errors.
 
-`state.routes` numbers the links, and the `count` paths (routes) that a flow can take. Its `routed`
-lists the flows that use any link.
+`state.routes` numbers the links, and the `count` paths (routes) that a flow can take.
 
 `view.splitting` says whether a flow may be split into any sizes (`free`), into equal sizes
 (`equal`), or not at all (`whole`). The budgets in `view.limits` cap the number of subflows.
@@ -48,9 +47,9 @@ def split_equally(state: RoutingState) -> None:
         return
 
     affected_flows = _flows_at_overloaded_nodes(state)
-    if len(affected_flows) < len(state.routes.routed):
+    if len(affected_flows) < len(state.routes.flows_to_route):
         _try_equal_splits(state, affected_flows)
-    _try_equal_splits(state, state.routes.routed)
+    _try_equal_splits(state, state.routes.flows_to_route)
 
 
 def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
@@ -64,7 +63,7 @@ def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
     # are an array [node, ...], where a node is the host, leaf or pod at the links' lower end.
     is_affected = np.zeros(len(state.flows), dtype=bool)
     for tier, rate_by_node in enumerate(routes.tiers):
-        first_link = routes.first[tier]
+        first_link = routes.tier_start[tier]
         is_overloaded_in_tier = is_overloaded[first_link : first_link + rate_by_node.size]
 
         # Within a tier, the links are numbered node by node.

@@ -20,7 +20,7 @@ def solve_milp_if_small(state: RoutingState) -> None:
     """Solve a small step exactly."""
     view = state.view
     routes = state.routes
-    if len(routes.routed) * routes.count > MAX_MILP_CHOICES:
+    if len(routes.flows_to_route) * routes.count > MAX_MILP_CHOICES:
         return
 
     has_cores_or_planes = state.fabric.is_tiered
@@ -43,7 +43,7 @@ def solve_milp_if_small(state: RoutingState) -> None:
 def minimise_subflows_by_milp(state: RoutingState) -> None:
     """Find the fewest subflows of a very small step, within its best time."""
     routes = state.routes
-    if len(routes.routed) * routes.count > MAX_SUBFLOW_MILP_CHOICES:
+    if len(routes.flows_to_route) * routes.count > MAX_SUBFLOW_MILP_CHOICES:
         return
 
     if len(state.best.flow) > min_subflows(state):

@@ -63,7 +63,7 @@ def bisect_within_subflow_budget(state: RoutingState) -> None:
 def split_fewer_flows(state: RoutingState) -> None:
     """Repeat greedy splitting, from an unsplit routing with little overload at the best time."""
     routes = state.routes
-    if state.view.splitting != "free" or len(routes.routed) > MAX_SECOND_REPAIR_FLOWS:
+    if state.view.splitting != "free" or len(routes.flows_to_route) > MAX_SECOND_REPAIR_FLOWS:
         return
 
     if len(state.best.flow) > min_subflows(state) * MANY_SUBFLOWS:

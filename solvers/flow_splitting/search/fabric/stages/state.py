@@ -21,7 +21,7 @@ from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.fabric_state import FabricState
 from planner.solvers.flow_splitting.common.heuristics.construction import (
-    FIT_FACTOR,
+    TIME_SLACK,
     merge_subflows,
     random_routes,
     serves_every_flow,
@@ -49,7 +49,7 @@ class RoutingState(FabricState):
     time
         The time of the step, which is the larger of `objective` and `bound`.
     routes
-        The candidate paths. `routes.routed` lists the flows that need a path through the fabric.
+        The candidate paths.
     """
 
     def __init__(self, view: View, step: Step, proof: StepProof, run: Run) -> None:
@@ -78,10 +78,10 @@ class RoutingState(FabricState):
         if any(overruns(self.view.limits, self.flows, subflows.flow)):
             return False
 
-        # `FIT_FACTOR` allows for rounding error. A slower solution is rejected before the work of
-        # merging the subflows that one flow has on the same path.
+        # A slower solution is rejected before the work of merging the subflows that one flow has on
+        # the same path.
         time = self.routes.time(subflows)
-        return time <= self.time * FIT_FACTOR and self.submit(merge_subflows(subflows), time)
+        return time <= self.time * TIME_SLACK and self.submit(merge_subflows(subflows), time)
 
 
 def _allowed_gap(view: View, requested_gap: float) -> float:
@@ -99,7 +99,7 @@ def _allowed_gap(view: View, requested_gap: float) -> float:
 def min_subflows(state: RoutingState) -> int:
     """Return a lower bound on the routed subflows of any plan as fast as the best solution."""
     # `subflow_bound` counts every flow at least once, even one that uses no link of the fabric.
-    flows_without_path = len(state.flows) - len(state.routes.routed)
+    flows_without_path = len(state.flows) - len(state.routes.flows_to_route)
     return subflow_bound(single_step_view(state), state.time) - flows_without_path
 
 

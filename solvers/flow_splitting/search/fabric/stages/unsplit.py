@@ -5,8 +5,7 @@ also keeps three routings for later stages: that of edge colouring (`coloured`),
 one (`unsplit`), and the one from which the flow LP starts (`lp_start`).
 
 `view.splitting` says whether a flow may later be split into any sizes (`free`), into equal sizes
-(`equal`), or not at all (`whole`). `FIT_FACTOR` and `TARGET_FACTOR` are just above 1, and allow
-for rounding errors.
+(`equal`), or not at all (`whole`). `TARGET_FACTOR` is just above 1, and allows for rounding errors.
 """
 
 from dataclasses import replace
@@ -18,7 +17,7 @@ from planner.models.flow_splitting.proofs.budget_bound import budget_bound
 from planner.models.flow_splitting.proofs.certificate import BudgetProof
 from planner.models.flow_splitting.view import View
 from planner.solvers.flow_splitting.common.heuristics.construction import (
-    FIT_FACTOR,
+    TIME_SLACK,
     colour_routes,
     merge_subflows,
     rehash_broken,
@@ -51,11 +50,11 @@ def route_unsplit(state: RoutingState) -> None:
     target = _unsplit_target(state)
 
     # A plain fabric has no core switches, planes or flows that must use a given spine.
-    may_use_lpt = is_plain_leaf_spine(view) and len(routes.routed) <= MAX_LPT_FLOWS
-    if may_use_lpt and routes.time(routing) > target * FIT_FACTOR:
+    may_use_lpt = is_plain_leaf_spine(view) and len(routes.flows_to_route) <= MAX_LPT_FLOWS
+    if may_use_lpt and routes.time(routing) > target * TIME_SLACK:
         routing = min(routing, longest_first(state.fabric, state.flows), key=routes.time)
 
-    if routes.time(routing) > target * FIT_FACTOR:
+    if routes.time(routing) > target * TIME_SLACK:
         allows_swaps = _swaps_early(view)
         routing = tabu_search(routes, routing, target, state.run, unsplittable=allows_swaps)
 

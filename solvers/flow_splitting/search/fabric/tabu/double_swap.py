@@ -8,7 +8,7 @@ each link.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.fabric.tabu.placement import MAX_PARTNERS, Placement
 
 
@@ -63,7 +63,7 @@ def _choose_emptier_link(
     """Return a link of the `neighbours` that is less utilised than `link`, or `None`."""
     utilisation = placement.utilisation
     neighbour_links = placement.links[placement.tier_of(link), neighbours]
-    is_emptier = utilisation[neighbour_links] * FIT_FACTOR < utilisation[link]
+    is_emptier = utilisation[neighbour_links] * TIME_SLACK < utilisation[link]
     emptier_links = np.unique(neighbour_links[is_emptier])
     if not len(emptier_links):
         return None

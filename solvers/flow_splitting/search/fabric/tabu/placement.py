@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.network.routes import Routed, Routes
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 
 MAX_PARTNERS = 512
 """Most subflows that are tried as partners for a swap."""
@@ -52,7 +52,7 @@ class Placement:
 
         # Within a tier, the links are numbered node by node, from `first_of_tier` on. Every node
         # has the same number of them, so the rates of node 0 give that number.
-        first_of_tier = self._routes.first[tier]
+        first_of_tier = self._routes.tier_start[tier]
         rates_by_node = self._routes.tiers[tier]
         links_per_node = rates_by_node[0].size
         first_link = link - (link - first_of_tier) % links_per_node
@@ -154,13 +154,13 @@ class Placement:
 
     def _overloads_alone(self, subflows: IntArray) -> NDArray[np.bool_]:
         """Return by [subflow, route] whether the subflow overloads even the empty route."""
-        # Take the slowest link of each route over the tiers. `FIT_FACTOR` is 1 plus rounding error.
+        # Take the slowest link of each route over the tiers.
         bottleneck_scale = self.scale[self._routes.every(self._flow[subflows])].max(axis=0)
-        return np.asarray(self.size[subflows, None] * bottleneck_scale > FIT_FACTOR)
+        return np.asarray(self.size[subflows, None] * bottleneck_scale > TIME_SLACK)
 
     def tier_of(self, link: int) -> int:
         """Return the tier to which a link belongs."""
-        return int(np.searchsorted(self._routes.first, link, side="right")) - 1
+        return int(np.searchsorted(self._routes.tier_start, link, side="right")) - 1
 
     def _shift_cost(self, old_links: IntArray, new_links: IntArray, size: FloatArray) -> FloatArray:
         """Return the cost change[tier, ...] if `size` moves from old to new links[tier, ...].

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.fabric.tabu.double_swap import swap_twice
 from planner.solvers.flow_splitting.search.fabric.tabu.placement import Placement, squared_overload
 
@@ -60,16 +60,15 @@ def minimise_time(
     min_gain = _least_gain(routes, subflows)
 
     for gap_share in GAP_SHARES:
-        # `FIT_FACTOR` is just above 1, and allows for rounding errors in comparisons.
-        while best_time > lower_bound * FIT_FACTOR and run.stopping() is None:
+        while best_time > lower_bound * TIME_SLACK and run.stopping() is None:
             wanted_gain = gap_share * (best_time - lower_bound)
             candidate = tabu_search(
                 routes, subflows, best_time - wanted_gain, run, unsplittable=True
             )
             candidate_time = routes.time(candidate)
 
-            has_failed = candidate_time * FIT_FACTOR >= best_time
-            if has_failed and wanted_gain <= min_gain * FIT_FACTOR:
+            has_failed = candidate_time * TIME_SLACK >= best_time
+            if has_failed and wanted_gain <= min_gain * TIME_SLACK:
                 # The least gain of a move would have sufficed, so a closer target is no easier.
                 return
             if has_failed:
@@ -138,12 +137,12 @@ def tabu_search(
     patience = _patience(len(subflows.flow), with_swaps=unsplittable)
     while iteration - last_progress < patience and run.stopping() is None:
         iteration += 1
-        overloaded = np.flatnonzero(utilisation > FIT_FACTOR)
+        overloaded = np.flatnonzero(utilisation > TIME_SLACK)
         cost = float(squared_overload(utilisation[overloaded]).sum())
         peak = round(float(utilisation.max()), 10)  # Rounding errors must not decide a tie.
 
         # The best routing has the lowest peak utilisation, and at an equal peak the lowest cost.
-        if peak < best_peak or (peak == best_peak and cost * FIT_FACTOR < best_cost):
+        if peak < best_peak or (peak == best_peak and cost * TIME_SLACK < best_cost):
             best_peak, best_cost = peak, cost
             best_route = placement.route.copy()
         if not len(overloaded):

@@ -71,7 +71,7 @@ def _add_stages(
     order = rng.permutation(arranger.clusters).tolist()
     with_capacity = [cluster for cluster in order if free_gpus[cluster] >= stage_gpus]
 
-    may_mix = arranger.view.may_mix  # Whether the instance allows mixed stages.
+    may_mix = arranger.view.may_mix
     if with_capacity and (not may_mix or rng.random() < parameters.PURE_STAGE_PROBABILITY):
         new_stage = arranger.pure_stage(tensor, with_capacity[0])
         count = min(count, free_gpus[with_capacity[0]] // stage_gpus)

@@ -60,7 +60,7 @@ def optimum(instance):
     fabric, flows = instance.view.fabric, instance.view.steps[0].traffic
     rate = np.concatenate([fabric.up.ravel(), fabric.down.ravel()])
     plans = np.zeros((1, len(rate) + 3))
-    for flow in flows.crosses:
+    for flow in flows.crossing_ids:
         options = ways(fabric, flows.source[flow], flows.target[flow], flows.size[flow])
         if options is None or len(plans) * len(options) > 4 * MOST:
             return None
@@ -113,7 +113,7 @@ def test_parallel_links_may_share_their_other_end(on_fabric, judge):
     instance = on_fabric(**fields, flows=flows, splitting="equal")
     fabric, traffic = instance.view.fabric, instance.view.steps[0].traffic
     room = residual_capacity(fabric, traffic, no_subflows(), 7.5)
-    parts, failed = insert_flows(traffic, traffic.crosses, room, one_worker(), best_fit=True)
+    parts, failed = insert_flows(traffic, traffic.crossing_ids, room, one_worker(), best_fit=True)
     assert not len(failed)
     assert max_link_time(fabric, traffic, parts) == pytest.approx(7.5)
     found, _ = judge(instance, equal_search.solve(instance, one_worker()))
@@ -133,7 +133,7 @@ def test_insertion_comes_close_to_the_bound(on_fabric):
         leaves=4, spine_groups=groups, failed_links=failed, flows=flows, splitting="equal"
     )
     fabric, traffic = instance.view.fabric, instance.view.steps[0].traffic
-    start = list_schedule(fabric, traffic, traffic.crosses)
+    start = list_schedule(fabric, traffic, traffic.crossing_ids)
     floor = degree_bound(instance.view, instance.view.steps[0])
     *_, fast = bisect_on_time(fabric, traffic, start, floor, one_worker())
     time = max_link_time(fabric, traffic, fast)

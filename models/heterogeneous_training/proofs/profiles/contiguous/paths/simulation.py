@@ -39,10 +39,9 @@ def send_times(
     tables: StageCostTables, edges: Edges, end: IntArray
 ) -> tuple[FloatArray, FloatArray]:
     """Return `busy` and `delay` for sending the output of the layer before `end` on `edges`."""
-    # `size` is in bytes. The link time `edges.busy` and the software overhead `edges.handling` are
-    # in seconds per byte.
+    # `size` is in bytes. The link time `edges.busy` is in seconds per byte.
     size = tables.output(edges.source, end)
-    return size * edges.busy, edges.latency + size * edges.handling
+    return size * edges.busy, edges.latency + size * edges.overhead_per_byte
 
 
 def simulate(tables: StageCostTables, plans: Suffixes, tick: Callable[[], None]) -> FloatArray:
