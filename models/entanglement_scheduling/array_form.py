@@ -6,9 +6,9 @@ repetitions, and `score` returns the objective and feasibility of a stack of suc
 protocols are taken from a given plan, `around`. Plans without a timetable are handed to
 `RouteMemories` or `Memories`.
 
-A pool is the communication or storage qubits of one node. A timetable repeats after the
-hyperperiod. Rigid tasks are demands whose qubit usage is given in the input, in place of a
-protocol. Under a qubit budget, the nodes share some spare communication qubits.
+A timetable repeats after the hyperperiod. Rigid tasks are demands whose qubit usage is given in the
+input, in place of a protocol. Under a qubit budget, the nodes share some spare communication
+qubits.
 """
 
 from dataclasses import replace
@@ -145,7 +145,7 @@ class StartSlots(ArrayForm):
         # Under a qubit budget, each node's capacity includes all spare qubits, since any one node
         # could get them. The nodes' peaks must therefore also fit the budget together, which
         # `affords` tests for each plan. `COMMUNICATION_POOLS` selects one pool per node.
-        if view.network.spare:
+        if view.network.spare_qubits:
             feasible &= view.network.affords(peak[:, COMMUNICATION_POOLS])
 
         # If a repetition wraps around the hyperperiod, a peak that fits does not ensure that

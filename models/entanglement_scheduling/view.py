@@ -3,11 +3,10 @@
 Evaluators, bounds and solvers all read an instance through its `View`, in which nodes are indices
 and times are slots. An admitted demand runs one of its candidate protocols once per period, in one
 or more parallel copies (lanes). A protocol consists of generations, which are attempts to entangle
-a link, and of swaps and distillations. Its shape says when it holds qubits of which pool.
+a link, and of swaps and distillations.
 
-A pool is a set of interchangeable qubits: pool 2v is the communication qubits of node v, and pool
-2v + 1 its storage qubits. A workload of rigid tasks has no protocols. Each task instead names the
-qubits that it holds and when, so there every qubit is a pool of its own.
+A workload of rigid tasks has no protocols. Each task instead names the qubits that it holds and
+when, so there every qubit is a pool of its own.
 """
 
 import functools
@@ -143,13 +142,13 @@ class View:
         request = demand.request if self.counts_pairs else None
         query = *demand.ends_and_fidelity, demand.period, rules, request
         candidates = find_candidates(self.network, *query)
-        if self.network.even is None:  # There are no spare qubits to distribute.
+        if self.network.evenly_allocated is None:  # There are no spare qubits to distribute.
             return candidates
 
         # A qubit budget lets the plan distribute spare qubits among the nodes. `network` gives each
         # node all of them, so its protocols may generate many pairs in parallel. Add the protocols
-        # of `network.even`, in which the budget is spread evenly.
-        even_candidates = find_candidates(self.network.even, *query)
+        # of `network.evenly_allocated`, in which the budget is spread evenly.
+        even_candidates = find_candidates(self.network.evenly_allocated, *query)
         distinct = {candidate.protocol: candidate for candidate in (*candidates, *even_candidates)}
         return tuple(sorted(distinct.values(), key=lambda candidate: candidate.shape.length))
 

@@ -1,8 +1,8 @@
 """The plan of expert placement, and the placement that serving engines use by default.
 
-A plan holds one of E experts in each of c slots of G GPUs in L layers. For the objective
-`step_load`, it is made from all recorded steps. It then carries a *trial*: a second plan, made
-without the last steps, which shows how well the method does on traffic that it has not seen.
+For the objective `step_load`, a plan is made from all recorded steps. It then carries a *trial*: a
+second plan, made without the last steps, which shows how well the method does on traffic that it
+has not seen.
 """
 
 from typing import Literal
@@ -85,10 +85,9 @@ def into_slots(view: View, gpu_of: IntArray) -> IntArray:
 
 def contiguous(view: View) -> IntArray:
     """Return the engines' default [L, G, c]: experts in index order, wrapping into spare slots."""
-    if not view.fills_slots:  # Each expert is placed once, and spare slots stay empty.
+    if not view.may_replicate:  # Each expert is placed once, and spare slots stay empty.
         gpu_of = np.arange(view.experts) * view.gpus // view.experts
         return into_slots(view, np.tile(gpu_of, (view.layers, 1)))
 
-    slots_per_layer = view.width
-    expert_of_slot = np.arange(slots_per_layer) % view.experts
+    expert_of_slot = np.arange(view.slots_per_layer) % view.experts
     return np.tile(expert_of_slot.reshape(view.gpus, view.slots), (view.layers, 1, 1))

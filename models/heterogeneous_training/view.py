@@ -5,8 +5,7 @@ and searches all read the instance through it. Clusters are referred to by their
 
 An instance has either `profiles` of measured layers, or a `model` whose costs are predicted. There
 are two sets of formulas (`cost_model`); the second also covers CP, EP, FSDP and a framework's
-kernels. A *configuration* fixes the parallelism degrees and the number of stages, and a `Place` is
-the GPUs of one stage.
+kernels. A `Place` is the GPUs of one stage.
 
 `BaseView` provides the instance (`given`) with its sections `model`, `training` and `search`, the
 `network`, each cluster's calibration `constants`, and in `costs` the rules of the cost model.
@@ -305,7 +304,7 @@ class View(BaseView):
     def islands(self) -> list[set[int]]:
         """The connected components of the clusters; a plan lies in one of them."""
         components: list[set[int]] = []
-        for index in self.alive:  # The clusters that have nodes.
+        for index in self.nonempty_clusters:
             # Merge the cluster with all components to which it has a network path (`hop`).
             reached = [
                 component

@@ -3,9 +3,7 @@
 The schemas in `input/` check single fields. `INPUT_ERRORS` documents the error codes for the
 reference, each with its meaning, an example and a fix.
 
-A layer *class* is a set of equally sized layers. A *level* is a tier of the network, such as the
-GPUs of a node, and its *fanout* is the number of units that it joins. With `policy.mixed`, layers
-may differ in their sharding.
+With `policy.mixed`, layers may differ in their sharding.
 """
 
 import itertools
@@ -202,8 +200,7 @@ def _network_issues(instance: Fields, machine: MachineArrays) -> Iterator[Issue]
             fix = "Otherwise describe leaves and pods as levels."
             yield Issue(code="one-of", loc=("topology", "levels", index), message=message, fix=fix)
 
-    # `machine.rate` is the bandwidth of one device at each level.
-    rates = [rate for rate in machine.rate.tolist() if rate > 0]
+    rates = [rate for rate in machine.device_rate.tolist() if rate > 0]
     if any(high > MAX_RATE_RATIO * low for low, high in itertools.permutations(rates, 2)):
         message = "the bandwidths of the levels differ by more than a factor of 1e9"
         fix = "Check the units, or remove the level that is never the bottleneck."

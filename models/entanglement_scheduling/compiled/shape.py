@@ -1,9 +1,8 @@
 """Shapes: reservation tables that say when a protocol holds qubits of which pool.
 
-A pool is a set of interchangeable qubits: the communication qubits or the storage qubits of one
-node. A repetition is one run of a protocol, and its shape is all that a scheduler needs to know
-about it. The resource profile of a shape is the number of qubits held, by pool and time slot.
-`capacity` is the number of qubits in each pool.
+A repetition is one run of a protocol, and its shape is all that a scheduler needs to know about it.
+The resource profile of a shape is the number of qubits held, by pool and time slot. `capacity` is
+the number of qubits in each pool.
 """
 
 from dataclasses import dataclass
@@ -42,9 +41,9 @@ class Shape:
 
     def load(self, capacity: IntArray) -> float:
         """Return the busy slots per qubit of the busiest pool: the maximum of busy / capacity."""
-        return float((self.busy(len(capacity)) / np.maximum(capacity, 1)).max())
+        return float((self.qubit_slots(len(capacity)) / np.maximum(capacity, 1)).max())
 
-    def busy(self, pools: int) -> IntArray:
+    def qubit_slots(self, pools: int) -> IntArray:
         """Return the qubit-slots that one repetition takes of each pool, (pools,)."""
         return np.bincount(self.pool, self.end - self.begin, minlength=pools).astype(np.int64)
 

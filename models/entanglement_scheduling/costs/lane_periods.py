@@ -8,7 +8,7 @@ times as many qubits at once. `_period_costs` weighs both effects.
 
 `reference_for` first picks one protocol per demand. `choose_periods` then tries every hyperperiod,
 the time after which the schedule repeats, and gives each demand its cheapest divisor as the period.
-Periods are in slots. A pool is the communication qubits or the storage qubits of one node.
+Periods are in slots.
 """
 
 from bisect import bisect_left
@@ -90,7 +90,7 @@ def select_reference(
 def _affordable_lanes(shape: Shape, network: Network) -> int:
     """Return the most lanes that fit every pool and, summed over the nodes, the qubit budget."""
     lane_limit = max_lanes(shape, network.capacity)
-    if not network.spare:  # There is no budget with qubits left to distribute.
+    if not network.spare_qubits:
         return lane_limit
 
     # The communication qubits that one lane needs at each node.
@@ -226,10 +226,9 @@ def reference_for(view: View, demand: DemandSpec, rules: Protocols) -> Reference
     Under a qubit budget, a protocol that works with the budget spread evenly over the nodes is
     preferred, so that this even allocation is a fair baseline.
     """
-    # `even` is the network with that even allocation; it is `None` without spare qubits.
     networks = [view.network]
-    if view.network.even is not None:
-        networks = [view.network.even, view.network]
+    if view.network.evenly_allocated is not None:
+        networks = [view.network.evenly_allocated, view.network]
 
     for network in networks:
         candidates = all_candidates(network, *demand.ends_and_fidelity, rules)

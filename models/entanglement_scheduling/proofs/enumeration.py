@@ -1,8 +1,8 @@
 """Brute-force optimum of a tiny instance.
 
-An admitted demand runs one of its alternatives (candidate protocols) once in each period p. The
-schedule repeats after the hyperperiod of H slots, so the demand has H / p repetitions. Together,
-the running protocols must never hold more qubits than any of the P pools has.
+An admitted demand runs one of its alternatives once in each period p. The schedule repeats after
+the hyperperiod of H slots, so the demand has H / p repetitions. Together, the running protocols
+must never hold more qubits than any of the P pools has.
 
 All choices of admitted demands and their alternatives are sorted by objective value. The first one
 for which backtracking finds feasible start times is optimal.
@@ -194,10 +194,10 @@ class _StartTimeSearch:
             new_usage = usage + self._usage_by_start(mode)[start % view.hyperperiod]
             peak = new_usage.max(axis=1)  # By pool.
 
-            # `spare` counts the qubits that the plan may distribute over the nodes. If there are
-            # any, one distribution must cover every node's peak use of communication qubits.
+            # One distribution of the spare qubits must cover every node's peak use of communication
+            # qubits.
             network = view.network
-            is_affordable = not network.spare or network.affords(peak[COMMUNICATION_POOLS])
+            is_affordable = not network.spare_qubits or network.affords(peak[COMMUNICATION_POOLS])
             if is_affordable and (peak <= view.capacity).all():
                 yield from self._placements(mode, is_first, [*starts, start], new_usage)
 

@@ -1,9 +1,8 @@
 """Bounds by weak duality from the utilisation LP, which limits only the mean use of each pool.
 
-A pool is the communication or the storage qubits of one node; there are P pools, and pool q has C_q
-qubits. An admitted demand j runs one of its alternatives (candidate protocols) once in each period
-of p_j slots. Alternative a has the value v_ja, and holds pool q for busy_jaq qubit-slots. The LP
-ignores start times:
+Pool q has C_q qubits. An admitted demand j runs one of its alternatives once in each period of p_j
+slots. Alternative a has the value v_ja, and holds pool q for busy_jaq qubit-slots. The LP ignores
+start times:
 
     maximise    sum_ja v_ja x_ja
     subject to  sum_ja x_ja busy_jaq / p_j <= C_q   for each pool q, with the dual y_q,
@@ -116,13 +115,13 @@ def alternatives_of(view: View) -> Alternatives:
 
 def capacity_value(view: View, duals: FloatArray) -> FloatArray:
     """Return y_q C_q for each pool, (P,), under the best allocation of a qubit budget."""
-    # A budget lets the plan distribute `spare` qubits over the communication pools; that of node v
-    # is pool 2v. `view.capacity` includes all spare qubits in each of these pools. The bound must
-    # hold for every distribution, and sum_q y_q C_q is greatest if all spare qubits go to the pool
-    # with the largest dual.
+    # A budget lets the plan distribute spare qubits over the communication pools; that of node v is
+    # pool 2v. `view.capacity` includes all spare qubits in each of these pools. The bound must hold
+    # for every distribution, and sum_q y_q C_q is greatest if all spare qubits go to the pool with
+    # the largest dual.
     capacity = view.capacity.copy()
-    capacity[COMMUNICATION_POOLS] -= view.network.spare
-    capacity[2 * np.argmax(duals[COMMUNICATION_POOLS])] += view.network.spare
+    capacity[COMMUNICATION_POOLS] -= view.network.spare_qubits
+    capacity[2 * np.argmax(duals[COMMUNICATION_POOLS])] += view.network.spare_qubits
     return duals * capacity
 
 

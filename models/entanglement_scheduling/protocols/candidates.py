@@ -1,17 +1,15 @@
 """Candidate protocols of a demand: generation on its routes, and Pareto filtering.
 
-A protocol is a timed list of operations (generations on links, swaps and distillations) that makes
-one entangled pair between two nodes. The scheduler chooses among a few candidates per demand, which
-`find_candidates` computes in three steps:
+The scheduler chooses among a few candidates per demand, which `find_candidates` computes in three
+steps:
 
 1. On each route, run the protocol searches that `protocols.schemes` names: `published` or `pareto`.
    They see only the hardware along a route, its `Chain`, so equal routes share cached results.
 2. Drop the protocols that miss the fidelity, exceed the period or do not fit the qubits.
 3. Drop the dominated protocols, and keep a small, diverse subset of the rest.
 
-The shape of a protocol says when it holds qubits of which pool. Pool 2v is the communication qubits
-of node v, and pool 2v + 1 its storage qubits. Lanes are parallel copies of a protocol, which a
-demand needs if one run per period delivers too few pairs.
+Lanes are parallel copies of a protocol, which a demand needs if one run per period delivers too few
+pairs.
 """
 
 from collections.abc import Sequence
@@ -112,10 +110,10 @@ def _within_budget(
     candidates: list[CandidateProtocol], network: Network
 ) -> list[CandidateProtocol]:
     """Return the candidates that some allocation of the qubit budget can run."""
-    if not network.spare:
+    if not network.spare_qubits:
         return candidates
 
-    # A budget lets the plan distribute `spare` communication qubits over the nodes. `affords` tests
+    # A budget lets the plan distribute spare communication qubits over the nodes. `affords` tests
     # whether they can cover the peak use of the communication pools, which have the even indices.
     pools = len(network.capacity)
     return [
@@ -209,7 +207,7 @@ def _undominated(candidates: list[CandidateProtocol], pools: int) -> list[Candid
                 candidate.shape.length,
                 -quality.success,
                 -quality.decohered,
-                *candidate.shape.busy(pools),
+                *candidate.shape.qubit_slots(pools),
             ]
         )
         if not any((other <= cost + DOMINANCE_TOLERANCE).all() for other in costs):

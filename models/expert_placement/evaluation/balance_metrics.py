@@ -1,10 +1,8 @@
 """Load balance of a placement: the busiest GPU's load over the mean, as serving engines log it.
 
-A placement `placed` [L, G, c] holds an expert id, or -1, in each of c slots of G GPUs in L layers.
-An expert in several slots has *replicas*, and a slot's *share* is its fraction of the expert's
-tokens. Loads [L, G] are in tokens. The *profile* is the recorded routing that is planned on, and a
-*step* is one batch or time window of it. Its `loads` [L, E] are the tokens of each of E experts.
-A GPU's load is divided by its relative speed, `view.speed` [G], before peaks are taken.
+Loads [L, G] are in tokens. The *profile* is the recorded routing that is planned on, and a *step*
+is one batch or time window of it. Its `loads` [L, E] are the tokens of each of E experts. A GPU's
+load is divided by its relative speed, `view.speed` [G], before peaks are taken.
 """
 
 import numpy as np
@@ -66,7 +64,7 @@ def replica_rule_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
     # `split` says how the instance divides tokens among replicas. If it is not SGLang's own rule,
     # `Nearest`, also report the balance under that rule.
     if view.fields.split != "nearest":
-        sglang_shares = Nearest(ranks=view.gpus, node=view.node).shares(placed)
+        sglang_shares = Nearest(ranks=view.gpus, node_of_gpu=view.node_of_gpu).shares(placed)
         metrics["peak_to_average_sglang"] = balance_with(view, view.profile, placed, sglang_shares)
     return metrics
 
@@ -85,9 +83,9 @@ def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
     # cluster is a single place. These and `layer` [L, 1, 1] broadcast against `placed` [L, G, c].
     layer = np.arange(view.layers)[:, None, None]
     gpu = np.arange(view.gpus)[:, None]
-    node = view.node[:, None]
+    node = view.node_of_gpu[:, None]
     cluster = np.zeros_like(gpu)
-    node_size = np.bincount(view.node)[node]
+    node_size = np.bincount(view.node_of_gpu)[node]
 
     def sum_within(place: IntArray, amounts: FloatArray) -> FloatArray:
         """Return, for each slot, the sum of `amounts` over its expert's replicas in its `place`."""

@@ -1,12 +1,9 @@
 """Warnings about a placement: it exceeds memory, is overfitted, or has costs that are not counted.
 
-Each function is an independent check, which yields its warnings. The *profile* is the recorded
-routing that is planned on, and a *step* is one batch or time window of it. The *contiguous*
-placement has the experts in index order. An expert *group* is a block of consecutive experts; in
-group-limited routing, a token chooses its experts from only a few groups.
+Each function is an independent check, which yields its warnings.
 
-A GPU has `view.slots` *slots* per layer, each of which holds one expert. An expert in several slots
-has *replicas*. A *traffic* objective minimises communication, and not the peak load of a GPU.
+A GPU has `view.slots` *slots* per layer, each of which holds one expert. A *traffic* objective
+minimises communication, and not the peak load of a GPU.
 """
 
 from collections.abc import Iterator, Mapping
@@ -23,7 +20,6 @@ from planner.models.expert_placement.evaluation.remote_nodes import remote_nodes
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 
-# The following are tuning values.
 UNBALANCED_RATIO = 1.25
 """Peak-to-average load above which a plan for traffic gets a warning."""
 UNDERSTATED_RATIO = 1.01
@@ -55,7 +51,7 @@ def uncapped_load(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWar
     is_traffic_objective = fields.objective in ("affinity", "max_link", "fan_out")
     if not is_traffic_objective or fields.limits.peak_to_average is not None:
         return
-    if view.fills_slots:
+    if view.may_replicate:
         return  # Spare slots are filled with replicas, which cannot be combined with a cap.
     if view.slots == 1:
         return  # The heaviest expert already has a GPU to itself.
@@ -137,7 +133,7 @@ def spread_groups(view: View, plan: Placement) -> Iterator[PlanWarning]:
 
 def _groups_must_stay_on_nodes(view: View) -> bool:
     """Return whether `limits.groups_on_nodes` is in force."""
-    return view.groups > 0
+    return view.confined_groups > 0
 
 
 def _groups_can_stay_on_nodes(view: View) -> bool:

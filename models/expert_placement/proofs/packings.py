@@ -1,13 +1,13 @@
 """Exhaustive bin-packing search for a placement of one small layer with a given peak GPU load.
 
-A layer has E experts, and each of G GPUs has a fixed number of slots. An expert may take several
-slots, its *replicas*, which divide its load. A memoised depth-first search chooses each expert's
-number of replicas and their GPUs, so that every slot is filled and no GPU's load, divided by its
-speed, exceeds the peak. If there is no such packing, the peak is a lower bound.
+A layer has E experts, and each of G GPUs has a fixed number of slots. A memoised depth-first search
+chooses each expert's number of replicas and their GPUs, so that every slot is filled and no GPU's
+load, divided by its speed, exceeds the peak. If there is no such packing, the peak is a lower
+bound.
 
 `can_pack` is the entry point. It handles three extensions:
 
-- *Pins* restrict experts to some GPUs. GPUs that may hold the same experts form a *pin class*.
+- GPUs that may hold the same experts form a *pin class*.
 - If expert *groups* must stay on nodes, it tries each assignment of the groups to the nodes, and
   packs every node separately.
 - Under an engine's *replica rule* (`view.planning_rule`), replicas take unequal shares of the
@@ -35,7 +35,7 @@ from planner.models.expert_placement.proofs.step_packings import placements_belo
 from planner.models.expert_placement.view import BoolArray, View
 
 MAX_SLOTS = 32
-"""Maximum slots of a layer, or of a node if groups stay on nodes. A tuning value."""
+"""Maximum slots of a layer, or of a node if groups stay on nodes."""
 MAX_STEPS = 150_000
 """Partial packings of a layer after which the search gives up: about half a second."""
 
@@ -140,13 +140,11 @@ def can_pack(view: View, layer: int, max_load: float) -> bool | None:
     `None` means that the layer is too large or unsupported, or that the search gave up.
     """
     # Unless groups stay on nodes, the whole layer is packed as if it were one node.
-    # `view.groups` is the number of groups that must do so, and otherwise 0.
-    nodes = view.nodes if view.groups else 1
+    nodes = view.nodes if view.confined_groups else 1
 
     # Under `split: uneven` the plan chooses the replicas' shares, which no search here enumerates.
-    layer_slots = view.width
-    has_free_shares = view.fields.split == "uneven" and layer_slots > view.experts
-    if has_free_shares or layer_slots > MAX_SLOTS * nodes:
+    has_free_shares = view.fields.split == "uneven" and view.slots_per_layer > view.experts
+    if has_free_shares or view.slots_per_layer > MAX_SLOTS * nodes:
         return None
 
     # The search under a replica rule lists each expert's possible sets of GPUs, which must be few.
@@ -159,16 +157,16 @@ def can_pack(view: View, layer: int, max_load: float) -> bool | None:
     # The search under a replica rule ignores pins, which can only turn a "no" into a "yes".
     pins = None
     pin_class = np.zeros(view.gpus, dtype=np.int64)
-    if view.allowed is not None and view.planning_rule is None:
-        # `allowed[layer]` [G, E] says which GPU may hold which expert. Its distinct rows are the
+    if view.pin_mask is not None and view.planning_rule is None:
+        # `pin_mask[layer]` [G, E] says which GPU may hold which expert. Its distinct rows are the
         # pin classes.
         padding = ((0, 0), (0, len(weights) - view.experts))
-        pins, pin_class = distinct_rows(np.pad(view.allowed[layer], padding, constant_values=True))
+        pins, pin_class = distinct_rows(np.pad(view.pin_mask[layer], padding, constant_values=True))
 
     # `assignments` [assignments, nodes, experts per node] lists the ways to divide the experts
     # among the nodes. Without groups there is only one, with all experts on the single node.
     assignments = np.arange(len(weights)).reshape(1, 1, -1)
-    if view.groups:
+    if view.confined_groups:
         # Pins can make nodes differ, and then it matters which node gets which set of groups.
         has_several_pin_classes = bool(pin_class.any())
         groups = group_assignments(view, in_every_order=has_several_pin_classes)

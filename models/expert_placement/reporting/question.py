@@ -5,8 +5,8 @@ objective, the cost of moves (copying an expert to another GPU), and the assumpt
 wrapped in `Aside` is left out of short answers.
 
 `view` is the instance as arrays. Its `profile` is the routing that is planned on, and `evaluation`
-the routing that is held out to test the plan, or `None`. A *step* is a batch or time window of the
-recording. An instance `balances` if its objective is a peak load, and not a measure of traffic.
+the routing that is held out to test the plan, or `None`. An instance `balances` if its objective is
+a peak load, and not a measure of traffic.
 """
 
 from collections.abc import Iterator
@@ -57,9 +57,9 @@ def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
         yield "batch", _describe_forward_pass(instance, view)
     yield "objective", f"{_OBJECTIVES[instance.objective]} (`{instance.objective}`)"
 
-    if view.price:  # The objective's penalty for each move.
+    if view.move_price:
         unit = "experts" if instance.objective == "activated_experts" else "tokens"
-        saving = f"each must lower the peak by {view.price:,g} {unit}"
+        saving = f"each must lower the peak by {view.move_price:,g} {unit}"
         yield "moves", f"{saving}; `migration.price: 0` makes them free"
     elif instance.limits_moves:
         yield "moves", "cost nothing within the limit, as there is no `migration.relative_price`"

@@ -1,8 +1,7 @@
 """Names of the switches, links and paths of a Clos fabric, such as `plane1/pod0/spine3`.
 
-A *lane* is one of the parallel links between a leaf and a spine, and a *tier* is one direction of
-one layer of links. *Planes* are parallel copies of the network, in each of which every NIC has one
-port. The arrays hold them in one of two ways:
+*Planes* are parallel copies of the network, in each of which every NIC has one port. The arrays
+hold them in one of two ways:
 
 - As lanes, if the plan chooses each flow's port. A link's lane then gives its plane.
 - *Unfolded*, if flows are striped equally over all ports. Each plane's copy of a leaf is then a
@@ -70,12 +69,13 @@ class FabricNames:
 
     def link(self, routes: Routes, link: int) -> LinkLabel:
         """Return the ends and the lane of a link that `routes` has numbered."""
-        # Links are numbered tier by tier, from `routes.first[tier]` on. Within a tier they follow
-        # the array `routes.tiers[tier]`, whose last axis is the lane. The tiers are up and down
-        # at the leaves, then at the core switches (if `fabric.core` is given), then at the ports.
+        # Links are numbered tier by tier, from `routes.tier_start[tier]` on. Within a tier they
+        # follow the array `routes.tiers[tier]`, whose last axis is the lane. The tiers are up and
+        # down at the leaves, then at the core switches (if `fabric.core` is given), then at the
+        # ports.
         fabric = routes.fabric
-        tier = int(np.searchsorted(routes.first, link, side="right")) - 1
-        index = np.unravel_index(link - routes.first[tier], routes.tiers[tier].shape)
+        tier = int(np.searchsorted(routes.tier_start, link, side="right")) - 1
+        index = np.unravel_index(link - routes.tier_start[tier], routes.tiers[tier].shape)
         *position, lane = map(int, index)
 
         if tier in (LEAF_UP, LEAF_DOWN):
@@ -103,7 +103,7 @@ class FabricNames:
         tiers_in_path_order = [LEAF_UP, CORE_UP, CORE_DOWN, LEAF_DOWN]
         if routes.fabric.core is None:
             tiers_in_path_order = [LEAF_UP, LEAF_DOWN]
-        first_real_link = routes.first[0]  # Lower numbers are placeholders for skipped tiers.
+        first_real_link = routes.tier_start[0]  # Lower numbers are placeholders for skipped tiers.
 
         # `links` is one flow's link in each tier.
         for links in routes.links(flow, route).T.tolist():

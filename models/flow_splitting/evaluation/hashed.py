@@ -4,8 +4,8 @@ Such a plan has one row per flow, which either pins the flow to a spine or has t
 The switches hash each queue pair of a hashed flow onto a path, and do the same for a flow that is
 pinned to a failed link. Times are therefore means over samples of the hash (`plans/hashing.py`).
 
-A step is a set of concurrent flows, and a `Routes` object holds its flows with their possible
-paths. A queue pair is one RDMA connection, and theta is the largest load / rate of a link.
+A `Routes` object holds a step's flows with their possible paths. A queue pair is one RDMA
+connection, and theta is the largest load / rate of a link.
 """
 
 from collections.abc import Iterator
@@ -107,9 +107,9 @@ def evaluate_hashed(context: EvaluationContext, plan: ExplicitPlan) -> Iterator[
 def expected_loads(step: Forwarding) -> Loads:
     """Return the loads of a step's uplinks and downlinks, as means over the hash."""
     routes = step.routes
-    # `Routes` numbers the uplinks from `first[0]` on, and then the downlinks. Lower numbers are
-    # placeholders that stand for no link.
-    link_loads = step.mean_loads()[routes.first[0] :]
+    # `Routes` numbers the uplinks from `tier_start[0]` on, and then the downlinks. Lower numbers
+    # are placeholders that stand for no link.
+    link_loads = step.mean_loads()[routes.tier_start[0] :]
 
     # Each direction is [leaf, spine, parallel link].
     up, down = link_loads.reshape(2, *routes.fabric.up.shape)

@@ -1,6 +1,5 @@
 """The objectives and metrics of a plan, from the outcomes of its steps.
 
-A step is a set of concurrent flows, and its theta is the maximum of load / rate over the links.
 The first objective is one of two:
 
 - Completion time. The time of a step is the larger of theta and the time of its busiest NIC. These
@@ -70,11 +69,11 @@ def utilisation_evaluation(
 
     # On a general graph, `view.network` is set, and `all_loads` is an array of each arc's load.
     # Mean latency = (sum over the arcs of load x latency) / traffic. The traffic counts only the
-    # flows between different nodes, whose indices are `crosses`.
+    # flows between different nodes.
     view = context.view
     if view.network is not None and view.has_latency and isinstance(busiest.all_loads, np.ndarray):
         flows = view.steps[0].flows
-        traffic = flows.size[flows.crosses].sum()
+        traffic = flows.size[flows.crossing_ids].sum()
         if traffic:
             metrics["mean_latency"] = float(busiest.all_loads @ view.network.latency / traffic)
 

@@ -5,8 +5,7 @@ On a two-tier fabric, a switch takes this pinned hop if it works. Otherwise it h
 pair (RDMA connection) uniformly over its working shortest paths.
 
 A hashed flow is divided equally among its queue pairs, which are its subflows. One sample draws a
-path for every such subflow of a step (a set of concurrent flows). The time of the sample is the
-largest load / rate of a link.
+path for every such subflow of a step. The time of the sample is the largest load / rate of a link.
 
 The random bits come from a counter-based generator, so any sample can be drawn by itself. Stored
 results are verified with these samples, so the order of the counters must never change.
@@ -64,10 +63,10 @@ class Forwarding:
         self.routes = routes
         self._first_counter = stream * STREAM_LENGTH
 
-        # A route's width is the rate of its slowest link. `routed` lists the flows that need one.
+        # A route's width is the rate of its slowest link.
         is_working = routes.width(pinned.flow, pinned.route) > 0
         self.pinned = pinned.take(np.flatnonzero(is_working))
-        self.hashed = np.setdiff1d(routes.routed, self.pinned.flow, assume_unique=True)
+        self.hashed = np.setdiff1d(routes.flows_to_route, self.pinned.flow, assume_unique=True)
         """The flows that are hashed."""
         self.subflows = np.broadcast_to(count_of(subflows, self.hashed), self.hashed.shape)
         """The number of subflows of each hashed flow."""

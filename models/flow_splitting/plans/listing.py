@@ -2,9 +2,8 @@
 
 An explicit plan lists its subflows already. An aggregated plan gives the traffic of each pair of
 leaves on each spine, and its subflows follow from McNaughton's wrap-around rule. A rule plan gives
-each flow one spine by a formula. A lane is one of the parallel links between a leaf and a spine.
+each flow one spine by a formula.
 
-A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path.
 Exports, simulations and checks all work on this common form.
 """
 
@@ -243,7 +242,7 @@ def _from_rule(rule: Rule, flows: Flows, fabric: Fabric) -> ListedSubflows:
     if reason is not None:
         raise CapabilityError(f"the rule `{rule.rule}` does not fit the workload: {reason}")
 
-    flow = flows.crosses  # The indices of the flows that leave their leaf.
+    flow = flows.crossing_ids
     spine = rule_spines(rule, fabric, flows)
     lane = np.zeros(len(flow), dtype=np.int64)
     return ListedSubflows(flows, flow, spine, flows.size[flow], up_lane=lane, down_lane=lane)

@@ -1,9 +1,9 @@
 """The search space of context parallelism (CP), expert parallelism (EP) and sharding.
 
 Each range is what the field `search` lists, or else a default that suits the model and the GPUs.
-With hybrid sharding (HSDP), a *shard group* of replicas shards one copy of the state. An NVLink
-*domain* is a set of GPUs that NVLink joins. `search.per_stage` names the settings that each
-pipeline stage may choose for itself, such as `tensor`, the degree of tensor parallelism (TP).
+With hybrid sharding (HSDP), a *shard group* of replicas shards one copy of the state.
+`search.per_stage` names the settings that each pipeline stage may choose for itself, such as
+`tensor`, the degree of tensor parallelism (TP).
 """
 
 from planner.models.costs.layout import LOSS_CHUNKS, Layout, Sharding, Values
@@ -41,8 +41,7 @@ class Ranges:
 
         self.shard_groups = sorted(set(search.shard_group or powers_of_two))
         """For hybrid sharding (HSDP), the numbers of replicas that may shard one copy."""
-        # `view.alive` lists the clusters that have nodes.
-        domains = (view.clusters[index].gpus_per_domain for index in view.alive)
+        domains = (view.clusters[index].gpus_per_domain for index in view.nonempty_clusters)
         self._smallest_domain = min(domains, default=1)
         self._needs_even_shards = bool(view.training.even_shards)
         self._min_tensor = tensors[0] if "tensor" in search.per_stage else None

@@ -3,9 +3,8 @@
 An `Iteration` holds a plan, its simulated costs, and the instance as its `view`. The instance's
 field `search` lists the choices that a plan may make.
 
-A stage's *place* is its GPUs. It consists of *parts*, each a range of GPUs in one cluster. A
-*fabric* is a network that joins nodes, such as InfiniBand. The codes are documented in
-`evaluate.VIOLATIONS`.
+A stage's *place* is its GPUs. It consists of *parts*, each a range of GPUs in one cluster. The
+codes are documented in `evaluate.VIOLATIONS`.
 """
 
 import math
@@ -79,8 +78,7 @@ def _placement_violations(iteration: Iteration) -> Iterator[Violation]:
             where += ", which is off by default here; set the field to `true` to allow it"
         yield violation("outside-search", "search.spread_stages", where)
 
-    clusters_with_nodes = view.alive
-    if search.every_cluster and set(clusters_with_nodes).difference(*stage_clusters):
+    if search.every_cluster and set(view.nonempty_clusters).difference(*stage_clusters):
         yield violation("outside-search", "search.every_cluster", "a cluster is not used")
 
 

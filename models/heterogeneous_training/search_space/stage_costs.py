@@ -2,8 +2,7 @@
 
 `StageCoefficients` has the costs of each part of the model on the GPUs of one stage. From these, a
 `PlacedPipeline` computes the `StageCosts` of many *partitions*, which say how many layers each
-stage has. A *chunk* is a virtual stage; with interleaving, each stage has several. The array axis
-`turn` lists the chunks of a stage, and the axis `plan` the partitions.
+stage has. The array axis `turn` lists the chunks of a stage, and the axis `plan` the partitions.
 """
 
 from typing import NamedTuple
@@ -49,7 +48,7 @@ class StageCosts(NamedTuple):
     """The time of a micro-batch's passes through each chunk, as `[turn, stage, plan]`."""
     closing: FloatArray
     """The time to *close* an iteration: gradient synchronisation and optimizer step."""
-    overflow: FloatArray
+    excess_memory: FloatArray
     """Memory over the limit as a share of it; at most 0 where the stage fits."""
     recompute: IntArray
     """Index of the lightest recomputation that fits, which is also the fastest."""

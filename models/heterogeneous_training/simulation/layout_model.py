@@ -3,8 +3,8 @@
 `view.prices` gives the costs of the embedding, of each kind of layer and of the output layer, and
 a stage adds up the parts that it holds. This covers context and expert parallelism, and FSDP.
 
-With interleaving, a stage holds several *chunks* of consecutive layers. The replicas of a stage may
-lie in different clusters. Each cost is then computed for every cluster, and the worst one counts.
+The replicas of a stage may lie in different clusters. Each cost is then computed for every cluster,
+and the worst one counts.
 """
 
 import math
@@ -73,10 +73,10 @@ def _stage_on_cluster(placed: PlacedPlan, index: int, costs: ModelCosts) -> Stag
     stage_count = len(placed.places)
     depth = placed.depth(index)
 
-    # `spans` has the layer range of each chunk of the model, and chunks go to the stages in turn.
+    # Chunks go to the stages in turn.
     layer_kinds = view.prices.kinds.tolist()
     chunk_parts = []
-    for start, end in placed.spans[index::stage_count]:
+    for start, end in placed.chunk_ranges[index::stage_count]:
         chunk_parts.append([costs.layers[kind] for kind in layer_kinds[start:end]])
 
     # A part's `kept` is its bytes of activations for one micro-batch. `depth` chunks are in flight

@@ -4,8 +4,6 @@ The costs of the layers are either measured, or predicted for a dense transforme
 holds the model state of its layers, and their activations for each micro-batch in flight. The model
 covers tensor, pipeline and data parallelism, and ZeRO-1.
 
-With interleaving, a stage has several *chunks* of consecutive layers.
-
 `view.sailor_fits` are bandwidth curves in the form of the planner Sailor (Strati et al., SOSP
 2025). If they are given, the model follows Sailor's simulator, so that plans can be compared.
 """
@@ -27,8 +25,8 @@ def per_layer_stage(placed: PlacedPlan, index: int) -> StageCosts:
     view = placed.view
     plan = placed.plan
     place = placed.places[index]
-    # `placed.spans` has the layer range of each chunk, and chunks go to the stages in turn.
-    spans = placed.spans[index :: len(plan.stages)]
+    # Chunks go to the stages in turn.
+    spans = placed.chunk_ranges[index :: len(plan.stages)]
     depth = placed.depth(index)
     is_sharded = plan.effective_sharding != "none"  # ZeRO-1, over the `plan.data` replicas.
 

@@ -1,8 +1,7 @@
 """Warnings that a prediction may not hold: missing inputs, and framework memory or traffic.
 
-A schedule is a choice of micro-batch size and activation recomputation. An export is a file that
-the planner writes to run a plan in a framework. `WARNINGS` documents the codes for the reference,
-each with its meaning, an example and a fix.
+An export is a file that the planner writes to run a plan in a framework. `WARNINGS` documents the
+codes for the reference, each with its meaning, an example and a fix.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -145,9 +144,8 @@ def framework_costs(
 def out_of_memory(view: View, framework: str, planned: float, extra: float) -> PlanWarning:
     """Return the warning that `planned` bytes plus a framework's `extra` exceed the limit."""
     assert view.memory is not None
-    # `planned` includes `view.reserve`, the bytes set aside for whatever is not modelled. The
-    # framework may use those for its `extra`.
-    needed = planned - view.reserve + extra
+    # `planned` includes the reserved memory, which the framework may use for its `extra`.
+    needed = planned - view.reserved_memory + extra
 
     return PlanWarning(
         code="framework-out-of-memory",

@@ -3,8 +3,8 @@
 `explain` evaluates the plan and words its metrics for `planner explain`. To find where more
 bandwidth helps most, it evaluates the same plan again with each kind of link at twice its rate.
 
-The network is a hierarchy of *levels*, innermost first. The links of a level join *units*: first
-devices, then for example nodes. `REASONS` gives the meaning and an example of each reported code.
+The links of a level join *units*: first devices, then for example nodes. `REASONS` gives the
+meaning and an example of each reported code.
 """
 
 from collections.abc import Container, Iterator, Mapping
@@ -26,11 +26,11 @@ from planner.models.hierarchical_sharding.proofs.certificate import (
 )
 from planner.models.hierarchical_sharding.proofs.infeasible import FIELDS
 from planner.models.hierarchical_sharding.reporting.levels import link_words, unit_names
-from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE, View
+from planner.models.hierarchical_sharding.view import COLLECTIVES, TIE_RTOL, View
 from planner.models.topologies.hierarchy import Hierarchy
 
 BUSY_SHARE = 0.75
-"""Share of a step spent computing, below which a study states its scope; a tuning value."""
+"""Share of a step spent computing, below which a study states its scope."""
 
 REASONS = {
     "memory-binds": (
@@ -56,7 +56,7 @@ _COLLECTIVES = {
 }
 
 BINDING_HEADROOM = 0.02
-"""The memory limit counts as binding if less than this fraction of it is free; a tuning value."""
+"""The memory limit counts as binding if less than this fraction of it is free."""
 NOTABLE_SAVING = 0.02
 """It also binds if a plan beyond it saves this fraction of the time."""
 
@@ -168,8 +168,7 @@ def _time_bottlenecks(
         field = "topology" if upgrade.is_joint else f"topology.levels[{level}].switches"
     else:
         received = mean_received(view, metrics)
-        # `rate` is one device's bytes per second at each level, while all devices send.
-        level = int((received / view.machine.rate).argmax())
+        level = int((received / view.machine.device_rate).argmax())
         field = "topology"
         sentences.append(
             f"The busiest links are {link_words(view.machine, level)}, where each "
@@ -207,7 +206,7 @@ def _best_upgrade(
         faster = instance.model_copy(update={"topology": upgraded})
 
         saving = time - (evaluate(faster, plan).objective.value or time)
-        if saving > best_saving + TIE * time:  # A smaller difference is only a rounding error.
+        if saving > best_saving + TIE_RTOL * time:
             best, best_saving = upgrade, saving
     return best, best_saving
 

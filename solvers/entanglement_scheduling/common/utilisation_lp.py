@@ -1,9 +1,8 @@
 """The utilisation LP with clique cuts, whose duals certify the root bound or infeasibility.
 
-The LP ignores start times, and limits only the mean use of each pool of qubits. Pool 2v is the
-communication qubits of node v, and pool 2v + 1 its storage qubits. Demand j runs once per period of
-p_j slots. Its alternative (candidate protocol) a has the value v_ja, and takes busy_jaq qubit-slots
-of pool q. With x_ja as the fraction of demand j that alternative a serves:
+The LP ignores start times, and limits only the mean use of each pool of qubits. Demand j runs once
+per period of p_j slots. Its alternative a has the value v_ja, and takes busy_jaq qubit-slots of
+pool q. With x_ja as the fraction of demand j that alternative a serves:
 
     maximise    sum v_ja x_ja
     subject to  sum (busy_jaq / p_j) x_ja <= C_q   for each pool q of C_q qubits
@@ -103,8 +102,7 @@ def solve_pool_lp(
     from planner.solvers.engines.highs import solve_lp
 
     row_lower, row_upper = row_bounds
-    spare = view.network.spare
-    if not spare:
+    if not view.network.spare_qubits:
         column_lower = np.zeros(len(cost))
         return solve_lp(cost, matrix, row_lower, row_upper, column_lower, column_upper, run=run)
 
@@ -113,11 +111,11 @@ def solve_pool_lp(
     nodes = len(view.network.names)
     withheld = sparse.eye_array(matrix.shape[0], 2 * nodes, format="csc")[:, COMMUNICATION_POOLS]
     matrix = sparse.block_array([[matrix, withheld], [None, np.ones((1, nodes))]], format="csc")
-    row_lower = np.append(row_lower, (nodes - 1) * spare)
+    row_lower = np.append(row_lower, (nodes - 1) * view.network.spare_qubits)
     row_upper = np.append(row_upper, np.inf)
     cost = np.append(cost, np.zeros(nodes))
     column_lower = np.zeros(len(cost))
-    column_upper = np.append(column_upper, np.full(nodes, spare))
+    column_upper = np.append(column_upper, np.full(nodes, view.network.spare_qubits))
 
     outcome = solve_lp(cost, matrix, row_lower, row_upper, column_lower, column_upper, run=run)
     values = None if outcome.values is None else outcome.values[:-nodes]

@@ -32,27 +32,26 @@ TOLERANCE = 1e-4
 CHUNK = 500_000
 """Array entries between two checks of the time limit; an allocation takes `traffic.work_size`."""
 SHORTLIST = 3
-"""Number of best donors, and of best receivers, whose pairs are all tried. A tuning value."""
+"""Number of best donors, and of best receivers, whose pairs are all tried."""
 FIRST_STEP_DIVISOR = 6
-"""The first step is about a router's mean memories divided by this. A tuning value."""
+"""The first step is about a router's mean memories divided by this."""
 
 
 def even_answer(network: Network) -> Answer:
     """Return the even allocation, or the given memories if there is no budget."""
-    # `network.even` is the network with its spare memories spread evenly, or `None` without any.
     # `communication` is the number of memories of each router.
-    memories = (network.even or network).communication
+    memories = (network.evenly_allocated or network).communication
     return Answer(plan=AllocationPlan(routers=network.names, memories=memories))
 
 
 def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the best allocation found from two starts: by load, and even if that is better."""
     network, traffic = instance.view.network, instance.view.traffic
-    if network.even is None:  # No spare memories are left to allocate.
+    if network.evenly_allocated is None:  # No spare memories are left to allocate.
         return even_answer(network)
 
     answer = even_answer(network)
-    even = network.even.communication
+    even = network.evenly_allocated.communication
     with suppress(StoppedError):
         for memories, grants in _improvements(traffic, network.minimum, even, run):
             answer = Answer(plan=AllocationPlan(routers=network.names, memories=memories))

@@ -1,8 +1,7 @@
 """What-if searches around a training plan: its fastest GPU type, a nearby batch, or no trunks.
 
 Each piece of advice solves a modified instance briefly, and returns a sentence that compares the
-throughputs. `seconds` is always the iteration time of the given plan. A *pool* is one of the
-instance's clusters, and `view.alive` has the indices of those with nodes.
+throughputs. `seconds` is always the iteration time of the given plan.
 
 `quick_search` spends a given number of search steps. It returns its best plan as `solution`, or
 `None` there, and that plan's iteration time as `objective`. It raises `StoppedError` when its run
@@ -42,13 +41,15 @@ def mixing_advice(
     """Return the gain of a plan over its fastest GPU type alone; `None` if it uses one type."""
     view = instance.view
     idle_by_pool = idle_gpus(instance, plan)
-    pools = [view.clusters[index] for index in view.alive]
+    pools = [view.clusters[index] for index in view.nonempty_clusters]
     used_types = {pool.gpu.name for pool in pools if idle_by_pool.get(pool.name, 0) < pool.gpus}
     if len(used_types) < 2:
         return None
 
     fastest = max((pool.gpu for pool in pools), key=lambda gpu: (gpu.peak or 0, gpu.memory)).name
-    fast_pools = frozenset(i for i in view.alive if view.clusters[i].gpu.name == fastest)
+    fast_pools = frozenset(
+        i for i in view.nonempty_clusters if view.clusters[i].gpu.name == fastest
+    )
 
     gpus = f"{sum(view.clusters[index].gpus for index in fast_pools):,} {fastest} alone"
     # A GPU without bf16 cannot run FlashAttention.

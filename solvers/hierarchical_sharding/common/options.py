@@ -3,7 +3,7 @@
 In a mixed plan, each layer picks one option (a sharding) of its layer class. An option is dominated
 if another that needs the same communication buffers is no worse in any time or in memory. Each
 batch of the enumeration is pruned before the next is built, so few options are held at once. The
-limits are tuning values that bound the search's time and memory.
+limits bound the search's time and memory.
 """
 
 import numpy as np
@@ -53,7 +53,7 @@ def option_count(view: View) -> int:
     if not per_layer_frameworks(view):
         return 0  # No framework of the policy can shard the layers differently.
     count = sum(chain_count(layer.fanout, secondary=view.secondary) for layer in view.layers)
-    if True in view.keeps:
+    if True in view.keep_choices:
         # Options that keep gathered parameters for the backward pass have no secondary copy.
         count += sum(chain_count(layer.fanout, secondary=False) for layer in view.layers)
     return count

@@ -1,8 +1,8 @@
 """Sets up the fluid simulation of one step: the links of every subflow, and their rates.
 
-A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. Paths
-are stored as links[hop, subflow], where a hop is a position on the path. Link 0 pads short paths,
-and has an infinite rate. The arrays `flow` and `size` give the flow and the bytes of each subflow.
+Paths are stored as links[hop, subflow], where a hop is a position on the path. Link 0 pads short
+paths, and has an infinite rate. The arrays `flow` and `size` give the flow and the bytes of each
+subflow.
 
 A plan gives the hops within the network. The NICs (hosts) at both ends are added as further hops,
 and so are, on a fabric, the scale-up links within a server (NVLink).
@@ -29,14 +29,14 @@ def simulation_on_fabric(
 ) -> FluidSimulation:
     """Return the simulation of one step on a Clos fabric.
 
-    `routes` numbers the links and the routes of the step. Its `routed` lists the flows that use a
-    fabric link, and `subflows` has the plan's flow, route and size of each of their subflows.
+    `routes` numbers the links and the routes of the step. Its `flows_to_route` lists the flows that
+    use a fabric link, and `subflows` has the plan's flow, route and size of each of their subflows.
     """
     fabric, flows = routes.fabric, routes.flows
 
     # Flows that use no fabric link are not in the plan, but they still load their hosts. They are
     # given the route 0, on which a flow within one leaf has only padding links.
-    local = np.setdiff1d(np.arange(len(flows)), routes.routed)
+    local = np.setdiff1d(np.arange(len(flows)), routes.flows_to_route)
     flow = np.append(subflows.flow, local)
     size = np.append(subflows.size, flows.size[local])
     links = routes.links(flow, np.append(subflows.route, np.zeros_like(local)))

@@ -6,8 +6,7 @@ They are for per-layer costs, and are valid for every placement:
 - `_total_work_bound`: no GPU is busy for longer than the iteration.
 
 A *configuration* fixes the parallelism degrees and the number of stages; a *family* leaves that
-number open. Its `data` is the DP degree, so each stage has `data` replicas. A *runner* is a pair of
-a cluster and a TP degree on which a replica can run.
+number open. Its `data` is the DP degree, so each stage has `data` replicas.
 """
 
 import functools
@@ -64,7 +63,7 @@ def _cluster_capacities(view: View, data: int, runners: Runners, speeds: _Speeds
     top_speed, replicas, total_speed, pipeline_gpus = np.zeros((4, len(view.clusters)))
     for (cluster, tensor), speed in zip(runners, speeds.relative_speeds, strict=True):
         gpus = view.clusters[cluster].gpus
-        if view.may_mix:  # A stage may have replicas in several clusters.
+        if view.may_mix:
             replica_count = gpus // tensor
             pipeline_gpus[cluster] = gpus / data
         else:  # Only whole stages count.

@@ -64,7 +64,7 @@ class TimeShare(NamedTuple):
         return run.part(seconds=self.seconds) if run.remaining() is None else run.part(self.share)
 
 
-# Tuning values for one master ILP, one subproblem, the even allocation, and all of step 3.
+# Limits for one master ILP, one subproblem, the even allocation, and all of step 3.
 ILP = TimeShare(share=0.2, seconds=3.0)
 SCHEDULE = TimeShare(share=0.3, seconds=5.0)
 EVEN = TimeShare(share=0.7, seconds=40.0)
@@ -151,7 +151,7 @@ class _BendersSearch:
 
 def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the method's answer; under a qubit budget, its best over several allocations."""
-    even_network = instance.view.network.even  # The network with the budget divided evenly.
+    even_network = instance.view.network.evenly_allocated
     if even_network is None:  # There is no qubit budget.
         return method(instance, run)
 

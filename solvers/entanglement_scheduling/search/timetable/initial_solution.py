@@ -1,8 +1,7 @@
 """The initial solution: protocol search and greedy insertion, before the worker process starts.
 
-A demand asks for entangled pairs between two nodes, and is served by repeating a *protocol* once
-per period. The main search runs in a worker process, which may have no plan by the time limit. The
-steps here run before it, so that some plan is always reported:
+The main search runs in a worker process, which may have no plan by the time limit. The steps here
+run before it, so that some plan is always reported:
 
 1. Report the warm start, if any. It is a timetable that was found while the demands' periods were
    being chosen, which happens before this module runs.
@@ -29,7 +28,6 @@ from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     warm_start,
 )
 
-# The times and shares are tuning values.
 SECONDS_PER_REPETITION = 3e-5
 """Time to verify and write one repetition of a protocol."""
 MIN_RESERVE, MAX_RESERVE = 0.05, 0.3
@@ -133,11 +131,10 @@ def _before_verification(view: View, run: Run) -> Run:
 
 def _insert_greedily(view: View, deadline: Run, run: Run) -> Answer:
     """Return the better of the warm start and a schedule built by `deadline`; report to `run`."""
-    # Insertion needs to know the qubits of each node. If the plan may distribute spare qubits,
-    # `network.even` is the network with an even distribution, which is used here.
+    # Insertion needs to know the qubits of each node. Any spare qubits are distributed evenly here.
     fixed = view
-    if view.network.even:
-        fixed = view.with_qubits(view.network.even.communication)
+    if view.network.evenly_allocated:
+        fixed = view.with_qubits(view.network.evenly_allocated.communication)
 
     # Mandatory demands come first, and then the others by decreasing value per qubit and slot.
     greedy = greedy_schedule(fixed, by_density(jobs_of(fixed).jobs), deadline.stopping)

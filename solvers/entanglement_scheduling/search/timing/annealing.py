@@ -31,7 +31,6 @@ from planner.solvers.entanglement_scheduling.search.timing.occupancy import (
 from planner.solvers.entanglement_scheduling.search.timing.packing import MAX_ALTERNATING, Placement
 from planner.solvers.entanglement_scheduling.search.timing.pool_duals import pool_duals
 
-# All constants, including those of the random choices in `Annealing`, are tuning values.
 MIN_ADMITTED = 20
 """Fewest admitted demands for annealing a mix of periods. With fewer, CP-SAT can replan most."""
 COST_SHARE = 0.5
@@ -74,11 +73,11 @@ def suits_annealing(
 ) -> bool:
     """Return whether a timetable can be annealed.
 
-    The pools must have fixed sizes, so no `spare` qubits may be left to divide among the nodes. The
+    The pools must have fixed sizes, so no spare qubits may be left to divide among the nodes. The
     `admitted` demands must include all mandatory ones, and `min_admitted` with a positive value.
     """
     with_value = np.count_nonzero(demand_values(view)[list(admitted)])
-    if view.network.spare or with_value < min_admitted:
+    if view.network.spare_qubits or with_value < min_admitted:
         return False
     return all(j in admitted for j, demand in enumerate(view.demands) if demand.mandatory)
 

@@ -14,15 +14,15 @@ from planner.models.entanglement_scheduling.protocols.fitted.options import Opti
 from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
 
 FACTORS = (0.5, 0.7, 1.0, 1.5, 2.0, 2.5, 3.0)
-"""The common periods, in multiples of the fast demands' longest useful period. Tuning values."""
+"""The common periods, in multiples of the fast demands' longest useful period."""
 MAX_WORK = 100_000
-"""Limit on periods times squared demands for EDF on assigned qubits. A tuning value."""
+"""Limit on periods times squared demands for EDF on assigned qubits."""
 
 
 def common_period_searches(menus: Menus) -> list[AdmissionSearch]:
     """Return a search for each promising common period, at the better of its EDF timetables."""
     searches = [AdmissionSearch(menus.view, options) for options in _options_by_period(menus)]
-    if menus.view.network.spare:  # EDF on assigned qubits cannot divide a qubit budget.
+    if menus.view.network.spare_qubits:  # EDF on assigned qubits cannot divide a qubit budget.
         return searches
 
     demands = max(1, len(menus.ranges))

@@ -1,8 +1,7 @@
 """First-fit placement of periodic protocols on bitsets: bit t of an integer stands for slot t.
 
-A protocol repeats once in each period of a cycle, and holds qubits of some pools while it runs.
-A pool is the communication qubits, or the storage qubits, of one node. An `Option` gives the
-period, the protocol, and its number of lanes, which are parallel copies.
+A protocol repeats once in each period of a cycle, and holds qubits of some pools while it runs. An
+`Option` gives the period, the protocol, and its number of lanes, which are parallel copies.
 
 The use of a pool is stored as levels: level k is the set of slots in which more than k qubits are
 busy. If slots 0, 1 and 2 have 1, 2 and 0 busy qubits, level 0 is 0b011 and level 1 is 0b010. Empty
@@ -76,13 +75,13 @@ def _any_of_next(slots: int, count: int, stride: int = 1) -> int:
 class Occupancy:
     """The busy qubits of all pools over a cycle of slots.
 
-    Under a qubit budget, a pool starts with its `minimum` size. It grows by one of the `spare`
-    qubits when a placement needs that, so its size is the larger of its minimum and its peak use.
+    Under a qubit budget, a pool starts with its `minimum` size. It grows by one of the spare qubits
+    when a placement needs that, so its size is the larger of its minimum and its peak use.
     """
 
     def __init__(self, network: Network, cycle: int) -> None:
         self.cycle = cycle
-        self.spare = network.spare
+        self.spare_qubits = network.spare_qubits
         self.minimum: list[int] = network.with_qubits(network.minimum).capacity.tolist()
         """The qubits of each pool if its node gets none of the spare ones."""
         self.levels: list[list[int]] = [[] for _ in self.minimum]
@@ -167,7 +166,7 @@ class Occupancy:
     def _unspent(self) -> int:
         """Return the spare qubits of the budget that no pool has taken yet."""
         pools = zip(self.levels, self.minimum, strict=True)
-        return self.spare - sum(max(0, len(levels) - minimum) for levels, minimum in pools)
+        return self.spare_qubits - sum(max(0, len(levels) - minimum) for levels, minimum in pools)
 
     def one_per_period(self, feasible: int, period: int, *, alternates: bool) -> int:
         """Choose the earliest of the `feasible` starts in each period.

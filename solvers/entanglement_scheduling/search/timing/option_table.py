@@ -1,9 +1,5 @@
 """The options of each demand on one menu of periods, with their mean use of qubits and their costs.
 
-A demand asks for entangled pairs between two nodes, and if admitted runs a protocol once per
-period. An *option* is one way to serve it: a protocol, a number of parallel copies (lanes), and a
-period from the *menu*, a set of periods with a short common cycle.
-
 An option's cost is the qubit time that it takes from each pool of qubits, weighted by that pool's
 congestion. Throughout, j is the index of a demand.
 """
@@ -17,7 +13,6 @@ from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.protocols.fitted.options import Option
 from planner.models.entanglement_scheduling.view import View
 
-# All constants are tuning values.
 HARMONIC_SHARE = 0.3
 """Probability that noisy costs favour one period and its double, which leave the fewest gaps."""
 LONG_PERIOD_BIAS = 0.03
@@ -114,11 +109,11 @@ def _nominal_pool_sizes(view: View) -> IntArray:
     Under a *qubit budget* the sizes are not fixed: each node has a minimum, and the search places
     the spare qubits. The nominal sizes are then those with the spare qubits spread evenly.
     """
-    evenly_allocated = view.network.even  # A copy of the network; `None` without spare qubits.
-    return np.maximum((evenly_allocated or view.network).capacity, 1)
+    return np.maximum((view.network.evenly_allocated or view.network).capacity, 1)
 
 
 def _mean_use(option: Option, pools: int) -> FloatArray:
     """Return the mean number of qubits that all lanes of an option hold of each pool."""
-    # `busy` is the qubit-slots that one run of one lane takes of each pool, (pools,).
-    return np.asarray(option.shape.busy(pools) * (option.lanes / option.period), dtype=np.float64)
+    return np.asarray(
+        option.shape.qubit_slots(pools) * (option.lanes / option.period), dtype=np.float64
+    )

@@ -25,9 +25,9 @@ from planner.solvers.entanglement_scheduling.search.timing.option_table import O
 ROUNDING = 1e-9
 """Tolerance on a mean number of qubits."""
 MAX_TRIED = 40
-"""Options that an insertion tries; a tuning value."""
+"""Options that an insertion tries."""
 MAX_ALTERNATING = 256
-"""Most repetitions of a demand whose starts may alternate; a tuning value."""
+"""Most repetitions of a demand whose starts may alternate."""
 
 
 class Placement(NamedTuple):
@@ -92,7 +92,7 @@ class Packing:
 
         # Nothing fits the pools at their present sizes. Under a qubit budget, spare qubits may
         # enlarge them. Options with fewer lanes need fewer of these, so they come first.
-        if self.occupancy.spare:
+        if self.occupancy.spare_qubits:
             order.sort(key=lambda index: self.table.options[j][index].lanes)
             self._place_first_fit(j, order, alternates=alternates, may_spend=True)
 

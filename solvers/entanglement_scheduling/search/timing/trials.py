@@ -25,7 +25,6 @@ from planner.solvers.entanglement_scheduling.search.timing.common_periods import
     common_period_searches,
 )
 
-# All constants are tuning values.
 ROUNDS_PER_DEMAND, MAX_ROUNDS = 12, 200
 """Rounds of the admission search on each menu."""
 FINAL_ROUNDS_PER_DEMAND, MAX_FINAL_ROUNDS = 20, 400
@@ -195,8 +194,7 @@ def _screen(search: AdmissionSearch, rounds: int) -> None:
         Annealing(search).run(SCREENING_ROUNDS)
         return
 
-    # `spare` counts the qubits of a budget that the search may still assign to any node. Earliest
-    # deadline first cannot assign them.
-    if not view.network.spare:
+    # Earliest deadline first cannot assign spare qubits to nodes.
+    if not view.network.spare_qubits:
         search.try_edf()
     search.improve(rounds)

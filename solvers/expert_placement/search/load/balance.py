@@ -1,9 +1,8 @@
 """Load balancing by greedy construction and local search: the methods `quick` and `balance`.
 
-A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. An expert in
-several slots has several replicas, which share its load. Both methods minimise the *peak*, the
-highest load of a GPU divided by its speed, summed over the layers. If `view.sums_steps`, there is
-one peak for each recorded step of the serving engine. The stages are:
+An expert in several slots has several replicas, which share its load. Both methods minimise the sum
+of the layers' peaks. If `view.sums_steps`, there is one peak for each recorded step of the serving
+engine. The stages are:
 
 1. `quick_placement`: the greedy replication and packing of DeepSeek's EPLB, then a few swaps.
 2. `improve_placement`, only in `balance`: other assignments of expert groups to nodes, and iterated
@@ -11,8 +10,6 @@ one peak for each recorded step of the serving engine. The stages are:
 3. If each step has its own peak, a descent on the expected peak of a step.
 4. `finish_answer`: the price of and limits on *moves*, which are the replicas that GPUs have to
    fetch given the current placement, and the replicas' shares of the tokens.
-
-The constants are tuning values.
 """
 
 from dataclasses import replace
@@ -93,7 +90,7 @@ def solve(view: View, run: Run) -> Answer:
     search_run = run.part(SEARCH_TIME_SHARE_WITH_MOVES if view.counts_moves else SEARCH_TIME_SHARE)
 
     initial = quick_placement(view, search_run)
-    if view.price:
+    if view.move_price:
         # Moves have a price, and the longer search may leave no time for the descent that saves
         # them. So finish the initial placement now, and report it to the run.
         early_answer = finish_answer(view, initial, proof, run, QUICK)
@@ -114,7 +111,7 @@ def solve(view: View, run: Run) -> Answer:
     placed = best if stopped_by else steadied
 
     answer = replace(finish_answer(view, placed, proof, run), stopped_by=stopped_by)
-    if view.price:
+    if view.move_price:
         answer = run.better(answer, proof.bound)  # Takes the early answer if that is better.
 
     steadied_layers = int((placed != best).any(axis=(1, 2)).sum())
@@ -140,8 +137,7 @@ def _short_descent_suffices(view: View, run: Run) -> bool:
     if wants_more_effort:
         return False
 
-    # `view.groups` counts the groups of experts that must each stay on one node; it may be 0.
-    has_side_constraints = view.groups or view.counts_moves or view.planning_rule
+    has_side_constraints = view.confined_groups or view.counts_moves or view.planning_rule
     if has_side_constraints:
         return False
 
@@ -151,7 +147,7 @@ def _short_descent_suffices(view: View, run: Run) -> bool:
 
 def _restarts(view: View, iterations: int) -> int:
     """Return how often a descent restarts: small layers have poor local optima, and are cheap."""
-    slots = view.layers * view.width  # `width` is the G c slots of one layer.
+    slots = view.layers * view.slots_per_layer
     return min(iterations // ITERATIONS_PER_RESTART, RESTART_WORK * iterations // slots)
 
 
@@ -192,7 +188,7 @@ def improve_placement(view: View, initial: IntArray, iterations: int, run: Run) 
     )
 
     # If moves count, `finish_answer` descends on the steps, but it leaves groups on their nodes.
-    later_descent_suffices = view.counts_moves and not view.groups
+    later_descent_suffices = view.counts_moves and not view.confined_groups
     if later_descent_suffices:
         return start
     return minimise_step_load(view, [initial, start], run, restarts=_restarts(view, iterations))
@@ -205,12 +201,12 @@ def _search_total_loads(view: View, initial: IntArray, iterations: int, run: Run
     """
     gap = run.budget.gap
     has_usual_effort = iterations <= ITERATIONS
-    if view.planning_rule and has_usual_effort and view.width > LARGE_LAYER_SLOTS:
+    if view.planning_rule and has_usual_effort and view.slots_per_layer > LARGE_LAYER_SLOTS:
         gap = max(gap, RULE_GAP)
     target = peak_bounds(view) * (1 + gap)  # [L]
 
     placed = initial.copy()
-    if view.groups:
+    if view.confined_groups:
         reassign_groups(view, placed, target, iterations // REGROUPING_DIVISOR, run)
 
     # Each layer is an independent packing problem, and with groups so is each of its nodes. `local`

@@ -1,20 +1,19 @@
 """Iterated local search for the minimum peak GPU load, over replica swaps and replica counts.
 
 The search is vectorised over n independent packing problems (layers, or their nodes), one per row.
-A placement [n, G, c] holds one of E experts in each of c slots of G GPUs. An expert in several
-slots has several *replicas*, which share its load, and all but one of those slots are *redundant*.
-The *peak* is the highest load of a GPU divided by its speed. The replicas' shares are equal, unless
-the serving engine has a *replica rule* (`batch.rule`), such as sending tokens to the nearest one.
+An expert in several slots has several *replicas*, which share its load, and all but one of those
+slots are *redundant*. The replicas' shares are equal, unless the serving engine has a *replica
+rule* (`batch.rule`), such as sending tokens to the nearest one.
 
 `iterated_local_search` perturbs the replica counts and positions, and descends by swaps.
-`anneal_replica_counts` prepares its start in the special case of two slots per GPU. All constants,
-and the lengths of the descents, are tuning values. `batch.weights` [n, E] has the experts' loads.
+`anneal_replica_counts` prepares its start in the special case of two slots per GPU. `batch.weights`
+[n, E] has the experts' loads.
 """
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.replicas import by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.search.load.packing_batch import PackingBatch
 from planner.solvers.expert_placement.search.load.swaps import descend
@@ -210,7 +209,7 @@ def _reassign_redundant_slot(
     """
     row_count, experts = batch.weights.shape
     rows = np.arange(row_count)
-    counts = by_expert(slot_experts, experts)  # [n, E] replicas of each expert
+    counts = sum_by_expert(slot_experts, experts)  # [n, E] replicas of each expert
 
     # The largest of some random keys selects one redundant slot uniformly.
     is_redundant = counts[rows[:, None], slot_experts] > 1  # [n, G c]
@@ -240,7 +239,7 @@ def anneal_replica_counts(
     rows = np.arange(row_count)
 
     # The state is the `counts` [n, E], and the expert of each redundant slot [n, redundant].
-    counts = by_expert(placed, experts).copy()
+    counts = sum_by_expert(placed, experts).copy()
     redundant_experts = _list_experts(counts - 1)
     redundant = redundant_experts.shape[1]
     scores = np.full(row_count, np.inf)  # Any first trial is an improvement on this.

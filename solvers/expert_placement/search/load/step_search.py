@@ -1,8 +1,6 @@
 """Multi-start local search for `step_load`, the peak GPU load summed over the steps.
 
-A step is a batch or a time window of the recording, and a placement [L, G, c] holds one of E
-experts in each of c slots of G GPUs in L layers. The related objective `load` has only one peak
-per layer, for the loads summed over all steps.
+The related objective `load` has only one peak per layer, for the loads summed over all steps.
 
 The descent of `solvers.rebalancing` minimises a bound on the expected peak under a Gaussian
 forecast of the loads. This module runs it from several starts, under an instance's constraints.
@@ -26,9 +24,9 @@ from planner.solvers.rebalancing.replicas import apportion, even_shares
 from planner.solvers.rebalancing.search import QUICK, THOROUGH, Effort, descend, swap_in_teams
 
 STEADY_SLACK = 0.005
-"""Share by which the option `steady` may raise a layer's `load`. A tuning value."""
+"""Share by which the option `steady` may raise a layer's `load`."""
 RESTART_NOISE = 0.7
-"""Standard deviation of the log-normal noise on the loads of a restart. A tuning value."""
+"""Standard deviation of the log-normal noise on the loads of a restart."""
 
 _QUICK_SWAPS = QUICK._replace(replaces=False)
 """A short descent that only swaps replicas, and so keeps their counts."""
@@ -46,9 +44,9 @@ def _nodes_and_groups(view: View) -> tuple[int, int]:
     Such groups come from group-limited routing. An instance without this requirement counts as one
     group on one node, which admits every expert everywhere.
     """
-    if not view.groups:
+    if not view.confined_groups:
         return 1, 1
-    return view.nodes, view.groups
+    return view.nodes, view.confined_groups
 
 
 def constraints(
@@ -62,13 +60,12 @@ def constraints(
     A move is an expert that a GPU has to fetch. `current` [L, G, E] says which experts each GPU has
     already; without it, no moves are counted. `caps` [L] limit each layer's `load`.
     """
-    # `allowed` [L, G, E] admits an expert to the nodes that hold its group in `placed`. The mask
-    # `view.allowed` admits it to the GPUs to which the user has pinned it; `None` means no pins.
+    # `allowed` [L, G, E] admits an expert to the nodes that hold its group in `placed`.
     nodes, groups = _nodes_and_groups(view)
     allowed = group_mask(placed, nodes, groups)
     return Constraints(
         speed=view.speed,
-        allowed=allowed if view.allowed is None else allowed & view.allowed,
+        allowed=allowed if view.pin_mask is None else allowed & view.pin_mask,
         is_move=np.zeros_like(allowed) if current is None else ~current,
         nodes=nodes,
         moves_per_gpu=view.fields.limits.moves_per_gpu,
@@ -166,7 +163,7 @@ def _with_balanced_groups(view: View, forecast: Forecast, placed: IntArray) -> I
     if nodes == 1 or groups <= nodes:  # Balancing needs several nodes with several groups each.
         return placed
 
-    has_pins = view.allowed is not None
+    has_pins = view.pin_mask is not None
     if has_pins:  # Moving a group could take an expert off the GPUs to which it is pinned.
         return placed
 

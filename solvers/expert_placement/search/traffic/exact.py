@@ -1,8 +1,8 @@
 """Exact traffic minimisation: linear assignment, and the Viterbi algorithm over partitions.
 
-Each of L layers has E experts on G GPUs with c slots. The objectives `affinity` and `max_link`
-count the tokens that change GPU between consecutive layers, in total or for the costliest pair of
-GPUs. `fan_out` counts the GPUs or nodes that tokens reach within a layer.
+The objectives `affinity` and `max_link` count the tokens that change GPU between consecutive
+layers, in total or for the costliest pair of GPUs. `fan_out` counts the GPUs or nodes that tokens
+reach within a layer.
 
 `assignment` needs one expert per GPU. Each pair of consecutive layers is then an independent
 matching.
@@ -36,9 +36,9 @@ from planner.solvers.expert_placement.common.symmetry import linear_assignment, 
 from planner.solvers.expert_placement.search.traffic.bounds import column_duals
 
 BLOCK_ENTRIES = 500_000
-"""Pairs of states whose costs are computed together, which limits the memory. A tuning value."""
+"""Pairs of states whose costs are computed together, which limits the memory."""
 MIN_BLOCK_ROWS = 16
-"""Fewest target states in such a block. A tuning value."""
+"""Fewest target states in such a block."""
 
 
 @method
@@ -126,8 +126,7 @@ class PartitionStates:
     def holds(self) -> FloatArray:
         """[states, G, E]: 1 where a GPU holds an expert, else 0."""
         # The numbers of the experts and of the empty slots together run up to G c.
-        total_slots = self.view.width
-        holds = np.zeros((*self.experts.shape[:2], total_slots))
+        holds = np.zeros((*self.experts.shape[:2], self.view.slots_per_layer))
         np.put_along_axis(holds, self.experts, 1.0, axis=2)
         return np.ascontiguousarray(holds[:, :, : self.view.experts])
 
@@ -139,12 +138,11 @@ class PartitionStates:
         view = self.view
         holds = self.holds[self.representatives]
 
-        # `load_cap` is the limit on the tokens of a GPU of speed 1, and `allowed` [L, G, E] says
-        # which GPU may hold which expert.
+        # `load_cap` is the limit on the tokens of a GPU of speed 1.
         gpu_loads = holds @ view.profile.loads[layer]  # [orbits, G]
         is_infeasible = (gpu_loads > view.load_cap[layer] * view.speed).any(axis=1)
-        if view.allowed is not None:
-            breaks_pin = (holds > 0) & ~view.allowed[layer]
+        if view.pin_mask is not None:
+            breaks_pin = (holds > 0) & ~view.pin_mask[layer]
             is_infeasible |= breaks_pin.any(axis=(1, 2))
 
         costs = np.where(is_infeasible, np.inf, 0.0)

@@ -10,8 +10,8 @@ load, and is negative if the link is overloaded. Each round has two steps:
 A subflow that fits nowhere is a *misfit*: it takes the path that ends up least overloaded. Later
 rounds evict its flow last, so that it displaces other flows.
 
-`Routed` lists the flow, route and size of each subflow. A route is the number of one of a flow's
-paths. A path has one link in each tier, which is one direction of one layer of links.
+`Routed` lists the flow, route and size of each subflow. A path has one link in each tier, which is
+one direction of one layer of links.
 """
 
 import numpy as np
@@ -20,9 +20,8 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, merge_subflows
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK, merge_subflows
 
-# These constants are tuning values.
 PATIENCE = 8
 """Rounds without progress after which the repair ends."""
 PROGRESS_FACTOR = 0.9
@@ -57,8 +56,8 @@ def repair_overloads(
         if the run stops before all subflows have working paths.
     """
     capacity = routes.rate * time
-    # `FIT_FACTOR` is just above 1, so a residual may fall below zero by a rounding error.
-    min_residual = (1 - FIT_FACTOR) * capacity
+    # A residual may fall below zero by a rounding error.
+    min_residual = (1 - TIME_SLACK) * capacity
     rng = run.rng("pour")
     misfits = np.zeros(len(routes.flows))  # How often each flow has fitted nowhere.
 
@@ -130,8 +129,7 @@ def _evict(
         if run.stopping() is not None:
             return
 
-        # Links are numbered tier by tier, and `routes.first` holds the first link of each tier.
-        tier = np.searchsorted(routes.first, link, side="right") - 1
+        tier = np.searchsorted(routes.tier_start, link, side="right") - 1
         on_link = np.flatnonzero(links[tier] == link)
         while residual[link] < min_residual[link]:
             on_link = on_link[~is_evicted[on_link]]

@@ -4,8 +4,8 @@ A step is a set of concurrent flows. Its `Traffic` is either `Flows`, which list
 target leaf and size of each, or `AllPairs`, an implicit all-to-all with one `size`. A pair is
 identified by the key source * leaves + target.
 
-A lane is one of the parallel links between a leaf and a spine. `fabric.up` and `fabric.down` are
-rate[leaf, spine, lane], and `up_total` and `down_total` are their sums over the lanes.
+`fabric.up` and `fabric.down` are rate[leaf, spine, lane], and `up_total` and `down_total` are their
+sums over the lanes.
 """
 
 from dataclasses import dataclass
@@ -44,10 +44,9 @@ class LeafPairs:
 
 def group_by_pair(flows: Flows, leaves: int) -> tuple[LeafPairs, IntArray]:
     """Return the pairs, and the flow numbers sorted stably by pair."""
-    # `flows.crosses` holds the numbers of the flows that leave their leaf.
-    key = flows.source[flows.crosses] * leaves + flows.target[flows.crosses]
+    key = flows.source[flows.crossing_ids] * leaves + flows.target[flows.crossing_ids]
     order = np.argsort(key, kind="stable")
-    return _pairs(np.bincount(key), leaves), flows.crosses[order]
+    return _pairs(np.bincount(key), leaves), flows.crossing_ids[order]
 
 
 def count_pairs(traffic: Traffic, leaves: int) -> LeafPairs:

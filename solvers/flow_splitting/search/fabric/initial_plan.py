@@ -1,8 +1,8 @@
 """The initial plan on a two-tier fabric: round-robin, refined for a few tenths of a second.
 
 The plan is reported before a method starts, so that even a very short time limit leaves an answer.
-Each *step* (a set of concurrent flows) first assigns its flows to the spines round-robin. A step
-that is slower than its lower bound is *open*, and is then refined according to `splitting`:
+Each *step* first assigns its flows to the spines round-robin. A step that is slower than its lower
+bound is *open*, and is then refined according to `splitting`:
 
 - `free` (any proportions): by recursive bisection of the spines, without an LP.
 - `whole` (no splitting): by edge colouring, the longest-processing-time (LPT) rule and tabu search.
@@ -38,7 +38,7 @@ from planner.solvers.flow_splitting.search.fabric.round_robin import (
 )
 from planner.solvers.flow_splitting.search.fabric.tabu.search import minimise_time
 
-# The limits below are tuning values, which keep the refinement short.
+# The limits below keep the refinement short.
 MAX_BISECTED_FLOWS = 100_000
 """Flows of a step up to which bisection is tried."""
 MIN_BISECTION_GAP = 1e-3
@@ -91,8 +91,10 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     answer = replace(search.answer(is_final=False), notes=(note,))
     run.report("first plan", answer=answer, bound=certificate_for(view, simple_proofs(view)).value)
 
-    # No flow is split if there are as many subflows as flows between different leaves (`crosses`).
-    is_unsplit = all(len(state.best.flow) == len(state.flows.crosses) for state in search.states)
+    # No flow is split if there are as many subflows as flows between different leaves.
+    is_unsplit = all(
+        len(state.best.flow) == len(state.flows.crossing_ids) for state in search.states
+    )
     if is_unsplit and not search.open_steps():
         return answer
     return None
@@ -122,7 +124,7 @@ def _search_briefly(state: FabricState, time_share: float) -> None:
     source, target, _ = flows.crossing  # The two leaves of each flow that needs a spine.
     if max(np.bincount(source).max(), np.bincount(target).max()) <= MAX_LPT_FLOWS_PER_LEAF:
         # In random order, consecutive flows seldom share a leaf, so many are routed at once.
-        order = run.rng("haste").permutation(flows.crosses)
+        order = run.rng("haste").permutation(flows.crossing_ids)
         state.submit_subflows(longest_first(state.fabric, flows, order))
 
     tabu_run = run.part(seconds=tabu_seconds)

@@ -44,7 +44,7 @@ from planner.solvers.flow_splitting.search.graph.paths_plan import tree_plan, ut
 from planner.solvers.flow_splitting.search.graph.rerouting import SinglePathRouting
 
 MAX_SEPARATE_FLOWS = 5_000
-"""Splittable flows of a Clos network above which they are routed by switch pair; a tuning value."""
+"""Splittable flows of a Clos network above which they are routed by switch pair."""
 NEGLIGIBLE_GAP = 0.005
 """Relative gap within which, by default, a MILP gets only a brief attempt at the optimum."""
 
@@ -142,13 +142,13 @@ def clos_of(view: View) -> Clos | None:
 
 def _has_traffic(flows: Flows) -> bool:
     """Return whether some flow leaves its node."""
-    return len(flows.crosses) > 0
+    return len(flows.crossing_ids) > 0
 
 
 def route_on_shortest_paths(state: GraphState) -> None:
     """Route every flow on a shortest path under the lengths 1 / rate, which also give a bound."""
     if not _has_traffic(state.flows):
-        empty_plan = Paths.from_lists([]).plan(state.flows.crosses, np.zeros(0))
+        empty_plan = Paths.from_lists([]).plan(state.flows.crossing_ids, np.zeros(0))
         state.submit_plan(empty_plan)
         return
 

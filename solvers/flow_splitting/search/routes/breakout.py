@@ -3,8 +3,6 @@
 Each round moves some groups off the links that exceed a goal time, and raises the weights of the
 links that are overloaded, so that the search leaves a local minimum.
 
-A *group* is the traffic of all steps from one leaf to one target, and takes one *route*, which is
-the number of a path. A route has one link in each *tier*, such as the uplinks and the downlinks.
 Groups with the same target that meet at a switch must leave it on the same link. An *entry* is a
 group together with a step in which it sends.
 
@@ -17,10 +15,9 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import rank_by
 from planner.models.flow_splitting.network.routes import NO_LINK
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
-# The constants below are tuning values.
 PATIENCE = 50
 """Rounds without progress after which local search gives up a goal time."""
 PROGRESS_FACTOR = 0.99
@@ -36,10 +33,10 @@ def tighten_each_step(search: DestinationRoutingSearch) -> None:
     largest_gap_first = np.argsort(search.repeat * (search.bound - search.times))
     for step in largest_gap_first:
         # Continue while the last descent has shortened the step, and it is above its bound by more
-        # than rounding error (`FIT_FACTOR`).
+        # than rounding error.
         previous_time = np.inf
         while (
-            search.bound[step] * FIT_FACTOR < search.times[step] < previous_time
+            search.bound[step] * TIME_SLACK < search.times[step] < previous_time
             and search.has_gap()
         ):
             previous_time = search.times[step]
@@ -67,7 +64,7 @@ def _descend(search: DestinationRoutingSearch, goal_times: FloatArray) -> None:
         # `submit` keeps the routes if they are the best so far. It returns time[step, link] and
         # link[tier, group].
         link_time, links = search.submit(route)
-        is_overloaded = link_time > limit * FIT_FACTOR
+        is_overloaded = link_time > limit * TIME_SLACK
         if not is_overloaded.any():
             return
 

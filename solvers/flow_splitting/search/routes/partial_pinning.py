@@ -1,8 +1,8 @@
 """Partial pinning: the fastest of the plans that pin all, some or none of the targets.
 
-A target is the destination of some flows. To pin it is to give it one fixed next hop in a switch's
-table. Pinning every target cannot spread, say, eight flows evenly over seven spines. The flows
-whose target is not pinned are hashed by ECMP, and can fill the gaps.
+To pin a target is to give it one fixed next hop in a switch's table. Pinning every target cannot
+spread, say, eight flows evenly over seven spines. The flows whose target is not pinned are hashed
+by ECMP, and can fill the gaps.
 
 The time of such a plan is a mean over sampled hashes. One time therefore counts as measurably
 shorter than another only if they differ by `NOISE_FACTOR`, which is slightly above 1.
@@ -24,7 +24,7 @@ from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import completion_time
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.common.queue_pairs import job_startups, usable_counts
 from planner.solvers.flow_splitting.search.routes.hashed_remainder import (
     NOISE_FACTOR,
@@ -36,7 +36,7 @@ from planner.solvers.flow_splitting.search.routes.per_target import close_gap, r
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 PINNING_SHARE = 0.5
-"""Share of a time limit for the local search of a fully pinned plan; a tuning value."""
+"""Share of a time limit for the local search of a fully pinned plan."""
 MAX_DELAY = 1.03
 """Factor by which balancing may delay the last job, in return for `LARGE_GAIN`."""
 LARGE_GAIN = 0.1
@@ -67,9 +67,9 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 def _with_exact_pinning(search: DestinationRoutingSearch, best: Answer) -> Answer:
     """Return the faster of `best` and the fully pinned plan, which CP-SAT solves if it is small."""
-    # This lower bound must be below the best time by more than rounding error (`FIT_FACTOR`).
+    # This lower bound must be below the best time by more than rounding error.
     fully_pinned_bound = search.total_bound
-    pinning_may_win = fully_pinned_bound * FIT_FACTOR < time_of(best)
+    pinning_may_win = fully_pinned_bound * TIME_SLACK < time_of(best)
     if not pinning_may_win or search.run.stopping() is not None:
         return best
 

@@ -1,13 +1,9 @@
 """The state of a search for routes per target: the groups of flows, and their best routes.
 
-A switch has one next hop per destination (*target*), in all steps of the workload. A step is a set
-of concurrent flows. If step s runs r_s times, and its busiest link takes t_s, then the completion
-time is the sum of r_s t_s.
+A switch has one next hop per destination (*target*), in all steps of the workload. If step s runs
+r_s times, and its busiest link takes t_s, then the completion time is the sum of r_s t_s.
 
-A *group* is the traffic of all steps from one leaf to one target, and takes one route. A *route* is
-the number of a path: a spine, with one of the parallel links (*lanes*) up to it and one down from
-it. A route has one link in each *tier*, such as the uplinks and the downlinks. Groups with the same
-target that meet at a switch must leave it on the same link.
+Groups with the same target that meet at a switch must leave it on the same link.
 """
 
 import numpy as np
@@ -22,7 +18,7 @@ from planner.models.flow_splitting.plans.next_hops import link_tails, targets
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import certificate_for, simple_proofs
-from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, rehash_broken
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK, rehash_broken
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
 from planner.solvers.flow_splitting.search.routes.initial_routes import mod_k_routes
 
@@ -30,7 +26,7 @@ UPLINKS, DOWNLINKS = 0, 1
 """The first two tiers. Multi-port NICs add two more, for their ports up and down."""
 
 MAX_ROUNDS = 500
-"""Most rounds of local search, if the run has no time limit; a tuning value."""
+"""Most rounds of local search, if the run has no time limit."""
 
 
 class DestinationRoutingSearch:
@@ -43,7 +39,7 @@ class DestinationRoutingSearch:
     routes
         The numbering of routes and links, for the flows of all steps in one list. Real links come
         after two placeholders: `NO_LINK` for a skipped tier, and `NO_PATH` for an invalid route.
-        `routes.routed` lists the flows that use any link.
+        `routes.flows_to_route` lists the flows that use any link.
     group_of_flow, step_of_flow
         The group and the step of each flow in that list.
     first_flow, target
@@ -89,8 +85,8 @@ class DestinationRoutingSearch:
         self.target = targets(routes)[self.first_flow]
 
         # `cell` is the flat index of [group, step] for each flow that needs a route.
-        cell = (self.group_of_flow * step_count + self.step_of_flow)[routes.routed]
-        self.size = sum_by(cell, flows.size[routes.routed], self.group_count, step_count)
+        cell = (self.group_of_flow * step_count + self.step_of_flow)[routes.flows_to_route]
+        self.size = sum_by(cell, flows.size[routes.flows_to_route], self.group_count, step_count)
 
         self.group_of_entry, self.step_of_entry = np.nonzero(self.size)
 
@@ -110,7 +106,7 @@ class DestinationRoutingSearch:
 
     def answer(self) -> Answer:
         """Return the best plan, with the closed-form bounds."""
-        routed = self.routes.routed
+        routed = self.routes.flows_to_route
         subflows = Routed(
             flow=rank_by(self.step_of_flow)[routed],  # A plan numbers the flows within each step.
             route=self.best_route[self.group_of_flow[routed]],
@@ -199,8 +195,8 @@ class DestinationRoutingSearch:
         # A step is no faster than its bound, so nothing is gained by links that finish earlier.
         times = np.maximum(link_time.max(axis=1), self.bound)
 
-        # `FIT_FACTOR` is just above 1, so that a rounding error does not count as an improvement.
-        if self.repeat @ times * FIT_FACTOR < self.total_time:
+        # A rounding error does not count as an improvement.
+        if self.repeat @ times * TIME_SLACK < self.total_time:
             self.best_route = route.copy()
             self.times = times
         return link_time, links

@@ -1,16 +1,15 @@
 """Beam search, and then branch and bound, over contiguous placements of a pipeline.
 
-In a *contiguous* placement, the pipeline visits each cluster at most once and takes consecutive
-GPUs. Each *configuration* (parallelism degrees and number of stages) has a *stage graph*, whose
-paths are its contiguous plans that may beat the *cutoff*: the time of the best plan so far
+Each *configuration* (parallelism degrees and number of stages) has a *stage graph*, whose paths are
+its contiguous plans that may beat the *cutoff*: the time of the best plan so far
 (`search.solution`), less the permitted gap.
 
 The beam searches find good plans and so lower the cutoff, which keeps the graphs small enough for
 the exact search. With many clusters, a graph over all their orders is *oversized*: too large to
 build. Single orders of the clusters are therefore searched too.
 
-The phases of the search run in the order of this file, from `list_open_configs` on.
-Effort is counted in steps of a few nanoseconds, and all constants here are tuning values.
+The phases of the search run in the order of this file, from `list_open_configs` on. Effort is
+counted in steps of a few nanoseconds.
 """
 
 import math
@@ -78,14 +77,16 @@ def sorted_orders(view: View) -> list[Order]:
         hop = view.network.hop((index,))  # The connection between the nodes of this cluster.
         return hop.rate if hop else 0.0
 
-    by_speed = sorted(view.alive, key=lambda index: (slowness(index), -bandwidth(index)))
+    by_speed = sorted(
+        view.nonempty_clusters, key=lambda index: (slowness(index), -bandwidth(index))
+    )
     by_bandwidth = sorted(by_speed, key=bandwidth, reverse=True)
     return list(dict.fromkeys([tuple(by_speed), tuple(by_bandwidth)]))
 
 
 def affordable_orders(view: View) -> list[Order]:
     """Return the sorted orders of many clusters; for a few, `[None]`, which allows every order."""
-    return sorted_orders(view) if len(view.alive) >= MANY_CLUSTERS else [None]
+    return sorted_orders(view) if len(view.nonempty_clusters) >= MANY_CLUSTERS else [None]
 
 
 def search_configs(search: ProfileSearch, orders: Sequence[Order], effort: float) -> None:
@@ -136,7 +137,7 @@ def list_open_configs(search: ProfileSearch) -> None:
 def search_sorted_orders(search: ProfileSearch) -> None:
     """With many clusters, find a first cutoff in the small graphs of the sorted orders."""
     search.set_deadline(_SORTED_DEADLINE)
-    if len(search.view.alive) >= MANY_CLUSTERS:
+    if len(search.view.nonempty_clusters) >= MANY_CLUSTERS:
         search_configs(search, sorted_orders(search.view), FIND_STEPS / 3)
 
 
@@ -164,7 +165,7 @@ def perturb_cluster_order(search: ProfileSearch) -> None:
 
         # Take the plan's clusters and then the unused ones, and move one to a random position.
         used = [view.index[host.cluster] for stage in plan.stages for host in stage.hosts]
-        order = list(dict.fromkeys([*used, *view.alive]))
+        order = list(dict.fromkeys([*used, *view.nonempty_clusters]))
         new_position = rng.integers(len(order))
         old_position = rng.integers(len(order))
         order.insert(new_position, order.pop(old_position))

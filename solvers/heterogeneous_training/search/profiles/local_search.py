@@ -25,7 +25,7 @@ Stages = tuple[Stage, ...]
 _MIN_GAIN = 1e-9
 """Relative gain below which a neighbour is taken to differ only by rounding."""
 _STEPS = 1_000_000
-"""Effort of one local search, in steps of about a microsecond; a tuning value."""
+"""Effort of one local search, in steps of about a microsecond."""
 _DEADLINE = 0.7
 """Share of the available time at which the last local search ends."""
 
@@ -132,6 +132,6 @@ def improve_contiguous_plan(search: ProfileSearch) -> None:
     # `configs` is empty until the search over contiguous placements has listed its configurations.
     has_contiguous_result = search.configs and search.is_contiguous
 
-    # The moves need measured layer times (`profiles`), and several clusters with nodes (`alive`).
-    if has_contiguous_result and view.profiles and len(view.alive) > 1:
+    # The moves need measured layer times (`profiles`), and several clusters with nodes.
+    if has_contiguous_result and view.profiles and len(view.nonempty_clusters) > 1:
         _descend(search)

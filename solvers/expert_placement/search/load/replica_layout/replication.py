@@ -1,9 +1,9 @@
 """Greedy choice of the experts' numbers of replicas, if a replica rule makes shares unequal.
 
-Each of n independent layers has E experts, and `width` slots on G GPUs. An expert in several slots
-has several replicas, each with a *share* of its tokens. Each GPU, as a *rank*, sends tokens, and
-the serving engine's *replica rule* decides which replica gets them. Under the rule `Nearest`, that
-is a replica on the rank's own GPU, else the first one in its node, else any one.
+Each of n independent layers has E experts, and `width` slots on G GPUs. Each GPU, as a *rank*,
+sends tokens, and the serving engine's *replica rule* decides which replica gets them. Under the
+rule `Nearest`, that is a replica on the rank's own GPU, else the first one in its node, else any
+one.
 """
 
 from collections.abc import Iterator
@@ -27,7 +27,7 @@ def replications(rule: ReplicaRule, weights: FloatArray, width: int) -> Iterator
     """
     # For each number of replicas from 1 to G, `largest_share` is a lower bound on the share of the
     # heaviest replica, whatever the layout.
-    counts = np.arange(1, len(rule.node) + 1)
+    counts = np.arange(1, len(rule.node_of_gpu) + 1)
     largest_share, _ = np.array([rule.share_bounds(count) for count in counts.tolist()]).T
     best_with_fewer = np.minimum.accumulate(np.append(np.inf, largest_share[:-1]))
 

@@ -1,8 +1,8 @@
 """The GPUs to which a replica can move without changing any share under a replica rule.
 
 Placements [n, G, c] hold the expert in each of c slots of G GPUs, for n independent layers of E
-experts. An expert in several slots has several replicas, each with a *share* of its tokens. Each
-GPU, as a *rank*, sends tokens, and the serving engine's *replica rule* decides who gets them:
+experts. Each GPU, as a *rank*, sends tokens, and the serving engine's *replica rule* decides who
+gets them:
 
 - `Nearest`: a replica on the rank's own GPU, else the first one in its node, else any one.
 - `ByRank`: of r replicas in the order of their GPUs, rank i takes number i mod r.
@@ -75,9 +75,9 @@ def _ranges_within_node(rule: Nearest, replicas: Replicas) -> IntArray:
     the leader also serves the node's ranks that have no replica, so it has to remain the first. For
     example, with replicas on GPUs 2 and 5 of 8, the ranges are then 0 to 2 and 3 to 7.
     """
-    # `rule.node` [G] is the node of each GPU, in ascending order. Start with the whole node.
-    node = rule.node[replicas.gpu]
-    lowest = np.searchsorted(rule.node, node)
+    # `rule.node_of_gpu` [G] is the node of each GPU, in ascending order. Start with the whole node.
+    node = rule.node_of_gpu[replicas.gpu]
+    lowest = np.searchsorted(rule.node_of_gpu, node)
     highest = lowest + rule.node_sizes[node] - 1
 
     # In the list of replicas, each leader is followed by its expert's other replicas in that node.

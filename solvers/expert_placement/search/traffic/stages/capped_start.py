@@ -2,8 +2,8 @@
 
 The *load cap* limits the tokens of each of G GPUs in each of L layers, and *pins* restrict experts
 to some GPUs. Every expert is placed exactly once: `gpu_of` [L, experts] gives the GPU of each. A
-dummy expert without tokens stands for each empty slot. A layer's *peak* is the highest load of a
-GPU divided by its speed, and `view.load_cap` [L] is the highest peak allowed.
+dummy expert without tokens stands for each empty slot. `view.load_cap` [L] is the highest peak
+allowed.
 """
 
 from dataclasses import replace
@@ -50,7 +50,7 @@ def start_within_cap(view: View, run: Run) -> IntArray | Answer:
     peaks = batch.peaks(placed)
     if (peaks > view.load_cap).any():
         return _answer_if_cap_is_missed(view, batch, peaks, run)
-    return expert_gpus(placed, view.width)  # `width` counts a layer's experts, with the dummies.
+    return expert_gpus(placed, view.slots_per_layer)  # This includes the dummies.
 
 
 def _packing_problems(view: View) -> PackingBatch:

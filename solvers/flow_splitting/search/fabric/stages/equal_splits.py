@@ -1,11 +1,9 @@
 """Stages that split flows into equal subflows, and place these by edge colouring and tabu search.
 
-A stage submits better subflows to the `RoutingState` of one step (a set of concurrent flows). The
-step is *closed* once its time is within the allowed gap of its lower `bound`. A link is overloaded
-if its time, load / rate, exceeds that bound times `TARGET_FACTOR`, a margin for rounding errors.
+A link is overloaded if its time, load / rate, exceeds that bound times `TARGET_FACTOR`, a margin
+for rounding errors.
 
-`state.routes` numbers the links, and the `count` paths (routes) that a flow can take. Its `routed`
-lists the flows that use any link.
+`state.routes` numbers the links, and the `count` paths (routes) that a flow can take.
 
 `view.splitting` says whether a flow may be split into any sizes (`free`), into equal sizes
 (`equal`), or not at all (`whole`). The budgets in `view.limits` cap the number of subflows.
@@ -27,7 +25,6 @@ from planner.solvers.flow_splitting.search.fabric.paths.program import optimise_
 from planner.solvers.flow_splitting.search.fabric.stages.state import TARGET_FACTOR, RoutingState
 from planner.solvers.flow_splitting.search.fabric.tabu.search import tabu_search
 
-# The constants below are tuning values.
 MAX_EQUAL_SUBFLOWS = 500_000
 """Most subflows of all flows in an equal split."""
 MAX_RESIZED_SUBFLOWS = 20_000
@@ -50,9 +47,9 @@ def split_equally(state: RoutingState) -> None:
         return
 
     affected_flows = _flows_at_overloaded_nodes(state)
-    if len(affected_flows) < len(state.routes.routed):
+    if len(affected_flows) < len(state.routes.flows_to_route):
         _try_equal_splits(state, affected_flows)
-    _try_equal_splits(state, state.routes.routed)
+    _try_equal_splits(state, state.routes.flows_to_route)
 
 
 def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
@@ -66,7 +63,7 @@ def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
     # are an array [node, ...], where a node is the host, leaf or pod at the links' lower end.
     is_affected = np.zeros(len(state.flows), dtype=bool)
     for tier, rate_by_node in enumerate(routes.tiers):
-        first_link = routes.first[tier]
+        first_link = routes.tier_start[tier]
         is_overloaded_in_tier = is_overloaded[first_link : first_link + rate_by_node.size]
 
         # Within a tier, the links are numbered node by node.

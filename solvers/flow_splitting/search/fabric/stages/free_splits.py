@@ -1,8 +1,5 @@
 """Stages that split flows into subflows of any size: greedy repair, with the flow LP as a fallback.
 
-A stage submits better subflows or bounds to the `RoutingState` of one step. The step is *closed*
-once its time is within the allowed gap of its lower bound.
-
 Greedy repair starts from an unsplit routing, and splits flows on the links that miss a target time.
 It applies only if `view.splitting` is `free`. `view.limits` holds the budgets of subflows.
 """
@@ -16,7 +13,6 @@ from planner.solvers.flow_splitting.search.fabric.stages.state import (
 )
 from planner.solvers.flow_splitting.search.fabric.tabu.search import tabu_search
 
-# The constants below are tuning values.
 MAX_SECOND_REPAIR_FLOWS = 2_000
 """Flows up to which repair is tried from both starts, even if the first meets the target."""
 MANY_SUBFLOWS = 1.1
@@ -67,7 +63,7 @@ def bisect_within_subflow_budget(state: RoutingState) -> None:
 def split_fewer_flows(state: RoutingState) -> None:
     """Repeat greedy splitting, from an unsplit routing with little overload at the best time."""
     routes = state.routes
-    if state.view.splitting != "free" or len(routes.routed) > MAX_SECOND_REPAIR_FLOWS:
+    if state.view.splitting != "free" or len(routes.flows_to_route) > MAX_SECOND_REPAIR_FLOWS:
         return
 
     if len(state.best.flow) > min_subflows(state) * MANY_SUBFLOWS:

@@ -1,8 +1,8 @@
 """Random neighbourhood moves on an arrangement of pipeline stages, for hill climbing.
 
 An *arrangement* lists the `Allocation` of each stage: its TP degree (`tensor`), and how many of its
-data-parallel replicas lie in each cluster. A *pure* stage lies in one cluster, and a *mixed* one in
-several. A move reorders, drops, adds or replaces stages, so it may change their number.
+data-parallel replicas lie in each cluster. A move reorders, drops, adds or replaces stages, so it
+may change their number.
 
 The `Arranger` builds stages. Each has `arranger.replicas` replicas, and one of the TP degrees in
 `arranger.degrees.tensors`.
@@ -20,7 +20,7 @@ from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger
 )
 
 _MOVES = 2 * ("move_run",) + ("reverse", "move_stage", "drop", "add", "replace") + 3 * ("swap",)
-"""Drawn uniformly, so repetitions are weights; these are tuning values."""
+"""Drawn uniformly, so repetitions are weights."""
 
 
 def random_neighbour(
@@ -71,7 +71,7 @@ def _add_stages(
     order = rng.permutation(arranger.clusters).tolist()
     with_capacity = [cluster for cluster in order if free_gpus[cluster] >= stage_gpus]
 
-    may_mix = arranger.view.may_mix  # Whether the instance allows mixed stages.
+    may_mix = arranger.view.may_mix
     if with_capacity and (not may_mix or rng.random() < parameters.PURE_STAGE_PROBABILITY):
         new_stage = arranger.pure_stage(tensor, with_capacity[0])
         count = min(count, free_gpus[with_capacity[0]] // stage_gpus)

@@ -1,9 +1,8 @@
 """Exact iteration times of many complete plans at once, by simulating the 1F1B schedule.
 
-With interleaving, the layers of a stage form several *chunks*, and each micro-batch passes through
-the stages once per chunk. A transfer occupies its link for `busy` seconds, and arrives after a
-further `delay`. A `state` identifies the GPUs of a stage, and `Edges` are pairs of states with the
-costs of a send from one to the other.
+A transfer occupies its link for `busy` seconds, and arrives after a further `delay`. A `state`
+identifies the GPUs of a stage, and `Edges` are pairs of states with the costs of a send from one to
+the other.
 """
 
 from collections.abc import Callable
@@ -40,10 +39,9 @@ def send_times(
     tables: StageCostTables, edges: Edges, end: IntArray
 ) -> tuple[FloatArray, FloatArray]:
     """Return `busy` and `delay` for sending the output of the layer before `end` on `edges`."""
-    # `size` is in bytes. The link time `edges.busy` and the software overhead `edges.handling` are
-    # in seconds per byte.
+    # `size` is in bytes. The link time `edges.busy` is in seconds per byte.
     size = tables.output(edges.source, end)
-    return size * edges.busy, edges.latency + size * edges.handling
+    return size * edges.busy, edges.latency + size * edges.overhead_per_byte
 
 
 def simulate(tables: StageCostTables, plans: Suffixes, tick: Callable[[], None]) -> FloatArray:
