@@ -84,7 +84,7 @@ def test_a_matrix_of_named_nodes_is_not_read_as_a_plan_table():
 
 
 @pytest.mark.exhaustive
-def test_an_array_keeps_the_choices_of_the_result_around_it():
+def test_evaluating_an_array_inherits_the_overrides_of_the_result_in_around():
     network = {
         "problem": "entanglement_scheduling",
         "topology": {"links": [["a", "b"]]},

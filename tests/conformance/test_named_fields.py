@@ -118,8 +118,7 @@ VARIANTS = [
         "large model",
         TRAINING,
         {"model": "llama-2-70b", "cluster": "H100:8", "job.global_batch": 8},
-        "job.adapter",
-        "nothing-fits",
+        "cluster",
     ),
     Variant("sharding", SHARDING, names="job.step_time"),
     Variant(
@@ -142,10 +141,8 @@ VARIANTS = [
         {"policy.frameworks": ["any"], "model": "llama-2-70b", "cluster.nodes": 16},
         "policy.frameworks",
     ),
-    Variant("experts", EXPERTS, names="limits.extra_slots"),
-    Variant(
-        "balanced", EXPERTS, {"workload.synthetic": {"skew": 0.01, "drift": 0}}, "cluster.nodes"
-    ),
+    Variant("experts", EXPERTS, names="workload"),
+    Variant("balanced", EXPERTS, {"workload.synthetic": {"skew": 0.01, "drift": 0}}, "workload"),
     Variant("decoding", EXPERTS, {"objective": "activated_experts"}, "limits.extra_slots"),
     Variant("large experts", EXPERTS, {"model": {"base": "deepseek-v3"}}, "model.bytes_per_weight"),
     Variant(

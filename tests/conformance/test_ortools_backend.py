@@ -85,9 +85,7 @@ def test_the_formulation_of_a_template_reaches_the_default_plan(
     monkeypatch.setattr("planner.api.anytime.CUTOFF", 1e6)
     monkeypatch.setattr("planner.api.anytime.FURTHER", 1e6)
     monkeypatch.setattr("planner.solvers.by_formulation.DEFAULT_SECONDS", 1e6)
-    monkeypatch.setattr(
-        "planner.solvers.isolation.run_isolated", resolve("planner.solvers.isolation:run_within")
-    )
+    monkeypatch.setenv("PLANNER_IN_PROCESS", "1")
 
     result = pl.solve(pl.new(problem), "formulation", options=options)
     assert result.stopped_by is None

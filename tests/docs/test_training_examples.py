@@ -51,9 +51,7 @@ def test_ordered_nodes_need_half_the_spines_and_get_routes_and_a_launch_script()
     planner("study export spines.yaml --case 1 -o layout.json")
     planner("export flow-splitting layout.json -o traffic.yaml")
     routes = "traffic.yaml --set workload.routes=per_target_or_ecmp"
-    assert planner(f"compare {routes}").startswith(
-        "job: best bound 426.38 ms (certificate, verified without a solver)"
-    )
+    assert planner(f"compare {routes}").startswith("4 methods reach the best transfer time, 426 ms")
     planner(f"solve {routes} -o routes.json")
     planner("export frr-policy routes.json -o routes.txt --option example=true")
     planner("export nccl-env routes.json -o nccl.sh")

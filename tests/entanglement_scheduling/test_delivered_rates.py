@@ -108,7 +108,7 @@ def test_few_storage_qubits_do_not_limit_the_lanes():
 
 
 @pytest.mark.exhaustive
-def test_a_window_alone_reports_its_probability():
+def test_only_a_demand_with_a_window_reports_its_delivery_probability():
     other = {"from": "a", "to": "b", "min_fidelity": 0.7, "rate": "1 Hz"}
     result = pl.solve(routers(20, window="10 s", others=[other]))
     metrics, period = result.metrics, result.instance.data["limits"]["periods"][0]

@@ -335,7 +335,7 @@ def test_other_keys_of_reports_and_profiles_are_listed_quietly(tmp_path, importe
     assert "not used" not in caplog.text
 
 
-def test_the_default_budget_of_gradients_is_named(tmp_path):
+def test_the_header_of_an_import_names_its_default_compression_budget(tmp_path):
     np.savez(tmp_path / "a.npz", weight=np.eye(20))
     assert "`rank4` is the budget" in pl.import_("gradients", tmp_path / "a.npz").header[0]
 

@@ -33,7 +33,7 @@ def test_a_correction_is_on_unless_it_is_given(given, expected):
     assert pl.load(TRAINING | {"training": given}).training.shared_nics is expected
 
 
-def test_a_correction_that_cannot_matter_stays_unset():
+def test_switches_for_several_nodes_stay_unset_on_one_node():
     training = pl.load(TRAINING | {"cluster": "p5.48xlarge:1"}).training
 
     assert (training.shared_ring_nics, training.paired_passes) == (None, None)

@@ -225,7 +225,7 @@ def test_a_form_gives_the_answer_of_the_command_line(page, tab, tmp_path, proble
     ("problem", "common", "change", "verdicts"),
     [
         # A larger batch lengthens the step, which is the objective, but raises the throughput.
-        ("hierarchical_sharding", [], "job.global_batch=2048", ["better"]),
+        ("hierarchical_sharding", ["job.global_batch=128"], "job.global_batch=2048", ["better"]),
         ("expert_placement", ["model.base=mixtral-8x7b"], "cluster.nodes=2", []),
     ],
 )

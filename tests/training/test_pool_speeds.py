@@ -1,7 +1,6 @@
 """Trials measure the speed of each pool, and the next plan divides the layers by it."""
 
 import random
-from statistics import median
 
 import pytest
 from click.testing import CliRunner
@@ -101,7 +100,7 @@ def test_measurements_without_fitted_speeds_keep_one_factor():
     assert "pool_speeds" not in result.metrics
     ratios = [pl.evaluate(real(1, 0.7), x).value / pl.evaluate(JOB, x).value for x in BALANCED]
     factor = result.value / pl.evaluate(JOB, split(22)).value
-    assert factor == pytest.approx(median(ratios), rel=0.001)
+    assert factor == pytest.approx(max(ratios))
 
 
 def test_a_run_that_is_added_by_hand_is_not_corrected_twice(slow_b):
@@ -127,7 +126,9 @@ def test_the_speeds_outlast_a_change_of_the_job_but_not_of_a_gpu(slow_b):
 def test_a_pool_for_which_no_trial_waited_gets_no_speed():
     failed = {"plan": split(10).model_dump(), "out_of_memory": True}
     result = fitted([*runs(real(0.7, 1), split(21), split(24)), failed])
-    assert result.metrics["pool_speeds"] == [pytest.approx(0.7, abs=0.01), None]
+    # Only compute is slower, so the step's speed is a little above the 0.7 of the GPU.
+    speed = pl.evaluate(JOB, split(24)).value / pl.evaluate(real(0.7, 1), split(24)).value
+    assert result.metrics["pool_speeds"] == [pytest.approx(speed, abs=0.005), None]
     [plan] = loading_plans(training_instance(result), split(19))
     assert sum(x.layers for x in plan.stages if x.hosts[0].cluster == "b") > 21
 

@@ -31,7 +31,7 @@ def test_adapters_under_fsdp1_may_need_more(tmp_path, batch, is_doubtful):
 
 @pytest.mark.parametrize(("gpu", "is_doubtful"), [("RTX-4090", True), ("A100-80G", False)])
 @pytest.mark.exhaustive
-def test_frozen_weights_in_32_bits_need_twice_their_price(tmp_path, gpu, is_doubtful):
+def test_float32_frozen_weights_warn_if_they_may_not_fit(tmp_path, gpu, is_doubtful):
     text = "trl sft --model_name_or_path Qwen/Qwen3-8B --use_peft --dtype float32 --max_length 256"
     found = diagnosed(tmp_path, text + " --per_device_train_batch_size 1", f"{gpu}:1")
     assert ("may not fit" in " ".join(str(found).split())) == is_doubtful

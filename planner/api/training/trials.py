@@ -126,11 +126,9 @@ def _prepare_folder(folder: Path, result: Result) -> dict[str, int]:
 def _earlier_hosts(folder: Path) -> dict[str, str]:
     """Return the option `hosts` of the folder's last round, if it had one."""
     path = folder / HOSTS
-    return (
-        {"hosts": path.read_text(encoding="utf-8", errors="replace").strip()}
-        if path.is_file()
-        else {}
-    )
+    if not path.is_file():
+        return {}
+    return {"hosts": path.read_text(encoding="utf-8", errors="replace").strip()}
 
 
 def trial_words(instance: HeterogeneousTraining, plan: object) -> str:

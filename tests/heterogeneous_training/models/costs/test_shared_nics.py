@@ -84,7 +84,7 @@ def test_sends_on_different_fabrics_do_not_compete():
     assert transfers(data, THREE_NODES.model_copy(update={"stages": stages})) == [0, 1, 0, 2, 0]
 
 
-def test_a_tied_embedding_is_exchanged_within_a_pool():
+def test_the_exchange_of_a_tied_embedding_takes_time_even_within_a_pool():
     plan = pipeline([0, 4])
     priced = pl.evaluate(job(tied=True), plan)
     former = pl.evaluate(job(tied=True, shared_nics=False), plan)

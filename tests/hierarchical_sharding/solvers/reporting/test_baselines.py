@@ -28,7 +28,7 @@ def racks(names=("gpu", "node", "rack"), **fields):
         (("a", "b", "c"), (2, 4, 1)),
     ],
 )
-def test_standard_plans_find_the_node(names, node):
+def test_mics_and_hpz_shard_within_a_node(names, node):
     result = pl.solve(racks(names), method="mics")
     assert result.plan.sharding.optimizer == node
     assert result.headline.startswith("Use hybrid sharding")
