@@ -38,9 +38,9 @@ LARGE: dict[str, dict[str, Any]] = {
         "cluster.fabrics.eth.spines": 32,
     },
     "heterogeneous_training": {
-        "model": "llama-3.1-70b",
-        "cluster.pools[0].nodes": 32,
-        "cluster.pools[1].nodes": 32,
+        "model": "llama-3.1-405b",
+        "cluster.pools[0].nodes": 128,
+        "cluster.pools[1].nodes": 128,
         "job.global_batch": 1024,
     },
     "hierarchical_sharding": {"cluster.nodes": 8192, "job.global_batch": 262144},
@@ -50,8 +50,8 @@ LARGE: dict[str, dict[str, Any]] = {
     },
     "entanglement_scheduling": {
         "workload.demands": [
-            {"from": source, "to": target, "min_fidelity": 0.7, "rate": "2 Hz"}
-            for source, target in itertools.permutations("abcde", 2)
+            {"from": source, "to": target, "min_fidelity": 0.7, "rate": "0.5 Hz"}
+            for source, target in 2 * list(itertools.permutations("abcde", 2))
         ]
     },
 }

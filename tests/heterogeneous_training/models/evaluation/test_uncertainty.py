@@ -65,7 +65,7 @@ def test_nics_get_the_figures_of_nccl_unless_given(nic, efficiency, latency):
 @pytest.mark.exhaustive
 def test_the_margin_is_not_offered_as_the_gain_of_unrestricted_sharding(tmp_path):
     pl.new("hierarchical_sharding", tmp_path / "a.yaml")
-    result = pl.solve(tmp_path / "a.yaml", overrides={"job.framework": "megatron"})
+    result = pl.solve(tmp_path / "a.yaml", overrides={"cluster.pools[0].nics[0].count": 1})
     explanation = " ".join(str(pl.explain(result)).split())
     assert "in Megatron-FSDP: " in explanation
     assert "No sharding is over 1 % faster" in explanation
