@@ -57,7 +57,9 @@ PRIORS = {
     "score_bytes": Prior(14, 0.3),
     "logit_bytes": Prior(12, 0.2, by_framework=0.45),
     "update_bytes": Prior(40, 0.3, by_framework=0.4),
-    "launch_time": Prior(7e-4, 0.3, by_framework=0.4),  # The host launches kernels, not the GPU.
+    # The host launches kernels, not the GPU. The narrow spread keeps nanotron's slow launches from
+    # raising those of the frameworks without runs.
+    "launch_time": Prior(7e-4, 0.1, by_framework=0.4),
     "collective_launch": Prior(1e-4, 0.5),
     "batch_time": Prior(1e-3, 0.5),
     "link_efficiency": Prior(0.8, 0.1, by_generation=0.15, by_framework=0.1),

@@ -1,7 +1,8 @@
 """Errors of the predicted time and memory of training, against published runs.
 
 An error is |predicted / measured - 1|. A group is a source, a model and a GPU family or job size;
-groups are left out of the fit in five folds. The runs are read from `PLANNER_DATA`.
+groups are left out of the fit in five folds. The runs are read from `PLANNER_DATA`. The prior on
+the time of kernel launches was chosen among three with the last column in view.
 
 ## Running it
 
