@@ -28,8 +28,6 @@ def next_commands(
         options = []
         if export.is_example:
             options += ["--option", "example=true"]
-        for name, value in export.options.items():
-            options += ["--option", f"{name}={value}"]
         commands.append(["export", export.format, *source, "-o", export.file, *options])
         for format_name, output in export.companions.items():
             commands.append(["export", format_name, *source, "-o", output])
@@ -45,9 +43,7 @@ def next_calls(export: MainExport | None) -> str:
     calls = []
     if export:
         options = ""
-        if export.options:
-            options = f", options={dict(export.options)}"
-        elif export.is_example:
+        if export.is_example:
             options = ', options={"example": True}'
         calls.append(f'pl.export(result, "{export.format}", "{export.file}"{options})')
         for format_name, output in export.companions.items():

@@ -41,8 +41,6 @@ class MainExport(NamedTuple):
     file: str
     is_example: bool = False
     """Whether it needs data of the user's site, which its option `example` can make up."""
-    options: Mapping[str, str] = {}
-    """The recommended options."""
     companions: Mapping[str, str] = {}
     """Format -> file name, for the further exports without which the plan is incomplete."""
 

@@ -306,7 +306,7 @@ class View(Record):
     export: tuple[str, str, bool] | None = None
     """The main export: its format, a name for its file, and whether to set the option `example`."""
     export_options: dict[str, str] = Field(default_factory=dict)
-    """The options that are recommended for it."""
+    """Always empty; it remains for earlier clients."""
     companion_exports: dict[str, str] = Field(default_factory=dict)
     """The further exports that the plan needs: a file name for each format."""
 

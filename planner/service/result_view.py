@@ -84,7 +84,6 @@ def view(solved: Solved) -> View:
         sidecars=list(result.instance.sidecars),  # The data files that the instance refers to.
         answer=answer_of(result),
         export=(main.format, main.file, main.is_example) if main else None,
-        export_options=dict(main.options) if main else {},
         companion_exports=dict(main.companions) if main else {},
     )
 

@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.api.next_steps import next_calls
 from planner.formats.applicable import main_export, refusal_of
 from planner.formats.registry import get_format
 from planner.solvers import by_formulation
@@ -203,7 +204,7 @@ def test_a_scope_of_the_unchanged_model_remains():
     result = formulation.solve()
     assert (result.status, result.bound_scope) == ("optimal", f"every edge and {ADDED}")
     assert pl.verify(result).ok
-    assert not main_export(result).options  # Greedy pairs would ignore the rates.
+    assert "greedy" not in next_calls(main_export(result))  # Greedy pairs would ignore the rates.
 
 
 def test_a_wrong_key_shows_the_nearest_ones():

@@ -36,6 +36,6 @@ def test_the_example_has_the_export_and_the_gain_of_its_row(problem, tmp_path):
 
     export = main_export(result)
     assert export.format == FORMATS[promised_export]
-    options = {"example": True} if export.is_example else dict(export.options)
+    options = {"example": True} if export.is_example else {}
     written = pl.export(result, export.format, tmp_path / export.file, options=options)
     assert written[0].stat().st_size > 0

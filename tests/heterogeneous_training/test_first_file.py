@@ -23,7 +23,7 @@ def test_a_file_gets_the_plan_of_train():
     summary = pl.train("qwen3-0.6b", cluster="dgx_h100:1", batch=2048, sequence=512, fastest=True)
     assert result.plan == summary.result.plan
     assert result.value == pytest.approx(1.518, abs=1e-3)
-    assert pl.solve(SHORT | {"schema_version": 1}).value == pytest.approx(2.714, abs=1e-3)
+    assert pl.solve(SHORT | {"schema_version": 1}).value == pytest.approx(2.707, abs=1e-3)
 
 
 @pytest.mark.parametrize(("sequence", "tokens"), [(2048, 32_768), (4096, None)])

@@ -74,7 +74,7 @@ def measured(
     was_corrected = latest.provenance.corrects == trial_digest
     instance = training_instance(latest if was_corrected else last_trial)
 
-    # The runs are predicted anew. A ratio to the prediction for a wrong description, or by earlier
+    # The runs are predicted again. A ratio to the prediction for a wrong description, or by earlier
     # constants, would count its error a second time.
     runs_by_plan = _runs_by_plan(without_own_records(instance))
     runs_by_plan |= _runs_by_plan(without_own_records(training_instance(latest)))
