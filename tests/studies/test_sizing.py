@@ -140,3 +140,4 @@ def test_listed_sizes_are_said_to_be_tried_alone(preloaded_workers):
     for gpus, is_list in (("H100:1,A100-80G:1", True), ("H100:1..2", False)):
         done = CliRunner().invoke(main, [*line.split(), gpus])
         assert ("tried alone; omit --deadline" in done.stderr) == is_list
+        assert ("try more GPUs" in done.stderr) != is_list

@@ -18,7 +18,7 @@ from planner.models.base.readable import readable
 from planner.models.gossip_rates.evaluation.constraints import nic_loads, node_loads
 from planner.models.gossip_rates.evaluation.objectives import MAX_SPARSE_NODES, matching_rates
 from planner.models.gossip_rates.evaluation.slow_links import edge_names
-from planner.models.gossip_rates.input.columns import NO_LIMIT
+from planner.models.gossip_rates.input.columns import NO_LIMIT, edge_columns, merge_parallel
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
@@ -76,7 +76,9 @@ def explain(
     # A cut that names the rate behind it says more than the limits, which most plans reach.
     cut = _fiedler_cut(instance, rate, used, vector)
     reasons = [*reasons, *cut] if cut[0].constraint == "topology" else [*cut, *reasons]
-    return [reason for reason in reasons if reason is not None]
+
+    # A cap that the user gave a link comes first, since no faster exchange lifts it.
+    return sorted(filter(None, reasons), key=lambda each: not each.constraint.endswith("max_rate"))
 
 
 def _longest_round(instance: GossipRates, weight: FloatArray) -> list[Reason]:
@@ -152,9 +154,16 @@ def _edges_at_limit(instance: GossipRates, rate: FloatArray) -> Reason | None:
         return None
 
     # `budget.link` limits every edge to one exchange at a time.
+    field = "budget.link" if instance.budget.link else "topology"
+    listed = getattr(instance.topology, "edges", ())
+    if listed and instance.overlay == "given":
+        index = merge_parallel(*edge_columns(instance), by_rate=False)[saturated[0]]
+        if listed[index].max_rate == view.max_rate[saturated[0]]:
+            field = f"topology.edges[{index}].max_rate"
+
     return Reason(
         code="binding-edge",
-        constraint="budget.link" if instance.budget.link else "topology",
+        constraint=field,
         where=_listed(edge_names(instance, saturated)),
         message="These links are at their maximum rate.",
     )

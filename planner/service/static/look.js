@@ -44,7 +44,7 @@ export function Look({ job, path, request, draft, points, view: { data, error },
       <${Trouble} error=${error ?? summary.error ?? before.error} />
       ${view && !outline && job.status in REASONS && html`<${Reasons} job=${job} view=${view} />`}
       <div class="buttons">
-        ${mainExport && html`<${Launch} path=${path} launch=${mainExport} options=${view?.export_options} />`}
+        ${mainExport && html`<${Launch} path=${path} launch=${mainExport} />`}
         ${Object.entries(view?.companion_exports ?? {}).map((each) => html`<${Launch} path=${path} launch=${each} />`)}
         <button class="narrow" onClick=${() => document.querySelector(".change :is(input, select)")?.focus()}>Change a value</button>
         <a class="button" href="v1/${path}/report" target="_blank">Open the report</a>
@@ -110,13 +110,13 @@ function Plan({ view }) {
 const Proof = ({ view }) =>
   html`<h3>Proof</h3><p class="proof">${words(capital(view.answer.proof[0][1]))}</p>`;
 
-function Launch({ path, launch: [format, file, isExample], options }) {
+function Launch({ path, launch: [format, file, isExample] }) {
   const { run, error, isBusy } = useAction();
   const [notes, setNotes] = useState([]);
   // The commands in their headers have these names, and a module's name has no further dots.
   const name = format === "trl" ? "trl.yaml" : file.endsWith(".py") ? file : undefined;
   const suffix = file.match(/\.\w+$/)?.[0] ?? "";
-  const query = Object.entries(isExample ? { example: true } : options ?? {}).map(([key, value]) => `&option=${key}=${value}`).join("");
+  const query = isExample ? "&option=example=true" : "";
   const save = async () => setNotes(await download(`${path}/exports/${format}?suffix=${suffix}${query}`, name));
   return html`<button class="primary" aria-busy=${!!isBusy} onClick=${() => run(save)}>Download the ${format in LAUNCHERS ? `${LAUNCHERS[format]} launch file` : `${format} ${isExample ? "example" : "export"}`}</button>
     ${(error || notes.length > 0) && html`<div class="below"><${Trouble} error=${error} /><${Notes} list=${notes} /></div>`}`;
