@@ -123,7 +123,8 @@ def test_the_readme_starts_from_the_wheel(site: Path, tmp_path: Path) -> None:
     """Its training commands work outside the checkout, and so does an example with a data file."""
     blocks = BLOCK.finditer((ROOT / "README.md").read_text(encoding="utf-8"))
     shell = "".join(block["body"] for block in blocks if block["language"] == "sh")
-    *_, (train, _), (trials, _), _, (export, _) = planner_commands(shell)
+    last_use = {arguments[0]: arguments for arguments, _ in planner_commands(shell)}
+    train, trials, export = (last_use[name] for name in ("train", "trials", "export"))
     # `tests/docs` runs the whole search.
     train += [*NARROW_FLAGS, "--set=search.tensor=8", "--set=search.pipeline=4"]
     measured = ["measured", "trials", "1=150s"]  # The narrow search has a single layout.
