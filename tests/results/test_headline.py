@@ -147,7 +147,7 @@ def test_mixed_gpus_are_compared_with_the_faster_pool_alone():
     alone = pl.train("llama-3-70b", gpus="H100:64", **job).result
     assert f"{alone.value / mixed.value:.1f}x faster than the best pool alone." in mixed.headline
     assert mixed.performance.baseline.value == pytest.approx(alone.performance.figure.value)
-    assert "than" not in alone.headline
+    assert alone.headline.endswith("faster than the best even layer split.")
 
 
 def test_project_is_compared_with_unlimited_resources():
