@@ -186,14 +186,13 @@ def _solve_milp(state: GraphState, run: Run) -> bool:
     """Submit the MILP's routing and bound; return whether it finished before any limit."""
     from planner.solvers.engines.pulp_engine import solve_pulp
 
-    backend = str(state.run.options.get("backend", "highs"))
     classes = group_flows(state.flows)
     program = build_graph_ilp(state.network, classes, state.bound, state.flows.pins)
     hint = hint_of(program, state.single_paths)
     options = {}
     if state.is_nearly_closed:
         options["mip_max_nodes"] = BRIEF_MILP_WORK // len(program.problem.variables())
-    outcome = solve_pulp(program.problem, run=run, backend=backend, hint=hint, options=options)
+    outcome = solve_pulp(program.problem, run=run, hint=hint, options=options)
 
     state.record(outcome)
     if outcome.values is not None:
@@ -202,7 +201,7 @@ def _solve_milp(state: GraphState, run: Run) -> bool:
         _improve_and_submit(state, routing)
     if outcome.bound is not None:
         # The MILP measures utilisation in units of `program.reference`.
-        state.submit_milp_bound(outcome.bound * program.reference, backend)
+        state.submit_milp_bound(outcome.bound * program.reference, outcome.backend)
     return outcome.stopped_by is None
 
 

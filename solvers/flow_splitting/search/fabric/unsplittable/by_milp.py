@@ -39,17 +39,16 @@ def solve_by_milp(state: FabricState) -> None:
     """Solve the MILP of one step from its best solution, and submit the result and the bound."""
     from planner.solvers.engines.pulp_engine import solve_pulp
 
-    backend = str(state.run.options.get("backend", "highs"))
     program = build_fabric_ilp(group_flows(state.flows), state.fabric, state.bound)
     hint = _hint(program, state.best)
-    outcome = solve_pulp(program.problem, run=state.run, backend=backend, hint=hint)
+    outcome = solve_pulp(program.problem, run=state.run, hint=hint)
 
     state.record(outcome)
     if outcome.values is not None:
         state.submit_subflows(subflows_of_ilp(program))
     if outcome.bound is not None:
         # The program measures time in units of `reference`.
-        state.submit_milp_bound(outcome.bound * program.reference, backend)
+        state.submit_milp_bound(outcome.bound * program.reference, outcome.backend)
 
 
 def _hint(program: FabricIlp, subflows: Routed) -> dict[str, float]:
