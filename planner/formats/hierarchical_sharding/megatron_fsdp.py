@@ -82,6 +82,10 @@ def write(
         "# The same plan in Megatron-LM:",
         *(f"#   {flag}" for flag in flags),
     ]
+    if stage == 3 and outer == "optim":
+        settings.append("# Megatron-LM gathers across replicas twice per step, and this file once,")
+        settings.append("# so the expected time above does not hold for these flags.")
+
     # The head defines `GATHERED`, `REDUCED` and `checkpoint_layers`, which `_CODE` uses.
     text = frameworks.python_head("megatron-fsdp", result, instance, chosen, _IMPORTS)
     return write_file(path, text + "\n".join(settings) + _CODE)

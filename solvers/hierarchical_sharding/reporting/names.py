@@ -7,8 +7,10 @@ those that the plan's layers use.
 """
 
 import math
+from collections.abc import Sequence
 
-from planner.models.hierarchical_sharding.plan import Sharding
+from planner.models.hierarchical_sharding.frameworks.rules import sent_bits
+from planner.models.hierarchical_sharding.plan import Sharding, Share
 from planner.models.hierarchical_sharding.reporting.levels import device_count, group_words
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.headline import joined
@@ -66,6 +68,18 @@ def decision_words(view: View, shardings: set[Sharding]) -> str:
 
     decision = "Shard " + ", ".join(f"{joined(names)} {group}" for group, names in by_group.items())
     return decision if sharding.secondary == sharding.parameters else f"{decision}, with hpZ"
+
+
+def quantisation_words(view: View, shares: Sequence[Share]) -> str:
+    """Return what a plan sends in under 16 bits, as in `4-bit gradients and 8-bit weights`."""
+    fanouts = {layer.name: layer.fanout for layer in view.layers}
+    phrases = set()
+    for share in shares:
+        for collective, bits in sent_bits(fanouts[share.layer], share.sharding).items():
+            state = "gradients" if collective in ("gradients", "sync") else "weights"
+            if bits < 16:
+                phrases.add(f"{bits}-bit {state}")
+    return joined(sorted(phrases)) if phrases else ""
 
 
 def short_label(view: View, shardings: set[Sharding]) -> str:
