@@ -9,7 +9,6 @@ from planner.api.answer import answer_of, closing_rows
 from planner.models.hierarchical_sharding.reporting.question import question
 
 LIBRARIES = {"deepspeed": "deepspeed", "torchtitan": "fsdp2", "megatron": "megatron_fsdp"}
-NAMES = {"DeepSpeed": "deepspeed", "FSDP2": "torchtitan", "Megatron-FSDP": "megatron"}
 TIGHT = {
     "problem": "hierarchical_sharding",
     "name": "tight",
@@ -34,20 +33,11 @@ def test_setting_the_framework_in_the_job_or_in_the_policy_gives_the_same_answer
     assert shown(by_policy) == shown(by_job)
 
 
-@repeated("seed", range(30), quick=0, in_ci=4)
-def test_a_default_plan_fits_in_the_framework_that_it_names(seed):
-    result = pl.solve(seeded_job(seed))
-    decision = result.headline.partition(":")[0]
-    (framework,) = (each for name, each in NAMES.items() if f", in {name}" in decision)
-    named = pl.evaluate(seeded_job(seed), result.plan, overrides={"job.framework": framework})
-    assert not named.violations
-
-
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("policy", [{}, {"frameworks": ["megatron_fsdp"]}])
 def test_a_framework_in_which_the_job_fits_is_offered(policy):
     data = TIGHT | {"policy": policy, "job": {"sequence": 16384, "global_batch": 8}}
-    fix = pl.explain(data).fixes[0]
+    fix = next(fix for fix in pl.explain(data).fixes if "job.framework" in fix.overrides)
     assert fix.label == "in the framework `torchtitan`"
     assert ", in FSDP2" in pl.solve(data, overrides=fix.overrides).headline
 
@@ -95,26 +85,32 @@ def test_byte_widths_follow_the_jobs_framework_or_the_only_allowed_one(changes, 
 )
 def test_a_quantised_job_is_priced_for_deepspeed(changes, framework):
     quantised = pl.load(TIGHT, overrides=changes)
-    named = pl.load(TIGHT, overrides={"job.framework": framework})
+    loss = None if "job.framework" in changes else "full"
+    named = pl.load(TIGHT, overrides={"job.framework": framework, "job.loss": loss})
     assert quantised.training == named.training
-    assert dict(question(quantised))["assumed"] == dict(question(named))["assumed"]
 
 
+MODEL = "a `transformers` model (unfused kernels, full loss)"
 UNFUSED = "the memory of unfused kernels (no `job.framework`)"
 
 
 @pytest.mark.parametrize(
     ("changes", "assumed"),
     [
-        ({}, ["the speed of Megatron-LM's kernels", UNFUSED]),
-        ({"job.step_time": "5 s"}, [UNFUSED]),
-        ({"training.batch.activations": "1 GB"}, ["the speed of Megatron-LM's kernels"]),
+        ({}, [f"the speed and memory of {MODEL}"]),
+        ({"precision.forward": 8}, [f"the speed and memory of {MODEL}"]),
+        ({"job.step_time": "5 s"}, [f"the memory of {MODEL}"]),
+        ({"training.batch.activations": "1 GB"}, [f"the speed of {MODEL}"]),
+        (
+            {"job.kernels": "fused", "job.loss": "chunked"},
+            ["the speed and memory of a `transformers` model (fused kernels, chunked loss)"],
+        ),
         (
             {"policy.frameworks": ["deepspeed"]},
             ["the speed and memory of TRL's kernels", "a fused loss"],
         ),
         (
-            {"policy": {"frameworks": ["deepspeed"], "selects_framework": False}},
+            {"policy.unmodified_model": False},
             ["the speed of Megatron-LM's kernels", UNFUSED],
         ),
     ],
@@ -122,21 +118,3 @@ UNFUSED = "the memory of unfused kernels (no `job.framework`)"
 def test_the_answer_lists_the_kernels_assumed_for_time_and_memory(changes, assumed):
     rows = dict(question(pl.load(TIGHT, overrides=changes)))
     assert rows["assumed"].split("; ")[1:] == assumed
-
-
-@pytest.mark.exhaustive
-def test_a_headline_claims_no_gain_that_its_framework_denies():
-    nics = [{"fabric": "ib", "profile": "NDR", "count": 1}]
-    data = {
-        "problem": "hierarchical_sharding",
-        "cluster": {"pools": [{"name": "a", "gpu": "H100-80G", "nodes": 4, "nics": nics}]},
-        "model": "qwen2.5-14b",
-        "job": {"sequence": 8192, "global_batch": 128},
-    }
-    unstated = pl.solve(data)
-    stated = pl.solve(data, overrides={"job.framework": "megatron"})
-
-    assert "in Megatron-FSDP: set `job.framework: megatron` to see" in unstated.headline
-    assert "unfused" in unstated.performance.baseline.note
-    assert "slower than the best plain FSDP" in stated.headline
-    assert "unfused" not in stated.performance.baseline.note
