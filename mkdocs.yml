@@ -50,7 +50,6 @@ nav:
       - docs/guides/importing_fabrics.md
       - docs/guides/path_pinning.md
       - docs/guides/quantum_memories.md
-      - docs/guides/rules_of_thumb.md
       - docs/guides/web_service.md
       - docs/guides/operating_the_service.md
       - docs/guides/upgrading.md
@@ -68,6 +67,7 @@ nav:
       - docs/reference/models.md
       - docs/reference/file_formats.md
       - docs/reference/error_codes.md
+      - docs/reference/former_behaviour.md
       - instances/README.md
       - Fields by problem:
           - entanglement_scheduling: docs/reference/problems/entanglement_scheduling.md
@@ -100,6 +100,7 @@ nav:
       - docs/problems/rcpsp.md
       - docs/problems/job_scheduling.md
       - docs/problems/passing_order.md
+      - docs/guides/rules_of_thumb.md
       - Fields by problem:
           - operator_sharding: docs/reference/problems/operator_sharding.md
           - rank_placement: docs/reference/problems/rank_placement.md

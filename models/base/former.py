@@ -1,6 +1,6 @@
 """Marks the fields that only restore the behaviour of an earlier release, or have no effect.
 
-They load like other fields, but only the JSON Schemas and the page on upgrading list them.
+They load like other fields, but only the JSON Schemas and the page on former behaviour list them.
 """
 
 from typing import Annotated, TypeVar

@@ -27,13 +27,14 @@ def test_deprecated_fields_are_left_out(generated: dict[Path, str]) -> None:
     page = made["expert_placement.md"]
     assert "- `held_back` (" in page
     assert "- `risk` (" not in page
-    assert "| `workload.risk` | " in made["upgrading.md"]
+    assert "| `workload.risk` | " in made["former_behaviour.md"]
 
 
-def test_only_the_upgrade_page_lists_compatibility_switches(generated: dict[Path, str]) -> None:
+def test_only_one_page_lists_compatibility_switches(generated: dict[Path, str]) -> None:
     manual = {path.name: text for path, text in generated.items() if path.suffix == ".md"}
     for name in ("even_shards", "shared_ring_nics", "ring_detours", "unvalidated"):
-        assert [page for page, text in manual.items() if f"{name}`" in text] == ["upgrading.md"]
+        listing = [page for page, text in manual.items() if f"{name}`" in text]
+        assert listing == ["former_behaviour.md"]
 
 
 @pytest.mark.exhaustive

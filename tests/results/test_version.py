@@ -22,12 +22,12 @@ def test_the_source_the_package_and_the_changelog_name_one_version():
     assert pl.__version__ == project["version"] == sections[0]
 
 
-def test_the_opening_of_the_changelog_and_each_release_lead_to_the_upgrade_steps():
+def test_the_changelog_leads_to_the_upgrade_guide_and_each_release_says_what_to_do():
     """`planner verify` sends the users of other versions to the changelog."""
     opening, *releases = (ROOT / "CHANGELOG.md").read_text("utf-8").split("\n## ")
     assert "(docs/guides/upgrading.md)" in opening
     for release in releases:
-        assert "(docs/guides/upgrading.md#" in release, release.splitlines()[0]
+        assert "| if you have | what was wrong | do |" in release, release.splitlines()[0]
 
 
 def test_a_result_and_its_report_name_the_build(solved, tmp_path):
