@@ -24,10 +24,10 @@ from planner.api.running import VERIFICATION_SHARE, Finished
 from planner.api.stages import Stage, best_of, sign_of, strength
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import BackendError, CapabilityError
+from planner.models.base.gains import gain_text
 from planner.models.base.instance import Instance
 from planner.results.assessment import CLOSED, relative_gap
 from planner.results.recompute import Findings, check_answer
-from planner.results.shown import percent
 from planner.solvers.contract import (
     Answer,
     Budget,
@@ -79,9 +79,7 @@ def _better_plan(before: Stage, after: Stage) -> str:
     gain = relative_gap(new.objective.value, old.objective.value)
     if gain is None or gain <= CLOSED:  # The gain is undefined, or too small to quote.
         return "a better plan"
-    if gain < 1:
-        return f"a plan {percent(gain)} better"
-    return f"a plan {1 + gain:.1f}x better"
+    return f"a plan {gain_text(1 + gain)} better"
 
 
 class Stages:

@@ -12,6 +12,7 @@ from typing import cast
 import numpy as np
 from matplotlib.axes import Axes
 
+from planner.models.base.gains import gain_text
 from planner.models.base.quantities import MEMORY
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.reporting.levels import unit_names
@@ -90,8 +91,8 @@ def pareto(view: View, front: Sequence[Candidate], chosen: charts.Point | None) 
         smaller_plans = sum(candidate.memory < chosen_memory for candidate in front)
         first_row = max(smaller_plans - ROWS_BEFORE_PLAN, 0)
         if fastest.time < chosen_time * (1 - TIE_RTOL):
-            saving = text(1 - fastest.time / chosen_time, SHARE)
-            conclusion = f", and takes {saving} less time than this plan."
+            gain = gain_text(chosen_time / fastest.time)
+            conclusion = f", and is {gain} faster than this plan."
 
     needed = text(fastest.memory, MEMORY)
     caption = f"The fastest uniform plan needs {needed} per {device}{conclusion}"

@@ -8,9 +8,9 @@ A problem may supply its own `wording` for some of these phrases.
 
 import math
 
+from planner.models.base.gains import FACTOR_FROM
 from planner.models.base.rounding import CONTINUOUS
 from planner.results import shown
-from planner.results.gain import FACTOR_FROM
 from planner.results.performance import headline_parts
 from planner.results.records import ResultRecord
 from planner.results.wording import NO_BOUND, reported_by, scope_words

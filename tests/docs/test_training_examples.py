@@ -39,7 +39,7 @@ def test_ordered_nodes_need_half_the_spines_and_get_routes_and_a_launch_script()
     planner("solve job.yaml -o unordered.json")
     planner("export rank-placement unordered.json -o order.yaml")
     assert planner("solve order.yaml -o order.json").startswith(
-        "Use the 64 nodes in this order: 403 ms of modelled communication per step, 1.2x"
+        "Use the 64 nodes in this order: 403 ms of modelled communication per step, 24 %"
     )
     planner("export slurm-hostfile order.json --option tasks_per_node=1 -o nodes.txt")
 

@@ -54,7 +54,7 @@ def test_ecmp_is_recommended_where_it_beats_routes_per_target():
         pl.new("flow_splitting"), "pinned", overrides={"cluster.fabrics.eth.spines": 7}
     )
     assert result.headline.startswith("Set `NCCL_IB_QPS_PER_CONNECTION=16` instead of pinning")
-    assert result.headline.endswith("the plan is 1.3x slower.")
+    assert result.headline.endswith("the plan is 20 % slower.")
     assert "best possible 167 GB/s 11.9 ms verified, with one next hop per target" in said(result)
 
 

@@ -51,7 +51,7 @@ def test_the_startup_of_each_algorithm_is_independent_of_routing(collective, exp
 def test_the_gain_on_a_small_message_counts_the_startup():
     result = pl.solve(template(operation="all_gather", size="64 MiB"))
     answer = said(result)
-    assert "1.2x faster" in result.headline
+    assert "18 % faster" in result.headline
     assert "this plan 108 GB/s 617 us optimal best possible 108 GB/s 617 us" in answer
     assert "tuned ECMP 91.8 GB/s 725 us" in answer
     assert "947 us 1 queue pair" in answer

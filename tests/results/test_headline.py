@@ -101,7 +101,7 @@ def gain_words(parts, own, sense):
     [
         (5.0, "min", FASTER, "2.0x faster than X"),
         (9.5, "min", FASTER, "5.3 % faster than X"),
-        (13.0, "min", FASTER, "1.3x slower than X"),
+        (13.0, "min", FASTER, "23 % slower than X"),
         (7.0, "min", LESS, "30 % less than X"),
         (0.0, "min", LESS, "less than X"),
         (8.0, "max", HIGHER, "20 % lower than X"),
@@ -145,7 +145,8 @@ def test_mixed_gpus_are_compared_with_the_faster_pool_alone():
     assert "mixing" not in str(summary)
     mixed = summary.result
     alone = pl.train("llama-3-70b", gpus="H100:64", **job).result
-    assert f"{alone.value / mixed.value:.1f}x faster than the best pool alone." in mixed.headline
+    percent = 100 * (alone.value / mixed.value - 1)
+    assert f"{percent:.0f} % faster than the best pool alone." in mixed.headline
     assert mixed.performance.baseline.value == pytest.approx(alone.performance.figure.value)
     assert alone.headline.endswith("faster than the best even layer split.")
 
@@ -213,7 +214,7 @@ def test_names_stay_text_and_views_lead_with_the_headline(tmp_path):
     headline = result.headline
     assert (
         headline
-        == f"Split after `{name}`: latency 44 ms, 1.9x faster than all on the device (84 ms)."
+        == f"Split after `{name}`: latency 44 ms, 91 % faster than all on the device (84 ms)."
     )
     told = pl.explain(result)
     assert " ".join(str(told).split()).startswith(headline)

@@ -186,8 +186,8 @@ def test_a_nearby_batch_is_suggested_without_idle_gpus():
     prime, even = on(31), on(32)
     assert prime.result.metrics["idle_gpus"] == 0
     gain = 32 / even.result.value / (31 / prime.result.value) - 1
-    said = re.fullmatch(r"`--batch 32` gives (\d+) % more samples per second.", prime.idle)
-    assert int(said[1]) == pytest.approx(100 * gain, abs=2.5)
+    said = re.fullmatch(r"`--batch 32` gives ([\d.]+) % more samples per second.", prime.idle)
+    assert float(said[1]) == pytest.approx(100 * gain, abs=2.5)
     assert even.idle is None
 
 

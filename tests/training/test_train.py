@@ -185,8 +185,8 @@ def test_mixed_gpus_are_compared_with_the_fastest_alone(summary):
         return pl.train("gpt2-xl", gpus, batch=64, sequence=1024, overrides=NARROW_OVERRIDES)
 
     mixed, alone = on("A100-40G:2,V100-32G:2"), on("A100-40G:2")
-    gain = round(100 * (alone.result.value / mixed.result.value - 1))
-    assert mixed.mixing.startswith(f"{gain} % more throughput")
+    gain = 100 * (alone.result.value / mixed.result.value - 1)
+    assert mixed.mixing.startswith(f"{gain:.2g} % more throughput")
     assert mixed.mixing.endswith("the 2 A100-40G alone.")
     assert summary.mixing is None
     for run, lacks_bf16 in ((mixed, True), (alone, False)):

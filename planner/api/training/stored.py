@@ -27,11 +27,11 @@ from planner.loading.changes.written import refitted_fields, unabridged
 from planner.loading.shared.gpus import read_gpus
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError, StoppedError
+from planner.models.base.gains import NEGLIGIBLE
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.assessment import matches
-from planner.results.gain import NEGLIGIBLE
 from planner.results.result import Result
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.alternatives import SIMPLICITY_MARGIN

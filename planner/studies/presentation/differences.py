@@ -12,6 +12,7 @@ from typing import Any
 
 from planner.loading.documents.document import Document
 from planner.models.base.errors import refuse
+from planner.models.base.gains import signed_gain
 from planner.results import shown
 from planner.studies.definition.cases import resolved
 from planner.studies.presentation import ranking
@@ -112,10 +113,7 @@ def with_change(table: CaseTable, sheet: Sheet, series: Series) -> Sheet:
 
     def words(case: int) -> str:
         share = relative.values[case]
-        if share is None:
-            return ""
-        percent = round(100 * share)
-        return f"{percent:+,} %" if percent else "0 %"
+        return "" if share is None else signed_gain(1 + share)
 
     columns = list(sheet.columns)
     columns.insert(names.index(series.name) + 1, replace(relative, words=words))

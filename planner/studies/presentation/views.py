@@ -4,7 +4,7 @@ They show a pivot, the best cases, a Pareto front, the differences from a refere
 without an answer. Each function selects the rows, and `with_answers` adds the usual columns:
 
     case    spines    bus bandwidth (GB/s)    tuned ECMP (GB/s)    gain
-    0       4         167                     138                  1.21x
+    0       4         167                     138                  +21 %
 """
 
 import math

@@ -1,5 +1,6 @@
 """The phrases that the headlines for load and for traffic share."""
 
+from planner.models.base.gains import gain_text
 from planner.models.base.readable import counted
 from planner.models.expert_placement.view import View
 from planner.solvers.headline import FASTER, Outcome
@@ -42,9 +43,6 @@ def versus(value: float, reference: float) -> str:
         return "level with"
 
     direction = "lower" if value < reference else "higher"
-    if not reference:
+    if not (value and reference):
         return f"{direction} than"
-
-    # Round to two digits, and format again so that 120 is not printed as 1.2e+02.
-    percent = float(f"{100 * abs(value / reference - 1):.2g}")
-    return f"{percent:g} % {direction} than"
+    return f"{gain_text(value / reference)} {direction} than"

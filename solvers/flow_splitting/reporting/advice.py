@@ -13,6 +13,7 @@ ECMP.
 
 from dataclasses import replace
 
+from planner.models.base.gains import gain_text
 from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.evaluation.warnings import FULL_UTILISATION
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -65,7 +66,7 @@ def with_advice(
     winner = max(jobs, key=lambda job: job.gain, default=None)
     if is_about_as_fast and winner is not None and winner.gain >= NEGLIGIBLE_RATIO:
         deciding_gain = winner.gain
-        faster = f"{deciding_gain:.1f}x faster than with {summary.baselines[0].name}"
+        faster = f"{gain_text(deciding_gain)} faster than with {summary.baselines[0].name}"
         summary = replace(summary, reason=f"the job `{winner.name}` is {faster}")
 
     # The user's own pins always justify the plan, since ECMP cannot keep them.
@@ -168,7 +169,7 @@ def _with_slower_jobs(instance: FlowSplitting, summary: Headline, jobs: list[Job
     if worst.gain * NEGLIGIBLE_RATIO > 1:
         return summary
 
-    longer = f"{100 * (1 / worst.gain - 1):.0f} % longer than with {summary.baselines[0].name}"
+    longer = f"{gain_text(1 / worst.gain)} longer than with {summary.baselines[0].name}"
     remark = f"With this plan, the job `{worst.name}` takes {longer}."
     if len(losers) > 1:
         remark = f"This plan slows {len(losers):,} jobs. At worst, `{worst.name}` takes {longer}."

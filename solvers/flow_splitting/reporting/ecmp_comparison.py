@@ -13,6 +13,7 @@ then `summary.compared`, and that of a baseline is its `figure`.
 
 from dataclasses import replace
 
+from planner.models.base.gains import gain_text
 from planner.models.base.readable import Aside, counted
 from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -150,4 +151,4 @@ def _as_tuned_ecmp(
         return replace(summary, reason="the plan needs no routes")
 
     remark = f"Default ECMP has 1 queue pair, and takes {format_time(instance, default_time)}."
-    return replace(summary, reason=f"{gain:.1f}x faster than default ECMP", remark=remark)
+    return replace(summary, reason=f"{gain_text(gain)} faster than default ECMP", remark=remark)

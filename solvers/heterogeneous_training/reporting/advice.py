@@ -8,6 +8,7 @@ throughputs. `seconds` is always the iteration time of the given plan.
 is over.
 """
 
+from planner.models.base.gains import gain_text
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.descriptions.shipped import lacks_bf16
@@ -57,10 +58,10 @@ def mixing_advice(
     if time_alone is None:
         return f"No plan was found on the {gpus}."
 
-    gain = time_alone / seconds - 1
-    if gain < 0:
-        return f"The {gpus} give {100 * (seconds / time_alone - 1):.0f} % more throughput."
-    return f"{100 * gain:.0f} % more throughput than the best plan found on the {gpus}."
+    if time_alone < seconds:
+        return f"The {gpus} give {gain_text(seconds / time_alone)} more throughput."
+    gain = gain_text(time_alone / seconds)
+    return f"{gain} more throughput than the best plan found on the {gpus}."
 
 
 def _time_on(instance: HeterogeneousTraining, pools: frozenset[int], run: Run) -> float | None:
@@ -140,7 +141,7 @@ def batch_advice(
 
         still_idle = sum(idle_gpus(modified, search.solution).values())
         gain = batch / search.objective / samples_per_second - 1
-        faster = f"gives {100 * gain:.0f} % more samples per second."
+        faster = f"gives {gain_text(1 + gain)} more samples per second."
         if still_idle < idle:
             used = f"{view.gpus - still_idle:,}" if still_idle else "all"
             return f"{idle_sentence} `{field}{batch}` uses {used} and {faster}"

@@ -208,7 +208,7 @@ def test_cases_are_not_ranked_across_an_incomparable_axis():
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, rows, ["racks"])
     assert headline(answer) == "With 3 racks, score is 400 (A) and 300 (B)."
     assert notes(answer)[0].endswith("400 (3 racks), but these cases are not comparable.")
-    assert cells(answer.cases(), "change") == ["", "", "+100 %", ""]
+    assert cells(answer.cases(), "change") == ["", "", "2.0x", ""]
     assert cells(answer.against(0), "change").count("not comparable") == 2
 
 

@@ -19,6 +19,7 @@ from planner.api.training.summary.words import (
     partition_words,
     tokens_per_second,
 )
+from planner.models.base.gains import signed_gain
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.measured_plans import measured_plans
@@ -114,7 +115,7 @@ def _cells(
     """Return the throughput of a plan, its gain over the result's, its memory and its layout."""
     speedup = cast("float", result.value) / seconds
     rate = tokens_per_second(result, speedup)
-    gain = "" if plan == result.plan else f"{100 * (speedup - 1):+z.1f} %"
+    gain = "" if plan == result.plan else signed_gain(speedup)
 
     # The bytes per GPU in the stage that needs most; the step's timing need not be simulated.
     iteration = Iteration(view, plan, simulate=False)

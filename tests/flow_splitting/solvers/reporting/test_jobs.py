@@ -51,7 +51,7 @@ def test_a_short_job_decides_the_routes_the_queue_pairs_and_the_advice(routes):
     fullest_bin = np.random.default_rng(0).multinomial(64, [0.25] * 4, 10_000).max(axis=1).mean()
     assert tuning.job_times == pytest.approx([100, fullest_bin / 16], rel=0.06)
     assert not result.performance.baseline.is_advised
-    assert "the job `short` is 1.3x faster than with tuned ECMP" in result.headline
+    assert re.search(r"the job `short` is (28|30) % faster than with tuned ECMP", result.headline)
     assert f"{tuning.job_times[1]:.2f} s with" in dict(answer_of(result).metrics)["job short"]
 
 
@@ -224,6 +224,6 @@ def test_a_slowdown_is_relative_to_the_job_alone():
     """Both jobs send from one NIC: the short one gets half of it until it ends."""
     result = pl.solve(load(job("long", 4, (0, 8)), job("short", 1, (0, 9))))
     assert dict(pl.explain(result).details)["sharing"] == (
-        "Compared with its transfer alone on the same paths, `long` takes 1.25x as long and "
-        "`short` takes 2.00x as long."
+        "Compared with its transfer alone on the same paths, `long` takes 25 % longer and "
+        "`short` takes 2.0x longer."
     )
