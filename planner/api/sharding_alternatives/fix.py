@@ -16,6 +16,8 @@ class Fix(Record):
     """The new values by path, for `overrides=` or `--set`; none if only `command` applies."""
     command: str | None = None
     """The same question as a `planner train` command, where it has that form."""
+    changes_training: bool = False
+    """Whether the trained model differs, beyond the order of rounding."""
 
     @property
     def usage(self) -> str:
