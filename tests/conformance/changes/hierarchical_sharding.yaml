@@ -19,6 +19,8 @@
 - {set: {job.flash_attention: false}, objective: rises}
 - {set: {job.overlap_gradients: false}, objective: rises}
 - {set: {job.step_time: 30 s}, objective: rises}
+- {set: {job.kernels: fused}, objective: falls}
+- {set: {job.loss: in_place}, objective: falls}
 - {set: {job.framework: megatron}, metric: memory_activations, objective: falls}
 - {set: {job.framework: torchtitan}, objective: differs}
 - {set: {job.framework: deepspeed}, objective: differs}
