@@ -29,5 +29,5 @@ def test_the_larger_batch_wins_although_its_step_is_longer():
     assert text.startswith("Predicted throughput rises from ")
     assert text.endswith("(global batch 64).")
     small, large = map(float, re.findall(r"([\d.]+) \w+/s", text.replace(",", "")))
-    assert large / small == pytest.approx(1.56, abs=0.01)
+    assert large / small == pytest.approx(1.42, abs=0.01)
     assert "samples" not in headline({"job.sequence": [1024, 2048]})

@@ -62,6 +62,7 @@ def test_mixed_plans_need_another_overlap():
 
 def test_a_larger_micro_batch_takes_the_time_that_train_predicts():
     small = LLAMA | {"model": "qwen3-0.6b", "job": {"sequence": 256, "global_batch": 64 * 32}}
+    small["job"]["framework"] = "megatron"
     at_once = pl.load(small).view.schedules[0]
     search = dict.fromkeys(("tensor", "pipeline", "context"), 1) | {"data": 64, "micro_batch": 32}
     search |= {"recompute": "none", "sharding": "optimizer"}

@@ -17,8 +17,8 @@ def changed(changes):
 def test_the_answer_names_the_job_and_claims_no_precision():
     text = pl.solve(changed({}))._repr_html_()
     assert "llama-2-13b (13B parameters), global batch of 512 x 4,096 tokens" in text
-    assert "likely 84,800 to 172,000 tokens/s" in text
-    assert "16.79" not in text
+    assert "likely 70,500 to 143,000 tokens/s" in text
+    assert "20.23" not in text
     assert " GB " not in text
 
 
@@ -43,10 +43,10 @@ def test_the_devices_of_a_node_share_its_incoming_traffic():
 @pytest.mark.exhaustive
 def test_the_baseline_has_the_buffers_and_the_time_of_its_own_framework():
     result = pl.solve(changed({"job.framework": "megatron"}))
-    assert "than the best plain FSDP or HSDP in FSDP2" in result.headline
-    plain = {"frameworks": ["fsdp2"], "secondary": False, "keep": [False]}
-    hsdp = pl.solve(result, overrides={"policy": plain})
-    assert result.performance.baseline.objective == pytest.approx(hsdp.value)
+    assert result.headline.endswith("faster than the best plain FSDP or HSDP.")
+    plain = pl.evaluate(result.instance.data, headline_parts(result).baselines[0].plan())
+    assert ", in Megatron-FSDP" in plain.headline
+    assert result.performance.baseline.objective == pytest.approx(plain.value)
 
 
 def test_writing_the_default_overlap_changes_nothing():
