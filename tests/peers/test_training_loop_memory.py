@@ -70,5 +70,4 @@ def test_peak_memory(run_worker, monkeypatch, tmp_path, export):
         path.stem: int(Path(f"{path}.measured").read_text()) / size
         for path, size in predicted.items()
     }
-    print(ratios)
     assert all(0.75 <= ratio <= 1 for ratio in ratios.values()), ratios
