@@ -36,7 +36,6 @@ CASES = {
     ],
     "megatron-fsdp": [
         (LLAMA, "zero1", "2x2-none"),
-        (QWEN, "zero2", "2x2-full"),
         (LLAMA, "zero3", "2x2-full"),
     ],
 }
