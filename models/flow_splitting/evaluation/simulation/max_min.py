@@ -5,7 +5,8 @@ without lowering one that is no larger. `fair_speeds` is exact, and `banded_spee
 approximation for many subflows.
 
 A subflow follows one path. Paths are stored as links[hop, subflow], where a hop is a position on
-the path.
+the path. A subflow gets weight[subflow] fair shares, one for each of its queue pairs. Weights are
+integers, so their sums are exact.
 """
 
 import numpy as np
@@ -22,17 +23,17 @@ def link_sums(links: IntArray, speed: FloatArray, link_count: int) -> FloatArray
     return sums.astype(np.float64, copy=False)
 
 
-def fair_speeds(links: IntArray, capacity: FloatArray) -> FloatArray:
+def fair_speeds(links: IntArray, capacity: FloatArray, weight: FloatArray) -> FloatArray:
     """Return the max-min fair speed of each subflow, given links[hop, subflow] and capacity[link].
 
-    A link's *fair share* is its unassigned capacity divided by its subflows without a speed. A link
-    is a bottleneck if none of these subflows has a smaller fair share elsewhere. Each round
+    A link's *fair share* is its unassigned capacity over the weight of its subflows without a speed.
+    A link is a bottleneck if none of these subflows has a smaller fair share elsewhere. Each round
     saturates all bottlenecks and fixes the speeds of their subflows.
     """
     speed = np.empty(links.shape[1])
     active = np.arange(links.shape[1])  # The subflows without a speed.
     residual = capacity.copy()
-    users = np.bincount(links.ravel(), minlength=len(capacity))  # Active subflows on each link.
+    users = link_sums(links, weight, len(capacity))  # The active weight on each link.
 
     while len(active):
         fair_shares = (residual / np.maximum(users, 1)).take(links)  # [hop, subflow]
@@ -41,33 +42,36 @@ def fair_speeds(links: IntArray, capacity: FloatArray) -> FloatArray:
         # The hops at which a subflow has its smallest share, as flat indices into [hop, subflow].
         limiting_hops = np.flatnonzero(fair_shares <= min_share * SHARE_TIE)
         limiting_links = links.take(limiting_hops)
-        limited_users = np.bincount(limiting_links, minlength=len(capacity))  # [link]
+        limited = limiting_hops % len(active)  # A flat index is hop * len(active) + subflow.
+        limited_users = np.bincount(limiting_links, weight[limited], len(capacity))  # [link]
         is_bottleneck = limited_users == users  # The link limits every one of its subflows.
 
-        # Fix the subflows on bottlenecks. A flat index is hop * len(active) + subflow.
-        bottleneck_hops = limiting_hops[is_bottleneck[limiting_links]]
+        # Fix the subflows on bottlenecks.
         is_fixed = np.zeros(len(active), dtype=bool)
-        is_fixed[bottleneck_hops % len(active)] = True
-        fixed_speed = min_share[is_fixed]
+        is_fixed[limited[is_bottleneck[limiting_links]]] = True
+        fixed_speed = min_share[is_fixed] * weight[is_fixed]
         speed[active[is_fixed]] = fixed_speed
 
         fixed_links = links.compress(is_fixed, axis=1)
         residual -= link_sums(fixed_links, fixed_speed, len(capacity))
-        users -= np.bincount(fixed_links.ravel(), minlength=len(capacity))
+        users -= link_sums(fixed_links, weight[is_fixed], len(capacity))
+        weight = weight[~is_fixed]
         active = active[~is_fixed]
         links = links.compress(~is_fixed, axis=1)
     return speed
 
 
-def banded_speeds(links: IntArray, capacity: FloatArray, band: float) -> FloatArray:
+def banded_speeds(
+    links: IntArray, capacity: FloatArray, weight: FloatArray, band: float
+) -> FloatArray:
     """Approximate `fair_speeds`, with links of nearly equal fair shares saturated together.
 
     A round saturates every link whose fair share is at most `band` (>= 1) times the smallest.
     """
     speed = np.zeros(links.shape[1])  # 0 until a subflow's speed is fixed.
     residual = capacity.copy()
-    users = np.bincount(links.ravel(), minlength=len(capacity))  # Unfixed subflows on each link.
-    subflows_by_link = _SubflowsByLink(links, users)
+    users = link_sums(links, weight, len(capacity))  # The unfixed weight on each link.
+    subflows_by_link = _SubflowsByLink(links, np.bincount(links.ravel(), minlength=len(capacity)))
 
     while True:
         # A link without unfixed subflows has an infinite share, so the loop ends when all have one.
@@ -80,9 +84,9 @@ def banded_speeds(links: IntArray, capacity: FloatArray, band: float) -> FloatAr
         subflows = subflows_by_link.without_speed(saturated, speed)
 
         fixed_links = links.take(subflows, axis=1)  # [hop, subflow]
-        speed[subflows] = fair_share[fixed_links].min(axis=0)
+        speed[subflows] = fair_share[fixed_links].min(axis=0) * weight[subflows]
         np.subtract.at(residual, fixed_links.ravel(), np.tile(speed[subflows], len(links)))
-        np.subtract.at(users, fixed_links.ravel(), 1)
+        np.subtract.at(users, fixed_links.ravel(), np.tile(weight[subflows], len(links)))
     return speed
 
 
@@ -97,7 +101,7 @@ class _SubflowsByLink:
         # `_subflows` lists the subflows link by link. The slice of a link has `_count[link]`
         # entries, and ends before `_end[link]`.
         self._subflows = hops_by_link % subflow_count
-        self._count = count.copy()
+        self._count = count
         self._end = np.cumsum(count)
         self._position_of = np.empty(subflow_count, dtype=np.int64)
 
