@@ -26,7 +26,7 @@ def link_sums(links: IntArray, speed: FloatArray, link_count: int) -> FloatArray
 def fair_speeds(links: IntArray, capacity: FloatArray, weight: FloatArray) -> FloatArray:
     """Return the max-min fair speed of each subflow, given links[hop, subflow] and capacity[link].
 
-    A link's *fair share* is its unassigned capacity over the weight of its subflows without a speed.
+    A link's *fair share* is its unassigned capacity over the weight of its unfixed subflows.
     A link is a bottleneck if none of these subflows has a smaller fair share elsewhere. Each round
     saturates all bottlenecks and fixes the speeds of their subflows.
     """

@@ -8,6 +8,8 @@ reconfigured; it counts as one change. Each *step* of the workload is treated se
 3. A MILP improves the best solution.
 
 A counting argument bounds the number of changes from below, and the search ends where it is met.
+
+Routes per target couple the steps, so `route_repair.py` takes over after the plan from scratch.
 """
 
 from collections.abc import Callable
@@ -23,6 +25,7 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import answer_for, completion_time
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
 from planner.solvers.flow_splitting.search.fabric.stages.state import limited_run
+from planner.solvers.flow_splitting.search.failures.route_repair import repair_routes
 from planner.solvers.flow_splitting.search.failures.step_repair import StepRepair
 
 STAGE_SECONDS = 5.0
@@ -59,6 +62,8 @@ def solve(
         return fresh
     assert view.fabric is not None
     scratch_run.report("new plan", answer=fresh)
+    if view.per_target:
+        return repair_routes(instance, fresh, allowed_slowdown, run)
 
     try:
         if not isinstance(run.previous, FabricPlan):

@@ -14,7 +14,7 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.costs.nic_time import nic_time
-from planner.models.flow_splitting.network.routes import NO_LINK, Routed
+from planner.models.flow_splitting.network.routes import Routed
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP, ExplicitPlan, pinned_part
 from planner.models.flow_splitting.plans.listing import list_subflows
@@ -143,7 +143,8 @@ class _JobBalance:
             best_cost = min(best_cost, cost)
 
             is_on_costly_link = link_cost[self._links()].any(axis=0)
-            for group in search.rng.permutation(self.pinned_groups[is_on_costly_link])[:moves_left]:
+            movers = self.pinned_groups[is_on_costly_link & search.may_move[self.pinned_groups]]
+            for group in search.rng.permutation(movers)[:moves_left]:
                 if search.run.stopping():
                     return
                 self._move(group)
@@ -162,21 +163,13 @@ class _JobBalance:
         load_after = load_before + self.group_load[group]
         added_cost = (self._cost(load_after, rate) - self._cost(load_before, rate)).sum(axis=0)
 
-        # A route is forbidden for any of three reasons. First, one of its links is down.
-        is_down = search.routes.rate[links] == 0
-
-        # Second, a link would take longer than the busiest one did at the start. All bytes of a
-        # link pass before the largest flow of all ends, so its total is the maximum over the jobs.
+        # No link may take longer than the busiest one did at the start. All bytes of a link pass
+        # before the largest flow of all ends, so its total is the maximum over the jobs.
         total_bytes = load_after[..., BYTES_UNTIL_DONE, :].max(axis=-1)
         is_too_slow = total_bytes / rate > self.max_link_time * TIME_SLACK
 
-        # Third, a switch already forwards other groups to this target on another link.
-        # `link_of_switch` is that link for each switch, or `NO_LINK` if the switch is still free.
-        link_of_switch = search.next_hops_of_others(self.route, np.array([group]))[0]
-        required_link = link_of_switch[search.switch_of_link[links]]
-        has_conflict = (required_link != NO_LINK) & (required_link != links)
-
-        added_cost[(is_too_slow | has_conflict | is_down).any(axis=0)] = np.inf
+        (is_barred,) = search.barred_routes(self.route, np.array([group]), links[:, None])
+        added_cost[is_barred | is_too_slow.any(axis=0)] = np.inf
         if np.isfinite(added_cost.min()):
             cheapest_routes = np.flatnonzero(added_cost <= added_cost.min() * TIME_SLACK)
             self.route[group] = search.rng.choice(cheapest_routes)
