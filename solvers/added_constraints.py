@@ -1,0 +1,97 @@
+"""Checks of the constraints that a user adds to a model, in the units in which they are written.
+
+Solvers apply absolute tolerances to a scaled program, which may hide a violation of a row with
+small terms or a large constant. The tolerances here do not change if a row is multiplied by a
+factor. CP-SAT needs no such check, because its arithmetic is exact.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+# Violations that count as rounding errors, relative to the size of a row's terms.
+_INTEGER_TOLERANCE = 1e-12
+_LINEAR_TOLERANCE = 1e-6
+_CONIC_TOLERANCE = 1e-4
+
+# The error of a value near zero. That of a CVXPY variable is relative to its largest entry.
+_LINEAR_NOISE = 1e-8
+_CONIC_NOISE = 2e-6
+
+
+def as_constraint(library: str, row: Any) -> Any:
+    """Return a row that the library accepts; comparing an empty `sum` gives a truth value."""
+    if not isinstance(row, bool | np.bool_) or library == "cpsat":
+        return row
+
+    limit = 1 if row else -1
+    if library == "pulp":
+        import pulp
+
+        return pulp.LpAffineExpression() <= limit
+
+    import cvxpy
+
+    return cvxpy.Constant(0) <= limit
+
+
+def has_variables(library: str, row: Any) -> bool:
+    """Return whether a constraint depends on the solution."""
+    if isinstance(row, bool | np.bool_):
+        return False
+    if library == "pulp":
+        return any(row.values())
+    return bool(row.variables() if library == "cvxpy" else row.vars)
+
+
+def first_violation(library: str, rows: Sequence[Any]) -> tuple[Any, float] | None:
+    """Return the first row that the variables' current values violate, and by how much."""
+    if library == "cpsat":
+        return None
+
+    violation_of = _linear_violation if library == "pulp" else _conic_violation
+    for row in rows:
+        if amount := violation_of(row):
+            return row, amount
+    return None
+
+
+def _linear_violation(row: Any) -> float:
+    """Return by how much a PuLP constraint is violated; 0 within the tolerance."""
+    residual = float(row.constant)
+    tolerance = 0.0
+    for variable, coefficient in row.items():
+        if variable.isInteger():
+            # A plan has the rounded value, and a big-M coefficient magnifies the difference.
+            term = coefficient * round(variable.varValue)
+            tolerance += _INTEGER_TOLERANCE * abs(term)
+        else:
+            term = coefficient * variable.varValue
+            noise = min(abs(term), _LINEAR_NOISE * abs(coefficient))
+            tolerance += _LINEAR_TOLERANCE * abs(term) + noise
+        residual += term
+
+    # PuLP's sense is -1 for `<=`, 1 for `>=` and 0 for an equation.
+    amount = -row.sense * residual if row.sense else abs(residual)
+    return amount if amount > tolerance else 0.0
+
+
+def _conic_violation(row: Any) -> float:
+    """Return the largest violation of an entry of a CVXPY constraint; 0 within the tolerance."""
+    from cvxpy.constraints import Equality, Inequality
+
+    amount = np.ravel(row.violation(), order="F")
+    sizes = [np.abs(side.value) for side in row.args]
+    if not isinstance(row, Equality | Inequality):  # A cone has one size for all entries.
+        tolerance = _CONIC_TOLERANCE * max(size.max(initial=1.0) for size in sizes)
+        return float(amount[amount > tolerance].max(initial=0.0))
+
+    tolerance = _CONIC_TOLERANCE * np.ravel(np.maximum(*sizes), order="F")
+    if (amount > tolerance).any():
+        # If both sides are near zero, only the gradient gives the row a scale.
+        for variable, gradient in row.expr.grad.items():
+            if gradient is not None:
+                slope = np.ravel(np.sum(abs(gradient), axis=0))
+                tolerance += _CONIC_NOISE * np.abs(variable.value).max(initial=1.0) * slope
+    return float(amount[amount > tolerance].max(initial=0.0))
