@@ -62,7 +62,8 @@ def rate(unit: str) -> Meaning:
     if match is None:  # As a rate, `100 Gbit` can only mean per second.
         return _data(unit, "/s") if _BITS.fullmatch(unit) else None
     data_unit, ps_suffix, time_unit = match.groups()
-    time_unit = time_unit or "s"
+    if time_unit is None or (time_unit == "S" and not data_unit.endswith("B")):
+        time_unit = "s"  # In capitals, `GBIT/S` is still clear, unlike `GB/S`.
 
     # `gbps` always means bits. In `GBPS` the case says nothing, so it is as ambiguous as `gb`.
     if ps_suffix == "ps" and data_unit.endswith("b"):
