@@ -1,8 +1,8 @@
 """Writes down what users of this version have: `python tests/released/record.py`.
 
 A folder with the version's number gets each problem's template, its result, and the public surface:
-names with parameters, verbs with flags, methods and formats with options. `test_released.py` opens
-it in every later version.
+names with parameters, verbs with flags, methods and formats with options, and the members of the
+objects that they hand out. `test_released.py` opens it in every later version.
 """
 
 import inspect
@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from members import handed_out
 
 import planner as pl
 from planner.api.schema import schema_kinds
@@ -71,6 +72,9 @@ def record(folder: Path) -> None:
         path.parent.mkdir()
         path.write_text(problem.template(), encoding="utf-8")
         pl.solve(problem.template()).save(path.with_suffix(".json"))
+
+    members = json.dumps(handed_out(folder), indent=1)
+    (folder / "members.json").write_text(members + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

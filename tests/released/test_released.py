@@ -5,12 +5,14 @@ import shutil
 from functools import reduce
 from pathlib import Path
 
+import members
 import networkx as nx
 import pytest
 import record
 
 import planner as pl
 from planner.loading import load_document, validate
+from planner.models.descriptions.nics import Nic
 from planner.results.instance import instance_of
 from planner.service.bodies import ResultBody
 from planner.service.result_files import opened
@@ -42,6 +44,30 @@ def test_nothing_public_is_gone(path: Path) -> None:
         if name not in now[kind] or not set(parts) <= set(now[kind][name])
     ]
     assert not gone
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("path", sorted(HERE.glob("*/members.json")), ids=label)
+def test_no_member_of_an_object_that_is_handed_out_is_gone(path: Path) -> None:
+    objects = members.roots(path.parent)
+    gone = []
+    for place, names in json.loads(path.read_text(encoding="utf-8")).items():
+        now = members.members_of(members.at(objects, place))
+        gone += [f"{place}.{name}" for name in names if name not in now]
+    assert not gone
+
+
+@pytest.mark.parametrize(
+    ("fields", "factor"),
+    [
+        ({"profile": "NDR"}, 1),
+        ({"profile": "Slingshot-200"}, 134 / 4),
+        ({"profile": "Slingshot-200", "gather_step": "20 us"}, 20 / 4),
+        ({"profile": "Slingshot-200", "latency": "9 us"}, 1),
+    ],
+)
+def test_a_nic_keeps_its_fsdp_latency_factor(fields, factor) -> None:
+    assert Nic(fabric="net", **fields).fsdp_latency_factor == pytest.approx(factor)
 
 
 def marked(path: Path) -> object:
