@@ -1,0 +1,45 @@
+"""Where an answer compares plans in a simulation, `compare` ranks them by the same times."""
+
+import networkx as nx
+import pytest
+
+import planner as pl
+
+pytestmark = pytest.mark.exhaustive
+
+ROUNDS = {
+    "problem": "gossip_rates",
+    "topology": nx.lollipop_graph(4, 2),
+    "budget": {"matching": True},
+}
+
+
+def two_jobs(routes):
+    topology = {"kind": "leaf_spine", "leaves": 3, "spines": 2, "hosts_per_leaf": 3}
+    dense = {"operation": "all_reduce", "size": "1 GB", "ranks": 4}
+    sparse = {"operation": "all_to_all", "size": "1 GB", "ranks": 5, "offset": 4}
+    jobs = [{"name": "dense", "collective": dense}, {"name": "moe", "collective": sparse}]
+    return {
+        "problem": "flow_splitting",
+        "topology": topology | {"link_rate": "200G"},
+        "workload": {"jobs": jobs, "routes": routes},
+    }
+
+
+@pytest.mark.parametrize("data", [ROUNDS, two_jobs("per_flow"), two_jobs("per_target_or_ecmp")])
+def test_the_rows_and_the_winner_are_those_of_the_answer(data):
+    baseline = pl.solve(data).performance.baseline
+    compared = pl.compare(data, ["auto", baseline.method])
+    assert list(compared.to_frame().replayed) == pytest.approx([baseline.planned, baseline.value])
+
+    winner = "auto" if baseline.gain >= 1 else baseline.method
+    stored = type(compared).model_validate_json(compared.model_dump_json())
+    for text in (str(compared), str(stored)):
+        assert text.startswith(f"`{winner}")
+        assert "replayed time" in text.splitlines()[0]
+
+
+def test_a_hash_that_ignores_nccls_connections_is_not_ranked_by_their_replay():
+    compared = pl.compare(two_jobs("per_flow"), ["auto", "ecmp"])
+    assert compared.rows[1].replayed is None
+    assert "best transfer time" in str(compared)
