@@ -81,7 +81,7 @@ def _conic_violation(row: Any) -> float:
     """Return the largest violation of an entry of a CVXPY constraint; 0 within the tolerance."""
     from cvxpy.constraints import Equality, Inequality
 
-    amount = np.ravel(row.violation(), order="F")
+    amount = np.ravel(row.residual, order="F")
     sizes = [np.abs(side.value) for side in row.args]
     if not isinstance(row, Equality | Inequality):  # A cone has one size for all entries.
         tolerance = _CONIC_TOLERANCE * max(size.max(initial=1.0) for size in sizes)

@@ -62,13 +62,14 @@ def rate(unit: str) -> Meaning:
     if match is None:  # As a rate, `100 Gbit` can only mean per second.
         return _data(unit, "/s") if _BITS.fullmatch(unit) else None
     data_unit, ps_suffix, time_unit = match.groups()
-    if time_unit is None or (time_unit == "S" and not data_unit.endswith("B")):
-        time_unit = "s"  # In capitals, `GBIT/S` is still clear, unlike `GB/S`.
+    is_in_capitals = ps_suffix == "PS" or time_unit == "S"
+    if time_unit in (None, "S"):
+        time_unit = "s"
 
     # `gbps` always means bits. In `GBPS` the case says nothing, so it is as ambiguous as `gb`.
     if ps_suffix == "ps" and data_unit.endswith("b"):
         data_unit += "it"
-    elif ps_suffix == "PS" and data_unit.endswith("B"):
+    elif is_in_capitals and data_unit.endswith("B"):
         data_unit = data_unit.lower()
 
     amount = _data(data_unit, f"/{time_unit}")

@@ -10,6 +10,7 @@ pytestmark = pytest.mark.exhaustive
 ROUNDS = {
     "problem": "gossip_rates",
     "topology": nx.lollipop_graph(4, 2),
+    "objective": "fastest_mixing",
     "budget": {"matching": True},
 }
 

@@ -58,7 +58,7 @@ def test_unambiguous_spellings_give_exactly_the_same_value(
         (SIZE, "1,000 MB", "number-ambiguous", ["1.000 MB", "1000 MB"]),
         (SIZE, "1.234,5 MB", "number-ambiguous", ["1234.5 MB"]),
         (RATE, "400 gb/s", "quantity-unit-unknown", ["400 Gbit/s", "400 GB/s"]),
-        (RATE, "400 GB/S", "quantity-unit-unknown", []),
+        (RATE, "400 GB/S", "quantity-unit-unknown", ["400 Gbit/s", "400 GB/s"]),
         (RATE, "400 GBPS", "quantity-unit-unknown", ["400 Gbit/s", "400 GB/s"]),
         (RATE, "400G", "quantity-unit-unknown", ["400 Gbit/s", "400 GB/s"]),
         (RATE, "10 kb/s", "quantity-unit-unknown", ["10 kbit/s", "10 kB/s"]),
