@@ -81,12 +81,11 @@ def _conic_violation(row: Any) -> float:
     """Return the largest violation of an entry of a CVXPY constraint; 0 within the tolerance."""
     from cvxpy.constraints import Equality, Inequality
 
-    amount = np.ravel(row.residual, order="F")
-    sizes = [np.abs(side.value) for side in row.args]
-    if not isinstance(row, Equality | Inequality):  # A cone has one size for all entries.
-        tolerance = _CONIC_TOLERANCE * max(size.max(initial=1.0) for size in sizes)
-        return float(amount[amount > tolerance].max(initial=0.0))
+    if not isinstance(row, Equality | Inequality):  # `solve_cvxpy` has checked a cone as a whole.
+        return 0.0
 
+    amount = np.ravel(np.abs(row.residual), order="F")
+    sizes = [np.abs(side.value) for side in row.args]
     tolerance = _CONIC_TOLERANCE * np.ravel(np.maximum(*sizes), order="F")
     if (amount > tolerance).any():
         # If both sides are near zero, only the gradient gives the row a scale.
