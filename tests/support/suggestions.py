@@ -39,15 +39,15 @@ class Question:
         return result
 
     def improved(self, *overrides: str, **keywords: Any) -> pl.Result:
-        """Solve as `changed` does, and assert that the main figure is no worse."""
+        """Solve as `changed` does, and assert that the main figure is better."""
         result = self.changed(*overrides, **keywords)
         if self.result.performance is None:
             return result
 
         before, after = self.result.performance.figure, result.performance.figure
         assert after.name == before.name
-        loss = after.value - before.value if before.sense == "min" else before.value - after.value
-        assert loss <= 1e-6 * abs(before.value), f"{before.label}: {before.value} to {after.value}"
+        gain = before.value - after.value if before.sense == "min" else after.value - before.value
+        assert gain > 1e-4 * abs(before.value), f"{before.label}: {before.value} to {after.value}"
         return result
 
 
