@@ -232,3 +232,15 @@ def test_connection_matrix_is_imported_again(tree, tmp_path):
         sent[each.round, each.source, each.target] += each.size
     assert sent == {(turn, at, (at + 1) % 8): 3_000_000 for turn in range(7) for at in range(8)}
     assert len(connections) == 7 * tree.metrics["parts"]
+
+
+def test_connection_matrix_omits_nvlink_traffic(tmp_path):
+    """Of four exchanges among 16 GPUs, only the last leaves the two servers."""
+    collective = {"operation": "reduce_scatter", "algorithm": "halving_doubling"}
+    collective |= {"size": "16 MB", "ranks": 16}
+    result = pl.solve(pl.new("flow_splitting"), overrides={"workload.collective": collective})
+    (path,) = pl.export(result, "htsim-cm", tmp_path / "all.cm")
+    assert "Connections 16\nTriggers 0\n" in path.read_text()
+    assert path.read_text().count("start 0 size 1000000\n") == 16
+    with pytest.raises(pl.CapabilityError, match="NVLink"):
+        pl.export(result, "htsim-cm", tmp_path / "first.cm", options={"step": 0})

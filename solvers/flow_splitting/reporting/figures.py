@@ -15,7 +15,11 @@ from planner.models.flow_splitting.evaluation.startup import bus_bytes, stated_s
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
 from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
-from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows
+from planner.solvers.flow_splitting.reporting.flow_counts import (
+    hashed_subflows,
+    local_flow_count,
+    pinned_flows,
+)
 from planner.solvers.headline import Figures, Outcome
 
 
@@ -32,6 +36,7 @@ def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure
         plan=_short_plan(instance, plan, outcome),
         figures=[total_time] if startup else [],
         convert=lambda transfer: transfer + startup,
+        counts=_subflow_column(instance, plan, outcome),
     )
 
     # With sizes in place of rates, load over capacity is a time.
@@ -75,6 +80,16 @@ def mean_transfer(plan: FlowPlan, outcome: Outcome) -> float:
     """Return the transfer time; for a sample of ECMP, the mean of all samples."""
     mean = outcome.baselines["ecmp"] if is_one_sample(plan, outcome) else None
     return mean or outcome.value
+
+
+def _subflow_column(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> dict[str, int]:
+    """Count the separately routed subflows between leaves; sprayed packets form none."""
+    subflows = outcome.metrics.get("parts")
+    if not instance.view.fabric or subflows is None or outcome.options.get("method") in SPRAYING:
+        return {}
+    if is_one_sample(plan, outcome):  # A sample merges the subflows that meet on one path.
+        return {"subflows": hashed_subflows(instance, outcome.options)}
+    return {"subflows": round(subflows) - local_flow_count(instance)}
 
 
 def _short_plan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:

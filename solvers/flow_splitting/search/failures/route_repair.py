@@ -1,8 +1,8 @@
 """Repairs deployed routes per target, so that they are as fast as a plan from scratch.
 
 That plan is the *guide*. Its times give each link a capacity, into which ejection chains fit the
-deployed routes. If the guide leaves groups to ECMP, its choice of these is often arbitrary, so
-simpler repairs are sampled too. Of the repairs that are fast enough, the smallest wins.
+deployed routes. Which groups the guide leaves to ECMP is often arbitrary, so repairs that keep the
+deployed choice are sampled too. Of the repairs that are fast enough, the smallest wins.
 """
 
 from collections.abc import Iterator
@@ -18,13 +18,14 @@ from planner.models.flow_splitting.evaluation.changes import listed
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import NO_LINK
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP, uses_ecmp
-from planner.models.flow_splitting.plans.hashing import sample_count
+from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.plans.listing import FabricPlan
 from planner.models.flow_splitting.plans.route_table import route_table, table_keys
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import simple_proofs
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
 from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
+from planner.solvers.flow_splitting.common.queue_pairs import usable_counts
 from planner.solvers.flow_splitting.search.failures.ejection_chains import EjectionChains
 from planner.solvers.flow_splitting.search.routes.hashed_remainder import (
     NOISE_FACTOR,
@@ -58,21 +59,34 @@ def repair_routes(instance: FlowSplitting, fresh: Answer, slowdown: float, run: 
     guide_times = (search.pinned_loads(guide) / search.rate[:, None]).max(axis=0)
     capacity = _capacity(search, np.maximum(guide_times, slowdown * step_bound))
 
+    queue_pairs = _queue_pairs(instance, fresh.plan, run.previous)
     repairs = [guide]
     with suppress(StoppedError):
-        if uses_ecmp(fresh.plan):
-            for limit in (capacity, _capacity(search, guide_times)):
-                repairs += _greedy_repairs(search, previous, guide, limit)
         repairs.append(_follow_guide(search, deployed, guide, capacity))
+        if queue_pairs:
+            repairs += _greedy_repairs(search, previous, guide, capacity)
+            if (guide_times * TIME_SLACK < step_bound).any():
+                repairs += _greedy_repairs(search, previous, guide, _capacity(search, guide_times))
     repairs.sort(key=lambda route: np.count_nonzero(route != previous))
 
     for route in repairs:
         if route is guide:
             break
-        if (answer := _answer_if_as_fast(instance, search, route, fresh)) is not None:
+        if (answer := _answer_if_as_fast(instance, search, route, queue_pairs, fresh)) is not None:
             search.may_move = route != previous
             return with_balanced_jobs(instance, search, answer)
     return replace(fresh, stopped_by=run.stopping() or fresh.stopped_by)
+
+
+def _queue_pairs(instance: FlowSplitting, fresh: object, previous: object) -> int:
+    """Return the queue pairs of a repair that hashes flows; 0 if neither plan chose to hash any."""
+    counts = [
+        plan.queue_pairs
+        for plan in (fresh, previous)
+        if instance.view.may_hash and uses_ecmp(plan) and (plan.spine == LEFT_TO_ECMP).any()
+    ]
+    allowed, _ = usable_counts(instance)
+    return min(max(counts, default=0), max(allowed))
 
 
 def _routes_of(
@@ -119,16 +133,34 @@ def _largest_first(search: DestinationRoutingSearch, groups: IntArray) -> list[i
 def _greedy_repairs(
     search: DestinationRoutingSearch, previous: IntArray, guide: IntArray, capacity: FloatArray
 ) -> Iterator[IntArray]:
-    """Yield routes that hash what does not fit: pinning first displaced groups, then any."""
+    """Yield routes that hash what does not fit, and pin ever more of the hashed groups."""
     chains = EjectionChains(search, _usable(search, previous), guide, capacity)
     chains.relieve(np.arange(len(capacity)))
     yield chains.route.copy()
 
-    for is_candidate in (previous != LEFT_TO_ECMP, previous == LEFT_TO_ECMP):
-        groups = np.flatnonzero(is_candidate & (chains.route == LEFT_TO_ECMP))
-        inserted = [group for group in _largest_first(search, groups) if chains.insert(group)]
-        if inserted:
+    displaced = np.flatnonzero((previous != LEFT_TO_ECMP) & (chains.route == LEFT_TO_ECMP))
+    hashed = _busiest_first(search, np.flatnonzero(previous == LEFT_TO_ECMP))
+    doubling_batches = np.split(hashed, 2 ** np.arange(len(hashed).bit_length()))
+    for groups in (_largest_first(search, displaced), *doubling_batches):
+        before = chains.route.copy()
+        if (guide != LEFT_TO_ECMP).all():
+            chains.insert_all(list(groups), EJECTION_LIMITS[0])
+        else:
+            for group in groups:
+                chains.insert(group)
+        if (chains.route != before).any():
             yield chains.route.copy()
+
+
+def _busiest_first(search: DestinationRoutingSearch, groups: IntArray) -> IntArray:
+    """Sort groups by the traffic over the total link rate of the busier of their two leaves."""
+    flows, fabric = search.routes.flows, search.routes.fabric
+    times = []
+    for leaf_of_flow, rates in ((flows.source, fabric.up), (flows.target, fabric.down)):
+        leaf = leaf_of_flow[search.first_flow]
+        traffic = np.bincount(leaf, search.size @ search.repeat)
+        times.append(traffic[leaf[groups]] / rates.sum(axis=(1, 2))[leaf[groups]])
+    return groups[np.argsort(-np.maximum(*times), kind="stable")]
 
 
 def _follow_guide(
@@ -161,16 +193,19 @@ def _follow_guide(
 
 
 def _answer_if_as_fast(
-    instance: FlowSplitting, search: DestinationRoutingSearch, route: IntArray, fresh: Answer
+    instance: FlowSplitting,
+    search: DestinationRoutingSearch,
+    route: IntArray,
+    queue_pairs: int,
+    fresh: Answer,
 ) -> Answer | None:
     """Return the answer with route[group], unless hashing makes it measurably slower."""
     if (route != LEFT_TO_ECMP).all():  # Such routes are fast enough, since they fit.
         search.restart_from(route)
         answer = search.answer()
     else:
-        assert uses_ecmp(fresh.plan)
         route_of_row = route[search.group_of_flow[search.routes.flows_to_route]]
-        plan = with_routes(fresh.plan, search.routes, route_of_row)
+        plan = with_routes(all_hashed(instance.view, queue_pairs), search.routes, route_of_row)
         if search.run.stopping() or not sample_count(instance.view, plan):
             return None
         answer = hashed_answer(instance, plan)

@@ -1,5 +1,7 @@
 """A routing scheme has one name and one time in `solve`, `compare` and studies."""
 
+import re
+
 import numpy as np
 import pytest
 import yaml
@@ -54,9 +56,23 @@ def test_a_study_has_the_times_of_compare(routes):
     assert rows[3].objective.value == pytest.approx(7.16e-3, rel=0.005)
 
 
-def test_a_released_file_keeps_its_rows_and_its_single_connection_with_a_warning():
+@pytest.mark.exhaustive
+def test_compare_counts_the_subflows_of_each_scheme():
+    """Each of 8 leaves sends 8 flows over 7 spines; a hashed flow has 2 x 16 queue pairs."""
+    _, table, *_ = str(pl.compare(template("per_flow", spines=7))).split("\n\n")
+    assert "subflows" in table
+    assert dict(re.findall(r"(?m)^(\w+).*? ms +([\d,]+)(?= |$)", table)) == {
+        "auto": f"{8 * (7 + 7)}",
+        "ethereal": f"{64 * 7}",
+        "pinned_or_ecmp": f"{8 * (7 + 32)}",
+        "ecmp_tuned": f"{64 * 32:,}",
+        "ecmp": "64",
+    }
+
+
+def test_a_released_file_keeps_its_single_connection_with_a_warning():
     rows = {row.method: row for row in pl.compare(template("per_target")).rows}
-    assert list(rows) == [*SCHEMES, "rule", "routing", "greedy_online", "lpt"]
+    assert list(rows) == [*SCHEMES[:-1], "auto (rule)", "spraying"]
     assert rows["ecmp"].objective.value == balls_in_bins(1)
     assert [name for name, row in rows.items() if row.warnings] == ["ecmp"]
     assert "per_target_or_ecmp" in rows["ecmp"].warnings[0].message

@@ -102,6 +102,21 @@ def test_each_queue_pair_has_its_own_share(workload, seconds):
     assert result.metrics["job_times"][1] == pytest.approx(seconds)
 
 
+@pytest.mark.parametrize(("is_corrected", "seconds"), [(True, 3), (False, 2)])
+def test_a_pinned_ring_has_the_shares_of_a_hashed_one(is_corrected, seconds):
+    ring = {"operation": "all_gather", "size": "100 GB", "ranks": ["host1", "host9"]}
+    jobs = {"name": "ring", "collective": ring}, job("short", 1, (0, 8))
+    instance = load(*jobs, topology={"spines": 1}, counts_pinned_queue_pairs=is_corrected)
+    assert pl.solve(instance).metrics["job_times"][1] == pytest.approx(seconds)
+
+
+@pytest.mark.parametrize("routes", ["per_target_or_ecmp", "per_flow"])
+def test_a_local_flow_gets_half_of_a_nic_beside_a_hashed_one(routes):
+    instance = load(job("hashed", 9, (0, 8)), job("local", 1, (0, 1)), routes=routes)
+    result = pl.solve(instance, "ecmp", options={"queue_pairs": 4})
+    assert result.metrics["job_times"] == pytest.approx([10, 2])
+
+
 def crowded(seed):
     """Four jobs of different sizes between random hosts, with the routes before the tie-break."""
     rng = np.random.default_rng(seed)
