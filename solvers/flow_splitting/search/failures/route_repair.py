@@ -119,7 +119,9 @@ def _usable(search: DestinationRoutingSearch, route: IntArray) -> IntArray:
 
 def _capacity(search: DestinationRoutingSearch, times: FloatArray) -> FloatArray:
     """Return the bytes[link, step] that pass within times[step]."""
-    capacity = np.outer(np.nan_to_num(search.routes.rate, posinf=0.0), times * TIME_SLACK)
+    # The margin is positive even for the time 0, so that rounding never overloads an empty link.
+    margin = (TIME_SLACK - 1) * np.maximum(times, search.bound)
+    capacity = np.outer(np.nan_to_num(search.routes.rate, posinf=0.0), times + margin)
     capacity[NO_LINK] = np.inf
     return capacity
 
