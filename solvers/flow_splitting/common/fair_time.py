@@ -21,7 +21,7 @@ def fair_time(instance: FlowSplitting, plan: FabricPlan) -> float:
 def fair_time_if_split(instance: FlowSplitting, plan: FabricPlan) -> float | None:
     """Return `fair_time`, or `None` if the plan splits no flow or is too large to simulate."""
     view = instance.view
-    if view.splitting == "whole" or sum(len(step.traffic) for step in view.steps) > MAX_FLOWS:
+    if view.per_target or sum(len(step.traffic) for step in view.steps) > MAX_FLOWS:
         return None
 
     steps = list_subflows(view, plan)
