@@ -1,41 +1,55 @@
-"""Binding constraints of a plan: whether NICs, intra-server links or fabric links limit it.
+"""Binding constraints of a plan: start-up, NICs, intra-server links or fabric links.
 
 A step runs `repeat` times. It takes the larger of two times. The NIC time is that of its busiest
 NIC or link within a server, and no routing changes it; it is `None` if these have no rates. The
 link time, theta, is the largest load / rate of a fabric link. A step is link-bound if theta is the
 larger.
 
-`explain` names the hosts or links behind these times. Times within the relative tolerance
-`COMBINATORIAL` count as equal.
+Links are named only from the certificate, since a link can be full in one optimal plan and limit
+nothing. Times within the relative tolerance `COMBINATORIAL` count as equal.
 """
 
 import itertools
 import math
-from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
 
 import numpy as np
 
-from planner.models.base.evaluation import Evaluation, Reason
+from planner.models.base.artefacts import Certificate
+from planner.models.base.evaluation import Reason
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.flow_splitting.costs.nic_time import host_times, nic_time
+from planner.models.flow_splitting.costs.nic_time import host_limit, host_times, nic_time
 from planner.models.flow_splitting.evaluate import evaluate
+from planner.models.flow_splitting.evaluation.startup import startup_field, startup_time
 from planner.models.flow_splitting.evaluation.warnings import scale_up_field
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.plan import FlowPlan
-from planner.models.flow_splitting.proofs.certificate import (
-    BoundsCertificate,
-    UnreachableCertificate,
+from planner.models.flow_splitting.proofs.certificate import BoundsCertificate
+from planner.models.flow_splitting.reporting.bottleneck.cause import (
+    MAX_NAMED,
+    Cause,
+    format_names,
+    format_time,
 )
-from planner.models.flow_splitting.reporting.bottleneck.cause import Cause, format_time
 from planner.models.flow_splitting.reporting.bottleneck.diagnosis import TOLERANCE, find_cause
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
+MAX_GAP = 0.05
+"""Share of a step's time by which its bound may fall short, if the bound's cut is to be named."""
+_UNPROVED = Cause(
+    constraint="topology",
+    where="links",
+    message="No cut is proved to need as long as these routes.",
+    summary="the links, with these routes",
+)
+
 
 class _LinkBoundStep(NamedTuple):
-    """A step whose links need `time`, which is longer than its NICs need."""
+    """A step whose links need `time`, which is no less than its NICs need."""
 
     cause: Cause
     """The links that limit the step, with the input field to blame and a sentence for the user."""
@@ -46,84 +60,93 @@ class _LinkBoundStep(NamedTuple):
 
 
 def explain(
-    instance: FlowSplitting,
-    plan: FlowPlan,
-    certificate: BoundsCertificate | UnreachableCertificate | None,
+    instance: FlowSplitting, plan: FlowPlan, certificate: Certificate | None
 ) -> list[Reason]:
-    """Return the bottlenecks of a plan: that of its hosts, and those of its link-bound steps."""
-    evaluation = evaluate(instance, plan)
-    total_link_time = evaluation.metrics.get("theta")
-    if not isinstance(total_link_time, float):  # The plan could not be timed.
+    """Return the bottlenecks of a plan: its start-up, or else its hosts and link-bound steps."""
+    metrics = evaluate(instance, plan).metrics
+    if metrics.get("theta") is None:  # The plan could not be timed.
         return []
 
-    host_reasons = _host_bottlenecks(instance, evaluation, total_link_time)
-    return [*host_reasons, *_link_bottlenecks(instance, evaluation, certificate)]
-
-
-def _is_graph_with_hosts(view: View) -> bool:
-    """Return whether the NICs are attached to a general graph, instead of a switched fabric.
-
-    The solvers for graphs may fill links up to the NIC time. A link time that close therefore shows
-    no bottleneck.
-    """
-    return view.hosts is not None
-
-
-def _host_bottlenecks(
-    instance: FlowSplitting, evaluation: Evaluation, total_link_time: float
-) -> list[Reason]:
-    """Name the busiest hosts if they need at least the link time, and in a tie the busiest link."""
-    total_nic_time = evaluation.metrics.get("nic_time")
-    if not isinstance(total_nic_time, float):
-        return []
-    is_nic_bound = total_nic_time > 0 and total_nic_time >= total_link_time * (1 - COMBINATORIAL)
-    if not is_nic_bound:
-        return []
-
-    reasons = [_host_reason(instance, total_nic_time)]
-    is_tie = total_nic_time <= total_link_time * (1 + COMBINATORIAL)
-    if is_tie and not _is_graph_with_hosts(instance.view):
-        reasons += _tied_link_reason(evaluation)
-    return reasons
-
-
-def _link_bottlenecks(
-    instance: FlowSplitting,
-    evaluation: Evaluation,
-    certificate: BoundsCertificate | UnreachableCertificate | None,
-) -> Iterator[Reason]:
-    """Yield the bottlenecks of link-bound steps, grouping steps that have the same one.
-
-    The cause of such a step is a cut: a set of links whose unavoidable traffic takes that long.
-    """
-    view = instance.view
-    # A graph without hosts has one step, whose time is the objective.
-    step_times = evaluation.metrics.get("step_times", [evaluation.objective.value])
-    times = np.array(step_times, dtype=np.float64).tolist()
-
-    # A certificate has one proof per step. Without it, `zip_longest` gives each step `None`.
-    proofs = certificate.steps if isinstance(certificate, BoundsCertificate) else ()
+    if startup := _startup_cause(instance, metrics):
+        return [_reason(startup)]
 
     steps_by_cause: dict[tuple[str, str], list[_LinkBoundStep]] = {}
-    for step, time, proof in itertools.zip_longest(view.steps, times, proofs):
-        if time <= (nic_time(view, step) or 0.0) * (1 + COMBINATORIAL):
+    for step in _link_bound_steps(instance, metrics, certificate):
+        steps_by_cause.setdefault((step.cause.constraint, step.cause.where), []).append(step)
+    links = [_shared_cause(instance.view, steps) for steps in steps_by_cause.values()]
+    return [_reason(cause) for cause in (_host_cause(instance, metrics), *links) if cause]
+
+
+def bottleneck_summary(
+    instance: FlowSplitting, metrics: Mapping[str, Any], certificate: Certificate | None
+) -> str:
+    """Return the first bottlenecks of `explain` in a few words, given the plan's metrics."""
+    if startup := _startup_cause(instance, metrics):
+        return startup.summary
+
+    hosts = _host_cause(instance, metrics)
+    longest = next(_link_bound_steps(instance, metrics, certificate), None)
+    if longest is None:
+        return f"{hosts.summary}, under any routing" if hosts else ""
+    return f"{hosts.summary}, and {longest.cause.summary}" if hosts else longest.cause.summary
+
+
+def _reason(cause: Cause) -> Reason:
+    return Reason(
+        code="busiest", constraint=cause.constraint, where=cause.where, message=cause.message
+    )
+
+
+def _startup_cause(instance: FlowSplitting, metrics: Mapping[str, Any]) -> Cause | None:
+    """Describe the start-up time, if it is most of the total and no bandwidth would shorten it."""
+    total = metrics.get("alpha_beta_time")
+    if not total or total <= 2 * metrics["theta"]:
+        return None
+
+    # Where NCCL replaces a ring by a tree, the tree's slower transfer counts as start-up time too.
+    transfer = metrics["nic_time"] or 0.0
+    startup = startup_time(instance, transfer) or 0.0
+    depends_on_bandwidth = startup != startup_time(instance, 2 * transfer)
+    latency = startup_time(instance, 0.0) if depends_on_bandwidth else startup
+    if not latency or 2 * latency <= total:
+        return None
+
+    share = f"{format_time(instance.view, startup)} of {format_time(instance.view, total)}"
+    message = f"It takes {share}, under any routing."
+    return Cause(startup_field(instance, startup), "start-up", message, "the start-up time")
+
+
+def _link_bound_steps(
+    instance: FlowSplitting, metrics: Mapping[str, Any], certificate: Certificate | None
+) -> Iterator[_LinkBoundStep]:
+    """Yield the steps that links limit, the longest first, with the cuts of their proofs."""
+    view = instance.view
+    times = metrics.get("step_times", [metrics["theta"]])  # A WAN has one step.
+    proofs = certificate.steps if isinstance(certificate, BoundsCertificate) else ()
+    timed_steps = list(itertools.zip_longest(view.steps, times, proofs))
+    timed_steps.sort(key=lambda entry: -entry[0].repeat * entry[1])
+
+    # If a fabric's links need as long as the NICs, faster NICs alone may gain nothing.
+    is_tie = math.isclose(metrics["theta"], metrics["nic_time"] or 0.0, rel_tol=COMBINATORIAL)
+    may_limit_too = is_tie and view.fabric is not None
+
+    for step, time, proof in timed_steps:
+        is_link_bound = time > (nic_time(view, step) or 0.0) * (1 + COMBINATORIAL)
+        if not time or not (is_link_bound or may_limit_too):
             continue
 
-        # If the plan may leave flows to ECMP, hash collisions can make a step slower than any cut
-        # accounts for. The cut then has to explain only `proof.value`, the step's lower bound.
-        time_to_explain = proof.value if view.may_hash and proof else time
-        cause = find_cause(instance, step, proof, time_to_explain)
+        # Hash collisions make a step slower than any cut accounts for, so they may leave any gap.
+        is_proved = proof is not None and (view.may_hash or proof.value >= time * (1 - MAX_GAP))
+        cause = find_cause(instance, step, proof) if is_proved else None
         if cause is not None:
-            group = steps_by_cause.setdefault((cause.constraint, cause.where), [])
-            group.append(_LinkBoundStep(cause, step, time, time_to_explain))
-
-    for steps in steps_by_cause.values():
-        yield _shared_reason(view, steps)
+            yield _LinkBoundStep(cause, step, time, proof.value)
+        elif is_link_bound:
+            yield _LinkBoundStep(_UNPROVED, step, time, time)
 
 
-def _shared_reason(view: View, steps: Sequence[_LinkBoundStep]) -> Reason:
-    """Describe the common bottleneck of some steps, by the one that takes longest in total."""
-    longest = max(steps, key=lambda entry: entry.step.repeat * entry.time)
+def _shared_cause(view: View, steps: Sequence[_LinkBoundStep]) -> Cause:
+    """Describe the common bottleneck of some steps, by the first, which takes longest."""
+    longest = steps[0]
     cause = longest.cause
 
     sentences = [cause.message]
@@ -143,47 +166,54 @@ def _shared_reason(view: View, steps: Sequence[_LinkBoundStep]) -> Reason:
             f"These links limit {count:,} of all {total:,} steps, which take {time} together."
         )
 
-    message = " ".join(sentences)
-    return Reason(code="busiest", constraint=cause.constraint, where=cause.where, message=message)
+    return replace(cause, message=" ".join(sentences))
 
 
-def _host_reason(instance: FlowSplitting, total_nic_time: float) -> Reason:
-    """Describe a bottleneck at the hosts: the links within servers, or else the NICs."""
+def _host_cause(instance: FlowSplitting, metrics: Mapping[str, Any]) -> Cause | None:
+    """Describe the links within servers or the NICs, if they need at least the link time."""
     view = instance.view
-    needed = format_time(view, total_nic_time)
+    total_nic_time = metrics["nic_time"]
+    if not total_nic_time or total_nic_time < metrics["theta"] * (1 - COMBINATORIAL):
+        return None
 
+    needed = format_time(view, total_nic_time)
+    summary = host_limit(view, view.steps)
     time_within_servers = sum(step.repeat * step.scale_up_time for step in view.steps)
     if time_within_servers >= total_nic_time * (1 - COMBINATORIAL):
         message = f"The links within servers need {needed} for the transfer."
-        field = scale_up_field(instance.topology)
-        return Reason(code="busiest", constraint=field, where="servers", message=message)
+        return Cause(scale_up_field(instance.topology), "servers", message, summary)
 
     hosts = _busiest_hosts(instance)
-    message = f"The NICs need {needed} for the transfer, under any routing."
-    if _is_graph_with_hosts(view):
-        message += _slower_than_median(instance, hosts)
-    return _nic_rate_reason(instance, hosts, message)
-
-
-def _nic_rate_reason(instance: FlowSplitting, hosts: Sequence[str], message: str) -> Reason:
-    """Return `message` as a reason that names the input field with the rates of these hosts."""
-    topology = instance.topology
     where = hosts[0] if len(hosts) == 1 else "NICs"
+    message = f"The NICs need {needed} for the transfer, under any routing."
+    return _with_slow_nics(instance, hosts, Cause("topology.nic_rate", where, message, summary))
+
+
+def _with_slow_nics(instance: FlowSplitting, hosts: Sequence[str], cause: Cause) -> Cause:
+    """Return the cause with the field that sets the rates of `hosts`, and any unusual rate."""
+    topology = instance.topology
+    noun = "NIC" if len(hosts) == 1 else "NICs"
+    named = f"the {noun} {format_names(hosts[:MAX_NAMED], len(hosts))}"
+
     if not isinstance(topology, LeafSpine):
         # On a graph, the rate of a NIC is that of its cable.
-        return Reason(code="busiest", constraint="topology.links", where=where, message=message)
+        slower = _slower_than_median(instance, hosts)
+        summary = named if slower else cause.summary
+        return Cause("topology.links", cause.where, cause.message + slower, summary)
 
     # `host_rates` maps single hosts to rates that replace the common `nic_rate`.
     all_have_own_rates = hosts and set(hosts) <= topology.host_rates.keys()
     if not all_have_own_rates:
-        return Reason(code="busiest", constraint="topology.nic_rate", where=where, message=message)
+        return cause
 
     host = hosts[0]
     percentage = 100 * topology.host_rates[host] / (topology.nic_rate or math.inf)
-    message += f" `{host}` runs at {percentage:.3g}% of `topology.nic_rate`."
+    message = f"{cause.message} `{host}` runs at {percentage:.3g}% of `topology.nic_rate`."
     if len(hosts) > 1:
         message += f" In all, {len(hosts):,} NICs of `topology.host_rates` need this long."
-    return Reason(code="busiest", constraint="topology.host_rates", where=host, message=message)
+    else:
+        named += f" at {percentage:.3g} % of the usual rate"
+    return Cause("topology.host_rates", host, message, named)
 
 
 def _slower_than_median(instance: FlowSplitting, hosts: Sequence[str]) -> str:
@@ -197,21 +227,6 @@ def _slower_than_median(instance: FlowSplitting, hosts: Sequence[str]) -> str:
     if share < 1:
         return f" `{hosts[0]}` runs at {100 * share:.3g}% of the median NIC's rate."
     return ""
-
-
-def _tied_link_reason(evaluation: Evaluation) -> list[Reason]:
-    """Name the busiest link, if any, of a plan whose link time ties with its NIC time."""
-    link = evaluation.metrics.get("busiest_link")
-    if link is None:
-        return []
-    return [
-        Reason(
-            code="busiest",
-            constraint="metrics.busiest_link",
-            where=str(link),
-            message="With these routes, this link needs as long as the NICs.",
-        )
-    ]
 
 
 def _busiest_hosts(instance: FlowSplitting) -> list[str]:

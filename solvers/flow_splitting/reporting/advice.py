@@ -39,6 +39,7 @@ MAX_LOSS = 1.01
 
 EXPORT_BOTH = "Export both `frr-policy` and `nccl-env`."
 SMALL_GAIN = "Routes gain under 5 % over ECMP alone (the export `nccl-env`)."
+NO_WEIGHTS = "The switches need the weights for this time, and no export configures them."
 NO_JOB_GAINS = "the plan makes no job faster"
 
 
@@ -72,6 +73,11 @@ def with_advice(
     is_worthwhile = deciding_gain >= NEGLIGIBLE_RATIO or bool(instance.pin)
     rounding_margin = FULL_UTILISATION  # A factor just above 1.
     is_faster = workload_gain > rounding_margin
+
+    # No export configures weights, so routes that are as fast need only beat unweighted ECMP.
+    can_replace_weights = tuning.is_weighted and instance.view.per_target and is_about_as_fast
+    if can_replace_weights and tuning.plain.time + startup >= NEGLIGIBLE_RATIO * plan_time:
+        is_worthwhile = True
 
     # ECMP that is weighted by link bandwidth needs more than `nccl-env`, so the remark `SMALL_GAIN`
     # would be wrong for it. Advise it directly instead, as also if the last job ends no sooner.
@@ -150,6 +156,9 @@ def _advising_ecmp(
     if uses_ecmp(plan):  # `nccl-env` would set the plan's queue pairs, not those of tuned ECMP.
         decision = ecmp_instruction(tuning)
         exports = []
+
+    if tuning.is_weighted:
+        summary = with_remark(summary, NO_WEIGHTS)
 
     tuned, *others = summary.baselines
     if tuning is not tune_queue_pairs(instance):

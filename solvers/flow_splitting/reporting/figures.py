@@ -9,7 +9,7 @@ sample. The objective is then that sample's time, and the mean is in `outcome.ba
 
 from dataclasses import replace
 
-from planner.models.base.performance import Figure
+from planner.models.base.performance import Figure, Performance
 from planner.models.base.readable import counted
 from planner.models.flow_splitting.evaluation.startup import bus_bytes, stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -64,6 +64,26 @@ def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure
         second=second,
         convert_second=time_figures.convert,
     )
+
+
+def time_figure(performance: Performance) -> Figure:
+    """Return the figure in the column of times of the answer's table."""
+    is_bandwidth = performance.figure.name == "bus_bandwidth"
+    return performance.others[0] if is_bandwidth else performance.figure
+
+
+def compared_times(performance: Performance) -> dict[str, float]:
+    """Return the times that the answer compares, under `plan` and the name of any baseline."""
+    figure = time_figure(performance)
+    baseline = performance.baseline
+    assert figure.value is not None
+    if baseline is not None and figure is performance.figure:
+        return {"plan": baseline.planned, baseline.name: baseline.value}
+
+    times = {"plan": figure.value}
+    if baseline is not None and figure.name in baseline.others:
+        times[baseline.name] = baseline.others[figure.name]
+    return times
 
 
 def is_one_sample(plan: FlowPlan, outcome: Outcome) -> bool:

@@ -27,7 +27,11 @@ from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
 from planner.solvers.flow_splitting.baselines.ecmp_sampling import Sampler
-from planner.solvers.flow_splitting.baselines.queue_pairs import format_time, tune_queue_pairs
+from planner.solvers.flow_splitting.baselines.queue_pairs import (
+    format_time,
+    tune_queue_pairs,
+    with_count_if_faster,
+)
 
 MIN_SAMPLES = 50
 MAX_SAMPLES = 2_000
@@ -39,15 +43,39 @@ _SAMPLER_WORK_FACTOR = 4
 
 
 def failure_report(
-    instance: FlowSplitting, plan: FabricPlan, time: float, *, with_ecmp: bool = True
+    instance: FlowSplitting,
+    plan: FabricPlan,
+    time: float,
+    startup: float,
+    *,
+    with_ecmp: bool = True,
 ) -> list[str]:
     """Return sentences with the times of a plan and of tuned ECMP, before and after a failure.
 
-    `time` is the completion time of the plan on the intact fabric.
+    `time` is the plan's transfer time on the intact fabric, and `startup` is added to every time.
     """
+    quantity = "total time" if startup else "transfer time"
+
+    def sentence(name: str, queue_pairs: int | None, intact: float) -> str:
+        setting = "one connection per flow"
+        counts: list[PerFlow] = [1] * len(instance.view.steps)
+        if queue_pairs is not None:
+            # NCCL opens one or more connections per flow, and each of their queue pairs is hashed.
+            setting = f"NCCL_IB_QPS_PER_CONNECTION={queue_pairs}"
+            counts = [queue_pairs * connections for connections in nccl_connections(instance)]
+
+        failed, tried = worst_failure(instance.view, plan, counts, follows_plan=name == "Plan")
+        after = format_time(instance, failed + startup) if np.isfinite(failed) else "no path"
+        return (
+            f"{name}, {quantity} with {setting}: {format_time(instance, intact + startup)}; "
+            f"after the worst link failure ({tried:,} tried), {after}."
+        )
+
     # Tuning chooses a `count` of queue pairs for ECMP, and gives its `time`. It returns `None` if
     # flows are not hashed, or are too many.
     tuning = tune_queue_pairs(instance)
+    if tuning is not None and uses_ecmp(plan):  # The answer's baseline has this count too.
+        tuning = with_count_if_faster(instance, tuning, plan.queue_pairs)
 
     # Tuned ECMP may weight its hash by bandwidth. Failures are sampled with a uniform hash, so the
     # intact time must be that of the unweighted variant, `plain`.
@@ -55,46 +83,17 @@ def failure_report(
 
     if uses_ecmp(plan):
         lines = ["The plan leaves flows to ECMP, so the job needs the export `nccl-env` too."]
-        lines.append(_sentence(instance, plan, plan.queue_pairs, time, follows_plan=True))
+        lines.append(sentence("Plan", plan.queue_pairs, time))
     else:
         # This plan hashes no flow until a link fails, so `time` holds for any number of queue
         # pairs. The time after a failure is given for one, and for the number that suits ECMP.
-        one_per_flow: list[PerFlow] = [1] * len(instance.view.steps)
-        failed = _after_failure(instance, plan, one_per_flow, follows_plan=True)
-        lines = [f"Plan, one connection per flow: {format_time(instance, time)}; {failed}."]
+        lines = [sentence("Plan", None, time)]
         if ecmp is not None:
-            lines.append(_sentence(instance, plan, ecmp.count, time, follows_plan=True))
+            lines.append(sentence("Plan", ecmp.count, time))
 
     if ecmp is not None and with_ecmp:
-        lines.append(_sentence(instance, plan, ecmp.count, ecmp.time, follows_plan=False))
+        lines.append(sentence("ECMP", ecmp.count, ecmp.time))
     return [*lines, "Nothing is replanned. Hashed times are means of samples."]
-
-
-def _sentence(
-    instance: FlowSplitting,
-    plan: FabricPlan,
-    queue_pairs: int,
-    intact_time: float,
-    *,
-    follows_plan: bool,
-) -> str:
-    """Return the times of the plan or of ECMP with so many queue pairs per connection."""
-    name = "Plan" if follows_plan else "ECMP"
-    setting = f"NCCL_IB_QPS_PER_CONNECTION={queue_pairs}"
-
-    # NCCL opens one or more connections per flow, and each of their queue pairs is hashed.
-    subflow_counts = [queue_pairs * connections for connections in nccl_connections(instance)]
-    failed = _after_failure(instance, plan, subflow_counts, follows_plan=follows_plan)
-    return f"{name} with {setting}: {format_time(instance, intact_time)}; {failed}."
-
-
-def _after_failure(
-    instance: FlowSplitting, plan: FabricPlan, subflow_counts: list[PerFlow], *, follows_plan: bool
-) -> str:
-    """Return the result of `worst_failure` in words."""
-    time, tried = worst_failure(instance.view, plan, subflow_counts, follows_plan=follows_plan)
-    text = format_time(instance, time) if np.isfinite(time) else "no path"
-    return f"after the worst link failure ({tried:,} tried), {text}"
 
 
 def worst_failure(

@@ -11,6 +11,8 @@ from planner.models.flow_splitting.view import View
 
 MAX_NAMED = 4
 """Links or switches that are named one by one."""
+MAX_SUMMARISED = 3
+"""Links that a summary names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,12 +23,20 @@ class Cause:
     """The field of the instance that would have to change."""
     where: str
     message: str
+    summary: str
+    """The bottleneck in a few words: `the links into leaf3`."""
 
 
 def format_names(names: Sequence[str], count: int) -> str:
     """Join the first `names` of `count` in all, and say how many more there are."""
     more = f" and {count - len(names)} more" if count > len(names) else ""
     return ", ".join(names) + more
+
+
+def format_links(names: Sequence[str], count: int) -> str:
+    """Return the `summary` of a cut of `count` links, given the names of the first ones."""
+    noun = "link" if count == 1 else "links"
+    return f"the {noun} {format_names(names[:MAX_SUMMARISED], count)}"
 
 
 def format_time(view: View, time: float) -> str:

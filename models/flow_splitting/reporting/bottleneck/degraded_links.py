@@ -23,7 +23,7 @@ DirectedEnd = tuple[str, int]
 
 
 def with_degraded_links(
-    instance: FlowSplitting, where: str, message: str, ends: Iterable[DirectedEnd]
+    instance: FlowSplitting, where: str, message: str, summary: str, ends: Iterable[DirectedEnd]
 ) -> Cause:
     """Return the cause at `where`, with the links of `ends` that are down or slow after `message`.
 
@@ -32,12 +32,12 @@ def with_degraded_links(
     # A link that is down in both directions is reported once.
     degraded = dict.fromkeys(_degraded_links(instance, ends))
     if not degraded:
-        return Cause(_rate_field(instance), where, f"{message}.")
+        return Cause(_rate_field(instance), where, f"{message}.", summary)
 
     # `failed_links` sorts before `link_overrides`, so a failure takes precedence.
     field = min(field for field, _ in degraded)
     damage = "; ".join(description for _, description in degraded)
-    return Cause(field, where, f"{message}. {damage[0].upper()}{damage[1:]}.")
+    return Cause(field, where, f"{message}. {damage[0].upper()}{damage[1:]}.", summary)
 
 
 def _rate_field(instance: FlowSplitting) -> str:

@@ -37,23 +37,17 @@ METRIC_TOLERANCE = 1e-6
 """The tighter tolerance that applies if the certificate has link lengths."""
 
 
-def find_cause(
-    instance: FlowSplitting, step: Step, proof: StepProof | None, time: float
-) -> Cause | None:
-    """Return the bottleneck that forces a step to take `time`, or `None` if none is found.
-
-    `time` is the largest load / rate of a link, and `proof` the step's entry in the certificate.
-    """
-    # A `BudgetProof` shows that the limit on subflows, not a cut, forces the time `proof.value`. A
-    # `Cause` is the input field that would have to change, a location, and a message.
-    if isinstance(proof, BudgetProof) and proof.value >= time * (1 - TOLERANCE):
-        return Cause("limits", "parts", "A faster plan needs more subflows than `limits` allow.")
+def find_cause(instance: FlowSplitting, step: Step, proof: StepProof) -> Cause | None:
+    """Return the bottleneck behind a step's lower bound, or `None` if no cut explains it."""
+    if isinstance(proof, BudgetProof):
+        message = "A faster plan needs more subflows than `limits` allow."
+        return Cause("limits", "parts", message, "the `limits` on subflows")
 
     # A cut explains the time if its bound reaches `threshold`. The two metric proofs have lengths,
     # and are used only if they prove more than a single leaf or pair does. A simpler cut must then
     # be almost exact.
     has_lengths = isinstance(proof, MetricProof | ArcMetricProof)
-    threshold = time * (1 - (METRIC_TOLERANCE if has_lengths else TOLERANCE))
+    threshold = proof.value * (1 - (METRIC_TOLERANCE if has_lengths else TOLERANCE))
 
     # `loads.time` has, for each end, a lower bound on the time to send or to receive its traffic.
     both_directions = [DirectionLoads(instance, step, direction) for direction in ("out", "in")]
@@ -73,7 +67,7 @@ def find_cause(
 
 
 def _wider_cut_cause(
-    instance: FlowSplitting, step: Step, proof: StepProof | None, threshold: float
+    instance: FlowSplitting, step: Step, proof: StepProof, threshold: float
 ) -> Cause | None:
     """Describe the bottleneck where no single leaf or node needs the time `threshold`."""
     cause = (
@@ -82,11 +76,12 @@ def _wider_cut_cause(
         or dual_cut_cause(instance, proof)
     )
     if cause is not None and _needs_pins(instance.view, step, proof):
-        return Cause("pin", cause.where, f"{cause.message} Pinned flows cannot avoid the links.")
+        message = f"{cause.message} Pinned flows cannot avoid the links."
+        return Cause("pin", cause.where, message, f"{cause.summary}, because of `pin`")
     return cause
 
 
-def _needs_pins(view: View, step: Step, proof: StepProof | None) -> bool:
+def _needs_pins(view: View, step: Step, proof: StepProof) -> bool:
     """Return whether the lengths of a proof would prove less if the user had fixed no paths."""
     if view.pins is None or not isinstance(proof, ArcMetricProof):
         return False

@@ -104,7 +104,8 @@ def single_end_cause(instance: FlowSplitting, loads: DirectionLoads, end: int) -
         message += ", without splitting flows"
 
     where = Labels(instance).ends[end]
-    return with_degraded_links(instance, where, message, [(loads.direction, end)])
+    summary = f"the links {'out of' if loads.direction == 'out' else 'into'} {where}"
+    return with_degraded_links(instance, where, message, summary, [(loads.direction, end)])
 
 
 def tied_ends_cause(instance: FlowSplitting, tied: Sequence[DirectedEnd]) -> Cause:
@@ -118,7 +119,11 @@ def tied_ends_cause(instance: FlowSplitting, tied: Sequence[DirectedEnd]) -> Cau
     if instance.view.splitting == "whole":
         message += " without splitting flows"
     named_with_direction = [(direction, end) for direction, end in tied if end in named]
-    return with_degraded_links(instance, where, message, named_with_direction)
+
+    summary = f"the links of {where}"
+    if instance.view.fabric is not None and len(ends) == instance.view.fabric.leaves:
+        summary = "the uplinks of every leaf"
+    return with_degraded_links(instance, where, message, summary, named_with_direction)
 
 
 def pair_cause(instance: FlowSplitting, step: Step, threshold: float) -> Cause | None:
@@ -144,6 +149,5 @@ def pair_cause(instance: FlowSplitting, step: Step, threshold: float) -> Cause |
         f"to the second over paths of {format_rate(instance, pair_rate[source, target])} in all"
     )
     where = f"{leaf_names[int(source)]} -> {leaf_names[int(target)]}"
-    return with_degraded_links(
-        instance, where, message, [("out", int(source)), ("in", int(target))]
-    )
+    ends = [("out", int(source)), ("in", int(target))]
+    return with_degraded_links(instance, where, message, f"the paths {where}", ends)

@@ -68,9 +68,8 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     search.run_stages([route_quickly])
     search.report()
 
-    # If a network is overloaded or has latencies (`has_path_costs`), ties in utilisation are broken
-    # by the traffic above the links' rates, and then by latency. For freely splittable flows that
-    # takes an LP, which is left to the caller.
+    # Congestion and latency break ties in utilisation. For freely splittable flows that takes an
+    # LP, which is left to the caller.
     needs_lp = instance.view.splitting == "free" and any(map(has_path_costs, search.states))
     if search.open_steps() or needs_lp:
         return None

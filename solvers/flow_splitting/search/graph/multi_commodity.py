@@ -6,8 +6,8 @@ greedy splits usually meet a cut bound without any LP. Otherwise column generati
 LP.
 
 `SUBFLOW_STAGES` then choose among the optimal routings. On small instances a MILP minimises the
-number of subflows. On a WAN that is overloaded or has latencies, a second LP minimises the traffic
-above the links' rates and the mean latency instead.
+number of subflows. On a WAN that is congested or has latencies, a second LP minimises the
+congestion and the mean latency instead.
 """
 
 import numpy as np
@@ -89,7 +89,7 @@ def minimise_subflows_by_milp(state: GraphState) -> None:
     if is_default_wan_search:
         return
 
-    # With overload or latencies, the next stage chooses among the optimal routings instead.
+    # With congestion or latencies, the next stage chooses among the optimal routings instead.
     if has_path_costs(state):
         return
 

@@ -97,6 +97,14 @@ def all_paths(master: PathMaster) -> PathFlows:
     )
 
 
+def plan_paths(commodities: Commodities, plan: ExplicitPathsPlan) -> PathFlows:
+    """Return the subflows of a plan as paths of their commodities."""
+    # `commodity_of_flow` follows the sorted `crossing_ids`.
+    position = np.searchsorted(commodities.flows.crossing_ids, plan.flow)
+    paths = Paths(plan.path_start, plan.arcs)
+    return PathFlows(commodities.commodity_of_flow[position], plan.size, paths)
+
+
 def _disaggregate(commodities: Commodities, path_flows: PathFlows) -> ExplicitPathsPlan:
     """Fill the paths of each commodity with its flows; every commodity must have a path."""
     flows = commodities.flows
