@@ -172,7 +172,7 @@ def test_the_question_has_the_rate_that_the_user_wrote(changes, rate, assumed):
 def test_the_overview_names_the_bottleneck(rate, limit, fact):
     """The NICs need 5.51 ms, links within servers 3.86 ms, and the fabric 11.0 or 2.76 ms."""
     result = pl.solve(changed({f"{FABRIC}.link_rate": f"{rate} Gbit/s"}))
-    assert dict(headline_parts(result).overview)["bottleneck"].startswith(limit)
+    assert dict(headline_parts(result).details)["bottleneck"].startswith(limit)
     (reason,) = pl.explain(result).reasons
     assert fact in reason.message
 

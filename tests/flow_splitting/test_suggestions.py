@@ -55,11 +55,14 @@ def fabric(rng):
 
 
 def upgrade_links(question, match):
-    """With all the rates that `explain` lists, the same routing fits."""
-    text = " ".join(str(pl.explain(question.result)).split())
-    rates = dict(re.findall(r"`(topology\.links\[\d+\]\.rate): ([^`]+)`", f"{text} {match[0]}"))
-    settings = [f"{field}={rate}" for field, rate in rates.items()]
+    """With all the rates that `explain` lists, the demands fit."""
+    text = " ".join(reason.message for reason in pl.explain(question.result).reasons)
+    settings = re.findall(r"--set '(.+?)'", text)
     assert question.improved(*settings, previous=question.result).value <= 1 + 1e-6
+
+
+def upgrade_link(question, match):
+    assert question.improved(f"{match[1]}={match[2]}", previous=question.result).value <= 1 + 1e-6
 
 
 def scale_demands(question, match):
@@ -101,7 +104,9 @@ def solve_with_baseline(question, match):
 
 RULES = {
     r"To get it, use the `method` `(\w+)`": solve_with_baseline,
-    r"Set `topology\.links.*, or": upgrade_links,
+    r"Set `(topology\.links\S+): ([^`]+)`, or": upgrade_link,
+    r"`planner explain` lists|more, by `--set|more on \d+ link": upgrade_links,
+    r"Solve again with these rates|Keep it by solving": upgrade_links,
     r"scale all demands to about ([\d.]+) %": scale_demands,
     r"(\w+ and \w+ have no spine in common); restoring `(\w+)`-`(\w+)`": restore_link,
     r"For one that can, add `--set (\S+)`; it may gain less": make_loadable,

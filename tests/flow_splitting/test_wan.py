@@ -39,6 +39,15 @@ def wan(links, demands, splitting="free", **more):
     )
 
 
+def without_bands(instance):
+    return pl.load(instance, overrides={"workload.congestion_threshold": "100 %"})
+
+
+def upgrades_of(result):
+    text = " ".join(reason.message for reason in pl.explain(result).reasons)
+    return re.findall(r"--set '(.+?)'", text)
+
+
 def seeded(seed, splitting="free", demands=20):
     """Some links are parallel or have no latency, and some pairs have several demands."""
     rng = np.random.default_rng(seed)
@@ -81,17 +90,21 @@ def overloaded(seed, splitting="free", nodes=8, *, has_latency=False, rates=(10,
     return wan(links, demands, splitting)
 
 
-def least_excess(instance, utilisation):
-    """Solve the arc formulation in Gbit/s, with a commodity for each source; return byte/s."""
+def least_excess(instance, utilisation, arcs_per_excess=1):
+    """Solve the arc formulation in Gbit/s, with a commodity for each source; return byte/s.
+
+    With two arcs per excess, the result is the capacity that the duplex links lack.
+    """
     network, flows = instance.view.network, instance.view.steps[0].flows
     nodes, arcs, gigabit = network.nodes, len(network.rate), 1e9 / 8
     node, rate = np.eye(nodes), network.rate / gigabit
     received = np.zeros((nodes, nodes))
     np.add.at(received, (flows.source, flows.target), flows.size / gigabit)
     conservation = sparse.kron(node, (node[network.head] - node[network.tail]).T)
+    excess = sparse.eye_array(arcs, format="csr")[np.arange(arcs) // arcs_per_excess]
     solution = linprog(
         np.r_[np.zeros(nodes * arcs), np.ones(arcs)],
-        sparse.hstack([sparse.eye_array(arcs)] * nodes + [-sparse.eye_array(arcs)]),
+        sparse.hstack([sparse.eye_array(arcs)] * nodes + [-excess]),
         rate,
         sparse.hstack([conservation, sparse.csr_array((nodes**2, arcs))]),
         (received - np.diag(received.sum(axis=1))).ravel(),
@@ -128,7 +141,9 @@ TRIANGLE = [("a", "c", 100, 50), ("a", "b", 100, 2), ("b", "c", 100, 3), ("c", "
     ("splitting", "on_long_link"), [("whole", 32), ("free", 12), ("equal", 32)], quick=1, in_ci=3
 )
 def test_the_short_path_is_filled_up_to_the_utilisation(splitting, on_long_link):
-    result = pl.solve(wan(TRIANGLE, [("c", "spur", 8), ("a", "c", 60), ("a", "c", 32)], splitting))
+    result = pl.solve(
+        without_bands(wan(TRIANGLE, [("c", "spur", 8), ("a", "c", 60), ("a", "c", 32)], splitting))
+    )
     assert result.is_optimal
     assert result.value == pytest.approx(0.8)
     milliseconds = (on_long_link * 50 + (92 - on_long_link) * 5) / 100
@@ -139,7 +154,7 @@ def test_the_short_path_is_filled_up_to_the_utilisation(splitting, on_long_link)
 @repeated(("splitting", "on_long_link"), [("free", 20), ("whole", 50)], quick=1, in_ci=2)
 def test_no_link_is_overloaded_for_the_sake_of_latency(splitting, on_long_link):
     links = [*TRIANGLE[1:], ("a", "c", 400, 50)]
-    result = pl.solve(wan(links, [("c", "spur", 20), ("a", "c", 70), ("a", "c", 50)], splitting))
+    result = pl.solve(without_bands(wan(links, AROUND_A_SPUR, splitting)))
     assert result.value == pytest.approx(2)
     milliseconds = (on_long_link * 50 + (120 - on_long_link) * 5) / 140
     assert result.metrics["mean_latency"] == pytest.approx(milliseconds / 1e3)
@@ -150,7 +165,7 @@ def test_the_excess_traffic_is_that_of_the_arc_formulation(seed, monkeypatch):
     if seed % 4 > 1:  # As on a large network, a master then holds only some of the paths.
         monkeypatch.setattr(min_cost_flow, "NEW_PATHS", 8)
         monkeypatch.setattr(min_cost_flow, "IDLE_PATHS", 24)
-    instance = overloaded(seed, has_latency=seed % 2)
+    instance = without_bands(overloaded(seed, has_latency=seed % 2))
     answer = multi_commodity.solve(instance, Run())
     result = pl.evaluate(instance, answer.plan)
     assert not result.violations
@@ -174,6 +189,56 @@ def test_only_the_link_that_no_routing_relieves_is_to_be_upgraded(splitting):
     )
     assert result.headline == f"{verdict}: the plan needs more capacity on `c`-`spur`."
     assert "20 Gbit/s" in result.warnings[0].message
+
+
+@repeated("seed", range(20), quick=1, in_ci=4)
+def test_the_upgrades_suffice_and_add_the_least_capacity(seed):
+    """The matrix is made asymmetric, so that the two directions of a link differ."""
+    symmetric = overloaded(seed, has_latency=seed % 2)
+    pairs = symmetric.data()["workload"]["demands"]["pairs"]
+    kept = [pair for number, pair in enumerate(pairs) if number % 3]
+    instance = pl.load(symmetric, overrides={"workload.demands.pairs": kept})
+
+    upgraded = pl.load(instance, overrides=upgrades_of(pl.solve(instance)))
+    added = (upgraded.view.network.rate - instance.view.network.rate).sum() / 2
+    assert added == pytest.approx(least_excess(instance, np.inf, arcs_per_excess=2), rel=2e-3)
+    assert pl.solve(upgraded).value == pytest.approx(1, abs=1e-5)
+
+
+def test_one_direct_link_is_upgraded_although_the_plan_overloads_three():
+    result = pl.solve(wan(DETOUR, [("a", "c", 270)]))
+    assert upgrades_of(result) == ["topology.links[0].rate=190 Gbit/s"]
+    assert "Upgrades:\n  a - c: 90 Gbit/s more" in str(pl.explain(result))
+
+
+@pytest.mark.parametrize(
+    ("splitting", "threshold", "direct", "congested"),
+    [("free", 0.3, 0.44, 4), ("free", 0.5, 0.5, 1), ("free", 0.7, 0.7, 1), ("whole", 0.5, 0.5, 1)],
+)
+def test_a_full_spur_does_not_fill_the_core(splitting, threshold, direct, congested):
+    links = [("a", "c", 100, 5), ("a", "b", 100, 3), ("b", "c", 100, 3), ("c", "spur", 10, 1)]
+    instance = wan(links, [("c", "spur", 9.5), ("a", "c", 50), ("a", "c", 35)], splitting)
+    result = pl.solve(instance, overrides={"workload.congestion_threshold": threshold})
+    network = instance.view.network
+    assert result.value == pytest.approx(0.95)
+    assert arc_loads(network, result.plan)[0] / network.rate[0] == pytest.approx(direct)
+    assert result.metrics["congested_arcs"] == congested
+
+
+def test_only_the_default_search_limits_its_work_on_congestion(monkeypatch):
+    monkeypatch.setattr(latency, "BAND_WORK", 1)
+    instance = pl.load(
+        overloaded(0, rates=(100, 200)), overrides=["workload.congestion_threshold=0"]
+    )
+    costs = []
+    for is_default in (True, False):
+        state = GraphState(instance.view, Run(Budget(is_default_effort=is_default)))
+        multi_commodity.route_by_column_generation(state)
+        latency.minimise_latency(state)
+        load, arc_costs = arc_loads(state.network, state.best), latency._arc_costs(state)
+        costs.append(load.sum() + arc_costs.penalty(load).sum())
+        assert state.objective == pytest.approx(state.bound)
+    assert costs[0] > costs[1]
 
 
 def test_single_paths_are_blamed_only_if_splitting_may_help():
@@ -215,7 +280,7 @@ def test_the_bottleneck_of_unsplit_demands_says_why_it_exceeds_an_even_split():
     links = [("a", "b", 100, 0), ("a", "c", 100, 0), ("b", "c", 400, 0), ("b", "d", 400, 0)]
     result = pl.solve(wan(links, [("a", "b", 82), ("a", "c", 70), ("a", "d", 68)], "whole"))
     assert result.value == pytest.approx(1.38)
-    (reason,) = pl.explain(result).reasons
+    reason = pl.explain(result).reasons[0]
     assert reason.message.endswith("200 Gbit/s in all, without splitting flows.")
 
 
@@ -228,7 +293,7 @@ def test_a_demand_is_split_for_less_excess_although_one_path_has_the_least_utili
 @repeated("splitting", ["whole", "equal"], quick=1, in_ci=2)
 @repeated("seed", range(20), quick=2, in_ci=6)
 def test_no_single_flow_can_move_to_lower_the_excess_traffic(seed, splitting):
-    instance = overloaded(seed, splitting, nodes=6, has_latency=seed % 2)
+    instance = without_bands(overloaded(seed, splitting, nodes=6, has_latency=seed % 2))
     network, state = instance.view.network, GraphState(instance.view, Run())
     route_on_shortest_paths(state)
     peak = state.objective
@@ -253,7 +318,7 @@ def test_an_unsplit_routing_is_kept_after_its_upgrades():
     explanation = " ".join(str(pl.explain(result)).split())
     assert "solving with `--previous`" in explanation
 
-    upgrades = dict(re.findall(r"`(\S+): (\d+ Gbit/s)`, for", explanation))
+    upgrades = upgrades_of(result)
     assert pl.solve(instance, previous=result, overrides=upgrades).value == pytest.approx(1)
 
 
@@ -309,12 +374,11 @@ def test_explain_lists_every_upgrade_and_together_they_suffice():
     demands = [(leaf, "hub", 11 + number) for number, leaf in enumerate(leaves)]
     instance = wan([("hub", leaf, 10, 0) for leaf in leaves], [*demands, ("hub", "n4", 12)])
     result = pl.solve(instance, "ecmp")
-    assert result.headline.endswith("capacity on `n4`-`hub`, `n3`-`hub` and 3 other links.")
-    assert result.warnings[0].message.count(" and ") == 1
+    assert result.headline.endswith("`planner explain` lists the links to upgrade.")
+    assert result.warnings[0].message.startswith("This routing overloads 5 links, up to 150 %.")
     assert result.metrics["excess_traffic"] == pytest.approx(17e9 / 8)
 
-    upgrades = re.findall(r"`(\S+): (\d+ Gbit/s)`, for", str(pl.explain(result)))
-    upgraded = pl.solve(instance, "ecmp", overrides=dict(upgrades))
+    upgraded = pl.solve(instance, "ecmp", overrides=upgrades_of(result))
     assert upgraded.value == pytest.approx(1)
     assert "excess_traffic" not in upgraded.metrics
 
@@ -353,7 +417,7 @@ def test_the_latency_is_that_of_the_arc_formulation(seed, monkeypatch):
     if seed % 2:  # As on a large network, a master then holds only some of the paths.
         monkeypatch.setattr(min_cost_flow, "NEW_PATHS", 4)
         monkeypatch.setattr(min_cost_flow, "IDLE_PATHS", 12)
-    instance = seeded(seed)
+    instance = without_bands(seeded(seed))
     answer = multi_commodity.solve(instance, Run())
     result = pl.evaluate(instance, answer.plan)
     assert not result.violations
@@ -370,7 +434,7 @@ def test_the_latency_is_that_of_the_arc_formulation(seed, monkeypatch):
 @pytest.mark.parametrize("splitting", ["whole", pytest.param("equal", marks=pytest.mark.slow)])
 @repeated("seed", range(10), quick=3, in_ci=3)
 def test_no_unsplit_flow_has_a_shorter_path_with_free_capacity(seed, splitting):
-    instance = seeded(seed, splitting, demands=6)
+    instance = without_bands(seeded(seed, splitting, demands=6))
     result = pl.solve(instance)
     network, plan = instance.view.network, result.plan
     load = np.bincount(plan.arcs, plan.size.repeat(np.diff(plan.path_start)), len(network.rate))

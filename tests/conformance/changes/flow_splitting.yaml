@@ -27,6 +27,7 @@
 - {set: {workload.splitting: free}, objective: unused, says: "only `routes: per_flow` can split"}
 - {set: {workload.splitting: equal}, objective: unused, says: "only `routes: per_flow` can split"}
 - {set: {workload.splitting: whole}, objective: same, limited_by: {cluster.fabrics.eth.spines: 6, workload.routes: per_flow}}
+- {set: {workload.congestion_threshold: 0.7}, objective: unused, says: "for rates on a graph"}
 - {set: {workload.software_overhead: 5 us}, objective: rises, metric: alpha_beta_time}  # NCCL takes 3.4 us.
 - {set: {workload.startup.ring_step: 5 us}, objective: rises, metric: alpha_beta_time}
 - {set: {workload.collective.operation: all_gather}, objective: falls}

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 import planner as pl
+from planner.api.answer import answer_of
 
 
 def instance(link_rate: float, flows: list[tuple[str, str, float]]) -> dict[str, Any]:
@@ -123,7 +124,7 @@ def test_collisions_are_not_blamed_on_capacity_alone() -> None:
 def test_links_and_nics_are_both_named_in_a_tie() -> None:
     assert reasons(instance(1.0, [("host0", "host2", 4.0)])) == [
         ("topology.nic_rate", "NICs"),
-        ("metrics.busiest_link", "leaf0 -> spine0"),
+        ("topology.link_rate", "leaf0 -> leaf1"),
     ]
 
 
@@ -131,3 +132,76 @@ def test_all_nics_are_bottlenecks_of_an_all_to_all() -> None:
     data = instance(8.0, [])
     data["workload"] = {"collective": {"operation": "all_to_all", "size": 4.0}}
     assert reasons(data) == [("topology.nic_rate", "NICs")]
+
+
+def gather(size: str, **topology: Any) -> dict[str, Any]:
+    """Return a ring on four leaves, in which every flow leaves its leaf."""
+    fabric = {
+        "leaves": 4,
+        "spines": 2,
+        "hosts_per_leaf": 2,
+        "link_rate": "400G",
+        "nic_rate": "100G",
+    }
+    collective = {"operation": "all_gather", "size": size, "placement": "striped"}
+    workload = {"collective": collective, "splitting": "whole"}
+    return {"problem": "flow_splitting", "topology": fabric | topology, "workload": workload}
+
+
+FAILED_CORE = {
+    "kind": "fat_tree",
+    "pods": 4,
+    "hosts_per_leaf": 4,
+    "cores_per_spine": 2,
+    "core_rate": "100G",
+    "failed_core_links": [{"pod": 2, "spine": "spine0", "core": 0}],
+}
+
+
+@pytest.mark.parametrize(
+    ("data", "row", "field"),
+    [
+        (gather("1 GB"), "the NICs, under any routing", "topology.nic_rate"),
+        (gather("400 kB"), "the NICs, under any routing", "topology.nic_rate"),
+        (gather("300 kB"), "the start-up time", "workload.startup"),
+        (gather("1 MB", latency="1 ms"), "the start-up time", "topology.latency"),
+        (gather("1 GB", link_rate="50G"), "the uplinks of every leaf", "topology.link_rate"),
+        (gather("1 GB", link_rate="100G"), "the NICs, and the uplinks", "topology.nic_rate"),
+        (
+            gather("1 GB", host_rates={"host3": "25G"}),
+            "the NIC host3 at 25 %",
+            "topology.host_rates",
+        ),
+        (gather("1 GB", **FAILED_CORE), "the links pod2/", "topology"),
+    ],
+)
+def test_the_answer_and_explain_name_the_same_limit(data, row, field) -> None:
+    result = pl.solve(data)
+    assert dict(answer_of(result).metrics)["bottleneck"].startswith(row)
+    assert pl.explain(result).reasons[0].constraint == field
+
+
+def test_the_start_up_of_a_small_job_is_named() -> None:
+    data = gather("8 kB")
+    data["workload"] = {"jobs": [{"name": "small", "collective": data["workload"]["collective"]}]}
+    row = dict(answer_of(pl.solve(data)).metrics)["bottleneck"]
+    assert row.startswith("the last job's start-up of 23.8 us")
+
+
+def test_the_slower_transfer_of_a_tree_is_not_blamed_on_start_up() -> None:
+    changes = ["workload.collective.operation=all_reduce", "workload.startup.ring_step=1 ms"]
+    result = pl.solve(gather("10 MB"), overrides=changes)
+    assert result.metrics["alpha_beta_time"] > 3 * result.value
+    assert pl.explain(result).reasons[0].constraint == "topology.nic_rate"
+
+
+def test_no_link_is_named_without_a_certificate() -> None:
+    data = instance(0.5, [("host0", "host2", 4.0)])
+    result = pl.solve(data).model_copy(update={"certificate": None})
+    assert [reason.where for reason in pl.explain(result).reasons] == ["links"]
+
+
+def test_no_link_is_named_if_the_routes_are_far_from_the_bound() -> None:
+    result = pl.solve(gather("1 GB", link_rate="50G", spines=4, hosts_per_leaf=4), "ecmp")
+    assert result.value >= 2 * result.bound
+    assert [reason.where for reason in pl.explain(result).reasons] == ["links"]

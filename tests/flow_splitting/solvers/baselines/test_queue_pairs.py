@@ -164,7 +164,7 @@ def test_the_answer_advises_four_queue_pairs_if_they_are_about_as_fast_as_pinnin
     assert re.search(r"default ECMP .*7[78]\.\d ms 1 queue pair", said(result))
     text = exported(result, tmp_path)
     assert re.search(r"4: 4[45]\.\d ms \(.*\), set below", text)
-    assert "The plan's transfer takes 44.4 ms" in text
+    assert "The plan takes 44.4 ms" in text
     assert commands(text) == ["NCCL_IB_QPS_PER_CONNECTION=4", "NCCL_IB_SPLIT_DATA_ON_QPS=1"]
 
 

@@ -1,0 +1,47 @@
+"""Exports and plots state the times of the answer, which advises what can be exported."""
+
+import pytest
+
+import planner as pl
+from planner.api.answer import answer_of
+from planner.pictures.link_loads import compared_loads
+from planner.results.performance import advised_exports
+
+FABRIC = {"leaves": 2, "hosts_per_leaf": 4, "nic_rate": "100G"}
+RING = {"operation": "all_reduce", "size": "1 MB", "placement": "striped"}
+JOBS = [
+    {"name": f"job{first}", "collective": RING | {"ranks": 4, "offset": first}} for first in (0, 4)
+]
+
+
+def solved(spines, **workload):
+    return pl.solve(
+        {"problem": "flow_splitting", "topology": FABRIC | spines, "workload": workload}
+    )
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("workload", "row"),
+    [({"collective": RING}, "this plan"), ({"jobs": JOBS}, "this plan, replayed")],
+)
+def test_every_view_has_the_times_of_the_table(workload, row, tmp_path):
+    result = solved({"spines": 4, "link_rate": "100G"}, routes="per_target", **workload)
+    times = {cells[0]: cells[-2] for cells in answer_of(result).comparison.rows}
+    assert compared_loads(result).totals == {"plan": times[row], "tuned ECMP": times["tuned ECMP"]}
+
+    for name, options in (("nccl-env", {}), ("frr-policy", {"example": True})):
+        files = pl.export(result, name, tmp_path / name, options=options)
+        text = "".join(file.read_text() for file in files)
+        assert times[row] in text
+        assert times["tuned ECMP"] in text
+
+
+@pytest.mark.exhaustive
+def test_routes_are_advised_where_only_weighted_ecmp_is_as_fast():
+    groups = [{"count": 1, "link_rate": rate} for rate in ("50G", "800G")]
+    collective = {"operation": "all_to_all", "size": "1 GB"}
+    result = solved({"spine_groups": groups}, routes="per_target", collective=collective)
+    assert result.performance.baseline.description == "bandwidth-weighted ECMP"
+    assert result.performance.gain < 1.05
+    assert advised_exports(result) == ["frr-policy"]
