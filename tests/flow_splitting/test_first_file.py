@@ -167,7 +167,7 @@ def test_the_question_has_the_rate_that_the_user_wrote(changes, rate, assumed):
 
 @pytest.mark.parametrize(
     ("rate", "limit", "fact"),
-    [(200, "the links between", "its links allow"), (800, "the NICs,", "need 5.51 ms")],
+    [(200, "the uplinks of every leaf", "its links allow"), (800, "the NICs,", "need 5.51 ms")],
 )
 def test_the_overview_names_the_bottleneck(rate, limit, fact):
     """The NICs need 5.51 ms, links within servers 3.86 ms, and the fabric 11.0 or 2.76 ms."""

@@ -205,6 +205,12 @@ def test_the_upgrades_suffice_and_add_the_least_capacity(seed):
     assert pl.solve(upgraded).value == pytest.approx(1, abs=1e-5)
 
 
+def test_of_equally_small_upgrades_those_on_fewer_links_are_listed():
+    links = [("a", "b", 100, 0), ("a", "c", 40, 0), ("b", "c", 400, 0)]
+    result = pl.solve(wan(links, [("a", "b", 130), ("a", "c", 50)]))
+    assert upgrades_of(result) == ["topology.links[0].rate=140 Gbit/s"]
+
+
 def test_one_direct_link_is_upgraded_although_the_plan_overloads_three():
     result = pl.solve(wan(DETOUR, [("a", "c", 270)]))
     assert upgrades_of(result) == ["topology.links[0].rate=190 Gbit/s"]

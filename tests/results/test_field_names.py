@@ -87,7 +87,7 @@ def test_a_study_warning_names_the_users_cluster_field_instead_of_the_derived_on
 
 def test_links_that_the_user_overrides_keep_their_name_and_payload_rate():
     result = pl.solve(OVERLOADED | {"topology": {"links": LINKS}})
-    assert "`topology.links[1].rate: 135 Gbit/s`" in str(pl.explain(result))
+    assert "'topology.links[1].rate=135 Gbit/s'" in str(pl.explain(result))
     assert names_of(result).name("topology.links[1].latency") == "topology.links[1].latency"
 
 
