@@ -74,6 +74,8 @@ def explain(
     for step in _link_bound_steps(instance, metrics, certificate):
         steps_by_cause.setdefault((step.cause.constraint, step.cause.where), []).append(step)
     links = [_shared_cause(instance.view, steps) for steps in steps_by_cause.values()]
+    if not links and _links_tie_with_nics(instance.view, metrics):
+        links = [replace(_UNPROVED, message="With these routes, some need as long as the NICs.")]
     return [_reason(cause) for cause in (_host_cause(instance, metrics), *links) if cause]
 
 
@@ -116,6 +118,13 @@ def _startup_cause(instance: FlowSplitting, metrics: Mapping[str, Any]) -> Cause
     return Cause(startup_field(instance, startup), "start-up", message, "the start-up time")
 
 
+def _links_tie_with_nics(view: View, metrics: Mapping[str, Any]) -> bool:
+    """Return whether a fabric's links need as long as its NICs, so that both may limit it."""
+    if view.fabric is None or not metrics["nic_time"]:
+        return False
+    return math.isclose(metrics["theta"], metrics["nic_time"], rel_tol=COMBINATORIAL)
+
+
 def _link_bound_steps(
     instance: FlowSplitting, metrics: Mapping[str, Any], certificate: Certificate | None
 ) -> Iterator[_LinkBoundStep]:
@@ -126,10 +135,7 @@ def _link_bound_steps(
     timed_steps = list(itertools.zip_longest(view.steps, times, proofs))
     timed_steps.sort(key=lambda entry: -entry[0].repeat * entry[1])
 
-    # If a fabric's links need as long as the NICs, faster NICs alone may gain nothing.
-    is_tie = math.isclose(metrics["theta"], metrics["nic_time"] or 0.0, rel_tol=COMBINATORIAL)
-    may_limit_too = is_tie and view.fabric is not None
-
+    may_limit_too = _links_tie_with_nics(view, metrics)
     for step, time, proof in timed_steps:
         is_link_bound = time > (nic_time(view, step) or 0.0) * (1 + COMBINATORIAL)
         if not time or not (is_link_bound or may_limit_too):

@@ -205,3 +205,9 @@ def test_no_link_is_named_if_the_routes_are_far_from_the_bound() -> None:
     result = pl.solve(gather("1 GB", link_rate="50G", spines=4, hosts_per_leaf=4), "ecmp")
     assert result.value >= 2 * result.bound
     assert [reason.where for reason in pl.explain(result).reasons] == ["links"]
+
+
+def test_a_tie_that_no_cut_explains_names_no_link() -> None:
+    data = instance(1.0, [("host0", "host2", 4.0)])
+    data["topology"]["spines"] = 2
+    assert reasons(data) == [("topology.nic_rate", "NICs"), ("topology", "links")]
