@@ -8,6 +8,6 @@ Read `state` first, then the stages of a method and the algorithms that they cal
     greedy_paths     rerouting
 
 `clos`, `clos_items`, `clos_routing` and `clos_splitting` are the fast path for switched fabrics. On
-a WAN, `latency` and `min_cost_flow` then minimise congestion and latency, and `least_capacity` finds
-its upgrades. `demand`, `paths_plan` and `common/trees.py` hold the shared data structures.
+a WAN, `latency` and `min_cost_flow` then minimise congestion and latency, and `least_capacity`
+finds its upgrades. `demand`, `paths_plan` and `common/trees.py` hold the shared data structures.
 """
