@@ -47,6 +47,12 @@ def selected_paths(data: Any, path: Path, walked: Path = ()) -> Iterator[Path]:
         yield from selected_paths(inside(data, step), path[1:], (*walked, step))
 
 
+def unique_name(entries: list[Any], position: int) -> str | None:
+    """Return the name, or else the ends as `a,b`, that selects this entry and no other."""
+    names = _names(inside(entries, position))
+    return next((name for name in names if _positions_of(entries, name) == [position]), None)
+
+
 def parent_paths(data: Any, paths: Iterable[Path]) -> Iterator[Path]:
     """Yield the paths of the values that contain those that `paths` select, outermost first.
 

@@ -8,6 +8,7 @@ from itertools import zip_longest
 from typing import Concatenate, ParamSpec
 
 from planner.results.outline import Section
+from planner.results.writing.table_layout import numeric_columns
 from planner.results.writing.writer import Writer
 
 # Notebooks right-align every cell, which suits only numbers.
@@ -74,8 +75,7 @@ class HtmlWriter(Writer):
         roles: Sequence[str],
         units: Sequence[str],
     ) -> list[str]:
-        values = [index for index, role in enumerate(roles) if role == "value"]
-        return self.table(headings, rows, right=values, units=units)
+        return self.table(headings, rows, right=numeric_columns(rows), units=units)
 
     def section(self, section: Section, *, drop: Sequence[int] | None = ()) -> None:
         if section.details:

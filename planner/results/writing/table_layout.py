@@ -6,10 +6,11 @@
 4. `TableLayout` wraps and pads the cells to these widths.
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from planner.results.writing.wrapping import text_width, unbreakable_pieces, wrap
+from planner.results.writing.wrapping import text_width, unbreakable_pieces, wrap, wrap_heading
 
 GAP = 3
 """Spaces between two columns of a table."""
@@ -19,6 +20,8 @@ MIN_WRAP_WIDTH = 26
 """Cells up to this width stay on one line; longer texts wrap to no less than this."""
 MIN_WRAP_WIDTH_BEFORE_SPLIT = 12
 """Longer cells may wrap to this width, since narrow cells are better than a further table."""
+_NUMERIC = re.compile(r"[-+]?\d\S*( \S+)?( \(.*| lower| higher)?")
+"""A cell with a number, and at most a unit and a remark after it, such as `-1.5 ms (2 %)`."""
 
 
 class Column(NamedTuple):
@@ -39,12 +42,10 @@ class Column(NamedTuple):
         cell_width = max(map(text_width, cells), default=0)
 
         # The heading and the long cells may wrap, but each of their words must fit.
-        wrappable = [
-            headings[index],
-            *(cell for cell in cells if text_width(cell) > min_wrap_width),
-        ]
-        word_widths = [text_width(word) for text in wrappable for word in unbreakable_pieces(text)]
-        min_width = max([1, min(cell_width, min_wrap_width), *word_widths])
+        long_cells = [cell for cell in cells if text_width(cell) > min_wrap_width]
+        words = [word for cell in long_cells for word in unbreakable_pieces(cell)]
+        words += wrap_heading(headings[index], 1)
+        min_width = max([1, min(cell_width, min_wrap_width), *map(text_width, words)])
         return cls(min_width, cell_width, text_width(headings[index]))
 
     def on_lines(self, count: int) -> "Column":
@@ -94,15 +95,21 @@ def split_columns(
         else:
             tables.append([*keys, value])
 
-    # A detail must fit on about two lines without making any other column wrap.
+    # A detail is shown if every cell then fits on about two lines.
     hidden = []
     for detail in details:
-        unwrapped = [columns[index].on_lines(1) for index in tables[-1]]
-        if is_within_width([*unwrapped, columns[detail].on_lines(2)], available):
+        with_detail = [columns[index].on_lines(2) for index in (*tables[-1], detail)]
+        if is_within_width(with_detail, available):
             tables[-1].append(detail)
         else:
             hidden.append(headings[detail])
     return [sorted(indices) for indices in tables], hidden
+
+
+def numeric_columns(rows: Sequence[Sequence[str]]) -> list[int]:
+    """Return the columns that hold a number, and so are aligned to the right."""
+    columns = enumerate(zip(*rows, strict=True))
+    return [index for index, cells in columns if any(map(_NUMERIC.fullmatch, cells))]
 
 
 def is_within_width(columns: Sequence[Column], available: int) -> bool:
@@ -154,7 +161,7 @@ class TableLayout(NamedTuple):
         """Yield the lines of the headings and their units, aligned at the bottom."""
         cells = []
         for index, width in self.widths.items():
-            cell = wrap(headings[index], width)
+            cell = wrap_heading(headings[index], width)
             if units and units[index]:
                 cell += wrap(units[index], width)
             cells.append(cell)

@@ -13,6 +13,8 @@ _BEFORE_VALUE = re.compile(
     r"(?= [\d<])|±|--set|--gpus|--save-instance) "
 )
 """A name or an option, and the space between it and its value, as in `TP 8`."""
+_IN_PATH = re.compile(r"(?<=[A-Za-z\]])(?=\[|\.[A-Za-z])")
+"""The places before `[` and `.` in `links[a,b].capacity`."""
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 
 
@@ -36,6 +38,20 @@ def wrap(text: str, width: int, indent: int = 0) -> list[str]:
         break_on_hyphens=False,
     )
     return [each.replace(_NO_BREAK, " ") for each in lines]
+
+
+def wrap_heading(heading: str, width: int) -> list[str]:
+    """Return the lines of a column's heading, in which the path of a field may be broken too."""
+    lines = []
+    for line in wrap(heading, width):
+        first, *steps = _IN_PATH.split(line)
+        lines.append(first)
+        for step in steps:
+            if text_width(lines[-1] + step) <= width:
+                lines[-1] += step
+            else:
+                lines.append(step)
+    return lines
 
 
 def text_width(text: str) -> int:

@@ -81,7 +81,7 @@ class Writer(ABC):
 
         - `key`: identifies a row, and is repeated in every table;
         - `value`: is never hidden, and starts a further table if it does not fit;
-        - `detail`: a narrow terminal hides it.
+        - `detail`: is hidden in text if it does not fit.
         """
 
     def section(self, section: "Section", *, drop: Sequence[int] | None = ()) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 
 from planner.loading.documents.document import Document
 from planner.models.base.errors import refuse
-from planner.models.base.gains import signed_gain
+from planner.models.base.gains import gain_text, signed_gain
 from planner.results import shown
 from planner.studies.definition.cases import resolved
 from planner.studies.presentation import ranking
@@ -116,18 +116,18 @@ def with_change(table: CaseTable, sheet: Sheet, series: Series) -> Sheet:
         return "" if share is None else signed_gain(1 + share)
 
     columns = list(sheet.columns)
-    columns.insert(names.index(series.name) + 1, replace(relative, words=words))
+    columns.insert(names.index(series.name) + 1, replace(relative, words=words, role="detail"))
     return replace(sheet, columns=columns)
 
 
 def _change_words(series: Series, difference: float | None, share: float | None) -> str:
-    """Return for example `12.5 % worse`."""
+    """Return for example `12 % worse`."""
     if difference is None:
         return shown.NOTHING
     if difference == 0:
         return "same"
 
     verdict = "worse" if series.sign * difference > 0 else "better"
-    if share is None:
+    if share is None or share <= -1:
         return verdict
-    return f"{shown.number(100 * abs(share), 3)} % {verdict}"
+    return f"{gain_text(1 + share)} {verdict}"

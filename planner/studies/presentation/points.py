@@ -89,10 +89,8 @@ def spread(points: Sequence[Point]) -> float:
     return (max(values) - min(values)) / (max(map(abs, values)) or math.inf)
 
 
-def sweeps_of(
-    table: CaseTable, points: Sequence[Point], fixed_axes: Sequence[str]
-) -> list[list[Point]]:
-    """Group the points that agree on `fixed_axes`; the sweep with the best point comes first.
+def best_sweep(table: CaseTable, points: Sequence[Point], fixed_axes: Sequence[str]) -> list[Point]:
+    """Group the points that agree on `fixed_axes`, and return the group with the best point.
 
     An axis can be without effect there because another has removed the bottleneck. It must not
     seem irrelevant, so the best of the sweeps whose values do change is preferred.
@@ -105,4 +103,4 @@ def sweeps_of(
     def rank(sweep: Sequence[Point]) -> tuple[object, ...]:
         return is_flat(sweep), len(sweep) == 1, min(map(severity, sweep)), -spread(sweep)
 
-    return sorted(sweeps.values(), key=rank)
+    return min(sweeps.values(), key=rank)

@@ -5,6 +5,7 @@ functions add nothing. The modules of the training problem are imported only whe
 """
 
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
 from planner.models.base.instance import Instance
@@ -53,7 +54,7 @@ def duration_and_cost(texts: Mapping[str, str]) -> str | None:
 def columns(table: CaseTable, without: Collection[str]) -> Iterator[Column]:
     """Yield columns of GPU-hours and idle GPUs, if the cases have any and `without` lacks them."""
     if "gpu_hours" in table.metrics and "gpu_hours" not in without:
-        yield table.series("gpu_hours").column()
+        yield replace(table.series("gpu_hours").column(), role="detail")
     if any(map(idle_gpus, table)) and IDLE not in without:
         yield table.series(IDLE).column()
 
@@ -71,9 +72,7 @@ def as_layouts(table: CaseTable, plans: Column) -> Column:
             texts.append("does not fit")
         else:
             texts.append(plan)
-
-    # A narrow terminal may hide a column whose role is `detail`.
-    return Column("layout", texts, role="detail" if len(table.axes) > 1 else "value")
+    return Column("layout", texts)
 
 
 def job_rows(table: CaseTable, instance: Instance) -> list[Row]:
@@ -118,7 +117,7 @@ def remarks(table: CaseTable) -> Iterator[str]:
 def _hourly_prices(table: CaseTable) -> set[tuple[str, str]]:
     """Return the pairs of GPU type and price per GPU-hour that occur in the cases."""
     # The GPU type of a case is known only if some axis varies the GPUs, as its title tells.
-    gpu_axes = (axis for axis in table.axes if table.titles[axis].endswith(("GPU", "GPUs")))
+    gpu_axes = (axis for axis in table.axes if table.titles[axis].lower().endswith(("gpu", "gpus")))
     gpu_axis = next(gpu_axes, None)
 
     prices = set()

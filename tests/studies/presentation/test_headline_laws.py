@@ -96,7 +96,7 @@ def scores_in(text):
 def test_a_headline_is_one_short_sentence_with_at_most_two_cells_of_the_table(seed):
     answer = generated(seed)
     text = headline(answer)
-    assert len(text.split()) <= 30
+    assert len(text.replace(" = ", " ").split()) <= 30
     assert text.count(".") == 1
     assert len(scores_in(text)) <= 2
     _, lines, _ = answer.sheet().for_people().text(100)
@@ -118,7 +118,7 @@ def test_the_answer_always_reports_infeasible_cases_and_missed_requirements(seed
         bool(entry.missed_requirement) for entry in answer.table
     )
     assert ("replanning" in text) == bool(
-        re.search("after the worst failure|worsens|takes|goes", text)
+        re.search("after the worst failure|worsens|takes|: score goes", text)
     )
     assert not re.search("best|use |gained|beyond|highest", text)
 
@@ -186,7 +186,7 @@ def test_the_headline_labels_a_count_with_the_full_title_of_its_axis():
         ([110, 440, 60], "ranges from 440 (3 racks) to 60 (4 racks)"),
         ([300, 200, 100], "falls from 300 (2 racks) to 100 (4 racks)"),
         ([100, 201, 200], "rises from 100 (2 racks) to about 201 (3 or 4 racks)"),
-        ([100, 101], "hardly changes with the racks: it is about 101 (2 or 3 racks)"),
+        ([100, 101], "hardly changes: it is about 101 (2 or 3 racks)"),
     ],
 )
 def test_the_trend_in_the_headline_follows_all_values_of_a_sweep(scores, text):
@@ -206,8 +206,8 @@ def test_names_are_ranked_with_their_ties():
 def test_cases_are_not_ranked_across_an_incomparable_axis():
     rows = map(row_of, [100, 400, 200, 300])
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, rows, ["racks"])
-    assert headline(answer) == "With 3 racks, score is 400 (A) and 300 (B)."
-    assert notes(answer)[0].endswith("400 (3 racks), but these cases are not comparable.")
+    assert headline(answer) == "Score is 400 (A) and 300 (B), with 3 racks."
+    assert notes(answer) == []
     assert cells(answer.cases(), "change") == ["", "", "2.0x", ""]
     assert cells(answer.against(0), "change").count("not comparable") == 2
 
@@ -232,27 +232,27 @@ def test_the_axis_of_the_largest_factor_leads_and_each_other_has_a_note(seed):
 
 def test_axes_that_replace_each_other_both_have_an_effect():
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [100, 200, 200, 201]))
-    assert headline(answer) == "With 2 racks, score is 100 (A) and 200 (B)."
-    assert notes(answer) == ["With A, score rises from 100 (2 racks) to 200 (3 racks)."]
+    assert headline(answer) == "Score is 100 (A) and 200 (B), with 2 racks."
+    assert notes(answer) == ["Score rises from 100 (2 racks) to 200 (3 racks), with A."]
 
 
 def test_the_headline_picks_the_larger_of_two_large_effects():
     answer = answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, [1, 100, 20, 2000]))
-    assert headline(answer).endswith("20 (2 racks) to 2,000 (3 racks).")
+    assert headline(answer).endswith("20 (2 racks) to 2,000 (3 racks), with B.")
 
 
 def test_an_incomparable_axis_does_not_matter_most():
     axes = {"kind": "AB", "racks": [2, 3], "site": "XY"}
     rows = map(row_of, [100, 500, 100, 500, 120, 600, 120, 600])
-    assert answer_of(axes, rows, ["site"]).conclusion.text.endswith("500 (A) and 600 (B).")
+    assert answer_of(axes, rows, ["site"]).conclusion.text.startswith("Score is 500 (A) and 600")
 
 
 def test_each_design_is_stated_with_its_own_worst_failure():
     axes = {"racks": [2, 3], "loss": ["none", "M", "N"]}
     answer = answer_of(axes, map(row_of, [400, None, 100, 400, 300, 200]))
     assert headline(answer) == (
-        "With 3 racks, the worst failure, N, takes the score from 400 to 200 even after "
-        "replanning; 2 racks cannot survive the worst failure."
+        "The worst failure, N, takes the score from 400 to 200 even after "
+        "replanning, with 3 racks; 2 racks cannot survive the worst failure."
     )
     assert notes(answer) == ["After the worst failure and replanning, score is 200 (3 racks)."]
 
@@ -264,22 +264,12 @@ def test_a_baseline_measured_in_another_metric_has_a_gain_but_no_value():
     assert "; the plan loses to habit with 3 racks." in headline(answer)
 
 
-@pytest.mark.parametrize(
-    ("value", "gap", "is_stated"),
-    [
-        (200, 0.3, True),
-        (200, 0.12, False),
-        (100, 0.12, True),
-        (200, 0.04, False),
-        (103, 0.04, True),
-    ],
-)
-def test_a_gap_is_stated_if_it_is_large_or_could_explain_a_step(value, gap, is_stated):
-    answer = sweep(row_of(100, gap=gap, status="feasible"), row_of(value))
-    assert ("gap" in said(answer)) == is_stated
+def test_a_gap_is_stated_with_the_proof_and_not_in_a_note():
+    answer = sweep(row_of(100, gap=0.3, status="feasible"), row_of(103))
+    assert "gap" not in said(answer)
     proof = dict(facts(answer, answer.sheet()))["proof"]
     assert "1 of 2 plans is optimal and verified" in proof
-    assert f"at most {100 * gap:.0f} %" in proof
+    assert "at most 30 %" in proof
 
 
 def test_a_crash_is_not_called_infeasible():
@@ -365,9 +355,9 @@ def test_the_change_column_is_relative_to_the_first_feasible_row_and_only_displa
     assert "change" not in sheet.names()
 
 
-def test_a_gap_could_explain_a_step_between_values_that_are_not_stated():
-    answer = sweep(row_of(100), row_of(105, gap=0.1, status="feasible"), row_of(300))
-    assert "Optimality gaps reach 10 %." in notes(answer)
+def test_a_lone_incomparable_axis_is_stated_as_such():
+    answer = answer_of({"racks": [2, 3]}, map(row_of, [100, 400]), ["racks"])
+    assert headline(answer).endswith("400 (3 racks), but these cases are not comparable.")
 
 
 def test_what_a_headline_has_no_space_for_becomes_a_note():
@@ -446,7 +436,7 @@ def test_a_headline_mentions_a_missed_requirement_only_once():
     assert headline(answer) == (
         "The worst failure, M or O, is late even after replanning: score goes from 500 to 100."
     )
-    assert notes(answer) == ["The plan is late with loss M, N or O."]
+    assert notes(answer) == ["The plan is late with loss = M, N or O."]
 
 
 def test_many_limits_stand_below_the_table():
@@ -456,20 +446,50 @@ def test_many_limits_stand_below_the_table():
     assert "score at or above 150" in dict(facts(answer, answer.sheet()))["goal"]
 
 
+def test_a_field_that_starts_a_sentence_keeps_its_spelling():
+    axes = {"rack_size": [2, 3], "loss": ["none", "M"]}
+    answer = answer_of(axes, map(row_of, [400, None, 400, None]))
+    assert headline(answer).startswith("rack_size = 2 or 3 cannot survive any failure")
+
+
+@pytest.mark.parametrize(("costs", "expected"), [((5, 9), ["cost"]), ((9, 5), [])])
+def test_the_cost_is_a_contrast_if_the_best_case_is_not_the_cheapest(costs, expected):
+    totals = [{"cost": cost, "duration": 1, "gpu_hours": 1} for cost in costs]
+    answer = sweep(*(row_of(100 * (1 + at), metrics=each) for at, each in enumerate(totals)))
+    assert [series.name for series in answer.contrasts] == expected
+    assert ("Cost rises" in said(answer)) == bool(expected)
+
+
 @pytest.mark.parametrize(
-    ("scores", "is_dominant"),
-    [([100, 300, 110, 330], True), ([100, 110, 105, 330], False), ([100, 201, 200, 402], False)],
+    ("name", "unit", "expected"),
+    [("step", "s", "+25 %"), ("rounds_to_1e-6", "1", "+25 %"), ("load", "1", "20 % lower")],
 )
-def test_an_axis_matters_more_only_if_it_clearly_does_in_every_setting(scores, is_dominant):
-    text = headline(answer_of({"kind": "AB", "racks": [2, 3]}, map(row_of, scores)))
-    assert text.startswith("Racks matter more than kind here: ") == is_dominant
+def test_the_gain_is_in_speed_for_a_time_and_in_size_for_a_load(name, unit, expected):
+    figure = Figure(name=name, label=name, value=4, unit=unit, sense="min")
+    baseline = Practice(name="habit", description="habit", value=5, planned=4, gain=1.25)
+    row = row_of(100, performance=Performance(figure=figure, plan="plan", baseline=baseline))
+    assert cells(sweep(row, row).sheet(), "gain") == [expected, expected]
+
+
+@pytest.mark.parametrize(("unit", "is_shown"), [("tokens", False), ("s", True)])
+def test_only_programs_get_a_raw_objective(unit, is_shown):
+    def row(value):
+        speed, load, score = (
+            Figure(name=name, label=name, value=value, unit=unit, sense="max")
+            for name in ("speed", "load", "score")
+        )
+        return row_of(value, performance=Performance(figure=speed, others=(load, score), plan="p"))
+
+    sheet = sweep(row(100), row(200)).sheet()
+    assert "score" in sheet.names()
+    assert ("score" in sheet.for_people().names()) == is_shown
 
 
 @pytest.mark.parametrize("racks", [[2, 3, 4, 5], [5, 4, 3, 2]])
 def test_a_sweep_names_the_step_at_which_a_requirement_is_missed(racks):
     rows = [row_of(100 * count, warnings=(LATE,) if count < 4 else ()) for count in racks]
     assert headline(answer_of({"racks": racks}, rows)) == (
-        "Requirements are met with 4 racks (score 400), but not with 3 racks (is late)."
+        "Score goes from 400 (4 racks) to 300 (3 racks: is late)."
     )
 
 
@@ -480,7 +500,7 @@ def test_a_sweep_runs_in_the_listed_direction():
 
 
 def test_an_axis_has_no_effect_only_if_every_case_has_the_value():
-    assert "does not change with the racks" in headline(sweep(*map(row_of, [100, 100])))
+    assert "does not change: " in headline(sweep(*map(row_of, [100, 100])))
     assert "change" not in headline(sweep(*map(row_of, [100, 100, None])))
 
 
