@@ -147,7 +147,7 @@ def test_each_design_has_its_own_running_routes_which_are_stored(tmp_path):
     for (intact, *failures), time in ((rows[:7], 2), (rows[7:], 1)):
         assert {x.running_under(intact).values["completion_time"] for x in failures} == {time}
     assert rows[1].running_under(rows[7]) is None
-    assert "from 2 s (link rate 1 GB/s) to 1 s" in str(run.notes).partition("Without replan")[2]
+    assert "from 2 s (link_rate = 1 GB/s) to 1 s" in str(run.notes).partition("Without replan")[2]
     assert "without replanning" in str(run.answer.sheet().for_people().text())
 
 

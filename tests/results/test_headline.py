@@ -245,7 +245,7 @@ def test_study_states_its_first_and_last_case():
     assert study.headline == "The study has not been run."
     run = study.run(1)
     slowest, _, fastest = (shown.quantity(entry.row.objective, "s") for entry in run)
-    assert study.headline.startswith(f"Latency falls from {slowest} (uplink bandwidth 1 Mbit/s)")
+    assert study.headline.startswith(f"Latency falls from {slowest} (uplink.bandwidth = 1 Mbit/s)")
     assert f"to {fastest} (1 Gbit/s)" in study.headline
     assert escape(run.headline) in run._repr_html_()
     assert " ".join(str(run).split()).startswith(run.headline)

@@ -124,7 +124,7 @@ def test_an_invalid_upload_can_be_fixed_solved_varied_and_reported(page, tmp_pat
     see(page, "text=Download the table")
     with page.expect_popup() as report:
         page.click("text=Open the report")
-    assert see(report.value, "h1") == "<i>chain</i> by activities[0] duration"
+    assert see(report.value, "h1") == "<i>chain</i> by activities[0].duration"
 
 
 # The changed question; a what-if; the command for both; the arguments of its main export.

@@ -46,6 +46,6 @@ def test_study_quotes_the_warning_of_its_worst_case():
 
 def test_study_calls_no_case_the_best_among_equals():
     run = pl.study(OVERLOADED, axes={"topology.links[0].rate": ["400G", "800G"]}).run(1)
-    assert run.headline.startswith("Max utilisation does not change with")
+    assert run.headline.startswith("Max utilisation does not change: ")
     assert "it is 150 % (" in run.headline
     assert ": overloads a link)" in pl.report(run)

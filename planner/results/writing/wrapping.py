@@ -13,8 +13,8 @@ _BEFORE_VALUE = re.compile(
     r"(?= [\d<])|±|--set|--gpus|--save-instance) "
 )
 """A name or an option, and the space between it and its value, as in `TP 8`."""
-_IN_PATH = re.compile(r"(?<=[A-Za-z\]])(?=\[|\.[A-Za-z])")
-"""The places before `[` and `.` in `links[a,b].capacity`."""
+_IN_PATH = re.compile(r"(?<=[A-Za-z\]])(?=\[|\.[A-Za-z])|(?<=,)(?=\S+\])")
+"""The places before `[` and `.`, and after the comma, in `links[a,b].capacity`."""
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 
 

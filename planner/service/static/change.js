@@ -181,7 +181,7 @@ function studyOf(draft, job, field, values) {
   ];
   const lines = [
     "study: 1",
-    `name: ${quoted(`${job.name} by ${field.path.replaceAll(/[._]/g, " ")}`)}`,
+    `name: ${quoted(`${job.name} by ${field.path}`)}`,
     `instance: ${quoted(file)}`,
     "axes:",
     ...draft.changes.map(split).map(([path, value]) => `  ${quoted(path)}:\n    - ${value}`),

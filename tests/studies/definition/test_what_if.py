@@ -182,8 +182,8 @@ def test_a_plan_that_misses_its_own_requirements_is_passed_over():
 
     ranked, decided = run([1, 4]), run([1, 4], choose={})
     assert (decided.decision.eligible, len(ranked.best())) == ([0], 1)
-    assert "but not with 4 (overloads a link)." in ranked.headline
-    assert "Passed over because the plan overloads a link: budget node 4." in decided.notes
+    assert "(budget.node = 4: overloads a link)." in ranked.headline
+    assert "Passed over because the plan overloads a link: budget.node = 4." in decided.notes
     assert "ms (overloads a link)." in run([4]).headline
     assert run([4], choose={}).headline.startswith("Nothing can be chosen: every case misses")
     assert run([1, 4], choose={"worst_over": "budget.node"}).decision.chosen is None
@@ -221,7 +221,7 @@ def test_a_study_with_gpu_prices_reports_cost_and_duration():
     data = {"cluster": {"pools": [pool]}, "model": "gpt2", "job": job}
     Path("job.json").write_text(json.dumps({"problem": "heterogeneous_training", **data}))
     text = " ".join(planner("study run job.json --vary cluster.pools[0].price=8,2").stdout.split())
-    assert " (price 8) to " in text.lower().partition("cost falls from")[2]
+    assert " (price = 8) to " in text.lower().partition("cost falls from")[2]
     assert " duration " in text
 
 
@@ -239,7 +239,7 @@ def test_the_headline_reports_an_objective_that_rises_from_zero():
     project = {"problem": "rcpsp", "activities": [{"name": x, "duration": 0} for x in "ab"]}
     axes = {"activities[a].duration": [0, 3], "activities[b].duration": [0, 5]}
     run = pl.study(project, axes=axes).run()
-    assert "rises from 0 periods (activity a duration 0) to 3 periods" in run.headline
+    assert "rises from 0 periods (activities[a].duration = 0) to 3 periods" in run.headline
 
 
 def test_a_long_value_is_shown_by_its_position():

@@ -80,7 +80,7 @@ def totals(write, firsts, **keys):
 
 def test_an_entry_of_a_list_is_titled_by_its_name():
     path, pools = "cluster.pools[1].speed", [{"name": "ib"}, {"name": "roce"}]
-    assert axis_titles([path], {"cluster": {"pools": pools}}) == {path: "roce speed"}
+    assert axis_titles([path], {"cluster": {"pools": pools}}) == {path: "roce.speed"}
     first = path.replace("1", "0")
     assert axis_titles([first], {"cluster": {"pools": pools[:1]}}) == {first: "speed"}
 
@@ -129,8 +129,7 @@ def test_a_study_row_has_the_main_metric_its_baseline_and_the_gain(ring):
 def test_the_headline_gives_the_loss_from_a_failure_and_two_axes_form_a_pivot_table(ring):
     one = ring([8], DOWN)
     assert "leaf0 - spine0, takes the bus bandwidth from 360 GB/s to 180 GB/s" in one.headline
-    assert one.headline.endswith("; tuned ECMP can be better.")
-    assert "The plan loses to tuned ECMP with failed links leaf0 - spine0." in one.notes
+    assert one.headline.endswith("loses to tuned ECMP with failed_links = leaf0 - spine0.")
     run = ring([4, 8, 9, 16], DOWN)
     assert "120 GB/s (4 spines) to 360 GB/s (9 or 16 spines)" in run.headline
     (running,) = (note for note in run.notes if note.startswith("Without replanning"))
@@ -146,7 +145,7 @@ def test_the_headline_gives_the_loss_from_a_failure_and_two_axes_form_a_pivot_ta
 def test_only_axes_of_several_fabrics_are_titled_by_their_fabric():
     ib, leaves = "cluster.fabrics.ib.spines", "cluster.fabrics.ib.leaves"
     titles = axis_titles([SPINES, ib, leaves])
-    assert list(titles.values()) == ["eth spines", "ib spines", "leaves"]
+    assert list(titles.values()) == ["eth.spines", "ib.spines", "leaves"]
 
 
 @pytest.mark.exhaustive
@@ -389,8 +388,8 @@ def test_a_limit_applies_to_the_figure_on_held_out_steps(preloaded_workers):
 def test_the_headline_compares_along_the_axis_whose_cases_are_comparable(preloaded_workers):
     axes = {"workload.tokens_per_pass": [256, 512, 1024, 2048], "limits.extra_slots": [0, 1]}
     text = pl.study(EXPERTS, axes=axes).run(1).headline
-    assert text.startswith("With tokens per pass ")
-    assert "(extra slots limit 0)" in text
+    assert ", with tokens_per_pass = " in text
+    assert "(limits.extra_slots = 0)" in text
 
 
 @pytest.mark.parametrize(
@@ -406,16 +405,6 @@ def test_a_search_limitation_is_stated_only_if_it_may_matter(name, objective, me
     assert bool(problem.model.limitation(objective, metrics)) == is_stated
 
 
-def test_the_first_of_several_entries_keeps_its_number():
-    for count, title in ((1, "edge bandwidth"), (2, "edge 0 bandwidth")):
-        titles = axis_titles(["edges[0].bandwidth"], {"edges": [{}] * count})
-        assert list(titles.values()) == [title]
-
-
-def test_a_wildcard_is_not_part_of_a_title():
-    assert list(axis_titles(["workload.demands[*].rate"]).values()) == ["demand rate"]
-
-
 @pytest.mark.exhaustive
 def test_an_infeasible_case_is_named_and_close_options_are_called_so(preloaded_workers):
     job = {"problem": "hierarchical_sharding", "cluster": "H100:8", "model": "llama-3-8b"}
@@ -423,7 +412,7 @@ def test_an_infeasible_case_is_named_and_close_options_are_called_so(preloaded_w
     memory = {"limits.memory": ["1 GB", "70 GiB"]}
     frameworks = {"policy.frameworks": [["fsdp2"], ["deepspeed"], ["megatron_fsdp"]]}
     run = pl.study(job, axes=memory).run(1)
-    assert "no plan is feasible with memory limit 1 GB." in run.headline
+    assert "no plan is feasible with limits.memory = 1 GB." in run.headline
     assert "Tensor or pipeline parallelism" in str(run.notes)
     assert "are uncertain" in str(pl.study(job, axes=frameworks).run(1).notes)
 

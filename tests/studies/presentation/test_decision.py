@@ -172,16 +172,16 @@ def test_a_choice_takes_the_mean_over_seeds(write):
 def test_effects_compare_cases_that_differ_in_one_axis(write):
     path = write([10, 25], axes={"choose": [1, 2]})  # Totals: 10, 60; 25, 75.
     run = pl.study(path).run(1)
-    assert run.headline.endswith("numbers[0] 10, total rises from 10 (choose 1) to 60 (choose 2).")
+    assert run.headline.endswith("10 (choose = 1) to 60 (choose = 2), with numbers[0] = 10.")
     assert run.notes == [
-        "With choose 1, total rises from 10 (numbers[0] 10) to 25 (numbers[0] 25)."
+        "Total rises from 10 (numbers[0] = 10) to 25 (numbers[0] = 25), with choose = 1."
     ]
     assert pl.study(path, choose={}).results().notes == run.answer.conclusion.effects
 
 
 def test_axes_with_the_same_title_keep_their_paths():
-    paths = ["cluster.pools[0].nics[0].profile", "limits.memory", "job.tokens", "training.tokens"]
-    assert list(axis_titles(paths).values()) == ["NIC profile", "memory limit", *paths[2:]]
+    paths = ["cluster.pools[*].nics[0].profile", "limits.memory", "job.tokens", "training.tokens"]
+    assert list(axis_titles(paths).values()) == ["nics[0].profile", *paths[1:]]
 
 
 def test_a_wide_pivot_hides_no_value(write):
@@ -220,7 +220,7 @@ def test_a_design_is_selected_by_its_worst_failure_by_default(preloaded_workers,
     assert run.headline.startswith("Use 3 spines: the fewest spines")
     assert "no plan" in str(run)
     optimistic = pl.study(file, choose=choose | {"worst_over": []}).results(run.store)
-    assert optimistic.headline.startswith("Use 2 spines, failure none")
+    assert optimistic.headline.startswith("Use 2 spines, failure = none")
     with pytest.raises(pl.InputError, match="is not an axis"):
         pl.study(file, choose=choose | {"worst_over": "failures"})
 
@@ -243,4 +243,4 @@ def test_a_cheaper_case_that_narrowly_misses_is_named(buyer):
 
 def test_a_dot_in_the_name_of_a_node_stays_in_the_title_of_its_axis():
     path = "topology.links[1.00,1.10].rate"
-    assert axis_titles([path]) == {path: "link 1.00,1.10 rate"}
+    assert axis_titles([path]) == {path: "links[1.00,1.10].rate"}

@@ -13,10 +13,11 @@ from repeats import repeated
 import planner as pl
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.performance import Figure, Performance, Practice
+from planner.results.writing.text import as_text
 from planner.studies.presentation.answer import Answer
 from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.headline import headline, notes
-from planner.studies.presentation.layout import facts
+from planner.studies.presentation.layout import facts, write_study
 from planner.studies.presentation.table import CaseTable
 from planner.studies.storage.rows import Row
 
@@ -454,8 +455,11 @@ def test_a_field_that_starts_a_sentence_keeps_its_spelling():
 
 @pytest.mark.parametrize(("costs", "expected"), [((5, 9), ["cost"]), ((9, 5), [])])
 def test_the_cost_is_a_contrast_if_the_best_case_is_not_the_cheapest(costs, expected):
-    totals = [{"cost": cost, "duration": 1, "gpu_hours": 1} for cost in costs]
-    answer = sweep(*(row_of(100 * (1 + at), metrics=each) for at, each in enumerate(totals)))
+    rows = [
+        row_of(score, metrics={"score": score, "cost": cost, "idle_gpus": 0})
+        for score, cost in zip([100, 200], costs, strict=True)
+    ]
+    answer = sweep(*rows)
     assert [series.name for series in answer.contrasts] == expected
     assert ("Cost rises" in said(answer)) == bool(expected)
 
@@ -508,3 +512,22 @@ def test_all_equally_close_choices_are_named():
     rows = map(row_of, [100, 200, 200])
     answer = answer_of({"racks": [2, 3, 4]}, rows, choose={"at_least": {"figure": 300}})
     assert headline(answer).endswith("the closest is 200, with 3 or 4 racks.")
+
+
+def test_a_narrow_table_hides_further_figures_and_keeps_the_plan():
+    def row(stages):
+        solved = row_of(100_000 * stages, usual=90_000)
+        others = tuple(
+            Figure(name=name, label=name, value=stages, unit="1", sense="max")
+            for name in ("throughput", "utilisation", "efficiency")
+        )
+        plan = f"TP 4, PP {stages}, VPP 2, DP 8 (ZeRO-1), full recomputation"
+        performance = solved.performance.model_copy(update={"plan": plan, "others": others})
+        return replace(solved, performance=performance)
+
+    answer = sweep(row(2), row(4))
+    answer.table.result_of = lambda case: pl.evaluate(PROJECT, {"start": [0, 0, 0]})
+    text = as_text(write_study, answer)
+    (heading,) = (line.split() for line in text.splitlines() if line.startswith("case "))
+    assert heading[:7] == ["case", "racks", "score", "change", "habit", "gain", "plan"]
+    assert "efficiency" in text.partition("Not shown at this width")[2]
