@@ -9,13 +9,17 @@ sample. The objective is then that sample's time, and the mean is in `outcome.ba
 
 from dataclasses import replace
 
-from planner.models.base.performance import Figure
+from planner.models.base.performance import Figure, Performance
 from planner.models.base.readable import counted
 from planner.models.flow_splitting.evaluation.startup import bus_bytes, stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
 from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
-from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows
+from planner.solvers.flow_splitting.reporting.flow_counts import (
+    hashed_subflows,
+    local_flow_count,
+    pinned_flows,
+)
 from planner.solvers.headline import Figures, Outcome
 
 
@@ -32,6 +36,7 @@ def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure
         plan=_short_plan(instance, plan, outcome),
         figures=[total_time] if startup else [],
         convert=lambda transfer: transfer + startup,
+        counts=_subflow_column(instance, plan, outcome),
     )
 
     # With sizes in place of rates, load over capacity is a time.
@@ -66,6 +71,26 @@ def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure
     )
 
 
+def time_figure(performance: Performance) -> Figure:
+    """Return the figure in the column of times of the answer's table."""
+    is_bandwidth = performance.figure.name == "bus_bandwidth"
+    return performance.others[0] if is_bandwidth else performance.figure
+
+
+def compared_times(performance: Performance) -> dict[str, float]:
+    """Return the times that the answer compares, under `plan` and the name of any baseline."""
+    figure = time_figure(performance)
+    baseline = performance.baseline
+    assert figure.value is not None
+    if baseline is not None and figure is performance.figure:
+        return {"plan": baseline.planned, baseline.name: baseline.value}
+
+    times = {"plan": figure.value}
+    if baseline is not None and figure.name in baseline.others:
+        times[baseline.name] = baseline.others[figure.name]
+    return times
+
+
 def is_one_sample(plan: FlowPlan, outcome: Outcome) -> bool:
     """Return whether the plan is one random sample of ECMP, whose mean the result has too."""
     return outcome.method == "ecmp" and not uses_ecmp(plan) and bool(outcome.baselines.get("ecmp"))
@@ -75,6 +100,16 @@ def mean_transfer(plan: FlowPlan, outcome: Outcome) -> float:
     """Return the transfer time; for a sample of ECMP, the mean of all samples."""
     mean = outcome.baselines["ecmp"] if is_one_sample(plan, outcome) else None
     return mean or outcome.value
+
+
+def _subflow_column(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> dict[str, int]:
+    """Count the separately routed subflows between leaves; sprayed packets form none."""
+    subflows = outcome.metrics.get("parts")
+    if not instance.view.fabric or subflows is None or outcome.options.get("method") in SPRAYING:
+        return {}
+    if is_one_sample(plan, outcome):  # A sample merges the subflows that meet on one path.
+        return {"subflows": hashed_subflows(instance, outcome.options)}
+    return {"subflows": round(subflows) - local_flow_count(instance)}
 
 
 def _short_plan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
