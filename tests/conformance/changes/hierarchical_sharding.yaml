@@ -33,7 +33,7 @@
 - {set: {job.tokens: 1T}, objective: unused, says: job.tokens}
 - {set: {job.collectives: best}, objective: unused, says: "`collectives` under `training`"}
 - {set: {policy.frameworks: [any]}, objective: falls}
-- {set: {policy.frameworks: [fsdp2]}, objective: rises}
+- {set: {policy.frameworks: [fsdp2]}, objective: falls}  # selects TorchTitan's kernels
 - {set: {policy.frameworks: [deepspeed]}, objective: rises}
 - {set: {training.overlap: none}, objective: rises}
 - {set: {training.overlap: prefetch}, objective: differs}
