@@ -148,6 +148,7 @@ def test_a_replay_scores_unseen_steps_and_carries_the_placement_forward():
     assert score.balance == 240 / 150
     # The first round only reorders slots. In the second, each GPU receives one expert.
     assert (score.moves, score.calls, score.settled_peaks) == (2, 2, [90])
+    assert score.peak_moves == 1
 
 
 def test_a_replay_stops_at_an_invalid_placement_and_at_an_error_of_the_plug_in():
@@ -165,7 +166,7 @@ def test_a_replay_stops_at_an_invalid_placement_and_at_an_error_of_the_plug_in()
 
 def test_the_replay_gives_ratios_to_each_peer_with_losses():
     def score(peak, moves, seconds, *settled):
-        return expert_replay.Score(peak, 100, moves, seconds, 2, list(settled))
+        return expert_replay.Score(peak, 100, moves, min(moves, 400), seconds, 2, list(settled))
 
     peers = {
         "vLLM's EPLB": score(150, 2000, 1, 50, 100),
@@ -177,15 +178,17 @@ def test_the_replay_gives_ratios_to_each_peer_with_losses():
     }
     finding, details = expert_replay.traffic_part(scores)
     assert rows_of(details)[3:] == [
-        ["steady", "topoplan", "1.20", "250", "1,000", "", "", ""],
-        ["", "vLLM's EPLB", "1.50", "1,000", "500", "-20.0 %", "0.250", "2.00"],
-        ["", "SGLang's EPLB", "1.00", "500", "250", "+20.0 %", "0.500", "4.00"],
+        ["steady", "topoplan", "1.20", "250", "200", "1,000", "", "", "", ""],
+        ["", "vLLM's EPLB", "1.50", "1,000", "200", "500", "-20.0 %", "0.250", "1.00", "2.00"],
+        ["", "SGLang's EPLB", "1.00", "500", "200", "250", "+20.0 %", "0.500", "1.00", "4.00"],
     ]
-    assert finding.endswith("by -20.0 % to +0.0 %, with 0.0500 to 0.250 times the moves.")
+    assert "by -20.0 % to +0.0 %, with 0.0500 to 0.250 times the moves." in finding
+    assert finding.endswith("receivers have 0.250 to 1.00 times as many.")
     # In the second settled window, our peak of 60 stands against SGLang's 40.
     assert details.endswith("by +50.0 %.")
     times = "3.00 times the CPU time of vLLM's EPLB, and 6.00 times that of SGLang's"
     assert times in expert_replay.size_part(scores).finding
+    assert "4.00 to 8.00 times the CPU time" in expert_replay.window_part(scores).finding
 
 
 def test_repeated_replays_keep_the_fastest_run(monkeypatch):

@@ -3,8 +3,14 @@
 Each balancer plans on past windows and is scored on the next one. It starts from vLLM's contiguous
 placement and carries its own forward. **Max / mean** is the busiest GPU's load over the mean load,
 both summed over the unseen steps and the layers; replicas share tokens evenly. A **move** is an
-expert that a GPU must receive. Moves and CPU time are means per call. No GPU is involved, and times
-are those of one run, or for sizes and depths the fastest of three.
+expert that a GPU must receive. The engines copy layer by layer, so the copying lasts as long as the
+**peak moves**: those of each layer's busiest receiver, summed over the layers. Moves and CPU time
+are means per call. No GPU is involved, and times are those of one run, or for sizes, windows and
+depths the fastest of three.
+
+As in vLLM and SGLang, the balancers get DeepSeek's 8 groups of experts. If the nodes divide them,
+each group is on one node, from the first placement on. STAIR takes no groups, so its cases have
+none.
 
 topoplan runs as in its plug-ins. The EPLB of vLLM and of SGLang, and vLLM-Ascend's STAIR, run their
 own code with its defaults on the last window, as in their engines. "With history", vLLM's EPLB and
@@ -18,6 +24,9 @@ of the same recordings; two rules were also checked on all layers of shifting tr
   **settled** if its traffic is that of the two before.
 - **Sizes** (layers x experts) and **depth**: four calls that alternate between prefill and decode,
   on those layers repeated and cut to size. The move limit, 13 % of the replicas, binds only us.
+- **SGLang's window**: the same calls on 58 x 256 experts, with 1,000 Poisson steps per window.
+  SGLang stops serving while it plans, whereas vLLM by default plans in the background. Neither
+  EPLB's sum of the steps nor our copy of them from the GPU is timed.
 - **Further cases**: DeepSeek's shifting traffic on 32 GPUs, with a full history of Poisson steps,
   and on as few layers as STAIR's time allows. Granite 3.1 1B has 6 layers of 32 experts on 8 GPUs.
   Its windows have 16 batches of 4 requests from a drifting mixture of code, licences and Chinese,
@@ -71,11 +80,13 @@ from planner.plugins.balancer import Balancer
 
 OURS = "topoplan"
 ENGINES = {"vLLM's EPLB": eplb, "SGLang's EPLB": sglang_eplb}
+EPLB_WITH_HISTORY = "EPLB with history"
 PACKAGES = "vLLM", "SGLang", "vLLM-Ascend"
 TIMED_RUNS = 3
 COLUMNS = (
-    *("case", "balancer", "max / mean", "moves", "CPU ms"),
-    *("our load against theirs", "our moves / theirs", "our time / theirs"),
+    *("case", "balancer", "max / mean", "moves", "peak moves", "CPU ms"),
+    *("our load against theirs", "our moves / theirs", "our peak moves / theirs"),
+    "our time / theirs",
 )
 
 Policy = Callable[[np.ndarray, np.ndarray, Layout], np.ndarray]
@@ -89,6 +100,7 @@ class Score:
     peak_load: float = 0.0
     mean_load: float = 0.0
     moves: int = 0
+    peak_moves: int = 0
     seconds: float = 0.0
     calls: int = 0
     settled_peaks: list[float] = field(default_factory=list)
@@ -113,7 +125,9 @@ class Score:
         self.peak_load += per_gpu.max(axis=1).sum()
         self.mean_load += per_gpu.mean(axis=1).sum()
         slots = zip(before.reshape(gpus, -1), after.reshape(gpus, -1), strict=True)
-        self.moves += sum(len(set(new) - set(old)) for old, new in slots)
+        received = [len(set(new) - set(old)) for old, new in slots]
+        self.moves += sum(received)
+        self.peak_moves += max(received)
 
 
 class Ratios(NamedTuple):
@@ -121,13 +135,17 @@ class Ratios(NamedTuple):
 
     load: float
     moves: float
+    peak_moves: float
     time: float
 
     @classmethod
     def to(cls, peer: str, scores: Mapping[str, Score]) -> "Ratios":
         ours, theirs = scores[OURS], scores[peer]
         return cls(
-            ours.balance / theirs.balance, ours.moves / theirs.moves, ours.seconds / theirs.seconds
+            load=ours.balance / theirs.balance,
+            moves=ours.moves / theirs.moves,
+            peak_moves=ours.peak_moves / theirs.peak_moves,
+            time=ours.seconds / theirs.seconds,
         )
 
 
@@ -145,6 +163,7 @@ def report(*, quick: bool, repeats: int) -> str:
     parts = (
         traffic_part(compare(replay_cases.traffic_cases(quick=quick))),
         size_part(compare(replay_cases.size_cases(quick=quick), TIMED_RUNS)),
+        window_part(compare(replay_cases.window_cases(quick=quick), TIMED_RUNS)),
         _depth_part(compare(replay_cases.depth_cases(quick=quick), TIMED_RUNS)),
         _further_part(compare(replay_cases.further_cases(quick=quick))),
     )
@@ -159,11 +178,17 @@ def compare(cases: Iterable[Replay], runs: int = 1) -> Scores:
         by_policy = defaultdict(list)
         for _ in range(runs):
             for name, policy in _policies(case):
-                by_policy[name].append(replay(case, policy))
+                takes_totals = name in (*ENGINES, EPLB_WITH_HISTORY)
+                by_policy[name].append(replay(_with_totals(case) if takes_totals else case, policy))
         scores[case.name] = {
             name: min(own, key=lambda score: score.seconds) for name, own in by_policy.items()
         }
     return scores
+
+
+def _with_totals(case: Replay) -> Replay:
+    """Sum the steps of each window beforehand, since the engines do not spend CPU time on that."""
+    return case._replace(seen=[window.sum(axis=0, keepdims=True) for window in case.seen])
 
 
 def replay(case: Replay, policy: Policy) -> Score:
@@ -211,7 +236,7 @@ def _policies(case: Replay) -> Iterator[tuple[str, Policy]]:
     slots = initial_placement(case.seen[0], case.layout)
     yield OURS, plug_in(None if case.move_limit is None else round(case.move_limit * slots.size))
     yield from ENGINES.items()
-    yield "EPLB with history", with_history(eplb)
+    yield EPLB_WITH_HISTORY, with_history(eplb)
     if case.with_stair:
         yield "STAIR", Stair(len(slots))
         yield "STAIR with history", with_history(Stair(len(slots)))
@@ -243,6 +268,16 @@ def size_part(scores: Scores) -> Part:
     return Part(finding, section("Sizes", tabulate(scores)))
 
 
+def window_part(scores: Scores) -> Part:
+    """Compare the CPU time on SGLang's long windows with that of its EPLB."""
+    times = [Ratios.to("SGLang's EPLB", case).time for case in scores.values()]
+    finding = (
+        f"On SGLang's window of {replay_cases.SGLANG_WINDOW:,} steps, we take {number(min(times))} "
+        f"to {number(max(times))} times the CPU time of its EPLB."
+    )
+    return Part(finding, section("SGLang's window", tabulate(scores)))
+
+
 def _depth_part(scores: Scores) -> Part:
     shallow, deep = (by_policy[OURS] for by_policy in scores.values())
     finding = f"Ten times the layers take {number(deep.seconds / shallow.seconds)} times as long."
@@ -259,10 +294,12 @@ def _spread(peer: str, scores: Scores) -> str:
     ratios = [Ratios.to(peer, case) for case in scores.values() if peer in case]
     loads = [each.load for each in ratios]
     moves = [each.moves for each in ratios]
+    peak_moves = [each.peak_moves for each in ratios]
     return (
         f"Against {peer} in {len(ratios)} cases, we change the busiest GPU's load by "
         f"{_change(min(loads))} to {_change(max(loads))}, with {number(min(moves))} to "
-        f"{number(max(moves))} times the moves."
+        f"{number(max(moves))} times the moves. The busiest receivers have "
+        f"{number(min(peak_moves))} to {number(max(peak_moves))} times as many."
     )
 
 
@@ -271,13 +308,14 @@ def tabulate(scores: Scores) -> str:
     rows = []
     for case, by_policy in scores.items():
         for name, score in by_policy.items():
-            per_call = score.moves / score.calls, 1e3 * score.seconds / score.calls
+            totals = score.moves, score.peak_moves, 1e3 * score.seconds
+            per_call = [total / score.calls for total in totals]
             own = name, number(score.balance), *map(number, per_call)
             if name == OURS:
-                rows.append((case, *own, "", "", ""))
+                rows.append((case, *own, "", "", "", ""))
             else:
-                load, moves, seconds = Ratios.to(name, by_policy)
-                rows.append(("", *own, _change(load), number(moves), number(seconds)))
+                load, *costs = Ratios.to(name, by_policy)
+                rows.append(("", *own, _change(load), *map(number, costs)))
     return table(COLUMNS, rows)
 
 
