@@ -23,6 +23,7 @@ from planner.models.heterogeneous_training.input.machines import Cluster
 from planner.models.heterogeneous_training.proofs.layouts.best_case.sends import BoundaryTimes
 from planner.models.heterogeneous_training.proofs.layouts.best_case.stage_costs import BestCaseModel
 from planner.models.heterogeneous_training.proofs.layouts.relaxation import Relaxation
+from planner.models.heterogeneous_training.proofs.layouts.slots.delays import CriticalPath
 from planner.models.heterogeneous_training.search_space.families import Configurations
 
 
@@ -50,14 +51,8 @@ class Crossings(NamedTuple):
         round_trip = relaxation.min_round_trip + np.where(blocks_sends, 2 * self.excess, 0)
 
         # The slowest stage takes no less than the one that waits, which has at least one layer.
-        slowest_stage = self.wait + layer_time
-
-        # Two chains of dependent passes bound the time of 1F1B for m micro-batches on p stages:
-        #     trip_count * round_trip + slowest_count * slowest_stage, and m * slowest_stage.
-        # For p < m, the two counts are 2 and m - p - 1.
-        trip_count, slowest_count = relaxation.round_trips, relaxation.periods
-        blocked_time = trip_count * round_trip + slowest_count * slowest_stage
-        blocked_time = np.maximum(blocked_time, relaxation.batches * slowest_stage)
+        path = CriticalPath(relaxation.round_trips, relaxation.periods)
+        blocked_time = path.min_time(relaxation.batches, round_trip, self.wait + layer_time)
 
         # Other sends overlap with compute, but the slowest boundary carries them one by one.
         overlapped_time = relaxation.batches * relaxation.chunks * self.link_time

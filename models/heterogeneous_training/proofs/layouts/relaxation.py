@@ -118,7 +118,7 @@ class Relaxation(_Arrays):
     fixed_closing: FloatArray
     """The gradient synchronisation and optimizer step of a stage without layers."""
     crossing_time: FloatArray
-    """Minimum time per iteration of the transfers that leave a cluster's pure stages."""
+    """Minimum iteration time of a pipeline that must send out of a cluster's pure stages."""
     sending_time: FloatArray
     """Minimum time until the first stage ends its passes, at the pace of the slowest boundary."""
 

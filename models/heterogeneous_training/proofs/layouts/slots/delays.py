@@ -32,6 +32,10 @@ class CriticalPath(NamedTuple):
     round_trips: FloatArray
     periods: FloatArray
 
+    def min_time(self, batches: IntArray, round_trip: FloatArray, load: FloatArray) -> FloatArray:
+        """Return a lower bound on T in plain 1F1B, if some stage has at least this `load`."""
+        return np.maximum(self.round_trips * round_trip + self.periods * load, batches * load)
+
 
 class FirstChunks(NamedTuple):
     """The result of `first_chunk_bound`, which explains the fields."""
