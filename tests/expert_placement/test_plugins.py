@@ -230,3 +230,34 @@ def test_ranks_with_other_processors_and_threads_return_equal_maps():
     )
     assert first == second
     assert len(set(first.splitlines())) > 2
+
+
+@pytest.mark.parametrize(
+    ("settings", "named", "peak"),
+    [
+        ({"max_moves_per_gpu": 3}, "PLANNER_MAX_MOVES_PER_GPU=3", 720),
+        ({"max_moves": 6}, "PLANNER_MAX_MOVES=6", 720),
+        ({"max_moves_per_gpu": 3, "spread_groups": True}, None, 400),
+        ({"max_moves": 6, "spread_groups": True}, None, 400),
+        ({"max_moves_per_gpu": 4}, None, 400),
+        ({"max_moves": 0, "max_moves_per_gpu": 3}, None, 720),
+    ],
+)
+def test_a_limit_that_blocks_regrouping_is_logged_once(caplog, settings, named, peak):
+    """The two busy groups of four experts start on the same node."""
+    loads = window(*[90] * 8, *[10] * 8)
+    placed = np.arange(16)[None]
+    policy = Balancer(LOG, windows=1, **settings)
+    for _ in range(4):
+        placed = policy.place(loads, placed, gpus=2, nodes=2, groups=4)
+
+    assert loads[0, 0, placed].reshape(2, 8).sum(axis=1).max() == peak
+    warnings = [record.message for record in caplog.records if record.levelno >= logging.WARNING]
+    assert len(warnings) == bool(named)
+    assert all(f"{named}. PLANNER_SPREAD_GROUPS=1" in warning for warning in warnings)
+
+
+def test_a_limit_is_not_logged_while_the_nodes_are_balanced(caplog):
+    with caplog.at_level(logging.WARNING):
+        Balancer(LOG, max_moves_per_gpu=1).place(window(*[50] * 16), np.arange(16)[None], 2, 2, 4)
+    assert not caplog.records
