@@ -7,7 +7,7 @@ arrays and the digest as a `SidecarContent`. The other functions here word error
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol, Self
+from typing import Any, ClassVar, Protocol, Self
 
 from numpy.typing import NDArray
 from pydantic import PrivateAttr, ValidationInfo, model_validator
@@ -162,6 +162,8 @@ class Sidecar(Record):
     unit: Text | None = None
     """Unit of the quantities in the file; not given when the instance is normalised."""
 
+    _reads_documents: ClassVar[bool] = False
+    """Whether the subclass parses `content.document` itself."""
     _content: SidecarContent | None = PrivateAttr(default=None)
 
     @model_validator(mode="after")
@@ -172,7 +174,7 @@ class Sidecar(Record):
             message = f"`{self.file}` cannot be read here: the instance has no folder"
             fix = "Load the instance from a file, or pass `folder=` to `planner.load`."
             raise field_error("sidecar-folder", message, fix)
-        if is_document(self.file):
+        if is_document(self.file) and not self._reads_documents:
             raise no_arrays(self.file)
 
         self._content = reader(self.file)

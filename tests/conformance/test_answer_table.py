@@ -12,6 +12,7 @@ import planner as pl
 from planner.api.answer import answer_of
 from planner.results.comparison import BEST, PLAN
 from planner.results.comparison_values import comparison_of, practices_of
+from planner.results.performance import headline_parts
 from planner.solvers import isolation
 from planner.solvers.entanglement_scheduling.search.timetable import patience
 
@@ -88,13 +89,16 @@ def check_table(result):
     if comparison.bounds is None:
         assert re.search("No plan can|No bound is known|too weak", table.note)
     else:
-        cells = rows.pop(BEST)
+        cells = rows.pop("lower bound" if comparison.has_separate_bounds else BEST)
         for cell, figure, bound in zip(cells, comparison.figures, comparison.bounds, strict=True):
             if bound is not None:
                 assert excess(figure, figure.value, bound) <= 1e-6
                 assert_cell(cell, figure.value if result.is_optimal else bound)
             if bound is not None and result.is_optimal:
                 assert figure.value == pytest.approx(bound, rel=TOLERANCE)
+
+    if alternative := headline_parts(result).alternative:
+        assert_cell(rows.pop(alternative.name)[0], alternative.figure)
 
     practices = practices_of(performance)[:2]
     assert len(rows) == len(practices)

@@ -52,10 +52,11 @@ def codes(result):
     return [warning.code for warning in result.warnings]
 
 
-def fewer_replicas(question, match):
-    setting = f"{match[1]}={match[2]}"
+def other_slots(question, match):
+    setting = f"{match[2]}={match[3]}"
     question.improved(setting)
-    assert f"this plan {match[3]} " in said(question.changed(setting, method="eplb"))
+    by_eplb = question.changed(setting, "limits.distinct_gpus=false", method="eplb")
+    assert f"this plan {match[1]} " in said(by_eplb)
 
 
 def fitting_size(question, match):
@@ -79,7 +80,7 @@ def whole_recording(question, match):
 
 
 RULES = {
-    r"with `(\S+): (\d+)`, even EPLB takes (\S+ \w+)": fewer_replicas,
+    r"slots? \| (\S+ \w+) \| \S+ \| by EPLB, with `(\S+): (\d+)`": other_slots,
     r"To fit them with 20 % of the memory free, use .*": fitting_size,
     r"this needs `(\S+): (\d+)`": lambda q, match: q.changed(f"{match[1]}={match[2]}"),
     r"`--set limits.groups_on_nodes=true` gives up balance": groups_on_nodes,

@@ -1,5 +1,5 @@
 """The parts of `evaluate`: `violations`, `metric_values` and `warnings`.
 
 `metric_values` collects the modules `..._metrics`, and `warnings` runs the checks of
-`input_warnings` and `plan_warnings`, one of which estimates a token's `remote_nodes`.
+`input_warnings` and `plan_warnings`.
 """

@@ -12,7 +12,12 @@ Given = TypeVar("Given", bound=Fields)
 
 
 def with_corrections(given: Given) -> Given:
-    """Switch on `workload.timed_by_pass`, to time a layer by forward passes, not FLOPs alone."""
-    if given.topology.gpu_compute:
-        return switched_on(given, "workload", "timed_by_pass")
+    """Switch on the corrections to the time of a layer."""
+    if not given.topology.gpu_compute:
+        return given
+
+    given = switched_on(given, "workload", "timed_by_pass")
+    is_hierarchical = given.runtime_model == "hierarchical" and given.topology.nodes > 1
+    if is_hierarchical and given.workload.tokens_per_pass:
+        given = switched_on(given, "workload", "timed_by_node")
     return given

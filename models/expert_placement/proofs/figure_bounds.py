@@ -13,11 +13,13 @@ import numpy as np
 from planner.models.expert_placement.costs.layer_time import (
     chance_in_pass,
     exchange_time,
+    is_timed_by_node,
     kernel_time,
     routed_tokens_per_pass,
     sampled_steps,
 )
 from planner.models.expert_placement.costs.loads import max_to_mean
+from planner.models.expert_placement.costs.remote_nodes import min_peak_reach
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.proofs.peaks.layers import bounds_for_weights
 from planner.models.expert_placement.view import View
@@ -44,11 +46,14 @@ def min_layer_time(view: View, routing: Routing) -> float:
     used_layers = np.flatnonzero(routing.loads.any(axis=1))
     tokens = np.zeros((view.layers, view.experts))
     active = np.zeros(view.layers)
+    reach: dict[int, float] = {}
     for layer in used_layers.tolist():
         steps, step_of_pass = sampled_steps(routing.by_step(layer), routed_per_pass)
         chance = np.minimum(chance_in_pass(steps, routed_per_pass), 1)[:, None]
         tokens[layer] = (steps * chance)[step_of_pass].mean(axis=0)
         active[layer] = (1 - (1 - chance) ** steps).sum(axis=1)[step_of_pass].mean()
+        if is_timed_by_node(view):
+            reach[layer] = min_peak_reach(view, routing, steps)[step_of_pass].mean()
 
     # The mean work of a GPU, which includes the shared experts on its own tokens.
     shared_experts = view.model.shared_experts or 0
@@ -65,5 +70,8 @@ def min_layer_time(view: View, routing: Routing) -> float:
 
     # A layer without tokens takes no time.
     expert_seconds = np.maximum(balanced_time, busiest_time)[used_layers].sum()
-    exchange_seconds = sum(exchange_time(view, count) for count in most_received[used_layers])
+    exchange_seconds = sum(
+        exchange_time(view, most_received[layer], reach.get(layer))
+        for layer in used_layers.tolist()
+    )
     return float(expert_seconds + exchange_seconds) / view.layers

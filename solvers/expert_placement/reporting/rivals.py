@@ -16,6 +16,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.evaluation import Violation
 from planner.models.base.performance import Practice
 from planner.models.expert_placement.costs.layer_time import layer_times
 from planner.models.expert_placement.costs.loads import max_to_mean, peaks_by_step, shares_of
@@ -102,6 +103,12 @@ def is_returned_by_method(view: View, rival: Rival) -> bool:
         return False
     placed = eplb_placement(view, view.profile.loads)
     return np.array_equal(placed, rival.placed) and not any(constraint_violations(view, placed))
+
+
+def written_violations(view: View, placed: IntArray) -> list[Violation]:
+    """Return the violated limits that the user wrote; defaults do not count against a baseline."""
+    violations = constraint_violations(view, placed)
+    return [violation for violation in violations if view.fields._is_written(violation.constraint)]
 
 
 def _hierarchical_eplb(view: View) -> Rival:

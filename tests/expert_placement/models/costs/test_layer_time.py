@@ -9,7 +9,6 @@ import planner as pl
 from planner.models.expert_placement.costs.layer_time import kernel_time
 from planner.models.expert_placement.reporting.question import question
 from planner.results.comparison import comparison_table
-from planner.results.performance import headline_parts
 
 MODEL = {"hidden": 1000, "intermediate": 1000, "experts_per_token": 1}
 RATES = {"gpu_compute": "6 TFLOP/s", "gpu_memory_bandwidth": "600 GB/s", "gpu_bandwidth": "4 GB/s"}
@@ -96,7 +95,7 @@ def test_spare_slots_slow_decoding_and_speed_up_a_skewed_prefill(tokens, skew, h
     loads = np.random.default_rng(0).lognormal(0, skew, (2, 256))
     none, two = (pl.solve(deepseek(loads, tokens, spare), "quick") for spare in (0, 2))
     assert (two.metrics["layer_time"] < none.metrics["layer_time"]) == helps
-    assert ("Fewer replicas are faster" in headline_parts(two).remark) != helps
+    assert ("fewer slots" in [row[0] for row in comparison_table(two).rows]) != helps
     assert comparison_table(two).head[1:3] == ("time per MoE layer", "max/mean load")
     assert two.performance.baseline.name == "EPLB"
     assert two.metrics["replica_memory"] == 2 * 2 * 3 * 7168 * 2048
@@ -127,8 +126,28 @@ def test_the_all_to_all_time_matches_a_published_measurement():
 def test_the_headline_gives_the_time_of_eplb():
     data = deepseek([np.arange(256) + 0.5], 65536)
     own, eplb = (pl.solve(data, method) for method in ("contiguous", "eplb"))
-    rows = [row for row in comparison_table(own).rows if row[0] != "best possible"]
+    rows = [row for row in comparison_table(own).rows if row[0] != "lower bound"]
     assert own.headline.endswith("1.9x slower than EPLB.")
     for row, result in zip(rows, (own, eplb), strict=True):
         assert row[1] == f"{1e3 * result.metrics['layer_time']:.1f} ms"
         assert row[2] == f"{result.metrics['peak_to_average']:.2f}"
+
+
+@pytest.mark.parametrize(
+    ("other_gpu", "is_timed"), [("H100", True), ("H20-96G", False), ("H200", False)]
+)
+def test_no_time_is_stated_for_several_types_of_gpu(other_gpu, is_timed):
+    nics = [{"fabric": "ib", "profile": "NDR", "count": 8}]
+    gpus = {"a": "H100", "b": other_gpu}
+    pools = [{"name": name, "nodes": 1, "gpu": gpu, "nics": nics} for name, gpu in gpus.items()]
+    data = deepseek([[16] * 256], 256) | {"cluster": {"pools": pools}}
+    instance = pl.load(data, overrides={"topology.gpu_memory_bandwidth": "2 TB/s"})
+    assert ("layer_time" in pl.solve(instance, "eplb").metrics) == is_timed
+    assert ("several types of GPU" in dict(question(instance))["batch"]) != is_timed
+
+
+@pytest.mark.parametrize(("size", "is_named"), [(2, True), (1.03, False), (1, False)])
+def test_a_narrower_published_precision_is_named(make, size, is_named):
+    model = {"name": "deepseek-v3", "bytes_per_weight": size}
+    assumed = dict(question(make(8, {"loads": [[1] * 256] * 58}, model=model)))["assumed"]
+    assert ("published in FP8 (`model.bytes_per_weight: 1`)" in assumed) == is_named

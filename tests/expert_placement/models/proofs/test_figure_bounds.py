@@ -61,7 +61,7 @@ def test_many_groups_are_bounded_on_the_held_out_step(make):
     fields = {"model": {"groups": 16}, "limits": {"groups_on_nodes": True}}
     instance = make({"gpus": 2, "nodes": 2}, workload, **fields)
     result = pl.evaluate(instance, {"kind": "placement", "experts": [list(range(32))]})
-    assert rows_of(result)["best possible"][0] == "1.84"
+    assert rows_of(result)["lower bound"][0] == "1.84"
 
 
 def test_a_layer_without_tokens_adds_no_time(make):
@@ -84,14 +84,14 @@ def test_a_bound_that_sampling_noise_puts_above_the_plan_is_shown_as_the_plan(ma
     monkeypatch.setattr(figures, "min_layer_time", lambda *_: 1.0)
     plan = {"kind": "placement", "experts": [[0, 2, 1, 3]]}
     rows = rows_of(pl.evaluate(one_pass(make, [18, 0, 10, 5]), plan))
-    assert rows["best possible"][0] == rows["this plan"][0]
+    assert rows["lower bound"][0] == rows["this plan"][0]
 
 
 def test_the_table_shows_the_bounds_unless_the_plan_is_optimal(make):
     """Experts 0 and 2 take 22 + hypot(20, 28) + 26 + 14 / 0.485 = 111.3 us; the bound is 88.9."""
     instance = one_pass(make, [18, 0, 10, 5])
     given = pl.evaluate(instance, {"kind": "placement", "experts": [[0, 2, 1, 3]]})
-    assert rows_of(given)["best possible"] == [
+    assert rows_of(given)["lower bound"] == [
         "88.9 us",
         "1.09",
         "at most 26 % better; perhaps no plan reaches it",
@@ -99,7 +99,7 @@ def test_the_table_shows_the_bounds_unless_the_plan_is_optimal(make):
 
     solved = pl.solve(instance)
     assert solved.is_optimal
-    assert "best possible" not in rows_of(solved)
+    assert "lower bound" not in rows_of(solved)
 
 
 def test_the_bounds_are_for_the_held_out_steps(make):
@@ -107,7 +107,7 @@ def test_the_bounds_are_for_the_held_out_steps(make):
     workload = {"loads": [[[25, 25, 20, 30]], [[90, 0, 5, 5]]], "held_back": 0.5}
     result = pl.evaluate(make(2, workload), {"kind": "placement", "experts": [[0, 2, 1, 3]]})
     assert rows_of(result)["this plan"][0] == "1.90"
-    assert rows_of(result)["best possible"][0] == "1.80"
+    assert rows_of(result)["lower bound"][0] == "1.80"
 
 
 @pytest.mark.parametrize("seed", range(25))
@@ -156,3 +156,20 @@ def test_no_placement_of_groups_beats_the_bounds(make, seed):
     mean_load = loads.sum() / speeds.sum()
     assert min_layer_time(view, view.profile) <= min(times)
     assert min_max_to_mean(view, view.profile) == pytest.approx(min(peaks) / mean_load)
+
+
+def test_the_bound_says_that_it_ignores_the_variation_between_steps(make):
+    workload = {"loads": [[[9, 1]], [[1, 9]]], "held_back": 0}
+    result = pl.evaluate(make(2, workload), {"kind": "placement", "experts": [[0, 1]]})
+    note = "at most 80 % better; ignores variation between steps"
+    assert rows_of(result)["lower bound"] == ["1.00", note]
+
+
+def test_the_bound_allows_for_the_traffic_that_groups_save(make):
+    """A node receives half of the other's 400 tokens. The bound counts 1 - (3 / 4)^2 of them."""
+    topology = {"gpus": 2, "nodes": 2, "node_bandwidth": "4 GB/s"} | RATES
+    workload = {"loads": [[400] * 4], "tokens_per_pass": 800}
+    model = MODEL | {"groups": 2, "experts_per_token": 2}
+    view = make(topology, workload, model=model, runtime_model="hierarchical").view
+    expected = 22 + math.hypot(20, 800) + 49 + 175
+    assert 1e6 * min_layer_time(view, view.profile) == pytest.approx(expected)

@@ -20,9 +20,9 @@ UNTESTED = "This holds for these loads only; record more steps to test it."
 
 
 def table_of(result):
-    """Return the cells of each row by its label; `test_figure_bounds.py` tests the row left out."""
+    """Return the cells of each row by its label; other files test the rows left out."""
     rows = comparison_table(result).rows
-    return {label: cells for label, *cells in rows if "no plan reaches it" not in cells[-1]}
+    return {label: cells for label, *cells in rows if label not in ("lower bound", "one more slot")}
 
 
 def below_table(result):

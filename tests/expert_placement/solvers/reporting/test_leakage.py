@@ -104,6 +104,6 @@ def test_a_plan_without_moves_ties_with_the_current_placement(make, seed):
     assert result.headline == "Leave every expert where it is: a tie with the current placement."
 
 
-def test_an_engines_map_as_the_current_placement_points_to_the_import(make):
+def test_a_yaml_map_as_the_current_placement_points_to_the_import(make):
     with pytest.raises(pl.InputError, match="--option placement=FILE"):
-        make(2, {"loads": [[3, 1]]}, migration={"placement": {"file": "map.json"}})
+        make(2, {"loads": [[3, 1]]}, migration={"placement": {"file": "map.yaml"}})
