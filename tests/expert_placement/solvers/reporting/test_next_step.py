@@ -62,4 +62,4 @@ def test_explain_names_the_restriction_that_raises_the_bound(make, groups, field
     result = pl.evaluate(instance, {"kind": "placement", "experts": IN_ORDER["placement"]})
     [reason] = explain(instance, result.plan, None)
     assert reason.constraint == named
-    assert reason.message.endswith("of its tokens." if named == "workload" else "by 50 %.")
+    assert reason.message.endswith("of its tokens." if named == "workload" else " 50 % higher.")

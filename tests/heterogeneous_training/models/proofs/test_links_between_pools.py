@@ -157,3 +157,17 @@ def test_inner_slots_come_with_their_edge_slots(inner_layers, edge_layers, stage
     )
     by_slot = np.array([inner_layers, edge_layers], float).reshape(2, 2, 1, 1, 1)
     assert max_profit(problem, by_slot.repeat(3, axis=3)) == pytest.approx([most_layers])
+
+
+@repeated("seed", [4, 14, 91], quick=1, in_ci=3)
+def test_the_bound_is_tight_if_a_middle_stage_must_send_over_ethernet(seed):
+    assert checked_gap(seeded_job(seed)) < 0.03
+
+
+def test_a_blocking_send_out_of_a_pool_adds_to_the_work_of_its_stage():
+    pools = [pool(name, "A100-80G", nodes=1, gpus_per_node=1, gigabits=10) for name in "ab"]
+    instance = pinned_job(pools, layers=2, batch=64, data=1, pipeline=2)
+    table = table_of(instance.view)
+    configs = table.configurations(table.below(math.inf))
+    best_time = fastest_time(instance, *table.degrees(configs))
+    assert 0.85 * best_time < table.relaxation(configs).crossing_time.min() <= best_time
