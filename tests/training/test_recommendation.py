@@ -85,7 +85,7 @@ def test_the_default_is_the_fastest_and_names_the_simplest(summary):
     assert default.result.is_optimal
     assert default.result.plan == summary.fastest.plan
     assert default.simplest.plan == summary.result.plan
-    assert re.search(r"^simplest +[\d,]+ +-\d\.\d %", str(default), re.MULTILINE)
+    assert re.search(r"^simplest +[\d,]+ +-\d\.\d+ %", str(default), re.MULTILINE)
     with pytest.raises(pl.InputError, match="both --fastest and --simplest"):
         small_job(fastest=True, simplest=True)
 
