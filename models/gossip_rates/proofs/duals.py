@@ -97,7 +97,7 @@ def linear_bound(view: NetworkView, coefficient: FloatArray, duals: BudgetDuals)
         added_value = float(view.concurrency @ increase)
         bounds.append(_dual_objective(view, reduced_cost - added_cost, dual_value + added_value))
 
-    if view.total is not None:
+    if view.total is not None and view.cost[uncapped].all():
         # Raise the dual of the total cost by the largest deficit per unit of cost.
         total_increase = float((deficit / view.cost[uncapped]).max(initial=0.0))
         added_cost = total_increase * view.cost

@@ -14,7 +14,7 @@ def with_exchange_time(instance: GossipRates, reason: Reason, edge: int) -> Reas
     """Add the duration of an edge's exchange to a reason, and point it to the field behind that."""
     view = instance.view
     rate = view.bandwidth[edge]
-    field = _link_field(instance, edge, "bandwidth")
+    field = link_field(instance, edge, "bandwidth")
     cause = f"at {readable(rate, LINK_RATE)}"
 
     names = instance.topology.names()
@@ -26,24 +26,27 @@ def with_exchange_time(instance: GossipRates, reason: Reason, edge: int) -> Reas
             cause = f"at the {readable(rate, LINK_RATE)} of the NIC of {worker.node}"
 
     if view.latency[edge] > view.duration[edge] / 2:
-        field = _link_field(instance, edge, "latency")
+        field = link_field(instance, edge, "latency")
         cause = f"with a latency of {readable(view.latency[edge], DURATION)}"
 
     (name,) = edge_names(instance, np.array([edge]))
     duration = readable(view.duration[edge], DURATION)
-    message = f"{reason.message} An exchange on {name} takes {duration} {cause}."
+    message = f"{reason.message} An exchange on {name} takes {duration} {cause}.".lstrip()
     return reason.model_copy(update={"constraint": field, "message": message})
 
 
-def _link_field(instance: GossipRates, edge: int, attribute: str) -> str:
+def link_field(instance: GossipRates, edge: int, attribute: str) -> str:
     """Return the path of an edge's own value of an attribute, or else that of the default."""
     listed = getattr(instance.topology, "edges", ())
+    if attribute == "max_rate" and not listed:
+        return "topology.edge_table"
     if all(getattr(link, attribute) is None for link in listed):
         return f"topology.{attribute}"
     if instance.overlay == "complete":  # The edge is a route over several links.
         return "topology.edges"
 
-    index = merge_parallel(*edge_columns(instance), by_rate=False)[edge]
+    by_rate = instance.objective == "edge_selection"
+    index = merge_parallel(*edge_columns(instance), by_rate=by_rate)[edge]
     if getattr(listed[index], attribute) is None:
         return f"topology.{attribute}"
     return f"topology.edges[{index}].{attribute}"

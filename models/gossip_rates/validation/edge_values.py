@@ -11,8 +11,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import Issue
 from planner.models.gossip_rates.input.columns import NO_LIMIT, edge_columns, merge_parallel
-from planner.models.gossip_rates.input.fields import EdgeList, Fields
-from planner.models.gossip_rates.view import compile_view
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS, EdgeList, Fields
+from planner.models.gossip_rates.view import NetworkView, compile_view
 
 MAX_DYNAMIC_RANGE = 1e9
 """Largest ratio between values of one field; beyond it, rounding errors dominate."""
@@ -43,7 +43,7 @@ def check_bandwidths(instance: Fields) -> Iterator[Issue]:
 
 
 def check_magnitudes(instance: Fields) -> Iterator[Issue]:
-    """Yield unreachable minimum rates, and values whose range is too wide for floating point."""
+    """Yield unreachable or unbounded rates, and values too far apart for floating point."""
     view = compile_view(instance)
     for edge in np.flatnonzero(view.min_rate > view.max_rate)[:MAX_LISTED].tolist():
         a, b = (instance.topology.names()[node] for node in view.ends[edge].tolist())
@@ -57,7 +57,7 @@ def check_magnitudes(instance: Fields) -> Iterator[Issue]:
     # `duration` is the time of one exchange, and `clock` each node's wake-ups per unit of time. A
     # `max_rate` of 0 forbids an edge and `NO_LIMIT` stands for infinity, so neither is compared.
     columns = {
-        "cost": view.cost,
+        "cost": view.cost[view.cost > 0],
         "duration": view.duration,
         "max_rate": view.max_rate[(view.max_rate > 0) & (view.max_rate < NO_LIMIT)],
         "clock": np.zeros(0) if view.clock is None else view.clock,
@@ -69,6 +69,25 @@ def check_magnitudes(instance: Fields) -> Iterator[Issue]:
             )
             fix = "Check the units, or remove limits that can never bind."
             yield Issue(code="rates-apart", loc=("topology",), message=message, fix=fix)
+
+    yield from _check_free_edges(instance, view)
+
+
+def _check_free_edges(instance: Fields, view: NetworkView) -> Iterator[Issue]:
+    """Yield the edges that cost nothing and have no other limit, so that no rate is optimal."""
+    if view.objective in SYNCHRONOUS or view.concurrency is not None or view.clock is not None:
+        return
+
+    is_unlimited = (view.cost == 0) & view.usable
+    fix = "Give a positive `cost`, or use `objective: gradient_rate` with `budget.node`."
+    if view.objective != "fewest_messages":
+        is_unlimited &= view.max_rate == NO_LIMIT
+        fix = "Give a positive `cost`, a `max_rate`, or `budget.node`."
+
+    for ends in view.ends[is_unlimited][:MAX_LISTED].tolist():
+        a, b = (instance.topology.names()[node] for node in ends)
+        message = f"exchanges between `{a}` and `{b}` cost nothing, and their rate has no limit"
+        yield Issue(code="rate-unbounded", loc=("topology",), message=message, fix=fix)
 
 
 def check_parallel(instance: Fields) -> Iterator[Issue]:

@@ -61,6 +61,11 @@ INPUT_ERRORS = {
         "`min_rate: 0.1` on the costlier of two",
         "Give one edge with the combined values.",
     ),
+    "rate-unbounded": (
+        "An edge costs nothing, and only the total cost limits the rates.",
+        "`cost: 0` with only `budget.total`",
+        "Give a positive cost, or another limit.",
+    ),
     "clock-rounds": (
         "Asynchronous clocks cannot be combined with rounds of matchings.",
         "`clock` and `matching`",

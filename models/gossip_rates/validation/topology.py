@@ -174,7 +174,7 @@ def _check_edge_table(topology: EdgeList, table: Sidecar) -> Iterator[Issue]:
 
 def _check_table_numbers(table: Sidecar) -> Iterator[Issue]:
     """Yield costs and maximum rates of an edge table that are not numeric, or out of range."""
-    for name, error in (("cost", "a cost is zero, negative"), ("max_rate", "a rate is negative")):
+    for name, error in (("cost", "a cost is negative"), ("max_rate", "a rate is negative")):
         column = table.content.arrays.get(name, np.ones(0))  # An absent column passes.
         if column.dtype.kind not in "iuf":  # Neither integers nor floats.
             entry = no_number(table.content, name)
@@ -182,10 +182,9 @@ def _check_table_numbers(table: Sidecar) -> Iterator[Issue]:
             yield table_issue("sidecar-size", message, "Write a number for every edge.")
             continue
 
-        if name == "max_rate":
-            column = column[column != 0]  # A rate of 0 is valid, and forbids the edge.
+        column = column[column != 0]  # An edge may be free, or forbidden.
         if not ((column >= MIN_MAGNITUDE) & (column <= MAX_MAGNITUDE)).all():
-            fix = f"Write numbers from {MIN_MAGNITUDE:g} to {MAX_MAGNITUDE:g}."
+            fix = f"Write 0, or numbers from {MIN_MAGNITUDE:g} to {MAX_MAGNITUDE:g}."
             yield table_issue("sidecar-size", f"{error}, not a number or out of range", fix)
 
 

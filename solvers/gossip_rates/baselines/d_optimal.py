@@ -75,7 +75,7 @@ def design(view: NetworkView, stop: Callable[[], bool] = lambda: False) -> Float
 
     `stop` is polled after each round.
     """
-    ends, cost = view.ends[view.usable], view.cost[view.usable]
+    ends, cost = view.ends[view.usable], view.positive_cost[view.usable]
     rounds = int(min(max(MIN_ROUNDS, MAX_WORK / view.nodes**3), MAX_ROUNDS))
 
     def update(rate: FloatArray) -> tuple[FloatArray, float]:

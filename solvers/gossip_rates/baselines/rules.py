@@ -123,9 +123,14 @@ def metropolis_hastings(instance: GossipRates, run: Run) -> Answer:
 
 
 def metropolis_plan(view: NetworkView) -> RatesPlan:
-    """Return rates at which an edge takes 1 / max(d_i, d_j) of its workers' time or of the budget.
+    """Return the rates of the method `metropolis`, which answers call degree-based rates."""
+    return _proportional_plan(view, metropolis_weights(view))
 
-    Unlike in `metropolis`, one capped edge or slow NIC does not slow down all other edges.
+
+def _proportional_plan(view: NetworkView, weight: FloatArray) -> RatesPlan:
+    """Return rates that divide the workers' time, or else the budget, in proportion to `weight`.
+
+    One capped edge or slow NIC does not slow down all other edges.
     """
     has_budget = view.total is not None or view.concurrency is not None
     if not has_budget and view.nic_time is None:
@@ -138,7 +143,7 @@ def metropolis_plan(view: NetworkView) -> RatesPlan:
         # A share of a worker's time becomes a rate when it is divided by the exchange's duration.
         duration = 1.0 if view.concurrency is None else view.duration
         uncapped = replace(view, max_rate=np.where(view.usable, NO_LIMIT, 0.0), nic_time=None)
-        rate = np.minimum(rate, scale_to_limits(uncapped, metropolis_weights(view) / duration))
+        rate = np.minimum(rate, scale_to_limits(uncapped, weight / duration))
 
     # Slow down only the edges at overloaded NICs. Indexing the NICs' utilisations by `ends` gives
     # [edge, end], so an edge's overload is that of its busier end, and at least 1.
@@ -171,7 +176,7 @@ def _apply_rule(
     if view.objective in SYNCHRONOUS:
         weight = np.where(view.usable, rule(view), 0.0)
         return Answer(plan=RatesPlan(rate=within_eigenvalue_limit(view, weight)))
-    plan = _scaled_plan(view, rule(view))
+    plan = _proportional_plan(view, rule(view))
     return Answer(plan=plan, certificate=mixing_certificate(instance, run))
 
 

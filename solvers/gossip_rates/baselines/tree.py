@@ -82,7 +82,7 @@ def _shortest_path_tree(view: NetworkView, root: int) -> IntArray:
     used = np.flatnonzero(view.usable)
     i, j = view.ends[used].T
     shape = (view.nodes, view.nodes)
-    graph = sparse.csr_array((view.cost[used], (i, j)), shape=shape)
+    graph = sparse.csr_array((view.positive_cost[used], (i, j)), shape=shape)
     _, parent = csgraph.dijkstra(graph, directed=False, indices=root, return_predecessors=True)
     child = np.flatnonzero(parent >= 0)  # The root has a negative parent.
     pairs = np.sort(np.stack([parent[child], child], axis=1), axis=1)
@@ -154,7 +154,7 @@ def _subgraph(view: NetworkView, tree_edges: IntArray) -> NetworkView:
     return replace(
         view,
         ends=view.ends[tree_edges],
-        cost=view.cost[tree_edges],
+        cost=view.positive_cost[tree_edges],
         duration=view.duration[tree_edges],
         min_rate=view.min_rate[tree_edges],
         max_rate=view.max_rate[tree_edges],

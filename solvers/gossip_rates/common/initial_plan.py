@@ -140,7 +140,7 @@ def distance_embedding(view: NetworkView) -> FloatArray:
     from scipy.sparse import csgraph
 
     i, j = view.ends[view.usable].T  # The two nodes of each edge that may have a rate.
-    length = np.sqrt(view.cost[view.usable])
+    length = np.sqrt(view.positive_cost[view.usable])
     graph = sparse.csr_array((length, (i, j)), shape=(view.nodes, view.nodes))
 
     peripheral_node = int(csgraph.dijkstra(graph, directed=False, indices=0).argmax())

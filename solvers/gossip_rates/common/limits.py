@@ -146,8 +146,8 @@ def max_scale(view: NetworkView, rate: FloatArray, cap: float | None = None) -> 
     a limit, and 1 if nothing limits them. Clocks and minimum rates are ignored.
     """
     factors = [] if cap is None else [cap]
-    if view.total is not None:
-        factors.append(view.total / float(view.cost @ rate))
+    if view.total is not None and (cost := float(view.cost @ rate)):
+        factors.append(view.total / cost)
 
     if view.concurrency is not None:
         load = node_loads(view, rate)  # The mean number of concurrent exchanges, by node.

@@ -37,7 +37,9 @@ def refuses_limits(view: NetworkView) -> str | None:
 def refuses_fill_in(view: NetworkView) -> str | None:
     """Refuse a graph whose effective resistances are too expensive to compute."""
     # Symmetry can replace the factorisation, and some optimal rates are as symmetric as the costs.
-    if resistances_tractable(view.nodes, view.ends[view.usable], 1 / view.cost[view.usable]):
+    if resistances_tractable(
+        view.nodes, view.ends[view.usable], 1 / view.positive_cost[view.usable]
+    ):
         return None
     return FILL_IN_REASON.format(nodes=view.nodes)
 

@@ -54,7 +54,7 @@ def _fill_in_seconds(view: NetworkView) -> float:
     # If symmetries divide the edges into a few orbits, the evaluator solves one system per orbit
     # and needs no factorisation. The rates are not known yet, so 1 / cost stands in for them: good
     # rates have the same symmetries as the costs.
-    is_symmetric = orbits(view.nodes, view.ends, 1 / view.cost) is not None
+    is_symmetric = orbits(view.nodes, view.ends, 1 / view.positive_cost) is not None
     return 0.0 if is_symmetric else FILL_IN_SECONDS * float(view.nodes) ** 3
 
 

@@ -113,7 +113,7 @@ def foster_gradient_bound(view: NetworkView, points: FloatArray) -> float | None
     if stretch is None:
         return None
 
-    cost = view.cost[view.usable]
+    cost = view.positive_cost[view.usable]
     # Any a is valid. This one is the best if the only budget is the total cost.
     a = minimax_scale(falling=stretch[view.usable] / cost, rising=1 / cost)
 

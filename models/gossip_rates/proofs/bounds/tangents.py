@@ -140,7 +140,7 @@ class UnscaledTerms(NamedTuple):
 
         With the costs c_k, that bound is 2 rho / max_k ((h_k / beta + beta s_k) / c_k).
         """
-        cost = view.cost[view.usable]
+        cost = view.positive_cost[view.usable]
         return minimax_scale(self.stretch[view.usable] / cost, self.sensitivity[view.usable] / cost)
 
 
@@ -152,7 +152,7 @@ def unscaled_terms(
     return None if terms is None else terms.unscaled()
 
 
-def _inequality_sides(terms: LagrangianTerms, beta: float) -> tuple[FloatArray, float]:
+def inequality_sides(terms: LagrangianTerms, beta: float) -> tuple[FloatArray, float]:
     """Return the coefficients h_k + beta^2 s_k on the left of (*), and 2 beta rho on its right."""
     # Dividing the reference rates by `terms.rate` has multiplied rho by that number, and s by its
     # square. Dividing beta by it undoes both factors.
@@ -171,7 +171,7 @@ def messages_bound(view: NetworkView, terms: LagrangianTerms, beta: float) -> fl
 
     A plan that drops edges is not covered, since their resistances no longer count in R_max.
     """
-    coefficient, two_beta_rho = _inequality_sides(terms, beta)
+    coefficient, two_beta_rho = inequality_sides(terms, beta)
     max_per_cost = float((coefficient / view.cost)[view.usable].max())
     return two_beta_rho / max_per_cost * (1 - INVERSE_ERROR)
 
@@ -184,7 +184,7 @@ def gradient_bound(
     Let U be the `linear_bound` on the left side of (*). The objective is then at most
     U / (2 beta rho). The result is `None` if the duals cannot be made feasible.
     """
-    coefficient, two_beta_rho = _inequality_sides(terms, beta)
+    coefficient, two_beta_rho = inequality_sides(terms, beta)
     max_left_side = linear_bound(view, coefficient, duals)
     if max_left_side is None:
         return None

@@ -215,7 +215,7 @@ def _to_drop(view: NetworkView, current: Support) -> list[int]:
     """
     used = np.flatnonzero(current.kept)
     theta_share = current.theta[used] / current.theta.sum()
-    spent = current.rate[used] * view.cost[used]
+    spent = current.rate[used] * view.positive_cost[used]
     score = theta_share - spent
     result: list[int] = used[np.argsort(-score, kind="stable")].tolist()
     return result
@@ -227,7 +227,7 @@ def _to_add(view: NetworkView, current: Support) -> list[int]:
     kept_rate = np.where(current.kept, current.rate, 0.0)
     inverse = pseudo_inverse(view.nodes, view.ends, kept_rate)  # L^+ of the Laplacian L.
     # `edge_forms` gives (e_i - e_j)^T L^+ (e_i - e_j), the effective resistance of each pair.
-    resistance_per_cost = edge_forms(inverse, view.ends[dropped]) / view.cost[dropped]
+    resistance_per_cost = edge_forms(inverse, view.ends[dropped]) / view.positive_cost[dropped]
     result: list[int] = dropped[np.argsort(-resistance_per_cost, kind="stable")].tolist()
     return result
 
