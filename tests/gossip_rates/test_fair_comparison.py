@@ -1,12 +1,18 @@
 """Gossip is compared in time: with uniform rounds, and with weights on fewer links."""
 
+import json
+import re
+import shlex
+
 import networkx as nx
 import numpy as np
 import pytest
 from answer_text import said
+from click.testing import CliRunner
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.cli import cli
 from planner.solvers.gossip_rates.common.matchings.edge_colouring import colour_edges
 from planner.solvers.gossip_rates.search.edges.fewer_links import _subgraphs, weights_on
 
@@ -53,14 +59,47 @@ def test_a_hypercube_agrees_after_one_round_per_dimension():
     assert rounds("hypercube", 3).performance.baseline.planned == pytest.approx(0.3)
 
 
-def test_the_suggested_fewer_links_method_reaches_the_time_that_the_answer_quotes():
-    data = ring_with_chords(algorithm="dsgd")
-    assert "on 8 of the 10 links 4.4 s 22 --method fewer_links" in said(pl.solve(data))
+def test_the_first_next_command_gives_the_advised_plan_on_fewer_links(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "ring.json").write_text(json.dumps(ring_with_chords(algorithm="dsgd")))
+    answer = CliRunner().invoke(cli, ["solve", "ring.json"])
+    assert answer.stdout.startswith("Average over only 8 of the 10 links: the workers then agree")
 
-    result = pl.solve(data, "fewer_links")
-    assert result.metrics["consensus_time"] == pytest.approx(22 * 2 * 0.1)
-    assert "--method fewer_links" not in said(result)
-    assert pl.verify(result)
+    arguments = shlex.split(re.search("next: planner (.*)", answer.stderr)[1])
+    assert "fewer_links" in arguments
+    assert "advised" not in CliRunner().invoke(cli, arguments).stdout
+    advised = json.loads((tmp_path / "ring.result.json").read_text())["performance"]["baseline"]
+    metrics = json.loads((tmp_path / arguments[-1]).read_text())["metrics"]
+    assert metrics["consensus_time"] == advised["value"] == pytest.approx(22 * 2 * 0.1)
+    assert pl.verify(arguments[-1])
+
+
+def test_a_still_faster_all_reduce_is_advised_instead_of_fewer_links():
+    result = pl.solve(ring_with_chords(algorithm="dsgd", overlay="complete"), "metropolis")
+    assert result.headline.startswith("Use an all-reduce")
+    assert result.performance.baseline.method == "fewer_links"
+    assert not result.performance.baseline.is_advised
+
+
+def test_the_method_metropolis_gives_the_degree_based_rates_of_the_answer():
+    data = ring_with_chords(objective="fastest_mixing", budget={"node": 1})
+    baseline = pl.solve(data).performance.baseline
+    assert baseline.method == "metropolis"
+    assert pl.solve(data, "metropolis").metrics["consensus_time"] == pytest.approx(baseline.value)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    "kind", [{"algorithm": "dsgd"}, {"objective": "fastest_mixing", "budget": {"matching": True}}]
+)
+def test_the_plot_of_the_error_shows_the_times_that_the_answer_compares(kind):
+    from planner.pictures import pictures_of
+
+    result = pl.solve(ring_with_chords(**kind))
+    baseline = result.performance.baseline
+    (plot,) = [picture for picture in pictures_of(result) if picture.name == "error"]
+    times = [line.get_xdata()[-1] for line in plot.figure.axes[0].lines]
+    assert sorted(times) == pytest.approx(sorted([baseline.planned, baseline.value]))
 
 
 def test_weights_on_fewer_links_are_those_of_the_sdp():
@@ -104,8 +143,8 @@ def test_a_tie_with_the_baseline_still_suggests_a_faster_plan_on_fewer_links():
     edges[-1]["bandwidth"] = "100 Mbit/s"
     data["topology"] = {"kind": "graph", "bandwidth": "10 Gbit/s", "edges": edges}
     result = pl.evaluate(data, pl.solve(data, "metropolis_hastings").plan)
-    assert result.performance.baseline.is_tie
-    assert "--method fewer_links" in said(result)
+    assert result.performance.other_baselines[0].is_tie
+    assert "advised (method fewer_links)" in said(result)
     assert "no need to change" not in said(result)
 
 

@@ -86,11 +86,13 @@ def advised_baseline(question, match):
     baseline = question.result.performance.baseline
     result = question.changed(method=baseline.method)
     assert baseline.value < baseline.planned
-    assert f"agree in {readable(baseline.value, DURATION)}" in said(result)
+    time = readable(baseline.value, DURATION)
+    assert f"agree in {time}" in said(result) or f"this plan {time}" in said(result)
 
 
 RULES = {
-    r"on (\d+) of the \d+ links \| (.+?) \|.*--method fewer_links": fewer_links,
+    r"only (\d+) of the \d+ links \| (.+?) \|.*method fewer_links": fewer_links,
+    r"only (\d+) of the \d+ links: the workers then agree in (.+?), .*": fewer_links,
     r"An exchange on .*": faster_exchange,
     r"Set `budget.bandwidth: true`": lambda q, _: without_overload(q, "budget.bandwidth=true"),
     r"([\d.]+) times its capacity.* Lower `budget.total`": lower_total,

@@ -116,13 +116,23 @@ def _warnings(view: View, memories: IntArray, has_converged: bool) -> Iterator[P
         index, node = blocked_routes[0], short_nodes[0]
         route = view.traffic.routes[index]
         total_needed = np.maximum(need.max(axis=0), view.network.minimum).sum()
+        name = view.network.names[node]
         message = (
-            f"No request fits on {len(set(blocked_routes)):,} of {len(need):,} routes, and retries "
-            f"there never end: `{route[0]}` to `{route[-1]}` needs {need[index, node]} "
-            f"memories at `{view.network.names[node]}`, which has {memories[node]}. "
-            f"Serving every route takes {total_needed:,} in all."
+            f"No request fits on {len(set(blocked_routes)):,} of {len(need):,} routes: "
+            f"`{route[0]}` to `{route[-1]}` needs {need[index, node]} memories at `{name}`, "
+            f"which has {memories[node]}."
         )
-        yield PlanWarning(code="requests-never-fit", field=memory_field(view), message=message)
+        if not view.traffic.arrivals[index]:
+            message += " Its caller retries for ever."
+
+        field = memory_field(view)
+        if total_needed <= (view.instance.topology.qubit_budget or 0):
+            field = "topology.nodes"
+            minimum = f"`communication_qubits: {need[index, node]}`"
+            message += f" The budget covers every route, so give `{name}` the minimum {minimum}."
+        else:
+            message += f" Serving every route takes {total_needed:,} in all."
+        yield PlanWarning(code="requests-never-fit", field=field, message=message)
 
     if not has_converged:
         message = "The prediction did not converge; check the allocation in a simulator."

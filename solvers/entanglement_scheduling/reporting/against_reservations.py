@@ -158,10 +158,16 @@ def timetable_remark(view: View, outcome: Outcome) -> str:
     if outcome.objective == "demands":
         requested = counted(len(view.demands), "demand")
 
+    # A solve replaces `mode: auto` by the mode of its plan, so the user's input decides.
+    written = view.instance._written or {}
+    is_mode_given = view.instance._is_written("mode") and written.get("mode") != "auto"
+
     remark = f"No timetable (time slots) can exceed what was requested, {requested}."
     if tried := outcome.baselines.get("timetable"):
         best = f"The best timetable (time slots) that was found reaches {_amount(outcome, tried)}"
         remark = f"{best}; none can exceed what was requested, {requested}."
+    elif is_mode_given:
+        remark = f"`mode: reservations` excludes timetables, which may reach up to {requested}."
 
     # `bound_scope` is set if the bound holds only for some plans.
     return f"The bound covers only reservations. {remark}" if outcome.bound_scope else remark

@@ -11,7 +11,7 @@ import numpy as np
 
 from planner.models.base.readable import Aside
 from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
-from planner.models.entanglement_scheduling.reporting.causes import cause_of, in_mode_of, mean_use
+from planner.models.entanglement_scheduling.reporting.causes import cause_of, in_mode_of
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.headline import joined
 
@@ -36,13 +36,12 @@ def listed(view: View, demands: Sequence[int]) -> str:
 
 def rejection_rows(view: View, plan: ServingPlan, rejected: Sequence[int]) -> list[Row]:
     """Return rows that say why the first demands are rejected, and that name the others."""
-    use = mean_use(view, plan)  # The mean qubits that each demand holds in each pool of qubits.
     # The instance may leave the kind of plan open, so state it for the analysis of the causes.
     plan_view = in_mode_of(view, plan)
 
     by_cause: dict[str, list[int]] = {}
     for demand in rejected[:EXPLAINED]:
-        by_cause.setdefault(cause_of(plan_view, use, demand), []).append(demand)
+        by_cause.setdefault(cause_of(plan_view, plan, demand), []).append(demand)
 
     texts = [f"{listed(plan_view, demands)}: {cause}" for cause, demands in by_cause.items()]
     if others := rejected[EXPLAINED:]:
@@ -52,11 +51,17 @@ def rejection_rows(view: View, plan: ServingPlan, rejected: Sequence[int]) -> li
 
 def margins(view: View, plan: EntanglementPlan, metrics: Mapping[str, Any]) -> str:
     """Return the smallest surplus of an admitted demand in rate, and in delivered fidelity."""
-    # `plan.demand` lists the admitted demands, and both metrics have an entry for each of them.
-    rate_surplus = metrics["delivered_rate"] / view.rate[plan.demand] - 1
+    # A `confidence` needs more than the mean rate, so the surplus is that in the chance of a pair.
+    # `plan.demand` lists the admitted demands, and the metrics have an entry for each of them.
+    specs = [view.demands[demand] for demand in plan.demand]
+    least_success = [
+        spec.request.least_success(spec.period, lanes)
+        for spec, lanes in zip(specs, metrics["lanes"], strict=True)
+    ]
+    rate_surplus = np.divide(metrics["success"], least_success) - 1
     slowest = view.described(plan.demand[rate_surplus.argmin()])
 
-    requirements = (view.demands[demand].ends_and_fidelity for demand in plan.demand)
+    requirements = (spec.ends_and_fidelity for spec in specs)
     min_fidelities = [fidelity for _, _, fidelity in requirements]
     fidelity_surplus = np.subtract(metrics["fidelity_decohered"], min_fidelities)
     noisiest = view.described(plan.demand[fidelity_surplus.argmin()])

@@ -67,7 +67,9 @@ def serving_headline(view: View, plan: ServingPlan, outcome: Outcome, how: str) 
         overview.append(("fidelity", f"{span(outcome.metrics['fidelity_decohered'])} at delivery"))
     details: list[Row] = []
     if admitted:
-        details = [*allocation_rows(outcome.metrics), *unused_budget_rows(outcome.metrics)]
+        details += allocation_rows(outcome.metrics)
+    if len(admitted) == total:  # Otherwise the budget may be too small, although some is left.
+        details += unused_budget_rows(outcome.metrics)
 
     return Headline(
         decision=f"Serve {served} {how}" if admitted else f"The plan serves no {noun}",

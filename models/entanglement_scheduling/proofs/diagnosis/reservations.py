@@ -20,7 +20,7 @@ from planner.models.base.evaluation import Reason
 from planner.models.base.readable import counted
 from planner.models.entanglement_scheduling.costs.reservations import candidates_at, candidates_of
 from planner.models.entanglement_scheduling.costs.reserved_route import memories_held, predicted
-from planner.models.entanglement_scheduling.costs.route_sizing import routes_for
+from planner.models.entanglement_scheduling.costs.route_sizing import Route, routes_for
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import (
     SEPARABLE_FIDELITY,
     rounded_down,
@@ -54,7 +54,18 @@ def mandatory_reasons(view: View) -> tuple[Reason, ...]:
     for j in set(mandatory) - set(blamed):
         held += candidates_of(view, j)[0].held
     hint = " This leaves out the other demands that do not fit." if len(blamed) > 1 else ""
-    return tuple(rejection(view, demand, held, hint) for demand in blamed)
+
+    # The headline quotes the first sentence, which must therefore make sense by itself.
+    reasons = []
+    for demand in blamed:
+        reason = rejection(view, demand, held, hint)
+        cause = "A mandatory demand cannot be served"
+        if reason.constraint == view.demands[demand].field:  # Nothing keeps it from a reservation.
+            cause = "A mandatory demand needs the other mode"
+        elif candidates_of(view, demand):
+            cause = "A mandatory demand does not fit beside the others"
+        reasons.append(reason.model_copy(update={"message": f"{cause}. {reason.message}"}))
+    return tuple(reasons)
 
 
 def with_reservation_reasons(view: View, reasons: tuple[Reason, ...]) -> tuple[Reason, ...]:
@@ -72,12 +83,12 @@ def with_reservation_reasons(view: View, reasons: tuple[Reason, ...]) -> tuple[R
     return reasons + mandatory_reasons(view)
 
 
-def _split_rate(view: View, demand: int, held: IntArray) -> float:
+def _split_rate(view: View, demand: int, held: IntArray, routes: list[Route]) -> float:
     """Return a lower rate at which a demand fits if it is split among routes, or else zero."""
     # Fill one route after another with as many memories as are free.
     rates = []
     filled = held
-    for route in routes_for(view, demand):
+    for route in routes:
         memories = route.most_beside(filled)
         rate = route.rate(memories)
         if rate:
@@ -102,8 +113,9 @@ def lower_targets(view: View, demand: int, held: IntArray) -> str:
     Each sentence begins with a space. The text is empty if lowering neither alone helps.
     """
     # The largest reservation that fits on each route.
+    routes = routes_for(view, demand)
     largest = []
-    for route in routes_for(view, demand):
+    for route in routes:
         memories = route.most_beside(held)
         if memories:
             largest.append((route, memories))
@@ -111,7 +123,9 @@ def lower_targets(view: View, demand: int, held: IntArray) -> str:
     text = ""
     rate_on_one_route = max((route.rate(memories) for route, memories in largest), default=0)
     if rate_on_one_route:
-        rate = max(rounded_down(rate_on_one_route), _split_rate(view, demand, held))
+        disjoint = [route for route in routes if route.is_disjoint]
+        split_rates = [_split_rate(view, demand, held, group) for group in (routes, disjoint)]
+        rate = max(rounded_down(rate_on_one_route), *split_rates)
         text += f" It fits at {rate:g} pairs per second."
 
     # Find the highest fidelity at the demand's rate. The variants of a route differ in their link

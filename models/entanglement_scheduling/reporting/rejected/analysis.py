@@ -25,7 +25,7 @@ from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOrac
 from planner.models.entanglement_scheduling.proofs.diagnosis import reservations
 from planner.models.entanglement_scheduling.proofs.diagnosis.alone import is_thorough
 from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import why_unserved
-from planner.models.entanglement_scheduling.reporting.causes import cause_of, mean_use
+from planner.models.entanglement_scheduling.reporting.causes import cause_of
 from planner.models.entanglement_scheduling.reporting.rejected.insertion import (
     MAX_TABLE_CELLS,
     InsertionProbe,
@@ -98,9 +98,8 @@ def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
     if is_thorough(view):  # The full analysis is affordable.
         analysed = rejections(view, plan)
     else:
-        use = mean_use(view, plan)
         analysed = [
-            Rejection(demand=demand, message=f"{cause_of(view, use, demand)}.")
+            Rejection(demand=demand, message=f"{cause_of(view, plan, demand)}.")
             for demand in np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
         ]
 

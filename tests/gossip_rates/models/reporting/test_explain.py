@@ -3,6 +3,7 @@
 import pytest
 
 import planner as pl
+from planner.models.gossip_rates.reporting.sensitivity import priced_shares
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
 
@@ -40,7 +41,7 @@ def test_bridge_of_a_barbell_is_the_slowest_cut():
     assert "binding-edge" not in found
 
 
-def test_the_cut_names_the_rates_of_both_its_links():
+def test_the_rates_of_both_links_of_a_slow_cut_are_named():
     edges = [{"a": a, "b": b} for a, b in ("ag", "ab", "bc", "ac", "cd", "de", "ef", "df", "fg")]
     edges[0]["bandwidth"] = "20 Mbit/s"
     workers = [{"node": "d", "nic_rate": "100 Mbit/s"}]
@@ -52,8 +53,64 @@ def test_the_cut_names_the_rates_of_both_its_links():
         "topology": {"bandwidth": "1 Gbit/s", "edges": edges, "workers": workers},
     }
     found = pl.explain(pl.solve(data)).reasons
-    fields = [reason.constraint for reason in found if reason.code == "slowest-cut"]
-    assert fields == ["topology.edges[0].bandwidth", "topology.workers[0].nic_rate"]
+    fields = [reason.constraint for reason in found if reason.code == "slow-exchange"]
+    assert sorted(fields) == ["topology.edges[0].bandwidth", "topology.workers[0].nic_rate"]
+
+
+def path(budget, objective="fastest_mixing", workers=(), **middle):
+    """Return a path a - b - c - d, whose exchanges take 1 s; `middle` changes b - c."""
+    edges = [{"a": "c", "b": "d"}, {"a": "a", "b": "b"}, {"a": "b", "b": "c", **middle}]
+    topology = {"edges": edges, "bandwidth": "1 GB/s", "workers": list(workers)}
+    return HEAD | {
+        "schema_version": 2,
+        "objective": objective,
+        "message_size": "1 GB",
+        "budget": budget,
+        "topology": topology,
+    }
+
+
+@pytest.mark.parametrize(
+    ("data", "fields"),
+    [
+        (path({"clock": 0.1}), ["budget.clock"]),
+        (path({"total": 0.1, "node": 1}), ["budget.total"]),
+        (path({"total": 100}), ["topology.bandwidth"]),
+        (
+            path({"link": True}, latency="9 s"),
+            ["topology.edges[2].latency", "topology.bandwidth", "budget.link"],
+        ),
+        (path({"link": True, "node": 1}, max_rate=1e-3), ["topology.edges[2].max_rate"]),
+        (path({"total": 1}, min_rate=0.9), ["budget.total", "topology.edges[2].min_rate"]),
+        (
+            path({"node": 1}, workers=[{"node": "d", "concurrency": 1e-3}]),
+            ["topology.bandwidth", "topology.workers[0].concurrency"],
+        ),
+    ],
+)
+def test_only_the_limits_with_a_price_are_named(data, fields):
+    assert [reason.constraint for reason in pl.explain(pl.solve(data, "newton")).reasons] == fields
+
+
+@pytest.mark.parametrize("objective", ["fastest_mixing", "gradient_rate", "total_resistance"])
+def test_a_share_is_the_elasticity_of_the_optimum(objective):
+    instance = pl.load(path({"node": 0.5}, objective, max_rate=0.1))
+    result = pl.solve(instance, "newton")
+    shares = priced_shares(instance.view, result.plan.rate, result.certificate)
+    relaxed = pl.solve(path({"node": 0.5}, objective, max_rate=0.1001), "newton")
+    elasticity = 1000 * abs(relaxed.value / result.value - 1)
+    assert shares.max_rate.sum() == pytest.approx(elasticity, rel=0.01)
+
+
+def test_a_tiny_cap_is_named_although_doubling_it_gains_next_to_nothing():
+    data = path({"total": 1}, max_rate=1e-5)
+    data["topology"]["edges"].append({"a": "a", "b": "d"})
+    assert reasons(data, "newton")["binding-edge"].constraint == "topology.edges[2].max_rate"
+
+
+def test_a_cut_that_is_no_limit_is_among_the_details():
+    details = dict(pl.explain(pl.solve(path({"clock": 0.1}), "newton")).details)
+    assert details["slowest cut"].startswith("c - b:")
 
 
 def test_links_at_their_limit_are_named():
