@@ -39,7 +39,7 @@ def test_a_rejection_names_the_budget_that_serves_all(mode):
     [
         ("timetable", "1 s", ["hardware.storage_time"]),
         ("reservations", "1 s", ["mode", "hardware.storage_time"]),
-        ("timetable", "10 ms", ["hardware.communication_time", "hardware.storage_time"]),
+        ("timetable", "1 ms", ["hardware.communication_time", "hardware.storage_time"]),
     ],
 )
 def test_a_rejection_names_the_coherence_times_that_serve_it(mode, communication_time, fields):

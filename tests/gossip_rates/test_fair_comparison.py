@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.cli import cli
+from planner.cli.main import main
 from planner.solvers.gossip_rates.common.matchings.edge_colouring import colour_edges
 from planner.solvers.gossip_rates.search.edges.fewer_links import _subgraphs, weights_on
 
@@ -62,12 +62,12 @@ def test_a_hypercube_agrees_after_one_round_per_dimension():
 def test_the_first_next_command_gives_the_advised_plan_on_fewer_links(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "ring.json").write_text(json.dumps(ring_with_chords(algorithm="dsgd")))
-    answer = CliRunner().invoke(cli, ["solve", "ring.json"])
+    answer = CliRunner().invoke(main, ["solve", "ring.json"])
     assert answer.stdout.startswith("Average over only 8 of the 10 links: the workers then agree")
 
     arguments = shlex.split(re.search("next: planner (.*)", answer.stderr)[1])
     assert "fewer_links" in arguments
-    assert "advised" not in CliRunner().invoke(cli, arguments).stdout
+    assert "advised" not in CliRunner().invoke(main, arguments).stdout
     advised = json.loads((tmp_path / "ring.result.json").read_text())["performance"]["baseline"]
     metrics = json.loads((tmp_path / arguments[-1]).read_text())["metrics"]
     assert metrics["consensus_time"] == advised["value"] == pytest.approx(22 * 2 * 0.1)

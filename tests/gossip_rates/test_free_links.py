@@ -1,9 +1,11 @@
 """Links that cost nothing, such as those within one cloud."""
 
 import pytest
+from click.testing import CliRunner
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.cli.main import main
 
 
 def path(objective="fastest_mixing", **budget):
@@ -35,3 +37,11 @@ def test_no_method_divides_by_the_cost(method):
 def test_a_free_link_without_another_limit_is_refused(objective):
     with pytest.raises(pl.InputError, match="`a` and `b` cost nothing"):
         pl.load(path(objective))
+
+
+def test_an_import_says_that_it_does_not_keep_a_cost_of_zero(tmp_path):
+    table = tmp_path / "links.csv"
+    table.write_text("a,b,cost\nx,y,0\ny,z,2\n")
+    assert (
+        "A cost of 0 is read" in CliRunner().invoke(main, ["import", "edge-csv", str(table)]).output
+    )

@@ -6,6 +6,7 @@ the user about every unit or meaning that had to be assumed.
 """
 
 import math
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
@@ -82,6 +83,8 @@ def links_of(
     all_attributes = [attributes for _, _, attributes in edges]
     note_assumptions(all_attributes)
     _note_implausible_rates(all_attributes)
+    if options.text("costs", "unit") == "unit" and any(map(_has_zero_cost, all_attributes)):
+        note("A cost of 0 is read as unknown, so as 1. Free links need `cost: 0` and a `budget`.")
 
     if is_directed:
         links = _merge_opposite(links)
@@ -89,6 +92,11 @@ def links_of(
     if has_weight_as_cost and options.text("costs", "unit") == "unit":
         note("The weight of a link is used as the cost of an exchange.")
     return links
+
+
+def _has_zero_cost(attributes: Mapping[str, object]) -> bool:
+    costs = (str(value).strip() for name, value in attributes.items() if name.lower() == "cost")
+    return any(re.fullmatch(r"0+\.?0*", cost) for cost in costs)
 
 
 def _note_implausible_rates(all_attributes: Sequence[Mapping[str, object]]) -> None:
