@@ -45,8 +45,8 @@ def test_rejections_with_one_cause_share_a_row():
         text == "a-b (10 Hz) and a-c (20 Hz): it fits with more communication qubits: 2 more at hub"
     )
     assert answer.comparison.note == (
-        "The bound covers only reservations. No timetable (time slots) "
-        "can exceed what was requested, 60 ebit/s."
+        "The bound covers only reservations. Your `mode: reservations` excludes timetables. "
+        "No timetable (time slots) can exceed what was requested, 60 ebit/s."
     )
 
 

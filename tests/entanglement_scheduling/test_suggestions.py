@@ -106,8 +106,8 @@ def single_changes(question, match):
 
 
 def other_mode(question, match):
-    result = question.improved(*settings_in(match[0]))
-    assert result.value >= float(match[1] or 0)
+    result = question.changed(*settings_in(match[0]))
+    assert result.value >= float(match[1] or question.result.value)
 
 
 def by_reservations(question, match):
@@ -118,7 +118,7 @@ RULES = {
     r"(with `--set [^`]+`, )?it can get [^;]+?(?=;|\. |$)": attainable_targets,
     r"Alone, it is served with .*?`\.": wider_search,
     r"(fits with more communication qubits)?: \d+ more at n\d(, \d+ more at n\d)*": missing_qubits,
-    r"[Ii]t fits ((?:at|with (?!more)).*?)(?=\. |\.$)": single_changes,
+    r"[Ii]t fits ((?:at|with (?!more)).*?)(?=\. |\.?$)": single_changes,
     rf"`--set mode=\w+` does (?:as well|better, with at least ({NUMBER}))": other_mode,
     r"can serve it: `--set mode=reservations --method auto`": by_reservations,
     r"more qubits would gain nothing|with this demand it would use": no_advice,

@@ -167,7 +167,7 @@ def timetable_remark(view: View, outcome: Outcome) -> str:
         best = f"The best timetable (time slots) that was found reaches {_amount(outcome, tried)}"
         remark = f"{best}; none can exceed what was requested, {requested}."
     elif is_mode_given:
-        remark = f"`mode: reservations` excludes timetables, which may reach up to {requested}."
+        remark = f"Your `mode: reservations` excludes timetables. {remark}"
 
     # `bound_scope` is set if the bound holds only for some plans.
     return f"The bound covers only reservations. {remark}" if outcome.bound_scope else remark
