@@ -125,7 +125,7 @@ def test_explain_names_the_qubits_with_the_largest_dual_variable_first():
     assert reason.where == f"{view.pools[2]}, {view.pools[0]}"
 
 
-@pytest.mark.parametrize(("schemes", "is_named"), [(["bbpssw"], True), ([], False)])
-def test_the_question_names_distillation_only_where_it_is_allowed(schemes, is_named):
-    instance = pl.load(STAR | {"mode": "timetable", "protocols": {"distillation": schemes}})
+@pytest.mark.parametrize(("protocols", "is_named"), [({}, True), ({"distillation": []}, False)])
+def test_the_question_names_distillation_only_where_it_is_allowed(protocols, is_named):
+    instance = pl.load(STAR | {"mode": "timetable", "protocols": protocols})
     assert ("distillation where it helps" in str(list(question(instance)))) == is_named

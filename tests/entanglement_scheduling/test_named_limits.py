@@ -39,12 +39,13 @@ def test_a_rejection_names_the_budget_that_serves_all(mode):
     [
         ("timetable", "1 s", ["hardware.storage_time"]),
         ("reservations", "1 s", ["mode", "hardware.storage_time"]),
-        ("timetable", "1 ms", ["hardware.communication_time", "hardware.storage_time"]),
+        ("timetable", "10 ms", ["hardware.communication_time", "hardware.storage_time"]),
     ],
 )
 def test_a_rejection_names_the_coherence_times_that_serve_it(mode, communication_time, fields):
     hardware = {"storage_time": "10 ms", "communication_time": communication_time}
-    data = chain(mode, [demand("ac", 10)], hardware) | {"protocols": {"distillation": []}}
+    data = chain(mode, [demand("ac", 10)], hardware, storage_qubits=1)
+    data["protocols"] = {"distillation": []}
     options = re.search("with `([^`]+)`, it can get 10 Hz at fidelity 0.9 ", said(pl.solve(data)))
     settings = re.findall("'(.+?)'", options[1])
     assert [setting.partition("=")[0] for setting in settings] == fields

@@ -59,6 +59,7 @@ def test_a_hypercube_agrees_after_one_round_per_dimension():
     assert rounds("hypercube", 3).performance.baseline.planned == pytest.approx(0.3)
 
 
+@pytest.mark.exhaustive
 def test_the_first_next_command_gives_the_advised_plan_on_fewer_links(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "ring.json").write_text(json.dumps(ring_with_chords(algorithm="dsgd")))

@@ -30,7 +30,8 @@ def test_the_template_solves_to_optimality_with_each_gossip_algorithm(algorithm)
     assert result.status == "optimal"
     assert result.value == solve({"algorithm": algorithm}).value
     assert "about averaging only" in comparison_table(result).note
-    assert not result.performance.baseline.is_advised
+    baseline = result.performance.baseline
+    assert baseline.is_advised == (baseline.method == "fewer_links")
 
 
 @repeated(
@@ -67,7 +68,7 @@ def test_the_time_is_that_of_the_named_algorithm():
 
 
 @repeated(
-    ("algorithm", "time"), [("a2cid2", "3.45 s"), ("dsgd", "39 rounds")], quick=["dsgd"], in_ci=ALL
+    ("algorithm", "time"), [("a2cid2", "3.45 s"), ("dsgd", "5.25 s")], quick=["dsgd"], in_ci=ALL
 )
 def test_the_plot_has_the_time_of_the_answer(algorithm, time):
     result = solve({"algorithm": algorithm})
@@ -105,7 +106,7 @@ def test_the_table_has_the_time_and_the_gradient_steps_of_every_row():
 
 
 def test_timed_weights_are_compared_in_seconds_and_rounds():
-    _, metropolis, _ = comparison_table(solve({"algorithm": "dsgd"})).rows
+    _, _, metropolis = comparison_table(solve({"algorithm": "dsgd"})).rows
     assert metropolis == ("Metropolis weights", "9.15 s", "68", "")
 
 
