@@ -58,9 +58,15 @@ def fewer_links(question, match):
 
 def faster_exchange(question, match):
     reasons = pl.explain(question.result).reasons
-    (field,) = [reason.constraint for reason in reasons if match[0] in reason.message]
+    (reason,) = [reason for reason in reasons if match[0] in reason.message]
+    field = reason.constraint
     value = "0.1 ms" if field.endswith("latency") else "100 Gbit/s"
-    question.improved(f"{field}={value}")
+    settings = [f"{field}={value}"]
+    if field.startswith("topology.edges"):
+        for index, edge in enumerate(question.data["topology"]["edges"]):
+            if f"{edge['a']} - {edge['b']}" in reason.where or reason.where.endswith("more"):
+                settings.append(f"topology.edges[{index}].bandwidth={value}")
+    question.improved(*settings)
     assert ("latency" in match[0]) == field.endswith("latency")
     assert ("NIC" in match[0]) == field.endswith("nic_rate")
 
