@@ -98,6 +98,8 @@ class Relaxation(_Arrays):
 
     slots: FloatArray
     """The number of slots, as `[type of slot, cluster, configuration]`."""
+    forces_edges: BoolArray
+    """Whether a cluster's inner slots come only with its edge slots; not so up to release 0.6.0."""
     slots_per_stage: FloatArray
     """The slots that a stage of each variant takes, as `[variant, configuration]`."""
     stage_counts: IntArray
@@ -118,7 +120,7 @@ class Relaxation(_Arrays):
     fixed_closing: FloatArray
     """The gradient synchronisation and optimizer step of a stage without layers."""
     crossing_time: FloatArray
-    """Minimum time per iteration of the transfers that leave a cluster's pure stages."""
+    """Minimum iteration time of a pipeline that must send out of a cluster's pure stages."""
     sending_time: FloatArray
     """Minimum time until the first stage ends its passes, at the pace of the slowest boundary."""
 
