@@ -58,9 +58,15 @@ def fewer_links(question, match):
 
 def faster_exchange(question, match):
     reasons = pl.explain(question.result).reasons
-    (field,) = [reason.constraint for reason in reasons if match[0] in reason.message]
+    (reason,) = [reason for reason in reasons if match[0] in reason.message]
+    field = reason.constraint
     value = "0.1 ms" if field.endswith("latency") else "100 Gbit/s"
-    question.improved(f"{field}={value}")
+    settings = [f"{field}={value}"]
+    if field.startswith("topology.edges"):
+        for index, edge in enumerate(question.data["topology"]["edges"]):
+            if f"{edge['a']} - {edge['b']}" in reason.where or reason.where.endswith("more"):
+                settings.append(f"topology.edges[{index}].bandwidth={value}")
+    question.improved(*settings)
     assert ("latency" in match[0]) == field.endswith("latency")
     assert ("NIC" in match[0]) == field.endswith("nic_rate")
 
@@ -86,11 +92,13 @@ def advised_baseline(question, match):
     baseline = question.result.performance.baseline
     result = question.changed(method=baseline.method)
     assert baseline.value < baseline.planned
-    assert f"agree in {readable(baseline.value, DURATION)}" in said(result)
+    time = readable(baseline.value, DURATION)
+    assert f"agree in {time}" in said(result) or f"this plan {time}" in said(result)
 
 
 RULES = {
-    r"on (\d+) of the \d+ links \| (.+?) \|.*--method fewer_links": fewer_links,
+    r"only (\d+) of the \d+ links \| (.+?) \|.*method fewer_links": fewer_links,
+    r"only (\d+) of the \d+ links: the workers then agree in (.+?), .*": fewer_links,
     r"An exchange on .*": faster_exchange,
     r"Set `budget.bandwidth: true`": lambda q, _: without_overload(q, "budget.bandwidth=true"),
     r"([\d.]+) times its capacity.* Lower `budget.total`": lower_total,
