@@ -63,11 +63,10 @@ def variant(solved: Solved, body: Variant) -> Imported:
 def _remedied(asked: Question, training: TrainingSummary) -> Iterator[Question]:
     """Yield the question after each change that the summary suggests."""
     for remedy in training.remedies:
-        # A remedy that changes no field of the job adds GPUs, as many as `enough` says.
-        if training.enough and not remedy.job:
+        if training.enough and remedy.adds_gpus:
             yield enlarged(asked, asked.instance(), training.enough)
         else:
-            yield asked.with_job(remedy.job)
+            yield asked.unpinned(remedy.unpinned).with_job(remedy.job)
 
 
 def _question(result: Result) -> Question | None:

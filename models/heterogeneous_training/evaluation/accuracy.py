@@ -20,6 +20,7 @@ from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
 from planner.models.heterogeneous_training.evaluation.conditions import (
     clusters_with_shipped_constants,
     has_similar_trial,
+    is_launch_bound,
     slow_hardware_of,
     unfitted_options,
     used_clusters,
@@ -134,7 +135,9 @@ def time_range(iteration: Iteration) -> TimeRange | None:
 
 def _untried_range(iteration: Iteration, error: float) -> TimeRange:
     """Return the range of a prediction from the shipped constants, without a similar trial."""
-    return TimeRange.untried(error, on_slow_hardware=any(slow_hardware_of(iteration)))
+    # The time of a launch depends on the host, whose CPU may be slower than those of the fit.
+    may_be_slow = any(slow_hardware_of(iteration)) or is_launch_bound(iteration)
+    return TimeRange.untried(error, on_slow_hardware=may_be_slow)
 
 
 def _rests_on_an_outlier(iteration: Iteration) -> bool:

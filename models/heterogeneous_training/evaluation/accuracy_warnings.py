@@ -12,6 +12,7 @@ from planner.models.heterogeneous_training.evaluation.accuracy import error_of_c
 from planner.models.heterogeneous_training.evaluation.conditions import (
     clusters_with_shipped_constants,
     has_similar_trial,
+    is_launch_bound,
     slow_hardware_of,
     trains_in_fp16,
     unfitted_options,
@@ -117,6 +118,8 @@ def _causes_of_larger_errors(iteration: Iteration) -> Iterator[str]:
     if clusters_with_shipped_constants(iteration) and not has_similar_trial(iteration):
         yield from unfitted_options(view)
         yield from slow_hardware_of(iteration)
+        if is_launch_bound(iteration):
+            yield "layers that wait for the host to launch their kernels"
 
 
 def _fp16_advice(iteration: Iteration) -> str:

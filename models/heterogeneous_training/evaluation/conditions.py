@@ -103,6 +103,21 @@ def slow_hardware_of(iteration: Iteration) -> list[str]:
     return slow_hardware(names_and_links, gpu_count(iteration), uses_tcp=_uses_tcp(iteration))
 
 
+def is_launch_bound(iteration: Iteration) -> bool:
+    """Return whether a stage spends most of the step in layers that wait for kernel launches."""
+    prices = iteration.view.prices
+    stage_count = len(iteration.places)
+    for index, place in enumerate(iteration.places):
+        chunks = iteration.chunk_ranges[index::stage_count]
+        kinds = [kind for start, end in chunks for kind in prices.kind_of_layer[start:end]]
+        for part in place.parts:
+            by_kind = prices.launch_bound_seconds(part.cluster, iteration.layouts[index])
+            seconds = iteration.ratio * iteration.batches * sum(by_kind[kind] for kind in kinds)
+            if seconds > iteration.time / 2:
+                return True
+    return False
+
+
 def _uses_tcp(iteration: Iteration) -> bool:
     """Return whether TCP carries traffic within a cluster, or gradients between clusters."""
     network = iteration.view.network

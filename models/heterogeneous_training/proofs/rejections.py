@@ -117,7 +117,7 @@ def per_layer_reasons(view: View) -> tuple[Reason, ...]:
             code="no-setting",
             constraint="search",
             where=f"{count} of {len(results)} configurations",
-            message=f"In these, {reason}.",
+            message=_sentence(str(reason)),
         )
         for reason, count in commonest
     )
@@ -161,7 +161,8 @@ def _invalid_degree_reasons(view: View) -> tuple[Reason, ...]:
     # The table has a bound for each family that the training framework accepts.
     if not reasons and len(table_of(view).bounds) == 0:
         for field, text, count in obstacles(view):
-            reasons.append(_broken_rule(field, text, counted(count, "layout")))
+            where = f"{counted(count, 'layout')} that `search` allows"
+            reasons.append(_broken_rule(field, text, where))
 
     if not reasons:
         message = (
@@ -180,7 +181,18 @@ def _invalid_degree_reasons(view: View) -> tuple[Reason, ...]:
 
 def _broken_rule(field: str, text: str, where: str) -> Reason:
     """Return the reason for a rule that the value of `field` breaks."""
-    return Reason(code="no-setting", constraint=field, where=where, message=f"In these, {text}.")
+    return Reason(code="no-setting", constraint=field, where=where, message=_sentence(text))
+
+
+def _sentence(clause: str) -> str:
+    return f"{clause[0].upper()}{clause[1:]}."
+
+
+def trainer_scope(view: View) -> str | None:
+    """Return what was searched for Hugging Face's Trainer, which has further parallelism."""
+    if view.training.uses_trainer and view.gpus > 1:
+        return "Only data parallelism was searched, not Trainer's other kinds."
+    return None
 
 
 def _out_of_memory(view: View, shortfall: float, config: object) -> Reason:
@@ -192,6 +204,8 @@ def _out_of_memory(view: View, shortfall: float, config: object) -> Reason:
         "Every configuration runs out of memory; the closest is short by at least "
         f"{readable(shortfall, unit)} per GPU."
     )
+    if scope := trainer_scope(view):
+        message += f" {scope}"
     return Reason(code="nothing-fits", constraint="clusters", where=str(config), message=message)
 
 

@@ -34,6 +34,7 @@ from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
 REASONS = {
     "slowest-stage": ("The slowest pipeline stage.", "19 layers on `ib`"),
+    "exposed-collectives": ("Collectives that take much of the step.", "FSDP over PCIe"),
     "fullest-stage": ("The stage with the least memory headroom.", "71 of 73.2 GiB"),
     "uplink-time": ("The time that oversubscribed uplinks add to the plan.", "13 s of 15 s"),
     "link-worth": (
@@ -47,6 +48,8 @@ REASONS = {
 }
 NOTABLE_SAVING = 0.001
 """Share of the step from which the saving of a faster link is reported."""
+_NOTABLE_WAIT = 0.2
+"""Share of the step from which waiting for collectives is reported."""
 _FULL_SHARE = 2 / 3
 """Share of its memory limit from which a stage is reported as a bottleneck."""
 
@@ -113,6 +116,7 @@ def _time(seconds: float) -> str:
 def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterator[Reason]:
     iteration = Iteration(instance.view, plan)
     yield from _uplink_time(instance, iteration)
+    yield from _exposed_collectives(iteration)
     yield _slowest_stage(iteration)
     yield from _fullest_stage(iteration)
     yield from _faster_links(instance, iteration)
@@ -130,6 +134,28 @@ def _uplink_time(instance: HeterogeneousTraining, iteration: Iteration) -> Itera
         message = f"They add {_time(added)} to each step of this layout."
         where = "oversubscribed uplinks"
         yield Reason(code="uplink-time", constraint="cluster.fabrics", where=where, message=message)
+
+
+def _exposed_collectives(iteration: Iteration) -> Iterator[Reason]:
+    """Yield the longest wait of a stage for the collectives in its passes, if it is notable."""
+    waits = [stage.collectives * iteration.batches for stage in iteration.stages]
+    index = waits.index(max(waits))
+    if waits[index] <= _NOTABLE_WAIT * iteration.time:
+        return
+
+    layout = iteration.layouts[index]
+    is_used = {
+        "the gathers and reductions of sharded state": layout.zero_stage > 1,
+        "TP's collectives": layout.tensor > 1,
+        "CP's exchanges": layout.context > 1,
+        "the experts' exchanges": layout.expert_gpus > 1,
+    }
+    causes = " and ".join(name for name in is_used if is_used[name]) or "collectives"
+    message = (
+        f"Its passes wait {100 * waits[index] / iteration.time:.0f} % of the step for {causes}."
+    )
+    where = _stage_name(iteration, index)
+    yield Reason(code="exposed-collectives", constraint="clusters", where=where, message=message)
 
 
 def _slowest_stage(iteration: Iteration) -> Reason:

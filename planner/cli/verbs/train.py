@@ -242,7 +242,11 @@ def _train(
     with explaining_wrong_files(results=[arguments["previous"]]):
         summary = pl.train(model, gpus, on_plan=deliver, **arguments)
     return solving.Solved(
-        summary.result, partial(early.show_rest, summary), offers_export=summary.result.has_plan
+        summary.result,
+        partial(early.show_rest, summary),
+        offers_export=summary.result.has_plan and not summary.next_command,
+        has_advice=True,
+        next_command=summary.next_command,
     )
 
 
@@ -286,7 +290,7 @@ def _diagnose(
         diagnosis = pl.diagnose(source, gpus, on_verdict=deliver, **arguments)
     # The user has a launch file, which an export could overwrite.
     return solving.Solved(
-        diagnosis.result, partial(early.show_rest, diagnosis), offers_export=False
+        diagnosis.result, partial(early.show_rest, diagnosis), offers_export=False, has_advice=True
     )
 
 

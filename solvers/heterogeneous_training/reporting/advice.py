@@ -31,6 +31,7 @@ MIN_GAIN_FROM_IDLE_GPUS = 0.02
 """Minimum gain in samples per second for naming a change that uses idle GPUs."""
 MIN_GAIN = 0.05
 """The same for any other batch."""
+_MIN_GAIN_FROM_MEMORY = 0.02
 _STEPS = 300_000
 """Search steps for each change that is tried."""
 
@@ -165,6 +166,21 @@ def idle_gpu_advice(instance: HeterogeneousTraining, plan: PipelinePlan) -> str 
 
     section = "training" if instance._is_written("training.global_batch") else "job"
     return batch_advice(instance, plan, seconds, Run(), field=f"{section}.global_batch=")
+
+
+def memory_binds(instance: HeterogeneousTraining, plan: PipelinePlan) -> bool:
+    """Return whether twice the memory allows a faster plan; true where that cannot be searched."""
+    if not instance.view.costs.prices_layouts:
+        return True
+
+    doubled = {"memory_share": 2 * instance.limits.memory_share, "reserved": False}
+    larger = varied(instance, limits=instance.limits.model_copy(update=doubled))
+    cutoff = Iteration(instance.view, plan).time / (1 + _MIN_GAIN_FROM_MEMORY)
+    faster = quick_search(larger, Run(), _STEPS, cutoff).solution
+    if faster is None:
+        return False
+    stages = Iteration(instance.view, faster, simulate=False).stages
+    return any(stage.memory > stage.memory_limit for stage in stages)
 
 
 def _trunk_advice(

@@ -7,7 +7,7 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import AnyPlan
 from planner.models.heterogeneous_training.reporting.explain import explain as bottlenecks
 from planner.models.heterogeneous_training.reporting.hints import hints
-from planner.solvers.heterogeneous_training.reporting.advice import idle_gpu_advice
+from planner.solvers.heterogeneous_training.reporting.advice import idle_gpu_advice, memory_binds
 
 
 def explain(
@@ -17,6 +17,10 @@ def explain(
     binding = bottlenecks(instance, plan, certificate)
     if not binding or not isinstance(plan, PipelinePlan):
         return binding
+
+    others = [reason for reason in binding if reason.code != "fullest-stage"]
+    if others != binding and not memory_binds(instance, plan):
+        binding = others
 
     remarks = []
     for hint in hints(instance, plan):

@@ -9,6 +9,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from planner.api.training.command import command
+from planner.api.training.launching import destination
+from planner.api.training.pins import pins_of
 from planner.api.training.question import Question
 from planner.api.training.summary.records import Remedy, launch_refusal
 from planner.loading.validation.notes import without_notes
@@ -32,14 +34,25 @@ class Change(NamedTuple):
     """New values for some fields of `job`."""
 
     label: str
+    """Without any change of framework, which `applied_to` adds."""
     job: Mapping[str, Any]
     changes_training: bool = False
     """Whether the trained model differs, beyond the order of rounding."""
+    unpinned: tuple[str, ...] = ()
+    """The fields of `search` that it removes."""
 
     def plus(self, other: "Change") -> "Change":
         """Return both changes as one."""
         changes_training = self.changes_training or other.changes_training
         return Change(f"{self.label} + {other.label}", {**self.job, **other.job}, changes_training)
+
+    def applied_to(self, instance: HeterogeneousTraining) -> "Change":
+        """Return the change with what it implies: the new framework's name, and the lost pins."""
+        if "framework" not in self.job:
+            return self
+        framework = destination(instance.view.training, self.job)
+        label = " in ".join(filter(None, (self.label, framework)))
+        return self._replace(label=label, unpinned=pins_of(instance))
 
 
 FUSED_LOSS = Change("fused loss", {"loss": "fused"})
@@ -78,6 +91,14 @@ def briefly_solved(
     if plan is None:
         return None
     return verified(instance, plan)
+
+
+def first_brief_result(instance: HeterogeneousTraining, run: Run) -> Result | None:
+    """Return a verified plan with the largest reserve for uneven expert load that fits."""
+    for attempt in instance._attempts():
+        if result := briefly_solved(attempt, run):
+            return result
+    return None
 
 
 def verified(instance: HeterogeneousTraining, plan: PipelinePlan) -> Result:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
+from planner.api.training.pins import pins_of
 from planner.api.training.summary.assumptions import assumptions
 from planner.api.training.summary.key_metrics import (
     duration_words,
@@ -26,13 +27,14 @@ from planner.api.training.summary.words import (
     method_words,
     model_words,
 )
-from planner.loading.changes.written import for_result
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.proofs.rejections import trainer_scope
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results import shown
 from planner.results.caveats import caveat_rows, decisive_warnings
 from planner.results.comparison import comparison_table
+from planner.results.headline import further_reasons
 from planner.results.instance import instance_of
 from planner.results.messages import lacks_memory, reasons_of, violations_of
 from planner.results.outline import Outline, Row, Section, under
@@ -44,9 +46,6 @@ from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
 
 if TYPE_CHECKING:
     from planner.api.training.summary.records import Enough, TrainingSummary
-
-_UNRESTRICTIVE_SEARCH_FIELDS = {"micro_batch_tokens", "simplest_within"}
-"""Fields of `search` that exclude no layout."""
 
 
 def outline(summary: TrainingSummary) -> Outline:
@@ -61,7 +60,10 @@ def outline(summary: TrainingSummary) -> Outline:
         answer = [Section("Plan", rows=rows), ranking_table(summary, instance)]
     else:
         answer = [Section("Why there is no plan", rows=list(_no_plan(summary, iteration)))]
-    answer.append(remedy_table(summary))
+
+    # The way to a launch file matters more than the ranking of plans that have none.
+    position = 1 if summary.launch_refusal else len(answer)
+    answer.insert(position, remedy_table(summary))
 
     # `Aside` is a subclass of `str` for sentences that short answers omit. The summary stores plain
     # strings, so look each up among the newly generated sentences to recover its class.
@@ -123,11 +125,11 @@ def _does_not_fit(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
     job = f"{method_words(instance.view)} of {model_words(instance)}"
     verdict = f"{job} does not fit on {gpu_words(instance)}"
 
-    fields_as_written = for_result(instance)
-    written_search = fields_as_written.get("search", {})
-    if written_search.keys() - _UNRESTRICTIVE_SEARCH_FIELDS:
+    if pins_of(instance):
         verdict += " in the layouts that `search` allows"
     verdict += "."
+    if scope := trainer_scope(instance.view):
+        verdict += f" {scope}"
     if summary.remedies:
         verdict += " Each change below makes it fit."
     return verdict
@@ -149,14 +151,13 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
         yield "no plan", "No change that fits was found."
 
     # The key metrics already show the memory of the closest layout.
-    reasons = list(reasons_of(summary.result))
+    result = summary.result
+    reasons = list(reasons_of(result)) if lacks_memory(result) else further_reasons(result)
     if closest:
         reasons = [reason for reason in reasons if reason.code != "nothing-fits"]
     yield from under("no plan", (f"{reason.where}: {reason.message}" for reason in reasons))
 
-    # `remedy.job` has the fields of the job that change. A remedy without any adds GPUs, and so
-    # already says what would fit.
-    has_gpu_remedy = any(not remedy.job for remedy in summary.remedies)
+    has_gpu_remedy = any(remedy.adds_gpus for remedy in summary.remedies)
     if summary.enough is not None and not has_gpu_remedy:
         yield "would fit", _enough_words(summary.enough)
 
@@ -166,6 +167,9 @@ def _advice(summary: TrainingSummary) -> Iterator[Row]:
     result = summary.result
     for broken in violations_of(result):
         yield "violates", f"[{broken.code}] {broken.constraint}: {broken.where}"
+
+    if summary.launch_advice:
+        yield "launch", summary.launch_advice
 
     # `mixing` describes the gain from using several GPU types. It is left out if the headline
     # compares the plan with a single pool of GPUs anyway.

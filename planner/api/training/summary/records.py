@@ -5,6 +5,7 @@ from typing import Any, cast
 
 from pydantic import Field
 
+from planner.api.training.launching import why_unlaunchable
 from planner.api.training.summary.assumptions import how_to_change
 from planner.api.training.summary.outline import outline, plan_outline
 from planner.api.training.summary.text import text, write_outline
@@ -49,7 +50,7 @@ class Remedy(Record):
     label: str
     """The change in a few words, such as `LoRA`."""
     job: dict[str, Any]
-    """The fields of `job` that change; none if GPUs are added."""
+    """The fields of `job` that change."""
     changes_training: bool
     """Whether the trained model differs, beyond the order of rounding."""
     result: Result
@@ -57,6 +58,13 @@ class Remedy(Record):
     """The `planner train` command; `None` if the model or the cluster was given as an object."""
     launch_refusal: str | None = None
     """If the plan has no launch file: why."""
+    unpinned: tuple[str, ...] = ()
+    """The fields of `search` that are removed."""
+
+    @property
+    def adds_gpus(self) -> bool:
+        """Whether the GPUs change, and nothing else."""
+        return not self.job and not self.unpinned
 
 
 class TrainingSummary(Record):
@@ -83,10 +91,15 @@ class TrainingSummary(Record):
     mixing: str | None = None
     """If the plan uses several kinds of GPU: what it gains over the fastest kind alone."""
     launch_refusal: str | None = None
-    """If the launch file of the job's framework cannot be written: why, and what to change."""
+    """If the launch file of the job's framework cannot be written: why."""
     remedies: tuple[Remedy, ...] = ()
-    """If nothing fits: the smallest changes that do. Otherwise the switched-off features that gain
-    more than the expected error, alone or together."""
+    """If nothing fits: the smallest changes that do. Otherwise a framework that can launch the
+    model if this one cannot, and the features that gain more than the expected error."""
+    launch_advice: str | None = None
+    """If only another framework can launch the model, but has no plan: which one."""
+    next_command: str | None = None
+    """The `planner train` command that removes the `search` that is in the way, or that moves the
+    job to a framework that can launch it."""
 
     @property
     def days(self) -> float | None:
@@ -119,12 +132,15 @@ class TrainingSummary(Record):
 
 
 def launch_refusal(result: Result) -> str | None:
-    """Return the cause and fix if the export for the job's framework refuses a plan."""
-    export = cast("HeterogeneousTraining", instance_of(result)).launch_format
+    """Return the cause if the export for the job's framework refuses a plan."""
+    instance = cast("HeterogeneousTraining", instance_of(result))
+    export = instance.launch_format
     if export not in get(result.problem).main_exports:
         return None
     if not result.value or result.violations:  # There is no feasible plan to export.
         return None
+    if sentence := why_unlaunchable(instance):
+        return sentence
 
     # The export is tried in a temporary folder. Failing to write there says nothing of the plan.
     with suppress(OSError):

@@ -1,8 +1,8 @@
 """The remedies of a training summary, as a table and as notes.
 
 A *remedy* is a change of the job or of its GPUs, with the verified plan after it. If the job has a
-plan, its remedies make it faster. Otherwise they make it fit into memory. A result's `value` is its
-step time in seconds, and `figure` reads one of its metrics.
+plan, its remedies make it faster or give it a launch file. Otherwise they make it fit. A result's
+`value` is its step time in seconds, and `figure` reads one of its metrics.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import json
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, cast
 
+from planner.api.training.pins import without_pins
 from planner.api.training.summary.key_metrics import (
     run_metrics,
 )
@@ -30,7 +31,7 @@ from planner.results.outline import Section
 if TYPE_CHECKING:
     from planner.api.training.summary.records import Remedy, TrainingSummary
 
-_LONGEST_LABEL = 40
+_LONGEST_LABEL = 46
 """The most characters of a label that still fit beside the numbers in its row."""
 
 
@@ -40,7 +41,10 @@ def remedy_table(summary: TrainingSummary) -> Section:
     remedies = summary.remedies
 
     head: tuple[str, ...]
-    if seconds:
+    if summary.launch_refusal:
+        title = "Alternatives"
+        head = ("with", "tokens/s", "speed", "GiB/GPU")
+    elif seconds:
         title = "Changes that make it faster"
         head = ("faster with", "tokens/s", "speed", "GiB/GPU")
     else:
@@ -101,9 +105,9 @@ def _details(remedy: Remedy) -> Iterator[str]:
     if _short_label(remedy) != remedy.label:
         yield remedy.label
 
-    # `remedy.job` maps the changed fields of the job to their values. It is empty for more GPUs.
-    adds_gpus = not remedy.job
-    if adds_gpus:
+    if remedy.unpinned:
+        yield without_pins(remedy.unpinned)
+    if remedy.adds_gpus:
         has_several_nodes = sum(pool.nodes for pool in view.clusters) > 1
         yield "the fewest found in whole nodes" if has_several_nodes else "the fewest found"
     yield layout_words(view, cast("PipelinePlan", result.plan))
@@ -120,7 +124,7 @@ def _details(remedy: Remedy) -> Iterator[str]:
         yield f"needs {host_memory(result)}"
 
     # There is no command if the model or the cluster was given as a Python object.
-    if not adds_gpus and remedy.command is None:
+    if remedy.job and remedy.command is None:
         overrides = [f"`job.{name}={json.dumps(value)}`" for name, value in remedy.job.items()]
         yield "set " + ", ".join(overrides)
     if remedy.launch_refusal:  # Why no launch file can be written for this plan.

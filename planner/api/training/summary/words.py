@@ -29,7 +29,7 @@ from planner.solvers.heterogeneous_training.reporting.decision import trainer_se
 
 GIB = 2**30
 
-_FRAMEWORKS = {
+FRAMEWORK_NAMES = {
     "megatron": "Megatron-LM",
     "torchtitan": "TorchTitan",
     "transformers": "Hugging Face Trainer",
@@ -110,7 +110,7 @@ def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -
     yield f"{model_words(instance)} ({size}) on {gpu_words(instance)}"
 
     precision = "fp16" if trains_in_fp16(view, step) else training.precision
-    framework = _FRAMEWORKS.get(training.effective_framework, training.effective_framework)
+    framework = FRAMEWORK_NAMES.get(training.effective_framework, training.effective_framework)
     yield f"{_batch_words(view)}, {precision}, {framework}"
 
     if training.adapter:

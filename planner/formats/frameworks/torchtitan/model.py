@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from planner.formats.frameworks.megatron.unbuildable import (
     unbuildable_settings as unbuildable_in_megatron,
 )
-from planner.formats.frameworks.obstacles import OTHER_MODEL, Obstacle
+from planner.formats.frameworks.obstacles import USE_TRAINER, Obstacle
 from planner.formats.frameworks.torchtitan.attention import Snippet, has_complex_rope
 from planner.formats.frameworks.torchtitan.building_blocks import model_from_blocks
 from planner.formats.frameworks.torchtitan.family import (
@@ -44,7 +44,7 @@ def model_obstacles(model: "Transformer", sequence: int) -> Iterator[Obstacle]:
     if unbuildable:
         advice = "try the export `megatron`"
         if model.settings and any(unbuildable_in_megatron(model, model.settings, sequence)):
-            advice = OTHER_MODEL
+            advice = USE_TRAINER
         yield Obstacle(f"a model with {', '.join(unbuildable)}", advice=advice)
 
 
