@@ -110,3 +110,40 @@ def test_peak_memory_of_random_shapes(run_worker, record_figures, tmp_path):
             assert metrics["trainable_parameters"] == measured["trained"]
     record_figures(lowest_ratio=min(ratios), highest_ratio=max(ratios))
     assert ratios == pytest.approx([1] * len(cases), abs=0.05)
+
+
+def sparse_case(model_type, master_weights, recompute, gpus, micro_batch, index_heads):
+    # The CPU's fused attention needs keys and values of the same width.
+    config = {"qk_nope_head_dim": 16, "qk_rope_head_dim": 16, "v_head_dim": 32}
+    config |= {"model_type": model_type, "num_hidden_layers": 4, "first_k_dense_replace": 3}
+    config |= {"hidden_size": 64, "intermediate_size": 128, "vocab_size": 128}
+    config |= {"num_attention_heads": 2, "num_key_value_heads": 2}
+    config |= {"q_lora_rank": 32, "kv_lora_rank": 32, "n_group": 1, "topk_group": 1}
+    config |= {"n_routed_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 32}
+    config |= {"index_n_heads": index_heads, "index_head_dim": 16, "index_topk": 16}
+    job = {"framework": "transformers", "loss": "full", "adapter": None, "fused_optimizer": True}
+    job |= {"sequence": 384, "global_batch": gpus * micro_batch, "master_weights": master_weights}
+    return {
+        "config": config,
+        "job": job,
+        "gpus": gpus,
+        "micro_batch": micro_batch,
+        "sharding": "none" if gpus == 1 else "parameters",
+        "recompute": recompute,
+    }
+
+
+def test_peak_memory_of_sparse_attention(run_worker, tmp_path):
+    pytest.importorskip("transformers")
+    cases = [
+        sparse_case("glm_moe_dsa", True, "none", gpus=1, micro_batch=1, index_heads=32),
+        sparse_case("glm_moe_dsa", True, "full", gpus=4, micro_batch=1, index_heads=32),
+        sparse_case("deepseek_v32", False, "none", gpus=1, micro_batch=2, index_heads=16),
+        sparse_case("deepseek_v32", False, "full", gpus=1, micro_batch=1, index_heads=32),
+    ]
+    path = tmp_path / "cases.json"
+    path.write_text(json.dumps(cases))
+    run_worker("trainer_memory.py", path)
+
+    measured = [each["peak"] for each in json.loads(Path(f"{path}.measured").read_text())]
+    assert [predicted(case)["peak_memory"] for case in cases] == pytest.approx(measured, rel=0.05)

@@ -251,7 +251,7 @@ def test_the_search_chooses_the_chunks_of_the_loss(model, gpus, batch, sequence,
 @pytest.mark.parametrize(
     ("model", "job", "named"),
     [
-        ("gemma-3-1b", {}, "`norm_placement: sandwich`"),
+        ("gemma-3-1b", {}, "cannot build this model"),
         ("qwen3-0.6b", {"framework": "torchtitan", "precision": "fp8"}, "`fp8`"),
     ],
 )

@@ -26,12 +26,12 @@ def test_the_published_ways_to_fit_mistral_on_one_gpu_are_listed(mistral):
     assert mistral.result.is_infeasible
     marks = {remedy.label: remedy.changes_training for remedy in mistral.remedies}
     assert [label for label, changes in marks.items() if not changes] == [
-        "optimizer offload",
+        "optimizer offload in DeepSpeed",
         "2 GPUs",
     ]
-    assert marks["bf16 optimizer state"]
-    assert marks["LoRA"]
-    assert marks["QLoRA"]
+    assert marks["bf16 optimizer state in Trainer"]
+    assert marks["LoRA in Trainer"]
+    assert marks["QLoRA in Trainer"]
 
 
 @pytest.mark.exhaustive
@@ -58,13 +58,13 @@ def test_lora_is_listed_where_the_quantised_model_is_too_large_to_load():
 @pytest.mark.exhaustive
 def test_fsdp_is_listed_where_the_buffers_of_deepspeed_do_not_fit():
     summary = pl.train("qwen2.5-32b", "A800:8", batch=16, sequence=1024, framework="deepspeed")
-    assert labels(summary)[0] == "FSDP2"
+    assert labels(summary)[0] == "FSDP2 in Trainer"
 
 
 @pytest.mark.exhaustive
 def test_bf16_state_is_not_listed_for_a_gpu_without_bf16():
     listed = labels(pl.train("llama-3.2-1b", "T4:1", batch=2, sequence=512))
-    assert "LoRA" in listed
+    assert "LoRA in Trainer" in listed
     assert "bf16" not in str(listed)
 
 
@@ -103,7 +103,8 @@ def test_a_described_cluster_grows_by_nodes():
     )
     by_label = dict(zip(labels(summary), summary.remedies, strict=True))
     assert by_label["24 GPUs"].command.endswith("--set cluster.nodes=3")
-    assert "search" not in by_label["LoRA"].command  # Trainer has no tensor parallelism.
+    assert "search" not in by_label["LoRA in Trainer"].command  # It is planned without TP.
+    assert by_label["LoRA in Trainer"].unpinned == ("tensor", "interleave", "context")
 
 
 def test_a_feature_is_listed_if_it_gains_more_than_the_expected_error():
@@ -136,6 +137,6 @@ def test_more_gpus_are_not_advised_for_a_model_that_cannot_be_loaded():
 def test_another_framework_comes_before_offloading_and_more_gpus():
     summary = pl.train("llama-3.1-70b", "H100:16", batch=64, sequence=4096)
     first, second, *_ = summary.remedies
-    assert (first.label, second.label) == ("TorchTitan", "optimizer offload")
+    assert (first.label, second.label) == ("TorchTitan", "optimizer offload in DeepSpeed")
     assert first.command.endswith("--framework torchtitan")
     assert first.result.value < second.result.value

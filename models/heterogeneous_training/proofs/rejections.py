@@ -188,11 +188,11 @@ def _sentence(clause: str) -> str:
     return f"{clause[0].upper()}{clause[1:]}."
 
 
-def trainer_scope(view: View) -> str | None:
-    """Return what was searched for Hugging Face's Trainer, which has further parallelism."""
+def searched_scope(view: View) -> str:
+    """Return a phrase, with a leading space, for what was searched of Trainer's parallelism."""
     if view.training.uses_trainer and view.gpus > 1:
-        return "Only data parallelism was searched, not Trainer's other kinds."
-    return None
+        return " with data parallelism, the only kind searched for Trainer"
+    return ""
 
 
 def _out_of_memory(view: View, shortfall: float, config: object) -> Reason:
@@ -201,11 +201,9 @@ def _out_of_memory(view: View, shortfall: float, config: object) -> Reason:
     # include older stored results, whose messages were written in GB.
     unit = SIZE if view.given.limits.reserved is None else MEMORY
     message = (
-        "Every configuration runs out of memory; the closest is short by at least "
-        f"{readable(shortfall, unit)} per GPU."
+        f"Every configuration runs out of memory{searched_scope(view)}; the closest is short by "
+        f"at least {readable(shortfall, unit)} per GPU."
     )
-    if scope := trainer_scope(view):
-        message += f" {scope}"
     return Reason(code="nothing-fits", constraint="clusters", where=str(config), message=message)
 
 

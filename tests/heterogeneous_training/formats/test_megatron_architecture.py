@@ -146,7 +146,7 @@ def test_an_moe_export_always_has_load_balancing_flags(export, caplog, router, e
 @repeated(
     ("name", "changes", "words"),
     [
-        ("gemma-3-4b", (), "`norm_placement: sandwich`.*`--set model.settings=null`"),
+        ("gemma-3-4b", (), "`norm_placement: sandwich`.*`--framework transformers`"),
         ("kimi-k2", (), "`rope_scaling.beta_fast: 1.0`.*`--framework torchtitan`"),
         (
             "llama-3.1-8b",

@@ -13,7 +13,6 @@ from pathlib import Path
 
 import torch
 import torch.distributed as dist
-from peft import LoraConfig, get_peft_model
 from torch.distributed.fsdp import MixedPrecisionPolicy, fully_shard
 from torch.distributed.tensor import DTensor
 from torch.testing._internal.distributed.fake_pg import FakeStore
@@ -37,6 +36,8 @@ class LiveBytes(TorchDispatchMode):
             return NotImplemented  # It comes back with the local shards.
         if operation in PRODUCTS:
             result = args[-1].new_zeros(len(args[-2]), args[-1].shape[1])
+        elif operation is torch.ops.aten.bmm.default:
+            result = args[0].new_zeros(*args[0].shape[:2], args[1].shape[2])
         else:
             result = operation(*args, **kwargs or {})
         for tensor in tree_leaves(result):
@@ -66,6 +67,8 @@ def build(case):
     if case["recompute"] == "full":
         model.activation_checkpointing_enable()
     if adapter := job["adapter"]:
+        from peft import LoraConfig, get_peft_model
+
         modules = [f"{target}_proj" for target in adapter["targets"]]
         get_peft_model(model, LoraConfig(r=adapter["rank"], target_modules=modules))
     if case["gpus"] > 1:

@@ -29,7 +29,7 @@ from planner.api.training.summary.words import (
 )
 from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.proofs.rejections import trainer_scope
+from planner.models.heterogeneous_training.proofs.rejections import searched_scope
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results import shown
 from planner.results.caveats import caveat_rows, decisive_warnings
@@ -127,9 +127,7 @@ def _does_not_fit(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
 
     if pins_of(instance):
         verdict += " in the layouts that `search` allows"
-    verdict += "."
-    if scope := trainer_scope(instance.view):
-        verdict += f" {scope}"
+    verdict += f"{searched_scope(instance.view)}."
     if summary.remedies:
         verdict += " Each change below makes it fit."
     return verdict

@@ -1,0 +1,158 @@
+"""The printed commands lead from a pinned or unlaunchable job to a launch file for its model."""
+
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+import planner as pl
+from planner.api.training.question import job_fields, question
+from planner.cli.main import main
+from planner.service.summaries import _remedied
+
+exhaustive = pytest.mark.exhaustive
+
+
+@pytest.fixture(autouse=True)
+def _in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def run(command):
+    return CliRunner().invoke(main, shlex.split(command))
+
+
+def follow(answer, verb):
+    """Run the first `next:` command with this verb."""
+    return run(re.search(rf"next: planner ({verb} .*)", answer.stderr)[1])
+
+
+def words(answer):
+    return " ".join(answer.stdout.split())
+
+
+def throughput(answer):
+    return re.search(r"this plan +([\d,]+)", answer.stdout)[1]
+
+
+def write_job(model, job, search):
+    cluster = {"pools": [{"name": "a", "gpu": "H100", "nodes": 1, "gpus_per_node": 2}]}
+    data = {"problem": "heterogeneous_training", "cluster": cluster, "model": model}
+    data |= {"job": {"sequence": 8192, "global_batch": 32} | job, "search": search}
+    Path("job.yaml").write_text(yaml.safe_dump(data))
+
+
+PINNED = pytest.mark.parametrize(
+    ("framework", "search"),
+    [("megatron", {"micro_batch": 32, "recompute": "none"}), ("torchtitan", {"pipeline": 2})],
+)
+
+
+@exhaustive
+@PINNED
+def test_train_first_offers_the_same_job_unpinned(framework, search):
+    job = f"train llama-3.2-1b --gpus H100:2 --batch 32 --sequence 8192 --framework {framework}"
+    pinned = run(job + "".join(f" --set search.{name}={value}" for name, value in search.items()))
+    assert pinned.exit_code == 3
+    assert "that `search` allows" in words(pinned)
+    assert "LoRA" not in pinned.stdout
+
+    unpinned = follow(pinned, "train")
+    assert f"GiB/GPU the layout unpinned {throughput(unpinned)} " in words(pinned)
+    assert follow(unpinned, f"export {framework}").exit_code == 0
+
+
+@exhaustive
+@PINNED
+def test_solve_unpins_a_file_and_keeps_its_preferences(framework, search):
+    write_job("llama-3.2-1b", {"framework": framework}, search | {"untried_margin": 0.05})
+    pinned = run("solve job.yaml")
+    unpinned = follow(pinned, "solve")
+    assert f"at {throughput(unpinned)} tokens/s" in words(pinned)
+    assert pl.Result.load("job.changed.json").instance.written["search"] == {"untried_margin": 0.05}
+
+
+@pytest.mark.parametrize(
+    ("overrides", "kept"),
+    [
+        (["search.tensor=2", "job.pad=true"], [("job.pad", True)]),
+        (["search={tensor: 2, extra_warmup: 1}"], [("search", {"extra_warmup": 1})]),
+        (["search.tensor[0]=2", "search.extra_warmup=1"], [("search.extra_warmup", 1)]),
+    ],
+)
+def test_a_pin_is_removed_however_it_was_set(overrides, kept):
+    asked = question("gpt2", "H100:2", None, job_fields(batch=2, sequence=512), overrides)
+    assert asked.unpinned(["tensor"]).changes == kept
+
+
+@exhaustive
+def test_the_web_page_offers_the_instance_of_each_remedy():
+    pins = {"search.micro_batch": 8, "search.recompute": "none"}
+    job = {"batch": 8, "sequence": 16_384}
+    summary = pl.train("llama-3.2-1b", "H100:1", **job, overrides=pins)
+    unpinned, larger = _remedied(
+        question("llama-3.2-1b", "H100:1", None, job_fields(**job), pins), summary
+    )
+    assert (unpinned.changes, unpinned.instance().view.gpus) == ([], 1)
+    assert (dict(larger.changes), larger.instance().view.gpus) == (pins, summary.enough.gpus)
+
+
+@exhaustive
+@pytest.mark.parametrize(
+    ("job", "cause", "label", "export"),
+    [
+        ("gemma-3-1b --gpus H100:1", "cannot build this model", "Trainer", "trl"),
+        ("gemma-3-1b --gpus H100:1 --precision fp8", "cannot build", "Trainer (bf16)", "trl"),
+        ("qwen3-0.6b --gpus H100:1 --lora 8 --framework megatron", "no LoRA", "Trainer", "trl"),
+        ("gpt2 --gpus H100:1 --framework torchtitan", "cannot build", "Megatron-LM", "megatron"),
+        (
+            "kimi-k2 --set model.layers=2 --set model.experts=16 --gpus B200:1 --precision fp8",
+            "cannot build",
+            "TorchTitan (bf16)",
+            "torchtitan",
+        ),
+    ],
+)
+def test_train_leads_to_a_framework_that_launches_the_job(job, cause, label, export):
+    refused = run(f"train {job} --batch 2 --sequence 1024")
+    assert cause in words(refused)
+    assert "export table" not in refused.stderr
+
+    moved = follow(refused, "train")
+    assert f"GiB/GPU {label} {throughput(moved)} " in words(refused)
+    assert ("LoRA of rank 8" in moved.stdout) == ("--lora" in job)
+    assert follow(moved, f"export {export}").exit_code == 0
+
+
+@exhaustive
+def test_solve_leads_to_trainer_and_explain_lists_the_settings():
+    write_job("gemma-3-1b", {"overlap_tensor": True}, {"tensor": 2})
+    refused = run("solve job.yaml")
+    assert "norm_placement" not in refused.output
+    assert "`norm_placement: sandwich`" in words(follow(refused, "explain"))
+
+    moved = follow(refused, "solve")
+    assert f"Trainer runs it at {throughput(moved)} tokens/s" in words(refused)
+    assert follow(moved, "export trl").exit_code == 0
+    assert "gemma-3-1b" in Path("sft.yaml").read_text()
+
+
+@exhaustive
+def test_a_job_that_needs_model_parallelism_leads_to_the_remedies_of_trainer():
+    refused = run("train gemma-3-4b --gpus A100-40G:8 --batch 1 --sequence 1024")
+    assert "Trainer can train the model, but no plan" in words(refused)
+
+    moved = follow(refused, "train")
+    assert "with data parallelism, the only kind searched for Trainer" in words(moved)
+    assert "optimizer offload in DeepSpeed" in moved.stdout
+
+
+@exhaustive
+@pytest.mark.parametrize(("framework", "is_listed"), [(None, True), ("transformers", False)])
+def test_lora_on_experts_mentions_megatron_unless_trainer_was_chosen(framework, is_listed):
+    summary = pl.train("qwen3-30b", "L40S:4", batch=16, sequence=2048, lora=8, framework=framework)
+    refusals = [each.launch_refusal for each in summary.remedies if each.label == "Megatron-LM"]
+    assert any("no LoRA" in refusal for refusal in refusals) == is_listed
