@@ -120,7 +120,7 @@ def sparse_case(model_type, master_weights, recompute, gpus, micro_batch, index_
     config |= {"num_attention_heads": 2, "num_key_value_heads": 2}
     config |= {"q_lora_rank": 32, "kv_lora_rank": 32, "n_group": 1, "topk_group": 1}
     config |= {"n_routed_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 32}
-    config |= {"index_n_heads": index_heads, "index_head_dim": 16, "index_topk": 16}
+    config |= {"index_n_heads": index_heads, "index_head_dim": 32, "index_topk": 16}
     job = {"framework": "transformers", "loss": "full", "adapter": None, "fused_optimizer": True}
     job |= {"sequence": 384, "global_batch": gpus * micro_batch, "master_weights": master_weights}
     return {
@@ -138,7 +138,7 @@ def test_peak_memory_of_sparse_attention(run_worker, tmp_path):
     cases = [
         sparse_case("glm_moe_dsa", True, "none", gpus=1, micro_batch=1, index_heads=32),
         sparse_case("glm_moe_dsa", True, "full", gpus=4, micro_batch=1, index_heads=32),
-        sparse_case("deepseek_v32", False, "none", gpus=1, micro_batch=2, index_heads=16),
+        sparse_case("deepseek_v32", False, "none", gpus=1, micro_batch=2, index_heads=8),
         sparse_case("deepseek_v32", False, "full", gpus=1, micro_batch=1, index_heads=32),
     ]
     path = tmp_path / "cases.json"

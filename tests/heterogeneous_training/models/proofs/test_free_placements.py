@@ -307,3 +307,10 @@ def test_grids_are_reported_and_rounds_end_when_they_gain_nothing(shipped):
     assert reported[0] > reported[-1] == pytest.approx(result.value)
     assert result.stopped_by is None
     assert result.value <= pl.solve(values).value
+
+
+@pytest.mark.parametrize(("instance", "is_warned"), [(zoned, True), (wired, False)])
+def test_the_timing_of_sailor_has_a_warning(instance, is_warned):
+    result = pl.solve(instance(2), overrides={"search.pipeline": 2})
+    assert result.has_plan
+    assert ("timed-as-sailor" in {warning.code for warning in result.warnings}) == is_warned
