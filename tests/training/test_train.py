@@ -176,7 +176,7 @@ def test_a_cluster_without_nodes_has_no_plan():
     down = {"cluster.pools[0].nodes": 0}
     summary = pl.train("gpt2", "H100:1", batch=1, sequence=1024, overrides=down)
     assert summary.result.is_infeasible
-    assert "no plan" in str(summary)
+    assert "No cluster has a node" in str(summary)
 
 
 @pytest.mark.exhaustive

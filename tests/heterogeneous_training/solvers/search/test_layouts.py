@@ -233,7 +233,7 @@ def test_false_claims_are_refused(two_stages, kind, value):
         ("search.expert=128", "search.expert", "need 128 GPUs"),
         ("search.interleave=64", "search.interleave", "too few for 128 chunks"),
         ("search.tensor=7", "search.tensor", "must divide the attention heads"),
-        ("clusters[0].nodes=0 clusters[1].nodes=0", "clusters", "no cluster has a node"),
+        ("clusters[0].nodes=0 clusters[1].nodes=0", "clusters", "No cluster has a node"),
         (
             "search.every_cluster=true search.mixed_stages=false search.pipeline=1",
             "search.every_cluster",
