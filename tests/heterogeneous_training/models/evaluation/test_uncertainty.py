@@ -131,7 +131,7 @@ def test_tcp_between_pools_matters_only_for_gradients(own, hosts, is_warned):
 
 def test_one_pcie_card_has_no_slow_link():
     one = {"cluster.pools[0].nodes": 1, "cluster.pools[0].gpus_per_node": 1}
-    instance = pl.load(question(gpu="L40S", sequence=512), overrides=one)
+    instance = pl.load(question(gpu="L40S", sequence=2048), overrides=one)
     stage = {"hosts": [{"cluster": "a"}], "layers": 16}
     result = pl.evaluate(instance, {"kind": "pipeline", "data": 1, "stages": [stage]})
     assert not result.warnings
