@@ -95,3 +95,11 @@ def test_a_comment_on_that_back_end_is_ignored(tmp_path):
     path = tmp_path / "a.sh"
     path.write_text("# megatron sft --model m\nswift sft --model Qwen/Qwen3-8B --max_length 64\n")
     assert read_file(path, Supplied()).program.startswith("ms-swift")
+
+
+def test_an_indexer_copies_its_keys_for_several_sequences():
+    """A pair of tokens then takes 32 + 128 elements instead of 3 x 32; 2 B x 65,536^2 is 8 GiB."""
+    instance = job("glm-5.1", "H200", 8, sequence=65_536, global_batch=16, adapter={"rank": 8})
+    plans = [pipeline([78], 1, "full", data=8, micro_batch=size) for size in (1, 2)]
+    one, two = (pl.evaluate(instance, plan).metrics["memory_activations"] for plan in plans)
+    assert (two / 2 - one) / GIB == pytest.approx(64 * 8, rel=0.01)

@@ -156,3 +156,14 @@ def test_lora_on_experts_mentions_megatron_unless_trainer_was_chosen(framework, 
     summary = pl.train("qwen3-30b", "L40S:4", batch=16, sequence=2048, lora=8, framework=framework)
     refusals = [each.launch_refusal for each in summary.remedies if each.label == "Megatron-LM"]
     assert any("no LoRA" in refusal for refusal in refusals) == is_listed
+
+
+@exhaustive
+def test_the_search_of_a_configuration_stays_within_what_its_program_can_run():
+    Path("sft.yaml").write_text(
+        "model_name_or_path: Qwen/Qwen3-0.6B\nper_device_train_batch_size: 2\nmax_length: 512\n"
+        "bf16: true\n"
+    )
+    diagnosis = pl.diagnose("sft.yaml", "H100:1", overrides={"search.micro_batch": 4})
+    assert diagnosis.summary.result.is_infeasible
+    assert not diagnosis.summary.remedies
