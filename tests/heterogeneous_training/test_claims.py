@@ -7,6 +7,9 @@ import planner as pl
 from planner.formats.frameworks.configuration import Supplied
 from planner.formats.frameworks.reader_choice import read_file
 from planner.formats.heterogeneous_training.run_columns import _parse_cell
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.transformer import Transformer
+from planner.models.hierarchical_sharding.input import estimate
 
 GIB = 2**30
 
@@ -103,3 +106,14 @@ def test_an_indexer_copies_its_keys_for_several_sequences():
     plans = [pipeline([78], 1, "full", data=8, micro_batch=size) for size in (1, 2)]
     one, two = (pl.evaluate(instance, plan).metrics["memory_activations"] for plan in plans)
     assert (two / 2 - one) / GIB == pytest.approx(64 * 8, rel=0.01)
+
+
+def test_a_sharding_counts_the_scores_of_an_indexer_too():
+    """A pair of tokens takes 3 x 32 scores of 4 B, and 2 B of mask in each of 78 layers."""
+    device = job("gpt2", "H200", 1, sequence=8, global_batch=1).view.prices._devices[0]
+    layout = estimate._single_gpu_layout(Job(sequence=8, global_batch=1, framework="transformers"))
+    short, long = (
+        estimate._activation_bytes(Transformer.named("glm-5.1"), layout, tokens, device)
+        for tokens in (2**15, 2**16)
+    )
+    assert (long - 2 * short) / 2**31 == pytest.approx(384 + 156, rel=0.01)
