@@ -13,6 +13,7 @@ from law_case import Case, Check
 
 import planner as pl
 from planner.api.answer import closing_rows
+from planner.models.flow_splitting.input.workload import Startup
 
 GPU_FIELDS = {
     "slowest-stage": ("peak", "FLOP/s"),
@@ -96,7 +97,7 @@ def _fabric(case: Case, reason: pl.Reason, factor: float) -> dict:
     text = f"{reason.constraint} {reason.where}"
     changes = {}
     if re.search("start-?up", text):
-        for name, seconds in pl.load(case.data).workload.startup:
+        for name, seconds in Startup():
             if name.endswith("_step"):
                 changes[f"workload.startup.{name}"] = f"{seconds / factor} s"
 

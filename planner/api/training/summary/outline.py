@@ -40,6 +40,7 @@ from planner.results.messages import lacks_memory, reasons_of, violations_of
 from planner.results.outline import Outline, Row, Section, under
 from planner.results.performance import headline_parts
 from planner.results.proof import proof_rows
+from planner.results.restrictions import restriction_rows
 from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
     RUNNER_UP_MARGIN,
 )
@@ -72,6 +73,7 @@ def outline(summary: TrainingSummary) -> Outline:
     basis = [
         *under("job", head_lines(instance, iteration)),
         *under("assumed", assumed),
+        *restriction_rows(instance),
         *caveat_rows(result),
         *proof_rows(result),
     ]
