@@ -84,7 +84,9 @@ def _fits(
 
     # The relaxation lets each stage have the best of any placement, so it rejects nothing that
     # fits. `FINE` is its tighter and slower resolution.
-    relaxation = build_relaxation(table.best_case, table.families, configs, with_more_memory, FINE)
+    relaxation = build_relaxation(
+        table.best_case, table.families, configs, with_more_memory, FINE, forces_edges=False
+    )
     return fits_memory(relaxation)
 
 

@@ -143,10 +143,10 @@ def _greedy_repairs(
     displaced = np.flatnonzero((previous != LEFT_TO_ECMP) & (chains.route == LEFT_TO_ECMP))
     hashed = _busiest_first(search, np.flatnonzero(previous == LEFT_TO_ECMP))
     doubling_batches = np.split(hashed, 2 ** np.arange(len(hashed).bit_length()))
-    for groups in (_largest_first(search, displaced), *doubling_batches):
+    for groups in (_largest_first(search, displaced), *map(list, doubling_batches)):
         before = chains.route.copy()
         if (guide != LEFT_TO_ECMP).all():
-            chains.insert_all(list(groups), EJECTION_LIMITS[0])
+            chains.insert_all(groups, EJECTION_LIMITS[0])
         else:
             for group in groups:
                 chains.insert(group)
