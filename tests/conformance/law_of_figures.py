@@ -136,6 +136,8 @@ def _in_comparison(case: Case) -> Iterator[Statement]:
     baseline = case.result.performance.baseline
     if baseline is None or baseline.method is None:
         return
+    if baseline.method == "plain_reservations" and case.data["mode"] == "timetable":
+        return  # `compare` shows no figure, and says that the method needs another mode.
 
     subjects = {"auto": "plan", baseline.method: "baseline"}
     table = str(pl.compare(case.data, list(subjects), **case.keywords))

@@ -85,9 +85,13 @@ def _named_links(links: list[dict], text: str) -> list[int]:
 
 def _wan(case: Case, reason: pl.Reason, factor: float) -> dict:
     links = case.data["topology"]["links"]
+    named = _named_links(links, reason.where)
+    if reason.message.startswith("Each of them") or reason.where.startswith("the links of"):
+        # Each node is a bottleneck of its own, so the links between them count too.
+        for node in re.findall(r"\w+", reason.where):
+            named += _named_links(links, node)
     return {
-        f"topology.links[{index}].rate": _times(links[index]["rate"], factor)
-        for index in _named_links(links, reason.where)
+        f"topology.links[{index}].rate": _times(links[index]["rate"], factor) for index in named
     }
 
 
@@ -163,13 +167,15 @@ def _gossip(case: Case, reason: pl.Reason, factor: float) -> dict:
 
 
 def _quantum(case: Case, reason: pl.Reason, factor: float) -> dict:
-    """Give all nodes four times the qubits, or one less, since demands are served only in full."""
+    """Give all nodes many more qubits, or one less, since demands are served only in full."""
     name = reason.constraint.rpartition(".")[2]
     if "qubit" not in name or "gain nothing" in reason.message:
         return {}
 
     count = getattr(pl.load(case.data).topology, name)
-    return {f"topology.{name}": 4 * max(count, 1) if factor > 1 else max(count - 1, 0)}
+    stated = [count + int(more) for more in re.findall(r"(\d+) more at", reason.message)]
+    ample = max([4 * max(count, 1), *stated])
+    return {f"topology.{name}": ample if factor > 1 else max(count - 1, 0)}
 
 
 SCALED_LIMIT = {

@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 import rival_questions
 import seeded_questions as questions
+import wide_questions
 
 import planner as pl
 from planner.api.answer import answer_of
@@ -26,14 +27,14 @@ def larger(ask):
 
 
 QUESTIONS = {
-    "fabric": questions.fabric,
-    "wan": questions.wan,
+    "fabric": wide_questions.fabric,
+    "wan": wide_questions.wan,
     "damaged fabric": larger(rival_questions.flows),
     "training": questions.training,
-    "sharding": questions.sharding,
+    "sharding": wide_questions.sharding,
     "experts": questions.experts,
     "held-out experts": larger(rival_questions.experts),
-    "gossip": partial(questions.gossip, algorithms=("a2cid2", "dadao", "dsgd")),
+    "gossip": wide_questions.gossip,
     "timetable": partial(questions.quantum, mode="timetable"),
     "reservations": partial(questions.quantum, mode="reservations"),
 }
@@ -97,6 +98,8 @@ def check_table(result):
             if bound is not None and result.is_optimal:
                 assert figure.value == pytest.approx(bound, rel=TOLERANCE)
 
+    if comparison.simulated_plan is not None:
+        assert_cell(rows.pop(f"{PLAN}, replayed")[0], performance.baseline.planned)
     if alternative := headline_parts(result).alternative:
         assert_cell(rows.pop(alternative.name)[0], alternative.figure)
 

@@ -15,10 +15,11 @@ LAWS = (named_limits_are_real, real_restrictions_are_named, views_show_the_same_
 CASES = [(kind, seed) for kind in KINDS for seed in range(60)]
 IN_CI = [
     ("wan", 0),
-    ("fabric", 2),
+    ("fabric", 3),
     ("training", 5),
     ("sharding", 1),
     ("experts", 3),
+    ("experts", 26),
     ("gossip", 3),
     ("gossip", 22),
     ("quantum", 0),

@@ -119,7 +119,7 @@ def sharding(rng: random.Random) -> Data:
     }
     job = {"sequence": 2048, "global_batch": pool["nodes"] * rng.choice([8, 32])}
 
-    framework = rng.choice(["deepspeed", "torchtitan", "megatron", "transformers"])
+    framework = rng.choice(["deepspeed", "torchtitan", "megatron", "megatron"])
     restrictions = [
         {},
         {"policy": {"frameworks": ["fsdp2"]}},

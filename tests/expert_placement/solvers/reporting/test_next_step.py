@@ -62,4 +62,12 @@ def test_explain_names_the_restriction_that_raises_the_bound(make, groups, field
     result = pl.evaluate(instance, {"kind": "placement", "experts": IN_ORDER["placement"]})
     [reason] = explain(instance, result.plan, None)
     assert reason.constraint == named
-    assert reason.message.endswith("of its tokens." if named == "workload" else " 50 % higher.")
+    assert reason.message.endswith("the mean load." if named == "workload" else " 50 % higher.")
+
+
+def test_explain_names_an_expert_that_overloads_its_gpu_and_the_slot_that_helps(make):
+    instance = make(2, {"loads": [[90, 10]]})
+    result = pl.evaluate(instance, {"kind": "placement", "experts": [[0, 1]]})
+    [reason] = explain(instance, result.plan, None)
+    assert "Expert 0 receives 100 % of its tokens." in reason.message
+    assert "is 80 % higher than with `limits.extra_slots: 1`" in reason.message
