@@ -15,6 +15,7 @@ LAWS = (named_limits_are_real, real_restrictions_are_named, views_show_the_same_
 CASES = [(kind, seed) for kind in KINDS for seed in range(60)]
 IN_CI = [
     ("wan", 0),
+    ("wan", 57),
     ("fabric", 3),
     ("training", 5),
     ("sharding", 1),

@@ -18,6 +18,7 @@ from planner.models.flow_splitting.proofs.bounds import arc_metric_bound
 from planner.models.flow_splitting.proofs.certificate import (
     ArcMetricProof,
     BudgetProof,
+    EnumerationProof,
     MetricProof,
     StepProof,
 )
@@ -34,7 +35,7 @@ from planner.models.flow_splitting.view import View
 TOLERANCE = 0.02
 """Relative amount by which a cut's bound may fall short of the time that it explains."""
 METRIC_TOLERANCE = 1e-6
-"""The tighter tolerance that applies if the certificate has link lengths."""
+"""The tighter tolerance that applies if the certificate has link lengths or an enumeration."""
 
 
 def find_cause(instance: FlowSplitting, step: Step, proof: StepProof) -> Cause | None:
@@ -43,11 +44,10 @@ def find_cause(instance: FlowSplitting, step: Step, proof: StepProof) -> Cause |
         message = "A faster plan needs more subflows than `limits` allow."
         return Cause("limits", "parts", message, "the `limits` on subflows")
 
-    # A cut explains the time if its bound reaches `threshold`. The two metric proofs have lengths,
-    # and are used only if they prove more than a single leaf or pair does. A simpler cut must then
-    # be almost exact.
-    has_lengths = isinstance(proof, MetricProof | ArcMetricProof)
-    threshold = proof.value * (1 - (METRIC_TOLERANCE if has_lengths else TOLERANCE))
+    # A cut explains the time if its bound reaches `threshold`. Link lengths and enumeration are
+    # used only if they prove more than a single leaf or pair does, so a cut must then be exact.
+    is_stronger = isinstance(proof, MetricProof | ArcMetricProof | EnumerationProof)
+    threshold = proof.value * (1 - (METRIC_TOLERANCE if is_stronger else TOLERANCE))
 
     # `loads.time` has, for each end, a lower bound on the time to send or to receive its traffic.
     both_directions = [DirectionLoads(instance, step, direction) for direction in ("out", "in")]
