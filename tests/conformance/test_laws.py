@@ -25,7 +25,7 @@ IN_CI = [
     ("gossip", 22),
     ("quantum", 0),
 ]
-"""Questions whose searches all end with a proof, so that no clock decides their figures."""
+"""Questions whose searches all reach their gap at once, so that no clock decides their figures."""
 
 
 @repeated(("kind", "seed"), CASES, quick=0, in_ci=[CASES.index(case) for case in IN_CI])
