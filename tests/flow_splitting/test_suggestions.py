@@ -107,7 +107,7 @@ RULES = {
     r"Set `(topology\.links\S+): ([^`]+)`, or": upgrade_link,
     r"`planner explain` lists|more, by `--set|more on \d+ link": upgrade_links,
     r"Solve again with these rates|Keep it by solving": upgrade_links,
-    r"scale all demands to about ([\d.]+) %": scale_demands,
+    r"(?:fits if you )?scale all demands to about ([\d.]+) %": scale_demands,
     r"(\w+ and \w+ have no spine in common); restoring `(\w+)`-`(\w+)`": restore_link,
     r"For one that can, add `--set (\S+)`; it may gain less": make_loadable,
     r"saves about (\d+) % of the time": allow_ecmp,

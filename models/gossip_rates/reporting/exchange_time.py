@@ -2,6 +2,7 @@
 
 import numpy as np
 
+from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Reason
 from planner.models.base.quantities import DURATION, LINK_RATE
 from planner.models.base.readable import readable
@@ -33,6 +34,24 @@ def with_exchange_time(instance: GossipRates, reason: Reason, edge: int) -> Reas
     duration = readable(view.duration[edge], DURATION)
     message = f"{reason.message} An exchange on {name} takes {duration} {cause}.".lstrip()
     return reason.model_copy(update={"constraint": field, "message": message})
+
+
+def duration_share(instance: GossipRates, field: str, edge: int) -> FloatArray:
+    """Return the share of each exchange (m,) that is due to the `field` named for one edge."""
+    view = instance.view
+    share = view.latency / view.duration
+    is_affected = view.latency == view.latency[edge]
+    if view.latency[edge] <= view.duration[edge] / 2:
+        share = 1 - share
+        is_affected = view.bandwidth == view.bandwidth[edge]
+
+    if field.startswith("topology.edges["):
+        is_affected = np.arange(view.edges) == edge
+    for index, worker in enumerate(getattr(instance.topology, "workers", ())):
+        if field == f"topology.workers[{index}].nic_rate":
+            is_incident = (view.ends == instance.topology.names().find(worker.node)).any(axis=1)
+            is_affected = is_incident & (view.bandwidth > worker.nic_rate)
+    return np.where(is_affected, share, 0.0)
 
 
 def link_field(instance: GossipRates, edge: int, attribute: str) -> str:

@@ -12,20 +12,22 @@ MAX_GREEDY_WORK = 500_000
 """Demands times arcs up to which greedy routing is a further baseline."""
 
 
-def wan_baselines(view: View) -> list[Baseline]:
-    """Return the usual routings that respect the instance's splitting and pins."""
+def wan_baselines(view: View) -> tuple[list[Baseline], IgpRouting]:
+    """Return the usual routings that respect splitting and pins, and the last one's link loads."""
     network = view.network
     assert network is not None
     flows = view.steps[0].flows
 
     # ECMP splits at every node, so it is a baseline only where the plan may do that too.
     if view.splitting == "free" and view.pins is None:
-        return [_baseline("ECMP", best_igp(network, flows), method="ecmp")]
+        igp = best_igp(network, flows)
+        return [_baseline("ECMP", igp, method="ecmp")], igp
 
-    shortest = _baseline("shortest paths", best_igp(network, flows, single_path_loads))
+    igp = best_igp(network, flows, single_path_loads)
+    shortest = _baseline("shortest paths", igp)
     if len(flows) * len(network.rate) > MAX_GREEDY_WORK:
-        return [shortest]
-    return [Baseline(name="greedy least-loaded routing", method="greedy_paths"), shortest]
+        return [shortest], igp
+    return [Baseline(name="greedy least-loaded routing", method="greedy_paths"), shortest], igp
 
 
 def _baseline(scheme: str, routing: IgpRouting, method: str | None = None) -> Baseline:

@@ -45,3 +45,16 @@ def test_routes_are_advised_where_only_weighted_ecmp_is_as_fast():
     assert result.performance.baseline.description == "bandwidth-weighted ECMP"
     assert result.performance.gain < 1.05
     assert advised_exports(result) == ["frr-policy"]
+
+
+@pytest.mark.exhaustive
+def test_variables_for_weighted_ecmp_state_the_time_without_weights(tmp_path):
+    groups = [{"count": 1, "link_rate": rate} for rate in ("50G", "400G")]
+    result = solved({"spine_groups": groups}, collective=RING | {"size": "1 GB"})
+    (file,) = pl.export(result, "nccl-env", tmp_path / "nccl.sh")
+    text = file.read_text()
+    assert "need weights in the switches" in text
+
+    # Half of a leaf's four flows of 1.75 GB take the link of 50 Gbit/s.
+    milliseconds = text.partition("alone, ECMP takes ")[2].partition(" ms")[0]
+    assert float(milliseconds) == pytest.approx(560, rel=0.1)

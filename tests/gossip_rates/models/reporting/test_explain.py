@@ -78,7 +78,7 @@ def path(budget, objective="fastest_mixing", workers=(), **middle):
         (path({"total": 100}), ["topology.bandwidth"]),
         (
             path({"link": True}, latency="9 s"),
-            ["topology.edges[2].latency", "topology.bandwidth", "budget.link"],
+            ["budget.link", "topology.edges[2].latency", "topology.bandwidth"],
         ),
         (path({"link": True, "node": 1}, max_rate=1e-3), ["topology.edges[2].max_rate"]),
         (path({"total": 1}, min_rate=0.9), ["budget.total", "topology.edges[2].min_rate"]),
@@ -148,3 +148,21 @@ def test_violations_name_the_workers():
         listed = tuple(each.model_copy(update=change) for each in found.violations)
         earlier = found.model_copy(update={"violations": listed}).sealed()
         assert bool(pl.verify(earlier)) is holds
+
+
+@pytest.mark.parametrize(
+    ("bandwidths", "fields"),
+    [
+        (["1 GB/s", "3 GB/s"], ["budget.node", "edges[0].bandwidth", "edges[1].bandwidth"]),
+        (["1 GB/s", "400 GB/s"], ["budget.node", "edges[0].bandwidth"]),
+        ([None] * 30, ["bandwidth", "budget.node"]),
+    ],
+)
+def test_a_bandwidth_is_ranked_by_the_share_of_the_links_that_it_sets(bandwidths, fields):
+    star = path({"node": 1})
+    star["topology"]["edges"] = [
+        {"a": "hub", "b": f"leaf{index}", "bandwidth": bandwidth}
+        for index, bandwidth in enumerate(bandwidths)
+    ]
+    found = pl.explain(pl.solve(star)).reasons
+    assert [reason.constraint.removeprefix("topology.") for reason in found] == fields
