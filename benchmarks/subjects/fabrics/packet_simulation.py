@@ -1,0 +1,151 @@
+"""Predicted times and gains of flow plans, against packet simulation in ns-3.
+
+Each question has one server of eight NICs on each of three leaves, and links of 400 Gbit/s. The
+questions were fixed before the first run. The default plan and tuned ECMP are replayed in unchanged
+ns-3.37, with one TCP connection per subflow or queue pair. Simulated times are means over three
+seeds, which draw the hash and the order in which connections start. A gain is ECMP's time over the
+plan's, minus one. It counts as denied if less than half of it remains.
+
+Times are transfer times, without NCCL's start-up. Each distinct step runs once from a cold start,
+with a handshake. The transport is DCTCP without loss, and acknowledgements have priority. Links
+carry the payload rate that the planner assumes, so its efficiency of 90 % is not tested. Neither
+are RoCE's DCQCN and PFC, packet spraying, or pipelined steps.
+
+## Running it
+
+This needs a C++ compiler and Debian's `libns3-dev`. The driver is `tests/peers/ns3_replay.py`.
+"""
+
+import itertools
+import statistics
+import tempfile
+from typing import Any, NamedTuple
+
+import numpy as np
+
+import planner as pl
+from benchmarks.support.driver import number, percent, section, table
+from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
+from tests.peers.ns3_replay import Simulator, leaf_spine_instance, slow_link
+
+LEAVES, NICS = 3, 8
+SEEDS = range(3)
+
+
+class Times(NamedTuple):
+    """Transfer times in seconds."""
+
+    plan: float
+    ecmp: float
+
+    @property
+    def gain(self) -> float:
+        return self.ecmp / self.plan - 1
+
+
+class Outcome(NamedTuple):
+    predicted: Times
+    by_seed: list[Times]
+
+    @property
+    def simulated(self) -> Times:
+        return Times(*map(statistics.mean, zip(*self.by_seed, strict=True)))
+
+    @property
+    def is_denied(self) -> bool:
+        return self.simulated.gain < self.predicted.gain / 2
+
+
+def questions() -> dict[str, dict[str, Any]]:
+    """Return the instances by name."""
+
+    def ask(workload: dict[str, Any], spines: int = 8, **fabric: Any) -> dict[str, Any]:
+        workload = {"routes": "per_flow"} | workload
+        return leaf_spine_instance(workload, nics=NICS, leaves=LEAVES, spines=spines, **fabric)
+
+    ring = {"collective": {"operation": "all_reduce", "size": "1 GB"}}
+    partly_pinned = ring | {"routes": "per_target_or_ecmp"}
+    failure = {"failed_links": [["leaf0", "spine0"]]}
+    return {
+        "ring": ask(ring),
+        "all-to-all": ask({"collective": {"operation": "all_to_all", "size": "8 MB"}}),
+        "ring on 6 spines": ask(ring, spines=6),
+        "ring on 7 spines, partly pinned": ask(partly_pinned, spines=7),
+        "ring with a failed link": ask(ring, **failure),
+        "ring with a failed link, partly pinned": ask(partly_pinned, **failure),
+        "ring with a link at half rate": ask(ring, **slow_link("200 Gbit/s")),
+        "uneven flows on 4 spines": ask({"flows": _uneven_flows()}, spines=4),
+    }
+
+
+def _uneven_flows() -> list[dict[str, str]]:
+    """Return a flow of 0.3 to 5 MB from each GPU to the same GPU of each other server."""
+    rng = np.random.default_rng(0)
+    flows = []
+    for source, target in itertools.permutations(range(LEAVES), 2):
+        for gpu in range(NICS):
+            size = f"{rng.integers(300, 5000)} kB"
+            flows.append({"from": f"g-{source}/{gpu}", "to": f"g-{target}/{gpu}", "size": size})
+    return flows
+
+
+def replay(simulator: Simulator, data: dict[str, Any]) -> Outcome:
+    """Solve a question, and simulate its plan and tuned ECMP with each seed."""
+    instance = pl.load(data)
+    result = pl.solve(instance)
+    tuning = tune_queue_pairs(instance)
+
+    by_seed = []
+    for seed in SEEDS:
+        plan_time = simulator.plan_time(instance, result.plan, seed)
+        by_seed.append(Times(plan_time, simulator.ecmp_time(instance, tuning, seed)))
+    return Outcome(Times(result.value, tuning.time), by_seed)
+
+
+def report(*, quick: bool, repeats: int) -> str:
+    """Return the findings and tables; with `quick`, for the first question only."""
+    del repeats  # Nothing is timed.
+    asked = itertools.islice(questions().items(), 1 if quick else None)
+    with tempfile.TemporaryDirectory() as folder:
+        simulator = Simulator(folder)
+        outcomes = {name: replay(simulator, data) for name, data in asked}
+    return "\n\n".join([findings(outcomes), _gains(outcomes), _times(outcomes)])
+
+
+def findings(outcomes: dict[str, Outcome]) -> str:
+    """Return a list with the errors of the times, and each gain that the simulation denies."""
+    denied = {name: outcome for name, outcome in outcomes.items() if outcome.is_denied}
+    plan_ratios = [each.simulated.plan / each.predicted.plan for each in outcomes.values()]
+    ecmp_ratios = [each.simulated.ecmp / each.predicted.ecmp for each in outcomes.values()]
+    lines = [
+        f"- In {len(outcomes) - len(denied)} of {len(outcomes)} questions, at least half of the "
+        f"predicted gain over tuned ECMP remains. Plans take {number(min(plan_ratios))} to "
+        f"{number(max(plan_ratios))} times their predicted time, and tuned ECMP "
+        f"{number(min(ecmp_ratios))} to {number(max(ecmp_ratios))} times."
+    ]
+    for name, outcome in denied.items():
+        lines.append(
+            f"- Packets deny the gain of the {name}: it is {percent(outcome.simulated.gain)} "
+            f"instead of {percent(outcome.predicted.gain)}."
+        )
+    return "\n".join(lines)
+
+
+def _gains(outcomes: dict[str, Outcome]) -> str:
+    rows = []
+    for name, outcome in outcomes.items():
+        by_seed = [times.gain for times in outcome.by_seed]
+        gains = outcome.predicted.gain, outcome.simulated.gain, min(by_seed), max(by_seed)
+        rows.append((name, *map(percent, gains)))
+    columns = "question", "predicted", "simulated", "worst seed", "best seed"
+    return section("Gain over tuned ECMP", table(columns, rows))
+
+
+def _times(outcomes: dict[str, Outcome]) -> str:
+    rows = []
+    for name, outcome in outcomes.items():
+        predicted, simulated = outcome.predicted, outcome.simulated
+        seconds = predicted.plan, simulated.plan, predicted.ecmp, simulated.ecmp
+        rows.append((name, *(number(1000 * time) for time in seconds)))
+    columns = "question", "plan, predicted", "plan, simulated", "ECMP, predicted", "ECMP, simulated"
+    return section("Transfer times in ms", table(columns, rows))
