@@ -23,6 +23,7 @@ QUOTED = (
     "external_tools",
     "frontier",
     "mixed_clusters",
+    "packet_simulation",
     "quantum_simulation",
     "quantum_ties",
     "real_size",

@@ -9,6 +9,7 @@ import pytest
 
 import planner as pl
 from benchmarks.__main__ import QUOTED, main
+from benchmarks.subjects.fabrics.packet_simulation import Outcome, Times, findings
 from benchmarks.subjects.general import anytime, carried_out, real_size
 from benchmarks.subjects.general.anytime import Measured, summary
 from benchmarks.subjects.general.external_tools import tabulate
@@ -369,6 +370,18 @@ def test_each_speed_up_on_frontier_divides_the_times_that_it_names(monkeypatch):
     finding, tables = frontier._speed_ups()
     assert finding.endswith("we predict 6.00.")
     assert [row[2] for row in rows_of(tables)] == ["3.00", "6.00", "2.00", "1.00"]
+
+
+def test_packets_deny_a_gain_if_less_than_half_of_it_remains_in_the_mean():
+    predicted = Times(plan=10, ecmp=14)
+    outcomes = {
+        "ring": Outcome(predicted, [Times(11, 13), Times(11, 14)]),
+        "all-to-all": Outcome(predicted, [Times(12, 15), Times(13, 14)]),
+    }
+    total, denied = findings(outcomes).splitlines()
+    assert "In 1 of 2 questions" in total
+    assert "Plans take 1.10 to 1.25 times" in total
+    assert denied.endswith("all-to-all: it is 16.0 % instead of 40.0 %.")
 
 
 def test_a_tools_regret_is_the_measured_time_of_its_choice_over_the_fastest():
