@@ -13,7 +13,7 @@ class Fix(Record):
     label: str
     """The change in a few words."""
     overrides: dict[str, Any]
-    """The new values by path, for `overrides=` or `--set`; none if only `command` applies."""
+    """The new values by path, for `overrides=` or `--set`."""
     command: str | None = None
     """The same question as a `planner train` command, where it has that form."""
     changes_training: bool = False

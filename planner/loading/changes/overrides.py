@@ -16,7 +16,7 @@ from planner.loading.changes.entries import NoEntryError, selected_paths
 from planner.loading.changes.links import into_capabilities
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path, parse_path
-from planner.loading.documents.tree import at, exists, has, inside, put_all
+from planner.loading.documents.tree import at, exists, has, inside, put_all, remove
 from planner.loading.documents.values import check_values, plain
 from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.validation.forms import Form, form_of
@@ -129,6 +129,12 @@ def apply_overrides(
     Entries can be selected by name or with `[*]`; see `entries.selected_paths`.
     """
     for path, value in overrides:
+        # `null` removes a section that the schema lacks, as after a change of `problem`.
+        is_section = len(path) == 1 and exists(document.data, path)
+        if value is None and is_section and not _schema_allows([Kind(model)], path[0]):
+            document = document.changed(remove(document.data, path))
+            continue
+
         # An earlier override may have set a table or a graph. `respelled` converts those to the
         # lists and mappings of the schema, into which this path can then lead.
         if _leads_into_change(document, path):
