@@ -114,7 +114,7 @@ def test_the_answer_says_which_scheduling_mode_its_bound_does_not_cover():
     data = network("ab", 1, ("ab", 10, 0.8), ("ab", 80, 0.8))
     result = pl.solve(data)
     assert "none can exceed what was requested, 90 ebit/s" in answer_of(result).comparison.note
-    assert "a bound of 10." in result.provenance.notes[-1]
+    assert "a bound of 10 ebit/s." in result.provenance.notes[-1]
     assert "The demands request 90 pairs/s" in pl.report(result)
     for overrides, other in (([], "reservations"), (["topology.qubit_budget=3"], "cp")):
         warnings = pl.solve(data, "formulation", overrides=overrides).warnings

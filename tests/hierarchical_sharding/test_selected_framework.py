@@ -78,7 +78,7 @@ def test_byte_widths_follow_the_jobs_framework_or_the_only_allowed_one(changes, 
         ({"precision.forward": 8}, "deepspeed"),
         ({"precision.gradients": [16, 4]}, "deepspeed"),
         ({"precision.forward": [16]}, None),
-        ({"precision.forward": 8, "policy.frameworks": ["any"]}, None),
+        ({"precision.forward": 8, "policy.frameworks": ["any"], "job.gradient_bytes": 4}, None),
         ({"precision.forward": 8, "policy.selects_framework": False}, None),
         ({"precision.forward": [16, 8], "job.framework": "megatron"}, "megatron"),
     ],
@@ -117,4 +117,4 @@ UNFUSED = "the memory of unfused kernels (no `job.framework`)"
 )
 def test_the_answer_lists_the_kernels_assumed_for_time_and_memory(changes, assumed):
     rows = dict(question(pl.load(TIGHT, overrides=changes)))
-    assert rows["assumed"].split("; ")[1:] == assumed
+    assert rows["assumed"].split("; ")[2:] == assumed

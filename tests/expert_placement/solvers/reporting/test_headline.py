@@ -61,7 +61,7 @@ def test_step_balance_divides_the_sums_over_steps_and_layers(make):
 
 def test_balanced_total_of_unbalanced_steps_gets_a_warning(make):
     result = judged(make(2, TWO_WINDOWS), [[0, 1, 2, 3]])
-    assert result.headline.endswith(": a tie with EPLB.")
+    assert result.performance.baseline.is_tie
     assert table_of(result) == {
         "this plan": ["1.80", "feasible; on the planned loads"],
         "EPLB": ["1.80", ""],
