@@ -10,6 +10,8 @@ from repeats import repeated
 from suggestions import Question, apply_suggestions, no_advice, settings_in
 
 import planner as pl
+from planner.models.base.gains import gain_text
+from planner.results.performance import headline_parts
 
 
 def seeded(seed):
@@ -59,6 +61,13 @@ def other_slots(question, match):
     assert f"this plan {match[1]} " in said(by_eplb)
 
 
+def advised_slots(question, match):
+    [(field, value)] = headline_parts(question.result).alternative.overrides.items()
+    by_eplb = question.changed(f"{field}={value}", "limits.distinct_gpus=false", method="eplb")
+    speedup = question.result.performance.figure.value / by_eplb.performance.figure.value
+    assert gain_text(speedup) == match[1]
+
+
 def fitting_size(question, match):
     settings = ["=".join(pair) for pair in re.findall(r"`(\S+): (\d+)`", match[0])]
     if size := re.search(r"(\d+) GPUs in (\d+) nodes", match[0]):
@@ -81,6 +90,7 @@ def whole_recording(question, match):
 
 RULES = {
     r"slots? \| (\S+ \w+) \| \S+ \| by EPLB, with `(\S+): (\d+)`": other_slots,
+    r"slots? per GPU: (.+) faster than this plan": advised_slots,
     r"To fit them with 20 % of the memory free, use .*": fitting_size,
     r"this needs `(\S+): (\d+)`": lambda q, match: q.changed(f"{match[1]}={match[2]}"),
     r"`--set limits.groups_on_nodes=true` gives up balance": groups_on_nodes,
