@@ -90,7 +90,7 @@ def whole_recording(question, match):
 
 RULES = {
     r"slots? \| (\S+ \w+) \| \S+ \| by EPLB, with `(\S+): (\d+)`": other_slots,
-    r"slots? per GPU: (.+) faster than this plan": advised_slots,
+    r"Use .+ slots? per GPU: (.+) faster than this plan": advised_slots,
     r"To fit them with 20 % of the memory free, use .*": fitting_size,
     r"this needs `(\S+): (\d+)`": lambda q, match: q.changed(f"{match[1]}={match[2]}"),
     r"`--set limits.groups_on_nodes=true` gives up balance": groups_on_nodes,
