@@ -271,13 +271,12 @@ def test_problems_of_the_anytime_benchmark_are_recorded_one_at_a_time(results):
 
 def test_the_readme_quotes_recorded_figures():
     evidence = (ROOT / "README.md").read_text("utf-8").split("## Evidence")[1].split("\n## ")[0]
-    rows = rows_of(evidence)
+    assert len(rows_of(evidence)) == 6
     # Only the summary of the benchmarks quotes the external tools.
     assert {*re.findall(r"results/(\w+)\.md", evidence), "external_tools"} == set(QUOTED)
-    for link, text in rows:
-        subject = re.search(r"results/(\w+)\.md", link)[1]
-        assert subject in QUOTED
-        assert set(NUMBER.findall(text)) <= set(NUMBER.findall(recorded(subject))), text
+    for line in evidence.splitlines():
+        linked = " ".join(map(recorded, re.findall(r"results/(\w+)\.md", line)))
+        assert set(NUMBER.findall(line)) <= set(NUMBER.findall(linked)), line
 
 
 def section_at(subject, anchor):

@@ -124,9 +124,10 @@ def test_the_readme_starts_from_the_wheel(site: Path, tmp_path: Path) -> None:
     blocks = BLOCK.finditer((ROOT / "README.md").read_text(encoding="utf-8"))
     shell = "".join(block["body"] for block in blocks if block["language"] == "sh")
     last_use = {arguments[0]: arguments for arguments, _ in planner_commands(shell)}
-    train, trials, export = (last_use[name] for name in ("train", "trials", "export"))
+    train, export = last_use["train"], last_use["export"]
     # `tests/docs` runs the whole search.
     train += [*NARROW_FLAGS, "--set=search.tensor=8", "--set=search.pipeline=4"]
+    trials = ["trials", "llama-3-70b.result.json"]
     measured = ["measured", "trials", "1=150s"]  # The narrow search has a single layout.
     example = ["examples", "flow_splitting/moe_dispatch"]
     environment = {**os.environ, "PYTHONPATH": str(site), "PYTHONDONTWRITEBYTECODE": ""}
