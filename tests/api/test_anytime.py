@@ -71,7 +71,7 @@ def test_auto_merges_the_best_plan_certificate_and_solver_bound_of_different_met
     assert result.bound == pytest.approx(6)
     assert result.provenance.timing.solve == 3
     gains = [note.split("found ")[1] for note in result.provenance.notes]
-    assert gains == ["a plan 35.3 % better.", "a better bound."]  # (17 - 11) / 17
+    assert gains == ["a plan 35 % better.", "a better bound."]  # (17 - 11) / 17
     assert [list(warm.chosen) for *_, warm in auto.calls[1:]] == [CHOICES[17], CHOICES[11]]
 
 

@@ -168,7 +168,7 @@ def test_the_routes_of_an_extended_plan_are_not_compared_with_ecmp(tmp_path):
         pl.export(result, "frr-policy", tmp_path / "policy.txt", options={"example": True})
         notes = (tmp_path / "policy.txt").read_text()
         assert "worst link failure" in notes
-        assert ("ECMP with" in notes) != result.is_extended
+        assert ("ECMP, total time with" in notes) != result.is_extended
 
 
 def test_a_study_of_a_formulation_is_refused_with_a_fix():

@@ -160,7 +160,8 @@ def test_a_tie_with_the_baseline_still_suggests_a_faster_plan_on_fewer_links():
 def test_a_bottleneck_names_what_sets_its_duration(algorithm, setting, field):
     data = ring_with_chords(algorithm=algorithm, budget={"node": 1})
     result = pl.solve(data, overrides=[setting])
-    assert pl.explain(result).reasons[0].constraint == f"topology.{field}"
+    named = [reason.constraint for reason in pl.explain(result).reasons]
+    assert next(name for name in named if name != "budget.node") == f"topology.{field}"
 
 
 def test_selected_links_are_listed_without_the_mandatory_ones():

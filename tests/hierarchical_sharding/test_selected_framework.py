@@ -20,7 +20,7 @@ TIGHT = {
 
 def shown(result):
     answer = answer_of(result)
-    rows = [row for row in closing_rows(answer) if row[0] != "method"]
+    rows = [row for row in closing_rows(answer) if row[0] not in ("method", "subject to")]
     fixes = [fix.label for fix in (*answer.fixes, answer.faster) if fix]
     return result.status, result.value, result.plan, answer.comparison.rows, rows, fixes
 

@@ -204,7 +204,7 @@ def test_torchtitans_recipe_has_the_planned_model(export, changes, builder):
             ["model.gated=false"],
             "torchtitan",
             "out.py",
-            "without a gate; to train a different",
+            "without a gate; plan with",
         ),
         (["training.precision=fp8"], "torchtitan", "out.py", "only `mxfp8` and `nvfp4`"),
         (["training.optimizer_bytes=6"], "megatron", "out.txt", "optimizer_bytes=12"),

@@ -360,7 +360,7 @@ class TestAnswers:
             return pl.study(TASKS, axes=axes, choose={"at_most": {"start_jitter": "0 s"}}).run(1)
 
         limit = "that would keep the start jitter within 0 s."
-        assert f"period 12, there is no plan {limit}" in " ".join(studied([12, 16]).notes)
+        assert f"period = 12, there is no plan {limit}" in " ".join(studied([12, 16]).notes)
         assert studied([12, 20]).headline.startswith(f"No case has a feasible plan {limit}")
 
     @pytest.mark.exhaustive

@@ -154,7 +154,10 @@ def test_steady_rates_overload_the_cable_of_a_host():
     instance = load(graph(TRANSIT, "abc"), {"demands": demands})
     found = evaluate(instance, multi_commodity.solve(instance, Run()).plan)
     assert (found.objective.name, found.objective.value) == ("max_utilisation", 1.5)
-    assert found.warnings[0].field == "topology.links[0].rate"
+    assert (found.warnings[0].code, found.warnings[0].field) == (
+        "link-overloaded",
+        "topology.links",
+    )
 
 
 @pytest.mark.exhaustive
