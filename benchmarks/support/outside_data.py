@@ -11,13 +11,14 @@ _VTRAIN = (
     "heterogeneous_training/vtrain/measured_single_calibration.csv",
 )
 _TRAINING = (_RUNS, "training_runs/sweep.csv", "mixed_runs/runs.jsonl", *_VTRAIN)
+_FURTHER_MIXED = "mixed_runs/other_halves.jsonl"
 
 NEEDED_TO_RUN = {
     "collective_accuracy": ("collectives/times.csv",),
     "expert_replay": ("expert_windows",),
     "fine_tuning_accuracy": ("fine_tuning_runs/runs.csv",),
-    "mixed_clusters": ("mixed_runs/runs.jsonl", "heterogeneous_training/amp"),
-    "training_accuracy": (*_TRAINING, "user_runs/runs.jsonl"),
+    "mixed_clusters": ("mixed_runs/runs.jsonl", _FURTHER_MIXED, "heterogeneous_training/amp"),
+    "training_accuracy": (*_TRAINING, _FURTHER_MIXED, "user_runs/runs.jsonl"),
     "training_profiles": ("heterogeneous_training",),
     "training_published": (_RUNS,),
     "training_trials": _TRAINING,

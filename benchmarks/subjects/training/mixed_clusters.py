@@ -8,21 +8,22 @@ Hetu's time is from the paper's appendix, and Megatron-LM's from a third party's
 not read the tables of layouts and NICs, so we assume HDR InfiniBand and compare their best plans
 with ours. Our uneven plan is the default solve, and our even one is `--method uniform`.
 
-**AMP** (arXiv 2210.07297) timed layouts of GPT-2 in DeepSpeed, with software of 2022. We use every
-second trial, without those that failed, and assume that stages fill the nodes in order and do not
+**AMP** (arXiv 2210.07297) timed layouts of GPT-2 in DeepSpeed, with software of 2022. We use all
+of its trials that ran to the end, and assume that stages fill the nodes in order and do not
 recompute. AMP is not run: its published predictions, which use measured layer times, are scored. A
 tool's choice is the trial that it predicts to be fastest. Given AMP's layer times at micro-batch 1
-in place of the descriptions, topoplan 0.5.0 had larger errors than AMP: 46 % and 51 %.
+in place of the descriptions, topoplan 0.5.0 had larger errors than AMP on half of the trials: 46 %
+and 51 %.
 
-**Holmes** (arXiv 2312.03549) trained a GPT of 30 layers on 32 A100s. The figures are from a third
-party's summary; we did not read the paper's tables. Batch size, layout and line rates are assumed.
+**Holmes** (arXiv 2312.03549) trained a GPT of 30 layers on 32 and 64 A100s. The figures are from a
+third party's summary; we did not read the paper's tables. Batch, layout and line rates are assumed.
 Its figure 6 (in CodexDive/Holmes) has a larger model on four nodes with InfiniBand and four with
 RoCE; we read the ratios off its bars. We take Megatron-LM to send everything over Ethernet there,
 with Holmes's layout.
 
 ## Running it
 
-This reads `mixed_runs/runs.jsonl` and `heterogeneous_training/amp` in `PLANNER_DATA`.
+This reads `mixed_runs` and `heterogeneous_training/amp` in `PLANNER_DATA`.
 [Data sets](../data_sets.md#training) lists the sources of the outside data.
 """
 
@@ -35,16 +36,16 @@ from scipy.stats import spearmanr
 
 import planner as pl
 from benchmarks.support.driver import DATA, Part, findings_first, number, percent, section, table
-from benchmarks.support.training_ranges import MIXED_RUNS, Miss, published_runs
+from benchmarks.support.training_ranges import FURTHER_MIXED_RUNS, MIXED_RUNS, Miss, published_runs
 
 HETU_SECONDS = 6.05
 MEGATRON_SECONDS = 10.45
 AMP_CLUSTERS = {
-    "12 V100 and 4 T4": ("amp/mixed", "het_cluster_calibration.csv"),
-    "16 T4": ("amp/t4", "homogeneous_calibration.csv"),
+    "12 V100 and 4 T4": ("amp/mixed", "het_cluster"),
+    "16 T4": ("amp/t4", "homogeneous"),
 }
-"""The group of each cluster's runs, and the file with AMP's predictions."""
-HOLMES_NETWORKS = {"ib": "InfiniBand", "roce": "RoCE", "tcp": "Ethernet"}
+"""The group of each cluster's runs, and the stem of the files with AMP's predictions."""
+HOLMES_NETWORKS = {"roce": "RoCE", "tcp": "Ethernet"}
 
 
 class Accuracy(NamedTuple):
@@ -78,7 +79,7 @@ class Accuracy(NamedTuple):
 def report(*, quick: bool, repeats: int) -> str:
     """Return a finding and a table for each paper."""
     del quick, repeats  # Nothing is timed, and all of it takes seconds.
-    runs = published_runs(MIXED_RUNS)
+    runs = published_runs(MIXED_RUNS) + published_runs(FURTHER_MIXED_RUNS)
     return findings_first([_hetu(), _amp(runs), _holmes(runs)])
 
 
@@ -132,23 +133,22 @@ def _hetu() -> Part:
 def _amp(runs: list[Miss]) -> Part:
     findings = []
     rows = []
-    for cluster, (group, file) in AMP_CLUSTERS.items():
-        lines = (DATA / "heterogeneous_training/amp" / file).read_text("utf-8").splitlines()
-        trials = [row for row in csv.DictReader(lines) if row["measured_s"] != "inf"]
+    for cluster, (group, stem) in AMP_CLUSTERS.items():
+        trials = _amp_trials(f"{stem}_calibration.csv") + _amp_trials(f"{stem}_other_half.csv")
         measured = np.array([float(row["measured_s"]) for row in trials])
         published = np.array([float(row["amp_predicted_s"]) for row in trials])
 
         described = [run for run in runs if run.group == group]
         if not np.allclose([run.seconds for run in described], measured):
-            raise ValueError(f"{file} and the group {group} hold different trials")
+            raise ValueError(f"the files {stem}_*.csv and the group {group} hold different trials")
         predicted = np.array([run.iteration.time for run in described])
 
         ours, theirs = Accuracy.of(predicted, measured), Accuracy.of(published, measured)
         rows.append((cluster, str(len(trials)), "topoplan", *ours.cells()))
         rows.append(("", "", "AMP", *theirs.cells()))
         findings.append(
-            f"On {len(trials)} of AMP's trials on {cluster}, {(predicted < measured).sum()} of our "
-            "times are too short. Our mean error is "
+            f"Of AMP's {len(trials)} trials on {cluster}, {(predicted < measured).sum()} took "
+            "longer than we predict. Our mean error is "
             f"{percent(ours.mean_error)}, and AMP's {percent(theirs.mean_error)}. Our choice is "
             f"{percent(ours.regret)} behind their fastest, and AMP's {percent(theirs.regret)}."
         )
@@ -160,26 +160,33 @@ def _amp(runs: list[Miss]) -> Part:
     return Part(" ".join(findings), section("AMP", table(columns, rows)))
 
 
-def _holmes(runs: list[Miss]) -> Part:
-    by_network = {
-        HOLMES_NETWORKS[run.iteration.view.clusters[0].name]: run
-        for run in runs
-        if run.group == "holmes/4-nodes"
-    }
-    reference = by_network["InfiniBand"]
-    published = {name: number(run.seconds / reference.seconds) for name, run in by_network.items()}
-    predicted = {
-        name: number(run.iteration.time / reference.iteration.time)
-        for name, run in by_network.items()
-    }
+def _amp_trials(file: str) -> list[dict[str, str]]:
+    lines = (DATA / "heterogeneous_training/amp" / file).read_text("utf-8").splitlines()
+    return [row for row in csv.DictReader(lines) if row["measured_s"] != "inf"]
 
-    finding = (
-        f"In Holmes's runs, RoCE and Ethernet took {published['RoCE']} and "
-        f"{published['Ethernet']} times as long as InfiniBand; we predict {predicted['RoCE']} and "
-        f"{predicted['Ethernet']}. The figures are second-hand, and the settings assumed."
-    )
-    columns = "network", "published time / InfiniBand's", "predicted time / InfiniBand's"
-    rows = [(name, published[name], predicted[name]) for name in by_network]
+
+def _holmes(runs: list[Miss]) -> Part:
+    findings = []
+    rows = []
+    for nodes in (4, 8):
+        group = [run for run in runs if run.group == f"holmes/{nodes}-nodes"]
+        by_network = {run.iteration.view.clusters[0].name: run for run in group}
+        infiniband = by_network["ib"]
+
+        published, predicted = {}, {}
+        for network, name in HOLMES_NETWORKS.items():
+            run = by_network[network]
+            published[name] = number(run.seconds / infiniband.seconds)
+            predicted[name] = number(run.iteration.time / infiniband.iteration.time)
+            rows.append((name, str(nodes), published[name], predicted[name]))
+        findings.append(
+            f"In Holmes's runs on {nodes} nodes, RoCE and Ethernet took {published['RoCE']} and "
+            f"{published['Ethernet']} times as long as InfiniBand; we predict {predicted['RoCE']} "
+            f"and {predicted['Ethernet']}."
+        )
+
+    finding = " ".join([*findings, "The figures are second-hand, and the settings assumed."])
+    columns = "network", "nodes", "published time / InfiniBand's", "predicted time / InfiniBand's"
     both_fabrics = (
         "Across InfiniBand and RoCE, Holmes ran about 1.4 times as fast as Megatron-LM, but only "
         "about 1.1 times as fast as Megatron-LLaMA. We predict that RDMA within each pool is "

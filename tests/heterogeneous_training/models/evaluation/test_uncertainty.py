@@ -157,7 +157,10 @@ def test_the_likely_range_of_a_rate_is_the_reciprocal_of_that_of_the_time():
 def test_the_error_range_constants_match_the_recorded_accuracy_benchmark():
     results = Path(__file__).parents[4] / "benchmarks/results/training_accuracy.md"
     ends = f"{-uncertainty.ERRORS_BELOW:.2f} to {uncertainty.ERRORS_ABOVE:.2f} errors"
-    assert ends in results.read_text("utf-8")
+    page = results.read_text("utf-8")
+    assert ends in page
+    assert f"time: {uncertainty.SLOWEST_UNTUNED} for the users' runs" in page
+    assert f"users' runs, and {uncertainty.SLOWEST_ON_SLOW_HARDWARE} for" in page
 
 
 @pytest.mark.slow
