@@ -45,8 +45,8 @@ def test_rejections_with_one_cause_share_a_row():
         text == "a-b (10 Hz) and a-c (20 Hz): it fits with more communication qubits: 2 more at hub"
     )
     assert answer.comparison.note == (
-        "The bound covers only reservations. No timetable (time slots) "
-        "can exceed what was requested, 60 ebit/s."
+        "The bound covers only reservations. Your `mode: reservations` excludes timetables. "
+        "No timetable (time slots) can exceed what was requested, 60 ebit/s."
     )
 
 
@@ -125,7 +125,7 @@ def test_explain_names_the_qubits_with_the_largest_dual_variable_first():
     assert reason.where == f"{view.pools[2]}, {view.pools[0]}"
 
 
-@pytest.mark.parametrize(("schemes", "is_named"), [(["bbpssw"], True), ([], False)])
-def test_the_question_names_distillation_only_where_it_is_allowed(schemes, is_named):
-    instance = pl.load(STAR | {"mode": "timetable", "protocols": {"distillation": schemes}})
+@pytest.mark.parametrize(("protocols", "is_named"), [({}, True), ({"distillation": []}, False)])
+def test_the_question_names_distillation_only_where_it_is_allowed(protocols, is_named):
+    instance = pl.load(STAR | {"mode": "timetable", "protocols": protocols})
     assert ("distillation where it helps" in str(list(question(instance)))) == is_named

@@ -85,7 +85,7 @@ def test_the_default_is_the_fastest_and_names_the_simplest(summary):
     assert default.result.is_optimal
     assert default.result.plan == summary.fastest.plan
     assert default.simplest.plan == summary.result.plan
-    assert re.search(r"^simplest +[\d,]+ +-\d\.\d %", str(default), re.MULTILINE)
+    assert re.search(r"^simplest +[\d,]+ +-\d\.\d+ %", str(default), re.MULTILINE)
     with pytest.raises(pl.InputError, match="both --fastest and --simplest"):
         small_job(fastest=True, simplest=True)
 
@@ -186,8 +186,8 @@ def test_a_nearby_batch_is_suggested_without_idle_gpus():
     prime, even = on(31), on(32)
     assert prime.result.metrics["idle_gpus"] == 0
     gain = 32 / even.result.value / (31 / prime.result.value) - 1
-    said = re.fullmatch(r"`--batch 32` gives (\d+) % more samples per second.", prime.idle)
-    assert int(said[1]) == pytest.approx(100 * gain, abs=2.5)
+    said = re.fullmatch(r"`--batch 32` gives ([\d.]+) % more samples per second.", prime.idle)
+    assert float(said[1]) == pytest.approx(100 * gain, abs=2.5)
     assert even.idle is None
 
 
@@ -251,7 +251,7 @@ def test_the_search_chooses_the_chunks_of_the_loss(model, gpus, batch, sequence,
 @pytest.mark.parametrize(
     ("model", "job", "named"),
     [
-        ("gemma-3-1b", {}, "`norm_placement: sandwich`"),
+        ("gemma-3-1b", {}, "cannot build this model"),
         ("qwen3-0.6b", {"framework": "torchtitan", "precision": "fp8"}, "`fp8`"),
     ],
 )

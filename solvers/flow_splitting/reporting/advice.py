@@ -13,6 +13,7 @@ ECMP.
 
 from dataclasses import replace
 
+from planner.models.base.gains import gain_text
 from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.evaluation.warnings import FULL_UTILISATION
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -39,6 +40,7 @@ MAX_LOSS = 1.01
 
 EXPORT_BOTH = "Export both `frr-policy` and `nccl-env`."
 SMALL_GAIN = "Routes gain under 5 % over ECMP alone (the export `nccl-env`)."
+NO_WEIGHTS = "The switches need the weights for this time, and no export configures them."
 NO_JOB_GAINS = "the plan makes no job faster"
 
 
@@ -65,13 +67,18 @@ def with_advice(
     winner = max(jobs, key=lambda job: job.gain, default=None)
     if is_about_as_fast and winner is not None and winner.gain >= NEGLIGIBLE_RATIO:
         deciding_gain = winner.gain
-        faster = f"{deciding_gain:.1f}x faster than with {summary.baselines[0].name}"
+        faster = f"{gain_text(deciding_gain)} faster than with {summary.baselines[0].name}"
         summary = replace(summary, reason=f"the job `{winner.name}` is {faster}")
 
     # The user's own pins always justify the plan, since ECMP cannot keep them.
     is_worthwhile = deciding_gain >= NEGLIGIBLE_RATIO or bool(instance.pin)
     rounding_margin = FULL_UTILISATION  # A factor just above 1.
     is_faster = workload_gain > rounding_margin
+
+    # No export configures weights, so routes that are as fast need only beat unweighted ECMP.
+    can_replace_weights = tuning.is_weighted and instance.view.per_target and is_about_as_fast
+    if can_replace_weights and tuning.plain.time + startup >= NEGLIGIBLE_RATIO * plan_time:
+        is_worthwhile = True
 
     # ECMP that is weighted by link bandwidth needs more than `nccl-env`, so the remark `SMALL_GAIN`
     # would be wrong for it. Advise it directly instead, as also if the last job ends no sooner.
@@ -151,6 +158,9 @@ def _advising_ecmp(
         decision = ecmp_instruction(tuning)
         exports = []
 
+    if tuning.is_weighted:
+        summary = with_remark(summary, NO_WEIGHTS)
+
     tuned, *others = summary.baselines
     if tuning is not tune_queue_pairs(instance):
         tuned = replace(tuned, method=None)  # `ecmp_tuned` would choose fewer queue pairs.
@@ -168,7 +178,7 @@ def _with_slower_jobs(instance: FlowSplitting, summary: Headline, jobs: list[Job
     if worst.gain * NEGLIGIBLE_RATIO > 1:
         return summary
 
-    longer = f"{100 * (1 / worst.gain - 1):.0f} % longer than with {summary.baselines[0].name}"
+    longer = f"{gain_text(1 / worst.gain)} longer than with {summary.baselines[0].name}"
     remark = f"With this plan, the job `{worst.name}` takes {longer}."
     if len(losers) > 1:
         remark = f"This plan slows {len(losers):,} jobs. At worst, `{worst.name}` takes {longer}."

@@ -8,6 +8,7 @@ throughputs. `seconds` is always the iteration time of the given plan.
 is over.
 """
 
+from planner.models.base.gains import gain_text
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.descriptions.shipped import lacks_bf16
@@ -31,6 +32,7 @@ MIN_GAIN_FROM_IDLE_GPUS = 0.02
 """Minimum gain in samples per second for naming a change that uses idle GPUs."""
 MIN_GAIN = 0.05
 """The same for any other batch."""
+_MIN_GAIN_FROM_MEMORY = 0.02
 _STEPS = 300_000
 """Search steps for each change that is tried."""
 
@@ -57,10 +59,10 @@ def mixing_advice(
     if time_alone is None:
         return f"No plan was found on the {gpus}."
 
-    gain = time_alone / seconds - 1
-    if gain < 0:
-        return f"The {gpus} give {100 * (seconds / time_alone - 1):.0f} % more throughput."
-    return f"{100 * gain:.0f} % more throughput than the best plan found on the {gpus}."
+    if time_alone < seconds:
+        return f"The {gpus} give {gain_text(seconds / time_alone)} more throughput."
+    gain = gain_text(time_alone / seconds)
+    return f"{gain} more throughput than the best plan found on the {gpus}."
 
 
 def _time_on(instance: HeterogeneousTraining, pools: frozenset[int], run: Run) -> float | None:
@@ -140,7 +142,7 @@ def batch_advice(
 
         still_idle = sum(idle_gpus(modified, search.solution).values())
         gain = batch / search.objective / samples_per_second - 1
-        faster = f"gives {100 * gain:.0f} % more samples per second."
+        faster = f"gives {gain_text(1 + gain)} more samples per second."
         if still_idle < idle:
             used = f"{view.gpus - still_idle:,}" if still_idle else "all"
             return f"{idle_sentence} `{field}{batch}` uses {used} and {faster}"
@@ -165,6 +167,21 @@ def idle_gpu_advice(instance: HeterogeneousTraining, plan: PipelinePlan) -> str 
 
     section = "training" if instance._is_written("training.global_batch") else "job"
     return batch_advice(instance, plan, seconds, Run(), field=f"{section}.global_batch=")
+
+
+def memory_binds(instance: HeterogeneousTraining, plan: PipelinePlan) -> bool:
+    """Return whether twice the memory allows a faster plan; true where that cannot be searched."""
+    if not instance.view.costs.prices_layouts:
+        return True
+
+    doubled = {"memory_share": 2 * instance.limits.memory_share, "reserved": False}
+    larger = varied(instance, limits=instance.limits.model_copy(update=doubled))
+    cutoff = Iteration(instance.view, plan).time / (1 + _MIN_GAIN_FROM_MEMORY)
+    faster = quick_search(larger, Run(), _STEPS, cutoff).solution
+    if faster is None:
+        return False
+    stages = Iteration(instance.view, faster, simulate=False).stages
+    return any(stage.memory > stage.memory_limit for stage in stages)
 
 
 def _trunk_advice(

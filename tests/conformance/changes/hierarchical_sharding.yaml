@@ -19,6 +19,8 @@
 - {set: {job.flash_attention: false}, objective: rises}
 - {set: {job.overlap_gradients: false}, objective: rises}
 - {set: {job.step_time: 30 s}, objective: rises}
+- {set: {job.kernels: fused}, objective: falls}
+- {set: {job.loss: in_place}, objective: falls}
 - {set: {job.framework: megatron}, metric: memory_activations, objective: falls}
 - {set: {job.framework: torchtitan}, objective: differs}
 - {set: {job.framework: deepspeed}, objective: differs}
@@ -31,7 +33,7 @@
 - {set: {job.tokens: 1T}, objective: unused, says: job.tokens}
 - {set: {job.collectives: best}, objective: unused, says: "`collectives` under `training`"}
 - {set: {policy.frameworks: [any]}, objective: falls}
-- {set: {policy.frameworks: [fsdp2]}, objective: rises}
+- {set: {policy.frameworks: [fsdp2]}, objective: falls}  # selects TorchTitan's kernels
 - {set: {policy.frameworks: [deepspeed]}, objective: rises}
 - {set: {training.overlap: none}, objective: rises}
 - {set: {training.overlap: prefetch}, objective: differs}

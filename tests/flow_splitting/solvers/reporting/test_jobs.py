@@ -51,7 +51,7 @@ def test_a_short_job_decides_the_routes_the_queue_pairs_and_the_advice(routes):
     fullest_bin = np.random.default_rng(0).multinomial(64, [0.25] * 4, 10_000).max(axis=1).mean()
     assert tuning.job_times == pytest.approx([100, fullest_bin / 16], rel=0.06)
     assert not result.performance.baseline.is_advised
-    assert "the job `short` is 1.3x faster than with tuned ECMP" in result.headline
+    assert re.search(r"the job `short` is (28|30) % faster than with tuned ECMP", result.headline)
     assert f"{tuning.job_times[1]:.2f} s with" in dict(answer_of(result).metrics)["job short"]
 
 
@@ -100,6 +100,21 @@ def test_each_queue_pair_has_its_own_share(workload, seconds):
     instance = load(*jobs, topology={"spines": 1}, **workload)
     result = pl.solve(instance, "ecmp", options={"queue_pairs": 2})
     assert result.metrics["job_times"][1] == pytest.approx(seconds)
+
+
+@pytest.mark.parametrize(("is_corrected", "seconds"), [(True, 3), (False, 2)])
+def test_a_pinned_ring_has_the_shares_of_a_hashed_one(is_corrected, seconds):
+    ring = {"operation": "all_gather", "size": "100 GB", "ranks": ["host1", "host9"]}
+    jobs = {"name": "ring", "collective": ring}, job("short", 1, (0, 8))
+    instance = load(*jobs, topology={"spines": 1}, counts_pinned_queue_pairs=is_corrected)
+    assert pl.solve(instance).metrics["job_times"][1] == pytest.approx(seconds)
+
+
+@pytest.mark.parametrize("routes", ["per_target_or_ecmp", "per_flow"])
+def test_a_local_flow_gets_half_of_a_nic_beside_a_hashed_one(routes):
+    instance = load(job("hashed", 9, (0, 8)), job("local", 1, (0, 1)), routes=routes)
+    result = pl.solve(instance, "ecmp", options={"queue_pairs": 4})
+    assert result.metrics["job_times"] == pytest.approx([10, 2])
 
 
 def crowded(seed):
@@ -224,6 +239,6 @@ def test_a_slowdown_is_relative_to_the_job_alone():
     """Both jobs send from one NIC: the short one gets half of it until it ends."""
     result = pl.solve(load(job("long", 4, (0, 8)), job("short", 1, (0, 9))))
     assert dict(pl.explain(result).details)["sharing"] == (
-        "Compared with its transfer alone on the same paths, `long` takes 1.25x as long and "
-        "`short` takes 2.00x as long."
+        "Compared with its transfer alone on the same paths, `long` takes 25 % longer and "
+        "`short` takes 2.0x longer."
     )
