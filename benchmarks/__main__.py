@@ -11,9 +11,10 @@ import traceback
 from pathlib import Path
 from types import ModuleType
 
-from benchmarks.support.driver import REPEATS, report
+from benchmarks.support.driver import report
 from benchmarks.support.outside_data import missing_data
 from benchmarks.support.pages import SUBJECTS, describe, record
+from benchmarks.support.timing import REPEATS
 from planner.results.version import VERSION
 from planner.solvers.resources import cores
 

@@ -20,19 +20,11 @@ from benchmarks.support import pages, release_examples, same_answers
 from benchmarks.support.balancers import Layout
 from benchmarks.support.command import Finished, Line
 from benchmarks.support.comparisons import Comparison, Pair
-from benchmarks.support.driver import (
-    ROOT,
-    Case,
-    Figure,
-    Timing,
-    compare,
-    number,
-    percent,
-    report,
-    tally,
-)
+from benchmarks.support.driver import ROOT, compare, report, tally
+from benchmarks.support.formatting import number, percent
 from benchmarks.support.pages import record, recorded
 from benchmarks.support.replay_cases import Replay
+from benchmarks.support.timing import Case, Figure, Timing
 
 NUMBER = re.compile(r"\d+(?:[.,]\d+)*")
 

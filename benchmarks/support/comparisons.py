@@ -15,7 +15,8 @@ import yaml
 
 import planner as pl
 from benchmarks.subjects.synchronisation.gossip_rates import mixingmatrix_chain
-from benchmarks.support.driver import ROOT, Figure
+from benchmarks.support.driver import ROOT
+from benchmarks.support.timing import Figure
 
 SNDLIB = "abilene", "polska", "nobel_us", "germany50"
 """The networks that ship as instances of both flow splitting and gossip rates."""

@@ -1,122 +1,25 @@
-"""Times the contenders of a case one after the other and tabulates values, bounds and times."""
+"""Runs the cases of a subject, and compares their contenders by value and by time."""
 
-import contextlib
 import math
 import os
-import statistics
-import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Literal, NamedTuple
 
-import psutil
-
-import planner as pl
-from planner.results.assessment import CLOSED, relative_gap
+from benchmarks.support.formatting import number, section, table
+from benchmarks.support.timing import REPEATS, Case, Figure, Timing, measure
+from planner.results.assessment import CLOSED
 
 ROOT = Path(__file__).parents[2]
+
 DATA = Path(os.environ.get("PLANNER_DATA") or ROOT / "data")
 """Public data that the repository does not ship."""
-
-REPEATS = 5
-"""Timed runs of a contender, after one that warms it up."""
-
-PATIENCE = 3.0
-"""Seconds of timed runs after which no more are begun. A first run this long is not repeated."""
 
 EXTERNAL_TOOLS = ("mixingmatrix", "PyJobShop", "vLLM")
 """Name prefixes of contenders whose model and algorithm were both written by others.
 
 Everything else but topoplan is a baseline, including our own models on a general-purpose solver.
 """
-
-
-@dataclass(frozen=True)
-class Figure:
-    """What one contender reached: its objective, the bound it can prove, anything worth telling."""
-
-    objective: float | None
-    bound: float | None = None
-    """Re-checked without a solver."""
-    note: str = ""
-    word: float | None = None
-    """A bound that only the contender's solver vouches for."""
-    sense: Literal["min", "max"] = "min"
-    """A case is maximised if one of its figures says so."""
-    is_timed: bool = True
-    """False where the time of the call means nothing, such as a loop of fixed duration."""
-
-    @classmethod
-    def of(cls, result: pl.Result, note: str = "") -> "Figure":
-        """Return the figures of a result; a plan that breaks limits has no value."""
-        sense = result.objective.sense if result.objective else "min"
-        if result.violations:
-            return cls(None, note="violates constraints", sense=sense)
-        if result.bound_verified:
-            return cls(result.value, result.bound, note, result.solver_bound, sense)
-        return cls(result.value, result.checked_bound, note, result.bound, sense)
-
-    @property
-    def gaps(self) -> tuple[float, float]:
-        """The gap to the best bound and to the re-checked one: 0 if closed, infinite if unknown."""
-        gaps = (relative_gap(self.objective, each) for each in (self.bound, self.word))
-        checked, word = (math.inf if gap is None else gap * (gap > CLOSED) for gap in gaps)
-        return min(checked, word), checked
-
-    @property
-    def proof(self) -> str:
-        """What is proved, and who vouches for it."""
-        best, checked = self.gaps
-        told = [
-            f"{who}: {f'gap {number(100 * gap)} %' if gap else 'optimal'}"
-            for gap, who in {best: "solver-reported", checked: "verified"}.items()
-            if gap < math.inf
-        ]
-        return "; ".join(told) or "none"
-
-
-@dataclass(frozen=True)
-class Case:
-    """One instance and its contenders; the first one is ours and gives the unit of ratios.
-
-    Later ones whose name begins with "topoplan" are other settings of ours.
-    """
-
-    name: str
-    size: str
-    contenders: Mapping[str, Callable[[], Figure]]
-
-
-@dataclass(frozen=True)
-class Timing:
-    """The timed runs of one contender."""
-
-    figure: Figure
-    """Of the last run."""
-    seconds: tuple[float, ...]
-    """Wall time of each run."""
-    processor: float
-    """Processor seconds per run: a mean, since those of other processes come in ticks of 10 ms."""
-
-    @property
-    def median(self) -> float:
-        """Median wall time in seconds."""
-        return statistics.median(self.seconds)
-
-
-class Part(NamedTuple):
-    """A section of a subject's report, and the sentences that say what it shows."""
-
-    finding: str
-    section: str
-
-
-def measure(contender: Callable[[], Figure], repeats: int = REPEATS) -> Timing:
-    """Warm a contender up, so that imports do not decide small cases; then time its runs."""
-    first = _timed(contender, 1)
-    return first if first.median >= PATIENCE or repeats < 1 else _timed(contender, repeats)
 
 
 def compare(figure: Figure, reference: Figure) -> str:
@@ -215,43 +118,6 @@ def tables(measured: Mapping[str, Mapping[str, Timing]], quantity: str) -> str:
     )
 
 
-def number(value: float) -> str:
-    """Return three significant digits; integers, and the units of values below 10,000, stay."""
-    if isinstance(value, int) or value == 0 or 100 <= abs(value) < 10_000:
-        return f"{value:,.0f}"
-
-    rounded = float(f"{value:.3g}")
-    return f"{rounded:,.0f}" if abs(rounded) >= 100 else f"{rounded:#.3g}"
-
-
-def percent(share: float, *, signed: bool = False) -> str:
-    """Return a share in %, with at most one decimal."""
-    sign = "+" if signed else ""
-    decimals = 1 if abs(share) < 1 else 0
-    return f"{100 * share:{sign}z,.{decimals}f} %"
-
-
-def section(title: str, *paragraphs: str) -> str:
-    """Return a part of a subject's report under a heading."""
-    return "\n\n".join([f"### {title}", *paragraphs])
-
-
-def findings_first(parts: Sequence[Part]) -> str:
-    """Return a list of the findings, followed by the sections."""
-    findings = "\n".join(f"- {part.finding}" for part in parts)
-    return "\n\n".join([findings, *(part.section for part in parts)])
-
-
-def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """Return a table in Markdown, padded so that it can be read in a terminal."""
-    lines = [
-        [cell.replace("|", r"\|").replace("\n", "; ") for cell in row]
-        for row in (columns, ["---"] * len(columns), *rows)
-    ]
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    return "\n".join(f"| {' | '.join(map(str.ljust, line, widths)).rstrip()} |" for line in lines)
-
-
 def _rows(
     label: str, names: Sequence[str], timings: Mapping[str, Timing]
 ) -> Iterator[Sequence[str]]:
@@ -279,26 +145,3 @@ def relative(figure: Figure, reference: Figure) -> str:
     if outcome == "tie" or figure.objective is None or not reference.objective:
         return outcome
     return f"{number(100 * abs(figure.objective / reference.objective - 1))} % {outcome}"
-
-
-def _timed(contender: Callable[[], Figure], repeats: int) -> Timing:
-    seconds: list[float] = []
-    # Our own clock is read inside the walks over other processes, which take milliseconds.
-    before = _descendants_seconds() + time.process_time()
-    while len(seconds) < repeats and sum(seconds) < PATIENCE:
-        start = time.perf_counter()
-        figure = contender()
-        seconds.append(time.perf_counter() - start)
-    after = time.process_time() + _descendants_seconds()
-    return Timing(figure, tuple(seconds), (after - before) / len(seconds))
-
-
-def _descendants_seconds() -> float:
-    """Return the processor time of the processes that this one started, ended or still running."""
-    ended = os.times()
-    seconds = ended.children_user + ended.children_system
-    for child in psutil.Process().children(recursive=True):
-        with contextlib.suppress(psutil.NoSuchProcess):
-            used = child.cpu_times()
-            seconds += used.user + used.system + used.children_user + used.children_system
-    return seconds

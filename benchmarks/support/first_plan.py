@@ -4,7 +4,7 @@ import time
 from typing import Any
 
 import planner as pl
-from benchmarks.support.driver import Figure, measure
+from benchmarks.support.timing import Figure, measure
 from planner.results.wording import plans_with
 
 COLUMNS = "bound", "placements", "first plan s", "CPU s"

@@ -12,7 +12,9 @@ from pathlib import Path
 
 from benchmarks.subjects.general.formulations import CORE
 from benchmarks.support.command import Finished, run_command
-from benchmarks.support.driver import ROOT, Figure, compare, number, relative
+from benchmarks.support.driver import ROOT, compare, relative
+from benchmarks.support.formatting import number
+from benchmarks.support.timing import Figure
 
 GAP_MARGIN = 0.01
 

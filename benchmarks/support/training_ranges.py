@@ -10,7 +10,8 @@ from typing import NamedTuple
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import DATA, Part, number, section, table
+from benchmarks.support.driver import DATA
+from benchmarks.support.formatting import Part, number, section, table
 from benchmarks.support.training_fit import Run
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.uncertainty import COVERAGE

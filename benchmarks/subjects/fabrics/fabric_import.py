@@ -10,8 +10,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-from benchmarks.support.driver import Figure, measure, table
 from benchmarks.support.fabrics import three_tiers
+from benchmarks.support.formatting import table
+from benchmarks.support.timing import Figure, measure
 
 
 def report(*, quick: bool, repeats: int) -> str:

@@ -16,7 +16,8 @@ import numpy as np
 import yaml
 
 import planner as pl
-from benchmarks.support.driver import ROOT, Case, Figure
+from benchmarks.support.driver import ROOT
+from benchmarks.support.timing import Case, Figure
 from planner.models.flow_splitting.network.traffic import nic_load
 
 INSTANCES = ROOT / "instances" / "flow_splitting"

@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import number, percent, section, table
+from benchmarks.support.formatting import number, percent, section, table
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
 from tests.peers.ns3_replay import Simulator, leaf_spine_instance, slow_link
 

@@ -9,7 +9,7 @@ Then one more link fails, and the old routes stay with 16 queue pairs.
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import number, table
+from benchmarks.support.formatting import number, table
 from benchmarks.support.hashing import KINDS, deployed, mean_time, seeded
 
 

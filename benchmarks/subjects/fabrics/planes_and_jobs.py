@@ -12,7 +12,7 @@ import numpy as np
 
 import planner as pl
 from benchmarks.subjects.fabrics.partial_pinning import distribution
-from benchmarks.support.driver import number
+from benchmarks.support.formatting import number
 from benchmarks.support.hashing import deployed, exported_queue_pairs, mean_time, seeded_planes
 
 SEEDS = range(100, 160)

@@ -13,7 +13,7 @@ import numpy as np
 
 from benchmarks.subjects.fabrics.rank_placement import JOBS, RADIX, RAILS
 from benchmarks.support.command import solve_by_command
-from benchmarks.support.driver import Case, Figure
+from benchmarks.support.timing import Case, Figure
 
 
 def cases(*, quick: bool) -> Iterator[Case]:

@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import Case, Figure
+from benchmarks.support.timing import Case, Figure
 
 PODS, RADIX, RAILS = 16, 32, 8
 """`RADIX` is the number of ports that a switch has in each direction."""

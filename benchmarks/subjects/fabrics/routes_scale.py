@@ -10,8 +10,8 @@ from functools import partial
 from typing import Any
 
 from benchmarks.support.command import solve_by_command
-from benchmarks.support.driver import Case, Figure
 from benchmarks.support.hashing import cluster
+from benchmarks.support.timing import Case, Figure
 
 FAILED = [[f"leaf{2 + at}", f"spine{at}"] for at in range(3)]
 FABRICS = {

@@ -24,8 +24,9 @@ from typing import NamedTuple
 
 import planner as pl
 from benchmarks.support.anytime_cases import GENERATORS, Drawn
-from benchmarks.support.driver import Figure, table
+from benchmarks.support.formatting import table
 from benchmarks.support.pages import recorded
+from benchmarks.support.timing import Figure
 from planner.api.anytime import followers
 from planner.api.request import choose_method
 from planner.catalog import get

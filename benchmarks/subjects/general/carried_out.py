@@ -67,7 +67,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks.support import pages
-from benchmarks.support.driver import ROOT, Part, findings_first, number, section, table
+from benchmarks.support.driver import ROOT
+from benchmarks.support.formatting import Part, findings_first, number, section, table
 from planner.results.version import VERSION
 
 PEERS = ROOT / "tests" / "peers"

@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import table
+from benchmarks.support.formatting import table
 
 VARIATIONS = 100
 

@@ -21,17 +21,9 @@ import statistics
 from collections.abc import Sequence
 
 from benchmarks.support.comparisons import COMPARISONS, Comparison, Pair
-from benchmarks.support.driver import (
-    Part,
-    Timing,
-    findings_first,
-    measure,
-    number,
-    relative,
-    section,
-    table,
-    verdict,
-)
+from benchmarks.support.driver import relative, verdict
+from benchmarks.support.formatting import Part, findings_first, number, section, table
+from benchmarks.support.timing import Timing, measure
 
 RUNS = 3
 

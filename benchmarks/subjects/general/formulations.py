@@ -19,7 +19,7 @@ from typing import Any
 import networkx as nx
 
 import planner as pl
-from benchmarks.support.driver import Figure
+from benchmarks.support.timing import Figure
 from planner.catalog import get
 
 CORE = (

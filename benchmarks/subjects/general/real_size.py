@@ -27,7 +27,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks.support.command import Finished, run_command
-from benchmarks.support.driver import ROOT, number, percent, table
+from benchmarks.support.driver import ROOT
+from benchmarks.support.formatting import number, percent, table
 from benchmarks.support.hashing import cluster
 from benchmarks.support.metro import HARDWARE
 

@@ -19,7 +19,8 @@ import httpx
 import numpy as np
 import psutil
 
-from benchmarks.support.driver import ROOT, Case, Figure
+from benchmarks.support.driver import ROOT
+from benchmarks.support.timing import Case, Figure
 
 FILES = (
     "flow_splitting/one_failure_16x16.yaml",

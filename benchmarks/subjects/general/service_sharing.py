@@ -15,7 +15,7 @@ from typing import Any
 import httpx
 
 from benchmarks.subjects.general.service import TEXTS, server
-from benchmarks.support.driver import Case, Figure
+from benchmarks.support.timing import Case, Figure
 
 TRAINING = {"model": "llama-3.2-1b", "gpus": "H100:1..2", "batch": 16, "sequence": 1024}
 REPEATS = {"small solve": 9, "sizing question": 3}

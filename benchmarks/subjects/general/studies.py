@@ -18,7 +18,8 @@ from typing import Any
 import psutil
 
 import planner as pl
-from benchmarks.support.driver import ROOT, Case, Figure
+from benchmarks.support.driver import ROOT
+from benchmarks.support.timing import Case, Figure
 from planner.loading.documents.paths import format_path
 from planner.solvers.warm import dismiss_all
 

@@ -14,7 +14,8 @@ from typing import Any
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import ROOT, Case, Figure
+from benchmarks.support.driver import ROOT
+from benchmarks.support.timing import Case, Figure
 from planner.solvers.engines.cp_model import load_cp_model
 
 INSTANCES = ROOT / "instances" / "batch_overlap"

@@ -33,7 +33,8 @@ from scipy import sparse
 
 import planner as pl
 from benchmarks.support.balancers import EPLB, Layout, engine_module, eplb, initial_placement
-from benchmarks.support.driver import DATA, Case, Figure
+from benchmarks.support.driver import DATA
+from benchmarks.support.timing import Case, Figure
 from instances.generators.expert_routing import synthetic_trace
 from planner.models.expert_placement.costs.objectives import total_cost
 from planner.models.expert_placement.plan import into_slots

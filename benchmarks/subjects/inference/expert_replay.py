@@ -74,7 +74,7 @@ from benchmarks.support.balancers import (
     initial_placement,
     sglang_eplb,
 )
-from benchmarks.support.driver import Part, findings_first, number, percent, section, table
+from benchmarks.support.formatting import Part, findings_first, number, percent, section, table
 from benchmarks.support.replay_cases import Replay
 from planner.plugins.balancer import Balancer
 

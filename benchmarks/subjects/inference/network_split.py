@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import Case, Figure
+from benchmarks.support.timing import Case, Figure
 
 
 def cases(*, quick: bool) -> Iterator[Case]:

@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import Case, Figure
+from benchmarks.support.timing import Case, Figure
 from planner.formats import import_file
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.solvers.engines.cp_model import load_cp_model

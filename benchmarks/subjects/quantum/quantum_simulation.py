@@ -40,16 +40,9 @@ from typing import Any, NamedTuple
 
 import planner as pl
 from benchmarks.support import stock_sequence as stock
-from benchmarks.support.driver import (
-    Figure,
-    Part,
-    compare,
-    findings_first,
-    percent,
-    section,
-    table,
-    tally,
-)
+from benchmarks.support.driver import compare, tally
+from benchmarks.support.formatting import Part, findings_first, percent, section, table
+from benchmarks.support.timing import Figure
 from planner.models.entanglement_scheduling.costs.reservation_physics import RATE_SHARE
 from planner.solvers.entanglement_scheduling.search.reservations.greedy import plain_plan
 

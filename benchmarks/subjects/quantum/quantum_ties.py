@@ -13,7 +13,8 @@ It has one or two protocols for each demand. Solves use the default effort.
 import random
 
 import planner as pl
-from benchmarks.support.driver import table, tally
+from benchmarks.support.driver import tally
+from benchmarks.support.formatting import table
 from benchmarks.support.metro import SHAPES, metro_network
 
 NETWORKS_PER_SHAPE = 6

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 import planner as pl
-from benchmarks.support.driver import Case, Figure
+from benchmarks.support.timing import Case, Figure
 from instances.generators.warehouse import warehouse
 from planner.models.passing_order.table import timeline
 

@@ -26,7 +26,8 @@ from pathlib import Path
 from typing import Any
 
 import planner as pl
-from benchmarks.support.driver import ROOT, table
+from benchmarks.support.driver import ROOT
+from benchmarks.support.formatting import table
 from benchmarks.support.projects import draw
 from planner.formats import import_file
 from planner.solvers.resources import cores

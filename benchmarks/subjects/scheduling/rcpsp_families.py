@@ -14,8 +14,9 @@ from typing import Any
 
 import planner as pl
 from benchmarks.subjects.scheduling.rcpsp_modes import draw, pyjobshop
-from benchmarks.support.driver import Figure, Timing, measure, table
+from benchmarks.support.formatting import table
 from benchmarks.support.projects import building_site, job_shop
+from benchmarks.support.timing import Figure, Timing, measure
 
 TOOLS = ("topoplan", "PyJobShop")
 

@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import Case, Figure
+from benchmarks.support.timing import Case, Figure
 from planner.formats import import_file
 
 LIMIT = float(os.environ.get("LIMIT", "3"))

@@ -14,7 +14,7 @@ from scipy.optimize import linear_sum_assignment
 from scipy.sparse.csgraph import min_weight_full_bipartite_matching
 
 import planner as pl
-from benchmarks.support.driver import Case, Figure
+from benchmarks.support.timing import Case, Figure
 
 BYTES_PER_PARAMETER = 12
 PARAMETERS = 3 * 2**34

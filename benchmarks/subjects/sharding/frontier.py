@@ -49,7 +49,7 @@ import numpy as np
 
 import planner as pl
 from benchmarks.support import mi250, slingshot
-from benchmarks.support.driver import Part, findings_first, number, percent, section, table
+from benchmarks.support.formatting import Part, findings_first, number, percent, section, table
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
 from planner.solvers.hierarchical_sharding.baselines.fixed import plan_of

@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import planner as pl
-from benchmarks.support.driver import ROOT, Case, Figure
+from benchmarks.support.driver import ROOT
+from benchmarks.support.timing import Case, Figure
 
 INSTANCES = ROOT / "instances" / "hierarchical_sharding"
 FRONTIER = ((2, 4, 48), (200e9, 250e9, 100e9))

@@ -12,7 +12,8 @@ from typing import Any
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import ROOT, Case, Figure
+from benchmarks.support.driver import ROOT
+from benchmarks.support.timing import Case, Figure
 from planner.models.operator_sharding.tables.factors import Factors, Region
 from planner.solvers.contract import Budget, Run
 from planner.solvers.engines.pulp_engine import solve_pulp

@@ -24,7 +24,8 @@ from scipy import sparse
 from scipy.linalg import khatri_rao
 
 import planner as pl
-from benchmarks.support.driver import ROOT, Case, Figure
+from benchmarks.support.driver import ROOT
+from benchmarks.support.timing import Case, Figure
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 from planner.solvers.gossip_rates.common.limits import scale_to_limits
 

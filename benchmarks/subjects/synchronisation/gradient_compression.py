@@ -12,7 +12,7 @@ import numpy as np
 from scipy import optimize, sparse
 
 import planner as pl
-from benchmarks.support.driver import Case, Figure
+from benchmarks.support.timing import Case, Figure
 
 
 def cases(*, quick: bool) -> Iterator[Case]:

@@ -13,7 +13,8 @@ from typing import Any
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import ROOT, Case, Figure
+from benchmarks.support.driver import ROOT
+from benchmarks.support.timing import Case, Figure
 from planner.models.wan_training.plan import family, plan_of
 from planner.models.wan_training.timing import timing_of, transfer_seconds
 from planner.models.wan_training.utilisation import grid

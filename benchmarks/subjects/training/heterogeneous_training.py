@@ -17,7 +17,8 @@ from typing import Any
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import DATA, Case, Figure
+from benchmarks.support.driver import DATA
+from benchmarks.support.timing import Case, Figure
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan

@@ -35,7 +35,8 @@ import numpy as np
 from scipy.stats import spearmanr
 
 import planner as pl
-from benchmarks.support.driver import DATA, Part, findings_first, number, percent, section, table
+from benchmarks.support.driver import DATA
+from benchmarks.support.formatting import Part, findings_first, number, percent, section, table
 from benchmarks.support.training_ranges import FURTHER_MIXED_RUNS, MIXED_RUNS, Miss, published_runs
 
 HETU_SECONDS = 6.05

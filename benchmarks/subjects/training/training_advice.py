@@ -8,7 +8,7 @@ simplest plan with the fastest. Each runner-up is compared with a full solve of 
 import time
 
 import planner as pl
-from benchmarks.support.driver import table
+from benchmarks.support.formatting import table
 from planner.models.costs.layout import FSDP
 from planner.models.costs.pricing import reserved_bytes
 from planner.models.heterogeneous_training.simulation.iteration import Iteration

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from benchmarks.subjects.training.heterogeneous_training import CLASSES, SIZES, site
-from benchmarks.support.driver import table
 from benchmarks.support.first_plan import COLUMNS, timed_solve
+from benchmarks.support.formatting import table
 
 JOBS = (
     ("llama-3-70b", {"H100": 64}, 4096),

@@ -19,8 +19,9 @@ from typing import Any, NamedTuple
 import numpy as np
 
 import planner as pl
-from benchmarks.support.driver import DATA, table
+from benchmarks.support.driver import DATA
 from benchmarks.support.first_plan import COLUMNS, timed_solve
+from benchmarks.support.formatting import table
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
 FOLDER = DATA / "heterogeneous_training"
