@@ -156,6 +156,10 @@ def test_each_gpu_gets_constants_and_an_error_of_its_own(table):
     assert not evaluation.warnings
 
 
+LAUNCH_BOUND = {"outside-validated-range": "launch their kernels"}
+"""The small model waits for the host once its layers are divided."""
+
+
 @pytest.mark.parametrize(
     ("changes", "error", "warnings"),
     [
@@ -163,8 +167,8 @@ def test_each_gpu_gets_constants_and_an_error_of_its_own(table):
         ({"sharding": "parameters", "framework": "torchtitan"}, "fsdp_error", {}),
         ({"sharding": "parameters"}, "dense_error", {}),  # Too few runs have Megatron's FSDP.
         ({"gpu": "A100-80G"}, "dense_error", {}),
-        ({"cp": 2}, "dense_error", {}),
-        (EXPERTS, "moe_error", {"even-routing-assumed": "8 to 20 %"}),
+        ({"cp": 2}, "dense_error", LAUNCH_BOUND),
+        (EXPERTS, "moe_error", LAUNCH_BOUND | {"even-routing-assumed": "8 to 20 %"}),
         (
             {"gpu": "V100-32G"},
             None,
@@ -173,8 +177,12 @@ def test_each_gpu_gets_constants_and_an_error_of_its_own(table):
         ({"gpu": "L40S"}, None, {"outside-validated-range": "PCIe", "gpu-link-assumed": "PCIe"}),
         ({"framework": "other"}, None, {}),
         ({"sharding": "parameters", "dp": 16, "shard_group": 8}, "dense_error", {}),
-        ({"tp": 2, "pp": 2}, "dense_error", {}),
-        ({"tp": 2, "pp": 2, "nic_gbps": None}, "dense_error", {"pipelines-share-nics": "vTrain"}),
+        ({"tp": 2, "pp": 2}, "dense_error", LAUNCH_BOUND),
+        (
+            {"tp": 2, "pp": 2, "nic_gbps": None},
+            "dense_error",
+            LAUNCH_BOUND | {"pipelines-share-nics": "vTrain"},
+        ),
     ],
 )
 def test_each_kind_of_run_gets_its_expected_error_and_warnings(table, changes, error, warnings):
