@@ -11,7 +11,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Metric
-from planner.models.costs.uncertainty import SLOWEST_UNTUNED, TimeRange
+from planner.models.costs.uncertainty import SLOWEST_ON_SLOW_HARDWARE, SLOWEST_UNTUNED, TimeRange
 from planner.models.hierarchical_sharding.evaluation.accounting import PlanCosts
 from planner.models.hierarchical_sharding.evaluation.step_time import PER_MICROBATCH
 from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
@@ -42,6 +42,10 @@ def batch_metrics(
 
     # The likely range is in multiples of `time`. It reaches at least the slowest expected run.
     slowest = batch.slow_end or SLOWEST_UNTUNED
+    waits_for_host = batch.sequences // schedule.microbatches <= batch.launch_bound_size
+    compute_time = schedule.microbatches * (schedule.forward + schedule.backward)
+    if waits_for_host and compute_time > time / 2:
+        slowest = batch.slow_end or SLOWEST_ON_SLOW_HARDWARE
     likely = TimeRange.of(error).including(slowest)
 
     # No run can be faster than the line rate of its links allows.
