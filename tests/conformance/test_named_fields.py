@@ -131,7 +131,11 @@ VARIANTS = [
     Variant(
         "quantised",
         SHARDING,
-        {"precision.gradients": [4], "policy.frameworks": ["fsdp2", "deepspeed"]},
+        {
+            "precision.gradients": [4],
+            "policy.frameworks": ["fsdp2", "deepspeed"],
+            "job.gradient_bytes": 4,
+        },
         "job.gradient_bytes",
         "precision-excludes",
     ),
@@ -229,7 +233,8 @@ def fields_in(text, problem):
 
 def settings_in(text):
     """Return each suggested value, as an argument of `--set`."""
-    found = SETTING.findall(text)
+    without_own = re.sub(r"subject to (`[^`]*`,? ?)+", "", text)
+    found = SETTING.findall(without_own)
     settings = (shlex.split(option)[0] if option else f"{a}={b}" for a, b, option in found)
     return list(dict.fromkeys(settings))
 
@@ -289,7 +294,9 @@ def test_suggested_overrides_apply_to_the_file_and_remove_their_warning(variant,
 
     if variant.removes:
         assert variant.removes in codes_of(pl.Result.load(tmp_path / "answer.json"))
-        remedies = [each for each in settings if each.startswith(f"{variant.names}=")]
+        # A suggested `train` command repeats the user's own value.
+        own = f"{variant.names}={variant.changes.get(variant.names)}"
+        remedies = [x for x in settings if x.startswith(f"{variant.names}=") and x != own]
         after = pl.solve(data, overrides=remedies[-1:])
         assert after.has_plan
         assert variant.removes not in codes_of(after)

@@ -146,7 +146,7 @@ def test_train_counts_each_mi250x_die_as_a_gpu_and_warns_of_limited_validation()
     by_name = pl.train("gpt2", cluster="frontier:2", **job)
     by_count = pl.train("gpt2", gpus="MI250X:16", **job)
     assert by_name.result.value == by_count.result.value
-    assert [each.message for each in by_name.result.warnings] == [VALIDATION]
+    assert VALIDATION in [each.message for each in by_name.result.warnings]
     assert "one of the 2 dies" in " ".join(str(by_count).split())
 
 

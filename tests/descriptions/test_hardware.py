@@ -99,7 +99,8 @@ def test_the_suggested_specification_can_be_planned_for():
 def test_gpus_without_runs_have_a_larger_error(gpu, precision):
     """The A100 card has the peak and the memory bandwidth of the module that was measured."""
     result = train(f"{gpu}:1", precision=precision).result
-    assert not result.warnings
+    (warning,) = result.warnings
+    assert warning.message.endswith("with layers that wait for the host to launch their kernels.")
     assert result.metrics["expected_error"] > 0.2
 
 

@@ -27,7 +27,7 @@ def test_the_throughput_is_the_global_batch_over_the_step_time():
 def test_the_larger_batch_wins_although_its_step_is_longer():
     text = headline({"job.global_batch": [8, 64]})
     assert text.startswith("Predicted throughput rises from ")
-    assert text.endswith("(global batch 64).")
+    assert text.endswith("(global_batch = 64).")
     small, large = map(float, re.findall(r"([\d.]+) \w+/s", text.replace(",", "")))
     assert large / small == pytest.approx(1.42, abs=0.01)
     assert "samples" not in headline({"job.sequence": [1024, 2048]})

@@ -14,6 +14,7 @@ ONE, PAIR, WHOLE = [1, 1], [2, 1], [2, 2]
 BATCH = {"sequences": 1, "activations": "1 GB", "forward": "40 ms", "backward": "80 ms"}
 LLAMA = {"cluster": "H100:8", "model": "llama-3-8b"}
 JOB = {"sequence": 4096, "global_batch": 8}
+IN_MEGATRON = JOB | {"framework": "megatron"}
 TABLE, LAYER = 128_256 * 4096, 218_112_000
 
 
@@ -41,7 +42,7 @@ def test_the_estimate_of_the_optimizer_follows_the_memory_bandwidth():
     pool = {"name": "a", "nodes": 1, "gpu": "H100", "speed": 0.5}
     pool["calibration"] = {"update_bytes": 67}
     instance = pl.instance(
-        "hierarchical_sharding", **LLAMA | {"cluster": {"pools": [pool]}}, job=JOB
+        "hierarchical_sharding", **LLAMA | {"cluster": {"pools": [pool]}}, job=IN_MEGATRON
     )
     assert instance.training.batch.optimizer == pytest.approx(2 * 8_030_261_248 * 67 / 3350e9)
 
@@ -84,7 +85,11 @@ def test_the_embedding_takes_no_part_in_overlap(build):
 def test_a_tied_embedding_computes_but_hides_nothing():
     """At the peak rate and without much attention, time is in proportion to the parameters."""
     pool = {"name": "a", "nodes": 1, "gpu": "H100", "calibration": "ideal"}
-    fields = {"cluster": {"pools": [pool]}, "model": "llama-3.2-1b", "job": JOB | {"sequence": 16}}
+    fields = {
+        "cluster": {"pools": [pool]},
+        "model": "llama-3.2-1b",
+        "job": IN_MEGATRON | {"sequence": 16},
+    }
     covering = pl.instance("hierarchical_sharding", **fields).training.covering
     assert covering == pytest.approx(1 - 128_256 * 2048 / 1_235_814_400, rel=0.002)
 
