@@ -504,3 +504,17 @@ def test_explain_names_parallel_links_once():
     }
     result = pl.solve(question)
     assert pl.explain(result).reasons[0].where == "b -> d (2 links), b -> c"
+
+
+@pytest.mark.parametrize("detour", ["400G", "200G"])
+def test_beside_a_full_spur_the_baseline_is_the_igp_with_the_emptier_core(detour):
+    """Hop counts fill the direct link to 90 %. OSPF takes the detour, or at 200G both paths."""
+    rates = {"ab": "100G", "ac": detour, "cb": detour, "bs": "10G"}
+    links = [{"a": a, "b": b, "rate": rate} for (a, b), rate in rates.items()]
+    demands = [{"from": "a", "to": "b", "rate": "90G"}, {"from": "b", "to": "s", "rate": "9.5G"}]
+    instance = pl.instance(
+        "flow_splitting", topology={"links": links}, workload={"demands": demands}
+    )
+    result = pl.solve(instance)
+    assert "ECMP under OSPF" in result.headline
+    assert "instead of 90 %" not in result.headline
