@@ -55,7 +55,7 @@ def test_data_parallelism_is_preferred_to_a_slightly_faster_pipeline(summary, ev
     assert summary.fastest.value == pytest.approx(fastest.value)
     assert kind(summary.result.plan) == (1, 1, False)
     assert fastest.value < summary.result.value <= 1.02 * fastest.value
-    assert re.search(r"^fastest +[\d,]+ +\+\d\.\d % +[\d.]+ +PP", str(summary), re.MULTILINE)
+    assert re.search(r"^fastest +[\d,]+ +\+\d\.\d+ % +[\d.]+ +PP", str(summary), re.MULTILINE)
 
 
 @pytest.mark.exhaustive
