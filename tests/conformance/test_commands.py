@@ -79,8 +79,7 @@ def test_the_suggested_commands_run_from_the_template_to_the_export_and_the_repo
     assert list(commands_in(done["explain", RESULT]))[-2:] == steps
     # The short answer of a core problem refers to `explain` for the rest.
     offered = [steps[0], *[("explain", RESULT)] * (problem.name in CORE), steps[1]]
-    on_this_result = [words for words in commands_in(done["solve", FILE]) if RESULT in words]
-    assert on_this_result[-len(offered) :] == offered
+    assert list(commands_in(done["solve", FILE]))[-len(offered) :] == offered
     assert Path(file).stat().st_size
 
     for mistake in (
