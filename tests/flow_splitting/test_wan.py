@@ -113,8 +113,8 @@ def least_excess(instance, utilisation, arcs_per_excess=1):
     return solution.fun * gigabit
 
 
-def ecmp_utilisation(instance, cost):
-    """Follow each demand hop by hop, with integer costs."""
+def ecmp_utilisations(instance, cost):
+    """Follow each demand hop by hop, with integer costs; the fullest arc comes first."""
     network, flows = instance.view.network, instance.view.steps[0].flows
     graph = nx.MultiDiGraph()
     graph.add_weighted_edges_from(zip(network.tail, network.head, cost, strict=True))
@@ -130,7 +130,7 @@ def ecmp_utilisation(instance, cost):
 
     for flow in zip(flows.source, flows.target, flows.size, strict=True):
         send(*flow)
-    return (load / network.rate).max()
+    return sorted((load / network.rate).round(9), reverse=True)
 
 
 # The spur fixes the utilisation at 80 %, so that any path from a to c is optimal.
@@ -476,11 +476,11 @@ def test_the_ecmp_baseline_uses_the_better_of_hop_count_and_ospf_link_costs(seed
     monkeypatch.setattr(equal_split, "MAX_BATCH_ENTRIES", 80)
     instance = seeded(seed)
     ospf_cost = np.round(100e9 / 8 / instance.view.network.rate)
-    by_hops = ecmp_utilisation(instance, np.ones_like(ospf_cost))
-    by_ospf = ecmp_utilisation(instance, ospf_cost)
+    by_hops = ecmp_utilisations(instance, np.ones_like(ospf_cost))
+    by_ospf = ecmp_utilisations(instance, ospf_cost)
     baseline = pl.solve(instance, method="greedy_paths").performance.baseline
-    assert baseline.value == pytest.approx(min(by_hops, by_ospf))
-    assert ("OSPF" in baseline.description) == (by_ospf < by_hops - 1e-9)
+    assert baseline.value == pytest.approx(min(by_hops[0], by_ospf[0]))
+    assert ("OSPF" in baseline.description) == (by_ospf < by_hops)
     assert pl.solve(instance, method=baseline.method).value == pytest.approx(baseline.value)
 
 
