@@ -65,7 +65,12 @@ SITES = [
 ]
 
 VARIANTS = [
-    Variant("flows", FLOWS, names="cluster.pools[0].nics[0].bandwidth"),
+    Variant(
+        "flows",
+        FLOWS,
+        {"workload.collective.size": "1 GB"},
+        names="cluster.pools[0].nics[0].bandwidth",
+    ),
     Variant("few spines", FLOWS, {f"{FABRIC}.spines": 2}, f"{FABRIC}.link_rate"),
     Variant("no fabric", FLOWS, {"cluster.fabrics": {}}, "cluster.pools[0].nics[0].bandwidth"),
     Variant("latency", FLOWS, {f"{FABRIC}.latency": "2 ms"}, f"{FABRIC}.latency"),
