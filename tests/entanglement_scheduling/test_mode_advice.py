@@ -118,6 +118,7 @@ def test_the_margins_are_named_beside_a_rejection_and_in_a_violation():
     assert margins in violation.where
 
 
+@pytest.mark.exhaustive
 def test_a_setting_that_was_tested_without_the_other_demands_says_so():
     def said(*others):
         data = network("ab bc", 2, ("ac", 5, 0.9), *others, communication_time="50 ms")

@@ -4,6 +4,7 @@ import itertools
 import random
 import re
 
+import pytest
 from repeats import repeated
 from suggestions import Question, apply_suggestions, no_advice, settings_in
 
@@ -148,6 +149,7 @@ def test_a_coherence_time_that_serves_the_demand_is_suggested():
     assert any("hardware.communication_time=" in suggestion for suggestion in followed)
 
 
+@pytest.mark.exhaustive
 def test_a_fix_that_was_tried_without_the_other_demands_is_dropped_or_says_so():
     data = seeded(0) | {"mode": "auto", "topology": {"links": [["a", "b"], ["b", "c"]]}}
     data["workload"]["demands"] = [

@@ -158,10 +158,11 @@ def test_a_tie_with_the_baseline_still_suggests_a_faster_plan_on_fewer_links():
             "topology",
         ),  # Two chords tie.
         ("dsgd", "topology.latency=2 s", "topology.latency"),
-        (
+        pytest.param(
             "a2cid2",
             "topology.workers=[{node: w3, nic_rate: 50 Mbit/s}]",
             "topology.workers[0].nic_rate",
+            marks=pytest.mark.exhaustive,
         ),
     ],
 )

@@ -173,7 +173,12 @@ FAILED_CORE = {
             "the NIC host3 at 25 %",
             "topology.host_rates",
         ),
-        (gather("1 GB", **FAILED_CORE), "the links pod2/", "topology"),
+        pytest.param(
+            gather("1 GB", **FAILED_CORE),
+            "the links pod2/",
+            "topology",
+            marks=pytest.mark.exhaustive,
+        ),
     ],
 )
 def test_the_answer_and_explain_name_the_same_limit(data, row, field) -> None:

@@ -41,6 +41,7 @@ def test_bridge_of_a_barbell_is_the_slowest_cut():
     assert "binding-edge" not in found
 
 
+@pytest.mark.exhaustive
 def test_the_rates_of_both_links_of_a_slow_cut_are_named():
     edges = [{"a": a, "b": b} for a, b in ("ag", "ab", "bc", "ac", "cd", "de", "ef", "df", "fg")]
     edges[0]["bandwidth"] = "20 Mbit/s"
@@ -159,7 +160,7 @@ def test_violations_name_the_workers():
     [
         (["1 GB/s", "3 GB/s"], ["budget.node", "edges[0].bandwidth", "edges[1].bandwidth"]),
         (["1 GB/s", "400 GB/s"], ["edges[0].bandwidth", "budget.node"]),
-        ([None] * 30, ["bandwidth", "budget.node"]),
+        pytest.param([None] * 30, ["bandwidth", "budget.node"], marks=pytest.mark.exhaustive),
     ],
 )
 def test_bottlenecks_are_ranked_by_their_own_gains(bandwidths, fields):
