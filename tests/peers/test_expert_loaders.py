@@ -24,6 +24,7 @@ sys.path.append(str(Path(__file__).parent / "workers"))
 from marked_experts import CHECKPOINTS
 
 EXPERTS, REPLICAS, GPUS = 8, 4, 2
+NICS = {"fabric": "ib", "profile": "NDR", "count": 8}
 FOLLOWED = [name for name, family in FAMILIES.items() if family.sglang]
 SIZES = [(8, "even"), (8, "nearest"), (16, "even"), (32, "even"), (72, "even"), (72, "nearest")]
 ONLY_READ_IN_VLLM = {"minimax_m3"} | {name for name in FAMILIES if FAMILIES[name].vllm == "read"}
@@ -119,6 +120,13 @@ def test_sglang_has_no_slots_for_replicas_of_glm_4(in_sglang):
     assert np.shape(found["w2_weight"]) == (2, EXPERTS)
 
 
+def small_case(family, rows, flags, variables):
+    """Return a case whose configuration has the model's experts, but only some of its layers."""
+    small_map = {"physical_to_logical_map": rows[: CHECKPOINTS[family].moe_layers.stop]}
+    Path(flags[-1]).write_text(json.dumps(small_map))
+    return {"family": family, "experts": max(rows[0]) + 1, "flags": flags, "variables": variables}
+
+
 @pytest.fixture(scope="module")
 def servers(run_worker, tmp_path_factory):
     """Return what SGLang makes of the printed flags, by family, GPUs and replica rule."""
@@ -137,12 +145,19 @@ def servers(run_worker, tmp_path_factory):
                 rows, flags, variables = exported(tmp_path_factory.mktemp(family), fields, "eplb")
             except pl.CapabilityError:
                 continue
+            cases[f"{family} {gpus} {split}"] = small_case(family, rows, flags, variables)
 
-            # The small configuration has the model's experts, but only some of its layers.
-            small_map = {"physical_to_logical_map": rows[: CHECKPOINTS[family].moe_layers.stop]}
-            Path(flags[-1]).write_text(json.dumps(small_map))
-            case = {"family": family, "experts": max(rows[0]) + 1, "flags": flags}
-            cases[f"{family} {gpus} {split}"] = case | {"variables": variables}
+    # A plan with a layer time assumes an all-to-all, here with more tokens than DeepEP's default.
+    timed = {
+        "model": "deepseek-v3",
+        "cluster": {"pools": [{"name": "a", "nodes": 2, "gpu": "H200", "nics": [NICS]}]},
+        "workload": {"synthetic": {"skew": 0.7, "drift": 0}, "tokens_per_pass": 4096},
+        "limits": {"extra_slots": 1},
+    }
+    rows, flags, variables = exported(tmp_path_factory.mktemp("timed"), timed, "eplb")
+    assert "--moe-a2a-backend deepep" in shlex.join(flags)
+    assert variables["SGLANG_DEEPEP_NUM_MAX_DISPATCH_TOKENS_PER_RANK"] == "256"
+    cases["deepseek_v3 16 timed"] = small_case("deepseek_v3", rows, flags, variables)
 
     # Controls: each setting that the export adds for many GPUs is needed, as is each refusal.
     wide = cases["deepseek_v32 72 even"]

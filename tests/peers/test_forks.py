@@ -82,7 +82,7 @@ class Job:
         self.path = folder / "job.json"
         self.path.write_text(json.dumps(described))
 
-    def check(self, reports):
+    def check(self, reports, number_format="bf16"):
         """Compare what each rank has read and built with the plan."""
         plan, model, layout = self.launch.plan, self.launch.model, self.launch.layout()
         for rank, report in zip(self.ranks.values(), reports, strict=True):
@@ -94,7 +94,7 @@ class Job:
                 "global_batch_size": layout.global_batch,
                 "seq_length": self.launch.sequence,
                 "sequence_parallel": layout.recipe.sequence_parallel and stage.tensor > 1,
-                "bf16": True,
+                number_format: True,
                 "padded_vocab_size": model.vocabulary,
                 "untie_embeddings_and_output_weights": not model.tied,
             }
@@ -174,6 +174,27 @@ def test_random_plans_train_like_one_rank(format, model, reports, tmp_path):
         job.check(ranks)
         assert ranks[-1]["losses"] == pytest.approx(expected, rel=LOSS_ERROR), job.path
         assert have_equal_norms(ranks), job.path
+
+
+@pytest.mark.parametrize("format", WORKERS)
+def test_a_plan_with_a_v100_trains_in_fp16_like_one_rank(format, reports, tmp_path):
+    """One old GPU decides the number format of all ranks."""
+    is_deepspeed = format == "deepspeed-pipeline"
+    training = FOR_DEEPSPEED if is_deepspeed else {}
+    instance = two_clusters(MODELS["gpt"], flash_attention=False, **training)
+    instance["clusters"][1]["gpu"] = {"base": "H100", "name": "V100"}
+    plans = {"one": placed("b", [6]), "mixed": placed("ab", [3, 3], data=2)}
+    # Megatron-LM skips steps until its first loss scale, 2**32, has fallen far enough.
+    further = [] if is_deepspeed else ["--initial-loss-scale", "1024"]
+    jobs = [
+        Job(pl.evaluate(instance, plan), format, tmp_path / name, further=further)
+        for name, plan in plans.items()
+    ]
+
+    (alone,), ranks = reports(worker_of(format), [job.path for job in jobs])
+    jobs[1].check(ranks, number_format="fp16")
+    assert alone["losses"][-1] < 0.85 * alone["losses"][0]
+    assert ranks[-1]["losses"] == pytest.approx(alone["losses"], rel=LOSS_ERROR)
 
 
 QUESTIONS = [

@@ -13,6 +13,8 @@ from fork_training import Fork, layers_of, report_jobs
 
 # On a CPU DeepSpeed would first compile an all-reduce of its own; that of gloo does as well.
 deepspeed.ops.__compatible_ops__["deepspeed_shm_comm"] = False
+# DeepSpeed asks for a CPU with instructions for fp16, but PyTorch computes in it on any.
+deepspeed.get_accelerator().is_fp16_supported = lambda: True
 fork_kernels.provide_flash_attention()
 sys.modules["megatron.model.vision.knn_monitor"] = MagicMock()  # It imports torchvision.
 # The fork imports what DeepSpeed 0.20.3 has dropped, but calls it only if asked to.
