@@ -95,6 +95,20 @@ def test_deepspeed_trains_in_a_format_that_the_gpu_has(gpu, half, tmp_path):
     assert config[half]["enabled"]
 
 
+def test_deepspeed_does_not_get_stage_0_in_fp16(tmp_path):
+    """There it would not learn; see `tests/peers/test_deepspeed.py`."""
+
+    def exported_stage(gpu, **options):
+        replicated = pl.solve(question(gpu, "qwen3-0.6b", gradient_bytes=2), "ddp")
+        (path,) = pl.export(replicated, "deepspeed", tmp_path / "ds.json", options=options)
+        return json.loads(path.read_text())["zero_optimization"]["stage"]
+
+    assert exported_stage("A100-40G") == 0
+    assert exported_stage("V100-32G", nearest="true") > 0
+    with pytest.raises(pl.PlannerError, match="does not scale the loss at ZeRO stage 0"):
+        exported_stage("V100-32G")
+
+
 @pytest.mark.parametrize(
     ("framework", "name"), [("torchtitan", "fsdp2"), ("megatron", "megatron-fsdp")]
 )
@@ -104,6 +118,8 @@ def test_python_exports_have_no_bf16_on_a_v100(framework, name, tmp_path):
     text = (tmp_path / "shard.py").read_text()
     assert "torch.float16, torch.float32" in text
     assert not re.search("bf16|bfloat16", text)
+    assert "GradScaler" in text
+    assert ("sync_grad_before_optimizer_step=False" in text) == (name == "megatron-fsdp")
 
 
 def test_fsdp2_refuses_optimizer_state_in_fp16(tmp_path):

@@ -23,6 +23,8 @@ class Plan(NamedTuple):
     recomputes: bool = False
     parameter_bytes: int = 2
     is_tied: bool = True
+    in_fp16: bool = False
+    gradient_bytes: int = 4
 
 
 def evaluated(plan, nodes=2):
@@ -41,7 +43,8 @@ def evaluated(plan, nodes=2):
     ]
     levels = [{"name": name, "fanout": 2, "unit_bandwidth": "1 GB/s"} for name in ("gpu", "node")]
     levels[1]["fanout"] = nodes
-    widths = {"parameter_bytes": plan.parameter_bytes, "gradient_bytes": 4}
+    widths = {"parameter_bytes": plan.parameter_bytes, "gradient_bytes": plan.gradient_bytes}
+    training = {"collectives": "flat_ring", "hybrid_rings": True, "fp16": plan.in_fp16}
     instance = pl.load(
         {
             "problem": "hierarchical_sharding",
@@ -49,7 +52,7 @@ def evaluated(plan, nodes=2):
             "name": "two nodes",
             "topology": {"kind": "hierarchy", "levels": levels},
             "model": {"classes": classes, **widths},
-            "training": {"batch": batch, "collectives": "flat_ring", "hybrid_rings": True},
+            "training": {"batch": batch, **training},
         }
     )
     names = [schedule.name for schedule in instance.view.schedules]
@@ -88,7 +91,8 @@ def carried_out(format, plans, run_worker, folder, nodes=2):
         is_mixed = plan.parameter_bytes == 2
         # The error of the weights is relative to how far three steps move them.
         assert report["error"] < (0.03 if is_mixed else 1e-5), (name, report)
-        assert report["dtype"] == ("torch.bfloat16" if is_mixed else "torch.float32"), name
+        half = "torch.float16" if plan.in_fp16 else "torch.bfloat16"
+        assert report["dtype"] == (half if is_mixed else "torch.float32"), name
         assert report["passes"] == MICROBATCHES * (2 if plan.recomputes else 1), name
         figures = {"plan": name, "weight_error": report["error"]}
         for key, value in price.items():

@@ -23,6 +23,26 @@ def test_a_step_of_every_stage(sharding, run_worker, method):
     run_worker("deepspeed_step.py", *paths)
 
 
+@pytest.mark.parametrize("method", ["zero1", "zero2", "zero3"])
+def test_a_step_in_fp16(sharding, run_worker, method):
+    """The files for V100 and T4, with DeepSpeed's own loss scaling."""
+    levels, training = [(2, "100 GB/s")], {"microbatches": 2, "fp16": True}
+    paths = [
+        sharding("deepspeed", method, levels, widths=widths, training=training)
+        for widths in [(2, 2), (2, 4)]
+    ]
+    assert all(json.loads(path.read_text())["fp16"]["enabled"] for path in paths)
+    run_worker("deepspeed_step.py", *paths)
+
+
+def test_stage_0_does_not_learn_in_fp16(sharding, run_worker):
+    """Why it is refused: DeepSpeed divides the gradients by a loss scale that it never applied."""
+    path = sharding("deepspeed", "ddp", [(2, "100 GB/s")], widths=(2, 2))
+    path.write_text(path.read_text().replace("bf16", "fp16"))
+    with pytest.raises(AssertionError, match=r"\((0\.4717)\d*, \1\d*\)"):  # The loss stays.
+        run_worker("deepspeed_step.py", path)
+
+
 SHAPES = {
     "gpt-neox-20b": ("gpt_neox", 6144, 24576, 50432, 1),
     "llama-2-7b": ("llama", 4096, 11008, 32000, 1),

@@ -54,6 +54,13 @@ def test_weights_and_collectives(run_worker, record_figures, tmp_path):
         assert figures["issued_node_bytes"] == figures["priced_node_bytes"], figures
 
 
+def test_fp16_with_a_gradient_scaler(run_worker, tmp_path):
+    names = "DDP", "hpZ, untied", "HSDP, recomputed"
+    plans = {name: PLANS[name]._replace(in_fp16=True) for name in names}
+    for figures in carried_out("fsdp2", plans, run_worker, tmp_path):
+        assert figures["issued_bytes"] == figures["priced_bytes"], figures
+
+
 def test_shard_groups_with_a_secondary_copy(run_worker, tmp_path):
     """The template's kind of plan: two groups of two nodes, with hpZ in each node."""
     group = (2, 2)

@@ -32,6 +32,9 @@ FURTHER = {
     "ZeRO-2 in the node": Plan(ONE, NODE, NODE),
     "ZeRO-2 in the node, outer optimizer": Plan(ONE, NODE, ALL),
     "outer optimizer, recomputed": Plan(NODE, NODE, ALL, recomputes=True),
+    "ZeRO-1, fp16": Plan(ONE, ONE, ALL, in_fp16=True),
+    "ZeRO-3, fp16 gradients": Plan(ALL, ALL, ALL, in_fp16=True, gradient_bytes=2),
+    "outer optimizer, fp16": Plan(NODE, NODE, ALL, in_fp16=True),
 }
 PLANS = MAIN | FURTHER
 

@@ -24,6 +24,8 @@ class PrecisionPreset:
     """Only for plans that split all three states over all ranks (ZeRO stage 3)."""
     shards_gradients: bool = False
     """Only for plans that shard the gradients (ZeRO stages 2 and 3)."""
+    shards_optimizer: bool = False
+    """Only for plans that shard the optimizer state (ZeRO stages 1 to 3)."""
 
 
 _UNQUANTISED = PrecisionPreset(dict.fromkeys(COLLECTIVES, 16))
@@ -61,8 +63,14 @@ def presets_of(view: View, framework: str) -> Sequence[PrecisionPreset]:
 
     Under `policy.as_exported`, DeepSpeed has only those that suit the model's number formats.
     """
-    if not (view.counts_framework_memory and framework.startswith("deepspeed")):
+    if not framework.startswith("deepspeed"):
         return PRESETS[framework]
+
+    # At stage 0, DeepSpeed 0.20.3 divides fp16 gradients by a loss scale that it never applied, so
+    # the model does not learn (deepspeedai/DeepSpeed, pull request 8393).
+    offered = [replace(preset, shards_optimizer=view.in_fp16) for preset in PRESETS[framework]]
+    if not view.counts_framework_memory:
+        return offered
 
     # With float32 gradients for a 16-bit model, only ZeRO stages 2 and 3 are allowed. DeepSpeed has
     # no such gradients at stage 0. At stage 1 it all-reduces them, which sends twice the bytes of
@@ -70,7 +78,7 @@ def presets_of(view: View, framework: str) -> Sequence[PrecisionPreset]:
     has_wider_gradients = view.gradient_bytes > view.parameter_bytes
 
     presets = []
-    for preset in PRESETS[framework]:
+    for preset in offered:
         # ZeRO++ quantises only 16-bit values.
         suits_weights = preset.bits["forward"] == 16 or view.parameter_bytes == 2
         suits_gradients = preset.bits["gradients"] == 16 or view.gradient_bytes == 2

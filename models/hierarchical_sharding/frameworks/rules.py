@@ -129,6 +129,8 @@ def supports_preset(preset: PrecisionPreset, vectors: DegreeVectors, plans: Plan
         applies &= (plans.parameters == all_ranks) & (all_ranks > 0)
     if preset.shards_gradients:
         applies &= plans.gradients > 0
+    if preset.shards_optimizer:
+        applies &= plans.optimizer > 0
     if preset.bits["forward"] != preset.bits["backward"]:
         # The two passes can differ in width only if they gather different copies.
         applies &= plans.secondary != plans.parameters
@@ -242,6 +244,8 @@ def _share_refusal(view: View, framework: str, share: Share) -> str | None:
         for preset in presets_of(view, framework)
         if supports_preset(preset, vectors, plan)[0]
     ]
+    if not presets and view.in_fp16 and plan.optimizer[0] == 0:
+        return f"{framework} does not scale the loss at ZeRO stage 0, and so cannot train in fp16"
     if not presets:
         # Even the unquantised preset fails. That happens only for DeepSpeed, whose stages 0 and 1
         # do not hold gradients that are wider than the weights in the way that the plan assumes.

@@ -186,7 +186,12 @@ def _micro_batches(count: int) -> str:
 
 
 _DTYPE_BY_BYTES = {2: "bfloat16", 4: "float32"}
-_LOSS_SCALING = "The file trains in fp16, so your training loop must scale the loss."
+_LOSS_SCALING = "The file trains in fp16, so scale the loss with `torch.amp.GradScaler`."
+_SCALED_STEP = (
+    "End each step with `model.finish_grad_sync()`, and then "
+    "`scaler.step(optimizer, sync_grad_before_optimizer_step=False)`."
+)
+"""Megatron-FSDP attaches the gradients within the optimizer's step, too late for the scaler."""
 _NO_MASTER_WEIGHTS = (
     "With 16-bit gradients, the file keeps no float32 master weights for a bfloat16 model. AdamW "
     "then holds its moments in bfloat16 too, and small updates are lost. To keep master weights, "
@@ -248,11 +253,12 @@ def python_head(
         f"Expected: {losses(nearest)}.",
         *_network_notes(instance),
     ]
-    if instance.training.fp16 and view.parameter_bytes == 2:
+    if view.in_fp16:
         gathered = "float16"
         reduced = reduced.replace("bfloat16", "float16")
-        about.append(_LOSS_SCALING)
-        log.warning("%s", _LOSS_SCALING)
+        scaling = _LOSS_SCALING if name == "fsdp2" else f"{_LOSS_SCALING} {_SCALED_STEP}"
+        about.append(scaling)
+        log.warning("%s", scaling)
     if name == "fsdp2" and reduced == "bfloat16":
         about.append(_NO_MASTER_WEIGHTS)
         log.warning("warning: %s", _NO_MASTER_WEIGHTS)

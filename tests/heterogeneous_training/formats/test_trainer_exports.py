@@ -220,6 +220,25 @@ def test_gpus_without_bf16_train_in_fp16(export, framework):
     assert "bf16" not in str([config, export(result, "accelerate")])
 
 
+@pytest.mark.exhaustive
+def test_deepspeed_does_not_get_stage_0_in_fp16(export):
+    """There it would not learn; see `tests/peers/test_deepspeed.py`."""
+
+    def solved(gpu, *overrides):
+        asked = {"batch": 256, "sequence": 1024, "framework": "deepspeed"}
+        return pl.train("qwen3-0.6b", f"{gpu}:1", **asked, overrides=overrides).result
+
+    fastest = solved("V100-32G", "search.sharding=[none,optimizer,gradients,parameters]")
+    assert fastest.plan.sharding == "none"
+    avoided = "search.sharding=[optimizer,gradients,parameters]"
+    with pytest.raises(pl.CapabilityError, match=f"ZeRO-0 in fp16.*{re.escape(avoided)}"):
+        export(fastest)
+
+    assert export(solved("V100-32G"))[0]["fp16"]
+    assert solved("A100-40G").instance.data["search"].get("sharding") is None
+    assert export(solved("A100-40G", "search.sharding=none"))[0]["bf16"]
+
+
 def test_fp16_needs_master_weights_and_memory_for_the_scores(export):
     result = trained("qwen3-0.6b", "T4:1", master_weights=False, flash_attention=True)
     with pytest.raises(pl.CapabilityError, match=r"master_weights=true.*flash_attention=false"):

@@ -11,6 +11,8 @@ from step import expected_losses, loss_of, make_data, make_model, make_optimizer
 
 # On a CPU DeepSpeed would first compile an all-reduce of its own; that of gloo does as well.
 deepspeed.ops.__compatible_ops__["deepspeed_shm_comm"] = False
+# DeepSpeed asks for a CPU with instructions for fp16, but PyTorch computes in it on any.
+deepspeed.get_accelerator().is_fp16_supported = lambda: True
 
 
 def train(path):
@@ -23,8 +25,9 @@ def train(path):
     optimizer = make_optimizer(model.parameters())
     engine, *_ = deepspeed.initialize(model=model, optimizer=optimizer, config=path)
     assert engine.zero_optimization_stage() == settings["zero_optimization"]["stage"]
-    is_narrow = settings["bf16"]["enabled"]
-    inputs = inputs.to(torch.bfloat16 if is_narrow else torch.float32)
+    name, dtype = ("fp16", torch.float16) if "fp16" in settings else ("bf16", torch.bfloat16)
+    is_narrow = settings[name]["enabled"]
+    inputs = inputs.to(dtype if is_narrow else torch.float32)
 
     with torch.no_grad():
         before = loss_of(engine, inputs, targets).item()

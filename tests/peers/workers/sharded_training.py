@@ -120,6 +120,12 @@ def single_device(batches, is_tied):
     return weights_of(model, model)
 
 
+def overflow_one_gradient(module, inputs, output):
+    weight = module.weight[0, 0]
+    weight.register_hook(lambda gradient: gradient + torch.inf)
+    return output + 0 * weight
+
+
 def train(framework, path):
     script = SimpleNamespace(**runpy.run_path(path))
     is_tied = not Path(path).stem.endswith("_untied")
@@ -133,13 +139,28 @@ def train(framework, path):
     ranks = distributed.get_world_size()
     shape = STEPS, ranks, script.MICROBATCHES, script.MICROBATCH_SIZE, SEQUENCE
     batches = torch.randint(VOCABULARY, shape)
+    scaler = torch.amp.GradScaler("cpu", enabled=torch.float16 == script.GATHERED)
+
+    def step(batch):
+        for place, tokens in enumerate(batch[distributed.get_rank()], start=1):
+            script.set_last_microbatch(wrapped, place == script.MICROBATCHES)
+            scaler.scale(loss_of(wrapped, tokens) / script.MICROBATCHES).backward()
+        if scaler.is_enabled() and framework == "megatron-fsdp":  # As the file says.
+            wrapped.finish_grad_sync()
+            scaler.step(optimizer, sync_grad_before_optimizer_step=False)
+        else:
+            scaler.step(optimizer)
+        scaler.update()
+        optimizer.zero_grad()
+
+    if scaler.is_enabled():  # Every rank must skip a step in which one shard overflows.
+        with model.output.register_forward_hook(overflow_one_gradient, prepend=True):
+            step(batches[0])
+        model.layers[0].passes.clear()
+
     for batch in batches:
         with Traffic() as traffic:
-            for place, tokens in enumerate(batch[distributed.get_rank()], start=1):
-                script.set_last_microbatch(wrapped, place == script.MICROBATCHES)
-                (loss_of(wrapped, tokens) / script.MICROBATCHES).backward()
-            optimizer.step()
-            optimizer.zero_grad()
+            step(batch)
     layer = model.layers[0]
     report = traffic.found | {"passes": len(layer.passes) / STEPS, "dtype": str(layer.dtype)}
     expected = single_device(batches, is_tied)

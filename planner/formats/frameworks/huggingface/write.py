@@ -106,6 +106,9 @@ class TrainerJob:
             yield Obstacle("optimizer state in fp16", ("training.master_weights=true",))
         if self.precision == "fp16" and recipe.flash_attention:
             yield Obstacle("FlashAttention on these GPUs", ("training.flash_attention=false",))
+        if self.precision == "fp16" and self.uses_deepspeed and layout.zero_stage == 0:
+            what = "ZeRO-0 in fp16, where DeepSpeed does not scale the loss"
+            yield Obstacle(what, ("search.sharding=[optimizer,gradients,parameters]",))
 
         is_hybrid_sharded = layout.shards < layout.data
         if self.needs_sockets and is_hybrid_sharded:
