@@ -36,10 +36,7 @@ def time_bottleneck(view: View, plan: Placement) -> Reason | None:
         if getattr(view.fields.topology, name)
     }
     field = min(doubled_times, key=doubled_times.__getitem__)
-    message = (
-        f"A layer takes {split_text(times)}. With twice the `{field}`, it takes "
-        f"{readable(doubled_times[field], DURATION)} in all."
-    )
+    message = _doubling_text(times, field, doubled_times[field])
     return Reason(code="slow-dispatch", constraint=field, where="the all-to-all", message=message)
 
 
@@ -50,11 +47,15 @@ def _weight_reads(view: View, plan: Placement, times: LayerTimes) -> Reason | No
         return None
 
     field = "topology.gpu_memory_bandwidth"
-    message = (
+    message = _doubling_text(times, field, doubled_time)
+    return Reason(code="slow-weight-reads", constraint=field, where="weight reads", message=message)
+
+
+def _doubling_text(times: LayerTimes, field: str, doubled_time: float) -> str:
+    return (
         f"A layer takes {split_text(times)}. With twice the `{field}`, it takes "
         f"{readable(doubled_time, DURATION)} in all."
     )
-    return Reason(code="slow-weight-reads", constraint=field, where="weight reads", message=message)
 
 
 def _time_if_doubled(view: View, plan: Placement, *rates: str) -> float:
