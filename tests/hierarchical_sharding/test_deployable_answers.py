@@ -109,6 +109,13 @@ def test_deepspeed_does_not_get_stage_0_in_fp16(tmp_path):
         exported_stage("V100-32G")
 
 
+@pytest.mark.parametrize(("gpu", "is_warned"), [("V100-32G", False), ("A100-40G", True)])
+def test_only_the_optimizer_for_bf16_all_reduces_at_stage_1(gpu, is_warned):
+    data = question(gpu, "qwen3-0.6b", framework="deepspeed", gradient_bytes=4)
+    result = pl.solve(data, "zero1", overrides=["policy.as_exported=false"])
+    assert any(each.code == "framework-sends-more" for each in result.warnings) == is_warned
+
+
 @pytest.mark.parametrize(
     ("framework", "name"), [("torchtitan", "fsdp2"), ("megatron", "megatron-fsdp")]
 )

@@ -136,10 +136,10 @@ def write(
             "model.gradient_bytes: 2, shard the optimizer (`zero1`), or export `megatron-fsdp`"
         )
     # With wider gradients at stage 1, DeepSpeed all-reduces them, and so sends more than planned.
-    if uses_bf16_optimizer(view, sharding) and not instance.training.fp16:
+    if uses_bf16_optimizer(view, sharding):
         log.warning("%s", *as_written(result, [SENDS_MORE]))
 
-    config = deepspeed_config(layout, zero, in_fp16=instance.training.fp16)
+    config = deepspeed_config(layout, zero, in_fp16=view.in_fp16)
     text = json.dumps(config, indent=2) + "\n"
     return write_file(path, text)
 

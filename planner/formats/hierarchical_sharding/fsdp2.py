@@ -65,7 +65,7 @@ def write(
     if not device.isidentifier():
         raise options.refuse("device", f"`{device}` is not a device type", "Write `cuda` or `xpu`.")
 
-    if instance.training.fp16 and instance.view.gradient_bytes == 2:
+    if instance.view.in_fp16 and instance.view.gradient_bytes == 2:
         raise CapabilityError(
             "fsdp2 keeps the optimizer state in the format of the gradients, and Adam's underflows "
             "in fp16. Set job.gradient_bytes: 4, or export `deepspeed`"

@@ -59,7 +59,7 @@ def write(
 
     # The equivalent flags of Megatron-LM are written as a comment.
     first_flags = "--use-megatron-fsdp --ckpt-format fsdp_dtensor"
-    half = "fp16" if instance.training.fp16 else "bf16"
+    half = "fp16" if view.in_fp16 else "bf16"
     if view.parameter_bytes == 2:  # Bytes per value; the only other width that is exported is 4.
         first_flags += f" --{half}"
     flags = [
