@@ -98,12 +98,15 @@ def test_deepspeed_trains_in_a_format_that_the_gpu_has(gpu, half, tmp_path):
 def test_deepspeed_does_not_get_stage_0_in_fp16(tmp_path):
     """There it would not learn; see `tests/peers/test_deepspeed.py`."""
 
-    def exported_stage(gpu, **options):
-        replicated = pl.solve(question(gpu, "qwen3-0.6b", gradient_bytes=2), "ddp")
-        (path,) = pl.export(replicated, "deepspeed", tmp_path / "ds.json", options=options)
+    def exported_stage(gpu, method="ddp", width=2, **options):
+        data = question(gpu, "qwen3-0.6b", parameter_bytes=width, gradient_bytes=width)
+        result = pl.solve(data, method)
+        (path,) = pl.export(result, "deepspeed", tmp_path / "ds.json", options=options)
         return json.loads(path.read_text())["zero_optimization"]["stage"]
 
     assert exported_stage("A100-40G") == 0
+    assert exported_stage("V100-32G", width=4) == 0
+    assert exported_stage("V100-32G", "zero1") == 1
     assert exported_stage("V100-32G", nearest="true") > 0
     with pytest.raises(pl.PlannerError, match="does not scale the loss at ZeRO stage 0"):
         exported_stage("V100-32G")

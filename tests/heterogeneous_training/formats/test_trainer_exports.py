@@ -234,7 +234,10 @@ def test_deepspeed_does_not_get_stage_0_in_fp16(export):
     with pytest.raises(pl.CapabilityError, match=f"ZeRO-0 in fp16.*{re.escape(avoided)}"):
         export(fastest)
 
-    assert export(solved("V100-32G"))[0]["fp16"]
+    default = solved("V100-32G")
+    assert export(default)[0]["fp16"]
+    assert default.instance.data["search"]["sharding"] == ["optimizer", "gradients", "parameters"]
+    assert solved("V100-32G", "search.sharded_optimizer=true").plan.sharding == "optimizer"
     assert solved("A100-40G").instance.data["search"].get("sharding") is None
     assert export(solved("A100-40G", "search.sharding=none"))[0]["bf16"]
 
