@@ -15,7 +15,7 @@ from typing import Any
 from planner.models.base.errors import PicklableError
 from planner.models.base.quantities import Dimension
 from planner.models.descriptions.cluster import Cluster, Pool, PoolNic
-from planner.models.descriptions.hardware import LINK_LIMITS
+from planner.models.descriptions.hardware import LINK_LIMITS, measured_link_setting
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer
 
@@ -154,8 +154,8 @@ def link_notes(pool: Pool) -> list[str]:
         return []
     return [
         f"The `link_bandwidth` of the GPUs of `{pool.name}` is not a measured rate. "
-        f"{LINK_LIMITS[pool.gpu.link]} Give a measured rate with `gpu: {{base: "
-        f"{pool.gpu.name}, link_bandwidth: ...}}`."
+        f"{LINK_LIMITS[pool.gpu.link]} Give a measured rate with "
+        f"`{measured_link_setting(pool.gpu.name)}`."
     ]
 
 

@@ -110,6 +110,13 @@ def look_up(
     return {field: value for field, value in entries[key].items() if field not in _METADATA_KEYS}
 
 
+def measured_link_setting(gpu_name: str) -> str:
+    """Return how a GPU gets a measured `link_bandwidth`; only one of the catalog has a `base`."""
+    if names.matches(gpu_name, catalog("gpus")):
+        return f"gpu: {{base: {gpu_name}, link_bandwidth: ...}}"
+    return "gpu: {..., link_bandwidth: ..., link_measured: true}"
+
+
 def _measured_link(entry: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields that mark the user's `link_bandwidth` as a measurement, if it is one.
 

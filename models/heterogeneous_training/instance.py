@@ -20,7 +20,6 @@ from typing import Any, Self
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
-from planner.models.costs.layout import ZERO_STAGES
 from planner.models.descriptions.job import EXPERT_LOADS
 from planner.models.heterogeneous_training.input import former
 from planner.models.heterogeneous_training.input.defaults import DEFAULTS
@@ -103,13 +102,8 @@ class HeterogeneousTraining(Fields):
             if update:
                 changes["training"] = training.model_copy(update=update)
 
-        search: dict[str, Any] = {}
         if self.search.spread_stages is None and self._spreads_stages_by_default():
-            search["spread_stages"] = True
-        if self._avoids_zero_0_by_default():
-            search["sharding"] = ZERO_STAGES[1:]
-        if search:
-            changes["search"] = self.search.model_copy(update=search)
+            changes["search"] = self.search.model_copy(update={"spread_stages": True})
 
         if self.limits.reserved is None:
             is_limited = self._limits_reserved_memory_by_default()
@@ -123,13 +117,6 @@ class HeterogeneousTraining(Fields):
         if self.schema_version <= 1:
             return False
         return has_nic_bound_links(self)
-
-    def _avoids_zero_0_by_default(self) -> bool:
-        """Return whether DeepSpeed may train in fp16, in which its stage 0 does not learn."""
-        if self.search.sharding is not None or self.search.sharded_optimizer is not None:
-            return False
-        uses_deepspeed = self.training is not None and self.training.framework == "deepspeed"
-        return uses_deepspeed and needs_fp16(self.clusters)
 
     def _limits_reserved_memory_by_default(self) -> bool:
         """Return whether the memory that PyTorch reserves must fit, besides what it allocates."""

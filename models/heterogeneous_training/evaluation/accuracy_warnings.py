@@ -126,6 +126,8 @@ def _fp16_advice(iteration: Iteration) -> str:
     """Return the rest of the warning on a GPU without bf16."""
     if trains_in_fp16(iteration.view, iteration):
         advice = ", so the launch file trains in fp16, in which some models (Gemma 3) overflow"
+    elif iteration.view.training.framework == "torchtitan":
+        advice = ", and TorchTitan cannot train in fp16"
     else:
         advice = ", so edit the launch file to train the whole job in fp16"
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import RATE
 from planner.models.base.readable import readable
-from planner.models.descriptions.hardware import LINK_LIMITS
+from planner.models.descriptions.hardware import LINK_LIMITS, measured_link_setting
 from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
 from planner.models.heterogeneous_training.input.machines import Gpu
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
@@ -37,7 +37,7 @@ def assumed_link_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
                 message=f"GPUs in a node of `{cluster.name}` are assumed to communicate at up to "
                 f"{readable(cluster.gpu.link_bandwidth, RATE)}. "
                 f"{reason} Give the bus bandwidth that nccl-tests "
-                f"measures: `gpu: {{base: {cluster.gpu.name}, link_bandwidth: ...}}`.",
+                f"measures: `{measured_link_setting(cluster.gpu.name)}`.",
             )
             continue
 

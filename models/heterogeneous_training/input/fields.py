@@ -269,7 +269,7 @@ class Search(Record):
     sharding: Annotated[tuple[Sharding, ...], Field(min_length=1), _LISTED] | None = None
     """Which state is sharded over the replicas; replaces `sharded_optimizer`. `gradients` and
     `parameters` are FSDP. If neither field is given: all that the framework supports, but `none`
-    only with `transformers`, and with `deepspeed` on GPUs that have bf16.
+    only with `transformers` and `deepspeed`.
     """
     shard_group: Degrees | None = None
     """Size of an FSDP shard group (HSDP); by default all replicas, or a power of two that fills at

@@ -63,6 +63,10 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     is_recipe = path.suffix == ".py"
     # `VERSION` is the name of the release that recipes are written for.
     launch = Launch(result, instance, VERSION if is_recipe else "TorchTitan 0.3")
+    if launch.in_fp16:
+        fix = "solve with `--set training.framework=megatron`"
+        raise launch.refusal("fp16, which GPUs without bf16 need", fix)
+
     layout = launch.layout()
     notes = launch.framework_notes("torchtitan")
 

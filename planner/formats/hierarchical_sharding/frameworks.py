@@ -109,10 +109,15 @@ def _network_notes(instance: "HierarchicalSharding") -> list[str]:
     return [SLINGSHOT_SETTINGS] if has_slingshot and sum(pool.nodes for pool in pools) > 1 else []
 
 
+def recomputation(instance: "HierarchicalSharding", plan: "ShardingPlan") -> str | None:
+    """Return the name of a plan's recomputation; `None` if the instance has no batch."""
+    batch = instance.training.batch
+    return None if batch is None else batch.recomputation_of(plan.schedule).name
+
+
 def recomputes_layers(instance: "HierarchicalSharding", plan: "ShardingPlan") -> bool:
     """Return whether a plan recomputes whole layers, which needs no knowledge of their code."""
-    batch = instance.training.batch
-    return batch is not None and batch.recomputation_of(plan.schedule).name == "full"
+    return recomputation(instance, plan) == "full"
 
 
 def micro_batch(instance: "HierarchicalSharding", plan: "ShardingPlan") -> int | None:

@@ -76,6 +76,8 @@ def write(
     if frameworks.recomputes_layers(instance, plan):
         flags.append("--recompute-granularity full --recompute-method uniform")
         flags.append("--recompute-num-layers 1")
+    elif frameworks.recomputation(instance, plan) == "selective":
+        flags.append("--recompute-granularity selective")
 
     settings = [
         f"REPLICAS, SHARDS = {devices // shards}, {shards}  # Shards are consecutive ranks.",

@@ -228,17 +228,14 @@ def test_deepspeed_does_not_get_stage_0_in_fp16(export):
         asked = {"batch": 256, "sequence": 1024, "framework": "deepspeed"}
         return pl.train("qwen3-0.6b", f"{gpu}:1", **asked, overrides=overrides).result
 
-    fastest = solved("V100-32G", "search.sharding=[none,optimizer,gradients,parameters]")
-    assert fastest.plan.sharding == "none"
+    former = solved("V100-32G", "job.loss_scaling=false")
+    assert former.plan.sharding == "none"
     avoided = "search.sharding=[optimizer,gradients,parameters]"
     with pytest.raises(pl.CapabilityError, match=f"ZeRO-0 in fp16.*{re.escape(avoided)}"):
-        export(fastest)
+        export(former)
 
-    default = solved("V100-32G")
-    assert export(default)[0]["fp16"]
-    assert default.instance.data["search"]["sharding"] == ["optimizer", "gradients", "parameters"]
-    assert solved("V100-32G", "search.sharded_optimizer=true").plan.sharding == "optimizer"
-    assert solved("A100-40G").instance.data["search"].get("sharding") is None
+    assert export(solved("V100-32G"))[0]["fp16"]
+    assert solved("V100-32G", "search.sharding=optimizer").plan.sharding == "optimizer"
     assert export(solved("A100-40G", "search.sharding=none"))[0]["bf16"]
 
 

@@ -60,5 +60,9 @@ def _deepspeed_rules(layout: Layout) -> Iterator[Rule]:
         text = f"in DeepSpeed, {option} needs ZeRO-1 or higher"
         yield Rule(is_used and layout.zero_stage == 0, "search.sharding", text)
 
+    # It divides the gradients by a scale that it never applied.
+    text = "at ZeRO-0, DeepSpeed 0.20.3 does not scale the loss, and so does not learn in fp16"
+    yield Rule(bool(recipe.loss_scaling) and layout.zero_stage == 0, "search.sharding", text)
+
     text = f"ZeRO-3 cannot shard `{recipe.frozen_precision}` weights"
     yield Rule(layout.zero_stage == 3 and recipe.is_quantised, "search.sharding", text)

@@ -35,6 +35,7 @@ from planner.loading import load_instance
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError
 from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.input.machines import needs_fp16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
@@ -120,7 +121,7 @@ def evaluate_file(
         configuration=configuration,
         job=placed.job,
         plan=placed.plan,
-        remarks=placed.remarks,
+        remarks=(*_on_old_gpus(configuration, default_instance), *placed.remarks),
         predicted=predicted,
         corrected=corrected,
         editable_instance=editable_instance,
@@ -129,6 +130,19 @@ def evaluate_file(
         logged_seconds=logged_seconds,
         has_all_overrides=shared_overrides == asked.changes,
     )
+
+
+def _on_old_gpus(configuration: Configuration, instance: HeterogeneousTraining) -> list[Remark]:
+    """Return a remark if the file is written for bf16, which one of the GPUs lacks."""
+    old_names = [pool.gpu.name for pool in instance.clusters if needs_fp16([pool])]
+    if configuration.is_fp16 or not old_names:
+        return []
+
+    text = (
+        f"first switch the file to fp16 and turn FlashAttention off, since {old_names[0]} has "
+        "neither bf16 nor FlashAttention 2"
+    )
+    return [Remark(kind="assumed", text=text, is_premise=True)]
 
 
 def _applies_to_file(path: str) -> bool:

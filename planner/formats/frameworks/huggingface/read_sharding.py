@@ -41,6 +41,8 @@ def deepspeed_fields(settings: Settings) -> dict[str, Any]:
     }
     if settings.is_on("wide_gradients"):
         fields["gradient_bytes"] = 4
+    if settings.precision == "fp16":
+        fields["loss_scaling"] = True
     return fields
 
 
