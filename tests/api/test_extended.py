@@ -414,10 +414,10 @@ def _memory(formulation, best):
 
 def _separate(formulation, best):
     copies = formulation.variables["copies"]
-    formulation.add(copies[at, 0, gpu] + copies[at, 1, gpu] <= 1 for at, gpu in np.ndindex(24, 8))
+    formulation.add(copies[at, 0, gpu] + copies[at, 1, gpu] <= 1 for at, gpu in np.ndindex(48, 8))
 
     def holds(result):
-        placed = result.plan.experts.reshape(24, 8, -1)
+        placed = result.plan.experts.reshape(48, 8, -1)
         shares_gpu = ((placed == 0).any(axis=2) & (placed == 1).any(axis=2)).any()
         return not shares_gpu and result.value <= 1.05 * best.value
 

@@ -36,8 +36,10 @@ def really_exported(result, problem, folder):
     for kind in formats():
         if not (kind.writes and kind.serves(problem)):
             continue
+        # vLLM reads only the archive; the JSON list can be written for any model.
+        suffix = ".npz" if kind.name == "vllm" else "".join(kind.suffixes[:1])
         try:
-            pl.export(result, kind.name, folder / f"out{''.join(kind.suffixes[:1])}")
+            pl.export(result, kind.name, folder / f"out{suffix}")
         except MissingOptionError:
             pass
         except pl.CapabilityError:
