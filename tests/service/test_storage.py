@@ -204,7 +204,7 @@ def test_a_study_waits_for_its_store_and_repairs_it(tmp_path, monkeypatch):
         study = client.start("studies", study=1, instance=CHAIN, axes={FIRST: [1, 2]})
         eventually(lambda: client.get("/v1/health").json()["error"])
         file.parent.mkdir()
-        assert client.ended(study)["headline"].startswith("Makespan: 4 periods")
+        assert client.ended(study)["headline"].startswith("Makespan rises from 4 periods")
         assert client.get("/v1/health").json()["error"] is None
         table = client.get(f"{study}/table").json()
         wipe_root(file, "sqlite_autoindex_results_1")
