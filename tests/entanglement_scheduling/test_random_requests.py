@@ -71,6 +71,14 @@ def test_a_simulation_confirms_the_prediction_and_the_gain(links, size, budget, 
     assert granted[0] > 1.05 * granted[1]
 
 
+@pytest.mark.exhaustive
+def test_two_callers_get_more_grants_than_predicted_as_the_guide_says():
+    links, size = [("a", "b", 5)], (1, 1)
+    predicted = pl.solve(requests(links, {"size": size}, qubit_budget=2)).value
+    granted = simulate(links, {"a": 1, "b": 1}, size, hours=6)
+    assert round(1 - predicted / granted, 2) == 0.18
+
+
 @repeated("seed", range(100, 124), quick=[2], in_ci=3)
 def test_the_search_is_within_a_hundredth_of_brute_force(seed):
     rng = random.Random(seed)
