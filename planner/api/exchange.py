@@ -20,6 +20,7 @@ from planner.results.messages import warnings_of
 from planner.results.performance import ADVISED, advised_exports
 from planner.results.records import InstanceRecord
 from planner.results.result import Result
+from planner.results.version import VERSION
 
 if TYPE_CHECKING:
     from planner.formats import Format
@@ -155,6 +156,16 @@ def export(
 
     instance = reload_instance(loaded, data_dir)
     loaded._instance = loaded._instance or instance  # The result caches its instance.
+
+    # An export carries out the stored plan, including what a later release has corrected.
+    release = loaded.provenance.planner
+    if release != VERSION:
+        log.warning(
+            "warning: planner %s made this result, so its export may lack the corrections of %s. "
+            "Solve again before you deploy it; see docs/guides/upgrading.md.",
+            release,
+            VERSION,
+        )
 
     # Early releases neither showed nor stored warnings. For their results, `warnings_of` evaluates
     # the plan again, so that the user sees the warnings before deploying it.

@@ -57,6 +57,17 @@ def test_no_member_of_an_object_that_is_handed_out_is_gone(path: Path) -> None:
     assert not gone
 
 
+def test_an_export_warns_until_an_old_result_is_solved_again(tmp_path: Path, caplog) -> None:
+    """0.6.0 planned bf16 for a T4, for example, and an export follows the stored plan."""
+    (old,) = HERE.glob("0.6.0/flow_splitting/*.json")
+    pl.export(old, "plan-csv", tmp_path / "old.csv")
+    assert "planner 0.6.0 made this result" in caplog.text
+
+    caplog.clear()
+    pl.export(pl.solve(old), "plan-csv", tmp_path / "new.csv")
+    assert "made this result" not in caplog.text
+
+
 @pytest.mark.parametrize(
     ("fields", "factor"),
     [
