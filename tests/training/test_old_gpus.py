@@ -80,8 +80,10 @@ def test_torchtitan_is_refused_and_megatron_exported(tmp_path):
 
 def test_a_sharding_does_not_advise_a_training_plan_for_torchtitan():
     job = {"sequence": 2048, "global_batch": 192, "framework": "torchtitan"}
-    text = text_of(pl.solve(sharding("V100-32G", "llama-2-7b", 6, **job)))
+    slow_network = {"cluster.pools[0].nics[0].profile": "TCP-10"}  # On it, a pipeline is faster.
+    text = text_of(pl.solve(sharding("V100-32G", "llama-2-7b", 6, **job), overrides=slow_network))
     assert "job.framework=torchtitan" not in text
+    assert "--set problem=heterogeneous_training --set job.framework=megatron" in text
 
 
 @pytest.mark.parametrize(
