@@ -72,6 +72,16 @@ def drop(page, name, content):
     page.evaluate(DROP, [[name, list(content.encode() if isinstance(content, str) else content)]])
 
 
+def drop_and_hold_the_check(page, config):
+    """Drop a config.json, and return the request that checks it, which waits for `continue_`."""
+    held = []
+    page.route("**/v1/forms/*", lambda route: held.append(route), times=1)
+    drop(page, "config.json", json.dumps(config))
+    # Playwright runs the handler of a route only during another of its calls.
+    eventually(lambda: page.title() and held)
+    return held[0]
+
+
 def saved(page, selector, folder):
     with page.expect_download() as download:
         page.click(selector)
@@ -300,12 +310,13 @@ def test_a_comparison_of_files_shows_no_derived_field_and_a_user_is_text(page, c
 
 @pytest.mark.exhaustive
 def test_dropping_a_config_json_leads_to_a_downloadable_megatron_script(page, tmp_path):
-    drop(page, "config.json", json.dumps(CONFIG))
+    check = drop_and_hold_the_check(page, CONFIG)
     assert page.get_by_label("Model", exact=True).input_value() == "llama.json"
     fill(page, {"GPU type": "A100-80G", "GPU count": "4", "Second GPU type": "None"})
     page.get_by_label("Global batch").fill("32")
     page.get_by_label("Sequence length").fill("1024")
-    click(page, "Solve")
+    click(page, "Solve")  # The check of the file is still pending.
+    check.continue_()
     file = saved(page, "text=Download the Megatron launch file", tmp_path)
     script = file.read_text()
     assert (file.name, script.splitlines()[0]) == ("llama.megatron.sh", "#!/bin/sh")
@@ -315,6 +326,23 @@ def test_dropping_a_config_json_leads_to_a_downloadable_megatron_script(page, tm
     assert "1 node of 4 A100-80G" in see(page, ".look")
     page.click("text=Start page")
     assert headline in see(page, ".recent a")
+
+
+@pytest.mark.exhaustive
+def test_the_form_shows_the_notes_and_errors_of_the_latest_model_file(page, tab):
+    earlier_check = drop_and_hold_the_check(page, CONFIG | {"hidden_size": "x"})
+    drop(page, "config.json", json.dumps(CONFIG | {"quantization_config": {"quant_method": "fp8"}}))
+    assert "quantization_config" in see(page, "form .warning")
+    earlier_check.continue_()
+    fill(page, {"GPU count": "4"})
+    assert page.locator(".trouble").count() == 0
+
+    drop(page, "config.json", json.dumps(CONFIG | {"model_type": "novel"}))
+    assert "novel is not known" in see(page, "form .trouble")
+    assert "422" in tab.messages.pop()
+    assert page.locator("form .warning").count() == 0
+    fill(page, {"GPU count": "8"})
+    page.wait_for_selector(".trouble", state="detached")
 
 
 @pytest.mark.slow

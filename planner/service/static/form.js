@@ -30,32 +30,41 @@ export function Form({ problem, job, request }) {
   const key = `ask/${problem}`;
   const fields = useOnce("forms").data?.[problem] ?? {};
   const [form, setForm] = useState(job ? { values: request.form, files: request.files } : (recall(key) ?? { values: {}, files: {} }));
-  const [notes, setNotes] = useState([]);
-  const { run, error, isBusy, clear } = useAction();
+  const [fileCheck, setFileCheck] = useState({});
+  const { run, error: actionError, isBusy, clear } = useAction();
+  const error = actionError ?? fileCheck.error;
   const shown = visible(fields, form.values);
   const labels = Object.keys(shown);
   const typed = (text) => rangeOf(text) ?? valuesOf(text);
   const read = (label) => (Object.keys(fields[label].choices).length ? shown[label] : typed(shown[label].join(", ")));
   const values = Object.fromEntries(labels.map((label) => [label, read(label)]));
-  function pose() {
+  async function pose(signal) {
     for (const path of labels) {
       const finding = ambiguityOf(shown[path].join(", "));
       if (finding) throw { findings: [{ ...finding, path }] };
     }
-    return api(`forms/${problem}`, { body: { values, files: form.files } });
+    return api(`forms/${problem}`, { body: { values, files: form.files }, signal });
   }
   const faulty = error?.findings?.[0]?.path;
   useWindow("model", () => setForm(recall(key)));
   useEffect(() => document.querySelector("[aria-invalid=true]")?.focus(), [error]);
-  // A file is read at once, so that its errors and notes show before anything is solved.
+  // A file is checked at once, so that its errors and notes show before anything is solved.
+  // The check is not an action, because `run` would ignore a click on Solve until it ends.
   useEffect(() => {
-    setNotes([]);
-    if (!job && shown.Model?.[0] in form.files) run(async () => setNotes((await pose()).notes));
+    setFileCheck({});
+    if (job || !(shown.Model?.[0] in form.files)) return;
+    const ending = new AbortController();
+    pose(ending.signal).then(
+      ({ notes }) => setFileCheck({ notes }),
+      (error) => ending.signal.aborted || setFileCheck({ error }),
+    );
+    return () => ending.abort();
   }, [form.files, shown.Model?.[0]]);
 
   function change(values) {
     setForm({ ...form, values });
     if (!job) remember(key, { ...form, values });
+    setFileCheck(({ notes }) => ({ notes }));
     clear();
   }
   function send(event) {
@@ -73,7 +82,7 @@ export function Form({ problem, job, request }) {
       <summary>More: ${folded.slice(0, 3).join(", ").toLowerCase()} …</summary>
       <div class="options">${folded.map(field)}</div>
     </details>`}
-    ${notes.map((note) => html`<p class="warning">${words(note)}</p>`)}
+    ${fileCheck.notes?.map((note) => html`<p class="warning">${words(note)}</p>`)}
     <${Trouble} error=${!labels.includes(faulty) && error} />
     <div class="buttons">
       <button class="primary" aria-busy=${!!isBusy}>${isStudy ? "Compare all cases" : job ? "Solve again" : "Solve"}</button>
