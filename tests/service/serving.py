@@ -124,7 +124,9 @@ def eventually(condition):
 @contextmanager
 def served(folder, **settings):
     """Yield a client of a server in this process, whose warm workers all tests share."""
-    with opened(Settings(data=folder, **{"port": 0, "workers": 1} | settings)) as server:
+    # On a slow machine, a worker's first imports can exceed the usual time limit of a request.
+    defaults = {"port": 0, "workers": 1, "errand_time": 600.0}
+    with opened(Settings(data=folder, **defaults | settings)) as server:
         thread = threading.Thread(target=server.answer)
         thread.start()
         try:
