@@ -164,6 +164,15 @@ def test_invalid_descriptions_give_their_error_code(question, changes, code):
     assert code in {finding.code for finding in pl.check(question, overrides=changes)}
 
 
+def test_a_file_without_any_field_of_a_model_is_refused_as_a_whole(question):
+    Path("generation_config.json").write_text('{"do_sample": true, "temperature": 0.7}')
+    (finding,) = pl.check(question, overrides={"model.file": "generation_config.json"})
+    assert (finding.code, finding.file) == ("description-kind", "generation_config.json")
+
+    Path("own.yaml").write_text("{Layers: 2, Hidden: 64, Heads: 4, Vocabulary: 100}")
+    assert pl.check(question, overrides={"model.file": "own.yaml"}) == ()
+
+
 def test_cluster_excludes_the_problems_own_clusters(question):
     own = "clusters: [{name: a, nodes: 1, gpu: H100}]\njob:"
     edit(question, "job:", own)

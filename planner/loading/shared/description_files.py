@@ -27,6 +27,7 @@ from planner.loading.shared.fabrics import (
 )
 from planner.loading.shared.sources import input_error, overridden
 from planner.loading.validation.records import log, validate_record
+from planner.loading.validation.spelling import respelled
 from planner.loading.validation.versions import description_kind
 from planner.loading.words import quote
 from planner.models.base.field_errors import field_error
@@ -104,10 +105,20 @@ def _validate_fields(document: Document, record: type[Description]) -> tuple[Doc
         reason = f"describes a {other_kind}" if description_kind(data) else "is not a description"
         fix = f"Name a file with `kind: {kind}`."
         raise document.error("description-kind", (), f"the file {reason}", fix)
+    elif kind == "transformer" and not _has_model_field(document):
+        # Such as the `generation_config.json` that lies beside a model's `config.json`.
+        message = "the file is neither a Hugging Face `config.json` nor a model description"
+        fix = "Use the model's `config.json`, or add `kind: transformer` to a file of your own."
+        raise document.error("description-kind", (), message, fix)
 
     if "kind" not in document.data:
         document = document.changed({"kind": kind, **document.data})
     return validate_record(with_fabrics_respelled(document, ()), record)
+
+
+def _has_model_field(document: Document) -> bool:
+    """Return whether any key is a field of a model description, in any accepted spelling."""
+    return any(key in Transformer.model_fields for key in respelled(document, Transformer).data)
 
 
 def _from_hf_config(config: Document) -> Document:
