@@ -82,6 +82,13 @@ def drop_and_hold_the_check(page, config):
     return held[0]
 
 
+def pick_model(page, name, config):
+    with page.expect_file_chooser() as chooser:
+        click(page, "Use a Hugging Face config.json")
+    content = json.dumps(config).encode()
+    chooser.value.set_files({"name": name, "mimeType": "application/json", "buffer": content})
+
+
 def saved(page, selector, folder):
     with page.expect_download() as download:
         page.click(selector)
@@ -343,6 +350,42 @@ def test_the_form_shows_the_notes_and_errors_of_the_latest_model_file(page, tab)
     assert page.locator("form .warning").count() == 0
     fill(page, {"GPU count": "8"})
     page.wait_for_selector(".trouble", state="detached")
+
+
+@pytest.mark.exhaustive
+def test_a_model_file_picked_beside_a_result_changes_only_the_model(page, tab, tmp_path):
+    page.click("text=LLM training on")
+    pick_model(page, "generation_config.json", {"do_sample": True})
+    assert "nor a model description" in see(page, "#Model-hint .trouble")
+    assert "422" in tab.messages.pop()
+
+    pick_model(page, "config.json", CONFIG)
+    fill(page, {"GPU count": "2", "Second GPU type": "None", "Global batch size": "32"})
+    click(page, "Solve")
+    see(page, ".change .ask")
+    deeper = CONFIG | {"num_hidden_layers": 6, "quantization_config": {"quant_method": "fp8"}}
+    pick_model(page, "config.json", deeper)
+    assert "quantization_config" in see(page, ".change .warning")
+    click(page, "Solve again")
+    assert see(page, ".edits:has(tr)") == "Model" + "llama.json" + "llama-2.json"
+
+    script = saved(page, "text=Download the Megatron launch file", tmp_path).read_text()
+    assert "--num-layers 6 " in script
+    assert "--global-batch-size 32 " in script
+    assert not any(url.endswith("/recognise") for url in tab.requests)
+
+
+@pytest.mark.exhaustive
+def test_a_model_file_dropped_on_another_form_opens_the_training_form(page):
+    page.click(".core button:has-text('Gossip')")
+    see(page, "form.ask")
+    held = []
+    page.route("**/v1/recognise", lambda route: held.append(route))
+    drop(page, "config.json", json.dumps(CONFIG))
+    see(page, "text=Reading the file")
+    eventually(lambda: page.title() and held)
+    held[0].continue_()
+    assert page.get_by_label("Model", exact=True).input_value() == "llama.json"
 
 
 @pytest.mark.slow

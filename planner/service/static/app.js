@@ -9,7 +9,7 @@ import { draftOf, go, newDraft, readFiles } from "./drafts.js";
 import { Form } from "./form.js";
 import { Import, openFiles } from "./import.js";
 import { Look } from "./look.js";
-import { announce, Trouble, useAction, useWindow } from "./parts.js";
+import { announce, Trouble, useAction, useWindow, Waiting } from "./parts.js";
 import { Solve } from "./solve.js";
 import { Study } from "./study.js";
 
@@ -68,13 +68,13 @@ function press(event) {
 /** Takes files from anywhere. The text that is open has the first claim on them. */
 function Drop() {
   const [isOver, setOver] = useState(false);
-  const { run, error, clear } = useAction();
+  const { run, error, isBusy, clear } = useAction();
   const hasFiles = (event) => event.dataTransfer.types.includes("Files");
-  const take = ({ list, attach }) =>
+  const take = ({ list, attach, open = openFiles }) =>
     run(async () => {
       const { files, note } = await readFiles(list);
       const offer = new CustomEvent("files", { detail: { files, attach }, cancelable: true });
-      if (list.length && dispatchEvent(offer)) await openFiles(files);
+      if (list.length && dispatchEvent(offer)) await open(files);
       if (note) throw note;
     });
   useWindow("picked", (event) => take(event.detail));
@@ -95,7 +95,9 @@ function Drop() {
     scrollTo(0, 0);
     take({ list: [...event.dataTransfer.files] });
   });
-  return html`<${Trouble} error=${error} />${isOver && html`<div class="drop">Drop a training script, a config.json, an instance or a file to import</div>`}`;
+  return html`<${Trouble} error=${error} />
+    ${isBusy && html`<${Waiting}>Reading the file<//>`}
+    ${isOver && html`<div class="drop">Drop a training script, a config.json, an instance or a file to import</div>`}`;
 }
 
 function JobSheet({ path, against, problems }) {

@@ -6,14 +6,23 @@ import { FilePicker, Trouble, useAction, useWindow, words } from "./parts.js";
 import { ambiguityOf, rangeOf, valuesOf } from "./values.js";
 
 const TRAINING = "ask/heterogeneous_training";
+const BLANK = { values: {}, files: {} };
 
-/** Show the training form with a Hugging Face config.json as its model. */
+/** Make a Hugging Face config.json the model of the open training form, or else go to that form. */
 export function trainFile(file, text) {
   const named = (key) => new RegExp(`"${key}"\\s*:\\s*"(?:[^"]*/)?(\\w[\\w.-]{1,99})"`).exec(text)?.[1];
   const name = /^config\.json$/i.test(file) ? `${named("_name_or_path") ?? named("model_type") ?? "model"}.json` : file;
-  remember(TRAINING, { values: { ...recall(TRAINING)?.values, Model: [name] }, files: { [name]: text } });
-  dispatchEvent(new Event("model"));
+  const offer = new CustomEvent("model", { detail: { name, text }, cancelable: true });
+  if (!dispatchEvent(offer)) return;
+  remember(TRAINING, withModelFile(recall(TRAINING) ?? BLANK, offer.detail));
   go(TRAINING);
+}
+
+function withModelFile({ values, files }, { name, text }) {
+  // Two models of one family get the same name, which would hide the change in a comparison.
+  const isTaken = name in files && files[name] !== text;
+  const label = isTaken ? name.replace(/(\.\w+)?$/, "-2$1") : name;
+  return { values: { ...values, Model: [label] }, files: { [label]: text } };
 }
 
 /** Return the values of the fields that apply to at least one case. */
@@ -29,7 +38,7 @@ export function visible(fields, values) {
 export function Form({ problem, job, request }) {
   const key = `ask/${problem}`;
   const fields = useOnce("forms").data?.[problem] ?? {};
-  const [form, setForm] = useState(job ? { values: request.form, files: request.files } : (recall(key) ?? { values: {}, files: {} }));
+  const [form, setForm] = useState(job ? { values: request.form, files: request.files } : (recall(key) ?? BLANK));
   const [fileCheck, setFileCheck] = useState({});
   const { run, error: actionError, isBusy, clear } = useAction();
   const error = actionError ?? fileCheck.error;
@@ -46,13 +55,20 @@ export function Form({ problem, job, request }) {
     return api(`forms/${problem}`, { body: { values, files: form.files }, signal });
   }
   const faulty = error?.findings?.[0]?.path;
-  useWindow("model", () => setForm(recall(key)));
+  useWindow("model", (event) => {
+    if (key !== TRAINING) return;
+    event.preventDefault();
+    const { values, files } = withModelFile(form, event.detail);
+    change(values, files);
+    document.getElementById("Model")?.focus();
+  });
   useEffect(() => document.querySelector("[aria-invalid=true]")?.focus(), [error]);
   // A file is checked at once, so that its errors and notes show before anything is solved.
   // The check is not an action, because `run` would ignore a click on Solve until it ends.
   useEffect(() => {
     setFileCheck({});
-    if (job || !(shown.Model?.[0] in form.files)) return;
+    const isNewFile = shown.Model?.[0] in form.files && form.files !== request?.files;
+    if (!isNewFile) return;
     const ending = new AbortController();
     pose(ending.signal).then(
       ({ notes }) => setFileCheck({ notes }),
@@ -61,9 +77,9 @@ export function Form({ problem, job, request }) {
     return () => ending.abort();
   }, [form.files, shown.Model?.[0]]);
 
-  function change(values) {
-    setForm({ ...form, values });
-    if (!job) remember(key, { ...form, values });
+  function change(values, files = form.files) {
+    setForm({ values, files });
+    if (!job) remember(key, { values, files });
     setFileCheck(({ notes }) => ({ notes }));
     clear();
   }
@@ -110,7 +126,7 @@ function Field({ label, field, texts, read, files, error, onChange }) {
       autocomplete="off" autocapitalize="off" spellcheck=${false} onInput=${(event) => onChange([event.target.value])} />`}
     <div id="${id}-hint">
       <small>${!choices.length && read.length > 1 ? `${read.length} values: ${read.join(" | ")}` : field.hint}</small>
-      ${field.takes_file && html`<${FilePicker}>Use a Hugging Face config.json<//>`}
+      ${field.takes_file && html`<${FilePicker} open=${(picked) => trainFile(...Object.entries(picked)[0])}>Use a Hugging Face config.json<//>`}
       <${Trouble} error=${error} />
     </div>
   </div>`;

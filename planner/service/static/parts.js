@@ -76,14 +76,15 @@ export function Status({ job, warnings = [] }) {
   return html`<span class="badge ${name} ${warnings.length ? "warned" : ""}">${name === "unknown" ? "no plan" : name.replace("_", " ")}</span>`;
 }
 
-export function FilePicker({ children, plain, attach = false }) {
+/** With `open(files)`, it takes one file of a known kind, and the server need not recognise it. */
+export function FilePicker({ children, plain, attach = false, open }) {
   const input = useRef();
   function picked({ target }) {
-    dispatchEvent(new CustomEvent("picked", { detail: { list: [...target.files], attach } }));
+    dispatchEvent(new CustomEvent("picked", { detail: { list: [...target.files], attach, open } }));
     target.value = "";
   }
   return html`<button type="button" class=${plain ? "" : "quiet"} onClick=${() => input.current.click()}>${children}</button>
-    <input ref=${input} type="file" multiple hidden onChange=${picked} />`;
+    <input ref=${input} type="file" multiple=${!open} hidden onChange=${picked} />`;
 }
 
 const breakable = (path) => path.split(/(?=\.[a-z])/).map((part) => html`${part}<wbr />`);
