@@ -343,6 +343,7 @@ def test_the_form_shows_the_notes_and_errors_of_the_latest_model_file(page, tab)
     earlier_check.continue_()
     fill(page, {"GPU count": "4"})
     assert page.locator(".trouble").count() == 0
+    assert page.locator("form .warning").count() == 1
 
     drop(page, "config.json", json.dumps(CONFIG | {"model_type": "novel"}))
     assert "novel is not known" in see(page, "form .trouble")
@@ -355,14 +356,17 @@ def test_the_form_shows_the_notes_and_errors_of_the_latest_model_file(page, tab)
 @pytest.mark.exhaustive
 def test_a_model_file_picked_beside_a_result_changes_only_the_model(page, tab, tmp_path):
     page.click("text=LLM training on")
-    pick_model(page, "generation_config.json", {"do_sample": True})
-    assert "nor a model description" in see(page, "#Model-hint .trouble")
-    assert "422" in tab.messages.pop()
-
-    pick_model(page, "config.json", CONFIG)
+    for _ in range(2):  # The same file keeps its name.
+        with page.expect_response("**/v1/forms/*"):
+            pick_model(page, "config.json", CONFIG)
+        page.reload()
+        assert page.get_by_label("Model", exact=True).input_value() == "llama.json"
     fill(page, {"GPU count": "2", "Second GPU type": "None", "Global batch size": "32"})
     click(page, "Solve")
     see(page, ".change .ask")
+    pick_model(page, "generation_config.json", {"do_sample": True})
+    assert "nor a model description" in see(page, "#Model-hint .trouble")
+    assert "422" in tab.messages.pop()
     deeper = CONFIG | {"num_hidden_layers": 6, "quantization_config": {"quant_method": "fp8"}}
     pick_model(page, "config.json", deeper)
     assert "quantization_config" in see(page, ".change .warning")

@@ -58,7 +58,8 @@ export function Form({ problem, job, request }) {
   useWindow("model", (event) => {
     if (key !== TRAINING) return;
     event.preventDefault();
-    const { values, files } = withModelFile(form, event.detail);
+    const earlier = { values: form.values, files: { ...form.files, ...request?.files } };
+    const { values, files } = withModelFile(earlier, event.detail);
     change(values, files);
     document.getElementById("Model")?.focus();
   });
