@@ -51,6 +51,8 @@ class Interconnect:
     nic_bandwidth: float | None
     """Of one GPU to other nodes, while the rest of its node is idle; `None` for a single node."""
     notes: list[str]
+    protocol: str | None = None
+    """Of the slowest network between the nodes; `None` if they use no NICs."""
 
     @property
     def gpus_per_node(self) -> int:
@@ -173,9 +175,9 @@ def interconnect(cluster: Cluster) -> Interconnect:
             "to use its NICs, so predicted times may be too long."
         )
 
-    node_rate = min(network.achieved for network in networks)
+    slowest = min(networks, key=lambda network: network.achieved)
     # A GPU sends through one NIC, or through its share of them where it has several.
     nic_rate = min(
         network.achieved / min(network.nic.count, first.gpus_per_node) for network in networks
     )
-    return Interconnect(pools, gpu_rate, node_rate, nic_rate, notes)
+    return Interconnect(pools, gpu_rate, slowest.achieved, nic_rate, notes, slowest.nic.protocol)

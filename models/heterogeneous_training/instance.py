@@ -1,6 +1,6 @@
 """The instance of training on heterogeneous clusters, with its derived defaults.
 
-Two settings can be left to the planner, which then solves *variants* of the instance:
+Three settings can be left to the planner, which then solves *variants* of the instance:
 
 - FlashAttention, where some GPUs are *old* (such as the V100) and cannot run it. One variant uses
   it and leaves the old GPUs idle; the other uses all GPUs without it. The field `attention_by_gpu`
@@ -8,6 +8,8 @@ Two settings can be left to the planner, which then solves *variants* of the ins
 - The expert load of a mixture of experts: the multiple of the mean load for which a GPU keeps
   memory. The values of `EXPERT_LOADS` are tried in order until a plan fits, and
   `chosen_expert_load` says which one an instance has.
+- The expert groups under DeepEP. Those that the stock library cannot run are tried last, with
+  `deepep_groups` off.
 
 The private methods without a caller here are hooks, which the loader and the solvers call.
 """
@@ -171,11 +173,24 @@ class HeterogeneousTraining(Fields):
             return self
         return self._with_training(job, chosen_expert_load=load)
 
+    def _with_any_expert_groups(self) -> Self:
+        """Return the variant whose expert groups DeepEP does not limit, which may be itself."""
+        job = self.training
+        if job is None or not job.deepep_groups:
+            return self
+        return self._with_training(job, deepep_groups=False)
+
     def _attempts(self) -> list[Self]:
         """Return the variants to solve one after another, until one has a plan."""
-        if self.training is None or not self.training.chooses_expert_load:
-            return [self]
-        return [self._with_expert_load(load) for load in EXPERT_LOADS]
+        attempts = [self]
+        if self.training is None:
+            return attempts
+
+        if self.training.chooses_expert_load:
+            attempts = [self._with_expert_load(load) for load in EXPERT_LOADS]
+        if self.training.deepep_groups:
+            attempts += [attempt._with_any_expert_groups() for attempt in attempts]
+        return attempts
 
     @property
     def _shares_bounds_with_variants(self) -> bool:
@@ -191,6 +206,8 @@ class HeterogeneousTraining(Fields):
         """Return the variant that a stored result was solved as."""
         job = stored.get("training", {})
         variant = self._with_flash_attention(job.get("flash_attention", True))
+        if job.get("deepep_groups") is False:
+            variant = variant._with_any_expert_groups()
         return variant._with_expert_load(job.get("chosen_expert_load", _EVEN_LOAD))
 
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
@@ -207,6 +224,11 @@ class HeterogeneousTraining(Fields):
         had_higher_load = even is not variant
         if had_higher_load:
             yield even
+
+        # Nor are the limits of DeepEP, since the plan may come from a run with a port of it.
+        unlimited = even._with_any_expert_groups()
+        if unlimited is not even:
+            yield unlimited
 
     def _named_figures(self) -> dict[str, Any]:
         """Return the clusters and the model, with values in place of names from the catalogue.

@@ -208,8 +208,11 @@ class Training(RunLength, Recipe):
     uneven_domains: Correction = None
     """Whether a group that NVLink domains cut unevenly waits for the NICs of its smallest piece."""
     stock_deepep: Correction = None
-    """Whether DeepEP needs each expert group inside one node on GPUs before Hopper, for which it
-    has no kernels between nodes."""
+    """False for a port of DeepEP, which is assumed to run everywhere. True keeps each expert group
+    inside one node on GPUs before Hopper."""
+    deepep_groups: Correction = None
+    """Whether plans with DeepEP have only expert groups that the stock library runs. If no such
+    plan fits, `solve` turns it off, and the plan has no launch file."""
 
     attention_by_gpu: bool | None = None
     """For a mix of GPUs of which some cannot run FlashAttention (V100, T4): whether `solve` tries

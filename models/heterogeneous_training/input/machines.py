@@ -17,6 +17,7 @@ from pydantic import Field
 from planner.models.base.quantities import AnySize, Compute, Duration, LinkRate, Rate, Size
 from planner.models.base.record import Name, Record, Text
 from planner.models.descriptions.cluster import NodeMtbf, Price
+from planner.models.descriptions.deepep import ExpertGroup, unmet_deepep_requirement
 from planner.models.descriptions.fabric import Switch
 from planner.models.descriptions.hardware import (
     Amount,
@@ -145,6 +146,30 @@ class Cluster(NamedRecord):
     def constants(self, framework: Framework | None) -> Calibration:
         """Return all constants of cost model 2: `calibration`, completed by the shipped ones."""
         return completed(self.calibration, self.gpu, framework or "megatron")
+
+
+def deepep_requirement(cluster: Cluster, ranks: int, framework: Framework) -> str | None:
+    """Return what stock DeepEP lacks for expert groups of `ranks` GPUs, or `None` if they run."""
+    if ranks == 1:  # No tokens are exchanged.
+        return None
+
+    fastest_nic = max(cluster.nics, key=lambda nic: nic.node_bandwidth, default=None)
+    group = ExpertGroup(
+        ranks=ranks,
+        gpu_name=cluster.gpu.name,
+        link=cluster.gpu.link,
+        gpus_per_node=cluster.gpus_per_node,
+        gpus_per_domain=cluster.gpus_per_domain,
+        pool_gpus=cluster.gpus,
+        protocol=fastest_nic.protocol if fastest_nic else None,
+    )
+    is_torchtitan = framework == "torchtitan"
+    return unmet_deepep_requirement(group, "torchtitan" if is_torchtitan else "megatron")
+
+
+def runs_deepep(clusters: Iterable[Cluster], framework: Framework) -> bool:
+    """Return whether stock DeepEP runs in every cluster, at least between two GPUs."""
+    return not any(deepep_requirement(each, 2, framework) for each in clusters if each.nodes)
 
 
 def needs_fp16(clusters: Iterable[Cluster]) -> bool:

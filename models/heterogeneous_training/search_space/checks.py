@@ -53,7 +53,7 @@ def misplaced(view: View, layout: Layout, place: Place) -> str | None:
         if not view.prices.can_run(cluster, layout):
             return f"groups of {block} GPUs do not fit evenly into the nodes of {name}"
         if not view.prices.can_dispatch(cluster, layout):
-            return f"DeepEP needs Hopper or newer GPUs for expert groups across the nodes of {name}"
+            return f"DeepEP has no kernels for expert groups of {layout.expert_gpus} GPUs in {name}"
 
         gpus = replicas * place.tensor
         if first_gpu % block != 0 or gpus % block != 0:

@@ -216,6 +216,23 @@ class Launch:
                 what = f"a layout that conflicts with `{rule.field}` ({rule.text})"
                 yield Obstacle(what, (f"training.framework={framework}",))
 
+        yield from self._deepep_obstacles(framework, layout)
+
+    def _deepep_obstacles(self, framework: "Framework", layout: "Layout") -> Iterator[Obstacle]:
+        """Yield the first pool in which stock DeepEP cannot run the expert groups."""
+        from planner.models.heterogeneous_training.input.machines import deepep_requirement
+
+        training = self.view.training
+        if training.dispatcher != "deepep" or training.stock_deepep is False:
+            return
+
+        for index in self.used_clusters:
+            pool = self.view.clusters[index]
+            if requirement := deepep_requirement(pool, int(layout.expert_gpus), framework):
+                what = f"DeepEP in pool {pool.name} (it needs {requirement})"
+                yield Obstacle(what, ("training.dispatcher=alltoall",))
+                return
+
     def byte_obstacles(self, gradient_bytes: tuple[int, ...] = (2, 4)) -> Iterator[Obstacle]:
         """Yield an obstacle unless the bytes per parameter are those of mixed precision.
 

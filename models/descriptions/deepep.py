@@ -1,0 +1,65 @@
+"""Where the stock build of the all-to-all library DeepEP runs.
+
+The rules are those of deepseek-ai/DeepEP at dd758ca (`README.md`, `csrc/legacy/buffer.hpp` and
+`deep_ep/buffers/legacy.py`), and depend on the program that calls it:
+
+- Megatron-LM 0.21 uses the throughput kernels of version 1, which also run inside an A100 node.
+- SGLang 1.0.1 adds the decoding kernels, and lets NVLink span the nodes of a rack.
+- TorchTitan 0.4 uses version 2, which has no fixed sizes of nodes and groups.
+"""
+
+from typing import Literal, NamedTuple
+
+from planner.models.descriptions.shipped import lacks_bf16, precedes_hopper
+from planner.models.descriptions.vendors import is_amd
+
+Caller = Literal["megatron", "sglang", "torchtitan"]
+
+DEEPEP_RANKS = (2, 4, 8, 16, 24, 32, 48, 64, 96, 128, 144, 160)
+"""The group sizes for which version 1 has kernel configurations."""
+
+_NVLINK_PEERS = 8
+"""Version 1 assumes that this many consecutive ranks share NVLink."""
+
+
+class ExpertGroup(NamedTuple):
+    """The GPUs of one all-to-all, and the nodes that hold them."""
+
+    ranks: int
+    gpu_name: str
+    link: str
+    gpus_per_node: int
+    gpus_per_domain: int
+    """GPUs of an NVLink domain, which may span nodes."""
+    pool_gpus: int
+    """GPUs of the pool, which such groups fill one after another."""
+    protocol: str | None
+    """Of the network between the nodes."""
+
+
+def unmet_deepep_requirement(group: ExpertGroup, caller: Caller) -> str | None:
+    """Return what DeepEP needs and the group lacks, as a noun phrase, or `None` if it runs."""
+    if is_amd(group.gpu_name) or group.link == "pcie":
+        return "NVIDIA GPUs with NVLink"
+    is_before_hopper = precedes_hopper(group.gpu_name)
+    if is_before_hopper and caller != "megatron":
+        return "Hopper or newer GPUs"
+    if lacks_bf16(group.gpu_name):
+        return "Ampere or newer GPUs"
+
+    is_version_1 = caller != "torchtitan"
+    if is_version_1 and group.ranks > 1 and group.ranks not in DEEPEP_RANKS:
+        sizes = ", ".join(map(str, DEEPEP_RANKS[:-1]))
+        return f"a group of {sizes} or {DEEPEP_RANKS[-1]} GPUs"
+
+    nvlink_gpus = group.gpus_per_node if caller == "megatron" else group.gpus_per_domain
+    if group.pool_gpus <= nvlink_gpus or nvlink_gpus % group.ranks == 0:
+        return None
+
+    if is_before_hopper:
+        return "Hopper or newer GPUs for a group across nodes"
+    if group.protocol not in ("ib", "roce"):
+        return "InfiniBand or RoCE for a group across nodes"
+    if is_version_1 and nvlink_gpus % _NVLINK_PEERS != 0:
+        return f"{_NVLINK_PEERS} GPUs per node for a group across nodes"
+    return None
