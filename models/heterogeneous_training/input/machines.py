@@ -153,7 +153,7 @@ def deepep_requirement(cluster: Cluster, ranks: int, framework: Framework) -> st
     if ranks == 1:  # No tokens are exchanged.
         return None
 
-    fastest_nic = max(cluster.nics, key=lambda nic: nic.node_bandwidth, default=None)
+    fastest_nic = max(cluster.nics, key=lambda nic: nic.count * nic.bandwidth, default=None)
     group = ExpertGroup(
         ranks=ranks,
         gpu_name=cluster.gpu.name,
