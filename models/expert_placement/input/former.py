@@ -20,4 +20,6 @@ def with_corrections(given: Given) -> Given:
     is_hierarchical = given.runtime_model == "hierarchical" and given.topology.nodes > 1
     if is_hierarchical and given.workload.tokens_per_pass:
         given = switched_on(given, "workload", "timed_by_node")
+    if given.prefill_share:
+        given = switched_on(given, "workload", "prefill_by_node")
     return given

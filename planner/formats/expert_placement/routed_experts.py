@@ -1,6 +1,7 @@
 """Responses of vLLM and SGLang with `--enable-return-routed-experts`.
 
-Both give [tokens, decoder layers, k] in base64: vLLM as an `.npy` file, SGLang as raw int32.
+Both give [tokens, decoder layers, k] in base64: vLLM as an `.npy` file, SGLang as raw int32. SGLang
+does so only for requests with `return_routed_experts: true`.
 """
 
 # A file holds any number of JSON responses, with the key at any depth:
@@ -54,7 +55,10 @@ FORMAT = Format(
     },
 )
 
-_EXPECTED = "responses of a server that runs with --enable-return-routed-experts"
+_EXPECTED = (
+    "responses of a server that runs with --enable-return-routed-experts (each request to SGLang "
+    "also needs `return_routed_experts: true`)"
+)
 _NPY_IN_BASE64 = base64.b64encode(np.lib.format.MAGIC_PREFIX).decode()
 _RAW_ID = np.dtype("<i4")
 _BETWEEN = re.compile(r"(?:\s+|data:|\[DONE\])*")

@@ -2,7 +2,8 @@
 
 `stat` has logical counts of all ranks. `per_pass` and `per_token` have a file for each rank, whose
 ids are slots; they are mapped back to experts through the dump's final placement. The `stat` dumps
-of a folder are successive windows, in the natural order of their names; equal ones count once.
+of a folder are successive windows, in the natural order of their names; equal ones count once. So do
+equal records of one pass, because without an all-to-all backend every rank records all tokens.
 
 `phase=decode` includes the verification passes of speculative decoding. Passes that mix both phases
 (chunked prefill) count only for `all`; a note says how many were left out.
@@ -69,6 +70,7 @@ _KNOWN_KEYS = (
     "rank",
     "records",
     "forward_mode",
+    "input_ids",
     "topk_ids_of_layer",
     "global_physical_count",
 )
@@ -122,6 +124,8 @@ class _Recording:
         """The loads [layers, experts] of each pass in `per_pass` dumps, summed over the ranks."""
         self.pass_traces: dict[int, list[NDArray[Any]]] = defaultdict(list)
         """The experts [tokens, layers, k] of each pass in `per_token` dumps, one array per rank."""
+        self.record_hashes: set[int] = set()
+        self.has_repeated_records = False
 
     def add(self, dump: Any) -> None:
         """Add the content of one file."""
@@ -173,6 +177,9 @@ class _Recording:
         if slots.ndim != 3 or len(slots) != len(placement) or slots.max() >= slot_count:
             raise ValueError(f"the ids of pass {pass_id} do not fit the map of the dump")
 
+        if (slots >= 0).any() and not self._register(pass_id, record, slots):
+            return
+
         # Look up the expert [layers, tokens, k] in each slot. Negative ids (padding) give -1.
         layer = np.arange(len(placement))[:, None, None]
         experts = np.where(slots < 0, -1, placement[layer, np.maximum(slots, 0)])
@@ -183,9 +190,23 @@ class _Recording:
         if slot_loads.shape != placement.shape:
             raise ValueError(f"the counts of pass {pass_id} do not fit the map of the dump")
 
+        if slot_loads.any() and not self._register(pass_id, record, slot_loads):
+            return
+
         # Add up the slots of each expert: [layers, slots] becomes [layers, experts].
         loads = sum_by_expert(placement, int(placement.max()) + 1, slot_loads).astype(np.int64)
         self.pass_loads[pass_id] = self.pass_loads.get(pass_id, 0) + loads
+
+    def _register(self, pass_id: int, record: Any, routing: NDArray[Any]) -> bool:
+        """Remember a record, and return whether it is the first of its pass with these tokens."""
+        # With attention DP but no all-to-all, ranks with different inputs record the same routing.
+        input_ids = np.asarray(record.get("input_ids", ()))
+        record_hash = hash((pass_id, input_ids.tobytes(), routing.astype(float).tobytes()))
+        if record_hash in self.record_hashes:
+            self.has_repeated_records = True
+            return False
+        self.record_hashes.add(record_hash)
+        return True
 
     def skipped_passes_note(self) -> str:
         """Return a sentence on the passes that belong to neither phase; empty if there is none."""
@@ -249,6 +270,8 @@ def _instance(source: Path, options: Options, recording: _Recording) -> Instance
     kind, array = recording.workload()
     if recording.placement is not None:
         note("Valid only if no expert moved during the recording.", is_warning=False)
+    if recording.has_repeated_records:
+        note("Ranks with equal records of a pass, as without an all-to-all backend, count once.")
     if skipped_passes_note:
         note(skipped_passes_note)
     # With `nearest`, a rank prefers an expert's replica on its own GPU, and then on its node.

@@ -4,6 +4,9 @@ Under a load balancer TensorRT-LLM counts slots, not experts, and the files do n
 the balancer's file as `placement`: slots are mapped back to their experts, and replicas are added
 up. Without it the counts are assumed to be of experts. A recording under online rebalancing
 (`layer_updates_per_iter` above 0) cannot be mapped back and is refused.
+
+The ranks' counts are added up. Without attention DP every rank counts all tokens, so files with
+equal counts count once.
 """
 
 # A safetensors file has 8 bytes with the length of a JSON header, that header, and the numbers:
@@ -72,12 +75,8 @@ def signature(sample: Sample) -> Match:
 
 
 def read(source: Path, options: Options) -> InstanceData:
-    """Return the instance with the counts of all ranks added up; raises `InputError`."""
-    counts: dict[tuple[int, int], NDArray[Any]] = {}  # By iteration and layer.
-    for path in sources(source, "*.safetensors"):
-        with reading(path, _EXPECTED):
-            for key, tokens in _tensors(read_bytes(path)):
-                counts[key] = counts.get(key, 0) + tokens
+    """Return the instance of a recording; raises `InputError`."""
+    counts = _summed_counts(sources(source, "*.safetensors"))
 
     with reading(source, _EXPECTED):
         if len({len(tokens) for tokens in counts.values()}) != 1:
@@ -104,6 +103,28 @@ def read(source: Path, options: Options) -> InstanceData:
         data["model"]["layers"] = layer_count
         data.comments["model"] = "The last layer is assumed to be the multi-token prediction layer."
     return data
+
+
+def _summed_counts(paths: list[Path]) -> dict[tuple[int, int], NDArray[Any]]:
+    """Return the counts by iteration and layer, summed over the ranks that differ."""
+    counts: dict[tuple[int, int], NDArray[Any]] = {}
+    rank_hashes: set[int] = set()
+    for path in paths:
+        with reading(path, _EXPECTED):
+            tensors = list(_tensors(read_bytes(path)))
+
+            # Whole files are compared, because single layers of a small batch can agree by chance.
+            rank_hash = hash(frozenset((key, tokens.tobytes()) for key, tokens in tensors))
+            if rank_hash in rank_hashes:
+                continue
+            rank_hashes.add(rank_hash)
+
+            for key, tokens in tensors:
+                counts[key] = counts.get(key, 0) + tokens
+
+    if len(rank_hashes) < len(paths):
+        note("Ranks with equal counts, as without attention DP, count once.")
+    return counts
 
 
 def _per_expert(counts: NDArray[Any], layers: IntArray, options: Options) -> NDArray[Any]:

@@ -29,7 +29,7 @@ from planner.models.expert_placement.reporting.engine_advice import plug_in_advi
 
 MODELS = (
     f"{VLLM} loads a placement only for DeepSeek-V4.1 on AMD gfx950 GPUs, with "
-    "`--moe-backend aiter_mega_moe --all2all-backend mori`"
+    "`VLLM_ROCM_USE_AITER=1` and `--moe-backend aiter_mega_moe --all2all-backend mori`"
 )
 FORMAT = Format(
     name="vllm",
