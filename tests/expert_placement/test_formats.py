@@ -134,12 +134,15 @@ def test_routed_experts_are_imported_from_api_responses(tmp_path, key):
     assert view.profile.trace.tolist() == 2 * TRACE
 
 
-def test_statistics_of_ranks_add_up(tmp_path):
+@pytest.mark.parametrize(("further_tokens", "copies"), [(0, 1), (1, 2)])
+def test_statistics_of_ranks_add_up_unless_they_are_equal(tmp_path, caplog, further_tokens, copies):
     raw = (FILES / "trtllm_expert_statistic" / "rank0.safetensors").read_bytes()
-    for rank in range(2):
-        (tmp_path / f"rank{rank}.safetensors").write_bytes(raw)
+    last_count = np.frombuffer(raw[-8:], "<i8") + further_tokens
+    (tmp_path / "rank0.safetensors").write_bytes(raw)
+    (tmp_path / "rank1.safetensors").write_bytes(raw[:-8] + last_count.tobytes())
     view = imported("trtllm-statistics", tmp_path)
-    assert (view.profile.steps[0] / 2).tolist() == LOADS
+    assert (view.profile.steps[0] / copies).tolist() == LOADS
+    assert ("count once" in caplog.text) == (copies == 1)
     assert view.decoder_layers.tolist() == [1, 2]
 
 
@@ -162,11 +165,83 @@ def test_only_dumps_of_single_passes_state_their_size(tmp_path):
 
     counts = [[3] * 8] * 32
     of_rank = {"forward_pass_id": 1, "global_physical_count": counts}
-    assert pass_size({"records": [of_rank] * 2}, model="mixtral-8x7b") == 24
+    assert pass_size({"records": [of_rank]}, model="mixtral-8x7b") == 12
     assert pass_size({"records": [of_rank]}) is None
     assert pass_size({"logical_count": [counts]}, model="mixtral-8x7b") is None
     of_rank = {"forward_pass_id": 1, "topk_ids_of_layer": [[[1, 2], [3, 4], [-1, -1]]] * 32}
-    assert pass_size({"records": [of_rank] * 3}) == 6
+    assert pass_size({"records": [of_rank]}) == 2
+
+
+def counted(*slot_loads):
+    return {"global_physical_count": [[*slot_loads, *[0] * (9 - len(slot_loads))]] * 32}
+
+
+def traced(*slots, **fields):
+    return {"topk_ids_of_layer": [[slots]] * 32, **fields}
+
+
+@pytest.mark.parametrize(
+    ("ranks", "tokens", "is_noted"),
+    [
+        ([counted(3, 3)] * 3, 3, True),
+        ([counted(3, 3), counted(3, 2, 1)], 6, False),
+        ([counted(2), counted(0, 2)], 2, False),  # Each rank counts its own replica of expert 0.
+        ([counted(3, 3), counted(), counted()], 3, False),
+        ([traced(1, 2, input_ids=[5])] * 3, 1, True),
+        ([traced(1, 2), traced(1, 3)] * 2, 2, True),
+        ([traced(1, 2, input_ids=[5]), traced(1, 2, input_ids=[6])], 2, False),
+        ([traced(1, 2), traced(-1, -1), traced(-1, -1)], 1, False),
+    ],
+)
+def test_sglang_ranks_with_the_same_tokens_count_once(tmp_path, caplog, ranks, tokens, is_noted):
+    for rank, record in enumerate(ranks):
+        records = [record | {"forward_pass_id": number, "rank": rank} for number in (1, 2)]
+        dump = {"records": records, "last_physical_to_logical_map": [[0, *range(8)]] * 32}
+        (tmp_path / f"rank{rank}.json").write_text(json.dumps(dump))
+
+    view = imported("sglang-recorder", tmp_path, model="mixtral-8x7b", gpus=3)
+    assert view.fields.workload.tokens_per_pass == tokens
+    assert view.profile.loads[0].sum() == 2 * 2 * tokens  # Two passes, and two experts per token.
+    assert caplog.text.count("count once") == is_noted
+
+
+@pytest.mark.parametrize(
+    ("name", "layers", "experts", "trtllm_says", "needs_draft"),
+    [
+        ("deepseek-v3", 58, 256, "from layer 61 on", True),
+        ("deepseek-v3", 59, 256, None, None),  # The plan includes the prediction layer.
+        ("kimi-k2", 60, 384, None, False),
+        ("mixtral-8x7b", 32, 8, None, False),
+        ("glm-4.5-air", 45, 128, "not known to balance glm-4.5-air", True),
+        ("olmoe-1b-7b", 16, 64, "not known to balance olmoe-1b-7b", False),
+    ],
+)
+def test_exports_warn_only_for_the_models_concerned(
+    make, tmp_path, caplog, name, layers, experts, trtllm_says, needs_draft
+):
+    model = {"name": name, "layers": layers}
+    instance = make(2, {"loads": np.ones((layers, experts))}, model=model)
+    rows = np.tile(np.arange(experts), (layers, 1))
+    result = pl.evaluate(instance, {"kind": "placement", "experts": rows})
+
+    (path,) = pl.export(result, "trtllm", tmp_path / "map.yaml")
+    _, *warnings = (line[2:] for line in path.read_text().splitlines() if line.startswith("#"))
+    if trtllm_says:
+        [warning] = warnings
+        assert trtllm_says in warning
+        assert warning in caplog.text
+    else:
+        assert not warnings
+
+    if needs_draft is not None:
+        pl.export(result, "vllm-ascend", tmp_path / "map.json", options={"snapshot": True})
+        assert ("draft_enable_eplb: false" in caplog.text) == needs_draft
+
+
+def test_responses_without_experts_name_the_field_of_the_request(tmp_path):
+    (tmp_path / "a.json").write_text('{"meta_info": {"id": "a"}}')
+    with pytest.raises(pl.InputError, match=r"return_routed_experts:\s+true"):
+        pl.import_("routed-experts", tmp_path / "a.json")
 
 
 def test_torch_dumps_of_sglang_are_read_without_running_code(tmp_path):

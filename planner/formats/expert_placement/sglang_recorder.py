@@ -2,8 +2,8 @@
 
 `stat` has logical counts of all ranks. `per_pass` and `per_token` have a file for each rank, whose
 ids are slots; they are mapped back to experts through the dump's final placement. The `stat` dumps
-of a folder are successive windows, in the natural order of their names; equal ones count once. So do
-equal records of one pass, because without an all-to-all backend every rank records all tokens.
+of a folder are successive windows, in the natural order of their names; equal ones count once.
+So do equal records of one pass, because without an all-to-all every rank records all tokens.
 
 `phase=decode` includes the verification passes of speculative decoding. Passes that mix both phases
 (chunked prefill) count only for `all`; a note says how many were left out.

@@ -84,5 +84,10 @@ def _write_snapshot(result: Any, view: View, path: Path) -> list[Path]:
         view.gpus,
         redundant,
     )
+    if maps.omits_mtp_layers(view):
+        log.warning(
+            "The file has no `draft` placement. To speculate by MTP, set "
+            "`draft_enable_eplb: false` in `--speculative-config`."
+        )
     state_balance(view, result.plan, "In vLLM-Ascend 0.35.0rc1", "even")
     return written
