@@ -10,5 +10,5 @@ job: {parameter_bytes: 1}
 workload:
   tokens_per_pass: 65536
   loads: {file: deepseek_loads.npz}
-limits: {redundant_experts: 32}
+limits: {redundant_experts: 32, groups_on_nodes: true}  # a prefill then reaches fewer nodes
 objective: load

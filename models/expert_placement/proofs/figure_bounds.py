@@ -11,6 +11,7 @@ the same in all steps, so the mean of its peak loads is at least the peak of its
 import numpy as np
 
 from planner.models.expert_placement.costs.layer_time import (
+    chance_idle,
     chance_in_pass,
     exchange_time,
     is_timed_by_node,
@@ -48,10 +49,10 @@ def min_layer_time(view: View, routing: Routing) -> float:
     active = np.zeros(view.layers)
     reach: dict[int, float] = {}
     for layer in used_layers.tolist():
-        steps, step_of_pass = sampled_steps(routing.by_step(layer), routed_per_pass)
+        steps, step_of_pass = sampled_steps(view, routing.by_step(layer))
         chance = np.minimum(chance_in_pass(steps, routed_per_pass), 1)[:, None]
         tokens[layer] = (steps * chance)[step_of_pass].mean(axis=0)
-        active[layer] = (1 - (1 - chance) ** steps).sum(axis=1)[step_of_pass].mean()
+        active[layer] = (1 - chance_idle(steps, chance)).sum(axis=1)[step_of_pass].mean()
         if is_timed_by_node(view):
             reach[layer] = min_peak_reach(view, routing, steps)[step_of_pass].mean()
 

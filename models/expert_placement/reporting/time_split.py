@@ -13,6 +13,11 @@ from planner.models.expert_placement.view import View
 
 _LINK_RATES = ("gpu_bandwidth", "node_bandwidth")
 _COMPUTE_RATES = ("gpu_compute", "gpu_compute_8bit", "gpu_compute_4bit")
+_BANDWIDTH_NAMES = {
+    "topology.gpu_bandwidth": "bandwidth of the GPUs' links",
+    "topology.node_bandwidth": "bandwidth between nodes",
+    "topology.gpu_memory_bandwidth": "memory bandwidth",
+}
 
 
 def split_text(times: LayerTimes) -> str:
@@ -53,7 +58,7 @@ def _weight_reads(view: View, plan: Placement, times: LayerTimes) -> Reason | No
 
 def _doubling_text(times: LayerTimes, field: str, doubled_time: float) -> str:
     return (
-        f"A layer takes {split_text(times)}. With twice the `{field}`, it takes "
+        f"A layer takes {split_text(times)}. With twice the {_BANDWIDTH_NAMES[field]}, it takes "
         f"{readable(doubled_time, DURATION)} in all."
     )
 

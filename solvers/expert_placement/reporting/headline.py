@@ -123,7 +123,10 @@ def _with_time_in_sglang(view: View, plan: Placement, parts: Headline) -> Headli
     assert rule is not None
     test_view, placed, shares = scored_placement(view, plan)
     planned = score("layer_time", test_view, placed, shares)
-    actual = score("layer_time", test_view, placed, rule.shares(placed))
+
+    # The rule also keeps tokens off the network, which the shares alone do not show.
+    in_sglang = replace(test_view, fields=test_view.fields.model_copy(update={"split": "nearest"}))
+    actual = score("layer_time", in_sglang, placed, rule.shares(placed))
     if abs(actual - planned) <= LEVEL_TOLERANCE * planned:
         return parts
 

@@ -6,7 +6,9 @@ import numpy as np
 import pytest
 
 import planner as pl
-from planner.models.expert_placement.costs.layer_time import kernel_time
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+from planner.models.expert_placement.costs.layer_time import kernel_time, layer_times
 from planner.models.expert_placement.reporting.question import question
 from planner.results.comparison import comparison_table
 
@@ -127,9 +129,10 @@ def test_the_headline_gives_the_time_of_eplb():
     data = deepseek([np.arange(256) + 0.5], 65536)
     own, eplb = (pl.solve(data, method) for method in ("contiguous", "eplb"))
     rows = [row for row in comparison_table(own).rows if row[0] != "lower bound"]
-    assert own.headline == "Use EPLB instead of this plan: it is 91 % faster."
+    gain = 100 * (own.metrics["layer_time"] / eplb.metrics["layer_time"] - 1)
+    assert own.headline == f"Use EPLB instead of this plan: it is {gain:.0f} % faster."
     for row, result in zip(rows, (own, eplb), strict=True):
-        assert row[1] == f"{1e3 * result.metrics['layer_time']:.1f} ms"
+        assert row[1] == readable(result.metrics["layer_time"], DURATION)
         assert row[2] == f"{result.metrics['peak_to_average']:.2f}"
 
 
@@ -168,6 +171,8 @@ def test_the_nodes_of_one_nvlink_domain_are_timed_as_one_node(timed, runtime, ne
         (2, {}, True),
         (18, {}, True),
         (36, {}, None),
+        (2, {"workload.tokens_per_pass": None}, True),
+        (2, {"workload.tokens_per_pass": None, "schema_version": 1}, None),
         (2, {"topology.node_bandwidth": "200 GB/s"}, None),
         (2, {"topology.one_domain": False}, False),
     ],
@@ -175,3 +180,96 @@ def test_the_nodes_of_one_nvlink_domain_are_timed_as_one_node(timed, runtime, ne
 def test_the_trays_of_a_rack_are_one_domain(nodes, changes, is_one_domain):
     data = deepseek([[16] * 256], 512, 1) | {"cluster": {"base": "gb200_nvl72", "nodes": nodes}}
     assert pl.load(data, overrides=changes).topology.one_domain is is_one_domain
+
+
+def times_in_order(data, overrides=None):
+    view = pl.load(data, overrides=overrides or {}).view
+    return layer_times(view, view.profile, np.arange(256).reshape(1, view.gpus, -1), None)
+
+
+@pytest.mark.parametrize(
+    ("gpu", "nodes", "tokens", "dispatch_rate", "combine_rate"),
+    [
+        ("H100", 2, 8192, 90e9, 81e9),
+        ("H100", 4, 8192, 61e9, 61e9),
+        ("B200", 2, 8192, 90e9, 91e9),
+        ("H800", 2, 4096, 43e9, 43e9),
+        ("H800", 4, 4096, 58e9, 57e9),
+    ],
+)
+def test_a_prefill_exchange_matches_deepeps_rates(gpu, nodes, tokens, dispatch_rate, combine_rate):
+    """DeepEP dd758ca, README.md and docs/legacy.md. Its rates count a token's own node too."""
+    nodes_reached = nodes * (1 - math.comb(256 - 256 // nodes, 8) / math.comb(256, 8))
+    published = tokens * nodes_reached * 7168 * (1 / dispatch_rate + 2 / combine_rate)
+
+    nics = [{"fabric": "ib", "profile": "NDR", "count": 8}]
+    data = deepseek([[16] * 256], tokens * 8 * nodes)
+    data["cluster"] = {"pools": [{"name": "gpus", "nodes": nodes, "gpu": gpu, "nics": nics}]}
+    times = times_in_order(data, {"model.bytes_per_activation": 1.5})
+    assert times.exchange[0] == pytest.approx(published, rel=0.3)
+
+
+@pytest.mark.parametrize(
+    ("tokens", "topology", "sent"),
+    [
+        (256, {}, 256),
+        (260, {}, 256 + 3),
+        (1256, {}, 256 + 750),
+        (1256, {"runs_deepep": False}, 1256),
+        (1256, {"gpus": 3, "nodes": 3, "failed_gpus": [2]}, 256 + 750),
+    ],
+)
+def test_tokens_beyond_a_decoding_batch_cross_once_per_node(timed, tokens, topology, sent):
+    # A token has one remote expert on average, and three in four tokens have any.
+    network = {"nodes": 2, "node_bandwidth": "1 GB/s"} | topology
+    fields = {"topology": network, "model": {"experts_per_token": 2}}
+    assert timed([[tokens] * 4], 2 * tokens, **fields)[1] == pytest.approx(49 + 4 * sent)
+
+
+@pytest.mark.parametrize(("tokens", "busiest"), [(100, 100), (150, 100), (200, 100), (530, 300)])
+def test_a_pass_takes_its_missing_tokens_from_the_next_steps(timed, tokens, busiest):
+    experts, _ = timed([[[100, 0, 0, 0]], [[0, 0, 100, 0]]], tokens)
+    assert experts == pytest.approx(22 + math.hypot(10, busiest))
+
+
+def test_part_of_a_step_activates_only_part_of_its_experts(timed):
+    # Each step has a token for 10 other experts of the first GPU, so 11 tokens activate 11.
+    steps = np.eye(2, 4).repeat(10, axis=1)[:, None]
+    experts, _ = timed(steps, 11, list(range(40)))
+    assert experts == pytest.approx(22 + math.hypot(110, 11), rel=0.02)
+
+
+@pytest.mark.parametrize("border", [256 * 16, 16384, 24576, 40960])
+def test_a_larger_pass_takes_longer(border):
+    """The borders are the largest decoding batch, and 1, 1.5 and 2.5 synthetic steps."""
+    data = deepseek(None, None) | {"workload": {"synthetic": {"skew": 0.7, "drift": 0.5}}}
+    data["model"] = DEEPSEEK | {"layers": 1, "experts": 256}
+    smaller, larger = (
+        times_in_order(data, {"workload.tokens_per_pass": border + change}).mean
+        for change in (-8, 8)
+    )
+    assert smaller < larger < 1.01 * smaller
+
+
+def test_without_its_corrections_a_prefill_sends_a_copy_per_expert_of_whole_steps():
+    # Both steps are merged, which gives each GPU 49,152 tokens, half of them from the other node.
+    steps = 4096 * np.eye(2).repeat(128, axis=1)[:, None]
+    former = {"workload.prefill_by_node": False, "workload.exact_pass_size": False}
+    times = times_in_order(deepseek(steps, 98304), former | {"topology.node_bandwidth": "8 GB/s"})
+    assert times.exchange[0] == pytest.approx(49152 / 2 * 4 * 7168 / 1e9, rel=0.01)
+
+
+@pytest.mark.parametrize(
+    ("model", "peak"),
+    [
+        ("Kimi-K2-Thinking", 2250),
+        ({"name": "kimi-k2.5"}, 2250),
+        ({"base": "kimi-k2-thinking", "layers": 2}, 2250),
+        ({"base": "kimi-k2", "layers": 2}, 9000),
+    ],
+)
+def test_int4_weights_are_multiplied_in_16_bits(model, peak):
+    data = deepseek([[1] * 384] * (1 if "layers" in model else 60), 16384)
+    data |= {"model": model, "cluster": "dgx_b200:1", "job": {"parameter_bytes": 0.5}}
+    expected = 22e-6 + 1000 * 6 * 7168 * 2048 / (0.615e12 * peak)
+    assert kernel_time(pl.load(data).view, active=0, tokens=1000) == pytest.approx(expected)

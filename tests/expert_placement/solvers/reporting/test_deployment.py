@@ -61,13 +61,18 @@ def test_decoding_is_limited_by_weight_reads_and_not_by_balance(timed):
 
 
 @pytest.mark.parametrize(
-    ("runtime", "named"),
-    [("hierarchical", "workload"), ("dispatch_combine", "limits.groups_on_nodes")],
+    ("runtime", "runs_deepep", "named"),
+    [
+        ("hierarchical", False, "workload"),
+        ("dispatch_combine", True, "workload"),
+        ("dispatch_combine", False, "limits.groups_on_nodes"),
+    ],
 )
-def test_groups_that_save_network_time_are_no_bottleneck(make, runtime, named):
+def test_groups_that_save_network_time_are_no_bottleneck(make, runtime, runs_deepep, named):
     workload = {"loads": [SKEWED], "tokens_per_pass": 10000}
     fields = {"model": MODEL | {"groups": 2}, "limits": {"groups_on_nodes": True}}
-    instance = make({"gpus": 2, "nodes": 2} | RATES, workload, runtime_model=runtime, **fields)
+    topology = {"gpus": 2, "nodes": 2, "runs_deepep": runs_deepep} | RATES
+    instance = make(topology, workload, runtime_model=runtime, **fields)
     result = pl.evaluate(instance, {"kind": "placement", "experts": [[0, 1, 2, 3]]})
     assert pl.explain(result).reasons[-1].constraint == named
     assert "tokens travel in 16 bits" in dict(question(instance))["assumed"]
@@ -180,3 +185,22 @@ def test_the_nearest_replica_is_neither_advised_nor_exported_without_deepep(time
     assert "nearest" not in comparison_table(timed(row, loads, **fields)).note
     with pytest.raises(pl.CapabilityError, match=r"needs Hopper.*split=even"):
         pl.export(timed(row, loads, split="nearest", **fields), "sglang", tmp_path / "map.json")
+
+
+def test_a_bottleneck_of_a_cluster_names_a_field_of_the_cluster():
+    data = {"problem": "expert_placement", "model": MODEL, "cluster": "dgx_h100:1"}
+    data["workload"] = {"loads": [[1] * 64], "tokens_per_pass": 64}
+    explanation = pl.explain(pl.solve(data, "contiguous"))
+    assert "topology." not in str(explanation)
+
+    [reason] = explanation.reasons
+    doubled = pl.solve(data, "contiguous", overrides={reason.constraint: "6.7 TB/s"})
+    assert f"{readable(doubled.metrics['layer_time'], DURATION)} in all" in reason.message
+
+
+@pytest.mark.parametrize("one_domain", [False, True])
+def test_spread_groups_get_no_warning_within_an_nvlink_domain(make, one_domain):
+    topology = {"gpus": 2, "nodes": 2, "one_domain": one_domain}
+    instance = make(topology, {"loads": [SKEWED]}, model={"groups": 2, "experts_per_token": 2})
+    result = pl.evaluate(instance, {"kind": "placement", "experts": [[0, 3, 1, 2]]})
+    assert ("expert-groups-ignored" in [each.code for each in result.warnings]) != one_domain
