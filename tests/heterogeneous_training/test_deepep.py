@@ -1,46 +1,97 @@
-"""DeepEP has no kernels between the nodes of GPUs before Hopper."""
+"""Training uses DeepEP only for the expert groups that the stock library runs."""
 
 import pytest
 
 import planner as pl
-from planner.api.training.advice.speedups import DEEPEP, _with_features
+from planner.api.training.advice.speedups import DEEPEP, _features, _with_features
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
+PORT = {"training.stock_deepep": False}
+FOURS = {"cluster.pools[0].gpus_per_node": 4, "cluster.pools[0].nodes": 4}
+NARROW = {f"search.{name}": 1 for name in ("tensor", "pipeline", "context", "micro_batch")}
 
-def job(gpu, dispatcher, **overrides):
-    pool = {"name": "p", "gpu": gpu, "nodes": 2, "nics": [{"fabric": "ib", "profile": "HDR"}]}
+
+def job(gpu="H100", nic="NDR", dispatcher="deepep", **overrides):
+    nics = [{"fabric": "storage", "profile": "EDR"}, {"fabric": "net", "profile": nic, "count": 4}]
     data = {
         "problem": "heterogeneous_training",
-        "cluster": {"pools": [pool]},
+        "cluster": {"pools": [{"name": "p", "gpu": gpu, "nodes": 2, "nics": nics}]},
         "model": "qwen3-30b-a3b",
         "job": {"sequence": 1024, "global_batch": 16, "dispatcher": dispatcher},
     }
     return pl.load(data, overrides=overrides)
 
 
-def is_refused(instance, expert):
+def plan(expert):
     stage = {"hosts": [{"cluster": "p"}], "layers": 48, "recompute": "full"}
-    plan = PipelinePlan(stages=[stage], data=16, expert=expert, sharding="optimizer")
-    return any("DeepEP" in each.where for each in evaluate(instance, plan).violations)
+    return PipelinePlan(stages=[stage], data=16, expert=expert, sharding="optimizer")
+
+
+def is_refused(instance, expert):
+    return any("DeepEP" in each.where for each in evaluate(instance, plan(expert)).violations)
 
 
 @pytest.mark.parametrize(
-    ("gpu", "dispatcher", "expert", "expected"),
+    ("changes", "largest_group"),
     [
-        ("A100-80G", "deepep", 16, True),
-        ("A100-80G", "deepep", 8, False),
-        ("A100-80G", "alltoall", 16, False),
-        ("H100-80G", "deepep", 16, False),
+        ({}, 16),
+        ({"gpu": "A100-80G"}, 8),
+        ({"gpu": "A100-80G", "dispatcher": "alltoall"}, 16),
+        ({"gpu": "A100-80G"} | PORT, 16),
+        ({"nic": "EFA-400"}, 8),
+        ({"nic": "EFA-400"} | PORT, 16),
+        (FOURS, 4),
+        (FOURS | {"job.framework": "torchtitan"}, 16),
     ],
 )
-def test_expert_groups_stay_inside_a_node_of_older_gpus(gpu, dispatcher, expert, expected):
-    assert is_refused(job(gpu, dispatcher), expert) == expected
+def test_the_largest_expert_group(changes, largest_group):
+    instance = job(**changes)
+    assert max(size for size in (4, 8, 16) if not is_refused(instance, size)) == largest_group
+
+
+def test_the_former_rule_concerns_only_gpus_before_hopper():
+    former = {"training.stock_deepep": True, "training.deepep_groups": False}
+    assert is_refused(job("A100-80G", **former), 16)
+    assert not is_refused(job(nic="EFA-400", **former), 16)
 
 
 def test_the_search_for_advice_has_the_same_rule():
-    assert is_refused(_with_features(job("A100-80G", "alltoall"), [DEEPEP]), 16)
+    assert is_refused(_with_features(job(nic="EFA-400", dispatcher="alltoall"), [DEEPEP]), 16)
 
 
-def test_the_rule_can_be_switched_off():
-    assert not is_refused(job("A100-80G", "deepep", **{"training.stock_deepep": False}), 16)
+@pytest.mark.parametrize("gpu", ["MI300X", "RTX-PRO-6000"])
+def test_without_nvlink_only_users_of_a_port_are_advised_deepep(gpu):
+    assert DEEPEP not in _features(job(gpu, dispatcher="alltoall"))
+    assert DEEPEP in _features(job(gpu, dispatcher="alltoall", **PORT))
+
+
+def test_a_given_plan_is_priced_whatever_its_groups():
+    assert not pl.evaluate(job(nic="EFA-400"), plan(16)).violations
+
+
+@pytest.mark.exhaustive
+def test_the_search_keeps_the_groups_inside_a_node_on_efa(tmp_path):
+    result = pl.solve(job(nic="EFA-400", **NARROW))
+    assert result.plan.expert == 8
+    (script,) = pl.export(result, "megatron", tmp_path / "launch.sh")
+    assert "deepep" in script.read_text()
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("changes", "requirement"),
+    [({"nic": "EFA-400", "search.expert": 16}, "InfiniBand"), ({"gpu": "MI300X"}, "NVLink")],
+)
+def test_a_job_that_asks_for_more_is_solved_but_not_exported(changes, requirement, tmp_path):
+    instance = job(**NARROW, **changes)
+    result = pl.solve(instance)
+    assert result.plan.expert > 1
+    assert pl.verify(result).ok
+    assert not pl.evaluate(instance, result).violations
+    with pytest.raises(pl.CapabilityError, match=f"{requirement}.*dispatcher=alltoall"):
+        pl.export(result, "megatron", tmp_path / "launch.sh")
+
+    for remedy in ({"training.dispatcher": "alltoall"}, PORT):
+        solved = pl.solve(job(**NARROW, **changes, **remedy))
+        assert pl.export(solved, "megatron", tmp_path / "launch.sh")

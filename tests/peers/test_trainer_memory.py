@@ -50,10 +50,11 @@ def random_case(draw):
 
 
 def predicted(case):
+    gpu = case.get("gpu", "H100")
     instance = {
         "problem": "heterogeneous_training",
         "schema_version": 1,
-        "cluster": {"pools": [{"name": "a", "gpu": "H100", "nodes": 1, "gpus_per_node": 8}]},
+        "cluster": {"pools": [{"name": "a", "gpu": gpu, "nodes": 1, "gpus_per_node": 8}]},
         "model": {"kind": "transformer", **read_hf_config(case["config"])[0]},
         "job": case["job"],
     }
@@ -108,6 +109,30 @@ def test_peak_memory_of_random_shapes(run_worker, record_figures, tmp_path):
         ratios.append(metrics["peak_memory"] / measured["peak"])
         if case["job"]["adapter"]:
             assert metrics["trainable_parameters"] == measured["trained"]
+    record_figures(lowest_ratio=min(ratios), highest_ratio=max(ratios))
+    assert ratios == pytest.approx([1] * len(cases), abs=0.05)
+
+
+def test_peak_memory_of_packed_samples_in_sdpa(run_worker, record_figures, tmp_path):
+    """The CPU's fused kernel stands in for the memory-efficient one; both save only the mask."""
+    pytest.importorskip("transformers")
+    draw = random.Random(SEED + 1)
+    cases = []
+    for sequence, recompute in [(512, "none"), (2048, "none"), (512, "full"), (4096, "full")]:
+        case = random_case(draw) | {"gpus": 1, "micro_batch": 1, "sharding": "none"}
+        case["config"] |= {"num_hidden_layers": 4, "num_key_value_heads": 2, "vocab_size": 256}
+        case["job"] |= {"sequence": sequence, "global_batch": 1, "adapter": None}
+        case["job"] |= {"master_weights": True}
+        cases.append(case | {"gpu": "V100-32G", "recompute": recompute, "packed_samples": 4})
+    path = tmp_path / "cases.json"
+    path.write_text(json.dumps(cases))
+    run_worker("trainer_memory.py", path)
+
+    measured = json.loads(Path(f"{path}.measured").read_text())
+    ratios = [
+        predicted(case)["peak_memory"] / trace["peak"]
+        for case, trace in zip(cases, measured, strict=True)
+    ]
     record_figures(lowest_ratio=min(ratios), highest_ratio=max(ratios))
     assert ratios == pytest.approx([1] * len(cases), abs=0.05)
 

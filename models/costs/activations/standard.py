@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from planner.models.costs.activations.sdpa import uses_efficient_kernel
 from planner.models.costs.layout import Layout, Values, only_if
 from planner.models.costs.setting import Setting
 from planner.models.costs.state.weights import MASTER_BYTES
@@ -29,7 +30,7 @@ class Kept(NamedTuple):
     dropout_masks: Values
     queries_keys_values: Values
     scores: Values
-    """Attention scores; 0 with FlashAttention."""
+    """Attention scores; 0 with a fused kernel."""
     core_output: Values
     """The result of the attention core, softmax(Q K^T) V."""
     latents: Values
@@ -64,8 +65,9 @@ def standard_layer(setting: Setting, widths: Widths, input_bytes: int) -> Kept:
 
     # Bytes per inner element that the activation function reads; a gated one has two inputs.
     inner_bytes = ACTIVATION_BYTES * (2 if widths.is_gated else 1)
-    # A job without FlashAttention is assumed to be old enough to be trained with dropout too.
-    is_unfused = not layout.recipe.flash_attention
+    is_efficient = uses_efficient_kernel(layout.recipe, widths.model)
+    # A job with unfused attention is assumed to be old enough to be trained with dropout too.
+    is_unfused = not (layout.recipe.flash_attention or is_efficient)
 
     norm_elements = tokens * widths.hidden * widths.norms
     # A block gathers its input from the `sequence_split` GPUs that divide the tokens. TorchTitan

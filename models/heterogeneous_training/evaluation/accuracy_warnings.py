@@ -6,6 +6,7 @@
 from collections.abc import Iterator
 
 from planner.models.base.evaluation import PlanWarning
+from planner.models.costs.activations.sdpa import NEEDS_NEW_PYTORCH, needs_new_pytorch
 from planner.models.descriptions.shipped import SHIPPED, lacks_bf16, validation_notes
 from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
 from planner.models.heterogeneous_training.evaluation.accuracy import error_of_constants
@@ -133,6 +134,8 @@ def _fp16_advice(iteration: Iteration) -> str:
 
     if iteration.view.training.flash_attention:
         advice += ". It cannot run FlashAttention 2 either, on which time and memory rest"
+    elif needs_new_pytorch(iteration.view.training, iteration.view.transformer):
+        advice += f". {NEEDS_NEW_PYTORCH}"
     return advice
 
 

@@ -59,10 +59,12 @@ OTHER_VALUES = {
     "zero3_buckets": False,
     "wide_adapters": True,
     "fused_deltanet": False,
+    "efficient_attention": True,
 }
 
 EVERYWHERE = {
     "wide_adapters": "the export says that TRL casts them, which needs less memory",
+    "efficient_attention": "applies only without `flash_attention`",
     "fused_deltanet": "describes the installed packages",
     "family_activations": "changes the prices alone",
     "indexer_scores": "changes the prices alone",

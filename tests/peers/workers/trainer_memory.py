@@ -21,6 +21,8 @@ from torch.utils._pytree import tree_leaves
 from transformers import AutoConfig, AutoModelForCausalLM
 
 PRODUCTS = (torch.ops.aten.mm.default, torch.ops.aten.addmm.default)
+ATTENTION = torch.ops.aten._scaled_dot_product_flash_attention_for_cpu.default
+ATTENTION_BACKWARD = torch.ops.aten._scaled_dot_product_flash_attention_for_cpu_backward.default
 
 
 class LiveBytes(TorchDispatchMode):
@@ -38,6 +40,10 @@ class LiveBytes(TorchDispatchMode):
             result = args[-1].new_zeros(len(args[-2]), args[-1].shape[1])
         elif operation is torch.ops.aten.bmm.default:
             result = args[0].new_zeros(*args[0].shape[:2], args[1].shape[2])
+        elif operation is ATTENTION:  # The output, and the log-sum-exp of each query's scores.
+            result = torch.zeros_like(args[0]), torch.zeros(args[0].shape[:-1])
+        elif operation is ATTENTION_BACKWARD:  # The gradients of queries, keys and values.
+            result = tuple(map(torch.zeros_like, args[1:4]))
         else:
             result = operation(*args, **kwargs or {})
         for tensor in tree_leaves(result):
@@ -89,11 +95,15 @@ def measure(case):
         optimizer.step()  # It allocates the moments.
         optimizer.zero_grad()
         tokens = torch.zeros(case["micro_batch"], job["sequence"], dtype=torch.long)
+        inputs = {"input_ids": tokens, "labels": tokens, "use_cache": False}
+        if samples := case.get("packed_samples"):
+            positions = torch.arange(job["sequence"]) % (job["sequence"] // samples)
+            inputs["position_ids"] = positions.expand_as(tokens)
         gc.collect()
         live.peak = 0
         for _ in range(job["global_batch"] // (case["gpus"] * case["micro_batch"])):
             with torch.autocast("cpu", torch.bfloat16, enabled=is_mixed):
-                loss = model(input_ids=tokens, labels=tokens, use_cache=False).loss
+                loss = model(**inputs).loss
             loss.backward()
         optimizer.step()
     return {"peak": live.peak, "trained": sum(each.numel() for each in trained)}

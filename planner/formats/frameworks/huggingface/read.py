@@ -108,7 +108,7 @@ def _job_and_sharding(
     """Return the fields of `Job` and what is sharded, which depend on each other."""
     job: dict[str, Any] = {"framework": "transformers"}
     if settings.is_on("eager_attention"):  # Left unset, the field depends on the GPU.
-        job["flash_attention"] = False
+        job |= {"flash_attention": False, "efficient_attention": False}
     job["kernels"] = "fused" if settings.is_on("fused_kernels") else "eager"
     job["loss"] = _loss(settings)
     job |= data_fields(settings)

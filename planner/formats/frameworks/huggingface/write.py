@@ -21,7 +21,6 @@ from planner.formats.frameworks.huggingface.model import attention_kernel, check
 from planner.formats.frameworks.launch.ranks import Launch, save
 from planner.formats.frameworks.launch.script import assigned
 from planner.formats.frameworks.launch.transports import pool_variables
-from planner.formats.frameworks.megatron.model import has_sinks
 from planner.formats.frameworks.obstacles import Obstacle, other_bytes
 from planner.formats.options import Options
 from planner.loading.words import printable
@@ -158,12 +157,11 @@ class TrainerJob:
         if self.recipe.flash_attention:
             return attention_kernel(self.model)
 
-        # Without FlashAttention, the choice is eager attention, except in fp16. There PyTorch's
-        # SDPA also stores all scores, but in 32 bits, which do not overflow. However, SDPA supports
-        # neither attention sinks nor a soft cap on the scores.
-        settings = self.model.settings
-        needs_eager = has_sinks(self.model) or (settings and settings.attention_soft_cap)
-        return "sdpa" if self.precision == "fp16" and not needs_eager else "eager"
+        from planner.models.costs.activations.sdpa import supports_sdpa
+
+        # In fp16, eager attention can overflow, whereas every kernel of SDPA has 32-bit scores.
+        prefers_sdpa = self.recipe.efficient_attention or self.precision == "fp16"
+        return "sdpa" if prefers_sdpa and supports_sdpa(self.model) else "eager"
 
     def arguments(self) -> dict[str, Any]:
         """Return how the model is loaded and trained, by the names of TRL's arguments."""

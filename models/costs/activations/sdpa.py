@@ -1,0 +1,56 @@
+"""The memory of PyTorch's memory-efficient attention (SDPA), which `transformers` runs on old GPUs.
+
+The kernel stores no scores. For packed or padded samples, `transformers` 5.27 passes it a dense
+mask, and repeats grouped keys and values for every query head (`integrations/sdpa_attention.py`).
+"""
+
+from planner.models.costs.layout import Values
+from planner.models.costs.setting import Setting
+from planner.models.costs.tensors import ACTIVATION_BYTES
+from planner.models.costs.widths import Widths
+from planner.models.descriptions.job import Recipe
+from planner.models.descriptions.transformer import Transformer
+
+_HEAD_ALIGNMENT = 8
+"""In 16 bits, the kernel needs a head size that is a multiple of this."""
+
+NEEDS_NEW_PYTORCH = "The memory needs PyTorch 2.14, whose SDPA stores no scores of grouped heads"
+
+
+def supports_sdpa(model: Transformer) -> bool:
+    """Return whether a model has neither attention sinks nor a soft cap, which SDPA lacks."""
+    settings = model.settings
+    return settings is None or not (settings.attention_sinks or settings.attention_soft_cap)
+
+
+def uses_efficient_kernel(recipe: Recipe, model: Transformer) -> bool:
+    """Return whether a job's attention runs in the memory-efficient kernel."""
+    if not recipe.efficient_attention or recipe.flash_attention or not recipe.uses_trainer:
+        return False
+    return supports_sdpa(model) and model.effective_head_size % _HEAD_ALIGNMENT == 0
+
+
+def needs_new_pytorch(recipe: Recipe, model: Transformer) -> bool:
+    """Return whether PyTorch before 2.14 would store the scores of a batch without a mask."""
+    has_grouped_heads = model.effective_key_value_heads < model.heads
+    return has_grouped_heads and uses_efficient_kernel(recipe, model)
+
+
+def sdpa_bytes(setting: Setting, widths: Widths) -> Values:
+    """Return the bytes that a layer keeps beyond those of FlashAttention."""
+    attention = widths.attention
+    if attention is None or not uses_efficient_kernel(setting.layout.recipe, widths.model):
+        return 0.0
+
+    # Each layer converts the Boolean mask to an additive one of its own.
+    mask_row = setting.sequence
+    repeated_keys_and_values = attention.queries + attention.output - attention.keys_and_values
+    return ACTIVATION_BYTES * setting.group_tokens * (mask_row + repeated_keys_and_values)
+
+
+def shared_mask_bytes(setting: Setting, widths: Widths) -> Values:
+    """Return the bytes of the Boolean mask, which recomputation keeps as an input of all layers."""
+    layout = setting.layout
+    if layout.recompute != "full" or not uses_efficient_kernel(layout.recipe, widths.model):
+        return 0.0
+    return setting.group_tokens * setting.sequence

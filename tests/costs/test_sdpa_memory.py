@@ -1,0 +1,81 @@
+"""On V100 and T4, `transformers` stores a dense mask instead of the attention scores."""
+
+import pytest
+import yaml
+from launch_plans import pipeline
+
+import planner as pl
+
+TOKENS = 4096
+
+
+def instance(model="qwen3-4b", gpu="T4", problem="heterogeneous_training", **job):
+    pool = {"name": "a", "gpu": gpu, "nodes": 1, "gpus_per_node": 1}
+    job = {"sequence": TOKENS, "global_batch": 1, "framework": "transformers"} | job
+    return pl.load({"problem": problem, "cluster": {"pools": [pool]}, "model": model, "job": job})
+
+
+def evaluated(recompute="none", **changes):
+    loaded = instance(**changes)
+    return pl.evaluate(loaded, pipeline([loaded.model.layers], 1, recompute, data=1))
+
+
+@pytest.mark.parametrize(("recompute", "layers", "shared"), [("none", 36, 0), ("full", 1, 1)])
+def test_the_bytes_beyond_flash_attention(recompute, layers, shared):
+    job = {"adapter": {"rank": 8}, "sequence": 8 * TOKENS}
+    sdpa = evaluated(recompute, **job).metrics["peak_memory"]
+    flash = evaluated(recompute, **job, flash_attention=True).metrics["peak_memory"]
+
+    # Qwen3-4B repeats 8 key and value heads of 128 for its 32 query heads.
+    tokens = job["sequence"]
+    per_layer = 2 * tokens * (tokens + 2 * (32 - 8) * 128)
+    assert sdpa - flash == pytest.approx(layers * per_layer + shared * tokens**2)
+
+
+def test_the_time_stays_that_of_unfused_attention():
+    assert evaluated().objective == evaluated(efficient_attention=False).objective
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"model": "gemma-2-2b"},
+        {"model": "gpt-oss-20b"},
+        {"model": {"base": "qwen3-4b", "head_size": 100}},
+        {"framework": "megatron"},
+        {"gpu": "H100", "flash_attention": False},
+    ],
+    ids=["soft cap", "sinks", "unaligned heads", "Megatron-LM", "eager on a new GPU"],
+)
+def test_other_kernels_still_store_scores(changes):
+    with_scores = evaluated(**changes, efficient_attention=False).metrics["peak_memory"]
+    assert evaluated(**changes).metrics["peak_memory"] == with_scores
+
+
+@pytest.mark.parametrize(("model", "is_grouped"), [("qwen3-4b", True), ("llama-2-7b", False)])
+def test_only_grouped_heads_need_a_new_pytorch(model, is_grouped):
+    assert ("PyTorch 2.14" in str(evaluated(model=model).warnings)) == is_grouped
+
+
+def test_a_sharding_stores_no_scores_either():
+    def activations(**job):
+        loaded = instance(problem="hierarchical_sharding", framework=None, **job)
+        return loaded.training.batch.activations
+
+    masks_and_repeated_heads = 36 * 2 * TOKENS * (TOKENS + 2 * (32 - 8) * 128)
+    flash = activations(flash_attention=True)
+    assert activations() - flash == pytest.approx(masks_and_repeated_heads)
+    assert activations(efficient_attention=False) - flash > 36 * 32 * 2 * TOKENS**2
+
+
+@pytest.mark.exhaustive
+def test_qlora_on_long_sequences_fits_a_t4_unless_the_file_asks_for_eager_attention(tmp_path):
+    result = pl.train("qwen3-4b", "T4:1", batch=8, sequence=8192, qlora=16).result
+    (path,) = pl.export(result, "trl", tmp_path / "sft.yaml")
+    settings = yaml.safe_load(path.read_text())
+    assert settings["attn_implementation"] == "sdpa"
+    assert not pl.diagnose(path, "T4:1").current.violations
+
+    path.write_text(yaml.safe_dump(settings | {"attn_implementation": "eager"}))
+    violations = pl.diagnose(path, "T4:1").current.violations
+    assert {each.code for each in violations} == {"memory-over-limit"}
