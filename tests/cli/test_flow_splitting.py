@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+import planner as pl
+
 INSTANCES = Path(__file__).parents[2] / "instances" / "flow_splitting"
 
 
@@ -85,3 +87,30 @@ def test_check_repeats_a_demand_as_the_rate_that_it_is(planner, folder) -> None:
         "workload: {demands: {uniform: 10 Gbit/s}}"
     )
     assert "workload.demands.uniform  10 Gbit/s" in planner("check", "wan.yaml").stdout
+
+
+@pytest.mark.exhaustive
+def test_compare_gives_programs_every_method_and_prints_only_the_schemes(planner) -> None:
+    """Two flows of 1 GB have a spine of 100 Gbit/s each, and take 80 ms."""
+    fabric = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "hosts_per_leaf": 2}
+    flows = [{"from": f"host{i}", "to": f"host{i + 2}", "size": "1 GB"} for i in range(2)]
+    instance = {
+        "problem": "flow_splitting",
+        "topology": {**fabric, "link_rate": "100 Gbit/s", "nic_rate": "400 Gbit/s"},
+        "workload": {"splitting": "whole", "flows": flows},
+    }
+    Path("two.json").write_text(json.dumps(instance))
+
+    found = json.loads(planner("compare", "two.json", "--json").stdout)
+    for name in ("auto", "spraying", "rule", "routing", "exact", "lpt", "greedy_online"):
+        assert found["results"][name]["objective"]["value"] == pytest.approx(0.08)
+    assert {"ecmp", "lpt", "greedy_online"} <= found["baselines"].keys()
+    assert len(found["rows"]) == len(found["results"])
+    assert found["results"]["exact"]["provenance"]["options"]["time_limit"] == 10
+
+    comparison = pl.compare("two.json")
+    assert comparison.results.keys() == found["results"].keys()
+    for table in (str(comparison), planner("compare", "two.json").stdout):
+        assert "spraying" in table
+        assert "lpt" not in table
+    assert "lpt" in planner("compare", "two.json", "-m", "lpt").stdout
