@@ -43,16 +43,17 @@ def run_solve(
     body = SolveBody.model_validate_json(jobs.request(job.id))
     batch = errand(errand_budget, intake.batch_of, body, settings, job.id)
 
-    # Verify the incumbent of an earlier turn. It is the warm start only after a restart: after
+    # Verify the incumbent of an earlier turn. It can be a warm start only after a restart: after
     # preemption, that could lead to another plan than on an idle server.
-    warm_start, incumbent = jobs.starts(job.id)
+    requested_start, incumbent = jobs.starts(job.id)
+    task = replace(batch.tasks[0], requested_start=requested_start)
     best: Row | None = None
     if incumbent is not None:
         with suppress(PlannerError):  # Another version may have stored it.
             best = errand(errand_budget, solves.verify_incumbent, batch, incumbent)
             if is_resumed:
-                warm_start = best.document or warm_start
-    batch = replace(batch, tasks=(replace(batch.tasks[0], previous=warm_start),))
+                task = replace(task, previous=best.document)
+    batch = replace(batch, tasks=(task,))
 
     ticket.began = time.monotonic()  # Loading does not count against the job's time slice.
     with Recorder(jobs, batch, replace(errand_budget, workers=1), best) as listener:

@@ -61,6 +61,8 @@ class Task:
 
     previous: bytes | None = None
     """The result of an unfinished attempt, whose plan is kept unless a better one is found."""
+    requested_start: bytes | None = None
+    """The result that a client of the service named as `previous`, and may have deployed."""
     stored: bytes | None = None
     """The case's result in the store. One from another version of the planner is kept if it still
     passes verification."""

@@ -108,19 +108,33 @@ def _find_result(
         return _run_under_deadline(method, instance, asked, run, **more)
 
     options = {key: value for key, value in request.options.items() if key in method.options}
-    previous = _try_unpack(task.previous, base)  # An unfinished attempt, whose plan is kept.
-    # With several kinds of plan, `solve_loaded` prepares each kind and picks its method itself.
+    # A repair stays close to the deployed plan, so an unfinished attempt must not take its place.
+    previous = _try_unpack(task.requested_start, base)
+    is_repair = previous is not None and not _is_stopped_search(previous, instance)
+    if not is_repair:
+        previous = _try_unpack(task.previous, base) or previous
+
+    # For a repair, and for each of several kinds of plan, `solve_loaded` picks the method itself.
     result = solve_loaded(
         unprepared if other_kinds else instance,
         method_name,
         replace(request, options=options),
         previous=previous if previous and previous.has_plan else None,
         load=load_seconds,
-        picked=None if other_kinds else (method, note),
+        picked=None if other_kinds or is_repair else (method, note),
         runner=runner,
         may_continue=task.rescued is None,  # No further method runs after a rescued answer.
     )
     return result, "solved"
+
+
+def _is_stopped_search(result: Result, instance: Instance) -> bool:
+    """Return whether a result is of a search on this instance, not a repair, that was cut short."""
+    if result.stopped_by not in ("time", "interrupt"):
+        return False
+    methods = get(result.problem).solver.methods
+    was_repair = any(method.replans and method.name == result.method for method in methods)
+    return not was_repair and result.instance.sha256 == instance.sha256()
 
 
 def _run_under_deadline(
