@@ -609,3 +609,47 @@ def test_partial_routes_have_a_button_for_each_export(page, tmp_path):
     see(page, "text=Download the frr-policy example")
     settings = saved(page, "text=Download the nccl-env export", tmp_path)
     assert "NCCL_IB_QPS_PER_CONNECTION=16" in settings.read_text()
+
+
+def revisit(page):
+    """Reload, go to the start page, and come back."""
+    page.reload()
+    page.click("text=Start page")
+    see(page, ".core button")
+    page.go_back()
+
+
+@pytest.mark.exhaustive
+def test_unsolved_edits_survive_reload_and_back(page):
+    page.click(".core button:has-text('Gossip')")
+    fill(page, {"Algorithm": "D-SGD", "Network": "Ring"})
+    click(page, "Solve")
+    see(page, ".change .ask")
+    workers, value = (page.get_by_label(name, exact=True) for name in ("Workers", "New value"))
+    solved = workers.input_value()
+    workers.fill("6")
+    page.get_by_label("Find a field").fill("topology.latency")
+    page.keyboard.press("Enter")
+    value.fill("7 ms")
+    revisit(page)
+    assert (workers.input_value(), value.input_value()) == ("6", "7 ms")
+
+    click(page, "Discard unsolved edits")
+    assert workers.input_value() == solved
+
+    # Solved edits belong to the new job.
+    workers.fill("8")
+    click(page, "Solve again")
+    see(page, ".edits:has(tr)")
+    page.go_back()
+    assert (value.input_value(), workers.input_value()) == ("7 ms", solved)
+
+
+@pytest.mark.exhaustive
+def test_unsolved_edits_of_a_training_file_survive_reload_and_back(page, client):
+    question = {"model": "qwen3-1.7b", "gpus": "H100:1", "batch": 8, "sequence": 512}
+    job = client.start(instance=client.post("/v1/training", json=question).json()["instance"])
+    page.goto(f"{client.url.rstrip('/')}/#{job.removeprefix('/v1')}")
+    fill(page, {"Global batch size": "24"})
+    revisit(page)
+    assert page.get_by_label("Global batch size").input_value() == "24"

@@ -1,7 +1,7 @@
 // Change: find a field, give it another value or many, and solve again.
 import { html, useLayoutEffect, useMemo, useRef, useState } from "./vendor/htm-preact.js";
 import { api, limits, useCheck } from "./api.js";
-import { newDraft, submit } from "./drafts.js";
+import { newDraft, submit, useRemembered } from "./drafts.js";
 import { Form } from "./form.js";
 import { counted, duration, spaced, Trouble, useAction, words } from "./parts.js";
 import { Variant } from "./summary.js";
@@ -13,8 +13,9 @@ const shown = (field) => (field.value === "null" ? "" : field.value);
 
 export function Change({ job, problem, request, draft, view, summary, isEdited }) {
   const [query, setQuery] = useState("");
+  const [edited, setEdited] = useRemembered(`${job.id}/field`);
   const [field, setField] = useState(() =>
-    !request.form && view.fields.find((each) => each.path === split(draft.changes.at(-1) ?? "")[0]),
+    edited?.field ?? (!request.form && view.fields.find((each) => each.path === split(draft.changes.at(-1) ?? "")[0])),
   );
   const search = useRef();
   const given = summary.data?.arguments;
@@ -36,8 +37,12 @@ export function Change({ job, problem, request, draft, view, summary, isEdited }
   // A large instance has more fields than are listed.
   if (!found.length && /^\S+[.[]\S+$/.test(query))
     found.push({ path: query, value: "", meaning: "", choices: [] });
-  const pick = (each) => setField({ ...each, isPicked: true });
+  function pick(each) {
+    setEdited(null);
+    setField({ ...each, isPicked: true });
+  }
   function close() {
+    setEdited(null);
     setField(null);
     setQuery("");
     search.current.focus();
@@ -53,6 +58,7 @@ export function Change({ job, problem, request, draft, view, summary, isEdited }
     event.preventDefault();
   }
   function type(event) {
+    setEdited(null);
     setField(null);
     setQuery(event.target.value);
   }
@@ -61,7 +67,7 @@ export function Change({ job, problem, request, draft, view, summary, isEdited }
     ${isEdited && html`<p class="faint">Changes here start from the text as it was solved, without your edits above.</p>`}
     ${request.form ? html`<${Form} problem=${job.problem} job=${job} request=${request} />` : given && html`<${Variant} job=${job} given=${given} />`}
     <input ref=${search} type="search" aria-label="Find a field" placeholder="Find any field to change" value=${query} onInput=${type} />
-    ${field && html`<${Value} key=${field.path} field=${field} job=${job} draft=${draft} view=${view} close=${close} />`}
+    ${field && html`<${Value} key=${field.path} field=${field} job=${job} draft=${draft} view=${view} close=${close} edited=${edited} setEdited=${setEdited} />`}
     ${
       !field && (query || !(given || request.form)) &&
       html`<ul class="fields">
@@ -99,10 +105,9 @@ export function Changes({ job, request, draft }) {
     <${Trouble} error=${error} />`;
 }
 
-function Value({ field, job, draft, view, close }) {
-  const [isMany, setMany] = useState(!!field.isScenario);
-  const [one, setOne] = useState(shown(field));
-  const [many, setValues] = useState(() => suggested(field));
+function Value({ field, job, draft, view, close, edited, setEdited }) {
+  const { isMany = !!field.isScenario, one = shown(field), many = suggested(field) } = edited ?? {};
+  const change = (values) => setEdited({ ...edited, ...values, field });
   const input = useRef();
   const action = useAction();
   const changed = useMemo(() => {
@@ -123,12 +128,13 @@ function Value({ field, job, draft, view, close }) {
       const now = (isFresh && checked) || (await api("check", { body: changed }));
       if (!now.ok) throw now;
       await submit(changed, now.kind, job);
+      setEdited(null);
     });
   }
   const cases = isFresh && checked?.counts.cases;
   const each = job.stopped_by === "interrupt" ? (job.time_limit ?? 60) : (view.seconds ?? 0);
   const mode = (value, label) =>
-    html`<button type="button" aria-pressed=${isMany === value} onClick=${() => setMany(value)}>${label}</button>`;
+    html`<button type="button" aria-pressed=${isMany === value} onClick=${() => change({ isMany: value })}>${label}</button>`;
   return html`<form ref=${input} class="solves" onSubmit=${send} onInput=${action.clear}>
     <h3><code>${field.path}</code> <small>${field.entry}</small></h3>
     <p class="faint">${words(field.meaning)} ${shown(field) && html`Now <strong>${field.value}</strong>.`}</p>
@@ -137,9 +143,9 @@ function Value({ field, job, draft, view, close }) {
       html`<div class="modes">${mode(false, "One value")}${mode(true, "Try many values")}</div>
       <label>${isMany ? "Values" : "New value"}
         <input value=${isMany ? many : one} autocomplete="off" autocapitalize="off" spellcheck=${false}
-          onInput=${(event) => (isMany ? setValues : setOne)(event.target.value)} />
+          onInput=${(event) => change({ [isMany ? "many" : "one"]: event.target.value })} />
       </label>
-      ${!isMany && field.choices.map((choice) => html`<button type="button" class="chip" onClick=${() => setOne(choice)}>${choice}</button>`)}
+      ${!isMany && field.choices.map((choice) => html`<button type="button" class="chip" onClick=${() => change({ one: choice })}>${choice}</button>`)}
       ${isMany && html`<p class="faint">With commas, or as a range:<br /><code>1 to 9 step 2</code><br /><code>1 to 64 GB factor 2</code></p>`}
       ${isMany && /\d(,|\s+)\d/.test(many) && html`<p>Read as: ${valuesOf(many).join(" | ")}</p>`}`
     }

@@ -1,5 +1,6 @@
 // A draft is the body of a solve, whose `instance` may be the text of a study or a result too.
 // Each address has its own, so that reload and "back" bring the text back.
+import { useState } from "./vendor/htm-preact.js";
 import { api, limits, made, pathOf, save, tooLarge, unique } from "./api.js";
 
 const drafts = new Map();
@@ -28,6 +29,17 @@ export function remember(path, draft) {
 function forget(path) {
   drafts.delete(path);
   sessionStorage.removeItem(path);
+}
+
+/** State that survives reload and "back" under `key`. It is null at first, and null forgets it. */
+export function useRemembered(key) {
+  const [value, setValue] = useState(() => recall(key));
+  function set(next) {
+    if (next === null) forget(key);
+    else remember(key, next);
+    setValue(next);
+  }
+  return [value, set];
 }
 
 export function newDraft(instance = "", file_name = "instance", files = {}) {

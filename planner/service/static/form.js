@@ -1,7 +1,7 @@
 // The form of a core problem, as `forms.yaml` declares it. Several values in a field make a study.
 import { html, useEffect, useState } from "./vendor/htm-preact.js";
 import { api, useOnce } from "./api.js";
-import { draftOf, edit, go, recall, remember, start } from "./drafts.js";
+import { draftOf, edit, go, recall, remember, start, useRemembered } from "./drafts.js";
 import { FilePicker, Trouble, useAction, useWindow, words } from "./parts.js";
 import { ambiguityOf, rangeOf, valuesOf } from "./values.js";
 
@@ -34,11 +34,12 @@ export function visible(fields, values) {
   return found;
 }
 
-/** Beside a `job`, the form starts from that job's `request`; otherwise this tab remembers it. */
+/** Beside a `job`, the form starts from that job's `request`. This tab remembers unsolved edits. */
 export function Form({ problem, job, request }) {
   const key = `ask/${problem}`;
   const fields = useOnce("forms").data?.[problem] ?? {};
-  const [form, setForm] = useState(job ? { values: request.form, files: request.files } : (recall(key) ?? BLANK));
+  const [edited, setEdited] = useRemembered(job ? `${job.id}/form` : key);
+  const form = edited ?? (job ? { values: request.form, files: request.files } : BLANK);
   const [fileCheck, setFileCheck] = useState({});
   const { run, error: actionError, isBusy, clear } = useAction();
   const error = actionError ?? fileCheck.error;
@@ -79,14 +80,20 @@ export function Form({ problem, job, request }) {
   }, [form.files, shown.Model?.[0]]);
 
   function change(values, files = form.files) {
-    setForm({ values, files });
-    if (!job) remember(key, { values, files });
+    setEdited({ values, files });
     setFileCheck(({ notes }) => ({ notes }));
     clear();
   }
   function send(event) {
     event.preventDefault();
-    run(async () => start({ ...(await pose()).request, files: form.files }, job));
+    run(async () => {
+      await start({ ...(await pose()).request, files: form.files }, job);
+      if (job) setEdited(null);
+    });
+  }
+  function discard() {
+    setEdited(null);
+    clear();
   }
   const field = (label) => html`<${Field} key=${label} label=${label} field=${fields[label]} texts=${shown[label]} read=${values[label]}
     files=${form.files} error=${label === faulty && error} onChange=${(texts) => change({ ...form.values, [label]: texts })} />`;
@@ -105,6 +112,7 @@ export function Form({ problem, job, request }) {
       <button class="primary" aria-busy=${!!isBusy}>${isStudy ? "Compare all cases" : job ? "Solve again" : "Solve"}</button>
       <button type="button" class="quiet" onClick=${() => run(async () => edit(draftOf((await pose()).request)))}>Edit as YAML</button>
       ${!job && html`<button type="button" class="quiet" onClick=${() => change({})}>Reset</button>`}
+      ${job && edited && html`<button type="button" class="quiet" onClick=${discard}>Discard unsolved edits</button>`}
     </div>
   </form>`;
 }

@@ -1,7 +1,7 @@
 // The training summary, which the server formats, and the form that changes its question in place.
-import { html, useState } from "./vendor/htm-preact.js";
+import { html } from "./vendor/htm-preact.js";
 import { api } from "./api.js";
-import { newDraft, submit } from "./drafts.js";
+import { newDraft, submit, useRemembered } from "./drafts.js";
 import { Gpus, inputsOf } from "./inputs.js";
 import { capital, headline, Table, Trouble, useAction, words } from "./parts.js";
 import { Tiles } from "./solve.js";
@@ -52,9 +52,10 @@ function formOf({ gpus, price, ...others }) {
 }
 
 export function Variant({ job, given }) {
-  const [form, setForm] = useState(() => formOf(given));
+  const [edited, setEdited] = useRemembered(`${job.id}/variant`);
+  const form = edited ?? formOf(given);
   const { run, error, isBusy } = useAction();
-  const change = (values) => setForm({ ...form, ...values });
+  const change = (values) => setEdited({ ...form, ...values });
   const { input } = inputsOf(form, change);
   function send(event) {
     event.preventDefault();
@@ -64,12 +65,18 @@ export function Variant({ job, given }) {
       batch: Number(form.batch),
       tokens: form.tokens?.trim() || null,
     };
-    run(async () => solve(await api(`solves/${job.id}/variant`, { body }), job));
+    run(async () => {
+      await solve(await api(`solves/${job.id}/variant`, { body }), job);
+      setEdited(null);
+    });
   }
   return html`<form class="variant solves" onSubmit=${send}>
     <${Gpus} rows=${form.gpus} onChange=${(gpus) => change({ gpus })} />
     <div class="fill">${input("batch", "Global batch size", { type: "number", min: 1, required: true })}${input("tokens", "Training tokens", { placeholder: "such as 2T" })}</div>
-    <div class="buttons"><button aria-busy=${!!isBusy}>Plan again and compare</button></div>
+    <div class="buttons">
+      <button aria-busy=${!!isBusy}>Plan again and compare</button>
+      ${edited && html`<button type="button" class="quiet" onClick=${() => setEdited(null)}>Discard unsolved edits</button>`}
+    </div>
     <${Trouble} error=${error} />
   </form>`;
 }
