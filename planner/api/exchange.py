@@ -124,7 +124,8 @@ def export(
     ------
     InputError
         For an unknown format or option, a malformed result, missing data files, or a `path` that
-        is one of the files read.
+        is one of the files read. A `Result` in memory may replace a data file of its instance,
+        such as the running expert map; a saved copy of it then no longer verifies.
     AuditError
         For a result file that was edited.
     CapabilityError
@@ -139,6 +140,10 @@ def export(
         # `exported_data` calls this function again with a temporary path, and reads the files back.
         write = functools.partial(export, result, format, data_dir=data_dir, options=options)
         return exported_data(get_format(format), write)
+
+    # An option may name a file that the format reads. A bare word may be a node's name instead.
+    named = [Path(value) for value in (options or {}).values() if isinstance(value, str | Path)]
+    keep_inputs(Path(path), [file for file in named if file.suffix])
 
     if not isinstance(result, Result) and _is_instance(result, format):
         return _export_instance(result, format, Path(path), options)
@@ -204,9 +209,12 @@ def _export_instance(
     from planner.formats import export_file
     from planner.formats.formulations import needs_result
 
-    if isinstance(source, str | Path):
-        keep_inputs(path, [Path(source)])
     instance = instance_of(source)
+    if isinstance(source, str | Path):
+        names = (*instance.sidecar_digests(), *instance.origin.row_files)
+        data_files = [Path(source).parent / name for name in names]
+        keep_inputs(path, [Path(source), *data_files])
+
     result = solve(instance) if needs_result(instance) else None
     return export_file(format, result, instance, path, options)
 
@@ -254,7 +262,7 @@ def keep_inputs(target: Path, inputs: Iterable[Path], *, with_npz: bool = False)
 
     for path in inputs:
         read_files = [path]
-        if _refers_to_npz(path):
+        if refers_to_npz(path):
             read_files.append(path.with_suffix(".npz"))
         for read in read_files:
             if any(_is_same_file(written, read) for written in written_files):
@@ -262,7 +270,7 @@ def keep_inputs(target: Path, inputs: Iterable[Path], *, with_npz: bool = False)
                 raise refuse("file-is-input", message, "Choose another name.", path=str(target))
 
 
-def _refers_to_npz(path: Path) -> bool:
+def refers_to_npz(path: Path) -> bool:
     """Return whether a file refers to arrays in the `.npz` beside it."""
     try:
         if not path.with_suffix(".npz").is_file():
@@ -278,5 +286,5 @@ def _refers_to_npz(path: Path) -> bool:
 def _is_same_file(one: Path, other: Path) -> bool:
     try:
         return one.is_file() and one.samefile(other)
-    except OSError:
+    except (OSError, ValueError):
         return False

@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+import planner as pl
 from planner.cli import failures
 
 FULL = Path("/dev/full")
@@ -153,3 +154,20 @@ def test_a_full_disk_exits_1_and_still_shows_the_result(
     assert done.stderr.splitlines()[-1].startswith("error: [disk-full] ")
     assert "optimal" in done.stdout
     assert [path.name for path in Path().iterdir()] == ["numbers.yaml"]
+
+
+def test_an_export_replaces_neither_a_table_of_its_instance_nor_a_file_of_an_option(planner):
+    table = "from,to,size\nhost0,host1,1 GB\n"
+    Path("flows.csv").write_text(table)
+    Path("addresses.csv").write_text("mine")
+    Path("two.yaml").write_text(
+        "problem: flow_splitting\n"
+        "topology: {kind: leaf_spine, leaves: 2, spines: 2, hosts_per_leaf: 1, link_rate: 1 Gbps}\n"
+        "workload: {routes: per_target, flows: {file: flows.csv}}\n"
+    )
+    pl.solve("two.yaml").save("two.json")
+
+    assert "file-is-input" in planner("export", "lp", "two.yaml", "-o", "flows.csv").stderr
+    words = ["-o", "addresses.csv", "--option", "addresses=addresses.csv"]
+    assert "file-is-input" in planner("export", "frr-policy", "two.json", *words).stderr
+    assert (Path("flows.csv").read_text(), Path("addresses.csv").read_text()) == (table, "mine")
