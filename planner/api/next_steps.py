@@ -3,6 +3,7 @@
 import shlex
 from pathlib import Path
 
+from planner.api.unused_names import output_unless_free, path_argument, report_name
 from planner.formats.applicable import MainExport
 
 
@@ -14,8 +15,7 @@ def next_commands(
     They are the plan's `export` with the other exports that it needs, then `explain` if
     `explains`, and always `report` last. `data` is the folder of the instance's data files.
     """
-    # A name that starts with a dash would be read as an option.
-    source = [f"./{file}" if str(file).startswith("-") else str(file)]
+    source = [path_argument(file)]
     if data:
         source += ["--data", str(data)]
 
@@ -32,7 +32,7 @@ def next_commands(
 
     if explains:
         commands.append(["explain", *source])
-    commands.append(["report", *source])
+    commands.append(["report", *source, *output_unless_free(report_name(file))])
     return [shlex.join(["planner", *words]) for words in commands]
 
 

@@ -3,6 +3,7 @@
 Even an earlier export is spared, since the user may have edited it.
 """
 
+import glob
 import os
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,16 +11,40 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from planner.formats.applicable import MainExport
 
+_SIDE_FILES = ("{stem}.*.conf", "{stem}.example-*", "{stem}.cluster.yaml", "{name}.*")
+"""What exports write beside the named file, such as a switch's configuration or a host file."""
+
 
 def unused(file: str | Path) -> Path:
     """Return the path if it is free, or else the first free one of `NAME_2.EXT`, `NAME_3.EXT`..."""
     wanted = Path(file)
     path = wanted
     number = 1
-    while os.path.lexists(path):
+    while _is_taken(path):
         number += 1
         path = wanted.with_stem(f"{wanted.stem}_{number}")  # A script can still be imported.
     return path
+
+
+def _is_taken(path: Path) -> bool:
+    stem, name = glob.escape(path.stem), glob.escape(path.name)
+    patterns = (pattern.format(stem=stem, name=name) for pattern in _SIDE_FILES)
+    return os.path.lexists(path) or any(any(path.parent.glob(pattern)) for pattern in patterns)
+
+
+def output_unless_free(default: Path) -> list[str]:
+    """Return `-o` with an unused name if a command's default output exists, or else nothing."""
+    return ["-o", path_argument(unused(default))] if os.path.lexists(default) else []
+
+
+def path_argument(path: Path) -> str:
+    """Return a path in a form that a command does not take for an option."""
+    return f"./{path}" if str(path).startswith("-") else str(path)
+
+
+def report_name(file: Path) -> Path:
+    """Return the default name of the report of a result or a study."""
+    return Path(f"{file.stem.removesuffix('.result')}.report.html")
 
 
 def with_unused_files(export: "MainExport | None") -> "MainExport | None":

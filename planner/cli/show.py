@@ -10,10 +10,12 @@ import shlex
 import shutil
 import sys
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, TextIO
 
 import click
 
+from planner.api.unused_names import path_argument
 from planner.results.writing import wrapping
 from planner.results.writing.text import TextWriter
 
@@ -88,7 +90,8 @@ def _one_line_json(value: Any) -> str:
 
 def command(*words: object) -> str:
     """Return a `planner` command that can be typed as it stands, names with blanks in quotes."""
-    return shlex.join(["planner", *(plain(str(word)) for word in words)])
+    texts = (path_argument(word) if isinstance(word, Path) else str(word) for word in words)
+    return shlex.join(["planner", *map(plain, texts)])
 
 
 def stream_width(stream: TextIO) -> int:

@@ -73,3 +73,38 @@ def test_an_explicit_output_is_replaced():
     Path("schedule.svg").write_text("mine")
     run("export gantt-svg a.json -o schedule.svg")
     assert "<svg" in Path("schedule.svg").read_text(encoding="utf-8")
+
+
+@pytest.mark.parametrize(
+    ("other", "name"),
+    [
+        ("routes.leaf0.load.conf", "routes_2.txt"),
+        ("routes.example-addresses.csv", "routes_2.txt"),
+        ("routes.txt.hosts", "routes_2.txt"),
+        ("routes.result.json", "routes.txt"),
+    ],
+)
+def test_the_files_beside_a_deleted_export_keep_its_name_taken(other, name):
+    Path(other).touch()
+    assert with_unused_files(MainExport("frr-policy", "routes.txt")).file == name
+
+
+@pytest.mark.exhaustive
+def test_printed_commands_spare_edited_trials_and_reports():
+    def follow(output, subcommand):
+        return run(re.search(rf"next: planner ({subcommand} .*)", output)[1])
+
+    train = "train qwen3-1.7b --gpus H100:2 --batch 8 --sequence 512 -o ./-a.json"
+    follow(run(train), "trials")
+    edited = [Path("trials/trial-1.sh"), Path("-a.report.html")]
+    for file in edited:
+        file.write_text("mine")
+
+    output = run(train)
+    follow(output, "trials")
+    follow(output, "report")
+    assert [file.read_text() for file in edited] == ["mine", "mine"]
+
+    # The next round goes to the same folder, and repeats the trial that has not run.
+    follow(run("measured trials 3=oom"), "trials")
+    assert [file.read_text() for file in Path("trials").glob("*.bak")] == ["mine"]

@@ -22,10 +22,11 @@ from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.diagnosis_text import layout_words, training_instance
 from planner.api.training.summary.key_metrics import summarised_instance
 from planner.api.training.summary.words import partition_words
+from planner.api.unused_names import unused
 from planner.formats.applicable import without_logging
 from planner.formats.frameworks.launch.ranks import save
 from planner.formats.heterogeneous_training.trial import write_trial
-from planner.loading.output import unwritable
+from planner.loading.output import unwritable, write_file
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.costs.uncertainty import SLOWEST_UNTUNED
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -66,6 +67,7 @@ def trials(
     folder = Path(folder)
     instance = measurable_instance(source)
     numbers = _prepare_folder(folder, source)
+    asks_for_rewrite = slurm or bool(options)
     options = {**_earlier_hosts(folder), **(options or {})}
 
     # The required plans are tried even if they exceed `TRIALS`. Each of the `loading_plans` makes
@@ -91,6 +93,7 @@ def trials(
         next_number = max(numbers.values(), default=0) + 1
         number = numbers.get(digest, next_number)
         script = folder / f"trial-{number}.sh"
+        earlier_files = {} if asks_for_rewrite else _launch_files(script)
         try:
             with without_logging():  # The notes of the exports are about full runs.
                 write_trial(trial, instance, script, digest, options, slurm=slurm)
@@ -99,6 +102,7 @@ def trials(
                 raise
             continue
 
+        _back_up_replaced(earlier_files)
         trial.save(script.with_suffix(".json"))
         seen_layouts.add(layout)
         numbers[digest] = number
@@ -107,6 +111,21 @@ def trials(
     if written and options.get("hosts"):
         save(folder / HOSTS, f"{options['hosts']}\n")
     return written
+
+
+def _launch_files(script: Path) -> dict[Path, bytes]:
+    """Return the contents of a trial's script and of its recipe or configuration, if they exist."""
+    paths = (script.with_suffix(suffix) for suffix in (".sh", ".py", ".yaml"))
+    return {path: path.read_bytes() for path in paths if path.is_file()}
+
+
+def _back_up_replaced(earlier_files: Mapping[Path, bytes]) -> None:
+    """Keep the earlier content of each file that has changed, since the user may have edited it."""
+    for path, content in earlier_files.items():
+        if path.read_bytes() != content:
+            backup = unused(f"{path}.bak")
+            write_file(backup, content)
+            log.warning("kept the earlier %s as %s", path, backup)
 
 
 def _prepare_folder(folder: Path, result: Result) -> dict[str, int]:

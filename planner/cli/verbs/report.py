@@ -4,6 +4,7 @@ from pathlib import Path
 
 import click
 
+from planner.api.unused_names import report_name
 from planner.cli import files
 from planner.cli.kinds import explaining_wrong_files
 from planner.cli.options import FILE, data_option, output_option, verb
@@ -24,7 +25,7 @@ def command(
     """
     from planner.studies.present import opened, report
 
-    output = output or Path(f"{file.stem.removesuffix('.result')}.report.html")
+    output = output or report_name(file)
     if output.suffix.lower() in (".pdf", ".png", ".svg"):
         raise click.UsageError(
             "A report is HTML: pass -o NAME.html, and print it from a browser to get a PDF."
