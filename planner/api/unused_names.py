@@ -27,7 +27,8 @@ def unused(file: str | Path) -> Path:
 
 
 def _is_taken(path: Path) -> bool:
-    stem, name = glob.escape(path.stem), glob.escape(path.name)
+    stem = glob.escape(path.stem)
+    name = glob.escape(path.name)
     patterns = (pattern.format(stem=stem, name=name) for pattern in _SIDE_FILES)
     return os.path.lexists(path) or any(any(path.parent.glob(pattern)) for pattern in patterns)
 

@@ -110,3 +110,11 @@ def test_train_keeps_the_earlier_plan_although_it_saves_twice(planner):
     first = Path("qwen3-1.7b.result.json").read_bytes()
     assert planner(*words, 4).stderr.count("kept the earlier plan") == 1
     assert [file.read_bytes() for file in Path().glob("*.result.*.json")] == [first]
+
+
+def test_a_repair_outlasts_a_plain_solve(planner, instance):
+    planner("solve", instance)
+    planner("solve", instance, "--set", "choose=5")
+    planner("solve", instance, "--set", "choose=3", "--previous", "numbers.result.kept-1.json")
+    planner("solve", instance)
+    assert values() == {"": 8, ".kept-1": 8, ".kept-2": 16}
