@@ -69,6 +69,7 @@ def prepared(
 
     if not field_changes:
         return document, problem
+    document = _with_model_as_mapping(document, problem, field_changes)
     if shared_paths(document.data, problem) or sets_description(field_changes, problem):
         from planner.loading.shared.overrides import apply_shared_overrides
 
@@ -120,6 +121,20 @@ def _with_rows_inlined(
 
         document = with_model_rows(document, problem)
     return document
+
+
+def _with_model_as_mapping(
+    document: Document, problem: Problem, changes: Sequence[Override]
+) -> Document:
+    """Write a problem's own `model: NAME` as `model: {name: NAME}`, if a change sets a size."""
+    name = document.data.get("model")
+    if not (problem.takes_model_name and isinstance(name, str)):
+        return document
+
+    fields = {path[1] for path, _ in changes if len(path) > 1 and path[0] == "model"}
+    if not fields or fields & {"base", "file"}:  # These two replace the name by a description.
+        return document
+    return document.changed(document.data | {"model": {"name": name}})
 
 
 def _with_own_fields_changed(

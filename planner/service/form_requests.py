@@ -62,7 +62,7 @@ def posed(problem: str, body: FormBody) -> Posed:
         fix = "Give one value, or plan for your GPUs."
         raise refuse("axis-form", "a sizing varies only the GPUs", fix, varied[0])
 
-    built = [_build_or_blame_field(problem, case, body.files) for case in cases]
+    built = _build_cases(problem, cases, varied, body.files)
     first, notes = built[0]
     if isinstance(first, StudyBody):  # A sizing.
         return Posed(request=first.model_copy(update={"form": filled}))
@@ -172,14 +172,28 @@ def _without_unused_fields(data: Any, set_by_user: Collection[str]) -> Any:
     return data
 
 
-def _build_or_blame_field(problem: str, case: Case, files: Files) -> tuple[Any, tuple[str, ...]]:
-    """Return what `_build` does, or raise its first error under the label of a field."""
-    try:
-        return _build(problem, case, files)
-    except InputError as error:
-        finding = error.findings[0]
+def _build_cases(
+    problem: str, cases: list[Case], varied: list[str], files: Files
+) -> list[tuple[Any, tuple[str, ...]]]:
+    """Return what `_build` does for each case, or raise the first error."""
+    built = []
+    failures = []
+    for case in cases:
+        try:
+            built.append(_build(problem, case, files))
+        except InputError as error:
+            failures.append((case, error.findings[0]))
+    if not failures:
+        return built
+
+    case, finding = failures[0]
     label = _label_to_blame(finding, problem, visible(problem, case), files)
-    raise refuse(finding.code, finding.message, form_fix(finding.fix), label)
+    fix = form_fix(finding.fix)
+    if built and label not in varied:
+        # All cases share the field, so a value that suits this one may break the others.
+        values = " or ".join(f"{quote(case[name])} from {quote(name)}" for name in varied)
+        fix = f"Remove {values}. For that case alone: {fix}"
+    raise refuse(finding.code, finding.message, fix, label)
 
 
 def _label_to_blame(finding: Finding, problem: str, case: Case, files: Files) -> str:

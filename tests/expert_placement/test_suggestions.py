@@ -162,5 +162,7 @@ def test_a_slot_that_costs_memory_is_advised_only_for_a_large_gain():
 
 def test_a_study_names_trial_plans_only_if_steps_are_held_out():
     assert "trial plans" in MODEL.limitation("step_load", {"evaluation_objective": 1.0})
+    assert "time" not in MODEL.limitation("step_load", {"evaluation_objective": 1.0}).lower()
+    assert "times" in MODEL.limitation("step_load", {"evaluation_objective": 1, "layer_time": 1})
     assert not MODEL.limitation("step_load", {})
     assert not MODEL.limitation("load", {"evaluation_objective": 1.0})

@@ -68,6 +68,8 @@ def test_a_missing_version_does_not_hide_other_errors(write: Write, refused: Ref
         ("problm: depot\n", "missing-key", "Is `problm` a misspelling of it?"),
         ("name: a\n", "missing-key", "`flow_splitting`"),
         ("problem: depto\n", "problem-unknown", "Did you mean `depot`?"),
+        ("problem: moe_placement\n", "problem-unknown", "`expert_placement`"),
+        ("problem: sharding\n", "problem-unknown", "`hierarchical_sharding`"),
         ("problem: 7\n", "wrong-type", "in quotes"),
         ("problem:\n", "wrong-type", "nothing (null)"),
     ],

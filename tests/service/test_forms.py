@@ -227,3 +227,11 @@ def test_the_form_derives_the_rail_count_from_the_nics_per_server():
     instance = load(request(FLOWS, values))[0]
     assert instance.topology.rails.count == 4
     assert instance.view.fabric.nic == pytest.approx(0.9 * 25e9)
+
+
+def test_an_error_of_one_case_names_the_value_to_remove():
+    with pytest.raises(InputError, match="Remove `12` from `Nodes`"):
+        request(SHARDING, {"Nodes": ["12", "2", "32"], "Global batch size": "512"})
+    with pytest.raises(InputError) as every_case:
+        request(SHARDING, {"Nodes": ["2", "32"], "Global batch size": "500"})
+    assert "Remove" not in str(every_case.value)

@@ -41,16 +41,22 @@ def unused(fields: Fields, view: NetworkView) -> Iterator[tuple[str, str]]:
 
     limits_time = view.concurrency is not None or fields.budget.link
     if fields.message_size is not None and not limits_time:
-        reason = "the duration of an exchange counts only under a limit such as `budget.node: 1`"
-        if fields.objective == "edge_selection":  # This objective does not accept such a limit.
-            reason = "a selected edge exchanges at its `max_rate`"
-
         needed_for_bandwidth = _TRANSFER if fields.budget.bandwidth else ()
         for path in timing:
             if path not in needed_for_bandwidth:
-                yield path, reason
+                yield path, _why_durations_are_unused(fields)
 
     if view.concurrency is None:
         yield _CONCURRENCY, "`budget.node` is not given"
     if view.total is None:
         yield _COSTS, "`budget.total` is not given"
+
+
+def _why_durations_are_unused(fields: Fields) -> str:
+    # Neither of these two objectives accepts a limit on time.
+    if fields.objective == "edge_selection":
+        return "a selected edge exchanges at its `max_rate`"
+    reason = "the duration of an exchange counts only under a limit such as `budget.node: 1`"
+    if fields.objective == "fewest_messages":
+        reason += " with `objective: gradient_rate`"
+    return reason

@@ -92,9 +92,14 @@ def dropped_rows(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str,
 
 def unused_rows(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]]:
     """Yield the links without exchanges whose effective resistance still limits the objective."""
+    if unused := unused_links(view, plan):
+        yield "unused", f"{counted(unused, 'link')}, kept in the network at a rate of 0"
+
+
+def unused_links(view: NetworkView, plan: GossipPlan) -> int:
+    """Count the links that stay in the network at a rate of 0, where that affects the objective."""
     # Only the objectives of gossip with momentum depend on the largest resistance.
     if isinstance(plan, MatchingPlan) or view.objective not in ACCELERATED:
-        return
+        return 0
     kept = subgraph(view, plan.dropped).usable
-    if unused := int((kept & (plan.rate == 0)).sum()):
-        yield "unused", f"{counted(unused, 'link')}, kept in the network at a rate of 0"
+    return int((kept & (plan.rate == 0)).sum())

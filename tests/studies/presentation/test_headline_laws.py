@@ -447,7 +447,7 @@ def test_only_programs_get_a_raw_objective(unit, is_shown):
 def test_a_sweep_names_the_step_at_which_a_requirement_is_missed(racks):
     rows = [row_of(100 * count, warnings=(LATE,) if count < 4 else ()) for count in racks]
     assert headline(answer_of({"racks": racks}, rows)) == (
-        "Score goes from 400 (4 racks) to 300 (3 racks: is late)."
+        "Score is 400 (4 racks), and 300 (3 racks: is late) at the first shortfall."
     )
 
 
