@@ -72,7 +72,7 @@ def test_a_repair_starts_from_the_deployed_plan_after_a_restart(tmp_path):
     with served(tmp_path, workers=0) as client:
         job = client.start(instance=ring(), changes=[FAILURE], previous=uploaded(client, deployed))
         identity = job.rpartition("/")[2]
-        client.service.jobs.change(identity, state="running", attempt=1)
+        client.service.jobs.change(identity, state="running", attempt=1, started=1.0)
         incumbent = pack_incumbent(Answer(plan=from_scratch.plan))
         client.service.jobs.keep_incumbent(identity, incumbent)
 
