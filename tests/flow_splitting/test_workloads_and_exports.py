@@ -244,3 +244,16 @@ def test_connection_matrix_omits_nvlink_traffic(tmp_path):
     assert path.read_text().count("start 0 size 1000000\n") == 16
     with pytest.raises(pl.CapabilityError, match="NVLink"):
         pl.export(result, "htsim-cm", tmp_path / "first.cm", options={"step": 0})
+
+
+def test_connection_matrix_holds_only_32_bit_sizes(tmp_path):
+    def export(size):
+        topology = {"kind": "leaf_spine", "leaves": 2, "spines": 1, "hosts_per_leaf": 1}
+        topology |= {"link_rate": "1 GB/s", "nic_rate": "1 GB/s"}
+        flows = [{"from": "host0", "to": "host1", "size": f"{size} B"}]
+        instance = pl.instance("flow_splitting", topology=topology, workload={"flows": flows})
+        return pl.export(pl.solve(instance), "htsim-cm", tmp_path / "flow.cm")[0].read_text()
+
+    assert "size 2147483647\n" in export(2**31 - 1)
+    with pytest.raises(pl.CapabilityError, match=r"below 2 GiB.* by 2 or more"):
+        export(2**31)
