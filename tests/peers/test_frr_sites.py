@@ -262,3 +262,57 @@ def test_the_example_files_load(format, tmp_path):
         apply("load", fabric, tmp_path)
         assert "set origin igp" in fabric.vtysh("leaf0", "-c", "show running-config")
         apply("remove", fabric, tmp_path)
+
+
+def number_the_sessions(fabric):
+    """Replace the unnumbered sessions by IPv4 ones, and return each link's neighbour."""
+    neighbours = {}
+    uplinks = [link for link in fabric.switch_links() if link.tail in fabric.leaves]
+    for number, link in enumerate(uplinks, start=1):
+        neighbours[link] = f"198.19.{number}.0"
+        neighbours[Link(link.head, link.tail)] = f"198.19.{number}.1"
+
+    for link in neighbours:
+        port = fabric.interfaces[link]
+        configure(fabric, [link.tail], "router bgp", f"no neighbor {port} interface")
+        fabric.ip(link.tail, f"address add {neighbours[Link(link.head, link.tail)]}/31 dev {port}")
+    for link, address in neighbours.items():
+        configure(fabric, [link.tail], "router bgp", f"neighbor {address} peer-group FABRIC")
+    fabric.wait_for_routes(fabric.ecmp_groups())
+    return neighbours
+
+
+def test_numbered_sessions_are_pinned_by_address_and_not_by_port(tmp_path):
+    ring = plan(leaves=2, spines=2, hosts_per_leaf=2)
+    with running(ring, tmp_path, "group") as site:
+        fabric = site.fabric
+        site.load(ring, neighbours=number_the_sessions(fabric))
+
+        export(ring[1], fabric, tmp_path, "frr-policy")
+        apply("load", fabric, tmp_path)
+        assert "match peer swp" in site.configuration()
+        fabric.wait_for_routes(fabric.ecmp_groups())
+
+
+def test_a_map_with_an_allow_list_needs_the_call_in_both_accepting_entries(tmp_path):
+    """As on SONiC, entry 11 accepts the routes outside an allow list, and entry 100 the others."""
+    ring = plan(leaves=2, spines=2, hosts_per_leaf=2)
+    policy = [
+        "ip prefix-list ALLOWED seq 5 permit 198.18.0.2/31 le 32",
+        "bgp community-list standard UNLISTED permit 65000:1",
+        "route-map MARK permit 1\nmatch ip address prefix-list ALLOWED",
+        "route-map MARK permit 2\nset community 65000:1 additive",
+        "route-map STOCK permit 10\ncall MARK\non-match next",
+        "route-map STOCK permit 11\nmatch community UNLISTED\ncall TOPOPLAN",
+        "route-map STOCK permit 100\ncall TOPOPLAN",
+    ]
+    with running(ring, tmp_path) as site:
+        fabric = site.fabric
+        configure(fabric, fabric.leaves, *policy, IPV4, "neighbor FABRIC route-map STOCK in")
+        routes = site.load(ring, set_up=False)
+
+        for leaf, entry, unpinned in (("leaf0", 100, "host2"), ("leaf1", 11, "host0")):
+            configure(fabric, [leaf], f"route-map STOCK permit {entry}", "no call")
+            fabric.vtysh(leaf, "-c", "clear bgp ipv4 * soft in")
+            routes[leaf, unpinned] = fabric.ecmp_groups()[leaf, unpinned]
+        fabric.wait_for_routes(routes)

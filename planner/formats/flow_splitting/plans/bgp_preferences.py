@@ -47,7 +47,7 @@ USAGE = "Load with `vtysh -f FILE`. Each NIC must be advertised as its own prefi
 # The instructions put `call` into existing entries of the site's map. A new entry would accept
 # every route until its `on-match next` has been typed.
 SET_UP = """
-Set up each switch once, before loading a plan. Remove any plan of the export `frr` first.
+Set up each switch before loading a plan. Remove any plan of the export `frr` first.
 With an inbound route map, for each existing entry that accepts the routes to the NICs:
     route-map MAP permit NUMBER
      call TOPOPLAN
@@ -61,7 +61,10 @@ Only if neither the neighbour nor its peer group has an inbound route map (for I
       neighbor NEIGHBOUR_OR_GROUP route-map TOPOPLAN-IN in
 Cover every session between leaves and spines. About 5 s after loading a plan,
 `show ip route PREFIX` must list one next hop for each prefix in the switch's file.
-Graceful shutdown and prepending drain a spine as usual. Before a drain by MED, remove the plan."""
+Graceful shutdown and prepending drain a spine as usual. Before a drain by MED, remove the plan.
+Neither the set-up nor a plan is saved. Repeat both after FRR restarts or reloads its configuration.
+On SONiC, copy the files to /etc/sonic, which FRR's container sees, and load them by full path.
+On Cumulus Linux, NVUE removes what vtysh has added; use an NVUE snippet for frr.conf instead."""
 # This leaves `TOPOPLAN` with only a last entry that accepts every route. FRR would skip a call to
 # a missing map, but rejects a route that matches no entry of an existing one.
 EMPTY_POLICY = "no route-map TOPOPLAN\nroute-map TOPOPLAN permit 65535\nexit\n"
@@ -88,7 +91,7 @@ def write_policy(
     `example_tables` are any made-up input tables that the option `example` has written.
     """
     pins_of, notes, example_tables = pins_by_switch(result, instance, path, options)
-    notes += [f"The routes take effect only after the one-time set-up in {path.name!r}."]
+    notes += [f"The routes take effect only after the set-up in {path.name!r}."]
     logging.getLogger(__name__).warning("%s", "\n".join(notes))
 
     files = {path: _comments([*notes, SET_UP])}

@@ -27,7 +27,8 @@ from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import LEAF_DOWN, LEAF_UP, Routes
 
-NEIGHBOUR = re.compile(r"[A-Za-z][\w.-]{0,14}|\d+(\.\d+){3}|[\dA-Fa-f]+:[\dA-Fa-f:]+", re.ASCII)
+_INTERFACE = re.compile(r"[A-Za-z][\w.-]{0,14}", re.ASCII)
+NEIGHBOUR = re.compile(_INTERFACE.pattern + r"|\d+(\.\d+){3}|[\dA-Fa-f]+:[\dA-Fa-f:]+", re.ASCII)
 """A Linux interface name or an IP address: `swp1`, `10.1.0.1` or `fe80::1`."""
 OTHER_HEADINGS = {"neighbour": ("neighbor", "interface"), "as": ("asn",)}
 """Further headings under which a CSV file may have each column."""
@@ -41,6 +42,8 @@ class Sessions(NamedTuple):
     prefer them from an earlier plan."""
     missing_rows: dict[tuple[str, str], str]
     """By switch and peer, a row for the user to fill in, where a working link has no valid name."""
+    assumed_ports: list[str]
+    """The neighbours that are only ports of `topology.interfaces`, and so assume unnumbered BGP."""
 
 
 def leaf_spine_links(instance: FlowSplitting, routes: Routes) -> dict[int, LinkLabel]:
@@ -59,17 +62,19 @@ def is_downlink(routes: Routes, link: int) -> bool:
 def find_sessions(instance: FlowSplitting, routes: Routes, options: Options) -> Sessions:
     """Return the sessions of all leaves, and of the spines that have a choice of downlinks."""
     link_ends = leaf_spine_links(instance, routes)
-    neighbours = _neighbours(instance, link_ends, options)
+    interfaces = getattr(instance.topology, "interfaces", {})
+    listed = _listed_neighbours(link_ends, options)
     with_choice = _switches_with_choice_of_lane(routes, link_ends)
 
-    sessions = Sessions(link_by_session={}, missing_rows={})
+    sessions = Sessions(link_by_session={}, missing_rows={}, assumed_ports=[])
     for link, ends in link_ends.items():
         switch, peer = ends.tail, ends.head
         if is_downlink(routes, link) and switch not in with_choice:
             continue
 
         position = _position_in_row(routes, ends.lane)
-        names = neighbours[switch][peer]
+        ports = interfaces.get(switch, {}).get(peer, [])
+        names = listed.get((switch, peer), ports)
         name = names[position] if position < len(names) else ""
 
         # A name identifies one session of a switch. If it is repeated, the first link keeps it,
@@ -77,6 +82,8 @@ def find_sessions(instance: FlowSplitting, routes: Routes, options: Options) -> 
         is_repeated = (switch, name) in sessions.link_by_session
         if NEIGHBOUR.fullmatch(name) and not is_repeated:
             sessions.link_by_session[switch, name] = link
+            if (switch, peer) not in listed and _INTERFACE.fullmatch(name):
+                sessions.assumed_ports.append(name)
         elif routes.rate[link] > 0:
             placeholders = " ".join(["NAME"] * (position + 1))
             sessions.missing_rows[switch, peer] = f"{switch},{peer},{placeholders}"
@@ -101,26 +108,26 @@ def _position_in_row(routes: Routes, lane: int) -> int:
     return lane
 
 
-def _neighbours(
-    instance: FlowSplitting, link_ends: dict[int, LinkLabel], options: Options
-) -> dict[str, dict[str, list[str]]]:
-    """Return neighbour[switch][peer][lane], as far as the instance or the option names them."""
-    interfaces = getattr(instance.topology, "interfaces", {})
-    neighbours: dict[str, dict[str, list[str]]] = {}
+def _listed_neighbours(
+    link_ends: dict[int, LinkLabel], options: Options
+) -> dict[tuple[str, str], list[str]]:
+    """Return each lane's neighbour by switch and peer, as far as the option lists them."""
+    peers: dict[str, set[str]] = {}
     for switch, peer, _ in link_ends.values():
-        neighbours.setdefault(switch, {})[peer] = interfaces.get(switch, {}).get(peer, [])
+        peers.setdefault(switch, set()).add(peer)
 
+    neighbours = {}
     for row in read_rows(options, "neighbours", "switch", "peer", "neighbour"):
         matches = [
             (switch, peer)
-            for switch in fnmatch.filter(neighbours, row["switch"])
-            for peer in fnmatch.filter(neighbours[switch], row["peer"])
+            for switch in fnmatch.filter(peers, row["switch"])
+            for peer in fnmatch.filter(peers[switch], row["peer"])
         ]
         if not matches:
             message = f"no link leads from {row['switch']!r} to {row['peer']!r}"
-            raise options.refuse("neighbours", message, f"The switches are {choices(neighbours)}.")
+            raise options.refuse("neighbours", message, f"The switches are {choices(peers)}.")
         for switch, peer in matches:
-            neighbours[switch][peer] = row["neighbour"].split()
+            neighbours[switch, peer] = row["neighbour"].split()
     return neighbours
 
 
