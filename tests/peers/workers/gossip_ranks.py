@@ -39,8 +39,24 @@ def errors_of(manual, path):
     return errors
 
 
+def check_broadcast(manual):
+    """Ranks with different seeds all end with the model of seed 0."""
+
+    def seeded_model(seed):
+        torch.manual_seed(seed)
+        model = torch.nn.Sequential(torch.nn.Conv2d(2, 3, 2), torch.nn.BatchNorm2d(3))
+        model[1].running_mean.normal_()
+        return model.to(memory_format=torch.channels_last)
+
+    model = seeded_model(distributed.get_rank())
+    manual["broadcast_weights"](model)
+    for name, expected in seeded_model(0).state_dict().items():
+        assert torch.equal(model.state_dict()[name], expected), name
+
+
 def run(paths):
     manual = runpy.run_path(str(paths[0].parent / "gossip.py"))
+    check_broadcast(manual)
     for path in paths:
         errors = errors_of(manual, path)
         if distributed.get_rank() == 0:
