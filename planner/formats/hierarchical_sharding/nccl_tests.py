@@ -9,6 +9,9 @@ A log may hold several tables; they are separated by collective, ranks, run and 
 Columns are found by name. Repeated measurements of the same collective, ranks and size are
 averaged. Other collectives and truncated rows are skipped, and listed in a comment and on stderr.
 Out-of-place results are used if present, unless `place=in_place`.
+
+On two nodes, measure `all_gather_perf` or set `NCCL_ALGO=Ring`. NCCL otherwise all-reduces by a
+tree, whose `busbw` overstates the network's rate (nccl-tests, issues 22 and 196).
 """
 
 # For example, an all-reduce on four ranks, which has an efficiency of 0.6 at a peak of 100 GB/s:
@@ -117,11 +120,17 @@ def _new_instance(
         raise options.refuse("rate", "the peak rate is not known", fix)
     rate = options.quantity("rate", RATE, "1 GB/s")
 
+    curves = []
+    for collective in measured:
+        caveat = _tree_caveat(collective, node_size=None)
+        curves.append(_curve(collective, rate, options, caveat))
+        note = _with_warning(note, caveat)
+
     level = {
         "name": options.text("level", "device"),
         "fanout": max(collective.ranks for collective in measured),
         "unit_bandwidth": options.text("rate", ""),
-        "efficiency": [_curve(collective, rate, options) for collective in measured],
+        "efficiency": curves,
     }
     values = {
         "problem": "hierarchical_sharding",
@@ -167,9 +176,11 @@ def _attach(measured: Sequence[Measured], note: str, options: Options) -> Instan
         if "rate" in options:
             rate = options.quantity("rate", RATE, "1 GB/s")
         rate *= float(machine.link_share(index, collective.ranks))
-        curves.append(_curve(collective, rate, options))
+        caveat = _tree_caveat(collective, _node_size(machine, index))
+        curves.append(_curve(collective, rate, options, caveat))
+        note = _with_warning(note, caveat)
 
-    name = options.text("name", data["name"])
+    name = options.text("name", instance.name)
     note += f"\nThe curve belongs to the level `{machine.names[index]}`."
     if described := _with_measured_nics(sharding_instance, index, curves):
         return InstanceData(described | {"name": name}, comments={"cluster": note})
@@ -269,10 +280,47 @@ def open_sources(source: Path, options: Options) -> list[Source]:
     return [Source(path) for path in [*paths, *extra]]
 
 
-def _curve(collective: Measured, rate: float, options: Options) -> dict[str, Any]:
+def _node_size(machine: "MachineArrays", level: int) -> int | None:
+    """Return the devices of a node, if this is the level that connects nodes."""
+    is_outermost = level == len(machine.names) - 1
+    if is_outermost or machine.names[level] == "node":
+        return int(machine.unit_devices[level])
+    return None
+
+
+def _tree_caveat(collective: Measured, node_size: int | None) -> str | None:
+    """Return a caveat for an all-reduce on two nodes; `node_size` serves logs without hosts."""
+    ranks = collective.ranks
+    if collective.operation != "all_reduce" or ranks == 2:
+        return None
+    fills_two_nodes = node_size is not None and ranks * collective.groups == 2 * node_size
+    if 2 not in collective.node_counts and not (None in collective.node_counts and fills_two_nodes):
+        return None
+
+    # A tree sends the buffer once each way, whereas `busbw` counts the traffic of a ring.
+    factor = 2 * (ranks - 1) / ranks
+    return (
+        f"The all_reduce on {ranks} ranks ran on two nodes, where NCCL's default tree reports up "
+        f"to {factor:.3g} times the rate that gathers or more nodes reach. Measure "
+        "`all_gather_perf` instead, or use a run with `NCCL_ALGO=Ring`."
+    )
+
+
+def _with_warning(note: str, warning: str | None) -> str:
+    """Log a warning, if there is one, and return the instance's comment with it."""
+    if warning is None:
+        return note
+    log.warning("warning: %s", warning)
+    return f"{note}\n{warning}"
+
+
+def _curve(
+    collective: Measured, rate: float, options: Options, caveat: str | None
+) -> dict[str, Any]:
     """Return a curve as an instance writes it, for a peak bus bandwidth `rate` in B/s.
 
-    Raises `InputError` (`option-value`) where the collective is faster than the peak.
+    Raises `InputError` (`option-value`) where the collective is faster than the peak. The `caveat`
+    of a tree is the fix if it can explain the excess.
     """
     for size, reached in collective.rates.items():
         if reached > rate * (1 + 1e-9):
@@ -285,6 +333,8 @@ def _curve(collective: Measured, rate: float, options: Options) -> dict[str, Any
                 "Give the peak bandwidth of the measured level. Leave out all-reduces with "
                 "in-network reduction, and set `in_network_reduction` in the instance."
             )
+            if caveat and max(collective.rates.values()) < 2 * rate:
+                fix = caveat
             raise options.refuse("rate", message, fix)
 
     points = [

@@ -40,6 +40,7 @@ class _Sample(NamedTuple):
     rate: float
     location: Location
     groups: int
+    nodes: int | None
 
 
 _SamplesBySize = dict[int, list[_Sample]]
@@ -58,6 +59,8 @@ class Measured:
     """Where each rate comes from, by size."""
     groups: int
     """The groups that ran the collective at once, as with `NCCL_TESTS_SPLIT`; usually 1."""
+    node_counts: frozenset[int | None]
+    """The numbers of nodes in its runs; `None` for a run that does not list all its hosts."""
 
 
 def measure(sources: Sequence[Source], options: Options) -> tuple[list[Measured], list[str]]:
@@ -110,11 +113,24 @@ def _collect_samples(
 
         ranks = _ranks(source, test, options)
         groups = len(set(test.group_of_rank.values())) or 1
+        nodes = _node_count(test, ranks)
         for row in check_rows(source, test, ranks):
             rate = _rate(source, row, program=program, ranks=ranks, place=place)
             by_size = samples.setdefault((program, ranks), {})
-            by_size.setdefault(row.size, []).append(_Sample(rate, (source.name, row.line), groups))
+            sample = _Sample(rate, (source.name, row.line), groups, nodes)
+            by_size.setdefault(row.size, []).append(sample)
     return samples
+
+
+def _node_count(test: Test, ranks: int) -> int | None:
+    """Return the hosts of the measured group, which is that of rank 0; `None` if unknown."""
+    group_of_rank = test.group_of_rank
+    hosts = [
+        test.host_of_rank[rank]
+        for rank, group in group_of_rank.items()
+        if group == group_of_rank.get(0) and rank in test.host_of_rank
+    ]
+    return len(set(hosts)) if len(hosts) == ranks else None
 
 
 def _mean_rates(program: str, ranks: int, by_size: _SamplesBySize) -> Measured:
@@ -125,7 +141,8 @@ def _mean_rates(program: str, ranks: int, by_size: _SamplesBySize) -> Measured:
     }
     locations = {size: [sample.location for sample in samples] for size, samples in by_size.items()}
     groups = min(sample.groups for samples in by_size.values() for sample in samples)
-    return Measured(operation, ranks, rates, locations, groups)
+    node_counts = frozenset(sample.nodes for samples in by_size.values() for sample in samples)
+    return Measured(operation, ranks, rates, locations, groups, node_counts)
 
 
 def _read(source: Source) -> list[Test]:

@@ -71,6 +71,7 @@ class Test:
     """Name of the program, for example `all_gather_perf`; `None` if it does not say it."""
     group_of_rank: dict[int, int] = field(default_factory=dict)
     """Group of each rank that is listed; the table is that of the group of rank 0."""
+    host_of_rank: dict[int, str] = field(default_factory=dict)
     rows: list[Row] = field(default_factory=list)
     truncated: list[int] = field(default_factory=list)
     """Lines at the end of the table whose own end is missing."""
@@ -145,7 +146,10 @@ class _Reader:
         is_header = _HEADER.match(text) is not None
         if (is_header or _TEST_START.search(text)) and test.has_table:
             # Tables that follow each other without a list of devices are of the same ranks.
-            test = Test(line.number, group_of_rank=test.group_of_rank if is_header else {})
+            listed = test if is_header else Test()
+            test = Test(
+                line.number, group_of_rank=listed.group_of_rank, host_of_rank=listed.host_of_rank
+            )
             self._tests.append(test)
 
         if is_header:
@@ -157,6 +161,8 @@ class _Reader:
         elif (device := _RANK.search(text)) is not None:
             rank, group = device.groups()
             test.group_of_rank[int(rank)] = int(group or 0)
+            if words := text[device.end() :].split():
+                test.host_of_rank[int(rank)] = words[0]
         elif (named := _PROGRAM_NAME.search(text)) is not None:
             test.program = named[1]
         elif "Using devices" in text:
