@@ -83,14 +83,17 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
         **bytes_per_level(view, schedule, costs),
     }
     batch = instance.training.batch
+    exported_time = None
     if batch is not None:
         metrics |= batch_metrics(view, batch, schedule, costs, shares[0].sharding, time)
+        if (full := batch._full_substitute(plan.schedule)) is not None:
+            exported_time = time_metrics(view, view.schedules[full], costs, shares)["step_time"]
 
     return Evaluation(
         objectives=_objectives(view, time, used),
         metrics=metrics,
         violations=tuple(violations),
-        notes=recomputation_notes(instance, plan.schedule),
+        notes=recomputation_notes(instance, plan.schedule, exported_time),
         warnings=(*missing_inputs(instance, plan.schedule), *framework_costs(view, shares, memory)),
     )
 

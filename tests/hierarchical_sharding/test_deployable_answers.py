@@ -62,7 +62,9 @@ def test_an_almost_equally_fast_plan_with_much_less_memory_is_named():
 
 def test_the_answer_says_that_quantisation_lost_only_if_it_was_allowed():
     data = question("H100", "qwen3-0.6b", nodes=1)
-    assert "no quantised plan is faster" in text_of(pl.solve(data | {"precision": QUANTISED}))
+    assert "no quantised plan that runs is faster" in text_of(
+        pl.solve(data | {"precision": QUANTISED})
+    )
     assert "no quantised plan" not in text_of(pl.solve(data))
 
 

@@ -40,3 +40,42 @@ def test_an_export_without_master_weights_says_so(
     pl.export(result, export, path)
     assert ("no float32 master weights" in path.read_text()) == drops
     assert ("no float32 master weights" in caplog.text) == drops
+
+
+FAST = DATA | {"cluster": "dgx_h100:2", "job": {"sequence": 4096, "global_batch": 16}}
+WIDTHS = {"precision": {"forward": [16, 8], "gradients": [16, 4]}}
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("policy", [{}, {"frameworks": ["fsdp2", "deepspeed"]}])
+def test_unused_widths_leave_the_file_as_it_is(policy, tmp_path):
+    """On TCP, HSDP beats DeepSpeed, whose plans that fit cross the network in each micro-batch."""
+    job = {"sequence": 2048, "global_batch": 512}
+    plain = DATA | {"model": "gpt-neox-20b", "job": job, "policy": policy}
+    result = pl.solve(plain | WIDTHS)
+    (expected,) = pl.export(pl.solve(plain), "fsdp2", tmp_path / "plain.py")
+    (path,) = pl.export(result, "fsdp2", tmp_path / "shard.py")
+    assert path.read_text() == expected.read_text()
+    assert "GATHERED, REDUCED = torch.bfloat16, torch.float32" in path.read_text()
+    assert pl.evaluate(plain | WIDTHS, result).value == result.value
+
+
+@pytest.mark.exhaustive
+def test_a_quantised_result_among_listed_libraries_is_evaluated_as_it_was_solved():
+    precision = WIDTHS["precision"] | {"backward": [16, 8]}
+    data = DATA | {"precision": precision, "policy": {"frameworks": ["fsdp2", "deepspeed"]}}
+    result = pl.solve(data)
+    assert result.plan.sharding.bits.gradients == 4
+    assert pl.evaluate(data, result).value == result.value
+
+
+@pytest.mark.exhaustive
+def test_fsdp2_gets_narrow_gradients_only_on_request(tmp_path):
+    data = FAST | {"precision": {"gradients": [16, 4]}, "policy": {"frameworks": ["any"]}}
+    options = {"nearest": True}
+    with pytest.raises(pl.CapabilityError, match="no float32 master weights"):
+        pl.export(pl.solve(data), "fsdp2", tmp_path / "shard.py", options=options)
+
+    asked = pl.solve(data, overrides={"job.gradient_bytes": 2})
+    (path,) = pl.export(asked, "fsdp2", tmp_path / "shard.py", options=options)
+    assert "torch.bfloat16, torch.bfloat16" in path.read_text()

@@ -8,7 +8,7 @@ import planner as pl
 from planner.api.answer import answer_of, closing_rows
 from planner.models.hierarchical_sharding.reporting.question import question
 
-LIBRARIES = {"deepspeed": "deepspeed", "torchtitan": "fsdp2", "megatron": "megatron_fsdp"}
+LIBRARIES = {"deepspeed": "deepspeed", "megatron": "megatron_fsdp"}
 TIGHT = {
     "problem": "hierarchical_sharding",
     "name": "tight",
@@ -25,12 +25,19 @@ def shown(result):
     return result.status, result.value, result.plan, answer.comparison.rows, rows, fixes
 
 
-@repeated("seed", range(30), quick=0, in_ci=3)
+@repeated("seed", range(30), quick=0, in_ci=2)
 def test_setting_the_framework_in_the_job_or_in_the_policy_gives_the_same_answer(seed):
-    framework = list(LIBRARIES)[seed % 3]
+    framework = list(LIBRARIES)[seed % 2]
     by_job = pl.solve(seeded_job(seed), overrides={"job.framework": framework})
     by_policy = pl.solve(seeded_job(seed), overrides={"policy.frameworks": [LIBRARIES[framework]]})
     assert shown(by_policy) == shown(by_job)
+
+
+def test_allowing_only_fsdp2_keeps_the_users_model_and_loss():
+    default = pl.load(TIGHT)
+    only = pl.load(TIGHT, overrides={"policy.frameworks": ["fsdp2"]})
+    assert (only.training, only.limits) == (default.training, default.limits)
+    assert "unfused kernels, full loss" in dict(question(only))["assumed"]
 
 
 @pytest.mark.exhaustive
@@ -87,7 +94,7 @@ def test_a_quantised_job_is_priced_for_deepspeed(changes, framework):
     quantised = pl.load(TIGHT, overrides=changes)
     loss = None if "job.framework" in changes else "full"
     named = pl.load(TIGHT, overrides={"job.framework": framework, "job.loss": loss})
-    assert quantised.training == named.training
+    assert quantised.training.model_copy(update={"node_size": None}) == named.training
 
 
 MODEL = "a `transformers` model (unfused kernels, full loss)"

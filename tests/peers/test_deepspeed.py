@@ -1,11 +1,14 @@
 """DeepSpeed takes the file of every ZeRO stage, and its step is that of plain PyTorch."""
 
+import itertools
 import json
+from types import SimpleNamespace
 
 import pytest
 
 import planner as pl
 from planner.models.costs.deepspeed import LIVE_PARAMETERS
+from planner.models.hierarchical_sharding.frameworks.precision import qgz_obstacle
 
 pytest.importorskip("deepspeed")
 
@@ -74,3 +77,62 @@ def test_zero_3_makes_the_priced_calls(run_worker, tmp_path):
         # The last parameters stay gathered for the backward pass, which is not credited.
         freed = 1 - LIVE_PARAMETERS / view.parameters
         assert 0.9 * freed * priced.gathers <= issued["backward"] <= 1.1 * priced.gathers, path
+
+
+def sends_4_bits(shapes, nodes, monkeypatch):
+    """Return whether DeepSpeed's reduction splits each gradient evenly, and without a fallback.
+
+    The GPU kernels are replaced by the shapes of their results.
+    """
+    import torch
+    from deepspeed.runtime.comm import coalesced_collectives as collectives
+
+    def empty(*shape):
+        return torch.empty(shape, device="meta")
+
+    def all_to_all(output, values, group):
+        if len(values) % group:
+            raise ValueError("uneven split")
+
+    def fall_back(tensors):
+        raise ValueError("16 bits")
+
+    kernels = SimpleNamespace(
+        Symmetric=None,
+        swizzle_quant=lambda x, groups, *_: (empty(x.numel() // 2), empty(groups, 1)),
+        quantized_reduction=lambda x, *sizes: (empty(len(x) // 8), empty(sizes[2], 1)),
+        dequantize=lambda x, *_: empty(2 * len(x)),
+    )
+    replaced = {
+        "quantizer_module": kernels,
+        "all_to_all_single": all_to_all,
+        "reduce_scatter_coalesced": fall_back,
+        "dist": SimpleNamespace(get_world_size=lambda: 8 * nodes, get_rank=lambda: 0),
+        "get_accelerator": lambda: SimpleNamespace(device_count=lambda: 8),
+    }
+    for name, value in replaced.items():
+        monkeypatch.setattr(collectives, name, value)
+
+    gradients = [empty(*shape) for shape in shapes]
+    try:
+        collectives.all_to_all_quant_reduce(gradients, {"local_0": 8, "global_0": nodes})
+    except ValueError:
+        return False
+    return True
+
+
+def test_4_bit_gradients_are_offered_where_deepspeed_sends_them(monkeypatch):
+    outcomes = set()
+    for name, nodes in itertools.product(SHAPES, (2, 3, 4, 6, 16, 32, 48, 64)):
+        _, hidden, feed_forward, vocabulary, _ = SHAPES[name]
+        shapes = [(side, hidden) for side in (hidden, feed_forward, vocabulary)]
+        instance = pl.instance(
+            "hierarchical_sharding",
+            cluster=f"frontier:{nodes}",
+            model=name,
+            precision={"gradients": 4},
+        )
+        works = sends_4_bits(shapes, nodes, monkeypatch)
+        assert (qgz_obstacle(instance.view) is None) == works, (name, nodes)
+        outcomes.add(works)
+    assert outcomes == {False, True}

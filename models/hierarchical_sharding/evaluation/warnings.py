@@ -7,10 +7,11 @@ codes for the reference, each with its meaning, an example and a fix.
 from collections.abc import Iterator, Mapping, Sequence
 
 from planner.models.base.evaluation import PlanWarning
-from planner.models.base.quantities import MEMORY
+from planner.models.base.quantities import DURATION, MEMORY
 from planner.models.base.readable import readable
 from planner.models.hierarchical_sharding.frameworks import peak_memory
 from planner.models.hierarchical_sharding.frameworks.overhead import has_no_framework, overheads
+from planner.models.hierarchical_sharding.frameworks.rules import export_obstacle, refusal
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import Share
 from planner.models.hierarchical_sharding.view import View
@@ -40,6 +41,11 @@ WARNINGS = {
         "The plan exceeds the memory limit once a framework of the policy adds its own buffers.",
         "ZeRO stage 1 with float32 gradients in DeepSpeed",
         "With `policy.as_exported`, the search counts these buffers.",
+    ),
+    "quantisation-unsupported": (
+        "DeepSpeed cannot send the required 4-bit gradients, so the plan has no export.",
+        "a vocabulary of 151,936 on 256 GPUs",
+        "Set `precision.gradients: 16`.",
     ),
     "framework-sends-more": (
         "DeepSpeed all-reduces gradients that the plan reduce-scatters.",
@@ -96,8 +102,13 @@ def missing_inputs(instance: HierarchicalSharding, number: int) -> Iterator[Plan
         )
 
 
-def recomputation_notes(instance: HierarchicalSharding, number: int) -> tuple[str, ...]:
-    """Return a note if the schedule with this number recomputes activations."""
+def recomputation_notes(
+    instance: HierarchicalSharding, number: int, exported_time: float | None
+) -> tuple[str, ...]:
+    """Return a note if the schedule with this number recomputes activations.
+
+    `exported_time` is the step time with full instead of partial recomputation, if it is known.
+    """
     batch = instance.training.batch
     if batch is None:
         return ()
@@ -106,9 +117,10 @@ def recomputation_notes(instance: HierarchicalSharding, number: int) -> tuple[st
     if chosen.activations == 1:  # This is the fraction that is kept, so nothing is recomputed.
         return ()
     if chosen.name != "full":
+        cost = f" ({readable(exported_time, DURATION)} per step)" if exported_time else ""
         return (
-            f"The plan needs {chosen.name} recomputation, which no export sets up. Turn on this "
-            "kind of activation checkpointing yourself.",
+            f"The plan needs {chosen.name} recomputation, which no export sets up. `fsdp2` and "
+            f"`megatron-fsdp` recompute whole layers instead{cost}.",
         )
     return (
         "The plan needs full recomputation. The exports `fsdp2` and `megatron-fsdp` "
@@ -126,6 +138,7 @@ def framework_costs(
     """
     if has_no_framework(view, shares):
         yield NO_FRAMEWORK
+    yield from _unsupported_quantisation(view, shares)
     if view.counts_framework_memory:
         # The user has set `policy.as_exported`, so the plan's memory already includes the
         # framework's overhead, and plans that would send more are excluded.
@@ -143,6 +156,18 @@ def framework_costs(
     is_deepspeed = any(name.startswith("deepspeed") for name in overhead_by_framework)
     if is_deepspeed and peak_memory.uses_bf16_optimizer(view, shares[0].sharding):
         yield SENDS_MORE
+
+
+def _unsupported_quantisation(view: View, shares: Sequence[Share]) -> Iterator[PlanWarning]:
+    """Yield a warning if only its 4-bit gradients keep a plan from running in DeepSpeed."""
+    if shares[0].sharding.bits.gradients != 4 or refusal(view, "deepspeed", shares):
+        return
+    if obstacle := export_obstacle(view, "deepspeed", shares):
+        yield PlanWarning(
+            code="quantisation-unsupported",
+            field="precision.gradients",
+            message=f"This plan cannot be exported: {obstacle}.",
+        )
 
 
 def out_of_memory(view: View, framework: str, planned: float, extra: float) -> PlanWarning:

@@ -5,6 +5,7 @@ has three parts: qwZ quantises the all-gathers of weights, qgZ quantises the red
 gradients, and hpZ keeps a secondary copy of the weights for the backward pass.
 """
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -69,6 +70,10 @@ def presets_of(view: View, framework: str) -> Sequence[PrecisionPreset]:
     # At stage 0, DeepSpeed 0.20.3 divides fp16 gradients by a loss scale that it never applied, so
     # the model does not learn (deepspeedai/DeepSpeed, pull request 8393).
     offered = [replace(preset, shards_optimizer=view.in_fp16) for preset in PRESETS[framework]]
+
+    # If the user requires 4 bits, the plan is still priced, but has a warning and no export.
+    if 16 in view.bits("gradients") and qgz_obstacle(view):
+        offered = [preset for preset in offered if preset.bits["gradients"] == 16]
     if not view.counts_framework_memory:
         return offered
 
@@ -85,3 +90,26 @@ def presets_of(view: View, framework: str) -> Sequence[PrecisionPreset]:
         if suits_weights and suits_gradients:
             presets.append(replace(preset, shards_gradients=has_wider_gradients))
     return presets
+
+
+def qgz_obstacle(view: View) -> str | None:
+    """Return why DeepSpeed cannot send all gradients in 4 bits, as far as the instance shows.
+
+    The conditions are those of `all_to_all_quant_reduce` and its caller in DeepSpeed 0.20.3.
+    """
+    devices = view.machine.devices
+    if view.node_size is not None and devices <= view.node_size:
+        return "DeepSpeed quantises no gradients on a single node"
+
+    for shape in view.matrix_shapes:
+        # Without whole bytes for each device, DeepSpeed falls back to 16 bits. It does not check
+        # that its quantisation groups, whose scales it exchanges too, divide as well.
+        has_whole_bytes = math.prod(shape) % (2 * devices) == 0
+        groups = max(shape[0], shape[1], devices)
+        if not has_whole_bytes or groups % devices:
+            sides = " x ".join(f"{side:,}" for side in shape)
+            return (
+                f"DeepSpeed cannot divide the 4-bit gradients of a {sides} matrix among "
+                f"{devices:,} devices"
+            )
+    return None

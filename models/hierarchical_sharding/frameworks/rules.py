@@ -18,6 +18,7 @@ from planner.models.hierarchical_sharding.frameworks.precision import (
     UNIFORM_ONLY,
     PrecisionPreset,
     presets_of,
+    qgz_obstacle,
 )
 from planner.models.hierarchical_sharding.hierarchy.divisors import (
     DegreeVectors,
@@ -227,6 +228,22 @@ def refusal(view: View, framework: str, shares: Sequence[Share]) -> str | None:
     return None
 
 
+def export_obstacle(view: View, framework: str, shares: Sequence[Share]) -> str | None:
+    """Return why a plan that a framework can express would not train as asked, with the fix."""
+    if framework == "fsdp2" and view.fsdp2_loses_master_weights:
+        return (
+            "`precision` has selected 2-byte gradients, with which FSDP2 keeps no float32 master "
+            "weights. Solve without `precision`"
+        )
+
+    if not framework.startswith("deepspeed"):
+        return None
+    sent = sent_bits(view.layers[0].fanout, shares[0].sharding)
+    if sent.get("gradients") == 4 and (obstacle := qgz_obstacle(view)):
+        return f"{obstacle}. Set `precision.gradients: 16`"
+    return None
+
+
 def _share_refusal(view: View, framework: str, share: Share) -> str | None:
     """Return why a framework cannot run the degrees or the bit widths of one share, or `None`."""
     layer = next(layer for layer in view.layers if layer.name == share.layer)
@@ -255,6 +272,9 @@ def _share_refusal(view: View, framework: str, share: Share) -> str | None:
     for preset in presets:
         if all(preset.bits[name] == bits for name, bits in sent.items()):
             return None
+    if sent.get("gradients") == 4 and framework.startswith("deepspeed") and qgz_obstacle(view):
+        return qgz_obstacle(view)
+
     # The message lists only the widths that differ from the usual 16 bits.
     listed = ", ".join(f"{name} {bits}" for name, bits in sent.items() if bits != 16)
     return f"{framework} does not support these bit widths with this sharding: {listed}"

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from planner.models.base.former import switched_on
 from planner.models.hierarchical_sharding.input.fields import Fields
+from planner.models.hierarchical_sharding.input.model import matrix_shapes
 from planner.models.hierarchical_sharding.input.training import Precision
 
 Given = TypeVar("Given", bound=Fields)
@@ -22,6 +23,7 @@ def with_corrections(given: Given) -> Given:
     """
     if given.model.architecture is not None:
         given = switched_on(given, "model", "separate_output")
+        given = _with_matrix_shapes(given)
     if given.policy.mixed and given.training.overlap == "prefetch":
         given = switched_on(given, "training", "layer_overlap")
     if given.policy.as_exported:
@@ -29,3 +31,12 @@ def with_corrections(given: Given) -> Given:
     if given.precision != Precision():
         given = switched_on(given, "policy", "precision_causes")
     return given
+
+
+def _with_matrix_shapes(given: Given) -> Given:
+    """Return the instance with the shapes of its `architecture`, if gradients may be quantised."""
+    if given.precision.gradients == 16 or given.model.matrix_shapes:
+        return given
+    shapes = matrix_shapes(given.model._transformer())
+    model = given.model.model_copy(update={"matrix_shapes": shapes})
+    return given.model_copy(update={"model": model})

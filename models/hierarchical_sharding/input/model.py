@@ -21,6 +21,7 @@ Parameters = Annotated[float, Field(gt=0, le=1e18), COUNT]
 """A number of parameters."""
 Bytes = Annotated[float, Field(gt=0, le=64), NUMBER]
 """Bytes per parameter."""
+Shape = Annotated[tuple[Count, ...], Field(min_length=2, max_length=8)]
 
 _BLOCK_NAMES = {"router": "moe", "shared_experts": "moe"}
 """The block of a tensor, where that is not simply its kind. Blocks name the layer classes."""
@@ -67,6 +68,9 @@ class Model(NamedRecord):
     """Bytes per gradient; 4 for fp32 accumulation."""
     optimizer_bytes: Bytes = 12.0
     """Bytes of optimizer state per parameter; 12 for fp32 parameters and the moments of Adam."""
+    matrix_shapes: tuple[Shape, ...] = Field(default=(), max_length=256)
+    """Shapes of the weight matrices, which DeepSpeed's 4-bit gradients must divide among the
+    devices. An `architecture` or a shared `model` supplies them if `precision` allows these."""
     separate_output: Correction = None
     """Whether an untied output layer is gathered separately from the input embedding, as a second
     all-gather unit of the class `embedding`. It also makes the memory estimate of Megatron-FSDP use
@@ -79,14 +83,18 @@ class Model(NamedRecord):
         """Return the catalog's own spelling of the name; an unknown name is an error."""
         return None if name is None else str(model_fields_of(name)["name"])
 
+    def _transformer(self) -> Transformer:
+        """Return the model that `architecture` names."""
+        assert self.architecture is not None
+        # `edition` selects the catalog: the current one, or the frozen one of old results.
+        return Transformer.model_validate(model_fields_of(self.architecture, self.edition))
+
     def layers(self) -> tuple[LayerClass, ...]:
         """Return the model as classes, whichever way it was described."""
         if self.classes:
             return self.classes
         if self.architecture is not None:
-            # `edition` selects the catalog: the current one, or the frozen one of old results.
-            fields = model_fields_of(self.architecture, self.edition)
-            return layer_classes(Transformer.model_validate(fields), bool(self.separate_output))
+            return layer_classes(self._transformer(), bool(self.separate_output))
         assert self.parameters is not None
         return (
             LayerClass(
@@ -96,6 +104,12 @@ class Model(NamedRecord):
                 buckets=self.buckets,
             ),
         )
+
+
+def matrix_shapes(model: Transformer) -> tuple[tuple[int, ...], ...]:
+    """Return the distinct shapes of a model's weights, without the vectors."""
+    shapes = [tensor.shape for tensor in model.tensors() if len(tensor.shape) > 1]
+    return tuple(dict.fromkeys(shapes))
 
 
 def layer_classes(model: Transformer, separate_output: bool) -> tuple[LayerClass, ...]:

@@ -59,7 +59,7 @@ FORMAT = Format(
         program="DeepSpeed",
         loaded_in=("DeepSpeed 0.20.3",),
         test="test_deepspeed.py::test_a_step_of_every_stage",
-        note="A training step of each ZeRO stage matches plain PyTorch.",
+        note="A step of each ZeRO stage matches plain PyTorch. No quantisation kernel was run.",
     ),
 )
 
@@ -114,6 +114,7 @@ def write(
     node_size = options.whole("node_size", below_outermost_level, least=1, most=devices)
     zero = zero_settings(view, sharding, node_size)
     _check_release(zero, release)
+    _log_quantisation_needs(view, zero)
 
     # Without a batch the plan is the same for any micro-batch, but DeepSpeed needs one.
     sequences = frameworks.micro_batch(instance, plan) or 1
@@ -210,3 +211,15 @@ def _check_release(zero: dict[str, Any], release: Release | None) -> None:
                 f"{message}. Set the option `version` to that release, or send 16 bits"
             )
         log.warning("%s", message)
+
+
+def _log_quantisation_needs(view: "View", zero: dict[str, Any]) -> None:
+    """Name what quantised collectives need, as far as the instance cannot show it."""
+    if zero.keys() & QUANTISED.keys():
+        log.warning("DeepSpeed compiles its quantisation kernels, which needs `nvcc` or `hipcc`.")
+    if "zero_quantized_gradients" in zero and not (view.matrix_shapes and view.node_size):
+        log.warning(
+            f"4-bit gradients need several nodes, and {view.machine.devices:,} must divide the "
+            "longer side of every weight matrix. To have this checked, solve again with a "
+            "`cluster` and a named `model`."
+        )

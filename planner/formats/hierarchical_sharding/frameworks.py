@@ -12,12 +12,14 @@ number of micro-batches and the recomputation.
 
 import logging
 import textwrap
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from planner.formats.options import MissingOptionError, Options
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
+    from planner.models.descriptions.cluster import Pool
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
     from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan
     from planner.models.hierarchical_sharding.view import View
@@ -45,6 +47,8 @@ def choose(
     from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
 
     plan = plan_of(result, instance)
+    _check_bf16(instance)
+
     # If the framework can run the plan (`expressible`), `nearest` is that plan. Otherwise `refusal`
     # says why not, and `nearest` is the framework's best plan within the memory limit, or `None`.
     judged = verdict(instance, framework, plan)
@@ -52,7 +56,9 @@ def choose(
     nearest = judged.nearest
 
     if nearest is None:
-        message = f"{judged.refusal}; there is no alternative plan: {judged.reason}"
+        message = f"{judged.refusal}"
+        if judged.reason != judged.refusal:
+            message += f"; there is no alternative plan: {judged.reason}"
         raise CapabilityError(message + hint)
     if not judged.expressible and not options.flag("nearest"):
         summary = describe(nearest.plan, instance.view)
@@ -63,25 +69,35 @@ def choose(
     return nearest
 
 
+def _check_bf16(instance: "HierarchicalSharding") -> None:
+    """Raise `CapabilityError` if the file would have bf16 values on a GPU without them."""
+    from planner.models.descriptions.shipped import lacks_bf16
+    from planner.models.hierarchical_sharding.input.expand import NO_BF16
+
+    if instance.view.in_fp16 or instance.view.parameter_bytes != 2:
+        return
+    for pool in _pools(instance):
+        if lacks_bf16(pool.gpu.name):
+            raise CapabilityError(NO_BF16.format(gpu=pool.gpu.name))
+
+
 def _other_export_hint(view: "View", plan: "ShardingPlan") -> str:
     """Return the end of a refusal that names an export which can run the plan, if there is one."""
     from planner.models.hierarchical_sharding.evaluate import shares_of
-    from planner.models.hierarchical_sharding.frameworks.rules import refusal
+    from planner.models.hierarchical_sharding.frameworks.rules import export_obstacle, refusal
     from planner.models.hierarchical_sharding.input.training import EXPORTED
 
     shares = shares_of(view, plan)
     for framework in EXPORTED:  # In the order in which they are recommended.
-        if refusal(view, framework, shares) is None:
+        if not (refusal(view, framework, shares) or export_obstacle(view, framework, shares)):
             return f". The export `{framework.replace('_', '-')}` runs the plan unchanged"
     return ""
 
 
 def _log_warnings(framework: str, instance: "HierarchicalSharding", nearest: "Nearest") -> None:
     """Warn of the framework's own buffers, and of recomputation that the file does not set up."""
-    from planner.models.hierarchical_sharding.evaluation.warnings import (
-        out_of_memory,
-        recomputation_notes,
-    )
+    from planner.models.hierarchical_sharding.evaluate import evaluate
+    from planner.models.hierarchical_sharding.evaluation.warnings import out_of_memory
 
     # `overhead` is the bytes of these buffers, if known, and `fits` says whether the memory limit
     # still holds with them. It is an upper estimate, so it is no reason to refuse the file.
@@ -91,20 +107,26 @@ def _log_warnings(framework: str, instance: "HierarchicalSharding", nearest: "Ne
 
     # The Python exports set up the recomputation of whole layers; DeepSpeed's JSON sets up none.
     if framework.startswith("deepspeed") or not recomputes_layers(instance, nearest.plan):
-        for note in recomputation_notes(instance, nearest.plan.schedule):
+        for note in evaluate(instance, nearest.plan).notes:
             log.warning("%s", note)
     for note in _network_notes(instance):
         log.warning("%s", note)
 
 
-def _network_notes(instance: "HierarchicalSharding") -> list[str]:
-    """Return the settings that the network of the described `cluster` is assumed to have."""
+def _pools(instance: "HierarchicalSharding") -> Sequence["Pool"]:
+    """Return the nodes of the described `cluster`, if there is one."""
     from planner.catalog import get
     from planner.loading.shared.expand import descriptions_in
-    from planner.models.descriptions.nics import SLINGSHOT_SETTINGS
 
     cluster = descriptions_in(instance._written or {}, get(instance.problem)).cluster
-    pools = cluster.selected if cluster else ()
+    return cluster.selected if cluster else ()
+
+
+def _network_notes(instance: "HierarchicalSharding") -> list[str]:
+    """Return the settings that the network of the described `cluster` is assumed to have."""
+    from planner.models.descriptions.nics import SLINGSHOT_SETTINGS
+
+    pools = _pools(instance)
     has_slingshot = any(nic.protocol == "slingshot" for pool in pools for nic in pool.nics)
     return [SLINGSHOT_SETTINGS] if has_slingshot and sum(pool.nodes for pool in pools) > 1 else []
 
@@ -118,6 +140,12 @@ def recomputation(instance: "HierarchicalSharding", plan: "ShardingPlan") -> str
 def recomputes_layers(instance: "HierarchicalSharding", plan: "ShardingPlan") -> bool:
     """Return whether a plan recomputes whole layers, which needs no knowledge of their code."""
     return recomputation(instance, plan) == "full"
+
+
+def _drops_activations(instance: "HierarchicalSharding", plan: "ShardingPlan") -> bool:
+    """Return whether a plan's memory relies on any kind of recomputation."""
+    batch = instance.training.batch
+    return batch is not None and batch.recomputation_of(plan.schedule).activations < 1
 
 
 def micro_batch(instance: "HierarchicalSharding", plan: "ShardingPlan") -> int | None:
@@ -190,6 +218,7 @@ def _micro_batches(count: int) -> str:
     return "1 micro-batch" if count == 1 else f"{count} micro-batches"
 
 
+_PACKAGES = {"fsdp2": "torch 2.13", "megatron-fsdp": "torch 2.13, megatron-core 0.21 and einops"}
 _DTYPE_BY_BYTES = {2: "bfloat16", 4: "float32"}
 _LOSS_SCALING = "The file trains in fp16, so scale the loss with `torch.amp.GradScaler`."
 _SCALED_STEP = (
@@ -242,6 +271,42 @@ def check_quantised(view: "View", sharding: "Sharding") -> None:
             )
 
 
+def _predictions(name: str, instance: "HierarchicalSharding", nearest: "Nearest") -> list[str]:
+    """Return sentences on the time and memory of a Python export, and on what they assume."""
+    from planner.models.hierarchical_sharding.reporting.question import estimate_assumptions
+    from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
+
+    plan = nearest.plan
+    batch = instance.training.batch
+    sentences = [f"Expected: {losses(nearest)}."]
+
+    if batch and _drops_activations(instance, plan) and not recomputes_layers(instance, plan):
+        as_written = "As written, this file recomputes whole layers"
+        if (schedule := batch._full_substitute(plan.schedule)) is not None:
+            substitute = plan.model_copy(update={"schedule": schedule})
+            full = verdict(instance, name.replace("-", "_"), substitute).nearest
+            assert full is not None  # It has the sharding that the framework has accepted.
+            change = _relative_change(full.time - nearest.time, nearest.time)
+            as_written += f": {full.time:.6g} s ({change}), {full.memory / 1e9:.6g} GB"
+        sentences = [
+            f"{as_written}.",
+            f"Once your model applies {recomputation(instance, plan)} recomputation, set "
+            f"RECOMPUTE = False for the planned {losses(nearest)}.",
+        ]
+
+    if batch and (assumed := "; ".join(estimate_assumptions(instance))):
+        sentences.append(f"Assumed: {assumed}.")
+    return sentences
+
+
+def _packages(name: str, instance: "HierarchicalSharding") -> str:
+    """Return the sentence that names the packages of a Python export."""
+    text = f"Packages, as tested: {_PACKAGES[name]}."
+    if any("V100" in pool.gpu.name.upper() for pool in _pools(instance)):
+        text += " The V100 needs PyTorch's build for CUDA 12.6."  # PyTorch, issue 172352.
+    return text
+
+
 def python_head(
     name: str, result: "Result", instance: "HierarchicalSharding", nearest: "Nearest", imports: str
 ) -> str:
@@ -255,7 +320,8 @@ def python_head(
 
     about = [
         f"{' '.join(result.instance.name.split())}: {describe(plan, view)}.",
-        f"Expected: {losses(nearest)}.",
+        *_predictions(name, instance, nearest),
+        _packages(name, instance),
         *_network_notes(instance),
     ]
     if view.in_fp16:
@@ -295,7 +361,7 @@ def checkpoint_layers(model, classes):
                 module.forward = recomputed(module.forward)
 
 
-RECOMPUTE = {recomputes_layers(instance, plan)}
+RECOMPUTE = {recomputes_layers(instance, plan) or _drops_activations(instance, plan)}
 MICROBATCHES = {view.schedules[plan.schedule].microbatches}  # Per optimizer step.
 MICROBATCH_SIZE = {micro_batch(instance, plan)}  # Sequences per device, if planned.
 # Parameters are gathered, and gradients reduced and held, in these formats.

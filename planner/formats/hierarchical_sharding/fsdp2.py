@@ -226,7 +226,8 @@ def shard(model, classes):
 
     "embedding" lists the embedding and the output layer, unless the model is of `transformers`.
     With one setting for all layers, the other classes need not be those of the plan. What is left
-    outside them is sharded like the embedding or the first setting. Build the optimizer afterwards.
+    outside them is sharded like the embedding or the first setting. Build the optimizer afterwards,
+    with `fused=True`: AdamW's default makes a temporary copy that the predicted memory omits.
     """
     classes = {**classes, "embedding": separate_tables(model, classes.get("embedding"))}
     if REDUCED == torch.float32:
@@ -263,7 +264,10 @@ _REPLICATED_IMPORTS = "import torch\nfrom torch.nn.parallel import DistributedDa
 _REPLICATED = '''
 
 def shard(model, classes):
-    """Wrap a model whose state is replicated on every rank; `classes` maps names to layers."""
+    """Wrap a model whose state is replicated on every rank; `classes` maps names to layers.
+
+    Build the optimizer afterwards, with `fused=True`, as the predicted memory assumes.
+    """
     if REDUCED == torch.float32:
         model.float()  # Gradients are reduced in the format of the model.
     if GATHERED != REDUCED:

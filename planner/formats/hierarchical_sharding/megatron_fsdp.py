@@ -105,6 +105,7 @@ _CODE = '''
 def shard(model, classes, make_optimizer):
     """Return the sharded model, and the optimizer that `make_optimizer(model)` builds for it.
 
+    The predicted memory assumes an optimizer with `fused=True`.
     `classes` maps names to layers, as in {"layer": model.layers}. `clip_grad_norm_` fails on uneven
     shards: all-reduce the norm after `model.finish_grad_sync()`, then use `model.scale_gradients`.
     """

@@ -13,7 +13,11 @@ from planner.models.hierarchical_sharding.costs.pareto import Points
 from planner.models.hierarchical_sharding.costs.uniform import has_uniform_plans
 from planner.models.hierarchical_sharding.evaluate import evaluate, memory_terms, shares_of
 from planner.models.hierarchical_sharding.frameworks import peak_memory
-from planner.models.hierarchical_sharding.frameworks.rules import FRAMEWORKS, refusal
+from planner.models.hierarchical_sharding.frameworks.rules import (
+    FRAMEWORKS,
+    export_obstacle,
+    refusal,
+)
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan, UniformPlan
 from planner.models.hierarchical_sharding.view import View
@@ -98,9 +102,12 @@ def _verdict(
         framework_plan = substitute.plan
         evaluation = evaluate(instance, framework_plan)
 
+    shares = shares_of(view, framework_plan)
+    if obstacle := export_obstacle(view, framework, shares):
+        return Verdict(framework, refused or obstacle, nearest=None, reason=obstacle)
+
     # From here on, `evaluation` is that of the plan that the framework would run.
     time, memory = _costs(evaluation)
-    shares = shares_of(view, framework_plan)
     extra = peak_memory.overhead(view, framework, shares, memory_terms(evaluation))
     nearest = Nearest(
         plan=framework_plan,

@@ -33,7 +33,7 @@
 - {set: {job.tokens: 1T}, objective: unused, says: job.tokens}
 - {set: {job.collectives: best}, objective: unused, says: "`collectives` under `training`"}
 - {set: {policy.frameworks: [any]}, objective: falls}
-- {set: {policy.frameworks: [fsdp2]}, objective: falls}  # selects TorchTitan's kernels
+- {set: {policy.frameworks: [megatron_fsdp]}, objective: falls}  # selects Megatron-LM's kernels
 - {set: {policy.frameworks: [deepspeed]}, objective: rises}
 - {set: {training.overlap: none}, objective: rises}
 - {set: {training.overlap: prefetch}, objective: differs}
@@ -41,3 +41,5 @@
 - {set: {training.collectives: pipelined}, objective: differs}
 - {set: {limits.reserve: 20 GB}, objective: rises}
 - {set: {objective: communication_time}, objective: falls}
+- {set: {precision.gradients: [16, 4], policy.frameworks: [fsdp2], training.node_size: 128}, objective: unused, says: single node}
+- {set: {policy.frameworks: [fsdp2]}, objective: same, limited_by: {job.framework: megatron}}
