@@ -43,15 +43,19 @@ def test_an_export_without_master_weights_says_so(
 
 
 FAST = DATA | {"cluster": "dgx_h100:2", "job": {"sequence": 4096, "global_batch": 16}}
+HYBRID = DATA | {
+    "cluster": {"pools": [{"name": "a", "nodes": 3, "gpu": "H100-80G", "nics": NICS}]},
+    "model": "gpt-neox-20b",
+    "job": {"sequence": 4096, "global_batch": 1536},
+    "policy": {"frameworks": ["fsdp2", "deepspeed"]},
+}
+"""HSDP wins, since DeepSpeed's plans that fit cross the slow network in every micro-batch."""
 WIDTHS = {"precision": {"forward": [16, 8], "gradients": [16, 4]}}
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("policy", [{}, {"frameworks": ["fsdp2", "deepspeed"]}])
-def test_unused_widths_leave_the_file_as_it_is(policy, tmp_path):
-    """On TCP, HSDP beats DeepSpeed, whose plans that fit cross the network in each micro-batch."""
-    job = {"sequence": 2048, "global_batch": 512}
-    plain = DATA | {"model": "gpt-neox-20b", "job": job, "policy": policy}
+@pytest.mark.parametrize("plain", [FAST, HYBRID])
+def test_unused_widths_leave_the_file_as_it_is(plain, tmp_path):
     result = pl.solve(plain | WIDTHS)
     (expected,) = pl.export(pl.solve(plain), "fsdp2", tmp_path / "plain.py")
     (path,) = pl.export(result, "fsdp2", tmp_path / "shard.py")
