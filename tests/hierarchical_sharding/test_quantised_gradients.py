@@ -1,9 +1,9 @@
 """4-bit gradients are chosen and exported only where DeepSpeed can send them."""
 
 import json
-import shlex
 
 import pytest
+from suggestions import settings_in
 
 import planner as pl
 from planner.api.sharding_alternatives.search import upgrades_of
@@ -88,6 +88,6 @@ def test_a_request_is_solved_but_only_its_fix_is_exported(nodes, cause, tmp_path
 @pytest.mark.exhaustive
 def test_the_advised_quantisation_has_an_export(tmp_path):
     (advice,) = (each for each in upgrades_of(pl.solve(job(3))) if "ZeRO++" in each.where)
-    settings = shlex.split(advice.message.split("`")[1])[1::2]
+    settings = settings_in(advice.message)
     (path,) = pl.export(pl.solve(job(3), overrides=settings), "deepspeed", tmp_path / "ds.json")
     assert "zero_quantized_weights" in path.read_text()

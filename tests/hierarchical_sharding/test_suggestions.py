@@ -69,7 +69,7 @@ def other_limit(question, match):
 
 
 def upgrade(question, match):
-    changed = question.improved(*re.findall(r"--set ([^ `]+)", match[0]))
+    changed = question.improved(*settings_in(match[0]))
     assert changed.value == pytest.approx(seconds(match), rel=ROUNDING)
 
 

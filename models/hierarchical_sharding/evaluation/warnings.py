@@ -119,8 +119,9 @@ def recomputation_notes(
     if chosen.name != "full":
         cost = f" ({readable(exported_time, DURATION)} per step)" if exported_time else ""
         return (
-            f"The plan needs {chosen.name} recomputation, which no export sets up. `fsdp2` and "
-            f"`megatron-fsdp` recompute whole layers instead{cost}.",
+            f"The plan needs {chosen.name} recomputation, which no export sets up. Turn on this "
+            "kind of activation checkpointing yourself. As written, `fsdp2` and `megatron-fsdp` "
+            f"recompute whole layers instead{cost}.",
         )
     return (
         "The plan needs full recomputation. The exports `fsdp2` and `megatron-fsdp` "

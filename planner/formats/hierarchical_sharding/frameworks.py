@@ -361,7 +361,7 @@ def checkpoint_layers(model, classes):
                 module.forward = recomputed(module.forward)
 
 
-RECOMPUTE = {recomputes_layers(instance, plan) or _drops_activations(instance, plan)}
+RECOMPUTE = {_drops_activations(instance, plan)}
 MICROBATCHES = {view.schedules[plan.schedule].microbatches}  # Per optimizer step.
 MICROBATCH_SIZE = {micro_batch(instance, plan)}  # Sequences per device, if planned.
 # Parameters are gathered, and gradients reduced and held, in these formats.

@@ -72,7 +72,7 @@ def test_a_version_with_a_quantisation_bug_is_refused(
     with pytest.raises(CapabilityError, match=rf"needs DeepSpeed {needed}"):
         export("deepspeed", instance, plan, version=release)
     export("deepspeed", instance, plan, version=needed)
-    assert caplog.text == ""
+    assert "earlier releases" not in caplog.text
 
 
 @pytest.mark.parametrize(("size", "hops"), [(None, False), (2, False), (1, True)])

@@ -204,9 +204,9 @@ def test_gather_and_reduce_dtypes_are_those_of_the_plan(
 @pytest.mark.parametrize("vector", [N, ONE])
 @pytest.mark.parametrize(
     ("way", "is_applied", "is_warned"),
-    [("full", True, False), ("selective", False, True), ("none", False, False)],
+    [("full", True, False), ("selective", True, True), ("none", False, False)],
 )
-def test_full_recomputation_wraps_the_layers_and_other_kinds_are_left_to_the_user(
+def test_any_recomputation_wraps_the_layers_and_a_partial_one_is_warned_of(
     export, machine, uniform, run, caplog, vector, way, is_applied, is_warned
 ):
     ways = [("none", 1), ("selective", 0.5), ("full", 0.1)]
