@@ -187,7 +187,7 @@ def test_routes_take_the_address_of_a_port_or_of_its_nic(per_port, joined, tmp_p
 
 
 def test_exports_name_the_port_and_the_plane(tmp_path):
-    result = pl.solve(load())
+    result = pl.solve(load(workload={"flows": [FLOW | {"size": "1 GB"}]}))
     pl.export(result, "source-routes", tmp_path / "r.csv")
     rows = list(csv.DictReader((tmp_path / "r.csv").read_text().splitlines()))
     assert [row["nic_port"] for row in rows] == ["0", "1"]

@@ -130,6 +130,7 @@ def test_4_bit_gradients_are_offered_where_deepspeed_sends_them(monkeypatch):
             "hierarchical_sharding",
             cluster=f"frontier:{nodes}",
             model=name,
+            job={"sequence": 1024, "global_batch": 8 * nodes},
             precision={"gradients": 4},
         )
         works = sends_4_bits(shapes, nodes, monkeypatch)
