@@ -116,7 +116,12 @@ def test_faulty_tables_name_the_line(old, new, line, tmp_path):
         ),
         (128, {}, ""),
         ([], {"server": "sglang"}, ""),
-        (256, {"server": "sglang"}, "--enable-two-batch-overlap --moe-a2a-backend deepep"),
+        (
+            256,
+            {"server": "sglang"},
+            "--enable-two-batch-overlap --moe-a2a-backend deepep "
+            "--moe-runner-backend deep_gemm --cuda-graph-max-bs-decode 256",
+        ),
         (256, {"server": "sglang", "backend": "none"}, "--enable-two-batch-overlap"),
     ],
 )
@@ -124,3 +129,30 @@ def test_flags(batch, options, flags, tmp_path):
     result = pl.solve(INSTANCES / "threshold.yaml", overrides=[f"batch={batch}"])
     pl.export(result, "overlap-flags", tmp_path / "f.txt", options=options)
     assert (tmp_path / "f.txt").read_text() == flags + "\n"
+
+
+@pytest.mark.parametrize(
+    ("tokens", "options", "limit", "variable"),
+    [
+        (510, {"phase": "decode"}, "--max-num-batched-tokens 510", None),
+        (512, {"phase": "decode"}, "--max-num-batched-tokens 512", "QP_DEPTH=1026"),
+        (2048, {"phase": "decode", "backend": "none"}, "--max-num-seqs 2048", None),
+        (16384, {"phase": "prefill"}, "--max-num-batched-tokens 16384", None),
+        (384, {"server": "sglang"}, "--cuda-graph-max-bs-decode 512", "PER_RANK=512"),
+        (384, {"server": "sglang", "phase": "prefill"}, "--cuda-graph-max-bs-decode 128", None),
+        (4096, {"server": "sglang"}, "--cuda-graph-max-bs-decode 128", None),
+    ],
+)
+def test_the_server_admits_the_planned_batch(tokens, options, limit, variable, tmp_path, caplog):
+    times = {tokens // 2: "50 us", tokens: "100 us"}
+    operations = [
+        {"name": each, "resource": each, "times": times} for each in ("compute", "network")
+    ]
+    result = pl.solve({"problem": "batch_overlap", "operations": operations, "batch": tokens})
+    pl.export(result, "overlap-flags", tmp_path / "f.txt", options=options)
+
+    assert limit in (tmp_path / "f.txt").read_text()
+    if variable:
+        assert variable in caplog.text
+    else:
+        assert "Set `" not in caplog.text

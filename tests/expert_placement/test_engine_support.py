@@ -173,10 +173,8 @@ def test_the_prefill_chunk_holds_the_planned_pass(printed, gpus, tokens, chunks)
 
 def test_128_heads_on_72_gpus_need_data_parallel_attention(printed):
     flags, messages = printed("deepseek-r1", 72, 0)
-    assert flags.endswith(
-        "--tp-size 72 --nnodes 9 --attn-dp-size 72 --moe-dense-tp-size 1 --enable-dp-lm-head "
-        f"--chunked-prefill-size {72 * 256}"
-    )
+    assert "--nnodes 9 --attn-dp-size 72 --moe-dense-tp-size 1 --enable-dp-lm-head" in flags
+    assert f"--chunked-prefill-size {72 * 256}" in flags
     assert "deepep" not in flags
     assert "SGLANG_SHARED_EXPERT_TP1=1" in messages
 
@@ -199,18 +197,8 @@ def test_the_shared_expert_is_replicated_where_needed(printed, name, gpus, split
 @pytest.mark.parametrize(("bytes_per_weight", "needs_deepep"), [(2, False), (1, True)])
 def test_deepep_is_set_if_the_shared_expert_cannot_shard(printed, bytes_per_weight, needs_deepep):
     """Qwen3.5's shared expert has 512 rows, or four blocks of FP8."""
-    flags, messages = printed("qwen3.5-35b", bytes_per_weight=bytes_per_weight)
+    flags, _ = printed("qwen3.5-35b", bytes_per_weight=bytes_per_weight)
     assert ("--moe-a2a-backend deepep" in flags) == needs_deepep
-    assert ("DeepEP is installed separately" in messages) == needs_deepep
-
-
-def test_a_shared_expert_that_needs_deepep_is_refused_on_gpus_without_it(make, tmp_path):
-    sizes = named_sizes("qwen3.5-35b")
-    workload = {"loads": [[1] * sizes["experts"]] * sizes["layers"]}
-    model = {"name": "qwen3.5-35b", "bytes_per_weight": 1}
-    result = pl.solve(make({"gpus": 8, "runs_deepep": False}, workload, model=model), "contiguous")
-    with pytest.raises(pl.CapabilityError, match="cannot divide the shared expert"):
-        pl.export(result, "sglang", tmp_path / "map.json")
 
 
 def test_no_balance_is_stated_for_a_backend_without_kernels(printed):
@@ -222,6 +210,4 @@ def test_no_balance_is_stated_for_a_backend_without_kernels(printed):
 def test_servers_that_cannot_start_are_refused(printed):
     with pytest.raises(pl.CapabilityError, match="more GPUs than its 256 experts"):
         printed("minimax-m2.5", 264, 0)
-    with pytest.raises(pl.CapabilityError, match="no DeepEP kernel for the INT4 weights"):
-        printed("kimi-k2.5", split="nearest")
     assert "--tp-size 256" in printed("minimax-m2.5", 256, 0)[0]

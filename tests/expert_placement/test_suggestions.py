@@ -2,7 +2,6 @@
 
 import random
 import re
-from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -11,7 +10,6 @@ from repeats import repeated
 from suggestions import Question, apply_suggestions, no_advice
 
 import planner as pl
-from planner.formats.expert_placement import sglang
 from planner.models.base.gains import gain_text
 from planner.models.expert_placement import MODEL
 from planner.results.performance import headline_parts
@@ -113,11 +111,9 @@ def test_applying_each_printed_suggestion_has_the_promised_effect(seed):
 
 
 @pytest.mark.parametrize("has_deepep", [False, True])
-def test_the_export_starts_the_all_to_all_or_gives_the_gain_without(
-    has_deepep, tmp_path, caplog, monkeypatch
-):
-    monkeypatch.setattr(sglang, "UNKNOWN", replace(sglang.UNKNOWN, has_deepep=has_deepep))
+def test_the_export_starts_the_all_to_all_or_gives_the_gain_without(has_deepep, tmp_path, caplog):
     settings = ["workload.held_back=0", "workload.tokens_per_pass=8192"]
+    settings.append(f"topology.runs_deepep={str(has_deepep).lower()}")
     question = Question(seeded(0), *settings, "model.dense_layers=[]", method="quick")
     assert "The times assume an all-to-all" in said(question.result)
     assert "on the planned loads" in said(question.result)

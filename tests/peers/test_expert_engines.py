@@ -103,16 +103,16 @@ def test_sglang_at_deepseek_size_is_as_planned_and_beats_its_eplb(exported, in_s
 
 
 def test_sglang_has_the_stated_balance_whatever_was_planned(exported, in_sglang):
-    loads = log_normal(4, 24) ** 2
+    loads = log_normal(4, 48) ** 2
     launches = []
     stated = []
-    for nodes, split, method in [(3, "even", "quick"), (1, "even", "eplb"), (2, "by_rank", "eplb")]:
-        plan = exported("sglang", loads, {"gpus": 12, "nodes": nodes}, split, method=method)
+    for nodes, split, method in [(4, "even", "quick"), (1, "even", "eplb"), (2, "by_rank", "eplb")]:
+        plan = exported("sglang", loads, {"gpus": 16, "nodes": nodes}, split, method=method)
         launches.append((plan.path, [*plan.flags, "--moe-a2a-backend", "deepep"], None))
         launches.append((plan.path, plan.flags, None))
         stated += plan.stated
     # The LP itself needs a GPU, so this launch only shows that its flags are accepted.
-    lp = exported("sglang", loads, {"gpus": 12, "nodes": 3}, "uneven", method="quick")
+    lp = exported("sglang", loads, {"gpus": 16, "nodes": 2}, "uneven", method="quick")
     *found, _ = in_sglang(loads, *launches, (lp.path, lp.flags, None))
     assert found == pytest.approx(stated, abs=TOLERANCE)
 

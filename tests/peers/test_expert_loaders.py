@@ -1,4 +1,7 @@
-"""The engines' own weight loaders do what `engine_support.toml` says of each model family."""
+"""The engines' own weight loaders do what `engine_support.toml` says of each model family.
+
+Told of the planned GPU, the engines also start with the exported flags and the manual's commands.
+"""
 
 import importlib.metadata
 import importlib.util
@@ -14,6 +17,7 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.models.expert_placement.costs.memory import other_weights
 from planner.models.expert_placement.input.engine_support import FAMILIES, SGLANG, VLLM
 
 pytest.importorskip("torch")
@@ -26,25 +30,80 @@ from marked_experts import CHECKPOINTS
 EXPERTS, REPLICAS, GPUS = 8, 4, 2
 NICS = {"fabric": "ib", "profile": "NDR", "count": 8}
 FOLLOWED = [name for name, family in FAMILIES.items() if family.sglang]
-SIZES = [(8, "even"), (8, "nearest"), (16, "even"), (32, "even"), (72, "even"), (72, "nearest")]
+SIZES = [(8, "even"), (8, "nearest"), (16, "even"), (32, "even"), (72, "even"), (32, "nearest")]
+ROOT = Path(__file__).parents[2]
+TUTORIAL = (ROOT / "docs/tutorials/balancing_experts.md").read_text(encoding="utf-8")
+TIMED = [
+    # Model, bytes per weight, GPU, number of GPUs, tokens per pass, and the expected backend.
+    ("qwen3-235b", 2, "H200", 8, 512, "deepep"),
+    ("qwen3-235b", 1, "H100", 16, 4096, "deepep"),
+    ("qwen3-235b", 2, "A100-80G", 16, 1024, "none"),
+    ("qwen3-30b", 2, "H100", 2, 64, "deepep"),
+    ("qwen3-30b", 1, "L40S", 2, 16384, "none"),
+    ("qwen3-next-80b", 2, "H200", 2, 256, "none"),
+    ("minimax-m3", 2, "H200", 8, 512, "none"),
+    ("deepseek-v3", 1, "H200", 8, 65536, "deepep"),
+    ("deepseek-v3", 1, "H100", 32, 131072, "deepep"),
+    ("deepseek-v3", 1, "H100", 64, 4096, "deepep"),
+    ("deepseek-v3", 1, "H100", 72, 9216, "none"),
+    ("deepseek-v4-flash", 0.5, "H200", 8, 512, "none"),
+    ("deepseek-v4-flash", 0.5, "B200", 8, 512, "deepep"),
+    ("kimi-k3", 0.5, "H200", 32, 2048, "none"),
+    ("kimi-k3", 0.5, "B200", 16, 2048, "deepep"),
+]
 ONLY_READ_IN_VLLM = {"minimax_m3"} | {name for name in FAMILIES if FAMILIES[name].vllm == "read"}
 """Their classes for GPUs import GPU libraries."""
 
 
-def exported(folder, fields, method):
-    """Return the rows of the map for SGLang, and the flags and variables that are printed."""
-    result = pl.solve({"problem": "expert_placement", **fields}, method)
+def printed(result, format, path, **options):
+    """Export a result, and return the messages and the environment variables that they set."""
     messages = BufferingHandler(capacity=100)
     logging.getLogger("planner").addHandler(messages)
     try:
-        (path,) = pl.export(result, "sglang", folder / "map.json")
+        pl.export(result, format, path, options=options)
     finally:
         logging.getLogger("planner").removeHandler(messages)
     text = "\n".join(record.getMessage() for record in messages.buffer)
+    return text, dict(re.findall(r"`([A-Z]\w+)=(\w+)`", text))
+
+
+def exported(folder, result):
+    """Return the rows of the map for SGLang, and the flags and variables that are printed."""
+    path = folder / "map.json"
+    text, variables = printed(result, "sglang", path)
+    if "no such flags" in text:
+        raise pl.CapabilityError(text)
     flags = shlex.split(re.search("This plan is for (.*)", text)[1])
-    variables = dict(re.findall(r"`(SGLANG_\w+)=(\w+)`", text))
     rows = json.loads(path.read_text())["physical_to_logical_map"]
     return rows, [*flags, "--init-expert-location", str(path)], variables
+
+
+def solved(fields):
+    return pl.solve({"problem": "expert_placement", **fields}, "eplb")
+
+
+def tutorial_case(command):
+    """Return the case of the tutorial's server command that starts with these words."""
+    (line,) = re.findall(f"{command} MODEL (.*)", TUTORIAL.replace("\\\n", ""))
+    return {"family": "qwen3_moe", "experts": 128, "flags": shlex.split(line)}
+
+
+def overlap_case(folder, tokens, parallelism, **options):
+    """Return the case of overlap flags for a batch of `tokens`, and what the export prints."""
+    times = {tokens // 2: "50 us", tokens: "100 us"}
+    operations = [
+        {"name": each, "resource": each, "times": times} for each in ("compute", "network")
+    ]
+    result = pl.solve({"problem": "batch_overlap", "operations": operations, "batch": tokens})
+    path = folder / "flags.txt"
+    text, variables = printed(result, "overlap-flags", path, **options)
+    flags = shlex.split(f"{path.read_text()} {parallelism}")
+    return {"family": "qwen3_moe", "experts": 128, "flags": flags}, text, variables
+
+
+def without(case, flag):
+    at = case["flags"].index(flag)
+    return case | {"flags": case["flags"][:at] + case["flags"][at + 2 :]}
 
 
 def outcomes(run_worker, worker, cases, folder):
@@ -83,7 +142,7 @@ def in_sglang(run_worker, tmp_path_factory):
                 "workload": {"loads": loads.tolist()},
                 "limits": {"redundant_experts": replicas},
             }
-            rows, flags, _ = exported(tmp_path_factory.mktemp(family), fields, "eplb")
+            rows, flags, _ = exported(tmp_path_factory.mktemp(family), solved(fields))
             name = f"{family} {replicas}"
             planned[name] = rows[layers.start :]
             cases[name] = {"family": family, "experts": EXPERTS, "flags": flags, "loads": True}
@@ -142,32 +201,27 @@ def servers(run_worker, tmp_path_factory):
                 "split": split,
             }
             try:
-                rows, flags, variables = exported(tmp_path_factory.mktemp(family), fields, "eplb")
+                rows, flags, variables = exported(tmp_path_factory.mktemp(family), solved(fields))
             except pl.CapabilityError:
                 continue
             cases[f"{family} {gpus} {split}"] = small_case(family, rows, flags, variables)
-
-    # A plan with a layer time assumes an all-to-all, here with more tokens than DeepEP's default.
-    timed = {
-        "model": "deepseek-v3",
-        "cluster": {"pools": [{"name": "a", "nodes": 2, "gpu": "H200", "nics": [NICS]}]},
-        "workload": {"synthetic": {"skew": 0.7, "drift": 0}, "tokens_per_pass": 4096},
-        "limits": {"extra_slots": 1},
-    }
-    rows, flags, variables = exported(tmp_path_factory.mktemp("timed"), timed, "eplb")
-    assert "--moe-a2a-backend deepep" in shlex.join(flags)
-    assert variables["SGLANG_DEEPEP_NUM_MAX_DISPATCH_TOKENS_PER_RANK"] == "256"
-    cases["deepseek_v3 16 timed"] = small_case("deepseek_v3", rows, flags, variables)
 
     # Controls: each setting that the export adds for many GPUs is needed, as is each refusal.
     wide = cases["deepseek_v32 72 even"]
     cases["without the variable"] = wide | {"variables": {}}
     for flag, gpus in (("--moe-dense-tp-size", 32), ("--chunked-prefill-size", 72)):
-        case = cases[f"deepseek_v32 {gpus} even"]
-        at = case["flags"].index(flag)
-        cases[f"without {flag}"] = case | {"flags": case["flags"][:at] + case["flags"][at + 2 :]}
+        cases[f"without {flag}"] = without(cases[f"deepseek_v32 {gpus} even"], flag)
     plain = wide["flags"][: wide["flags"].index("--attn-dp-size")] + wide["flags"][-2:]
     cases["without data parallelism"] = wide | {"flags": plain}
+    deepep = cases["qwen3_moe 32 nearest"]
+    for flag in ("--moe-runner-backend", "--max-running-requests"):
+        cases[f"without {flag}"] = without(deepep, flag)
+    unlimited = without(cases["without --max-running-requests"], "--cuda-graph-max-bs-decode")
+    cases["without batch limits"] = unlimited
+    cases["without any limits"] = without(unlimited, "--mem-fraction-static")
+    backend = ["--moe-a2a-backend", "deepep", "--moe-runner-backend", "deep_gemm"]
+    minimax = cases["minimax_m3 8 even"]
+    cases["MiniMax-M3 with DeepEP"] = minimax | {"flags": minimax["flags"] + backend}
     int4 = cases["kimi_k2_thinking 8 even"]
     cases["INT4 with DeepEP"] = int4 | {"flags": [*int4["flags"], "--moe-a2a-backend", "deepep"]}
     few = ["--tp-size", "16", "--ep-size", "16", "--nnodes", "2", "--ep-num-redundant-experts", "8"]
@@ -180,7 +234,7 @@ def test_sglang_builds_the_model_with_the_printed_flags(servers, family):
     built = {name: outcome for name, outcome in servers.items() if name.split()[0] == family}
     assert len(built) >= 4  # Two sizes may be refused, for DeepEP or for their replicas.
     for name, outcome in built.items():
-        assert not outcome, f"{name}: {outcome['error']}"
+        assert "error" not in outcome, f"{name}: {outcome['error']}"
 
 
 @pytest.mark.parametrize(
@@ -190,12 +244,104 @@ def test_sglang_builds_the_model_with_the_printed_flags(servers, family):
         ("without --moe-dense-tp-size", "not divisible"),
         ("without --chunked-prefill-size", "divisible by page_size"),
         ("without data parallelism", "num_heads % attn_tp_size"),
+        ("without --moe-runner-backend", "forward_deepgemm_masked is deprecated"),
+        ("without --max-running-requests", "running batch exceeds"),
+        ("without batch limits", "captured batch exceeds"),
+        ("without any limits", "no memory for the weights"),
+        ("MiniMax-M3 with DeepEP", "forward_deepgemm_masked is deprecated"),
         ("INT4 with DeepEP", "requires a fused func for a2a backend deepep"),
         ("more GPUs than experts", "greater than the number of experts"),
     ],
 )
 def test_sglang_does_not_start_otherwise(servers, control, error):
     assert error in servers[control]["error"]
+
+
+def timed_plan(model, weight_bytes, gpu, gpus, tokens):
+    pool = {"name": "a", "gpu": gpu, "nodes": max(1, gpus // 8), "gpus_per_node": min(8, gpus)}
+    return {
+        "problem": "expert_placement",
+        "model": {"name": model, "bytes_per_weight": weight_bytes},
+        "cluster": {"pools": [pool | {"nics": [NICS]}]},
+        "workload": {"synthetic": {"skew": 0.7, "drift": 0}, "tokens_per_pass": tokens},
+        "objective": "load",
+    }
+
+
+def planned_case(folder, question, gpu):
+    """Return the case of a plan on its GPU, and the bytes of weights that each GPU holds."""
+    instance = pl.load(question)
+    result = pl.solve(instance, "eplb")
+    family = next(name for name, each in FAMILIES.items() if instance.model.name in each.models)
+    in_fp8 = FAMILIES[family].precision == "BF16" and instance.model.bytes_per_weight == 1
+    case = small_case(family, *exported(folder, result)) | {"gpu": gpu, "in_fp8": in_fp8}
+    others = other_weights(instance.view, instance.view.gpus) or 0
+    return case, result.metrics["memory_per_gpu"] + others
+
+
+@pytest.fixture(scope="module")
+def on_gpus(run_worker, tmp_path_factory):
+    """Return SGLang's limits on the planned GPU by case, and the weights of each plan."""
+    plans = {str(row): (timed_plan(*row[:-1]), row[2]) for row in TIMED}
+    plans["template"] = pl.new("expert_placement"), "H100"
+    plans["example"] = ROOT / "instances/expert_placement/deepseek_on_dgx.yaml", "H100"
+    cases, weights = {}, {}
+    for name, (question, gpu) in plans.items():
+        cases[name], weights[name] = planned_case(tmp_path_factory.mktemp("plan"), question, gpu)
+
+    cases["plug-in"] = tutorial_case("sglang.launch_server --model-path")
+    recorder = re.search("serve with `(.*?)`; with DeepEP, also add `(.*?)`", TUTORIAL).groups()
+    flags = cases["template"]["flags"] + shlex.split(" ".join(recorder))
+    cases["recorder"] = cases["template"] | {"flags": flags}
+
+    folder = tmp_path_factory.mktemp("cases")
+    for tokens in (64, 512):
+        parallelism = "--tp-size 8 --attn-dp-size 8"
+        case, text, variables = overlap_case(folder, tokens, parallelism, server="sglang")
+        flag, per_gpu = re.search(r"Limit `(.*?)` to (\d+)", text).groups()
+        case["flags"] += [flag, str(8 * int(per_gpu))]
+        cases[f"overlap {tokens}"] = case | {"variables": variables}
+    return outcomes(run_worker, "sglang_loader.py", cases, folder), weights
+
+
+@pytest.mark.parametrize(
+    ("name", "backend"),
+    [("template", "deepep"), ("example", "deepep"), *((str(row), row[-1]) for row in TIMED)],
+)
+def test_sglang_starts_a_timed_plan_on_its_gpu(on_gpus, name, backend):
+    found, weights = on_gpus
+    assert "error" not in found[name], found[name]["error"]
+    assert found[name]["backend"] == backend
+    assert found[name]["static_bytes"] > weights[name] + 2e9
+
+
+@pytest.mark.parametrize("name", ["plug-in", "recorder", "overlap 64", "overlap 512"])
+def test_sglang_starts_qwen3_30b_on_one_node(on_gpus, name):
+    found, _ = on_gpus
+    assert "error" not in found[name], found[name]["error"]
+    assert found[name]["gpus_per_node"] == 8
+    assert found[name]["static_bytes"] > 20e9  # The weights take up to 11 GB.
+
+
+def test_vllm_starts_the_tutorial_and_reaches_the_overlap_threshold(run_worker, tmp_path):
+    parallelism = "--enable-expert-parallel --data-parallel-size 8"
+    decode, _, variables = overlap_case(tmp_path, 512, parallelism, phase="decode")
+    both, text, _ = overlap_case(tmp_path, 512, parallelism)
+    cases = {"plug-in": tutorial_case("vllm serve"), "decode": decode, "both": both}
+    cases["default"] = without(decode, "--max-num-batched-tokens")
+    cases["wide"], _, _ = overlap_case(tmp_path, 2048, parallelism, phase="decode")
+    cases["prefill"], _, _ = overlap_case(tmp_path, 16384, parallelism, phase="prefill")
+    found = outcomes(run_worker, "vllm_loader.py", cases, tmp_path)
+
+    assert [each.get("error") for each in found.values()] == [None] * len(cases)
+    assert found["plug-in"]["gpus_per_node"] == 8
+    assert found["default"]["batch_tokens"] == 256
+    assert found["decode"]["batch_tokens"] == found["decode"]["requests"] == 512
+    assert found["wide"]["requests"] == 2048
+    assert found["prefill"]["batch_tokens"] == 16384
+    assert int(variables["NVSHMEM_QP_DEPTH"]) >= 2 * (512 + 1)  # DeepEP asserts this.
+    assert found["both"]["cuda_graphs"] == "NONE" != found["decode"]["cuda_graphs"]
+    assert "CUDA graphs off" in text
 
 
 @pytest.fixture(scope="module")

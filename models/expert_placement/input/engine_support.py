@@ -13,12 +13,10 @@ from dataclasses import dataclass
 from importlib.resources import files
 from typing import Literal
 
-from planner.models.expert_placement.input.fields import Model, Topology
+from planner.models.expert_placement.input.fields import Model
 
 TP_SIZES = (1, 2, 4, 8)
 """Tensor-parallel sizes over which the heads and dense layers of every supported model divide."""
-FP8_BLOCK = 128
-"""Rows of an FP8 weight matrix that share one scale, and so cannot be split over GPUs."""
 _WEIGHT_BYTES = {"BF16": 2.0, "FP8": 1.0, "FP4": 0.5, "MXFP4": 0.5, "INT4": 0.5}
 
 
@@ -41,8 +39,14 @@ class Family:
     """
     vllm_flags: str = ""
     """The flags that vLLM needs to load replicas."""
-    has_deepep: bool = True
-    """Whether SGLang's kernels for this precision work with DeepEP."""
+    deepep_precisions: Sequence[str] = ("BF16", "FP8", "FP4", "MXFP4")
+    """The precisions in which SGLang's kernels for these experts take DeepEP's batches."""
+    fp8_block: int = 128
+    """Rows of an FP8 weight matrix that share one scale, and so cannot be split over GPUs."""
+    needs_hopper: bool = False
+    """Whether SGLang lacks kernels for the attention or the experts on older NVIDIA GPUs."""
+    tp_sizes: Sequence[int] = TP_SIZES
+    """The numbers of GPUs over which attention is sharded; on others it is data-parallel."""
     can_replicate_shared_expert: bool = False
     """Whether the model obeys `SGLANG_SHARED_EXPERT_TP1`."""
     dense_flags: str = "--moe-dense-tp-size 1"
@@ -62,6 +66,8 @@ _TABLE = tomllib.loads(_FILE.read_text(encoding="utf-8"))
 SGLANG = f"SGLang {_TABLE['sglang']}"
 VLLM = f"vLLM {_TABLE['vllm']}"
 FAMILIES = {name: Family(**fields) for name, fields in _TABLE["families"].items()}
+UNKNOWN = Family(models=(), precision="BF16", sglang="replicas", allows_more_gpus_than_experts=True)
+"""What is assumed of a model that is not in the table."""
 
 
 def family_of(model: str | None) -> Family | None:
@@ -69,9 +75,15 @@ def family_of(model: str | None) -> Family | None:
     return next((family for family in FAMILIES.values() if model in family.models), None)
 
 
-def can_use_deepep(family: Family, topology: Topology) -> bool:
-    """Return whether DeepEP has kernels for both the model's precision and the GPUs."""
-    return family.has_deepep and topology.runs_deepep
+def served_precision(model: Model, family: Family) -> str:
+    """Return the number format of the routed experts in the checkpoint that will be served."""
+    if model.bytes_per_weight == 1:
+        return "FP8"
+    if model.bytes_per_weight < family.bytes_per_weight:
+        return f"{8 * model.bytes_per_weight:g}-bit"
+
+    # Two bytes are the default, and so no evidence of another checkpoint than the published one.
+    return family.precision
 
 
 def shared_expert_divides(model: Model, family: Family, gpus: int) -> bool:
@@ -80,5 +92,5 @@ def shared_expert_divides(model: Model, family: Family, gpus: int) -> bool:
 
     # A checkpoint with FP4 routed experts has an FP8 shared expert.
     is_fp8 = family.precision in ("FP8", "FP4") or model.bytes_per_weight == 1
-    block = FP8_BLOCK if is_fp8 else 1
+    block = family.fp8_block if is_fp8 else 1
     return width % (gpus * block) == 0

@@ -7,12 +7,13 @@ empty. Both reject expert-parallel overlap with their default all-to-all backend
 one.
 """
 
-# An example for SGLang, and the start of one for vLLM:
+# The start of a line for SGLang, and of one for vLLM:
 #
-#     --enable-two-batch-overlap --moe-a2a-backend deepep
+#     --enable-two-batch-overlap --moe-a2a-backend deepep ...
 #     --enable-dbo --dbo-decode-token-threshold 256 --dbo-prefill-token-threshold 256 ...
 
 import logging
+import math
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
@@ -44,14 +45,18 @@ FORMAT = Format(
         ),
         "backend": (
             "the measured all-to-all backend (default: DeepEP); `none` omits the flag, for vLLM "
-            "with tensor parallelism only or SGLang with `--attn-dp-size`"
+            "with tensor parallelism only or SGLang with DeepSeek-V4"
         ),
     },
     target=Target(
         program="vLLM, SGLang",
         loaded_in=("vLLM 0.36.0", "SGLang 1.0.1"),
         test="test_server_flags.py::test_vllm_overlaps_from_the_threshold",
-        note="Both accept the flags; no server was started.",
+        note=(
+            "Told of an H100, both accept the flags with the settings that the export prints. "
+            "Communication, kernels and CUDA graphs are switched off, so DeepEP's limits were "
+            "only read."
+        ),
     ),
 )
 
@@ -63,6 +68,16 @@ _VLLM_BACKENDS = (
     "allgather_reducescatter",  # On ROCm only.
     "none",
 )
+_VLLM_REQUESTS = 1024
+_VLLM_TOKENS = 8192
+"""vLLM's default limits on a batch on an H100."""
+_VLLM_BUFFER_TOKENS = {"deepep_low_latency": 256, "nixl_ep": 256, "mooncake_ep": 256}
+"""Its lower limit with the backends whose buffers have a fixed size."""
+_QUEUE_DEPTH = 1024
+"""DeepEP's default `NVSHMEM_QP_DEPTH`."""
+_SGLANG_DECODE_TOKENS = 128
+_SGLANG_MAX_DECODE_TOKENS = 1024
+"""The default and the largest size of DeepEP's decoding buffers in SGLang."""
 _NEVER = 1_000_000_000
 """A threshold that no batch reaches: `--enable-dbo` has no switch for one phase alone."""
 _NOTABLE_SLOWDOWN = 1e-3
@@ -91,10 +106,10 @@ def write(result: "Result", instance: "Fields", path: Path, options: Options) ->
     if threshold is None:
         log.warning("No flags: dual-batch overlap is not faster at %s tokens.", halvable_sizes[-1])
     elif server == "vllm":
-        flags = _vllm_flags(threshold, phase, options)
+        flags = _vllm_flags(threshold, max(instance.batches), phase, options)
     elif threshold == halvable_sizes[0]:
         # SGLang has no threshold, so overlap must be faster from the smallest size on.
-        flags = _sglang_flags(options)
+        flags = _sglang_flags(max(instance.batches), phase, options)
     else:
         log.warning(
             "No flags: dual-batch overlap is faster only from %s tokens; set `batch` to your "
@@ -112,7 +127,7 @@ def write(result: "Result", instance: "Fields", path: Path, options: Options) ->
     return write_file(path, " ".join(flags) + "\n")
 
 
-def _vllm_flags(threshold: int, measured_phase: str, options: Options) -> list[str]:
+def _vllm_flags(threshold: int, largest: int, measured_phase: str, options: Options) -> list[str]:
     flags = ["--enable-dbo"]
     for phase in ("decode", "prefill"):
         tokens = threshold if measured_phase in (phase, "both") else _NEVER
@@ -120,20 +135,54 @@ def _vllm_flags(threshold: int, measured_phase: str, options: Options) -> list[s
 
     default = "deepep_low_latency" if measured_phase == "decode" else "deepep_high_throughput"
     backend = options.choice("backend", _VLLM_BACKENDS, default)
+
+    # The scheduler must admit the planned batches, or they never reach the threshold.
+    if largest > _VLLM_BUFFER_TOKENS.get(backend, _VLLM_TOKENS):
+        flags.append(f"--max-num-batched-tokens {largest}")
+    if measured_phase == "decode" and largest > _VLLM_REQUESTS:
+        flags.append(f"--max-num-seqs {largest}")
+
     if backend == "none":
         log.warning("These flags need `--tensor-parallel-size` above 1 and no other parallelism.")
         return flags
     log.warning("These flags need `--enable-expert-parallel` and `--data-parallel-size` above 1.")
-    return [*flags, _backend_flag("--all2all-backend", backend, options)]
+    flags.append(_backend_flag("--all2all-backend", backend, options))
+
+    queue_depth = 2 * (largest + 1)
+    if backend == "deepep_low_latency" and queue_depth > _QUEUE_DEPTH:
+        log.warning("Set `NVSHMEM_QP_DEPTH=%d` for DeepEP's buffers.", queue_depth)
+    if backend == "deepep_high_throughput" and measured_phase != "prefill":
+        log.warning("With `%s`, vLLM turns CUDA graphs off, also for decoding.", backend)
+    return flags
 
 
-def _sglang_flags(options: Options) -> list[str]:
-    log.warning("SGLang overlaps only MoE layers of the DeepSeek, Qwen3 and MiMo-V2 families.")
+def _sglang_flags(largest: int, measured_phase: str, options: Options) -> list[str]:
+    flags = ["--enable-two-batch-overlap"]
     backend = options.text("backend", "deepep")
     if backend == "none":
-        log.warning("Without `--moe-a2a-backend` this flag needs `--attn-dp-size` above 1.")
-        return ["--enable-two-batch-overlap"]
-    return ["--enable-two-batch-overlap", _backend_flag("--moe-a2a-backend", backend, options)]
+        log.warning(
+            "Without `--moe-a2a-backend`, SGLang overlaps only the prefill of DeepSeek-V4, and "
+            "needs `--attn-dp-size` above 1."
+        )
+        return flags
+
+    log.warning("SGLang overlaps only MoE layers of the DeepSeek, Qwen3 and MiMo-V2 families.")
+    flags.append(_backend_flag("--moe-a2a-backend", backend, options))
+    if backend != "deepep":
+        return flags
+
+    # The buffers hold a whole batch, because a step runs unsplit if any rank cannot split its own.
+    tokens = _SGLANG_DECODE_TOKENS
+    if measured_phase != "prefill" and tokens < largest <= _SGLANG_MAX_DECODE_TOKENS:
+        tokens = 2 ** math.ceil(math.log2(largest))
+        variable = "SGLANG_DEEPEP_NUM_MAX_DISPATCH_TOKENS_PER_RANK"
+        log.warning("Set `%s=%d` for DeepEP's buffers.", variable, tokens)
+    log.warning(
+        "The runner is for BF16 and FP8 experts. Limit `--max-running-requests` to %d times the "
+        "number of GPUs.",
+        tokens,
+    )
+    return [*flags, "--moe-runner-backend deep_gemm", f"--cuda-graph-max-bs-decode {tokens}"]
 
 
 def _backend_flag(flag: str, backend: str, options: Options) -> str:

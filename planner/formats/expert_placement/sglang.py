@@ -15,7 +15,6 @@ The loader of SGLang 1.0.1 checks neither the number of rows nor the number of s
 # `--ep-dispatch-algorithm lp`, with which SGLang solves a linear program (LP) for the shares.
 
 import logging
-import math
 import re
 from pathlib import Path
 from typing import Any
@@ -24,7 +23,7 @@ import numpy as np
 
 from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
-from planner.formats.expert_placement.sglang_launch import NO_DEEPEP, Launch, launch_of
+from planner.formats.expert_placement.sglang_launch import launch_of, map_flags
 from planner.formats.format import Format, Target
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
@@ -33,13 +32,12 @@ from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.expert_placement.costs.layer_time import layer_times
-from planner.models.expert_placement.input.engine_support import (
-    SGLANG,
-    Family,
-    can_use_deepep,
-    family_of,
+from planner.models.expert_placement.costs.sglang_kernels import (
+    deepep_obstacle,
+    selects_deepep,
+    wants_deepep,
 )
-from planner.models.expert_placement.input.fields import Split
+from planner.models.expert_placement.input.engine_support import SGLANG, UNKNOWN, family_of
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.replica_rules import Nearest, Replicas, run_totals
@@ -63,37 +61,29 @@ FORMAT = Format(
             "test_expert_engines.py::test_sglang_at_deepseek_size_is_as_planned_and_beats_its_eplb"
         ),
         note=(
-            "On a CPU, its dispatch tables have the predicted balance, and for each supported "
-            "family it accepts the flags and loads every expert into its planned slot. The "
-            "router's use of the map was only read; no server was started."
+            "On a CPU, its dispatch tables have the predicted balance, and it loads every expert "
+            "of each supported family into its planned slot. Told of the planned NVIDIA GPU, it "
+            "accepts the unchanged flags, and builds a small model. Communication, kernels and "
+            "CUDA graphs are switched off: their limits and the router's use of the map were only "
+            "read, and the memory share is an estimate."
         ),
     ),
 )
 
 WITH_LP = re.compile("deepseek-(v2|v3|r1)|glm-5|kimi-k2$")
 """Names such as `deepseek-v3`: the known models in SGLang's `_LPLB_SUPPORTED_MODEL_ARCHS`."""
-UNKNOWN = Family(models=(), precision="BF16", sglang="replicas", allows_more_gpus_than_experts=True)
-"""What is assumed, with a warning, of an unknown model. A `Family` says what engines support for
-some models; `sglang="replicas"` means that SGLang follows any map, even one with replicas."""
-RAISED_DECODE_TOKENS = range(129, 1025)
-"""Tokens per GPU that DeepEP's decoding kernels accept, but not with SGLang's default buffers."""
-_BACKENDS: dict[str, tuple[str, Split]] = {
-    "deepep": ("In SGLang with an all-to-all backend such as DeepEP", "nearest"),
-    "none": ("With `--moe-a2a-backend none`", "even"),
-}
-"""For each backend, the start of the sentence on the balance, and how replicas share tokens."""
 
 log = logging.getLogger(__name__)
 
 
 def check(result: Any, instance: ExpertPlacement) -> None:
     """Raise what `write` raises."""
-    _launch(result, instance.view)
+    _need_followed_map(result, instance.view)
     _decoder_map(result, instance.view, Options(FORMAT))
 
 
-def _launch(result: Any, view: View) -> Launch:
-    """Return the server's settings; raises `CapabilityError` if it would not follow the map."""
+def _need_followed_map(result: Any, view: View) -> None:
+    """Raise `CapabilityError` if no server would follow the map."""
     maps.placement_of(result, view)  # Called only to refuse a plan that no engine can run.
     maps.need_whole_model(view)
     name = view.model.name
@@ -102,19 +92,27 @@ def _launch(result: Any, view: View) -> Launch:
     if refusal := sglang_refusal(view):
         raise CapabilityError(refusal)
 
-    uses_lp = _has_uneven_shares(view, result.plan)
-    if uses_lp and name and not WITH_LP.match(name):
-        # Suggest the rule of the backend that this model can use; see `_BACKENDS`.
-        split = "nearest" if can_use_deepep(family, view.fields.topology) else "even"
+    if view.gpus > view.experts and not family.allows_more_gpus_than_experts:
+        raise CapabilityError(
+            f"{SGLANG} does not start {name} on more GPUs than its {view.experts} experts; "
+            "plan a smaller group"
+        )
+
+    if _has_uneven_shares(view, result.plan) and name and not WITH_LP.match(name):
+        # Suggest the rule of the backend that this model can use.
+        split = "even" if deepep_obstacle(view, view.gpus) else "nearest"
         raise CapabilityError(
             f"uneven shares need `--ep-dispatch-algorithm lp`, which SGLang lacks for {name}; "
             f"solve with `--set split={split}`"
         )
-    return launch_of(view, family, uses_lp=uses_lp)
 
 
 def _has_uneven_shares(view: View, plan: Placement) -> bool:
     return view.has_replicas and plan.shares is not None
+
+
+def _uses_lp(view: View, plan: Placement) -> bool:
+    return _has_uneven_shares(view, plan) and selects_deepep(view, view.gpus)
 
 
 def _decoder_map(result: Any, view: View, options: Options) -> tuple[IntArray, IntArray]:
@@ -136,50 +134,50 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
             "SGLang detects the format by the file name, which must end in `.json`"
         )
 
-    launch = _launch(result, view)
+    _need_followed_map(result, view)
     rows, moe_layers = _decoder_map(result, view, options)
     text = json_text({"physical_to_logical_map": rows.tolist()}) + "\n"
     written = maps.save(result, view, path, text, lambda file: maps.from_json(file)[moe_layers])
 
-    _state_settings(view, result.plan, launch)
-    _state_balances(view, result.plan, launch)
-    if view.gpus > 1 and not launch.has_all_to_all:
-        _state_gain_without_all_to_all(view, result)
+    _state_launch(view, result)
     return written
 
 
-def _state_settings(view: View, plan: Placement, launch: Launch) -> None:
-    """Log how to start the server, and what is uncertain for an unknown model."""
-    if family_of(view.model.name) is None:
+def _state_launch(view: View, result: Any) -> None:
+    """Log how to start the server, and where it will differ from the plan."""
+    family = family_of(view.model.name)
+    if family is None:
         log.warning(
             "It is unknown whether SGLang loads this model's experts by the map. For some models "
             "it ignores the map or computes wrong outputs: give a `model.name` of the catalog, or "
             "compare the outputs with and without the map."
         )
-    log.warning(
-        "SGLang does not check that its flags fit the file. This plan is for %s", launch.flags
-    )
-    if launch.replicates_shared_expert:
-        log.warning(
-            "Set `SGLANG_SHARED_EXPERT_TP1=1`, as the shared expert does not divide over %d GPUs.",
-            view.gpus,
-        )
-    if view.gpus > 1 and not view.fields.topology.runs_deepep:
-        log.warning("%s, so the flags omit it.", NO_DEEPEP)
-    if launch.has_all_to_all:
-        log.warning("DeepEP is installed separately. On AMD GPUs, use the backend `mori` instead.")
-        gpu_tokens = math.ceil((view.fields.workload.tokens_per_pass or 0) / view.gpus)
-        if gpu_tokens in RAISED_DECODE_TOKENS:
-            variable = "SGLANG_DEEPEP_NUM_MAX_DISPATCH_TOKENS_PER_RANK"
-            capacity = 2 ** math.ceil(math.log2(gpu_tokens))
-            log.warning("To decode passes of this size, set `%s=%d`.", variable, capacity)
-    if _has_uneven_shares(view, plan) and not view.model.name:
+
+    uses_lp = _uses_lp(view, result.plan)
+    launch = launch_of(view, family or UNKNOWN, uses_lp=uses_lp)
+    if launch.obstacle:
+        message = "The map needs `%s`, but no such flags are known to start %s: %s."
+        log.warning(message, " ".join(map_flags(view)), SGLANG, launch.obstacle)
+        return
+
+    flags = " ".join(launch.flags)
+    log.warning("SGLang does not check that its flags fit the file. This plan is for %s", flags)
+    for note in launch.notes:
+        log.warning("%s", note)
+    if uses_lp and not view.model.name:
         log.warning(
             "`lp` exists only for DeepSeek V2 to V3.2, Mistral Large 3 and some GLM models."
         )
 
+    if view.gpus > 1 and not selects_deepep(view, view.gpus):
+        if wants_deepep(view, view.gpus):
+            obstacle = deepep_obstacle(view, view.gpus)
+            log.warning("The plan assumes an all-to-all, but %s.", obstacle)
+        _state_gain_without_all_to_all(view, result)
+    _state_balances(view, result.plan)
 
-def _state_balances(view: View, plan: Placement, launch: Launch) -> None:
+
+def _state_balances(view: View, plan: Placement) -> None:
     """Warn of each way in which the server may choose among replicas, if it costs balance."""
     gpus_per_node = np.bincount(view.node_of_gpu)
     if gpus_per_node.min() != gpus_per_node.max():
@@ -188,14 +186,16 @@ def _state_balances(view: View, plan: Placement, launch: Launch) -> None:
             "even then its balance is unknown. In `topology.failed_gpus` list whole nodes, or as "
             "many GPUs of each."
         )
-    elif _has_uneven_shares(view, plan):
+    elif _uses_lp(view, plan):
         log.warning("Ranks near a replica use it even with `lp`; only the others follow the LP.")
         where = "If SGLang's LP finds the plan's shares"
         state_balance(view, plan, where, "nearest", _lp_shares(view, plan))
     else:
-        for backend in launch.backends:
-            where, split = _BACKENDS[backend]
-            state_balance(view, plan, where, split)
+        if not deepep_obstacle(view, view.gpus):
+            where = "In SGLang with an all-to-all backend such as DeepEP"
+            state_balance(view, plan, where, "nearest")
+        if not selects_deepep(view, view.gpus):
+            state_balance(view, plan, "With `--moe-a2a-backend none`", "even")
 
 
 def _state_gain_without_all_to_all(view: View, result: Any) -> None:

@@ -4,111 +4,158 @@ Its expert-parallel group is its tensor-parallel (TP) group, over which it also 
 dense layers, shared experts and the vocabulary by default.
 """
 
-import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
-from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.costs.layer_time import assumes_all_to_all
+from planner.formats.expert_placement.sglang_memory import (
+    DECODE_TOKENS,
+    MAX_DECODE_TOKENS,
+    PREFILL_CHUNK,
+    Batches,
+    fitting_batches,
+    gpu_memory,
+    planned_batches,
+    static_share,
+)
+from planner.models.base.quantities import SIZE
+from planner.models.base.readable import readable
+from planner.models.expert_placement.costs.memory import leaves_memory_free, memory_fix
+from planner.models.expert_placement.costs.sglang_kernels import (
+    deepep_obstacle,
+    missing_kernels,
+    selects_deepep,
+    shared_expert_needs_deepep,
+)
 from planner.models.expert_placement.input.engine_support import (
-    SGLANG,
-    TP_SIZES,
     Family,
-    can_use_deepep,
+    served_precision,
     shared_expert_divides,
 )
 from planner.models.expert_placement.view import View
 
-PREFILL_CHUNK = 8192
-"""SGLang's default `--chunked-prefill-size` on an H100."""
-LARGEST_PAGE = 256
-"""Tokens in a page of DeepSeek-V4's KV cache."""
-NO_DEEPEP = "DeepEP needs Hopper or later GPUs with NVLink (`topology.runs_deepep`)"
+_MAX_CAPTURED_BATCH = 512
+"""SGLang's default `--cuda-graph-max-bs-decode` on an H100."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class Launch:
     """How to start the server."""
 
-    flags: str
-    has_all_to_all: bool
-    """Whether the flags select an all-to-all backend."""
-    backends: tuple[str, ...]
-    """The values of `--moe-a2a-backend` that suit the model, the GPUs and the plan."""
-    replicates_shared_expert: bool
-    """Whether `SGLANG_SHARED_EXPERT_TP1` must be set."""
+    flags: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    """Sentences on the environment variables that the flags need, and on what they assume."""
+    obstacle: str | None = None
+    """Why no flags are known to start, as a clause."""
 
 
 def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
-    """Return the settings for a plan; raises `CapabilityError` if no server of its size starts.
+    """Return the settings for a plan.
 
-    `family` says what SGLang supports for the model. `uses_lp` says whether the plan needs SGLang's
-    linear program to divide tokens among replicas.
+    `family` says what SGLang supports for the model. `uses_lp` says whether SGLang's linear program
+    divides tokens among replicas.
     """
-    if view.gpus > view.experts and not family.allows_more_gpus_than_experts:
-        raise CapabilityError(
-            f"{SGLANG} does not start {view.model.name} on more GPUs than its {view.experts} "
-            "experts; plan a smaller group"
-        )
+    if obstacle := missing_kernels(view):
+        return Launch(obstacle=obstacle)
 
-    # Both the LP and the choice of the nearest replica need an all-to-all backend, here DeepEP.
-    plans_deepep = uses_lp or view.fields.split == "nearest"
-    if plans_deepep and not family.has_deepep:
-        raise CapabilityError(
-            f"{SGLANG} has no DeepEP kernel for the {family.precision} weights of "
-            f"{view.model.name}; solve with `--set split=even`"
-        )
+    uses_deepep = selects_deepep(view, view.gpus)
+    if not uses_deepep and shared_expert_needs_deepep(view, view.gpus):
+        cause = f"without DeepEP it cannot divide the shared expert over {view.gpus} GPUs"
+        return Launch(obstacle=f"{cause}, and {deepep_obstacle(view, view.gpus)}")
 
-    # A shared expert that does not divide over the GPUs must be whole on each. Some models have a
-    # switch for that. The others need DeepEP, although it changes how replicas are chosen.
-    shards_shared_expert = shared_expert_divides(view.model, family, view.gpus)
-    needs_deepep = not shards_shared_expert and not family.can_replicate_shared_expert
-    if not view.fields.topology.runs_deepep:
-        if needs_deepep:
-            raise CapabilityError(
-                f"without DeepEP, {SGLANG} cannot divide the shared expert of {view.model.name} "
-                f"over {view.gpus} GPUs, and {NO_DEEPEP}"
-            )
-        if plans_deepep:
-            raise CapabilityError(f"{NO_DEEPEP}; solve with `--set split=even`")
+    attention_ranks = 1 if view.gpus in family.tp_sizes else view.gpus
+    planned = planned_batches(view, attention_ranks, uses_deepep=uses_deepep)
+    memory = gpu_memory(view, planned)
+    batches = fitting_batches(view, planned, memory)
+    if batches is None:
+        cause = "the weights leave too little memory for activations and the KV cache"
+        if not leaves_memory_free(view):
+            cause += f". {memory_fix(view)}"
+        return Launch(obstacle=cause)
 
-    # SGLang's default backend sends all tokens to every GPU, which no time or traffic here models.
-    has_deepep = can_use_deepep(family, view.fields.topology)
-    prices_deepep = has_deepep and assumes_all_to_all(view)
-    uses_deepep = plans_deepep or needs_deepep or prices_deepep
-
-    flags = [
-        f"--ep-size {view.gpus}",
-        f"--ep-num-redundant-experts {view.slots_per_layer - view.experts}",
-    ]
+    launch = Launch(flags=map_flags(view))
     if view.has_replicas:
-        flags.append(f"--ep-dispatch-algorithm {'lp' if uses_lp else 'dynamic'}")
+        launch.flags.append(f"--ep-dispatch-algorithm {'lp' if uses_lp else 'dynamic'}")
+    launch.flags += _backend_flags(view, family, uses_deepep=uses_deepep)
+    _add_parallelism(launch, view, family, batches)
+    _add_decode_limits(launch, view, batches)
+    _add_memory_limits(launch, view, batches, memory)
+    return launch
+
+
+def map_flags(view: View) -> list[str]:
+    """Return the flags that give the server the shape of the map."""
+    replicas = view.slots_per_layer - view.experts
+    return [f"--ep-size {view.gpus}", f"--ep-num-redundant-experts {replicas}"]
+
+
+def _backend_flags(view: View, family: Family, *, uses_deepep: bool) -> list[str]:
     if uses_deepep:
-        flags.append("--moe-a2a-backend deepep")
+        # Only for FP8 does the default runner take DeepEP's batches.
+        return ["--moe-a2a-backend deepep", "--moe-runner-backend deep_gemm"]
+
+    is_mxfp4 = served_precision(view.model, family) == "MXFP4"
+    if is_mxfp4 and view.fields.topology.gpu_generation == "hopper":
+        # The default runner would expand the weights to BF16.
+        return ["--moe-runner-backend marlin"]
+    return []
+
+
+def _add_parallelism(launch: Launch, view: View, family: Family, batches: Batches) -> None:
     # An all-to-all backend overwrites the EP size with the TP size; the nodes decide what is near.
-    flags += [f"--tp-size {view.gpus}", f"--nnodes {view.nodes}"]
-    # Only for the `TP_SIZES` are the heads and dense layers of every model known to divide.
-    attention_ranks = 1
-    if view.gpus not in TP_SIZES:
+    launch.flags += [f"--tp-size {view.gpus}", f"--nnodes {view.nodes}"]
+    if view.nodes > 1:
+        launch.notes.append("On each node, add `--node-rank` and `--dist-init-addr`.")
+
+    if batches.attention_ranks > 1:
         # Each GPU gets whole attention, dense and output layers.
-        attention_ranks = view.gpus
-        flags += [f"--attn-dp-size {view.gpus}", family.dense_flags, "--enable-dp-lm-head"]
-    flags += _chunk_flags(view.fields.workload.tokens_per_pass or 0, attention_ranks)
+        launch.flags += [f"--attn-dp-size {view.gpus}", family.dense_flags, "--enable-dp-lm-head"]
 
-    backends = {"deepep": has_deepep, "none": not needs_deepep and not prices_deepep}
-    return Launch(
-        flags=" ".join(flags),
-        has_all_to_all=uses_deepep,
-        backends=tuple(name for name, works in backends.items() if works),
-        replicates_shared_expert=not shards_shared_expert and not uses_deepep,
+    if not batches.uses_deepep and not shared_expert_divides(view.model, family, view.gpus):
+        launch.notes.append(
+            "Set `SGLANG_SHARED_EXPERT_TP1=1`, as the shared expert does not divide over "
+            f"{view.gpus} GPUs."
+        )
+
+
+def _add_decode_limits(launch: Launch, view: View, batches: Batches) -> None:
+    requests = batches.decode_tokens * view.gpus
+    if batches.uses_deepep or batches.attention_ranks > 1:
+        captured = min(requests // batches.attention_ranks, _MAX_CAPTURED_BATCH)
+        launch.flags.append(f"--cuda-graph-max-bs-decode {captured}")
+    if not batches.uses_deepep:
+        return
+
+    # DeepEP asserts that a batch fits its buffers, also if it is too large to have been captured.
+    launch.flags.append(f"--max-running-requests {requests}")
+    if batches.decode_tokens != DECODE_TOKENS:
+        variable = "SGLANG_DEEPEP_NUM_MAX_DISPATCH_TOKENS_PER_RANK"
+        launch.notes.append(f"Set `{variable}={batches.decode_tokens}` for DeepEP's buffers.")
+
+    pass_tokens = view.fields.workload.tokens_per_pass or 0
+    if requests < pass_tokens <= MAX_DECODE_TOKENS * view.gpus:
+        launch.notes.append(_smaller_pass("decoding", requests, pass_tokens))
+
+
+def _add_memory_limits(launch: Launch, view: View, batches: Batches, memory: float) -> None:
+    if not view.fields.topology.gpu_memory:
+        # SGLang sees the GPU, and its own share suits its default batches on one attention rank.
+        is_raised = batches.prefill_tokens > PREFILL_CHUNK or batches.decode_tokens > DECODE_TOKENS
+        if batches.attention_ranks == 1 and not is_raised:
+            return
+        launch.notes.append(
+            f"The memory share assumes GPUs of at least {readable(memory, SIZE)}, as "
+            "`topology.gpu_memory` is not given."
+        )
+
+    launch.flags.append(f"--chunked-prefill-size {batches.prefill_tokens}")
+    launch.flags.append(f"--mem-fraction-static {static_share(view, batches, memory):g}")
+
+    pass_tokens = view.fields.workload.tokens_per_pass or 0
+    if batches.prefill_tokens < pass_tokens:
+        launch.notes.append(_smaller_pass("prefill", batches.prefill_tokens, pass_tokens))
+
+
+def _smaller_pass(phase: str, tokens: int, planned: int) -> str:
+    return (
+        f"To leave memory for the weights, the flags limit a {phase} pass to {tokens:,} tokens; "
+        f"the plan assumes {planned:,}."
     )
-
-
-def _chunk_flags(pass_tokens: int, attention_ranks: int) -> list[str]:
-    """Return the flag for a prefill chunk that holds the planned pass, unless the default does."""
-    if attention_ranks == 1 and pass_tokens <= PREFILL_CHUNK:
-        return []
-
-    # The data-parallel ranks share the chunk, and each part must consist of whole pages.
-    step = attention_ranks * LARGEST_PAGE
-    chunk = math.ceil(max(PREFILL_CHUNK, pass_tokens) / step) * step
-    return [f"--chunked-prefill-size {chunk}"]

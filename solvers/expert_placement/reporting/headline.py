@@ -15,6 +15,7 @@ from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.expert_placement.costs.memory import memory_fix, memory_taken, missing_memory
 from planner.models.expert_placement.costs.replicas import sum_by_expert
+from planner.models.expert_placement.costs.sglang_kernels import deepep_obstacle
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
@@ -27,7 +28,7 @@ from planner.solvers.expert_placement.reporting.wording import LEVEL_TOLERANCE
 from planner.solvers.headline import Headline, Outcome
 
 _ALL_TO_ALL = "The times assume an all-to-all such as DeepEP."
-_WITHOUT_DEEPEP = "The times assume an all-to-all, but these GPUs cannot run DeepEP."
+_WITHOUT_DEEPEP = "The times assume an all-to-all, but SGLang cannot run DeepEP here."
 _NO_ENGINE = "Neither SGLang nor vLLM can load this plan."
 _SYNTHETIC = "The loads are synthetic; replace them with `workload.loads.file`."
 
@@ -57,7 +58,7 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
         )
 
     if minimises_peak_load and "layer_time" in outcome.metrics and view.gpus > 1:
-        assumption = _ALL_TO_ALL if instance.topology.runs_deepep else _WITHOUT_DEEPEP
+        assumption = _WITHOUT_DEEPEP if deepep_obstacle(view, view.gpus) else _ALL_TO_ALL
         parts = replace(parts, remark=f"{parts.remark} {assumption}".strip())
         parts = _with_time_in_sglang(view, plan, parts)
     if instance.workload.is_synthetic:
@@ -108,10 +109,10 @@ def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tu
 
 def _runs_replicas_with_deepep(view: View) -> bool:
     """Return whether SGLang can use DeepEP, and so sends each token to the nearest replica."""
-    if not view.fields.topology.runs_deepep:
+    if deepep_obstacle(view, view.gpus):
         return False
     family = family_of(view.model.name)
-    return family is None or (family.sglang == "replicas" and family.has_deepep)
+    return family is None or family.sglang == "replicas"
 
 
 def _with_time_in_sglang(view: View, plan: Placement, parts: Headline) -> Headline:

@@ -10,7 +10,7 @@ import tempfile
 import traceback
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import chain
 from pathlib import Path
 
@@ -122,11 +122,15 @@ def expert_in(slot: torch.Tensor) -> int | None:
 def run_cases(path: Path, run) -> None:
     """Replace each case of a JSON file by the result of `run`, or by the `error` that it raises.
 
-    A case has a `family`, its number of `experts`, and further arguments of `run`.
+    A case has a `family`, its number of `experts`, and further arguments of `run`. With `in_fp8`,
+    a BF16 checkpoint is quantised in blocks.
     """
     outcomes = {}
     for name, case in json.loads(path.read_text()).items():
         checkpoint = CHECKPOINTS[case.pop("family")]
+        if case.pop("in_fp8", False):
+            text = checkpoint.text | {"quantization_config": FP8}
+            checkpoint = replace(checkpoint, text=text, precision="FP8")
         with tempfile.TemporaryDirectory() as folder:
             checkpoint.save_config(Path(folder), case["experts"])
             try:

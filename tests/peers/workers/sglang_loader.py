@@ -1,23 +1,26 @@
 """Builds ranks of an SGLang server on the CPU and loads marked experts into them.
 
-The argument is a JSON file for `run_cases`. A case has the server's `flags`, and environment
-`variables` if it needs any. With `loads`, its outcome is that of `experts_by_slot`.
+The argument is a JSON file for `run_cases`. A case has the server's `flags`, and may have
+environment `variables` and a `gpu`. With `loads`, its outcome is that of `experts_by_slot`;
+otherwise it holds the limits that SGLang has resolved.
 
 SGLang parses and checks the flags, reads the map, builds the model and runs its `load_weights`.
-Process groups, DeepEP and packages of GPU kernels are stand-ins.
+Process groups, DeepEP and packages of GPU kernels are stand-ins; `check_deepep` has their limits.
 """
 
 # ruff: noqa: E402
 import argparse
+import contextlib
 import os
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from unittest import mock
 
 os.environ.update(HF_HUB_OFFLINE="1", SGLANG_HOST_IP="127.0.0.1")
 
 from marked_experts import experts_by_slot, run_cases
-from server_flags import MissingPackages
+from server_flags import GPUS, MissingPackages
 from transformers.utils import is_torchvision_available
 
 is_torchvision_available()  # Cached, so that transformers does not take the mock for real.
@@ -28,29 +31,53 @@ import xgrammar
 xgrammar.StructuralTag = dict  # Annotates a pydantic field, so it must be a real type.
 
 from sglang.srt import runtime_context
+from sglang.srt.arg_groups import memory_hook
 from sglang.srt.configs.load_config import LoadConfig
 from sglang.srt.configs.model_config import ModelConfig
+from sglang.srt.environ import envs
 from sglang.srt.eplb import expert_location
+from sglang.srt.eplb.expert_distribution import _SinglePassGatherer
 from sglang.srt.layers.dp_attention import initialize_dp_attention
 from sglang.srt.layers.moe import initialize_moe_config
+from sglang.srt.layers.moe.ep_moe.layer import DeepEPMoE
 from sglang.srt.layers.moe.fused_moe_triton.layer import FusedMoE
+from sglang.srt.layers.moe.token_dispatcher import DispatchOutputFormat
 from sglang.srt.layers.quantization import QUANTIZATION_METHODS, Mxfp4Config
+from sglang.srt.mem_cache.kv_cache_configurator import KVCacheConfigurator
 from sglang.srt.model_loader import loader
 from sglang.srt.server_args import ServerArgs
 
 
-def pretend_h100():
-    """Make SGLang choose what it would on an H100, as far as that needs no driver."""
-    platform = {"is_cuda": True, "is_sm90": True, "device_sm": 90, "device_capability": (9, 0)}
-    runtime_context.override_platform(**platform).__enter__()
+@contextlib.contextmanager
+def reported(gpu):
+    """Make SGLang choose what it would on this GPU, as far as that needs no driver."""
+    mib, (major, minor) = GPUS[gpu]
+    platform = {
+        "is_cuda": True,
+        "is_sm90": major == 9,
+        "is_hopper_with_cuda_12_3": major == 9,
+        "is_sm100": major == 10,
+        "is_sm100_or_sm110": major == 10,
+        "is_blackwell": major >= 10,
+        "device_sm": 10 * major + minor,
+        "device_capability": (major, minor),
+    }
+    with (
+        runtime_context.override_platform(**platform),
+        mock.patch("torch.cuda.get_device_capability", return_value=(major, minor)),
+        mock.patch("sglang.srt.layers.deep_gemm_wrapper.ENABLE_JIT_DEEPGEMM", major >= 9),
+        mock.patch.object(memory_hook, "get_device_memory_capacity", return_value=mib),
+    ):
+        yield
+
+
+def replace_kernels():
     QUANTIZATION_METHODS["mxfp4"] = Mxfp4Config  # It is registered on import, if there is a GPU.
-    mock.patch("sglang.srt.layers.deep_gemm_wrapper.ENABLE_JIT_DEEPGEMM", True).start()
     for kernels in ("vllm._custom_ops", "sglang.kernels.ops.gemm.cutedsl_bf16_gemm"):
         sys.modules[kernels] = mock.MagicMock()
 
     layers = "sglang.srt.layers"
     answers = {
-        "torch.cuda.get_device_capability": (9, 0),
         "torch.cuda.current_device": 0,
         "torch.cuda.Stream": None,
         "sglang.srt.distributed.parallel_state.in_the_same_node_as": [False],
@@ -112,16 +139,70 @@ def loaded_tensors(model, weights):
     ]
 
 
-def run(folder, checkpoint, experts, flags, *, loads=False, variables=()):
-    with mock.patch.dict(os.environ, variables):
+def check_deepep(layer, settings, precision):
+    """Pass both kinds of batch to an expert layer, and assert what the GPU libraries would."""
+    with mock.patch.object(FusedMoE, "run_moe_core"):
+        for format in (DispatchOutputFormat.DEEPEP_LL, DispatchOutputFormat.DEEPEP_NORMAL):
+            layer.run_moe_core(mock.Mock(format=format))
+
+    # From sgl-deep-ep 0.1.3rc3 and sgl-deep-gemm 0.2.5.
+    major, _ = runtime_context.get_platform().device_capability
+    assert major >= (10 if "FP4" in precision else 9), "DeepGEMM has no kernel"
+    assert layer.num_local_experts <= 128, "too many experts for DeepEP"
+    ranks = (2, 4, 8, 16, 24, 32, 48, 64, 96, 128, 144, 160)
+    assert settings.tp_size in ranks, "Unsupported number of EP ranks"
+    if settings.deepep_mode == "normal":
+        return
+
+    # The GPUs of an attention rank divide its batch, and overlap halves it.
+    capacity = envs.SGLANG_DEEPEP_NUM_MAX_DISPATCH_TOKENS_PER_RANK.get()
+    assert capacity <= 1024
+    capacity *= settings.tp_size // settings.attn_dp_size
+    if settings.enable_two_batch_overlap:
+        capacity *= 2
+    assert settings.cuda_graph_config.decode.max_bs <= capacity, "captured batch exceeds the buffer"
+    assert running_requests(settings) <= capacity, "running batch exceeds the buffer"
+
+
+def running_requests(settings):
+    """Return the requests that SGLang admits to an attention rank with a large KV cache."""
+    cache = SimpleNamespace(
+        model_config=SimpleNamespace(context_len=2**17),
+        attn_dp_size=settings.attn_dp_size,
+        mambaish_config=None,
+        _post_capture_decode_graph_max_bs=lambda: None,
+    )
+    return KVCacheConfigurator.resolve_max_num_reqs(cache, token_capacity=2**18)
+
+
+def start(args, checkpoint, gpu):
+    """Follow the start of the last rank up to its first expert kernel, and return its limits."""
+    settings = memory_hook.resolving_view(args)
+    assert settings.mem_fraction_static > 0, "no memory for the weights"
+    model = build(args, args.tp_size - 1)
+    if settings.expert_distribution_recorder_mode:
+        _SinglePassGatherer.init_new(expert_location.get_global_expert_location_metadata(), 0)
+
+    layer = next(each for each in model.modules() if isinstance(each, FusedMoE))
+    if isinstance(layer, DeepEPMoE):
+        check_deepep(layer, settings, checkpoint.precision)
+    return {
+        "static_bytes": settings.mem_fraction_static * GPUS[gpu][0] * 2**20,
+        "gpus_per_node": settings.tp_size // settings.nnodes,
+        "backend": settings.moe_a2a_backend,
+        "runner": settings.moe_runner_backend,
+    }
+
+
+def run(folder, checkpoint, experts, flags, *, loads=False, variables=(), gpu="H100"):
+    with mock.patch.dict(os.environ, variables), reported(gpu):
         args = server_args(folder, flags)
         if not loads:
-            build(args, args.tp_size - 1)
-            return {}
+            return start(args, checkpoint, gpu)
         models = (build(args, rank) for rank in range(args.tp_size))
         return experts_by_slot(loaded_tensors(each, checkpoint.tensors(experts)) for each in models)
 
 
 if __name__ == "__main__":
-    pretend_h100()
+    replace_kernels()
     run_cases(Path(sys.argv[1]), run)

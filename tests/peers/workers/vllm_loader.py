@@ -1,7 +1,8 @@
 """Builds ranks of a vLLM server with EPLB on the CPU and loads marked experts into them.
 
 The argument is a JSON file for `run_cases`. A case has the server's `flags` and its number of
-`ranks`. Its outcome is that of `experts_by_slot`, for the tensors that EPLB would move.
+`ranks`. Its outcome is that of `experts_by_slot`, for the tensors that EPLB would move. Without
+`ranks`, it holds the limits that vLLM resolves for the unchanged flags on an H100.
 
 vLLM parses the flags, builds the model and runs its `load_weights`. Process groups and the choice
 of GPU kernels are stand-ins.
@@ -17,7 +18,7 @@ os.environ.update(HF_HUB_OFFLINE="1", VLLM_NO_USAGE_STATS="1", VLLM_PLUGINS="")
 os.environ.update(VLLM_HOST_IP="127.0.0.1")
 
 from marked_experts import experts_by_slot, run_cases
-from server_flags import MissingPackages
+from server_flags import GPUS, MissingPackages
 from transformers.utils import is_torchvision_available
 
 is_torchvision_available()  # Cached, so that transformers does not take the mock for real.
@@ -35,6 +36,8 @@ from vllm.model_executor.layers.fused_moe.oracle import fp8, int_wna16, mxfp4
 from vllm.model_executor.model_loader.utils import initialize_model
 from vllm.model_executor.models import registry
 from vllm.model_executor.models.interfaces import get_mixture_of_experts_model
+from vllm.platforms.interface import DeviceCapability
+from vllm.usage.usage_lib import UsageContext
 from vllm.utils.argparse_utils import FlexibleArgumentParser
 from vllm.utils.torch_utils import set_default_torch_dtype
 
@@ -58,11 +61,34 @@ def pretend_gpu():
     mock.patch(f"{quantization}.fp8.init_fp8_linear_kernel").start()
 
 
+def engine_config(folder, flags):
+    """Return what `vllm serve` makes of the flags on an H100."""
+    mib, capability = GPUS["H100"]
+    answers = {
+        "get_device_total_memory": mib * 2**20,
+        "get_device_name": "NVIDIA H100 80GB HBM3",
+        "get_device_capability": DeviceCapability(*capability),
+        "is_cpu": False,
+        "support_static_graph_mode": True,
+    }
+    methods = {name: mock.Mock(return_value=answer) for name, answer in answers.items()}
+    with mock.patch.multiple(CpuPlatform, **methods):
+        parser = EngineArgs.add_cli_args(FlexibleArgumentParser())
+        args = parser.parse_args(["--model", folder, "--skip-tokenizer-init", *flags])
+        return EngineArgs.from_cli_args(args).create_engine_config(UsageContext.OPENAI_API_SERVER)
+
+
+def limits(config):
+    return {
+        "batch_tokens": config.scheduler_config.max_num_batched_tokens,
+        "requests": config.scheduler_config.max_num_seqs,
+        "cuda_graphs": config.compilation_config.cudagraph_mode.name,
+        "gpus_per_node": config.parallel_config.data_parallel_size_local,
+    }
+
+
 def build(folder, flags, rank):
-    parser = EngineArgs.add_cli_args(FlexibleArgumentParser())
-    words = ["--model", folder, "--skip-tokenizer-init", "--enforce-eager", "--language-model-only"]
-    words += flags
-    config = EngineArgs.from_cli_args(parser.parse_args(words)).create_engine_config()
+    config = engine_config(folder, ["--enforce-eager", "--language-model-only", *flags])
     ranks = config.parallel_config.data_parallel_size
     config.parallel_config.data_parallel_rank = rank
     alone = mock.MagicMock(world_size=1, rank_in_group=0)
@@ -91,7 +117,9 @@ def loaded_tensors(model, config, weights):
     return [dict(enumerate(tensors)) for tensors in layers]
 
 
-def run(folder, checkpoint, experts, flags, ranks):
+def run(folder, checkpoint, experts, flags, ranks=None):
+    if ranks is None:
+        return limits(engine_config(folder, flags))
     built = (build(folder, flags, rank) for rank in range(ranks))
     return experts_by_slot(loaded_tensors(*each, checkpoint.tensors(experts)) for each in built)
 

@@ -170,13 +170,17 @@ def test_deepep_is_selected_only_on_gpus_that_run_it(tmp_path, caplog, gpu, runs
 
     pl.export(result, "sglang", tmp_path / "map.json")
     assert ("--moe-a2a-backend deepep" in caplog.text) == runs_deepep
-    assert ("so the flags omit it" in caplog.text) != runs_deepep
+    assert ("assumes an all-to-all, but DeepEP needs Hopper" in caplog.text) != runs_deepep
 
 
-def test_the_nearest_replica_is_neither_advised_nor_exported_without_deepep(timed, tmp_path):
+def test_the_nearest_replica_is_not_used_without_deepep(timed, tmp_path, caplog):
     row, loads = [0, 0, 1, 0, 2, 3], [6000, 1000, 1500, 1500]
     fields = {"limits": {"extra_slots": 1, "distinct_gpus": False}}
     fields |= {"topology": {"runs_deepep": False}}
     assert "nearest" not in comparison_table(timed(row, loads, **fields)).note
-    with pytest.raises(pl.CapabilityError, match=r"needs Hopper.*split=even"):
-        pl.export(timed(row, loads, split="nearest", **fields), "sglang", tmp_path / "map.json")
+
+    nearest = timed(row, [6000, 2000, 1000, 1000], split="nearest", **fields)
+    pl.export(nearest, "sglang", tmp_path / "map.json")
+    assert "backend deepep" not in caplog.text
+    # GPU 0 gets 4,000 + 2,000 tokens instead of 3,000 + 2,000.
+    assert "by 20.0 %. To plan for that, solve with `--set split=even`" in caplog.text

@@ -1,0 +1,111 @@
+"""Whether SGLang has kernels for a model's weights on the planned GPUs, with and without DeepEP.
+
+The limits were read in SGLang 1.0.1, and in its builds of DeepEP and DeepGEMM (sgl-deep-ep 0.1.3rc3
+and sgl-deep-gemm 0.2.5).
+"""
+
+import math
+
+from planner.models.descriptions.deepep import ExpertGroup, unmet_deepep_requirement
+from planner.models.expert_placement.costs.layer_time import assumes_all_to_all
+from planner.models.expert_placement.input.engine_support import (
+    UNKNOWN,
+    family_of,
+    served_precision,
+    shared_expert_divides,
+)
+from planner.models.expert_placement.view import View
+
+_HIDDEN_SIZES = (2048, 2560, 3072, 3584, 4096, 5120, 6144, 7168, 8192)
+"""The sizes for which DeepEP's decoding kernels are compiled."""
+_MAX_TOP_K = 16
+_MAX_SLOTS = 128
+"""DeepEP counts the tokens of a GPU's experts in one block of 128 threads."""
+
+
+def missing_kernels(view: View) -> str | None:
+    """Return a clause on why SGLang cannot run the model on these GPUs, or `None` if it can."""
+    family = family_of(view.model.name) or UNKNOWN
+    generation = view.fields.topology.gpu_generation
+    if generation == "volta":
+        return "it needs Turing or newer GPUs"
+    if family.needs_hopper and generation in ("turing", "ampere", "ada"):
+        return f"its kernels for {view.model.name} need Hopper or newer GPUs"
+    if view.model.bytes_per_weight == 1 and generation in ("turing", "ampere"):
+        return "its kernels for FP8 experts need Ada or newer GPUs"
+    return None
+
+
+def selects_deepep(view: View, gpus: int) -> bool:
+    """Return whether the exported flags for `gpus` working GPUs select DeepEP."""
+    return wants_deepep(view, gpus) and deepep_obstacle(view, gpus) is None
+
+
+def wants_deepep(view: View, gpus: int) -> bool:
+    """Return whether the plan or the model calls for an all-to-all backend."""
+    if gpus == 1:
+        return False
+
+    # Without one, SGLang sends all tokens to every GPU, and replicas share them evenly.
+    if assumes_all_to_all(view) or view.fields.split in ("nearest", "uneven"):
+        return True
+    return shared_expert_needs_deepep(view, gpus)
+
+
+def shared_expert_needs_deepep(view: View, gpus: int) -> bool:
+    """Return whether the shared expert must be whole on each GPU, and only DeepEP keeps it so."""
+    family = family_of(view.model.name) or UNKNOWN
+    if family.can_replicate_shared_expert:
+        return False
+    return not shared_expert_divides(view.model, family, gpus)
+
+
+def deepep_obstacle(view: View, gpus: int) -> str | None:
+    """Return a clause on why SGLang cannot use DeepEP on `gpus` working GPUs, or `None`."""
+    model = view.model
+    family = family_of(model.name) or UNKNOWN
+    precision = served_precision(model, family)
+    if precision not in family.deepep_precisions:
+        return f"DeepEP is not known to work with this model's {precision} experts"
+
+    # DeepGEMM multiplies DeepEP's batches, and has no FP4 kernel for Hopper (SGLang issue 35557).
+    if precision in ("FP4", "MXFP4") and view.fields.topology.gpu_generation != "blackwell":
+        return f"DeepEP needs Blackwell GPUs for {precision} experts"
+
+    if requirement := _unmet_group_requirement(view, gpus):
+        return f"DeepEP needs {requirement}"
+    if model.hidden and model.hidden not in _HIDDEN_SIZES:
+        return f"DeepEP has no decoding kernel for a hidden size of {model.hidden:,}"
+    if (model.experts_per_token or 0) > _MAX_TOP_K:
+        return f"DeepEP sends a token to at most {_MAX_TOP_K} experts"
+    if math.ceil(view.slots_per_layer / gpus) > _MAX_SLOTS:
+        return f"DeepEP serves at most {_MAX_SLOTS} experts per GPU and layer"
+    return None
+
+
+def _unmet_group_requirement(view: View, gpus: int) -> str | None:
+    """Return what DeepEP needs and the working GPUs lack, as a noun phrase."""
+    topology = view.fields.topology
+
+    # `runs_deepep` covers the hardware of a `cluster`. The size of the group is checked again,
+    # since a plain `topology` has no cluster, and failed GPUs may leave nodes incomplete.
+    gpus_per_node = view.gpus // view.nodes
+    has_incomplete_nodes = gpus_per_node < topology.gpus // topology.nodes
+    group = ExpertGroup(
+        ranks=gpus,
+        gpu_name="H100",
+        link="switch",
+        gpus_per_node=gpus_per_node,
+        gpus_per_domain=gpus_per_node if has_incomplete_nodes and not topology.one_domain else gpus,
+        pool_gpus=gpus,
+        protocol="ib",
+    )
+    if requirement := unmet_deepep_requirement(group, "sglang"):
+        return requirement
+
+    if topology.runs_deepep:
+        return None
+    hardware = "Hopper or newer GPUs with NVLink"
+    if view.nodes > 1:
+        hardware += ", in nodes of 8 on InfiniBand or RoCE"
+    return f"{hardware} (`topology.runs_deepep`)"

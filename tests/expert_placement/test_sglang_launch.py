@@ -1,0 +1,155 @@
+"""SGLang's flags suit the planned GPUs, weights and pass. `tests/peers` gives them to SGLang."""
+
+import re
+
+import pytest
+
+import planner as pl
+from planner.formats.expert_placement.sglang_launch import launch_of
+from planner.models.expert_placement.costs.sglang_kernels import deepep_obstacle
+from planner.models.expert_placement.input.engine_support import family_of
+from planner.models.expert_placement.input.model_sizes import named_sizes
+
+
+def question(model, weight_bytes, gpu, gpus, tokens=512, *, nic="NDR", **fields):
+    sizes = named_sizes(model)
+    nodes = max(1, gpus // 8)
+    if gpu:
+        pool = {"name": "a", "gpu": gpu, "nodes": nodes, "gpus_per_node": gpus // nodes}
+        pool["nics"] = [{"fabric": "net", "profile": nic, "count": 8}]
+        fields["cluster"] = {"pools": [pool]}
+    else:
+        fields |= {"topology": {"gpus": gpus, "nodes": nodes}, "split": "nearest"}
+    fields["model"] = {"name": model, "bytes_per_weight": weight_bytes}
+    loads = [[1] * sizes["experts"]] * sizes["layers"]
+    fields["workload"] = {"loads": loads, "tokens_per_pass": tokens}
+    return pl.load({"problem": "expert_placement", **fields})
+
+
+def launched(instance):
+    """Return the value of each flag, and the notes."""
+    launch = launch_of(instance.view, family_of(instance.model.name), uses_lp=False)
+    assert launch.obstacle is None
+    return dict(re.findall(r"--(\S+) (\w\S*)", " ".join(launch.flags))), " ".join(launch.notes)
+
+
+@pytest.mark.parametrize(
+    ("plan", "fields", "cause"),
+    [
+        (("deepseek-v3", 1, "H100", 72), {}, "a group of 2, 4"),
+        (("deepseek-v3", 1, None, 40), {}, "a group of 2, 4"),
+        (("deepseek-v3", 1, "H200", 16), {"nic": "EFA-400"}, "InfiniBand or RoCE"),
+        (("qwen3-30b", 2, "H100", 8), {"topology": {"failed_gpus": [3]}}, "a group of 2, 4"),
+        (
+            ("qwen3-30b", 2, "H100", 32),
+            {"topology": {"failed_gpus": [*range(0, 32, 4)]}},
+            "8 GPUs per node",
+        ),
+        (("deepseek-v4-flash", 0.5, "H200", 8), {}, "Blackwell"),
+        (("kimi-k2.5", 0.5, "B200", 8), {}, "INT4"),
+        (("qwen3-30b", 0.5, "B200", 8), {}, "4-bit"),
+        (("glm-4.5-air", 1, "H200", 8), {}, "FP8"),
+        (("minimax-m3", 2, "H200", 8), {}, "BF16"),
+        (("qwen3-next-80b", 2, "H200", 4), {"limits": {"extra_slots": 1}}, "128 experts"),
+    ],
+)
+def test_deepep_is_omitted_where_it_is_not_known_to_work(plan, fields, cause):
+    if "topology" in fields:
+        fields = fields | {"limits": {"extra_slots": 3}}
+    instance = question(*plan, **fields)
+    assert cause in deepep_obstacle(instance.view, instance.view.gpus)
+    assert "moe-a2a-backend" not in launched(instance)[0]
+
+
+@pytest.mark.parametrize(
+    ("sizes", "cause"), [({"hidden": 1024}, "size of 1,024"), ({"experts_per_token": 17}, "16")]
+)
+def test_deepep_has_kernels_only_for_some_shapes(make, sizes, cause):
+    assert cause in deepep_obstacle(make(2, {"loads": [[1] * 32]}, model=sizes).view, 2)
+
+
+@pytest.mark.parametrize(
+    ("plan", "runner"),
+    [
+        (("qwen3-next-80b", 2, "H200", 4), "deep_gemm"),
+        (("deepseek-v4-flash", 0.5, "B200", 8), "deep_gemm"),
+        (("kimi-k3", 0.5, "H200", 32), "marlin"),
+        (("kimi-k3", 0.5, "MI355X", 8), None),
+        (("qwen3-30b", 1, "RTX-6000-Ada", 2), None),
+    ],
+)
+def test_the_runner_suits_the_weights_and_the_gpu(plan, runner):
+    flags, _ = launched(question(*plan))
+    assert flags.get("moe-runner-backend") == runner
+    assert "attn-dp-size" not in flags
+
+
+@pytest.mark.parametrize(
+    ("gpus", "tokens", "captured", "requests"),
+    [
+        (2, 64, "256", "256"),
+        (8, 16384, "512", "1024"),
+        (16, 64, "128", "2048"),
+        (16, 3200, "256", "4096"),
+    ],
+)
+def test_no_batch_exceeds_the_buffers_of_deepep(gpus, tokens, captured, requests):
+    flags, _ = launched(question("qwen3-30b", 2, "H100", gpus, tokens))
+    assert flags["cuda-graph-max-bs-decode"] == captured
+    assert flags["max-running-requests"] == requests
+
+
+@pytest.mark.parametrize(
+    ("gpu", "gpus", "tokens", "share"),
+    [
+        # Of 81,559 MiB: 8,192 of workspace, 6,144 for 4,096 tokens, and 3,136 of buffers.
+        ("H100", 32, 131072, "0.78"),
+        # Of 143,771 MiB: 8,192, 12,288 for 8,192 tokens, 3,136, and 21,504 for gathered tokens.
+        ("H200", 8, 65536, "0.68"),
+        # Without DeepEP: 8,192, 384 for 256 tokens, and 6,048 for 18,432 gathered tokens.
+        ("H100", 72, 9216, "0.82"),
+    ],
+)
+def test_the_memory_share_leaves_room_for_the_pass(gpu, gpus, tokens, share):
+    flags, notes = launched(question("deepseek-v3", 1, gpu, gpus, tokens))
+    assert flags["mem-fraction-static"] == share
+    assert "limit" not in notes
+
+
+@pytest.mark.parametrize(
+    ("plan", "note", "weights"),
+    [
+        (("deepseek-v3", 1, "H200", 8, 262144), "prefill pass to 65,536 tokens", 86 / 150),
+        (("deepseek-v3", 1, "H100", 16, 8192), "decoding pass to 4,096 tokens", 60 / 85),
+        # With their scales, the experts take 71 GB and not 63.
+        (("kimi-k2.5", 0.5, "H200", 8, 131072), "prefill pass to 65,536 tokens", 74 / 150),
+    ],
+)
+def test_batches_shrink_to_fit_the_weights(plan, note, weights):
+    flags, notes = launched(question(*plan, limits={"extra_slots": 1}))
+    assert note in notes
+    assert float(flags["mem-fraction-static"]) > weights
+
+
+def test_an_unknown_gpu_is_assumed_to_hold_the_weights():
+    flags, notes = launched(question("deepseek-v3", 1, None, 8, 65536))
+    gigabytes = float(re.search(r"at least (\S+) GB", notes)[1])
+    assert 86 < gigabytes * float(flags["mem-fraction-static"]) < 100
+    assert flags["chunked-prefill-size"] == "65536"
+
+
+@pytest.mark.parametrize(
+    ("plan", "cause"),
+    [
+        (("qwen3-30b", 2, "V100-32G", 8), "Turing or newer"),
+        (("qwen3-30b", 1, "A100-80G", 2), "Ada or newer"),
+        (("deepseek-v4-flash", 0.5, "L40S", 8), "Hopper or newer"),
+        (("qwen3.5-35b", 1, "L40S", 8), "cannot divide the shared expert"),
+        (("qwen3-30b", 2, "RTX-5090", 2), "too little memory"),
+    ],
+)
+def test_the_map_is_written_even_if_no_flags_start(plan, cause, tmp_path, caplog):
+    (path,) = pl.export(pl.solve(question(*plan), "contiguous"), "sglang", tmp_path / "map.json")
+    assert "physical_to_logical_map" in path.read_text()
+    assert cause in caplog.text
+    assert "--tp-size" not in caplog.text
