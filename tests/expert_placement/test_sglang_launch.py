@@ -106,8 +106,10 @@ def test_no_batch_exceeds_the_buffers_of_deepep(gpus, tokens, captured, requests
         ("H100", 32, 131072, "0.78"),
         # Of 143,771 MiB: 8,192, 12,288 for 8,192 tokens, 3,136, and 21,504 for gathered tokens.
         ("H200", 8, 65536, "0.68"),
-        # Without DeepEP: 8,192, 384 for 256 tokens, and 6,048 for 18,432 gathered tokens.
-        ("H100", 72, 9216, "0.82"),
+        # Without DeepEP: 8,192, 768 for 512 tokens, and 12,096 for 36,864 gathered tokens.
+        ("H100", 72, 36864, "0.74"),
+        # Small passes would allow 0.89, which these weights do not need.
+        ("H200", 8, 512, "0.8"),
     ],
 )
 def test_the_memory_share_leaves_room_for_the_pass(gpu, gpus, tokens, share):
@@ -129,6 +131,12 @@ def test_batches_shrink_to_fit_the_weights(plan, note, weights):
     flags, notes = launched(question(*plan, limits={"extra_slots": 1}))
     assert note in notes
     assert float(flags["mem-fraction-static"]) > weights
+
+
+def test_large_weights_raise_the_memory_share():
+    """They take 129 of 151 GB, and the batches 12."""
+    flags, _ = launched(question("glm-5", 2, "H200", 16))
+    assert flags["mem-fraction-static"] == "0.9"
 
 
 def test_an_unknown_gpu_is_assumed_to_hold_the_weights():

@@ -222,6 +222,8 @@ def servers(run_worker, tmp_path_factory):
     backend = ["--moe-a2a-backend", "deepep", "--moe-runner-backend", "deep_gemm"]
     minimax = cases["minimax_m3 8 even"]
     cases["MiniMax-M3 with DeepEP"] = minimax | {"flags": minimax["flags"] + backend}
+    shared = cases["qwen3_5_moe 16 even"]
+    cases["FP8 shared expert without DeepEP"] = shared | {"in_fp8": True}
     int4 = cases["kimi_k2_thinking 8 even"]
     cases["INT4 with DeepEP"] = int4 | {"flags": [*int4["flags"], "--moe-a2a-backend", "deepep"]}
     few = ["--tp-size", "16", "--ep-size", "16", "--nnodes", "2", "--ep-num-redundant-experts", "8"]
@@ -249,6 +251,7 @@ def test_sglang_builds_the_model_with_the_printed_flags(servers, family):
         ("without batch limits", "captured batch exceeds"),
         ("without any limits", "no memory for the weights"),
         ("MiniMax-M3 with DeepEP", "forward_deepgemm_masked is deprecated"),
+        ("FP8 shared expert without DeepEP", "not divisible"),
         ("INT4 with DeepEP", "requires a fused func for a2a backend deepep"),
         ("more GPUs than experts", "greater than the number of experts"),
     ],

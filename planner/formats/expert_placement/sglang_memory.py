@@ -8,7 +8,7 @@ group. The reserve here counts what one GPU holds. It is an estimate, and was no
 import math
 from dataclasses import dataclass, replace
 
-from planner.models.expert_placement.costs.memory import other_weights
+from planner.models.expert_placement.costs.memory import ADVISED_SHARE, other_weights
 from planner.models.expert_placement.view import View
 
 MIB = 2**20
@@ -38,7 +38,7 @@ _GATHERED_COPIES = 8
 """Hidden states per gathered token, besides the input and output of each of its experts."""
 _BUFFER_COPIES = 7
 """Hidden states per slot and decoded token: four in DeepEP's buffers, three around the GEMMs."""
-_MIN_CACHE_SHARE = 0.03
+_MIN_CACHE_SHARE = 0.04
 """For the CUDA context and the smallest useful KV cache."""
 _SCALES_4BIT = 1.125
 """A 4-bit checkpoint adds up to two bytes of scale to every 32 weights."""
@@ -92,8 +92,7 @@ def gpu_memory(view: View, batches: Batches) -> float:
 
 def fitting_batches(view: View, batches: Batches, memory: float) -> Batches | None:
     """Halve the limits until the static share holds the weights; `None` if it never does."""
-    needed_share = _weights(view) / memory + _MIN_CACHE_SHARE
-    while static_share(view, batches, memory) < needed_share:
+    while _max_share(view, batches, memory) < _min_share(view, memory):
         smaller = []
         if batches.prefill_pages > 1:
             smaller.append(replace(batches, prefill_pages=batches.prefill_pages // 2))
@@ -107,8 +106,22 @@ def fitting_batches(view: View, batches: Batches, memory: float) -> Batches | No
 
 def static_share(view: View, batches: Batches, memory: float) -> float:
     """Return `--mem-fraction-static` for a GPU of `memory` bytes, rounded down to a percent."""
+    highest = _max_share(view, batches, memory)
+
+    # The estimate omits images and long contexts. So beyond the usual share, the KV cache gets
+    # only half of the spare memory.
+    halfway = (_min_share(view, memory) + highest) / 2
+    share = min(highest, max(ADVISED_SHARE, halfway))
+    return math.floor(100 * share) / 100
+
+
+def _min_share(view: View, memory: float) -> float:
+    return _weights(view) / memory + _MIN_CACHE_SHARE
+
+
+def _max_share(view: View, batches: Batches, memory: float) -> float:
     reserve = min(_WORKSPACE, _MAX_WORKSPACE_SHARE * memory) + _batch_memory(view, batches)
-    return math.floor(100 * (1 - reserve / memory)) / 100
+    return 1 - reserve / memory
 
 
 def _batch_memory(view: View, batches: Batches) -> float:

@@ -82,6 +82,7 @@ def replace_kernels():
         "torch.cuda.Stream": None,
         "sglang.srt.distributed.parallel_state.in_the_same_node_as": [False],
         f"{layers}.rotary_embedding.rope_variant.get_device": "cpu",
+        "sglang.srt.eplb.expert_distribution.get_device": "cpu",
         f"{layers}.quantization.mxfp4_flashinfer_cutlass_moe.is_flashinfer_available": True,
         "sglang.srt.models.deepseek_v4.DeepseekV4ForCausalLM._prewarm_mhc_kernels": None,
         f"{FusedMoE.__module__}.create_moe_dispatcher": mock.Mock(expert_mask_gpu=None),
