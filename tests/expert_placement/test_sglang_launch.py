@@ -112,7 +112,7 @@ def test_no_batch_exceeds_the_buffers_of_deepep(gpus, tokens, captured, requests
         ("H200", 8, 512, "0.8"),
     ],
 )
-def test_the_memory_share_leaves_room_for_the_pass(gpu, gpus, tokens, share):
+def test_the_memory_share_leaves_memory_for_the_pass(gpu, gpus, tokens, share):
     flags, notes = launched(question("deepseek-v3", 1, gpu, gpus, tokens))
     assert flags["mem-fraction-static"] == share
     assert "limit" not in notes
@@ -122,15 +122,21 @@ def test_the_memory_share_leaves_room_for_the_pass(gpu, gpus, tokens, share):
     ("plan", "note", "weights"),
     [
         (("deepseek-v3", 1, "H200", 8, 262144), "prefill pass to 65,536 tokens", 86 / 150),
-        (("deepseek-v3", 1, "H100", 16, 8192), "decoding pass to 4,096 tokens", 60 / 85),
+        (("glm-5", 2, "H200", 16, 4096), "a decoding pass to", 129 / 150),
         # With their scales, the experts take 71 GB and not 63.
         (("kimi-k2.5", 0.5, "H200", 8, 131072), "prefill pass to 65,536 tokens", 74 / 150),
     ],
 )
 def test_batches_shrink_to_fit_the_weights(plan, note, weights):
-    flags, notes = launched(question(*plan, limits={"extra_slots": 1}))
+    flags, notes = launched(question(*plan))
     assert note in notes
     assert float(flags["mem-fraction-static"]) > weights
+
+
+def test_a_port_of_deepep_keeps_its_own_runner():
+    flags, _ = launched(question("qwen3-30b", 1, "MI300X", 8, topology={"runs_deepep": True}))
+    assert flags["moe-a2a-backend"] == "deepep"
+    assert "moe-runner-backend" not in flags
 
 
 def test_large_weights_raise_the_memory_share():

@@ -70,7 +70,7 @@ def deepep_obstacle(view: View, gpus: int) -> str | None:
 
     # DeepGEMM multiplies DeepEP's batches, and has no FP4 kernel for Hopper (SGLang issue 35557).
     if precision in ("FP4", "MXFP4") and view.fields.topology.gpu_generation != "blackwell":
-        return f"DeepEP needs Blackwell GPUs for {precision} experts"
+        return f"DeepEP needs Blackwell GPUs for {precision} experts (`topology.gpu_generation`)"
 
     if requirement := _unmet_group_requirement(view, gpus):
         return f"DeepEP needs {requirement}"

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 
 from planner.formats.expert_placement.sglang_memory import (
     DECODE_TOKENS,
-    MAX_DECODE_TOKENS,
     PREFILL_CHUNK,
     Batches,
     fitting_batches,
@@ -30,6 +29,7 @@ from planner.models.expert_placement.input.engine_support import (
     served_precision,
     shared_expert_divides,
 )
+from planner.models.expert_placement.input.fields import MAX_DECODE_TOKENS
 from planner.models.expert_placement.view import View
 
 _MAX_CAPTURED_BATCH = 512
@@ -88,12 +88,16 @@ def map_flags(view: View) -> list[str]:
 
 
 def _backend_flags(view: View, family: Family, *, uses_deepep: bool) -> list[str]:
+    generation = view.fields.topology.gpu_generation
     if uses_deepep:
-        # Only for FP8 does the default runner take DeepEP's batches.
-        return ["--moe-a2a-backend deepep", "--moe-runner-backend deep_gemm"]
+        flags = ["--moe-a2a-backend deepep"]
+        # Only for FP8 does the default runner take DeepEP's batches. A port brings its own.
+        if generation in ("hopper", "blackwell"):
+            flags.append("--moe-runner-backend deep_gemm")
+        return flags
 
     is_mxfp4 = served_precision(view.model, family) == "MXFP4"
-    if is_mxfp4 and view.fields.topology.gpu_generation == "hopper":
+    if is_mxfp4 and generation == "hopper":
         # The default runner would expand the weights to BF16.
         return ["--moe-runner-backend marlin"]
     return []

@@ -9,6 +9,7 @@ import math
 from dataclasses import dataclass, replace
 
 from planner.models.expert_placement.costs.memory import ADVISED_SHARE, other_weights
+from planner.models.expert_placement.input.fields import MAX_DECODE_TOKENS
 from planner.models.expert_placement.view import View
 
 MIB = 2**20
@@ -21,8 +22,6 @@ LARGEST_PAGE = 256
 DECODE_TOKENS = 128
 """Tokens per GPU that DeepEP's decoding buffers hold by default."""
 MIN_DECODE_TOKENS = 16
-MAX_DECODE_TOKENS = 512
-"""A pass with more tokens per GPU is taken for a prefill."""
 
 _ASSUMED_MEMORY = 80e9
 _ASSUMED_HIDDEN = 7168
@@ -70,7 +69,7 @@ def planned_batches(view: View, attention_ranks: int, *, uses_deepep: bool) -> B
     decode_tokens = DECODE_TOKENS
     gpu_tokens = pass_tokens / view.gpus
     if DECODE_TOKENS < gpu_tokens <= MAX_DECODE_TOKENS:
-        decode_tokens = 2 ** math.ceil(math.log2(gpu_tokens))
+        decode_tokens = MAX_DECODE_TOKENS
 
     return Batches(
         attention_ranks=attention_ranks,
