@@ -122,15 +122,29 @@ def test_the_memory_share_leaves_memory_for_the_pass(gpu, gpus, tokens, share):
     ("plan", "note", "weights"),
     [
         (("deepseek-v3", 1, "H200", 8, 262144), "prefill pass to 65,536 tokens", 86 / 150),
-        (("glm-5", 2, "H200", 16, 4096), "a decoding pass to", 129 / 150),
-        # With their scales, the experts take 71 GB and not 63.
-        (("kimi-k2.5", 0.5, "H200", 8, 131072), "prefill pass to 65,536 tokens", 74 / 150),
+        (("kimi-k2", 1, "H200", 8, 2048), "a decoding pass to", 131 / 150),
     ],
 )
 def test_batches_shrink_to_fit_the_weights(plan, note, weights):
     flags, notes = launched(question(*plan))
     assert note in notes
     assert float(flags["mem-fraction-static"]) > weights
+
+
+def test_a_large_prefill_does_not_shrink_decoding():
+    flags, _ = launched(question("deepseek-v3", 1, "H200", 8, 262144))
+    assert flags["max-running-requests"] == "1024"
+
+
+def test_gathered_decoding_batches_are_limited_without_deepep():
+    flags, _ = launched(question("qwen3-30b", 2, "A100-80G", 16))
+    assert flags["cuda-graph-max-bs-decode"] == "128"
+    assert "max-running-requests" not in flags
+
+
+def test_one_gpu_needs_no_all_to_all():
+    flags, _ = launched(question("qwen3-30b", 2, "H200", 1, split="nearest"))
+    assert "moe-a2a-backend" not in flags
 
 
 def test_a_port_of_deepep_keeps_its_own_runner():
@@ -160,6 +174,8 @@ def test_an_unknown_gpu_is_assumed_to_hold_the_weights():
         (("deepseek-v4-flash", 0.5, "L40S", 8), "Hopper or newer"),
         (("qwen3.5-35b", 1, "L40S", 8), "cannot divide the shared expert"),
         (("qwen3-30b", 2, "RTX-5090", 2), "too little memory"),
+        # With their scales, the experts take 71 GB and not 63.
+        (("kimi-k2.5", 0.5, "H100", 8), "too little memory"),
     ],
 )
 def test_the_map_is_written_even_if_no_flags_start(plan, cause, tmp_path, caplog):
