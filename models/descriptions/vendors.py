@@ -1,10 +1,45 @@
-"""The vendor of a GPU, as far as its name tells."""
+"""The vendor and the generation of a GPU, as far as its name tells."""
 
 import re
 from collections.abc import Sequence
+from enum import IntEnum
+
+from planner.models.descriptions.names import normalised
 
 _AMD = re.compile(r"\bMI\d{3}", re.IGNORECASE)
 _NVIDIA = re.compile(r"\b(NVIDIA|RTX|T4|L4|(G?[BH]|[ALV])\d{2,3}(?!\d))", re.IGNORECASE)
+
+
+class Generation(IntEnum):
+    """NVIDIA's generations, each as ten times its lowest compute capability."""
+
+    VOLTA = 70
+    TURING = 75
+    AMPERE = 80
+    RTX_AMPERE = 86
+    ADA = 89
+    HOPPER = 90
+    BLACKWELL = 100
+    RTX_BLACKWELL = 120
+
+
+_MODELS = {
+    Generation.VOLTA: "v100",
+    Generation.TURING: "t4|rtx20[678]0",
+    Generation.AMPERE: "a[18]00|a30",
+    Generation.RTX_AMPERE: "a10|a40|(rtx)?a[456]000|rtx30[5-9]0",
+    Generation.ADA: r"l4|l20|rtx40[5-9]0|rtx\d+ada",
+    Generation.HOPPER: "g?h[128]0",
+    Generation.BLACKWELL: "g?b[123]00",
+    Generation.RTX_BLACKWELL: "rtx50[5-9]0|rtxpro",
+}
+"""How the normalised names begin. The first match counts, so `a100` is not taken for `a10`."""
+
+
+def generation_of(name: str) -> Generation | None:
+    """Return the generation of an NVIDIA GPU; `None` for any other name."""
+    model = re.sub("^(nvidia|tesla|geforce)+", "", normalised(name))
+    return next((each for each, start in _MODELS.items() if re.match(start, model)), None)
 
 
 def is_amd(name: str) -> bool:

@@ -4,7 +4,8 @@ Three settings can be left to the planner, which then solves *variants* of the i
 
 - FlashAttention, where some GPUs are *old* (such as the V100) and cannot run it. One variant uses
   it and leaves the old GPUs idle; the other uses all GPUs without it. The field `attention_by_gpu`
-  asks for both variants, and `flash_attention` says which one an instance is.
+  asks for both variants, and `flash_attention` says which one an instance is. Under `head_limit`, a
+  GPU also counts as old if the model's heads are too wide for it; that limit is dropped last.
 - The expert load of a mixture of experts: the multiple of the mean load for which a GPU keeps
   memory. The values of `EXPERT_LOADS` are tried in order until a plan fits, and
   `chosen_expert_load` says which one an instance has.
@@ -26,7 +27,7 @@ from planner.models.descriptions.job import EXPERT_LOADS
 from planner.models.heterogeneous_training.input import former
 from planner.models.heterogeneous_training.input.defaults import DEFAULTS
 from planner.models.heterogeneous_training.input.fields import Fields, Limits, Training
-from planner.models.heterogeneous_training.input.machines import has_few_old_gpus, needs_fp16
+from planner.models.heterogeneous_training.input.machines import Cluster, has_few_old_gpus
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.search_space.combinations import count_families
 from planner.models.heterogeneous_training.search_space.placements import has_nic_bound_links
@@ -104,8 +105,13 @@ class HeterogeneousTraining(Fields):
             if update:
                 changes["training"] = training.model_copy(update=update)
 
+        search: dict[str, Any] = {}
         if self.search.spread_stages is None and self._spreads_stages_by_default():
-            changes["search"] = self.search.model_copy(update={"spread_stages": True})
+            search["spread_stages"] = True
+        if self.search.expert_tensor is None and self._has_fused_experts:
+            search["expert_tensor"] = (1,)
+        if search:
+            changes["search"] = self.search.model_copy(update=search)
 
         if self.limits.reserved is None:
             is_limited = self._limits_reserved_memory_by_default()
@@ -132,19 +138,39 @@ class HeterogeneousTraining(Fields):
         is_decided = training.attention_by_gpu is not None or not training.flash_attention
         if is_decided:
             return {}
-        has_old_gpus = needs_fp16(self.clusters)  # Old GPUs lack both bf16 and FlashAttention.
-        if not has_old_gpus:
-            return {}
+
+        # Without FlashAttention, Megatron-LM has no context parallelism.
+        can_do_without = training.effective_framework == "megatron" and 1 in (
+            self.search.context or (1,)
+        )
+        head_limit = {}
+        if (
+            can_do_without
+            and training.head_limit is not False
+            and self._clusters_with_too_wide_heads()
+        ):
+            head_limit = {"head_limit": True}
+        defaults = head_limit | self._default_attention(training.model_copy(update=head_limit))
 
         # The user wrote `flash_attention: true`. A stored instance omits that value, as it is the
         # default, so the choice is recorded by turning `attention_by_gpu` off.
-        if "flash_attention" in training.model_fields_set:
+        if defaults and "flash_attention" in training.model_fields_set:
             return {"attention_by_gpu": False}
+        return defaults
 
-        has_new_gpus = any(each.nodes and not needs_fp16([each]) for each in self.clusters)
-        if has_new_gpus:
+    def _default_attention(self, training: Training) -> dict[str, bool]:
+        """Return the fields that turn FlashAttention off, if some GPUs cannot run it."""
+        old_clusters = self._clusters_without_flash_attention(training)
+        if not old_clusters:
+            return {}
+        if any(each.nodes and each not in old_clusters for each in self.clusters):
             return {"flash_attention": False, "attention_by_gpu": True}  # Solve both variants.
         return {"flash_attention": False}
+
+    @property
+    def _old_clusters(self) -> list[Cluster]:
+        """The clusters that cannot run this job's FlashAttention."""
+        return self._clusters_without_flash_attention(self.training) if self.training else []
 
     @property
     def _has_expert_parallelism(self) -> bool:
@@ -152,6 +178,15 @@ class HeterogeneousTraining(Fields):
         has_experts = self.model is not None and bool(self.model.experts)
         # Hugging Face's Trainer has only data parallelism.
         return has_experts and self.training is not None and not self.training.uses_trainer
+
+    @property
+    def _has_fused_experts(self) -> bool:
+        """Whether Megatron-LM fuses the experts for full CUDA graphs, which rules out their TP."""
+        job = self.training
+        if job is None or not self._has_expert_parallelism:
+            return False
+        is_captured = job.cuda_graphs == "full" and job.dispatcher == "hybridep"
+        return is_captured and job.effective_framework == "megatron"
 
     def _with_training(self, job: Training, **fields: Any) -> Self:
         """Return a variant in which these `fields` of its `training`, here `job`, are changed."""
@@ -180,6 +215,16 @@ class HeterogeneousTraining(Fields):
             return self
         return self._with_training(job, deepep_groups=False)
 
+    def _without_head_limit(self) -> Self:
+        """Return the variant that assumes FlashAttention for all heads, which may be itself."""
+        job = self.training
+        if job is None or not job.head_limit:
+            return self
+        job = job.model_copy(
+            update={"head_limit": False, "flash_attention": True, "attention_by_gpu": None}
+        )
+        return self._with_training(job, **self._default_attention(job))
+
     def _attempts(self) -> list[Self]:
         """Return the variants to solve one after another, until one has a plan."""
         attempts = [self]
@@ -190,6 +235,8 @@ class HeterogeneousTraining(Fields):
             attempts = [self._with_expert_load(load) for load in EXPERT_LOADS]
         if self.training.deepep_groups:
             attempts += [attempt._with_any_expert_groups() for attempt in attempts]
+        if self.training.head_limit:
+            attempts += [attempt._without_head_limit() for attempt in attempts]
         return attempts
 
     @property
@@ -200,12 +247,13 @@ class HeterogeneousTraining(Fields):
     @property
     def _is_last_resort(self) -> bool:
         """Whether the variant with old GPUs adds so few that it is tried only if nothing fits."""
-        return has_few_old_gpus(self.clusters)
+        return has_few_old_gpus(self.clusters, self._old_clusters)
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         """Return the variant that a stored result was solved as."""
         job = stored.get("training", {})
-        variant = self._with_flash_attention(job.get("flash_attention", True))
+        variant = self._without_head_limit() if job.get("head_limit") is False else self
+        variant = variant._with_flash_attention(job.get("flash_attention", True))
         if job.get("deepep_groups") is False:
             variant = variant._with_any_expert_groups()
         return variant._with_expert_load(job.get("chosen_expert_load", _EVEN_LOAD))
@@ -213,8 +261,7 @@ class HeterogeneousTraining(Fields):
     def _preparations_for(self, plan: Plan) -> Iterator[Self]:
         """Yield the variants on which a given plan is evaluated, the preferred one first."""
         names = plan.clusters if isinstance(plan, PipelinePlan) else ()
-        used = [each for each in self.clusters if each.name in names]
-        uses_old_gpus = needs_fp16(used)
+        uses_old_gpus = any(each.name in names for each in self._old_clusters)
         variant = self._with_flash_attention(not uses_old_gpus)
         yield variant
 
@@ -229,6 +276,10 @@ class HeterogeneousTraining(Fields):
         unlimited = even._with_any_expert_groups()
         if unlimited is not even:
             yield unlimited
+
+        # The plan may also come from a run with other attention kernels.
+        if self.training is not None and self.training.head_limit:
+            yield from self._without_head_limit()._preparations_for(plan)
 
     def _named_figures(self) -> dict[str, Any]:
         """Return the clusters and the model, with values in place of names from the catalogue.

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from planner.catalog import get
 from planner.catalog.problem import resolve
 from planner.formats.format import Format
+from planner.formats.frameworks.obstacles import Obstacle, ObstacleError
 from planner.formats.options import MissingOptionError, Options
 from planner.formats.registry import format_for, formats
 from planner.loading.output import skipping_generated
@@ -52,6 +53,8 @@ class Refusal(NamedTuple):
     reason: str
     needs_option: bool
     """Whether the cause is a missing or invalid option, rather than the plan."""
+    obstacles: tuple[Obstacle, ...] = ()
+    """What a launch file cannot express."""
 
 
 _TRIED: dict[tuple[int, str, str], Refusal | None] = {}
@@ -165,6 +168,8 @@ def _trial(
                 resolve(format_.check)(result, instance)
             else:
                 resolve(format_.write)(result, instance, Path(folder, file_name), Options(format_))
+    except ObstacleError as error:
+        return Refusal(str(error), needs_option=False, obstacles=error.obstacles)
     except CapabilityError as error:
         return Refusal(str(error), needs_option=isinstance(error, MissingOptionError))
     except InputError as error:

@@ -13,9 +13,17 @@ selects the defaults of a file, and `cost_model`, independently, the formulas fo
 """
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Annotated, Any, Literal
 
-from pydantic import BeforeValidator, ConfigDict, Field, field_serializer, model_validator
+from pydantic import (
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    ValidationError,
+    field_serializer,
+    model_validator,
+)
 
 from planner.models.base.former import FORMER, Correction
 from planner.models.base.instance import Instance
@@ -23,6 +31,7 @@ from planner.models.base.numbers import COUNT, NUMBER, WHOLE
 from planner.models.base.quantities import AnySize, Duration, Rate
 from planner.models.base.record import Count, Name, Record, Share, Text
 from planner.models.costs.layout import Sharding
+from planner.models.descriptions.attention_kernels import has_head_limit, has_wide_heads
 from planner.models.descriptions.job import Recipe, RunLength, Tokens
 from planner.models.descriptions.settings import merged
 from planner.models.descriptions.transformer import Transformer
@@ -213,9 +222,12 @@ class Training(RunLength, Recipe):
     deepep_groups: Correction = None
     """Whether plans with DeepEP have only expert groups that the stock library runs. If no such
     plan fits, `solve` turns it off, and the plan has no launch file."""
+    head_limit: Correction = None
+    """Whether Megatron-LM goes without FlashAttention on GPUs where the heads are too wide for it.
+    If no such plan fits, `solve` turns it off, and the plan has no launch file."""
 
     attention_by_gpu: bool | None = None
-    """For a mix of GPUs of which some cannot run FlashAttention (V100, T4): whether `solve` tries
+    """For a mix of GPUs of which some cannot run FlashAttention: whether `solve` tries
     both `flash_attention` with those GPUs idle, and all GPUs without it, and keeps the faster plan.
     On for such a mix unless `flash_attention` is given.
     """
@@ -377,5 +389,18 @@ class Fields(Instance):
         job = self.training
         if job is None or not (job.attention_by_gpu and job.flash_attention):
             return []
+        return self._clusters_without_flash_attention(job)
+
+    def _clusters_without_flash_attention(self, job: Training) -> list[Cluster]:
+        """Return the clusters whose GPUs cannot run FlashAttention for this model."""
         # GPUs that need fp16, because they lack bf16, are also too old for FlashAttention 2.
-        return [cluster for cluster in self.clusters if needs_fp16([cluster])]
+        limited = self._clusters_with_too_wide_heads() if job.head_limit else []
+        return [each for each in self.clusters if needs_fp16([each]) or each in limited]
+
+    def _clusters_with_too_wide_heads(self) -> list[Cluster]:
+        """Return the clusters in which Megatron-LM has no FlashAttention for the model's heads."""
+        limited = [each for each in self.clusters if each.nodes and has_head_limit(each.gpu.name)]
+        if limited and self.model is not None:
+            with suppress(ValidationError):  # Validation reports such a model.
+                return limited if has_wide_heads(self.model.transformer()) else []
+        return []

@@ -177,9 +177,8 @@ def needs_fp16(clusters: Iterable[Cluster]) -> bool:
     return any(cluster.nodes and lacks_bf16(cluster.gpu.name) for cluster in clusters)
 
 
-def has_few_old_gpus(clusters: Sequence[Cluster]) -> bool:
+def has_few_old_gpus(clusters: Sequence[Cluster], old_clusters: Sequence[Cluster]) -> bool:
     """Return whether the old GPUs add too little speed and memory to give up FlashAttention."""
-    old_clusters = [cluster for cluster in clusters if needs_fp16([cluster])]
 
     def old_share(per_gpu: Callable[[Gpu], float]) -> float:
         total = sum(cluster.gpus * per_gpu(cluster.gpu) for cluster in clusters)

@@ -140,6 +140,7 @@ class Transports:
                 if network == other_network:
                     conflict = f"a choice between `{fabric}` and `{other_fabric}` per process group"
                     fix = f"remove the NIC of `{view.clusters[cluster].name}` on `{fabric}`"
+                    fix += f" and list the `devices` of that on `{other_fabric}`"
                     if network != SOCKET:
                         fix += f", or give `{other_fabric}` `protocol: tcp`"
                     yield conflict, fix

@@ -1,16 +1,21 @@
-"""Whether a framework's export can launch a job at all, and how a job moves to another framework.
-
-This depends on the model and its adapters, but not on the plan.
-"""
+"""Whether a framework's export can launch a job, and the nearest jobs that it can launch."""
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from contextlib import suppress
+from typing import Any, cast
+
+import yaml
 
 from planner.api.training.summary.words import FRAMEWORK_NAMES
+from planner.catalog import get
+from planner.formats.applicable import Refusal, refusal_of
 from planner.formats.frameworks.buildable import model_obstacles
 from planner.formats.frameworks.megatron.model import EDIT_SCRIPT, is_partly_imported
+from planner.formats.registry import format_for
 from planner.models.descriptions.job import Recipe
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.results.instance import instance_of
+from planner.results.result import Result
 
 _PRETRAINING_FRAMEWORKS = ("megatron", "torchtitan")
 _PRETRAINING_OPTIONS = (
@@ -22,6 +27,10 @@ _PRETRAINING_OPTIONS = (
     "recompute_modules",
 )
 """The fields of a job that must have their defaults in Hugging Face's Trainer."""
+_FEATURE_FIELDS = {
+    f"training.{name}": name for name in (*_PRETRAINING_OPTIONS, "flash_attention", "framework")
+}
+"""The fields of a job that ask for a feature of the GPU or of a library, by their paths."""
 _SHORT_NAMES = FRAMEWORK_NAMES | {"transformers": "Trainer", "deepspeed": "DeepSpeed"}
 
 
@@ -63,6 +72,54 @@ def launchable_jobs(instance: HeterogeneousTraining) -> Iterator[dict[str, Any]]
             if plain_job.keys() != {"framework"}:  # The export may lack an option, such as FP8.
                 yield plain_job | {"framework": framework}
     yield plain_job
+
+
+def has_exportable_plan(result: Result) -> bool:
+    """Return whether a result has a feasible plan, for a framework that has an export."""
+    export = cast("HeterogeneousTraining", instance_of(result)).launch_format
+    return (
+        export in get(result.problem).main_exports and bool(result.value) and not result.violations
+    )
+
+
+def export_refusal(result: Result) -> Refusal | None:
+    """Return why the export for the job's framework refuses a feasible plan, if it does."""
+    export = cast("HeterogeneousTraining", instance_of(result)).launch_format
+
+    # The export is tried in a temporary folder. Failing to write there says nothing of the plan.
+    with suppress(OSError):
+        return refusal_of(format_for(result.problem, export), result)
+    return None
+
+
+def nearest_jobs(instance: HeterogeneousTraining, result: Result) -> list[dict[str, Any]]:
+    """Return changes of the job that avoid a missing feature, the smallest first.
+
+    The list is empty unless the export refuses the plan for such a feature.
+    """
+    refusal = export_refusal(result) if has_exportable_plan(result) else None
+    if refusal is None:
+        return []
+
+    settings = {}
+    for obstacle in refusal.obstacles:
+        for change in obstacle.changes:
+            path, _, value = change.partition("=")
+            if path in _FEATURE_FIELDS:
+                settings[_FEATURE_FIELDS[path]] = yaml.safe_load(value)
+
+    # Naming the present framework only confines the search to its layouts.
+    training = instance.view.training
+    if settings in ({}, {"framework": training.effective_framework}):
+        return []
+
+    moves = [job for job in launchable_jobs(instance) if destination(training, job)]
+    return [settings, *moves]
+
+
+def settings_words(job: Mapping[str, Any]) -> str:
+    """Return fields of a job as in a file: `precision: fp8, overlap_tensor: false`."""
+    return ", ".join(f"{name}: {str(value).lower()}" for name, value in job.items())
 
 
 def to_trainer(training: Recipe) -> dict[str, Any]:

@@ -20,6 +20,7 @@ from typing import Any, Literal, NamedTuple
 from planner.models.base.record import Record
 from planner.models.costs.layout import Layout
 from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.input.machines import Cluster
 
 RemarkKind = Literal["assumed", "unresolved", "unpriced", "unsupported"]
 Quantity = Literal["memory", "time"]
@@ -170,6 +171,8 @@ class Setup(NamedTuple):
     """Its `recipe` holds the fields of the job."""
     chunks: Sequence[int]
     """Layers of each pipeline chunk, in the order of the model."""
+    pools: Sequence[Cluster] = ()
+    """The pools that run it."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from planner.formats.format import Format, Target
 from planner.formats.frameworks.launch import transports
 from planner.formats.frameworks.launch.features import FeatureName
+from planner.formats.frameworks.launch.packages import install_note, megatron_packages
 from planner.formats.frameworks.launch.ranks import (
     GID_OPTION,
     HOSTS_OPTION,
@@ -46,7 +47,11 @@ FORMAT = Format(
         program="Megatron-LM",
         loaded_in=("Megatron-Core 0.21.0",),
         test="test_megatron_logits.py::test_logits_equal_those_of_transformers",
-        note="Arguments, process groups and logits are checked on a CPU, without GPU kernels.",
+        note=(
+            "Told of the planned GPU, it builds Transformer Engine's layers and runs them on "
+            "shapes, with FP8 parameters off. Logits are checked with fusions and grouped GEMM "
+            "off. GPU kernels, DeepEP, graph capture and AMD's fork did not run."
+        ),
     ),
 )
 
@@ -110,6 +115,7 @@ def command_of(launch: Launch, options: Options) -> Command:
         model=launch.model,
         sequence=launch.sequence,
         in_fp16=in_fp16,
+        pools=launch.used_pools,
     )
 
     # Refuse the plan if its layout or its model has anything that Megatron-LM cannot express.
@@ -137,13 +143,18 @@ def command_of(launch: Launch, options: Options) -> Command:
 def _notes(job: MegatronJob) -> list[str]:
     """Return sentences on what the user must still add or check."""
     model = job.model
-    notes = ["Add your data, tokenizer, learning rate and number of steps."]
+    notes = [
+        install_note(megatron_packages(job)),
+        "Add your data, tokenizer, learning rate and number of steps.",
+    ]
     if model is None or job.sequence is None:
         return [*notes, "Add the model, sequence length and kernels that were profiled."]
 
     notes += model_notes(model)
-    if job.layout.recipe.optimizer == "muon":
-        notes.append("Muon needs the package emerging-optimizers.")
+    if model.moe_layers and not job.has_grouped_gemm:
+        notes.append(
+            "Experts run one by one on these GPUs; the predicted time is for grouped GEMM."
+        )
     if job.layout.recipe.cuda_graphs == "full" and model.moe_layers:
         notes.append(
             f"A step runs twice if a GPU gets over {expert_capacity(job.layout):g} times its share "

@@ -19,7 +19,7 @@ from planner.formats.frameworks.huggingface.write import TrainerJob
 from planner.formats.frameworks.launch.names import by_pool
 from planner.formats.frameworks.launch.ranks import PROBLEMS, Launch, save
 from planner.formats.frameworks.launch.script import launch_script
-from planner.formats.frameworks.launch.transports import pool_variables
+from planner.formats.frameworks.launch.transports import nic_notes, pool_variables
 from planner.formats.frameworks.megatron.entry import Command
 from planner.formats.heterogeneous_training import megatron
 from planner.formats.options import Options
@@ -103,11 +103,15 @@ def command_of(launch: Launch, options: Options) -> Command:
     """Return what every rank runs, in the plan's framework."""
     # `pool_environment` holds further environment variables for the nodes of each pool.
     if launch.layout().framework == "torchtitan":
-        return _TORCHTITAN._replace(pool_environment=pool_variables(launch, options))
-    if launch.view.training.uses_trainer:  # Hugging Face's Trainer, which TRL starts.
+        command = _TORCHTITAN._replace(pool_environment=pool_variables(launch, options))
+    elif launch.view.training.uses_trainer:  # Hugging Face's Trainer, which TRL starts.
         job = TrainerJob(launch, options)
-        return _TRL._replace(pool_environment=job.pool_variables, uses_torchrun=job.is_distributed)
-    return megatron.command_of(launch, options)
+        command = _TRL._replace(
+            pool_environment=job.pool_variables, uses_torchrun=job.is_distributed
+        )
+    else:
+        return megatron.command_of(launch, options)
+    return command._replace(notes=[*command.notes, *nic_notes(launch)])
 
 
 def write_job(launch: Launch, command: Command, path: Path, options: Options) -> list[Path]:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
 from planner.formats.frameworks.launch.features import FeatureName
+from planner.formats.frameworks.launch.packages import install_note, torchtitan_packages
 from planner.formats.frameworks.launch.ranks import OPTIONS, PROBLEMS, Launch, save
 from planner.formats.frameworks.launch.transports import group_patch
 from planner.formats.frameworks.torchtitan.layout import TorchTitanJob
@@ -39,7 +40,10 @@ FORMAT = Format(
         program="TorchTitan",
         loaded_in=("TorchTitan 0.4.0", "TorchTitan 0.3.0"),
         test="test_training_launch.py::test_torchtitan_recipes",
-        note="Version 0.4 loads the recipes, and 0.3 parses the flags.",
+        note=(
+            "Told of the planned GPU, version 0.4 builds the recipes' models; 0.3 parses the "
+            "flags. FlashAttention, torchao, DeepEP and graph capture did not run."
+        ),
     ),
 )
 
@@ -85,7 +89,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         )
 
     layers_per_chunk = launch.layers_per_chunk(options) if launch.stage_count > 1 else ()
-    job = TorchTitanJob(layout, layers_per_chunk)
+    job = TorchTitanJob(layout, layers_per_chunk, launch.used_pools)
 
     # Some plans need Python code to renumber ranks or choose networks, which flags cannot hold.
     # `patch` is that code, and is empty for other plans.
@@ -177,5 +181,6 @@ def _recipe(launch: Launch, job: TorchTitanJob, path: Path, notes: list[str]) ->
         f"-m torchtitan.train --module {module} --config plan (not with --rdzv-backend c10d, "
         "which sorts the nodes by name)"
     )
+    notes.insert(0, install_note(torchtitan_packages(job, model)))
     notes.extend(model_notes(model, sequence))
     return recipe(job, model, sequence, [usage, *notes]), usage

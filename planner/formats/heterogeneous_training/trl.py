@@ -131,6 +131,7 @@ def _packages(job: TrainerJob, config: dict[str, Any]) -> list[str]:
     # Gated DeltaNet is the linear attention of models such as Qwen3.5.
     has_deltanet = "linear_attention" in job.model.features
     needed = {
+        "torch<2.15": job.has_volta,
         "peft": "use_peft" in config,
         "bitsandbytes": job.is_quantised or config["optim"] == "adamw_bnb_8bit",
         "torchao": config["optim"] == "adamw_torch_8bit",

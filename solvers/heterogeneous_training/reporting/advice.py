@@ -11,7 +11,6 @@ is over.
 from planner.models.base.gains import gain_text
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
-from planner.models.descriptions.shipped import lacks_bf16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.reporting.hints import idle_gpus, idle_words
@@ -56,8 +55,8 @@ def mixing_advice(
     )
 
     gpus = f"{sum(view.clusters[index].gpus for index in fast_pools):,} {fastest} alone"
-    # A GPU without bf16 cannot run FlashAttention.
-    time_alone = _time_on(instance._with_flash_attention(not lacks_bf16(fastest)), fast_pools, run)
+    is_old = any(pool.gpu.name == fastest for pool in instance._old_clusters)
+    time_alone = _time_on(instance._with_flash_attention(not is_old), fast_pools, run)
     if time_alone is None:
         return f"No plan was found on the {gpus}."
 

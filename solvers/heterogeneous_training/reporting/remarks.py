@@ -12,7 +12,7 @@ import math
 
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.readable import readable
-from planner.models.heterogeneous_training.input.machines import needs_fp16
+from planner.models.descriptions.attention_kernels import WIDEST_HEAD
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.reporting.tcp import assumed_tcp_nics, tcp_traffic
@@ -84,15 +84,14 @@ def flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) ->
     the plan and `job.flash_attention`. The other's step time, if known, is in `outcome.baselines`.
     """
     job = instance.view.training
-    if not job.attention_by_gpu:
+    if not job.attention_by_gpu and not job.head_limit:
         return ""
 
-    # The GPUs that need fp16 (V100, T4) are those that cannot run FlashAttention.
-    old_pools = [pool for pool in instance.clusters if needs_fp16([pool])]
-    old_gpus = joined([f"{pool.gpus:,} {pool.gpu.name}" for pool in old_pools])
+    old_gpus = joined([f"{pool.gpus:,} {pool.gpu.name}" for pool in instance._old_clusters])
+    heads = f" with heads wider than {WIDEST_HEAD}" if job.head_limit else ""
 
     if not job.flash_attention:
-        remark = f"FlashAttention is off, because the {old_gpus} cannot run it."
+        remark = f"FlashAttention is off, because the {old_gpus} cannot run it{heads}."
         time_on_newer_gpus = outcome.baselines.get(WITH_FLASH_ATTENTION) or math.inf
         expected_error = outcome.metrics.get("expected_error") or 0  # A share of the step time.
         if time_on_newer_gpus < (1 + expected_error) * outcome.value:
@@ -102,7 +101,7 @@ def flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) ->
     comparison = ""
     if time_without := outcome.baselines.get(WITHOUT_FLASH_ATTENTION):
         comparison = f", and without it a step takes {time_without:.3g} s, not {outcome.value:.3g}"
-    return f"The {old_gpus} stay idle: they cannot run FlashAttention{comparison}."
+    return f"The {old_gpus} stay idle: they cannot run FlashAttention{heads}{comparison}."
 
 
 def spreading_detail(iteration: Iteration) -> str:

@@ -8,10 +8,8 @@ from megatron.core import parallel_state
 from megatron.core.distributed.fsdp import mcore_adapter_v1
 from megatron.core.transformer.dot_product_attention import DotProductAttention
 from megatron.core.transformer.enums import LayerType
-from megatron_setup import validated, with_plain_layers
+from megatron_setup import join, validated, with_plain_layers
 from reports import report_each
-from torch import distributed
-from torch.testing._internal.distributed.fake_pg import FakeStore
 
 # The plain core has no weights, and does not take the two widths of latent attention.
 DotProductAttention.__init__ = lambda self, *arguments, **options: torch.nn.Module.__init__(self)
@@ -41,24 +39,6 @@ WEIGHTS_ONLY = {
     "rope_type": "rope",
     "perform_initialization": False,
 }
-
-
-def join(rank, gpus, config, **options):
-    """Make the groups of one rank, without any other process."""
-    if distributed.is_initialized():
-        parallel_state.destroy_model_parallel()
-        distributed.destroy_process_group()
-    distributed.init_process_group("fake", store=FakeStore(), rank=rank, world_size=gpus)
-    return parallel_state.initialize_model_parallel(
-        config.tensor_model_parallel_size,
-        config.pipeline_model_parallel_size,
-        config.virtual_pipeline_model_parallel_size,
-        context_parallel_size=config.context_parallel_size,
-        expert_model_parallel_size=config.expert_model_parallel_size,
-        expert_tensor_parallel_size=config.expert_tensor_parallel_size,
-        create_gloo_process_groups=False,
-        **options,
-    )
 
 
 def groups_of(args, config):

@@ -49,7 +49,8 @@ def setup_of(result: Result) -> Setup:
     plan = cast("PipelinePlan", result.plan)
     first_stage = plan.stages[0]  # A file has one tensor degree and recomputation for all stages.
     layout = Degrees.of(plan).layout(view.training, first_stage.tensor, first_stage.recompute)
-    return Setup(view.transformer, view.prices.sequence, layout, chunk_layers(plan))
+    pools = [pool for pool in view.clusters if pool.name in plan.clusters]
+    return Setup(view.transformer, view.prices.sequence, layout, chunk_layers(plan), pools)
 
 
 def _edits(

@@ -52,7 +52,11 @@ def job_overrides(file_layout: FileLayout, job: Mapping[str, Any]) -> OverrideLi
     fields = {**job, **configuration.improvements}
     if "adapter" in job:  # `--lora` changes only the rank of the file's adapter.
         fields["adapter"] = configuration.job.get("adapter", {}) | job["adapter"]
-    if needs_fp16(defaults.clusters):  # Such GPUs are also too old for FlashAttention 2.
+    is_megatron = defaults.training.effective_framework == "megatron"
+    has_too_wide_heads = (
+        is_megatron and file_layout.default_instance._clusters_with_too_wide_heads()
+    )
+    if needs_fp16(defaults.clusters) or has_too_wide_heads:  # FlashAttention 2 does not run.
         fields["flash_attention"] = False
     overrides = overrides_of("job", fields) + overrides_of("search", configuration.search)
 

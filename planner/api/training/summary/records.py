@@ -1,17 +1,13 @@
 """The records that `train` returns: a `TrainingSummary`, and the alternatives and advice in it."""
 
-from contextlib import suppress
 from typing import Any, cast
 
 from pydantic import Field
 
-from planner.api.training.launching import why_unlaunchable
+from planner.api.training.launching import export_refusal, has_exportable_plan, why_unlaunchable
 from planner.api.training.summary.assumptions import how_to_change
 from planner.api.training.summary.outline import outline, plan_outline
 from planner.api.training.summary.text import text, write_outline
-from planner.catalog import get
-from planner.formats.applicable import refusal_of
-from planner.formats.registry import format_for
 from planner.models.base.record import Record
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -133,17 +129,10 @@ class TrainingSummary(Record):
 
 def launch_refusal(result: Result) -> str | None:
     """Return the cause if the export for the job's framework refuses a plan."""
-    instance = cast("HeterogeneousTraining", instance_of(result))
-    export = instance.launch_format
-    if export not in get(result.problem).main_exports:
+    if not has_exportable_plan(result):
         return None
-    if not result.value or result.violations:  # There is no feasible plan to export.
-        return None
-    if sentence := why_unlaunchable(instance):
+    if sentence := why_unlaunchable(cast("HeterogeneousTraining", instance_of(result))):
         return sentence
-
-    # The export is tried in a temporary folder. Failing to write there says nothing of the plan.
-    with suppress(OSError):
-        if refusal := refusal_of(format_for(result.problem, export), result):
-            return f"No launch file: {refusal.reason.rstrip('.')}."
+    if refusal := export_refusal(result):
+        return f"No launch file: {refusal.reason.rstrip('.')}."
     return None

@@ -16,15 +16,17 @@ from typing import Any
 
 import yaml
 
+from planner.formats.frameworks.gpu_support import VOLTA_PYTORCH, any_precedes
 from planner.formats.frameworks.huggingface import layout as rules
 from planner.formats.frameworks.huggingface.model import attention_kernel, checkpoint, lora_settings
 from planner.formats.frameworks.launch.ranks import Launch, save
 from planner.formats.frameworks.launch.script import assigned
-from planner.formats.frameworks.launch.transports import pool_variables
+from planner.formats.frameworks.launch.transports import nic_notes, pool_variables
 from planner.formats.frameworks.megatron.model import has_sinks
 from planner.formats.frameworks.obstacles import Obstacle, other_bytes
 from planner.formats.options import Options
 from planner.loading.words import printable
+from planner.models.descriptions.vendors import Generation
 
 log = logging.getLogger(__name__)
 
@@ -74,6 +76,8 @@ class TrainerJob:
 
         self.needs_sockets = launch.costs.transports.is_mixed
         self.pool_variables = pool_variables(launch, options)
+        self._nic_notes = list(nic_notes(launch))
+        self.has_volta = any_precedes(launch.used_pools, Generation.TURING)
 
         # Refuse a plan that has an obstacle, or uses a feature other than those named here.
         launch.allow_only(
@@ -253,7 +257,9 @@ class TrainerJob:
 
         `beside` holds the texts of further files, by the ending that they add to the name.
         """
-        notes = list(notes)
+        notes = [*notes, *self._nic_notes]
+        if self.has_volta:
+            notes.insert(0, f"First install {VOLTA_PYTORCH}; newer builds have no V100 kernels.")
         if self.is_quantised and self.recipe.wide_adapters and self.precision == "bf16":
             notes.append("The plan allows for 32-bit adapters; TRL casts them to bf16.")
         for pool, variables in self.pool_variables.items():

@@ -19,7 +19,7 @@ from planner.formats.frameworks.launch.names import check_word, host_name, with_
 from planner.formats.frameworks.launch.stored_model import complete_transformer
 from planner.formats.frameworks.megatron.layout import megatron_settings
 from planner.formats.frameworks.megatron.model import model_notes
-from planner.formats.frameworks.obstacles import Obstacle, described, other_bytes
+from planner.formats.frameworks.obstacles import Obstacle, ObstacleError, described, other_bytes
 from planner.formats.options import Options
 from planner.loading.output import write_files
 from planner.models.base.errors import CapabilityError
@@ -93,8 +93,8 @@ class Launch:
         holds if it has a model, and either lists a single layout or uses cost model 1.
     costs
         The priced iteration, with the layout and the GPUs of each stage.
-    used_clusters
-        The indices of the clusters that the pipeline uses, in the order in which it enters them.
+    used_clusters, used_pools
+        The clusters that the pipeline uses, as indices and as records, in the order of entry.
     """
 
     def __init__(
@@ -128,6 +128,7 @@ class Launch:
         self.stage_count = len(self.plan.stages)
         self.batch = self.costs.layouts[0].global_batch
         self.used_clusters = self.costs.transports.members
+        self.used_pools = [self.view.clusters[index] for index in self.used_clusters]
 
         # The option `hosts` must name the nodes of each pool up to the last one in use.
         self.pools = {cluster.name: cluster for cluster in self.view.clusters}
@@ -179,7 +180,7 @@ class Launch:
             log.warning(message, self.target, described(all_obstacles))
             return
         explanation = described(all_obstacles, self._changes_to_exclude(unsupported))
-        raise CapabilityError(f"{self.target} cannot express {explanation}")
+        raise ObstacleError(f"{self.target} cannot express {explanation}", all_obstacles)
 
     def _tolerates(self, obstacles: list[Obstacle]) -> bool:
         """Return whether to export the plan with a warning, instead of refusing it."""
@@ -226,8 +227,7 @@ class Launch:
         if training.dispatcher != "deepep" or training.stock_deepep is False:
             return
 
-        for index in self.used_clusters:
-            pool = self.view.clusters[index]
+        for pool in self.used_pools:
             if requirement := deepep_requirement(pool, int(layout.expert_gpus), framework):
                 what = f"DeepEP in pool {pool.name} (it needs {requirement})"
                 yield Obstacle(what, ("training.dispatcher=alltoall",))
@@ -408,7 +408,7 @@ class Launch:
         """Whether a GPU of the plan lacks bf16."""
         from planner.models.heterogeneous_training.input.machines import needs_fp16
 
-        return needs_fp16(self.view.clusters[index] for index in self.used_clusters)
+        return needs_fp16(self.used_pools)
 
 
 def save(path: Path, text: str, **beside: str) -> list[Path]:

@@ -11,6 +11,7 @@ If pools have different networks, such as InfiniBand within each and TCP between
 Both are templates for `str.format`, so literal braces are doubled.
 """
 
+from collections.abc import Iterator
 from itertools import groupby
 
 from planner.formats.frameworks.launch.nccl import nccl_variables
@@ -153,10 +154,28 @@ def pool_variables(launch: Launch, options: Options) -> dict[str, dict[str, str]
     return variables_by_pool
 
 
+def nic_notes(launch: Launch) -> Iterator[str]:
+    """Yield a note for each pool in which NCCL might take RDMA NICs that the plan does not use."""
+    transports = launch.costs.transports
+    if len(launch.used_clusters) == 1 and not transports.leaves_node(launch.used_clusters[0]):
+        return
+
+    # NCCL's network `IB` takes all InfiniBand and RoCE devices of a node.
+    for index, pool in zip(launch.used_clusters, launch.used_pools, strict=True):
+        has_choice = sum(nic.nccl_network == "IB" for nic in pool.nics) > 1
+        for (network, fabric), nic in transports.nics(index).items():
+            if has_choice and network == "IB" and not nic.devices:
+                yield (
+                    f"In pool {pool.name}, set NCCL_IB_HCA to the NICs on `{fabric}`, or give "
+                    "their `devices`."
+                )
+
+
 def group_patch(launch: Launch, options: Options, notes: list[str]) -> str:
     """Return the patch `_GROUPS`, or an empty text if it is not needed; advice goes to `notes`."""
     transports = launch.costs.transports
     variables_by_pool = pool_variables(launch, options)
+    notes.extend(nic_notes(launch))
     if not transports.is_mixed:  # One network serves all groups.
         return ""
 

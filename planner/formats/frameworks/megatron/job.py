@@ -11,11 +11,20 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from planner.formats.frameworks.gpu_support import (
+    any_precedes,
+    has_multicast,
+    is_hopper_or_blackwell,
+    missing_on,
+    nearest_precision,
+    runs_precision,
+)
 from planner.formats.frameworks.megatron.entry import PARALLEL_RESIDUAL
 from planner.formats.frameworks.megatron.layer_execution import (
     context_settings,
     cuda_graph_settings,
     expert_settings,
+    has_fusable_experts,
     kernel_settings,
 )
 from planner.formats.frameworks.megatron.layout import megatron_settings
@@ -25,13 +34,23 @@ from planner.formats.frameworks.megatron.model import (
     model_settings,
 )
 from planner.formats.frameworks.obstacles import USUAL_BYTES, Obstacle, other_bytes
+from planner.models.descriptions.attention_kernels import (
+    WIDEST_HEAD,
+    has_head_limit,
+    has_wide_heads,
+)
+from planner.models.descriptions.vendors import Generation
 
 if TYPE_CHECKING:
     from planner.models.costs.layout import Layout, Recompute, Sharding
     from planner.models.descriptions.transformer import Transformer
+    from planner.models.heterogeneous_training.input.machines import Cluster
 
 
 VERSION = "Megatron-LM 0.21"
+
+SKIP_MULTICAST = "UB_SKIPMC"
+"""The variable with which Transformer Engine shares the buffers of overlapped TP by CUDA IPC."""
 
 _PRECISIONS: dict[str, dict[str, object]] = {
     "bf16": {},
@@ -56,6 +75,11 @@ def ignores_tensor_overlap(model: "Transformer") -> bool:
     return bool(model.key_value_rank)  # Only latent attention has this rank.
 
 
+def _needs_flash_mla(model: "Transformer") -> bool:
+    """Return whether attention is sparse and latent, whose default kernels store all scores."""
+    return bool(model.index_heads and model.key_value_rank)
+
+
 @dataclass(frozen=True)
 class MegatronJob:
     """A layout that meets Megatron's rules, with the model that it trains."""
@@ -70,6 +94,13 @@ class MegatronJob:
     """Tokens of a sample."""
     in_fp16: bool = False
     """Whether a GPU lacks bf16."""
+    pools: Sequence["Cluster"] = ()
+    """The pools that run the job."""
+
+    @property
+    def has_grouped_gemm(self) -> bool:
+        """Whether all GPUs can multiply the matrices of several experts in one kernel."""
+        return not any_precedes(self.pools, Generation.AMPERE)
 
     def settings(self) -> dict[str, object]:
         """Return the settings by the names of Megatron's arguments; `True` is a flag."""
@@ -88,10 +119,14 @@ class MegatronJob:
 
         if model and self.sequence:
             settings |= context_settings(layout, model, self.sequence)
-            settings |= expert_settings(layout, model)
+            settings |= expert_settings(layout, model, is_grouped=self.has_grouped_gemm)
             settings |= kernel_settings(layout)
             settings |= cuda_graph_settings(layout, model, self._recomputed_modules)
             settings |= model_settings(model, self.sequence, layout.tensor)
+
+            has_flash_mla = all(is_hopper_or_blackwell(pool.gpu) for pool in self.pools)
+            if _needs_flash_mla(model) and has_flash_mla:
+                settings["dsa_kernel_backend"] = "cudnn"
         return {name: value for name, value in settings.items() if value}
 
     def _basic_layout(self) -> "Layout":
@@ -119,6 +154,8 @@ class MegatronJob:
         variables["PYTORCH_CUDA_ALLOC_CONF"] = "expandable_segments:True"
         if self.layout.recipe.cuda_graphs != "none":
             variables["NCCL_GRAPH_REGISTER"] = "0"
+        if self.layout.overlaps_tensor and not all(map(has_multicast, self.pools)):
+            variables[SKIP_MULTICAST] = "1"
         return variables
 
     def patches(self) -> list[str]:
@@ -131,16 +168,58 @@ class MegatronJob:
         layout, recipe, model = self.layout, self.layout.recipe, self.model
         if layout.recomputes_operations:
             yield Obstacle("TorchTitan's selective recomputation", ("training.framework=megatron",))
-        if recipe.optimizer == "muon" and recipe.precision != "bf16":
-            yield Obstacle("Muon with quantised products", ("training.precision=bf16",))
+        yield from self._precision_obstacles()
         yield from self._byte_obstacles()
 
         if model and self.sequence:
             yield from model_obstacles(model, self.sequence)
             yield from self._combination_obstacles(model)
+            yield from self._kernel_obstacles(model)
         elif recipe.cuda_graphs != "none":
             what = "CUDA graphs of profiled layers"
             yield Obstacle(what, advice="add the arguments you profiled with", is_fatal=False)
+
+    def _precision_obstacles(self) -> Iterator[Obstacle]:
+        """Yield what prevents quantised training."""
+        precision = self.layout.recipe.precision
+        if self.layout.recipe.optimizer == "muon" and precision != "bf16":
+            yield Obstacle("Muon with quantised products", ("training.precision=bf16",))
+            return
+
+        nearest = nearest_precision(self.pools, precision, "megatron")
+        lacking = [
+            pool for pool in self.pools if not runs_precision(pool.gpu, precision, "megatron")
+        ]
+        yield from missing_on(lacking, f"`{precision}`", f"training.precision={nearest}")
+
+        # Megatron-LM creates no quantised communication buffers for this format.
+        if self.layout.overlaps_tensor and nearest == "nvfp4":
+            yield Obstacle("`overlap_tensor` with `nvfp4`", ("training.overlap_tensor=false",))
+
+    def _kernel_obstacles(self, model: "Transformer") -> Iterator[Obstacle]:
+        """Yield the layers whose planned kernels some GPU lacks."""
+        if _needs_flash_mla(model):
+            lacking = [pool for pool in self.pools if not is_hopper_or_blackwell(pool.gpu)]
+            yield from missing_on(
+                lacking, "fused sparse attention", "training.framework=transformers"
+            )
+            return
+        if not self.layout.recipe.flash_attention:
+            return
+
+        changes = ["training.flash_attention=false"]
+        if self.layout.context > 1:
+            changes.append("search.context=1")
+
+        feature = "FlashAttention"
+        lacking = [pool for pool in self.pools if any_precedes([pool], Generation.AMPERE)]
+        if not lacking and has_wide_heads(model):
+            feature += f" with heads wider than {WIDEST_HEAD}"
+            lacking = [pool for pool in self.pools if has_head_limit(pool.gpu.name)]
+
+        # Unfused attention would take over, except under context parallelism.
+        for obstacle in missing_on(lacking, feature, *changes):
+            yield obstacle._replace(is_fatal=self.layout.context > 1)
 
     def _byte_obstacles(self) -> Iterator[Obstacle]:
         """Yield an obstacle unless Megatron-LM can store the state in the planned widths."""
@@ -164,9 +243,15 @@ class MegatronJob:
             what = "`overlap_tensor` with latent attention"
             yield Obstacle(what, ("training.overlap_tensor=false",))
 
-        if recipe.cuda_graphs == "full" and model.moe_layers and recipe.dispatcher != "hybridep":
-            what = "full CUDA graphs of experts without HybridEP"
-            yield Obstacle(what, ("training.cuda_graphs=partial",))
+        if recipe.cuda_graphs == "full" and model.moe_layers:
+            causes = {
+                "without HybridEP": recipe.dispatcher != "hybridep",
+                "with expert TP": layout.expert_tensor > 1,
+                "with this activation or router": not has_fusable_experts(model),
+            }
+            if cause := next(filter(causes.get, causes), None):
+                what = f"full CUDA graphs of experts {cause}"
+                yield Obstacle(what, ("training.cuda_graphs=partial",))
 
         # Only a hybrid model has `blocks`. Prediction layers are those of multi-token prediction.
         recomputes_predictions = layout.recompute == "full" and (model.prediction_layers or 0) > 1

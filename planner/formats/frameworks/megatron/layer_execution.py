@@ -34,7 +34,24 @@ def context_settings(layout: "Layout", model: "Transformer", sequence: int) -> d
     }
 
 
-def expert_settings(layout: "Layout", model: "Transformer") -> dict[str, object]:
+def has_biased_experts(model: "Transformer") -> bool:
+    """Return whether a model has experts whose matrices have biases."""
+    has_biases = model.settings.feed_forward_bias if model.settings else model.biases
+    return bool(model.moe_layers and has_biases)
+
+
+def has_fusable_experts(model: "Transformer") -> bool:
+    """Return whether the fused experts of full CUDA graphs have a model's activation and router."""
+    settings = model.settings
+    if settings is None:
+        return bool(model.gated)
+    has_kernel = model.gated or settings.activation == "squared_relu"
+    return has_kernel and not settings.router.weights_input
+
+
+def expert_settings(
+    layout: "Layout", model: "Transformer", *, is_grouped: bool
+) -> dict[str, object]:
     """Return the settings for expert parallelism and the dispatch of tokens."""
     recipe = layout.recipe
     if not model.moe_layers:
@@ -50,7 +67,8 @@ def expert_settings(layout: "Layout", model: "Transformer") -> dict[str, object]
         "moe_token_dispatcher_type": "flex" if is_flex else "alltoall",
         "moe_flex_dispatcher_backend": recipe.dispatcher if is_flex else None,
         "overlap_moe_expert_parallel_comm": bool(layout.overlaps_experts),
-        "moe_grouped_gemm": True,
+        "moe_grouped_gemm": is_grouped,
+        "no_bias_dropout_fusion": has_biased_experts(model),  # Grouped experts assert this.
         "moe_permute_fusion": True,
         "moe_router_dtype": "fp32",
     }
@@ -86,6 +104,8 @@ def cuda_graph_settings(
             settings["use_transformer_engine_op_fuser"] = True
             settings["moe_expert_rank_capacity_factor"] = expert_capacity(layout)
             settings["moe_paged_stash"] = True
+            activation = model.settings and model.settings.activation
+            settings["use_fused_weighted_squared_relu"] = activation == "squared_relu"
         return settings
 
     # Partial graphs capture single modules. The routed experts stay outside.

@@ -20,7 +20,7 @@ from planner.formats.frameworks.logs import Log
 from planner.formats.frameworks.megatron.arguments import Arguments
 from planner.formats.frameworks.megatron.exported_nodes import exported_nodes
 from planner.formats.frameworks.megatron.flags import FLAGS, HARMLESS, as_flag
-from planner.formats.frameworks.megatron.job import ignores_tensor_overlap
+from planner.formats.frameworks.megatron.job import SKIP_MULTICAST, ignores_tensor_overlap
 from planner.formats.frameworks.megatron.job_fields import (
     lacks_transformer_engine,
     read_kernels,
@@ -34,6 +34,7 @@ from planner.formats.frameworks.megatron.spelling import CONNECTIONS, quote_for_
 from planner.models.costs.layout import FSDP, Layout
 
 OVERLAPPED_GATHER = "--overlap-param-gather"
+_VARIABLES = (CONNECTIONS, SKIP_MULTICAST)
 
 
 def read(path: Path, supplied: Supplied) -> Configuration:
@@ -98,7 +99,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         nodes=exported_nodes(arguments.source.text),
         step_time=arguments.step_time(batch) if is_as_logged else None,
         peak_memory=arguments.peak_memory(),
-        is_available=lambda name: name == CONNECTIONS or arguments.version_has(name),
+        is_available=lambda name: name in _VARIABLES or arguments.version_has(name),
         remarks=arguments.remarks,
     )
 
@@ -144,7 +145,7 @@ def _required_settings(arguments: Arguments, batch: int | None) -> list[str]:
     if not batch:  # Its default depends on the layout.
         required.append("--global-batch-size")
     if not arguments.is_from_log:  # A log does not show the environment, so it cannot be checked.
-        required.append(CONNECTIONS)
+        required += _VARIABLES
     return required
 
 

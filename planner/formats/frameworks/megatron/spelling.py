@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from planner.formats.frameworks.configuration import Change, Setup
 from planner.formats.frameworks.megatron.arguments import Arguments
 from planner.formats.frameworks.megatron.flags import FLAGS, as_flag, canonical_name
-from planner.formats.frameworks.megatron.job import MegatronJob
+from planner.formats.frameworks.megatron.job import SKIP_MULTICAST, MegatronJob
 from planner.formats.frameworks.megatron.job_fields import lacks_transformer_engine
 from planner.formats.frameworks.megatron.layout import value_words
 from planner.formats.source import whole
@@ -28,7 +28,9 @@ def spell(arguments: Arguments, setup: Setup) -> dict[str, str]:
     layout = setup.layout
     if layout.tensor == 1:
         layout = layout.with_recipe(sequence_parallel=False)
-    job = MegatronJob(layout, chunks=setup.chunks, model=setup.model, sequence=setup.sequence)
+    job = MegatronJob(
+        layout, chunks=setup.chunks, model=setup.model, sequence=setup.sequence, pools=setup.pools
+    )
 
     spelling = {}
     for name, value in _adapted_settings(arguments, job, setup).items():
@@ -43,6 +45,9 @@ def spell(arguments: Arguments, setup: Setup) -> dict[str, str]:
         spelling[CONNECTIONS] = job.environment()[CONNECTIONS]
     elif CONNECTIONS in arguments.variables:
         spelling[CONNECTIONS] = arguments.variables[CONNECTIONS].value
+
+    if skips_multicast := job.environment().get(SKIP_MULTICAST):
+        spelling[SKIP_MULTICAST] = skips_multicast
     return spelling
 
 

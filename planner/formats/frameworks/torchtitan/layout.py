@@ -11,11 +11,16 @@ from dataclasses import dataclass
 from itertools import accumulate, pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
+from planner.formats.frameworks.gpu_support import any_precedes, missing_on
 from planner.formats.frameworks.megatron.layout import arguments
 from planner.formats.frameworks.obstacles import USUAL_BYTES, Obstacle, other_bytes
+from planner.models.descriptions.attention_kernels import head_sizes
+from planner.models.descriptions.vendors import Generation, is_amd
 
 if TYPE_CHECKING:
     from planner.models.costs.layout import Layout
+    from planner.models.descriptions.transformer import Transformer
+    from planner.models.heterogeneous_training.input.machines import Cluster
 
 
 class Dtypes(NamedTuple):
@@ -56,6 +61,8 @@ class TorchTitanJob:
     chunks: Sequence[int]
     """Layers of each chunk, in the order of the model; empty for a single stage. A chunk is a run
     of consecutive layers, and each pipeline stage holds `layout.interleave` of them."""
+    pools: Sequence["Cluster"] = ()
+    """The pools that run the job."""
 
     @property
     def dtypes(self) -> Dtypes:
@@ -98,6 +105,18 @@ class TorchTitanJob:
         chunk_modules[-1] += ["norm", "lm_head"]
         return chunk_modules
 
+    def attention_backend(self, model: "Transformer") -> str:
+        """Return the attention kernel of a recipe: `varlen` (FlashAttention) or `flex`."""
+        # Context parallelism that gathers keys and values is built on FlexAttention.
+        if self.layout.context > 1:
+            return "flex"
+
+        # Before Hopper, `varlen` is FlashAttention 2, whose queries and values have one width.
+        query_size, value_size = head_sizes(model)
+        if query_size != value_size and any_precedes(self.pools, Generation.HOPPER):
+            return "flex"
+        return "varlen"
+
     def obstacles(self) -> Iterator[Obstacle]:
         """Yield what neither version can do, each with the values of `--set` that avoid it.
 
@@ -118,6 +137,9 @@ class TorchTitanJob:
             yield Obstacle(other_bytes(*layout.byte_widths), USUAL_BYTES, is_fatal=False)
         if layout.recipe.cuda_graphs == "partial":
             yield Obstacle("partial CUDA graphs", ("training.cuda_graphs=none",))
+        elif layout.recipe.cuda_graphs == "full":  # On ROCm, TorchTitan silently skips the capture.
+            lacking = [pool for pool in self.pools if is_amd(pool.gpu.name)]
+            yield from missing_on(lacking, "CUDA graphs", "training.cuda_graphs=none")
 
     def flag_obstacles(self) -> Iterator[Obstacle]:
         """Yield what version 0.3 cannot do, or not by flags."""

@@ -59,10 +59,7 @@ Decoder._parallelize = parallelize_and_tie
 def recipe(job: TorchTitanJob, model: "Transformer", sequence: int, notes: Sequence[str]) -> str:
     """Return the module for a job without obstacles; `notes` become its first comment."""
     layout = job.layout
-
-    # Context parallelism that gathers keys and values is built on FlexAttention.
-    backend = "flex" if layout.context > 1 else "varlen"
-    model_definition = model_source(model, sequence, backend)
+    model_definition = model_source(model, sequence, job.attention_backend(model))
     parallelism = _parallelism(job)
     transforms = transforms_source(layout, model, sequence)
     quantisation = quantisation_source(layout, model)

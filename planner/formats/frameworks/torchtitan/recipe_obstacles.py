@@ -8,6 +8,7 @@ changes to the input that remove it, such as `training.precision=bf16`.
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from planner.formats.frameworks.gpu_support import missing_on, nearest_precision, runs_precision
 from planner.formats.frameworks.obstacles import Obstacle
 from planner.formats.frameworks.torchtitan.layout import TorchTitanJob
 from planner.formats.frameworks.torchtitan.model import model_obstacles
@@ -26,7 +27,7 @@ def recipe_obstacles(job: TorchTitanJob, model: "Transformer", sequence: int) ->
     yield from job.obstacles()
     yield from model_obstacles(model, sequence)
     yield from _shard_obstacles(layout, model)
-    yield from _precision_obstacles(layout, model)
+    yield from _precision_obstacles(job, model)
     if layout.recipe.cuda_graphs == "full" and layout.expert > 1:
         what = "CUDA graphs with expert parallelism, unless tokens may be dropped"
         yield Obstacle(what, ("training.cuda_graphs=none",))
@@ -52,21 +53,29 @@ def _shard_obstacles(layout: "Layout", model: "Transformer") -> Iterator[Obstacl
     yield Obstacle(f"uneven shards ({broken_rule.text})", tuple(changes))
 
 
-def _precision_obstacles(layout: "Layout", model: "Transformer") -> Iterator[Obstacle]:
-    """Yield what prevents quantised training."""
-    precision = layout.recipe.precision
-    if precision == "bf16":
-        return
+def _precision_obstacles(job: TorchTitanJob, model: "Transformer") -> Iterator[Obstacle]:
+    """Yield what prevents quantised training, in the planned format or its nearest substitute."""
+    layout, precision = job.layout, job.layout.recipe.precision
+    nearest = nearest_precision(job.pools, precision, "torchtitan")
+    multiple = _ALIGNMENT.get(nearest, 1)
+    widths = _attention_widths(layout.with_recipe(precision=nearest), model)
+    if any(width % multiple for width in widths):
+        nearest = "bf16"
 
+    change = f"training.precision={nearest}"
+    lacking = [pool for pool in job.pools if not runs_precision(pool.gpu, precision, "torchtitan")]
     if precision == "fp8":
-        yield Obstacle("`fp8` (it has only `mxfp8` and `nvfp4`)", ("training.precision=bf16",))
-    elif layout.expert > 1 and layout.recipe.dispatcher == "deepep":
-        yield Obstacle("quantised experts with DeepEP", ("training.dispatcher=hybridep",))
-
-    multiple = _ALIGNMENT.get(precision, 1)
-    if any(width % multiple for width in _attention_widths(layout, model)):
+        yield Obstacle("`fp8` (it has only `mxfp8` and `nvfp4`)", (change,))
+    elif lacking:
+        yield from missing_on(lacking, f"`{precision}`", change)
+    elif nearest != precision:
         what = f"`{precision}` on attention with widths that are no multiples of {multiple}"
-        yield Obstacle(what, ("training.precision=bf16",))
+        yield Obstacle(what, (change,))
+
+    if nearest == "bf16":
+        return
+    if layout.expert > 1 and layout.recipe.dispatcher == "deepep":
+        yield Obstacle("quantised experts with DeepEP", ("training.dispatcher=hybridep",))
     if layout.overlaps_tensor:
         yield Obstacle("`overlap_tensor` of quantised layers", ("training.overlap_tensor=false",))
 

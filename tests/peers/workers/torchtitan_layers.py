@@ -1,0 +1,44 @@
+"""Builds each recipe's model with its planned GPU, and with the packages that its head names."""
+
+import json
+import runpy
+
+import compatibility  # noqa: F401 - before TorchTitan
+import planned_gpu
+import torch
+from kernel_packages import stand_in_for
+from reports import report_each
+
+stand_in_for("torchao")  # TorchTitan looks for it when it is imported.
+
+from torchtitan.config.transform import quantization  # noqa: E402
+from torchtitan.distributed import cuda_graph  # noqa: E402
+from torchtitan.models.common.attention import attention  # noqa: E402
+from torchtitan.trainer import Trainer  # noqa: E402, F401  (imported once, before the forks)
+
+
+def install_packages(head):
+    def activate(version):
+        assert version.replace("FA", "FlashAttention ") in head, f"{version} is not installed"
+
+    attention.activate_flash_attention_impl = activate
+    if "DeepEP" in head:
+        stand_in_for("deep_ep")
+    if "torchao" not in head:
+        quantization.MXFP8Linear = quantization.NVFP4Linear = None
+
+
+def report(path):
+    command = json.loads(path.read_text(encoding="utf-8"))
+    planned_gpu.attach(**command["gpu"])
+    cuda_graph.utils.device_type = "cuda"
+    install_packages(command["head"])
+
+    config = runpy.run_path(command["recipe"])["plan"]()
+    with torch.device("meta"):
+        config.model.build()
+    is_asked = not config.training.disable_cuda_graphs
+    return {"captures_graphs": is_asked and cuda_graph.cuda_graphs_supported()}
+
+
+report_each(report)
