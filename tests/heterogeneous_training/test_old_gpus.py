@@ -7,7 +7,6 @@ from narrow_search import NARROW
 
 import planner as pl
 from planner.api.training.diagnosis_text import training_instance
-from planner.models.heterogeneous_training.input.machines import has_few_old_gpus
 from planner.results.comparison import comparison_table
 from planner.solvers.headline import Outcome
 from planner.solvers.heterogeneous_training.reporting.headline import headline
@@ -90,7 +89,7 @@ def test_a_few_old_gpus_are_searched_if_the_others_have_no_plan():
     ],
 )
 def test_old_gpus_are_few_by_both_their_speed_and_their_memory(cluster, is_few):
-    assert has_few_old_gpus(pl.load(question(cluster)).clusters) == is_few
+    assert pl.load(question(cluster))._is_last_resort == is_few
 
 
 @pytest.mark.exhaustive

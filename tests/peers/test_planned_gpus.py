@@ -101,7 +101,7 @@ def test_the_printed_commands_start_the_template(run_worker, tmp_path, monkeypat
     command = "new heterogeneous_training -o job.yaml"
     for verb in ("solve", "export megatron"):
         answer = CliRunner().invoke(main, shlex.split(command))
-        command = re.search(rf"planner ({verb} .*)", answer.stderr)[1]
+        command = re.search(rf"planner ({verb} .*)", answer.output)[1]
     assert CliRunner().invoke(main, shlex.split(command)).exit_code == 0
 
     (script,) = tmp_path.glob("*.sh")
@@ -122,12 +122,12 @@ def test_torchtitan_starts(run_worker, tmp_path):
 def refused_by_megatron():
     yield on_gpu("H100", precision="mxfp8"), "10.0 or higher required for MXFP8"
     yield on_gpu("RTX-5090", precision="mxfp8"), "not supported on 12.0"
-    yield on_gpu("B200", plan=TENSOR, precision="nvfp4", overlap_tensor=True), "UB"
+    yield on_gpu("B200", plan=TENSOR, precision="nvfp4", overlap_tensor=True), "is not registered"
     yield on_gpu("L40S", "qwen3.5-9b", flash_attention=True), "stores the scores"
     yield on_gpu("V100-32G", flash_attention=True), "stores the scores"
     yield on_gpu("A100-80G", "deepseek-v3.2", EXPERTS), "stores the scores"
     split_experts = {"tensor": 2, "expert_tensor": 2, "data": 4, "expert": 4}
-    yield on_gpu("B200", "qwen3-30b", split_experts, **FULL_GRAPHS), "_is_fused_impl_supported"
+    yield on_gpu("B200", "qwen3-30b", split_experts, **FULL_GRAPHS), "Fused GroupedMLP is not"
 
 
 def refused_by_torchtitan():

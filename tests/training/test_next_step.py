@@ -191,3 +191,25 @@ def test_a_job_from_a_megatron_script_is_sent_back_to_that_script():
         assert "`planner train --from SCRIPT`" in output
         assert "transformers" not in output
         assert "changed.json" not in output
+
+
+@exhaustive
+def test_solve_leads_from_a_missing_precision_to_a_launch_file():
+    write_job("llama-3.2-1b", {"precision": "mxfp8"}, {"tensor": 1, "pipeline": 1})
+    refused = run("solve job.yaml")
+    assert "cannot express `mxfp8` on H100" in words(refused)
+
+    changed = follow(refused, "solve")
+    assert f"It then runs at {throughput(changed)} tokens/s" in words(refused)
+    written = pl.Result.load("job.changed.json").instance.written
+    assert (written["job"]["precision"], written["search"]["tensor"]) == ("fp8", 1)
+    assert follow(changed, "export megatron").exit_code == 0
+
+
+@exhaustive
+def test_train_leads_from_fp8_to_torchtitans_mxfp8():
+    job = "llama-3.2-1b --gpus B200:1 --batch 8 --sequence 4096 --framework torchtitan"
+    refused = run(f"train {job} --set job.precision=fp8")
+    changed = follow(refused, "train")
+    assert re.search(rf"precision: mxfp8\W+{throughput(changed)}", words(refused))
+    assert follow(changed, "export torchtitan").exit_code == 0

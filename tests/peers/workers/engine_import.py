@@ -1,4 +1,4 @@
-"""Imports Transformer Engine's Python code without its compiled library; import it before Megatron."""
+"""Imports Transformer Engine's Python code without its compiled library, before Megatron."""
 
 import os
 import sys

@@ -68,6 +68,7 @@ def expert_settings(
         "moe_flex_dispatcher_backend": recipe.dispatcher if is_flex else None,
         "overlap_moe_expert_parallel_comm": bool(layout.overlaps_experts),
         "moe_grouped_gemm": is_grouped,
+        "no_moe_grouped_gemm": not is_grouped,
         "no_bias_dropout_fusion": has_biased_experts(model),  # Grouped experts assert this.
         "moe_permute_fusion": True,
         "moe_router_dtype": "fp32",
