@@ -65,3 +65,12 @@ def test_a_job_whose_scores_do_not_fit_still_solves(tmp_path):
 def test_fused_experts_have_no_tensor_parallelism(graphs, degrees):
     asked = question("B200", model="qwen3-30b", dispatcher="hybridep", cuda_graphs=graphs)
     assert pl.load(asked).search.expert_tensor == degrees
+
+
+@pytest.mark.exhaustive
+def test_no_speedup_costs_the_launch_file():
+    # Such short passes wait for the host, but TorchTitan has no partial CUDA graphs.
+    job = {"batch": 1, "sequence": 256, "overrides": {"job.framework": "torchtitan"}}
+    summary = pl.train("llama-3.2-1b", "H100:1", **job)
+    assert summary.launch_refusal is None
+    assert [remedy.label for remedy in summary.remedies if remedy.launch_refusal] == []

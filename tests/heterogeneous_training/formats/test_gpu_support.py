@@ -5,6 +5,9 @@ from gpu_jobs import head_of, on_gpu
 from launch_plans import across_sites, job, pipeline, two_sites
 
 import planner as pl
+from planner.api.training.diagnosing.proposals import setup_of
+from planner.formats.frameworks.configuration import Supplied
+from planner.formats.frameworks.megatron.read import read
 from planner.models.descriptions.hardware import catalog
 from planner.models.descriptions.vendors import generation_of
 
@@ -122,3 +125,17 @@ def test_nccl_is_kept_off_an_unused_fabric(name, devices, export):
         cluster["nics"][1] = {"fabric": "eth", "profile": "RoCE-200", "devices": devices}
     file = export(pl.evaluate(instance, across_sites(pipeline([16, 16], 8))), name)
     assert ("In pool west, set NCCL_IB_HCA to the NICs on `eth`" in head_of(file)) == (not devices)
+
+
+def test_an_own_script_gets_the_missing_flag_and_variable(export):
+    result = on_gpu("A100-80G", "gpt-oss-20b", {"tensor": 4}, overlap_tensor=True)
+    script = export(result)
+    setup = setup_of(result)
+
+    def edits():
+        return {change.name for change in read(script, Supplied()).changes(setup, setup)}
+
+    assert edits() == set()
+    text = script.read_text().replace("UB_SKIPMC=1", "").replace("--no-bias-dropout-fusion", "")
+    script.write_text(text)
+    assert edits() == {"UB_SKIPMC", "--no-bias-dropout-fusion"}
