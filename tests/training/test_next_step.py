@@ -213,3 +213,4 @@ def test_train_leads_from_fp8_to_torchtitans_mxfp8():
     changed = follow(refused, "train")
     assert re.search(rf"precision: mxfp8\W+{throughput(changed)}", words(refused))
     assert follow(changed, "export torchtitan").exit_code == 0
+    assert "overlap_tensor" not in changed.stdout  # TorchTitan has it only in bf16.

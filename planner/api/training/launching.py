@@ -10,6 +10,7 @@ from planner.api.training.summary.words import FRAMEWORK_NAMES
 from planner.catalog import get
 from planner.formats.applicable import Refusal, refusal_of
 from planner.formats.frameworks.buildable import model_obstacles
+from planner.formats.frameworks.megatron.job import ignores_tensor_overlap
 from planner.formats.frameworks.megatron.model import EDIT_SCRIPT, is_partly_imported
 from planner.formats.registry import format_for
 from planner.models.descriptions.job import Recipe
@@ -39,6 +40,14 @@ def unbuildable_parts(instance: HeterogeneousTraining, framework: str) -> list[s
     view = instance.view
     obstacles = model_obstacles(framework, view.transformer, view.prices.sequence)
     return [obstacle.what for obstacle in obstacles]
+
+
+def can_overlap_tensor(instance: HeterogeneousTraining) -> bool:
+    """Return whether Megatron-LM or TorchTitan overlaps TP for the job's model and precision."""
+    precision = instance.view.training.precision
+    if instance.launch_format == "megatron":
+        return precision != "nvfp4" and not ignores_tensor_overlap(instance.view.transformer)
+    return precision == "bf16"
 
 
 def why_unlaunchable(instance: HeterogeneousTraining) -> str | None:

@@ -116,6 +116,7 @@ def command_of(launch: Launch, options: Options) -> Command:
         sequence=launch.sequence,
         in_fp16=in_fp16,
         pools=launch.used_pools,
+        can_store_scores=launch.view.training.head_limit is not False,
     )
 
     # Refuse the plan if its layout or its model has anything that Megatron-LM cannot express.

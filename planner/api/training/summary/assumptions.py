@@ -8,6 +8,7 @@ to which the cost model is fitted, and the user's own measurements. A sentence t
 import math
 from collections.abc import Iterator
 
+from planner.api.training.launching import can_overlap_tensor
 from planner.api.training.summary.hardware import hardware_assumptions
 from planner.models.base.readable import Aside, counted
 from planner.models.descriptions.variants import FeatureName
@@ -118,8 +119,10 @@ def how_to_change(instance: HeterogeneousTraining) -> str:
         software = "'job.adapter.targets=[q,v]'"
     elif training.uses_trainer:  # The job runs on Hugging Face's Trainer.
         software = "job.kernels=fused"
-    else:
+    elif can_overlap_tensor(instance):
         software = "job.overlap_tensor=true"
+    else:
+        software = "job.gradient_bytes=2"
     examples = f"for example --set {hardware} or --set {software}; see also --save-instance FILE"
 
     # Megatron-LM is the default, but such small machines suggest fine-tuning.

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from planner.formats.frameworks.buildable import why_unbuildable
 from planner.formats.frameworks.gpu_support import (
     any_precedes,
     has_multicast,
@@ -96,6 +97,8 @@ class MegatronJob:
     """Whether a GPU lacks bf16."""
     pools: Sequence["Cluster"] = ()
     """The pools that run the job."""
+    can_store_scores: bool = True
+    """False if the search has found no plan without FlashAttention."""
 
     @property
     def has_grouped_gemm(self) -> bool:
@@ -174,7 +177,7 @@ class MegatronJob:
         if model and self.sequence:
             yield from model_obstacles(model, self.sequence)
             yield from self._combination_obstacles(model)
-            yield from self._kernel_obstacles(model)
+            yield from self._kernel_obstacles(model, self.sequence)
         elif recipe.cuda_graphs != "none":
             what = "CUDA graphs of profiled layers"
             yield Obstacle(what, advice="add the arguments you profiled with", is_fatal=False)
@@ -196,7 +199,7 @@ class MegatronJob:
         if self.layout.overlaps_tensor and nearest == "nvfp4":
             yield Obstacle("`overlap_tensor` with `nvfp4`", ("training.overlap_tensor=false",))
 
-    def _kernel_obstacles(self, model: "Transformer") -> Iterator[Obstacle]:
+    def _kernel_obstacles(self, model: "Transformer", sequence: int) -> Iterator[Obstacle]:
         """Yield the layers whose planned kernels some GPU lacks."""
         if _needs_flash_mla(model):
             lacking = [pool for pool in self.pools if not is_hopper_or_blackwell(pool.gpu)]
@@ -208,7 +211,10 @@ class MegatronJob:
             return
 
         changes = ["training.flash_attention=false"]
-        if self.layout.context > 1:
+        if not self.can_store_scores:
+            needs_trainer = why_unbuildable("torchtitan", model, sequence) is not None
+            changes = [f"training.framework={'transformers' if needs_trainer else 'torchtitan'}"]
+        elif self.layout.context > 1:
             changes.append("search.context=1")
 
         feature = "FlashAttention"
