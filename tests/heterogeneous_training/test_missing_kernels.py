@@ -58,7 +58,7 @@ def test_a_job_whose_scores_do_not_fit_still_solves(tmp_path):
     assert pl.verify(result).ok
     assert pl.load(asked)._prepared_as(result.instance.data).training.flash_attention
     with pytest.raises(
-        pl.CapabilityError, match="heads wider than 192 on L40S.*framework=transformers"
+        pl.CapabilityError, match=r"heads wider than 192 on L40S.*framework=transformers"
     ):
         pl.export(result, "megatron", tmp_path / "launch.sh")
 
