@@ -114,6 +114,8 @@ def test_torchtitan_starts(run_worker, tmp_path):
         "mxfp8": on_gpu("B200", "qwen3-30b", EXPERTS, precision="mxfp8", **TITAN),
         "deepep": on_gpu("H100", "qwen3-30b", EXPERTS, dispatcher="deepep", **TITAN),
         "latent": on_gpu("A100-80G", "deepseek-v3", EXPERTS, **TITAN),
+        "hybridep": on_gpu("GB200", "qwen3-30b", EXPERTS, dispatcher="hybridep", **TITAN),
+        "delta_net": on_gpu("A100-80G", "qwen3.5-9b", **TITAN),
         "amd": on_gpu("MI300X", **TITAN),
     }
     assert faults(run_worker, "torchtitan", exported("torchtitan", tmp_path, results)) == {}

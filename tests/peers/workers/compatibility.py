@@ -6,6 +6,7 @@ Import this before them. It supplies names that they import, and changes nothing
 import typing
 
 import typing_extensions
+from torch._library import opaque_object
 from torch.distributed import pipelining
 
 if not hasattr(typing, "override"):
@@ -15,3 +16,7 @@ if not hasattr(typing, "override"):
 for name in ("analyze_pipeline_activation_liveness", "PipelineStageInfo"):
     if not hasattr(pipelining, name):
         setattr(pipelining, name, type(name, (), {}))
+
+# The base of HybridEP's handle in TorchTitan.
+if not hasattr(opaque_object, "CustomClassBase"):
+    opaque_object.CustomClassBase = opaque_object.OpaqueBase

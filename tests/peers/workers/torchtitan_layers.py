@@ -13,8 +13,12 @@ stand_in_for("torchao")  # TorchTitan looks for it when it is imported.
 
 from torchtitan.config.transform import quantization  # noqa: E402
 from torchtitan.distributed import cuda_graph  # noqa: E402
+from torchtitan.models.common import attn_gym  # noqa: E402
 from torchtitan.models.common.attention import attention  # noqa: E402
 from torchtitan.trainer import Trainer  # noqa: E402, F401  (imported once, before the forks)
+
+# These need CUTLASS, which a full installation of TorchTitan brings.
+attn_gym.causal_conv1d = attn_gym.l2norm = None
 
 
 def install_packages(head):
