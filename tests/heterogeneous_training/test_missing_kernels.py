@@ -28,7 +28,7 @@ def question(*gpus, model="pythia-1b", search=(), **job):
         ("L40S", {}, False),
         ("A40", {}, False),
         ("A100-80G", {}, True),
-        ("L40S", {"model": "llama-3.2-1b"}, True),
+        ("L40S", {"model": "deepseek-v3"}, True),  # Its queries are 128 + 64 wide.
         ("L40S", {"framework": "transformers"}, True),
         ("L40S", {"flash_attention": True}, True),
         ("L40S", {"search": {"context": 2}}, True),

@@ -139,3 +139,12 @@ def test_an_own_script_gets_the_missing_flag_and_variable(export):
     text = script.read_text().replace("UB_SKIPMC=1", "").replace("--no-bias-dropout-fusion", "")
     script.write_text(text)
     assert edits() == {"UB_SKIPMC", "--no-bias-dropout-fusion"}
+
+
+def test_a_rack_with_one_fabric_needs_no_further_variable(export):
+    instance = job("llama-3.2-1b", nodes=36, overlap_tensor=True)
+    instance["clusters"][0] |= {"gpu": "GB200", "gpus_per_node": 4, "nodes_per_domain": 18}
+    script = export(pl.evaluate(instance, pipeline([16], 4, data=32))).read_text()
+    assert "--tp-comm-overlap" in script
+    assert "UB_SKIPMC" not in script
+    assert "NCCL_IB_HCA" not in script
