@@ -10,8 +10,7 @@ The rules are those of deepseek-ai/DeepEP at dd758ca (`README.md`, `csrc/legacy/
 
 from typing import Literal, NamedTuple
 
-from planner.models.descriptions.shipped import lacks_bf16, precedes_hopper
-from planner.models.descriptions.vendors import is_amd
+from planner.models.descriptions.vendors import Generation, generation_of, is_amd
 
 Caller = Literal["megatron", "sglang", "torchtitan"]
 
@@ -41,10 +40,12 @@ def unmet_deepep_requirement(group: ExpertGroup, caller: Caller) -> str | None:
     """Return what DeepEP needs and the group lacks, as a noun phrase, or `None` if it runs."""
     if is_amd(group.gpu_name) or group.link == "pcie":
         return "NVIDIA GPUs with NVLink"
-    is_before_hopper = precedes_hopper(group.gpu_name)
+
+    generation = generation_of(group.gpu_name) or Generation.HOPPER  # If unknown, it is new.
+    is_before_hopper = generation < Generation.HOPPER
     if is_before_hopper and caller != "megatron":
         return "Hopper or newer GPUs"
-    if lacks_bf16(group.gpu_name):
+    if generation < Generation.AMPERE:
         return "Ampere or newer GPUs"
 
     is_version_1 = caller != "torchtitan"

@@ -148,7 +148,10 @@ def lacks_bf16(gpu_name: str) -> bool:
 
 
 def precedes_hopper(gpu_name: str) -> bool:
-    """Return whether a GPU is of an NVIDIA generation before the H100."""
+    """Return whether a GPU is older than the H100, by the names that release 0.7.0 knew.
+
+    Stored results depend on this rule. New code uses `vendors.generation_of`.
+    """
     return lacks_bf16(gpu_name) or bool(_AMPERE_OR_ADA.match(normalised(gpu_name)))
 
 

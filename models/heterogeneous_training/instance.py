@@ -140,15 +140,10 @@ class HeterogeneousTraining(Fields):
             return {}
 
         # Without FlashAttention, Megatron-LM has no context parallelism.
-        can_do_without = training.effective_framework == "megatron" and 1 in (
-            self.search.context or (1,)
-        )
+        needs_context_parallelism = 1 not in (self.search.context or (1,))
+        is_limited = training.effective_framework == "megatron" and training.head_limit is not False
         head_limit = {}
-        if (
-            can_do_without
-            and training.head_limit is not False
-            and self._clusters_with_too_wide_heads()
-        ):
+        if is_limited and not needs_context_parallelism and self._clusters_with_too_wide_heads():
             head_limit = {"head_limit": True}
         defaults = head_limit | self._default_attention(training.model_copy(update=head_limit))
 

@@ -74,6 +74,7 @@ def test_qlora_on_long_sequences_fits_a_t4_unless_the_file_asks_for_eager_attent
     (path,) = pl.export(result, "trl", tmp_path / "sft.yaml")
     settings = yaml.safe_load(path.read_text())
     assert settings["attn_implementation"] == "sdpa"
+    assert "'torch>=2.14'" in path.read_text()
     assert not pl.diagnose(path, "T4:1").current.violations
 
     path.write_text(yaml.safe_dump(settings | {"attn_implementation": "eager"}))

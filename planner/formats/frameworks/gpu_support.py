@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from planner.models.descriptions.job import Framework, Precision
     from planner.models.heterogeneous_training.input.machines import Cluster, Gpu
 
-VOLTA_PYTORCH = "PyTorch 2.14 or older for CUDA 12.6"
+VOLTA_PYTORCH = "PyTorch 2.14 for CUDA 12.6"
 """The last wheels with kernels for the V100 (PyTorch issues 172352 and 190385)."""
 
 _NVSWITCH_GPUS = 8

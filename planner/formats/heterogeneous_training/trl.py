@@ -128,9 +128,12 @@ def _distribution(job: TrainerJob) -> dict[str, Any]:
 
 def _packages(job: TrainerJob, config: dict[str, Any]) -> list[str]:
     """Return the packages that pip must install for this job."""
+    from planner.models.costs.activations.sdpa import needs_new_pytorch
+
     # Gated DeltaNet is the linear attention of models such as Qwen3.5.
     has_deltanet = "linear_attention" in job.model.features
     needed = {
+        "torch>=2.14": needs_new_pytorch(job.recipe, job.model),
         "torch<2.15": job.has_volta,
         "peft": "use_peft" in config,
         "bitsandbytes": job.is_quantised or config["optim"] == "adamw_bnb_8bit",

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from planner.formats.options import MissingOptionError, Options
 from planner.models.base.errors import CapabilityError
+from planner.models.descriptions.vendors import Generation, generation_of
 
 if TYPE_CHECKING:
     from planner.models.descriptions.cluster import Pool
@@ -302,7 +303,7 @@ def _predictions(name: str, instance: "HierarchicalSharding", nearest: "Nearest"
 def _packages(name: str, instance: "HierarchicalSharding") -> str:
     """Return the sentence that names the packages of a Python export."""
     text = f"Packages, as tested: {_PACKAGES[name]}."
-    if any("V100" in pool.gpu.name.upper() for pool in _pools(instance)):
+    if any(generation_of(pool.gpu.name) == Generation.VOLTA for pool in _pools(instance)):
         text += " The V100 needs PyTorch's build for CUDA 12.6."  # PyTorch, issue 172352.
     return text
 
