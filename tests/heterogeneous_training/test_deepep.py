@@ -81,7 +81,12 @@ def test_the_search_keeps_the_groups_inside_a_node_on_efa(tmp_path):
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("changes", "requirement"),
-    [({"nic": "EFA-400", "search.expert": 16}, "InfiniBand"), ({"gpu": "MI300X"}, "NVLink")],
+    [
+        ({"nic": "EFA-400", "search.expert": 16}, "InfiniBand"),
+        ({"gpu": "MI300X"}, "NVLink"),
+        ({"gpu": "MI300X", "dispatcher": "hybridep"}, "HybridEP on MI300X"),
+        ({"gpu": "A100-80G", "dispatcher": "hybridep"}, "HybridEP on A100"),
+    ],
 )
 def test_a_job_that_asks_for_more_is_solved_but_not_exported(changes, requirement, tmp_path):
     instance = job(**NARROW, **changes)

@@ -14,6 +14,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from planner.formats.frameworks.gpu_support import is_hopper_or_blackwell, missing_on
 from planner.formats.frameworks.launch.features import Feature, FeatureName, features_of
 from planner.formats.frameworks.launch.names import check_word, host_name, with_hosts
 from planner.formats.frameworks.launch.stored_model import complete_transformer
@@ -218,6 +219,23 @@ class Launch:
                 yield Obstacle(what, (f"training.framework={framework}",))
 
         yield from self._deepep_obstacles(framework, layout)
+
+        # TorchTitan builds a dispatcher only under expert parallelism.
+        if self.model.moe_layers and (framework == "megatron" or layout.expert > 1):
+            yield from self._hybridep_obstacles()
+
+    def _hybridep_obstacles(self) -> Iterator[Obstacle]:
+        """Yield the GPUs without NVLink or TMA (DeepEP's `docs/README_Hybrid-EP.md`)."""
+        training = self.view.training
+        if training.dispatcher != "hybridep" or training.stock_deepep is False:
+            return
+
+        unsupported = [
+            pool
+            for pool in self.used_pools
+            if pool.gpu.link == "pcie" or not is_hopper_or_blackwell(pool.gpu)
+        ]
+        yield from missing_on(unsupported, "HybridEP", "training.dispatcher=alltoall")
 
     def _deepep_obstacles(self, framework: "Framework", layout: "Layout") -> Iterator[Obstacle]:
         """Yield the first pool in which stock DeepEP cannot run the expert groups."""
