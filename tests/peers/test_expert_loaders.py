@@ -41,6 +41,7 @@ TIMED = [
     ("qwen3-30b", 2, "H100", 2, 64, "deepep"),
     ("qwen3-30b", 1, "L40S", 2, 16384, "none"),
     ("qwen3-next-80b", 2, "H200", 2, 256, "none"),
+    ("qwen3-next-80b", 2, "B200", 2, 256, "none"),
     ("minimax-m3", 2, "H200", 8, 512, "none"),
     ("deepseek-v3", 1, "H200", 8, 65536, "deepep"),
     ("deepseek-v3", 1, "H100", 32, 131072, "deepep"),
@@ -48,6 +49,7 @@ TIMED = [
     ("deepseek-v3", 1, "H100", 72, 9216, "none"),
     ("deepseek-v4-flash", 0.5, "H200", 8, 512, "none"),
     ("deepseek-v4-flash", 0.5, "B200", 8, 512, "deepep"),
+    ("kimi-k2.5", 0.5, "B200", 8, 512, "none"),
     ("kimi-k3", 0.5, "H200", 32, 2048, "none"),
     ("kimi-k3", 0.5, "B200", 16, 2048, "deepep"),
 ]

@@ -35,6 +35,10 @@ from planner.models.expert_placement.view import View
 _MAX_CAPTURED_BATCH = 512
 """SGLang's default `--cuda-graph-max-bs-decode` on an H100."""
 
+_BLACKWELL_RUNNERS = {"BF16": "triton", "INT4": "triton", "4-bit": "flashinfer_trtllm_routed"}
+"""For these weights, the default runner routes inside its kernel and rejects a map
+(`BypassedTopKOutput` in `layers/moe/topk.py`). A 4-bit conversion is taken to be NVFP4."""
+
 
 @dataclass(slots=True, kw_only=True)
 class Launch:
@@ -96,10 +100,12 @@ def _backend_flags(view: View, family: Family, *, uses_deepep: bool) -> list[str
             flags.append("--moe-runner-backend deep_gemm")
         return flags
 
-    is_mxfp4 = served_precision(view.model, family) == "MXFP4"
-    if is_mxfp4 and generation == "hopper":
+    precision = served_precision(view.model, family)
+    if generation == "hopper" and precision == "MXFP4":
         # The default runner would expand the weights to BF16.
         return ["--moe-runner-backend marlin"]
+    if generation == "blackwell" and precision in _BLACKWELL_RUNNERS:
+        return [f"--moe-runner-backend {_BLACKWELL_RUNNERS[precision]}"]
     return []
 
 

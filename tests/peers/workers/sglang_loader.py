@@ -42,6 +42,7 @@ from sglang.srt.layers.moe import initialize_moe_config
 from sglang.srt.layers.moe.ep_moe.layer import DeepEPMoE
 from sglang.srt.layers.moe.fused_moe_triton.layer import FusedMoE
 from sglang.srt.layers.moe.token_dispatcher import DispatchOutputFormat
+from sglang.srt.layers.moe.topk import TopK, TopKOutputFormat
 from sglang.srt.layers.quantization import QUANTIZATION_METHODS, Mxfp4Config
 from sglang.srt.mem_cache.kv_cache_configurator import KVCacheConfigurator
 from sglang.srt.model_loader import loader
@@ -187,6 +188,13 @@ def start(args, checkpoint, gpu):
     layer = next(each for each in model.modules() if isinstance(each, FusedMoE))
     if isinstance(layer, DeepEPMoE):
         check_deepep(layer, settings, checkpoint.precision)
+
+    # Only the FP8 runner leaves in-kernel routing for a map (`moe_runner/flashinfer_trtllm.py`).
+    if settings.ep_dispatch_algorithm and checkpoint.precision != "FP8":
+        routers = (each for each in model.modules() if isinstance(each, TopK))
+        formats = {router.topk_config.output_format for router in routers}
+        assert TopKOutputFormat.BYPASSED not in formats, "in-kernel routing rejects the map"
+
     return {
         "static_bytes": settings.mem_fraction_static * GPUS[gpu][0] * 2**20,
         "gpus_per_node": settings.tp_size // settings.nnodes,
