@@ -57,6 +57,14 @@ def test_only_grouped_heads_need_a_new_pytorch(model, is_grouped):
     assert ("PyTorch 2.14" in str(evaluated(model=model).warnings)) == is_grouped
 
 
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("gpu", "uses_sdpa"), [("V100-32G", True), ("H100", False)])
+def test_the_file_of_a_sharding_names_that_version(gpu, uses_sdpa, tmp_path):
+    loaded = instance("qwen3-0.6b", gpu, "hierarchical_sharding", framework=None, sequence=512)
+    (path,) = pl.export(pl.solve(loaded), "fsdp2", tmp_path / "shard.py")
+    assert ("2.14, SDPA" in " ".join(path.read_text().replace("#", "").split())) == uses_sdpa
+
+
 def test_a_sharding_stores_no_scores_either():
     def activations(**job):
         loaded = instance(problem="hierarchical_sharding", framework=None, **job)

@@ -14,7 +14,7 @@ from planner.models.descriptions.transformer import Transformer
 _HEAD_ALIGNMENT = 8
 """In 16 bits, the kernel needs a head size that is a multiple of this."""
 
-NEEDS_NEW_PYTORCH = "The memory needs PyTorch 2.14, whose SDPA stores no scores of grouped heads"
+NEEDS_NEW_PYTORCH = "Before PyTorch 2.14, SDPA can exceed the predicted memory with grouped heads"
 
 
 def supports_sdpa(model: Transformer) -> bool:

@@ -20,6 +20,7 @@ from planner.models.base.errors import CapabilityError
 from planner.models.descriptions.vendors import Generation, generation_of
 
 if TYPE_CHECKING:
+    from planner.loading.shared.sources import Descriptions
     from planner.models.descriptions.cluster import Pool
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
     from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan
@@ -114,13 +115,35 @@ def _log_warnings(framework: str, instance: "HierarchicalSharding", nearest: "Ne
         log.warning("%s", note)
 
 
-def _pools(instance: "HierarchicalSharding") -> Sequence["Pool"]:
-    """Return the nodes of the described `cluster`, if there is one."""
+def _descriptions(instance: "HierarchicalSharding") -> "Descriptions":
+    """Return the `cluster`, `model` and `job` that the user has described."""
     from planner.catalog import get
     from planner.loading.shared.expand import descriptions_in
 
-    cluster = descriptions_in(instance._written or {}, get(instance.problem)).cluster
+    return descriptions_in(instance._written or {}, get(instance.problem))
+
+
+def _pools(instance: "HierarchicalSharding") -> Sequence["Pool"]:
+    """Return the nodes of the described `cluster`, if there is one."""
+    cluster = _descriptions(instance).cluster
     return cluster.selected if cluster else ()
+
+
+def _needs_new_pytorch(instance: "HierarchicalSharding") -> bool:
+    """Return whether the activations were estimated for SDPA with grouped heads."""
+    from planner.models.costs.activations.sdpa import needs_new_pytorch
+    from planner.models.hierarchical_sharding.input.derived.step import with_default_attention
+    from planner.models.hierarchical_sharding.input.framework import framework_of
+
+    described = _descriptions(instance)
+    model, job = described.model, described.job
+    if model is None or job is None:
+        return False
+
+    framework = "transformers" if instance.policy.unmodified_model else framework_of(instance)
+    job = job.model_copy(update={"framework": framework})
+    pools = _pools(instance)
+    return any(needs_new_pytorch(with_default_attention(job, pool), model) for pool in pools)
 
 
 def _network_notes(instance: "HierarchicalSharding") -> list[str]:
@@ -302,7 +325,11 @@ def _predictions(name: str, instance: "HierarchicalSharding", nearest: "Nearest"
 
 def _packages(name: str, instance: "HierarchicalSharding") -> str:
     """Return the sentence that names the packages of a Python export."""
+    from planner.models.costs.activations.sdpa import NEEDS_NEW_PYTORCH
+
     text = f"Packages, as tested: {_PACKAGES[name]}."
+    if _needs_new_pytorch(instance):
+        text += f" {NEEDS_NEW_PYTORCH}."
     if any(generation_of(pool.gpu.name) == Generation.VOLTA for pool in _pools(instance)):
         text += " The V100 needs PyTorch's build for CUDA 12.6."  # PyTorch, issue 172352.
     return text
