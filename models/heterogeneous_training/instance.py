@@ -140,15 +140,10 @@ class HeterogeneousTraining(Fields):
             return {}
 
         # Without FlashAttention, Megatron-LM has no context parallelism.
-        can_do_without = training.effective_framework == "megatron" and 1 in (
-            self.search.context or (1,)
-        )
+        needs_context = 1 not in (self.search.context or (1,))
+        may_limit = training.effective_framework == "megatron" and training.head_limit is not False
         head_limit = {}
-        if (
-            can_do_without
-            and training.head_limit is not False
-            and self._clusters_with_too_wide_heads()
-        ):
+        if may_limit and not needs_context and self._clusters_with_too_wide_heads():
             head_limit = {"head_limit": True}
         defaults = head_limit | self._default_attention(training.model_copy(update=head_limit))
 

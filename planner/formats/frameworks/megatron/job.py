@@ -255,7 +255,7 @@ class MegatronJob:
                 "with expert TP": layout.expert_tensor > 1,
                 "with this activation or router": not has_fusable_experts(model),
             }
-            if cause := next(filter(causes.get, causes), None):
+            if cause := next((text for text, applies in causes.items() if applies), None):
                 what = f"full CUDA graphs of experts {cause}"
                 yield Obstacle(what, ("training.cuda_graphs=partial",))
 
