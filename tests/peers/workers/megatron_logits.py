@@ -37,6 +37,7 @@ ON_CPU = {
     "apply_rope_fusion": False,
     "masked_softmax_fusion": False,
     "gradient_accumulation_fusion": False,
+    "dsa_kernel_backend": "none",
     "moe_grouped_gemm": False,
     "moe_permute_fusion": False,
 }
