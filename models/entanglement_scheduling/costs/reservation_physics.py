@@ -14,7 +14,8 @@ A span is a run of consecutive hops. `predict` splits the route recursively into
 3. The Werner parameters are multiplied, and decay for the time that the pairs have waited.
 
 Two corrections shorten the rounds. By *pooling*, a pair may be swapped with that of any waiting
-memory. And idle links *work ahead*, on the next pair. All times are in seconds.
+memory. And idle links *work ahead*, on the next pair. Under a cutoff, `reservation_cutoff` gives
+the pairs that are lost, and the shorter waits of the others. All times are in seconds.
 
 Simulated rates are within about 3 % of the prediction on routes of up to four links. On longer ones
 they can be 15 % or more above it, if a swap takes as long as a generation.
@@ -25,6 +26,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from planner.models.entanglement_scheduling.compiled.network import SWAP_MESSAGES
+from planner.models.entanglement_scheduling.costs.reservation_cutoff import UNLIMITED, Life, Queue
 from planner.models.entanglement_scheduling.input.hardware import Hardware
 from planner.models.entanglement_scheduling.protocols import physics
 
@@ -40,6 +42,8 @@ POOLING = 1.6
 The value is matched to the exact rate of two equal links, which form a birth-death chain."""
 NO_DECOHERENCE = 1e9
 """Seconds that stand for an unlimited coherence time."""
+_LATE_CUTOFF = 8
+"""A cutoff of this many times the sum of the mean waits discards too few pairs to count."""
 _TINY = 1e-6
 """Lower limit on ratios that must stay positive."""
 
@@ -92,6 +96,8 @@ class _Span(NamedTuple):
     """Time saved if only the rightmost link still has to generate."""
     inner_saving: float = 0.0
     """Time saved if only these two links still have to generate, as all inner links are ready."""
+    life: Life | None = None
+    """Time that the pair has left until its cutoff, if there is one."""
 
 
 def predict(hops: Sequence[Hop], memories: int, hardware: Hardware) -> Delivery:
@@ -100,13 +106,15 @@ def predict(hops: Sequence[Hop], memories: int, hardware: Hardware) -> Delivery:
     Hops run from the source to the target, and swaps nest as in the simulator SeQUeNCe. Pairs are
     not distilled. They decay with the time constant `hardware.communication_time`. If
     `hardware.expiry` is set, they instead keep their fidelity, and are lost after that time. They
-    are also lost at the age `hardware.cutoff`; the fidelity that this gains is not credited.
+    are also lost at the age `hardware.cutoff`.
     """
     span = _span(hops, memories, hardware)
-    cutoff = hardware.cutoff or math.inf
-    if hardware.expiry:
-        cutoff = min(cutoff, hardware.communication_time)
-    survival = _survival(span, cutoff) if cutoff < math.inf else 1
+    cutoff = discard_age(hardware)
+    survival = 1.0
+    if cutoff and not hardware.cutoff_queues:
+        survival = _former_survival(span, cutoff)
+    elif cutoff and cutoff < _LATE_CUTOFF * (span.storage_time + span.delay):
+        span = _span(hops, memories, hardware, cutoff)
     return Delivery(survival * memories / span.mean, physics.fidelity(span.werner))
 
 
@@ -115,11 +123,18 @@ def depolarising_time(hardware: Hardware) -> float:
     return NO_DECOHERENCE if hardware.expiry else hardware.communication_time
 
 
-def _survival(span: _Span, cutoff: float) -> float:
+def discard_age(hardware: Hardware) -> float | None:
+    """Return the age at which the pairs of a reservation are lost, if there is one."""
+    if hardware.expiry:
+        return min(hardware.cutoff or math.inf, hardware.communication_time)
+    return hardware.cutoff
+
+
+def _former_survival(span: _Span, cutoff: float) -> float:
     """Return the share of pairs that are delivered before they expire at the age `cutoff`.
 
-    The `storage_time` is treated as one exponential wait. This is cautious, since waits overlap and
-    a link replaces an expired pair at once.
+    The `storage_time` is treated as one exponential wait. Only results without
+    `hardware.cutoff_queues` use this.
     """
     # The messages of a swap use up part of the cutoff. The result is the probability that the wait
     # is shorter than the rest: 1 - exp(-allowed_wait / mean_wait).
@@ -128,18 +143,25 @@ def _survival(span: _Span, cutoff: float) -> float:
     return max(-math.expm1(-allowed_wait / mean_wait), _TINY)
 
 
-def _span(hops: Sequence[Hop], memories: int, hardware: Hardware) -> _Span:
+def _span(
+    hops: Sequence[Hop], memories: int, hardware: Hardware, cutoff: float | None = None
+) -> _Span:
     """Return the span of consecutive hops, by splitting them in two recursively."""
     if len(hops) == 1:
         (hop,) = hops
         # Both qubits wait while the photons fly to the midpoint and the herald returns.
         decay = math.exp(-2 * hop.delay / depolarising_time(hardware))
         werner = physics.werner_parameter(hop.fidelity) * decay
-        return _Span(mean=1 / hop.rate, shape=1, werner=werner, delay=hop.delay)
+        span = _Span(mean=1 / hop.rate, shape=1, werner=werner, delay=hop.delay)
+        if cutoff is None:
+            return span
+        if cutoff <= hop.delay:  # The pair is lost before its herald.
+            return span._replace(mean=span.mean / _TINY, life=Life(_TINY * cutoff))
+        return span._replace(life=Life(cutoff - hop.delay))
 
     split = 2 ** ((len(hops) - 1).bit_length() - 1)  # The largest power of two below the count.
-    left = _span(hops[:split], memories, hardware)
-    right = _span(hops[split:], memories, hardware)
+    left = _span(hops[:split], memories, hardware, cutoff)
+    right = _span(hops[split:], memories, hardware, cutoff)
     return _swap(left, right, memories, hardware)
 
 
@@ -164,7 +186,6 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
 
     # A span stores the variance without pooling, because the next swap applies its own.
     unpooled_variance = pooling * pooled_variance
-    mean, shape = _time_until_success(both_ready + swap_time, unpooled_variance, success)
 
     # The pairs decay while they are idle. Then the repeater's two qubits wait 2 `delay` for the
     # ends' replies, and the two outer qubits wait `swap_time` for the outcome. Each qubit that
@@ -172,6 +193,25 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
     idle_time = _idle_time(left, right, savings, both_ready, swap_time, success)
     lifetime = depolarising_time(hardware)
     decay = _idle_decay(idle_time, lifetime, other_memories)
+
+    if left.life is None or right.life is None:
+        life = None
+        mean, shape = _time_until_success(both_ready + swap_time, unpooled_variance, success)
+    else:
+        means = left.mean, right.mean
+        queue = Queue(means, (left.life, right.life), 1 + other_memories)
+        unlimited = Queue(means, (UNLIMITED, UNLIMITED), 1 + other_memories)
+        in_time, life = queue.after_swap(swap_time, unlimited)
+
+        # Discarded pairs lengthen a round, and make its time more nearly exponential.
+        longer = both_ready + max(queue.both_ready - unlimited.both_ready, 0)
+        variance = unpooled_variance + longer**2 - both_ready**2
+        mean, shape = _time_until_success(longer + swap_time, variance, success * in_time)
+
+        # The cutoff shortens the waits, also those of the pairs that inner links make ahead.
+        ahead = [_pairs_made_ahead(side, success) for side in (left, right)]
+        shortened = queue.decay([2 * (1 + pairs) / lifetime for pairs in ahead])
+        decay = max(decay, shortened * math.exp(-2 * sum(ahead) * swap_time / lifetime))
     decay *= math.exp(-2 * (2 * delay + swap_time) / lifetime)
 
     left_saving, right_saving, inner_saving = _joined_savings(left, right, both_ready, pooling)
@@ -185,6 +225,7 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
         left_saving=left_saving,
         right_saving=right_saving,
         inner_saving=inner_saving,
+        life=life,
     )
 
 
@@ -240,13 +281,14 @@ def _idle_time(
         idle = both_ready - side.mean + saving
         total += idle
 
-        # The pairs that inner links make ahead are idle too, until this swap has ended. As an
-        # estimate, there is one per two hops, and it is used only if two swaps succeed.
-        has_inner_links = side.hops > 2
-        if has_inner_links:
-            pairs_made_ahead = (side.hops // 2) * success**2
-            total += pairs_made_ahead * (idle + swap_time)
+        # The pairs that inner links make ahead are idle too, until this swap has ended.
+        total += _pairs_made_ahead(side, success) * (idle + swap_time)
     return total
+
+
+def _pairs_made_ahead(side: _Span, success: float) -> float:
+    """Estimate the pairs of inner links: one per two hops, used only if two swaps succeed."""
+    return (side.hops // 2) * success**2 if side.hops > 2 else 0
 
 
 def _idle_decay(idle_time: float, lifetime: float, other_memories: float) -> float:

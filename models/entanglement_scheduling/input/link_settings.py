@@ -2,7 +2,8 @@
 
 A link can trade fidelity against rate. A *capability* is one such pair of values, and a
 `LinkSetting` adds what it means in a schedule: the slots that one generation of a pair takes, and
-the probability that it succeeds. Pairs arrive as a Poisson process.
+the probability that it succeeds. A link model makes attempts of a fixed duration, of which only
+complete ones count. On a link with listed capabilities, pairs arrive as a Poisson process.
 
 `hardware.link_success` sets the duration of a generation:
 
@@ -37,6 +38,8 @@ LINK_SUCCESSES = (0.85, 0.95, 0.7, 0.99, 0.5, 0.3, 0.15)
 """What `link_success: uniform` tries; the first is used in validation, and wins a tie."""
 TELECOM_LOSS = 0.2
 """Attenuation of standard fibre at 1550 nm, in dB/km."""
+ATTEMPT_ROUNDING = 1e-9
+"""Share of an attempt that may be missing through floating-point error."""
 LinkSettings = tuple["LinkSetting", ...]
 
 
@@ -51,9 +54,35 @@ class LinkSetting:
     slots: int
     """Duration of one generation; under `link_success: fitted`, its minimum duration."""
     success: float
-    """Probability that a pair comes in that time: 1 - exp(-rate * slots * slot length)."""
+    """Probability that a pair comes in that time."""
     bright: float | None = None
     """The parameter alpha of single-click generation (see `single_click`); else `None`."""
+    attempt: float = 0.0
+    """Seconds of one attempt; 0 if a pair may come at any time."""
+    flight: float = 0.0
+    """Seconds that a pair has spent in communication qubits when its herald comes."""
+
+    @property
+    def hazard(self) -> float:
+        """The rate h at which complete attempts of t seconds in all fail with chance exp(-h t)."""
+        if not self.attempt:
+            return self.rate
+        attempt_success = min(self.rate * self.attempt, 1 - 1e-12)
+        return -math.log1p(-attempt_success) / self.attempt
+
+    def usable_slots(self, slots: int, slot: float) -> float:
+        """Return the part of a generation's slots that its complete attempts fill."""
+        step = self.attempt / slot or 1
+        return step * math.floor(slots / step + ATTEMPT_ROUNDING)
+
+    def rounded_up(self, slots: float, slot: float) -> int:
+        """Return the shortest generation whose complete attempts fill at least `slots`."""
+        step = self.attempt / slot or 1
+        return math.ceil(step * math.ceil(slots / step))
+
+    def success_in(self, slots: int, slot: float) -> float:
+        """Return the probability of a pair within `slots`, each of `slot` seconds."""
+        return -math.expm1(-self.hazard * self.usable_slots(slots, slot) * slot)
 
 
 def whole_slots(seconds: float, slot: float) -> int:
@@ -71,7 +100,10 @@ def period_slots(rate: float, slot: float) -> int:
 
 
 def settings_of(
-    link_capabilities: tuple[Capability, ...] | None, length: float, hardware: Hardware
+    link_capabilities: tuple[Capability, ...] | None,
+    length: float,
+    hardware: Hardware,
+    delay: float | None = None,
 ) -> tuple[LinkSetting, ...]:
     """Return a link's settings: its own list, else the hardware's, else those of the link model.
 
@@ -79,23 +111,39 @@ def settings_of(
     settings are dropped if they take more than `MAX_PERIOD` slots, the longest period of a demand,
     unless all do. Lists are never filtered, because plans refer to their entries by index.
     """
+    flight = length / FIBRE_SPEED
+    if hardware.link_timing and delay is not None:
+        flight = delay
+    attempt = attempt_time(link_capabilities, length, hardware)
+
     listed = link_capabilities or hardware.capabilities
     if listed is not None:
-        return tuple(_setting(capability, length, hardware) for capability in listed)
+        return tuple(_setting(capability, attempt, flight, hardware) for capability in listed)
 
     if hardware.profile is not None:
         modelled = profile(hardware.profile, length)
     else:
         modelled = single_click(hardware.single_click, length)
-    settings = tuple(_setting(capability, length, hardware) for capability in modelled)
+    settings = tuple(_setting(capability, attempt, flight, hardware) for capability in modelled)
     usable = tuple(setting for setting in settings if setting.slots <= MAX_PERIOD)
     if usable or not settings:
         return usable
 
     # A link that is too long stays in the network, and almost never yields a pair in time.
     fastest = max(settings, key=lambda setting: setting.rate)
-    success = -math.expm1(-fastest.rate * MAX_PERIOD * hardware.slot)
+    success = fastest.success_in(MAX_PERIOD, hardware.slot)
     return (replace(fastest, slots=MAX_PERIOD, success=success),)
+
+
+def attempt_time(
+    link_capabilities: tuple[Capability, ...] | None, length: float, hardware: Hardware
+) -> float:
+    """Return the seconds of an attempt in the link model; 0 if the link's rates are listed."""
+    if link_capabilities or hardware.capabilities:
+        return 0.0
+    table = hardware.profile
+    emission = table.emission_us * 1e-6 if table else hardware.single_click.emission
+    return emission + length / FIBRE_SPEED
 
 
 @functools.cache
@@ -158,27 +206,32 @@ def single_click(model: SingleClick, length: float) -> tuple[Capability, ...]:
     return tuple(capabilities)
 
 
-def _setting(capability: Capability, length: float, hardware: Hardware) -> LinkSetting:
+def _setting(
+    capability: Capability, attempt: float, flight: float, hardware: Hardware
+) -> LinkSetting:
     """Return a capability with the length of a generation, as `hardware.link_success` sets it."""
     rate = capability.rate
     slot = hardware.slot
+    setting = LinkSetting(capability.fidelity, rate, slots=0, success=0, bright=capability.bright)
+    if hardware.link_timing:
+        # A table may state more than one pair per attempt. Its rate then decides.
+        setting = replace(setting, attempt=min(attempt, 1 / rate), flight=flight)
 
     if hardware.link_success is None:  # The mean time between pairs.
         slots = period_slots(rate, slot)
     elif hardware.link_success == "fitted":
         # A generation lasts at least the flight time over the link, which the signal of success
         # (the herald) needs. If the given rate yields pairs sooner than that, 1 / rate counts.
-        min_seconds = min(length / FIBRE_SPEED, 1 / rate)
-        slots = min(math.ceil(min_seconds / slot), MAX_PERIOD)
-    else:  # Solve 1 - exp(-rate * time) = target for the time.
+        min_seconds = min(flight, 1 / rate)
+        slots = min(math.ceil(max(min_seconds, setting.attempt) / slot), MAX_PERIOD)
+    else:  # Solve 1 - exp(-hazard * time) = target for the time.
         given = hardware.link_success
         # The keywords `auto` and `uniform` mean that the planner has not chosen a probability yet.
         target = LINK_SUCCESSES[0] if isinstance(given, str) else given
         # Rounding up to slots overshoots the target unevenly: a faster link can succeed less often.
-        slots = math.ceil(-math.log1p(-target) / (rate * slot))
+        slots = setting.rounded_up(-math.log1p(-target) / (setting.hazard * slot), slot)
 
-    success = -math.expm1(-rate * slots * slot)
-    return LinkSetting(capability.fidelity, rate, max(1, slots), success, capability.bright)
+    return replace(setting, slots=max(1, slots), success=setting.success_in(slots, slot))
 
 
 def all_settings(instance: Fields) -> tuple[LinkSettings, ...]:
@@ -186,7 +239,8 @@ def all_settings(instance: Fields) -> tuple[LinkSettings, ...]:
     graph = instance.topology.graph()
     links = zip(graph.links, link_lengths(graph), strict=True)
     return tuple(
-        settings_of(link.capabilities, metres, instance.hardware) for link, metres in links
+        settings_of(link.capabilities, metres, instance.hardware, link.delay)
+        for link, metres in links
     )
 
 

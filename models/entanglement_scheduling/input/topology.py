@@ -28,7 +28,8 @@ class Capability(Record):
     """One operating point of a link; a higher fidelity usually means a lower rate."""
 
     fidelity: Fidelity
-    """Fidelity of a fresh pair to the nearest Bell state."""
+    """Fidelity of a fresh pair to the nearest Bell state, before it decoheres while the photons and
+    the herald fly."""
     rate: Frequency
     """Mean pairs per second."""
     bright: Annotated[float, Field(gt=0, lt=1), SHARE] | None = None
@@ -61,10 +62,9 @@ class QuantumLink(Record):
     length: FibreLength | None = None
     """`topology.length` if not given."""
     delay: Annotated[Duration, Field(le=1e3)] | None = None
-    """One-way delay of a classical message. On a route with this link, each swap and distillation
-    takes at least three times this delay. If it is not given, a standing reservation uses the time
-    that light takes through the fibre, and a timetable assumes that the duration `hardware.swap`
-    includes the messages."""
+    """One-way delay of a classical message, and the age of a pair at its herald. The default is the
+    time that light takes through the fibre. If it is given, each swap and distillation on a route
+    with this link takes at least three times this delay, as the swaps of reservations always do."""
     speedup: tuple[Speedup, Speedup] | None = None
     """Two factors on the link's rates under a standing reservation. The first applies if the route
     crosses the link from `a` to `b`, and the second if from `b` to `a`. They model the simulator

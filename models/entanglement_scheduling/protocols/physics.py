@@ -14,6 +14,7 @@ qubit is intact with probability exp(-t), and otherwise fully mixed.
 """
 
 import math
+from collections.abc import Callable
 
 Bell = tuple[float, float, float, float]
 """Probabilities of Phi+, Phi-, Psi+ and Psi-; their sum is 1."""
@@ -189,16 +190,16 @@ def herald_loss(rate: float, duration: float, decay: float) -> float:
 
 
 def heralded_bright(
-    pair: BrightPair, rate: float, duration: float, decays: tuple[float, float]
+    pair: BrightPair, loss: Callable[[float], float], decays: tuple[float, float]
 ) -> BrightPair:
     """Return the mean state of a single-click pair at the end of its generation.
 
-    `decays` are the decay rates of its two halves; see `herald_loss` for the units. Both halves
-    wait for the same random time, so they do not depolarise independently.
+    `decays` are the decay rates of its two halves, and `loss` gives the effective wait at a decay
+    rate. Both halves wait for the same random time, so they do not depolarise independently.
     """
     # These are probabilities. Both halves stay intact at the sum of their decay rates.
     first_intact, second_intact, both_intact = (
-        math.exp(-herald_loss(rate, duration, decay)) for decay in (*decays, sum(decays))
+        math.exp(-loss(decay)) for decay in (*decays, sum(decays))
     )
 
     # Average over which halves have depolarised: none, the second, the first, or both. An infinite

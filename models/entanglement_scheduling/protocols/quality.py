@@ -7,11 +7,12 @@ are in units of the memory's depolarising time.
 A herald may come well before the end of the slots that its generation has reserved.
 """
 
-import math
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import assert_never
 
-from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.compiled.network import Network, Physics
+from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 from planner.models.entanglement_scheduling.plan import Distil, Link, Protocol, Swap
 from planner.models.entanglement_scheduling.protocols import physics
 from planner.models.entanglement_scheduling.protocols.physics import Bell
@@ -45,13 +46,13 @@ def assess(
 
     The parameters below are fields of `network.physics`. Each half depolarises until the start of
     the operation that measures it or, in the final pair, until the protocol ends. It begins to do
-    so at its herald if `herald_wait` is set, and otherwise at the end of its generation.
+    so at its emission if `herald_wait` is set, and otherwise at the end of its generation.
 
     The time constant is `storage_time` in a storage qubit, and `communication_time` in a
     communication qubit. The times of the heralds are independent, so propagating mean states is
     exact.
 
-    A generation succeeds with probability 1 - exp(-rate * duration), and a swap with
+    A generation succeeds with the probability `LinkSetting.success_in`, and a swap with
     `swap_success`. The success of a distillation depends on the states of its inputs.
 
     Returns
@@ -103,12 +104,37 @@ def _generate(network: Network, link: Link) -> tuple[Bell, float]:
     """Return the mean state at the end of a generation, and its success probability."""
     # A generation runs one link in one of its settings (a rate and a fidelity) for some slots.
     setting = network.settings[link.link][link.setting]
-    seconds = link.duration * network.physics.slot
-
-    # `loss` is the wait that depolarises as much as the random time after the herald does.
     decay = sum(_herald_decays(network, link))
-    loss = physics.herald_loss(setting.rate, seconds, decay)
+    loss = generation_loss(network.physics, setting, link.duration, decay)
     return physics.depolarise(physics.werner(setting.fidelity), loss), link_success(network, link)
+
+
+def generation_loss(hardware: Physics, setting: LinkSetting, slots: int, decay: float) -> float:
+    """Return the effective wait of a pair from its emission until the end of its generation.
+
+    From its herald on, the pair decays at `decay` per second.
+    """
+    after_herald = _loss_after_herald(setting, slots, hardware.slot, decay)
+    return 2 * _flight_loss(hardware, setting) + after_herald
+
+
+def _flight_loss(hardware: Physics, setting: LinkSetting) -> float:
+    """Return the wait of each half in its communication qubit, until the herald comes."""
+    return setting.flight / hardware.communication_time if hardware.herald_wait else 0.0
+
+
+def _loss_after_herald(setting: LinkSetting, slots: int, slot: float, decay: float) -> float:
+    """Return the wait that depolarises as much as the random time after the herald does.
+
+    The herald comes at an exponential time, rounded up to the end of its attempt. The rounding is
+    independent of the attempt's number, so its loss, that of one attempt, can be subtracted.
+    """
+    hazard = setting.hazard
+    usable = setting.usable_slots(slots, slot)
+    loss = physics.herald_loss(hazard, usable * slot, decay)
+    if setting.attempt and usable:
+        loss -= physics.herald_loss(hazard, setting.attempt, decay)
+    return loss + decay * (slots - usable) * slot
 
 
 def _herald_decays(network: Network, link: Link) -> tuple[float, float]:
@@ -126,7 +152,7 @@ def _herald_decays(network: Network, link: Link) -> tuple[float, float]:
 def link_success(network: Network, link: Link) -> float:
     """Return the probability that a generation yields a pair within its slots."""
     setting = network.settings[link.link][link.setting]
-    return -math.expm1(-setting.rate * link.duration * network.physics.slot)
+    return setting.success_in(link.duration, network.physics.slot)
 
 
 def _wait(state: Bell, waits: Waits) -> Bell:
@@ -169,9 +195,10 @@ def _single_click_pair(network: Network, step: Step) -> physics.BrightPair:
         raise TypeError("epl needs the bright-state population of a setting")
 
     pair = physics.bright_pair(setting.fidelity, setting.bright)
-    duration = step.operation.duration * network.physics.slot
-    decays = _herald_decays(network, step.operation)
-    return physics.heralded_bright(pair, setting.rate, duration, decays)
+    in_flight = _flight_loss(network.physics, setting)
+    pair = physics.wait_bright(pair, in_flight, in_flight)
+    loss = partial(_loss_after_herald, setting, step.operation.duration, network.physics.slot)
+    return physics.heralded_bright(pair, loss, _herald_decays(network, step.operation))
 
 
 def _clamp(value: float) -> float:

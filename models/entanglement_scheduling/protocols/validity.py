@@ -155,7 +155,8 @@ class _Tracer:
 
     def __init__(self, network: Network, protocol: Protocol) -> None:
         self.network = network
-        self.gates = network.physics_on(op.link for op in protocol.operations if op.kind == "link")
+        links = (op.link for op in protocol.operations if op.kind == "link")
+        self.gates = network.physics_on(link for link in links if link < len(network.ends))
         """The durations of swaps and distillations, allowing for message delays on these links."""
         self.steps: list[Step | None] = []
         """One per operation so far; `None` where a defect has left its output undefined."""

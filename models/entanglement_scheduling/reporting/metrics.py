@@ -95,7 +95,8 @@ METRICS = {
         meaning="Largest variance of the time between consecutive starts.", unit="s^2"
     ),
     "jitter": Measure(
-        meaning="Largest deviation from the period between consecutive deliveries.", unit=DURATION
+        meaning="Largest deviation from the period between the ends of attempts, even failed ones.",
+        unit=DURATION,
     ),
     "mean_jitter": Measure(meaning="That deviation, averaged over the demands.", unit=DURATION),
     "start_jitter": Measure(
@@ -137,7 +138,8 @@ METRICS = {
     "demands": Measure(meaning="The admitted demands."),
     "protocol_slots": Measure(meaning="Length of one repetition, in slots.", unit="slots"),
     "delivery_jitters": Measure(
-        meaning="Largest deviation from the period between consecutive deliveries.", unit=DURATION
+        meaning="Largest deviation from the period between the ends of attempts, even failed ones.",
+        unit=DURATION,
     ),
     "jitter_variances": Measure(
         meaning="Variance of the time between consecutive starts.", unit="s^2"

@@ -23,8 +23,8 @@ def unused(instance: Fields) -> Iterator[tuple[str, str]]:
     if all(link.capabilities or hardware.capabilities for link in graph.links):
         paths = ["hardware.links", "hardware.single_click"]
 
-        # Reservations and fitted timetables still need the lengths, for the delays of signals.
-        if not (instance._allows_reservations or instance._is_fitted):
+        # Except in the published model, the lengths still give the delays of signals.
+        if not (hardware.link_timing or instance._allows_reservations or instance._is_fitted):
             paths.insert(0, "topology.length")
             if len(graph.links) < len(graph.nodes):  # With a cycle, the lengths select the routes.
                 paths.append("topology.links[*].length")

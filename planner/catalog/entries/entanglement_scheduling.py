@@ -31,6 +31,7 @@ PROBLEM = Problem(
     shortfalls={
         "fidelity-missed": "misses the requested fidelity",
         "heralding-too-slow": "leaves no time for heralding",
+        "cutoff-exceeded": "holds pairs beyond the cutoff",
         "success-low": "misses the requested rate",
     },
 )

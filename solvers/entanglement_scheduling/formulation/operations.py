@@ -40,7 +40,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
-from planner.models.entanglement_scheduling.protocols.physics import herald_loss
+from planner.models.entanglement_scheduling.protocols.quality import generation_loss
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.engines.cp_model import load_cp_model
 from planner.solvers.entanglement_scheduling.common.jobs import as_decimal, integer_scale
@@ -172,7 +172,7 @@ class OperationModel:
         return losses
 
     def _herald_loss(self, setting: LinkSetting) -> float:
-        """Return the loss from a herald to the end of its generation, in the worse memory.
+        """Return the loss from an emission to the end of its generation, in the worse memory.
 
         A herald may come at any time during the generation. With `herald_wait`, the pair decoheres
         from then on, and otherwise only from the end of the generation. `storage_time` and
@@ -183,7 +183,7 @@ class OperationModel:
         if not physics.herald_wait:
             return 0.0
         decay = 2 / min(physics.storage_time, physics.communication_time)  # Both halves decay.
-        return herald_loss(setting.rate, setting.slots * physics.slot, decay)
+        return generation_loss(physics, setting, setting.slots, decay)
 
     def _add_generation(self, route: RouteVariables, index: int) -> _Generation:
         """Give a link's generation the duration of its setting, and end it within the protocol."""

@@ -140,9 +140,9 @@ def test_a_cutoff_discards_pairs_and_does_not_depolarise_them(imported):
     (default, late), (hardware, early) = solved(1), solved(0.025)
     assert "cutoff" not in default
     assert (hardware["communication_time"], hardware["cutoff"]) == ("3 s", "0.1 s")
-    assert early["fidelity_decohered"] == late["fidelity_decohered"]
-    # The other link succeeds within the cutoff with probability 1 - 1 / e.
-    assert early["goodput"] / late["goodput"] == pytest.approx(0.632, abs=0.02)
+    assert early["fidelity_decohered"] > late["fidelity_decohered"]
+    # The other link is in time with p = 1 - 1 / e, so a pair takes 0.05 / p + 0.1 s, not 0.15 s.
+    assert early["goodput"] / late["goodput"] == pytest.approx(0.838, abs=0.02)
 
 
 def test_exported_memories_expire_at_the_cutoff(imported, tmp_path):

@@ -14,7 +14,6 @@ is the time for which it holds each qubit of its busiest pool, where a pool is t
 the storage qubits of one node. Gates are the swaps and distillations.
 """
 
-import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import lru_cache
@@ -123,7 +122,8 @@ def _stretched(template: Protocol, factor: float, chain: Chain) -> Protocol:
             if end != time:
                 continue
             if operation.kind == "link":
-                slots = math.ceil(operation.duration * factor)
+                setting = chain.settings[operation.link][operation.setting]
+                slots = setting.rounded_up(operation.duration * factor, chain.physics.slot)
             else:
                 slots = gate_slots[operation.kind]
             latest = max(latest, new_time[begin] + slots)

@@ -3,7 +3,7 @@
 A link of rate r that tries for the time d succeeds with probability 1 - exp(-r d). Its *loss* is
 -ln of this probability, so the losses of all links must add up to at most -ln(success). Each link
 has a weight w, and the sum of d / w is minimised: first over real numbers, by a Lagrange
-multiplier, and then by rounding to slots.
+multiplier, and then by rounding to attempts and slots.
 
 The arrays hold many such problems: N success probabilities, by V variants of a chain of h links.
 """
@@ -11,31 +11,47 @@ The arrays hold many such problems: N success probabilities, by V variants of a 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.entanglement_scheduling.input.link_settings import ATTEMPT_ROUNDING
 
 NEWTON_STEPS = 7
 """A tuning value. Stored bounds are verified against the protocols that it gives."""
 
 
 def shortest_durations(
-    rate: FloatArray, weight: FloatArray, min_slots: FloatArray, success: FloatArray
+    rate: FloatArray,
+    weight: FloatArray,
+    min_slots: FloatArray,
+    step: FloatArray,
+    success: FloatArray,
 ) -> IntArray:
     """Return the slots (N, V, h) in which all links succeed with the joint probability `success`.
 
-    `rate` (pairs per slot), `weight` and `min_slots` are (V, h). `success` is (N, V) or (N, 1).
+    `rate` (pairs per slot), `weight`, `min_slots` and `step` are (V, h). Only complete steps of
+    `step` slots count. `success` is (N, V) or (N, 1).
     """
     allowed_loss = -np.log(success) * (1 - 1e-9)  # Rounding errors must not miss the success.
-    slots = np.maximum(np.ceil(_optimal_durations(rate, weight, allowed_loss)), min_slots)
+    slots = np.maximum(_rounded_up(_optimal_durations(rate, weight, allowed_loss), step), min_slots)
 
     # Rounding up to slots leaves some loss unused. Spend it on shortening one link after another.
-    loss = _loss_of(rate * slots)
+    loss = _loss_of(rate * usable_slots(slots, step))
     for link in range(rate.shape[1]):
         unused_loss = allowed_loss - loss.sum(axis=2)
         needed_mean_pairs = _loss_of(loss[..., link] + unused_loss)  # From a loss back to r d.
-        enough = np.ceil(needed_mean_pairs / rate[:, link])
+        enough = _rounded_up(needed_mean_pairs / rate[:, link], step[:, link])
         slots[..., link] = np.maximum(np.minimum(slots[..., link], enough), min_slots[:, link])
-        loss[..., link] = _loss_of(rate[:, link] * slots[..., link])
+        loss[..., link] = _loss_of(rate[:, link] * usable_slots(slots[..., link], step[:, link]))
 
     return np.asarray(np.minimum(slots, 2**53), dtype=np.int64)  # The cap prevents an overflow.
+
+
+def usable_slots(slots: FloatArray | IntArray, step: FloatArray) -> FloatArray:
+    """Return `LinkSetting.usable_slots` for arrays."""
+    return np.asarray(step * np.floor(slots / step + ATTEMPT_ROUNDING))
+
+
+def _rounded_up(slots: FloatArray, step: FloatArray) -> FloatArray:
+    """Return `LinkSetting.rounded_up` for arrays."""
+    return np.asarray(np.ceil(step * np.ceil(slots / step)))
 
 
 def _optimal_durations(

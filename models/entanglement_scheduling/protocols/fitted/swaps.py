@@ -19,7 +19,10 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.protocols.chain import Chain
-from planner.models.entanglement_scheduling.protocols.fitted.durations import shortest_durations
+from planner.models.entanglement_scheduling.protocols.fitted.durations import (
+    shortest_durations,
+    usable_slots,
+)
 from planner.models.entanglement_scheduling.protocols.fitted.layouts import (
     LEFT,
     RIGHT,
@@ -64,15 +67,33 @@ class Survey(NamedTuple):
     """Parallel copies that the qubits can hold."""
 
 
-def _link_parameters(chain: Chain, setting: IntArray) -> tuple[FloatArray, FloatArray, FloatArray]:
-    """Return pairs per slot, Werner parameter and fewest slots of the settings (V, h) of links."""
+class _Links(NamedTuple):
+    """The links' settings in each layout, as arrays (V, h); times are in slots."""
+
+    hazard: FloatArray
+    werner: FloatArray
+    min_slots: FloatArray
+    attempt: FloatArray
+    flight: FloatArray
+
+
+def _link_parameters(chain: Chain, setting: IntArray) -> _Links:
+    """Return the parameters of links, given the indices (V, h) of their settings."""
     slot = chain.physics.slot
     by_link = []
     for link, offered in enumerate(chain.settings):
-        table = np.array([(s.rate * slot, werner_parameter(s.fidelity), s.slots) for s in offered])
-        by_link.append(table[setting[:, link]])
-    rate, werner, min_slots = np.array(by_link).T  # From (h, V, 3) to (3, V, h).
-    return rate, werner, min_slots
+        table = [
+            (
+                s.hazard * slot,
+                werner_parameter(s.fidelity),
+                s.slots,
+                s.attempt / slot,
+                s.flight / slot,
+            )
+            for s in offered
+        ]
+        by_link.append(np.array(table)[setting[:, link]])
+    return _Links(*np.array(by_link).T)  # From (h, V, 5) to (5, V, h).
 
 
 def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
@@ -86,10 +107,12 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
     swaps = chain.hops - 1
     swap_slots = physics.swap_slots if swaps else 0
 
-    rate, fresh_werner, min_slots = _link_parameters(chain, layout.setting)
+    links = _link_parameters(chain, layout.setting)
+    step = np.where(links.attempt > 0, links.attempt, 1)
     # The durations d (N, V, h) minimise the sum of d / weight, for the layout's weights (V, h).
-    duration = shortest_durations(rate, layout.weight, min_slots, success)
-    link_success = -np.expm1(-rate * duration)
+    duration = shortest_durations(links.hazard, layout.weight, links.min_slots, step, success)
+    usable = usable_slots(duration, step)
+    link_success = -np.expm1(-links.hazard * usable)
 
     # A late link ends just as the swaps start. The pair of an early link waits for the generations
     # of the neighbours that it precedes. `precedes` and `stored` are (V, h, 2), with the last axis
@@ -109,7 +132,12 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
     waiting_noise = (pair_decay * wait).sum(axis=2)  # (N, V)
     noise = waiting_noise + end_decay * swap_slots + physics.swap_noise * swaps
     if physics.herald_wait:  # With this option, a pair decays from the moment at which it is made.
-        noise += _generation_noise(rate, pair_decay, duration, link_success).sum(axis=2)
+        # These are the terms of `quality.generation_loss`.
+        in_flight = 2 * links.flight * physics.slot / physics.communication_time
+        in_attempts = _generation_noise(links.hazard, pair_decay, usable)
+        rounding = np.where(links.attempt > 0, _generation_noise(links.hazard, pair_decay, step), 0)
+        after_attempts = pair_decay * (duration - usable)
+        noise += (in_flight - rounding + in_attempts + after_attempts).sum(axis=2)
     if not target.decoheres:  # The target is for the ideal fidelity, without noise.
         noise = np.zeros_like(noise)
 
@@ -122,14 +150,12 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
         load=sum_at_nodes(busy) / np.array(chain.communication_qubits),
         length=swap_start + swap_slots,
         success=link_success.prod(axis=2) * physics.swap_success**swaps,
-        werner=fresh_werner.prod(axis=1) * np.exp(-noise),
+        werner=links.werner.prod(axis=1) * np.exp(-noise),
     )
 
 
-def _generation_noise(
-    rate: FloatArray, pair_decay: FloatArray, duration: IntArray, link_success: FloatArray
-) -> FloatArray:
-    """Return the noise (N, V, h) that a pair gathers before the end d of its generation.
+def _generation_noise(rate: FloatArray, pair_decay: FloatArray, duration: FloatArray) -> FloatArray:
+    """Return the noise that a pair gathers before the end d of its generation.
 
     1. Given a success, the time t at which the pair is made has the density
        r exp(-r t) / (1 - exp(-r d)).
@@ -139,7 +165,7 @@ def _generation_noise(
     """
     gap = np.maximum(abs(rate - pair_decay) * duration, 1e-12)  # |r - c| d
     g_of_gap = -np.expm1(-gap) / gap
-    g_quotient = g_of_gap * rate * duration / link_success  # g(r d) is `link_success` / (r d).
+    g_quotient = g_of_gap * rate * duration / -np.expm1(-rate * duration)
     return np.asarray(np.minimum(rate, pair_decay) * duration - np.log(g_quotient))
 
 

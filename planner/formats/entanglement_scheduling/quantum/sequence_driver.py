@@ -46,7 +46,8 @@ class Generation(generation.SingleHeraldedA):
     """Generation at a link's stated rate. Failed attempts are drawn at once, not simulated."""
 
     setting: Json | None = None
-    deadline = math.inf
+    window = math.inf
+    """The time within which an attempt must end."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -62,12 +63,32 @@ class Generation(generation.SingleHeraldedA):
             return
         # Two messages pair the memories, two agree on a time, and photon and herald take one delay.
         delay = self.owner.cchannels[other].delay
-        attempt = 5 * delay
+        attempt = max(5 * delay, math.floor(setting["attempt"] * SECOND))
         attempts = int(self.owner.generator.geometric(min(1, setting["rate"] * attempt / SECOND)))
+        if attempts * attempt > self.window:
+            return
+
+        # A herald at the very end of the window must still precede the next operation.
+        wait = min(attempts * attempt, self.window - 10 * TICK)
         partner = simulation.timeline.get_entity_by_name(self.remote_memo_id)
-        herald = max(self.memory.free_since, partner.free_since) + attempts * attempt
-        if herald < self.deadline:
-            simulation.at(max(herald - 3 * delay, simulation.timeline.now()), super().start)
+        herald = max(self.memory.free_since, partner.free_since) + wait
+        simulation.at(max(herald - 3 * delay, simulation.timeline.now()), super().start)
+
+
+class ClockedGeneration(Generation):
+    """A generation of a timetable, which needs no handshake, so its channels have no delay."""
+
+    setting: Json
+
+    def _entanglement_succeed(self) -> None:
+        """Let the half decohere in its communication qubit while the photon and the herald fly."""
+        memory, hardware = self.memory, self.owner.simulation.hardware
+        own_rate = memory.decoherence_rate
+        memory.decoherence_rate = PAULI_SHARE / hardware["communication_time"]
+        memory.last_update_time -= round(self.setting["flight"] * SECOND)
+        memory.bds_decohere()
+        memory.decoherence_rate = own_rate
+        super()._entanglement_succeed()
 
 
 class TimedSwap(EntanglementSwappingA_BDS):
@@ -80,6 +101,14 @@ class TimedSwap(EntanglementSwappingA_BDS):
         rest = max(0, round(simulation.hardware["swap"] * SECOND) - 3 * delay)
         for memory in self.memories:
             memory.last_update_time += rest
+
+        # SeQUeNCe cannot discard a pair during its swap, so such a swap fails at its end instead.
+        end = simulation.timeline.now() + rest + delay
+        if min(memory.get_expire_time() for memory in self.memories) <= end:
+            self.success_prob = 0
+            outer = self.left_remote_memo, self.right_remote_memo
+            for memory in (*self.memories, *map(simulation.timeline.get_entity_by_name, outer)):
+                memory.update_expire_time(end + TICK)
         simulation.at(simulation.timeline.now() + rest, super().start)
 
 
@@ -130,8 +159,10 @@ class Simulation:
             graph.add_edge(*link["ends"], weight=max(TICK, round(link["delay"] * SECOND)))
         delays = dict(nx.all_pairs_dijkstra_path_length(graph))
         coherence = self.hardware["communication_time"] / PAULI_SHARE
+        cutoff = self.hardware.get("cutoff")
+        expiry = {"cutoff_ratio": cutoff / coherence} if cutoff else {"cutoff_flag": False}
         router = {
-            "MemoryArray": {"coherence_time": coherence, "cutoff_flag": False, "frequency": 0},
+            "MemoryArray": {"coherence_time": coherence, "frequency": 0, **expiry},
             "EntanglementSwapping": {"swapping_success_prob": self.hardware["swap_success"]},
         }
         measurement = {"detectors": [{"efficiency": 1, "count_rate": 1e11}] * 2, "success_rate": 1}
@@ -234,8 +265,10 @@ class Timetable(Simulation):
         self.slot = round(self.hardware["slot"] * SECOND)
         cycle = self.plan["cycle_slots"] * self.slot
         cycles = math.ceil(seconds * SECOND / cycle)
+        # SeQUeNCe does not decohere a qubit whose photon left before the time 0.
+        start = math.ceil(SECOND * max(step.get("flight", 0) for step in self.plan["steps"]))
         for number in range(cycles):
-            self.at(number * cycle, self._cycle)
+            self.at(start + number * cycle, self._cycle)
         self.timeline.run()
         return float(cycles * cycle / SECOND)
 
@@ -262,9 +295,9 @@ class Timetable(Simulation):
         for memory, other in ((a, b.owner.name), (b, a.owner.name)):
             memory.reset()
             station = memory.owner.map_to_middle_node[other]
-            side = Generation(memory.owner, next(self.names), station, other, memory)
+            side = ClockedGeneration(memory.owner, next(self.names), station, other, memory)
             side.setting = step
-            side.deadline = self.timeline.now() + step["slots"] * self.slot - 10 * TICK
+            side.window = step["slots"] * self.slot
             sides.append(side)
         self._start(*sides)
 
@@ -330,6 +363,7 @@ def main(plan: Json) -> None:
     kind = "the timetable, in full cycles," if "steps" in plan else "the reservations"
     extent = f"{len(plan['memories'])} routers for {options.seconds:.3g} s"
     sys.stderr.write(f"Simulating {kind} on {extent}; --seconds changes the time.\n")
+    sys.stderr.writelines(f"{note}\n" for note in plan["notes"])
     simulation = (Timetable if "steps" in plan else Reservations)(plan, options.seed)
     seconds = simulation.run(options.seconds)
     lines = [

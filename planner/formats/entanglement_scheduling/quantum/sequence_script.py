@@ -19,12 +19,18 @@ from planner.formats.entanglement_scheduling.quantum.events import Event, events
 from planner.formats.entanglement_scheduling.quantum.planned import PlannedSchedule, schedule_of
 from planner.formats.entanglement_scheduling.quantum.sequence_network import check_stations
 from planner.models.base.errors import CapabilityError
-from planner.models.entanglement_scheduling.costs.reservation_physics import depolarising_time
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import counted, readable
+from planner.models.entanglement_scheduling.costs.reservation_physics import (
+    depolarising_time,
+    discard_age,
+)
 from planner.models.entanglement_scheduling.costs.reserved_route import (
     hops_of,
     memories_held,
     nodes_of,
 )
+from planner.models.entanglement_scheduling.input.link_settings import attempt_time
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import PreemptedPlan, Protocol, ReservationPlan
 from planner.models.entanglement_scheduling.view import View
@@ -41,6 +47,8 @@ MAX_GENERATIONS = 20_000
 MAX_DELAY_SHARE = 0.1
 """Longest message delay, as a share of a link's mean time per pair. An attempt of SeQUeNCe takes
 five delays, so a link with a long delay could not reach its rate."""
+HANDSHAKE_DELAYS = 5
+"""Message delays that an attempt of a reservation takes in SeQUeNCe."""
 SHORTEST_SLOT = 1e-6
 """The shortest slot of a timetable that can be simulated, in seconds."""
 _HARDWARE = "slot", "swap", "swap_success", "swap_error", "distillation_error", "communication_time"
@@ -95,6 +103,7 @@ def script(result: Result, instance: EntanglementScheduling, seconds: float | No
         driver_plan, generation_rate = _reservations(instance.view, result.plan)
         # This is the qubits' coherence time, or in effect infinite if pairs expire without decay.
         hardware["communication_time"] = depolarising_time(instance.hardware)
+        hardware["cutoff"] = discard_age(instance.hardware)
     else:
         driver_plan, generation_rate = _timetable(schedule_of(result, instance))
     check_stations({tuple(link["ends"]) for link in driver_plan["links"]})
@@ -150,6 +159,7 @@ def _demands(view: View, metrics: Json) -> Iterator[Json]:
 def _reservations(view: View, plan: ReservationPlan) -> tuple[Json, float]:
     """Return the driver's plan, and an upper estimate of its link pairs per second."""
     network = view.network
+    attempts = _attempt_times(view)
     reservations = []
     generation_rate = 0.0
     delays: dict[frozenset[str], float] = {}
@@ -161,7 +171,14 @@ def _reservations(view: View, plan: ReservationPlan) -> tuple[Json, float]:
                 "demand": view.demands[reservation.demand].name,
                 "route": route,
                 "memories": reservation.memories,
-                "hops": [{"rate": hop.rate, "fidelity": hop.fidelity} for hop in hops],
+                "hops": [
+                    {
+                        "rate": hop.rate,
+                        "fidelity": hop.fidelity,
+                        "attempt": min(attempts[link], 1 / hop.rate),
+                    }
+                    for link, hop in zip(reservation.links, hops, strict=True)
+                ],
             }
         )
 
@@ -179,8 +196,56 @@ def _reservations(view: View, plan: ReservationPlan) -> tuple[Json, float]:
         "memories": {name: size for name, size in zip(network.names, sizes, strict=True) if size},
         "links": [{"ends": sorted(ends), "delay": delay} for ends, delay in delays.items()],
         "reservations": reservations,
+        "notes": list(_reservation_notes(view, plan, delays)),
     }
     return driver_plan, generation_rate
+
+
+def _attempt_times(view: View) -> list[float]:
+    """Return the seconds of each link's attempts, even if the plan's model ignores them."""
+    links = zip(view.instance.topology.graph().links, view.network.length.tolist(), strict=True)
+    hardware = view.instance.hardware
+    return [attempt_time(link.capabilities, length, hardware) for link, length in links]
+
+
+def _reservation_notes(
+    view: View, plan: ReservationPlan, delays: dict[frozenset[str], float]
+) -> Iterator[str]:
+    """Yield how the links differ from the instance's, given their simulated `delays`."""
+    network = view.network
+    attempts = _attempt_times(view)
+    lengthened = 0
+    for link in sorted({link for reservation in plan.reservations for link in reservation.links}):
+        ends = [network.names[node] for node in network.ends[link]]
+        delay = delays[frozenset(ends)]
+        if 0 < attempts[link] < HANDSHAKE_DELAYS * delay:
+            lengthened += 1
+        if delay < network.delay(link):
+            field = "`delay`" if link in network.delays else "delay from the `length`"
+            yield (
+                f"The {field} of {'-'.join(ends)} is capped at {readable(delay, DURATION)} instead "
+                f"of {readable(network.delay(link), DURATION)}, so the run may beat the plan."
+            )
+
+    if lengthened:
+        yield (
+            f"On {counted(lengthened, 'link')}, an attempt takes SeQUeNCe's handshake instead of "
+            "the `emission` and one flight; the mean rate is kept."
+        )
+
+
+def _timetable_notes(instance: EntanglementScheduling) -> Iterator[str]:
+    """Yield the stated fields that the run of a timetable does not test."""
+    for field in ("cutoff", "expiry"):
+        if getattr(instance.hardware, field):
+            yield f"`hardware.{field}` is omitted, as in the plan: no pair is discarded."
+
+    if instance.limits.jitter != "windows":
+        yield "`limits.jitter` is not measured."
+    demands = instance.workload.demands if instance.workload.kind == "demands" else ()
+    for field in ("max_jitter", "confidence"):
+        if any(getattr(demand, field) is not None for demand in demands):
+            yield f"A demand's `{field}` is not measured."
 
 
 def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
@@ -205,6 +270,12 @@ def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
         if event.delivery_qubit:  # Only an end node of the demand has one.
             _add_delivery(steps, event, slot=event.delivery + shift)
 
+    attempts = _attempt_times(view)
+    generations = [step for step in steps.values() if step["kind"] == "link"]
+    for step in generations:
+        step["attempt"] = min(attempts[step["link"]], 1 / step["rate"])
+        step["flight"] = view.network.delay(step["link"])
+
     driver_plan = {
         "memories": {node: len(qubits) for node, qubits in lifetimes.items()},
         "qubits": lifetimes,
@@ -212,9 +283,9 @@ def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
         "links": [{"ends": ends, "delay": 0} for ends in sorted(links)],
         "cycle_slots": int(view.hyperperiod),
         "steps": list(steps.values()),
+        "notes": list(_timetable_notes(view.instance)),
     }
-    generations = sum(step["kind"] == "link" for step in steps.values())
-    return driver_plan, generations / (view.hyperperiod * view.slot)
+    return driver_plan, len(generations) / (view.hyperperiod * view.slot)
 
 
 def _unwrapping_shift(event: Event, cycle_slots: int) -> int:
@@ -240,6 +311,7 @@ def _add_operation(steps: _Steps, event: Event, slot: int) -> None:
 
     if event.operation == "link":
         step["qubits"].append(event.kept)
+        step["link"] = event.link
     elif event.operation == "distil":
         step["qubits"] += [event.kept, event.measured]
         step["scheme"] = event.scheme

@@ -52,6 +52,15 @@ def test_pairs_that_expire_cost_rate_and_no_fidelity(cutoff):
     assert delivery.fidelity == pytest.approx(0.25 + 0.75 * 0.8**2)
 
 
+@pytest.mark.parametrize("swap", [0, 0.004, 0.006])
+def test_two_links_with_a_cutoff_match_the_closed_form(swap):
+    """A pair that waits for over 5 ms is discarded, and so is one that gets so old in its swap."""
+    hardware = Hardware.model_construct(swap=swap, cutoff=0.005, cutoff_queues=True)
+    swapped, in_time = (-math.expm1(-100 * max(wait, 0)) for wait in (0.005, 0.005 - swap))
+    exact = in_time / (0.005 + swapped * (0.01 + swap))
+    assert predict([Hop(100, 1, 0)] * 2, 1, hardware).rate == pytest.approx(exact, abs=0.05)
+
+
 def test_waits_before_an_earlier_swap_count_towards_expiry():
     """The slowest link of three is the first, so nearly all waiting precedes the first swap."""
     hardware = Hardware.model_construct(swap=0, communication_time=0.01, expiry=True)
