@@ -14,14 +14,17 @@ is the time for which it holds each qubit of its busiest pool, where a pool is t
 the storage qubits of one node. Gates are the swaps and distillations.
 """
 
+import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from heapq import nlargest
 from itertools import product
+from typing import NamedTuple
 
 import numpy as np
 
+from planner.models.entanglement_scheduling.compiled.network import Physics
 from planner.models.entanglement_scheduling.compiled.shape import max_lanes
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 from planner.models.entanglement_scheduling.plan import Protocol
@@ -64,6 +67,25 @@ ANY_FIDELITY = 0.25
 """The fidelity of pure noise, which serves as a target that excludes nothing."""
 
 
+class QubitCap(NamedTuple):
+    """The most qubits per node with which a chain is screened once more.
+
+    With many qubits, the search yields other templates first, and the screening may reach
+    `MAX_SCREENED` before one comes that fewer qubits would have found.
+    """
+
+    communication: int = sys.maxsize
+    storage: int = sys.maxsize
+
+    def applied_to(self, chain: Chain) -> Chain:
+        """Return the chain without the qubits beyond the cap."""
+        communication = tuple(
+            min(count, self.communication) for count in chain.communication_qubits
+        )
+        storage = tuple(min(count, self.storage) for count in chain.storage_qubits)
+        return replace(chain, communication_qubits=communication, storage_qubits=storage)
+
+
 def _longest_wait(chain: Chain) -> float:
     """Return the mean wait of the slowest link in its fastest setting, in seconds."""
     return max(min(1 / setting.rate for setting in settings) for settings in chain.settings)
@@ -91,15 +113,25 @@ def _resampled(chain: Chain, slots_per_wait: int) -> Chain:
 
 
 def _search_chain(chain: Chain) -> Chain:
-    """Return a chain in the search's slots: gates take one, and generations their mean wait."""
+    """Return a chain in the search's slots: gates take one, and generations their mean wait.
+
+    The search ignores noise, which is left out so that more chains share its cached results.
+    """
     slot = _longest_wait(chain) / SEARCH_SLOTS
 
     def with_mean_wait(setting: LinkSetting) -> LinkSetting:
         slots = round(1 / (setting.rate * slot))
-        return replace(setting, slots=min(max(1, slots), MAX_SEARCH_SLOTS))
+        return replace(setting, slots=min(max(1, slots), MAX_SEARCH_SLOTS), flight=0.0)
 
     settings = tuple(tuple(map(with_mean_wait, of_link)) for of_link in chain.settings)
-    physics = replace(chain.physics, slot=slot, swap_slots=1, distil_slots=1)
+    physics = Physics(
+        slot,
+        swap_slots=1,
+        distil_slots=1,
+        swap_success=1,
+        storage_time=np.inf,
+        communication_time=np.inf,
+    )
     return replace(chain, settings=settings, physics=physics)
 
 
@@ -211,20 +243,15 @@ def _best_templates(chain: Chain, target: Target, schemes: tuple[Scheme, ...]) -
 
 @lru_cache(maxsize=1024)
 def distilling_protocols(
-    chain: Chain, target: Target, schemes: tuple[Scheme, ...], serial: bool
+    chain: Chain, target: Target, schemes: tuple[Scheme, ...], caps: tuple[QubitCap, ...]
 ) -> tuple[ChainCandidate, ...]:
     """Return the best protocols that distil by `schemes`, in all lengths that reach a target.
 
-    With `serial`, they include the best ones for a single communication qubit per node. The result
-    is empty if swaps alone reach the target cheaply.
+    They include the best ones under each of `caps`. The result is empty if swaps alone reach the
+    target cheaply.
     """
     screening_chain = _resampled(chain, SCREENING_SLOTS)
-    chains = [screening_chain]
-    if serial:
-        # With several communication qubits per node, the search yields many small templates first,
-        # and the screening may reach `MAX_SCREENED` before a good one comes. A copy of the chain
-        # with one communication qubit per node is therefore screened too.
-        chains.append(replace(screening_chain, communication_qubits=(1,) * (chain.hops + 1)))
+    chains = [screening_chain, *(cap.applied_to(screening_chain) for cap in caps)]
 
     # Each scheme is also screened alone, so that the templates of another cannot crowd it out.
     scheme_sets = [schemes, *((scheme,) for scheme in schemes)]
@@ -240,7 +267,7 @@ def distilling_protocols(
 
 @lru_cache(maxsize=1024)
 def survey_distillation(
-    chain: Chain, target: Target, schemes: tuple[Scheme, ...], serial: bool
+    chain: Chain, target: Target, schemes: tuple[Scheme, ...], caps: tuple[QubitCap, ...]
 ) -> Survey:
     """Return the success, length, load and lanes of each of `distilling_protocols`.
 
@@ -250,7 +277,7 @@ def survey_distillation(
     resampled = _resampled(chain, SURVEY_SLOTS)
     coarser_chain = resampled if resampled.physics.slot > chain.physics.slot else chain
 
-    candidates = distilling_protocols(coarser_chain, target, schemes, serial)
+    candidates = distilling_protocols(coarser_chain, target, schemes, caps)
     capacity = network_of(coarser_chain).pool_qubits
     slot = coarser_chain.physics.slot
     return Survey(

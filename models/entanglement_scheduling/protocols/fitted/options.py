@@ -35,6 +35,7 @@ from planner.models.entanglement_scheduling.protocols.chain import (
 )
 from planner.models.entanglement_scheduling.protocols.chain_candidates import on_nodes
 from planner.models.entanglement_scheduling.protocols.fitted.distillation import (
+    QubitCap,
     distilling_protocols,
     survey_distillation,
 )
@@ -51,6 +52,16 @@ from planner.models.entanglement_scheduling.protocols.routes import routes_of
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.protocols.tree import Scheme
 
+# Tuning values. They determine the candidate protocols, against which stored bounds are verified.
+USUAL_CAPS = (QubitCap(communication=2), QubitCap(communication=4))
+FURTHER_CAPS = (
+    *(QubitCap(communication=count) for count in (3, 5, 6)),
+    *(QubitCap(storage=count) for count in range(4)),
+)
+"""Each cap takes a search, so these apply only to a shortest route that is tight for its demand."""
+TIGHT_SHARE = 0.5
+"""A route is tight for a demand that needs more than this share of its highest rate."""
+
 
 class Route(NamedTuple):
     """A route of a demand, with the fidelity to reach and the distillation schemes to try."""
@@ -61,8 +72,16 @@ class Route(NamedTuple):
     """The route cut out of the network, with its nodes and links numbered from 0 along it."""
     target: Target
     distillation: tuple[Scheme, ...]
-    serial: bool = False
-    """Whether to also search for distillations that need only one communication qubit per node."""
+    caps: tuple[QubitCap, ...]
+
+    def survey(self) -> Survey:
+        """Sample the protocols that reach the target."""
+        surveys = [survey_swaps(self.chain, self.target)]
+        if self.distillation:
+            surveys.append(
+                survey_distillation(self.chain, self.target, self.distillation, self.caps)
+            )
+        return Survey(*np.hstack(surveys))
 
 
 class Option(NamedTuple):
@@ -91,12 +110,28 @@ def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[
     must_survive_decoherence = rules.fidelity == "decohered"
     target = Target(fidelity, must_survive_decoherence)
 
-    for links, schemes in _paths_and_schemes(network, source, sink, rules):
+    caps: tuple[QubitCap, ...] = ()
+    if rules.serial_distillation:
+        caps += (QubitCap(communication=1),)
+    if rules.fewer_qubits:
+        caps += USUAL_CAPS
+
+    for rank, (links, schemes) in enumerate(_paths_and_schemes(network, source, sink, rules)):
         for allocated in _allocations(network):
             raise_if_stopped()
             nodes = nodes_on(allocated, links, source)
             chain = chain_of(allocated, links, source)
-            yield Route(links, nodes, chain, target, schemes, bool(rules.serial_distillation))
+            route = Route(links, nodes, chain, target, schemes, caps)
+            if rules.fewer_qubits and schemes and rank == 0 and _is_tight(route, demand):
+                route = route._replace(caps=caps + FURTHER_CAPS)
+            yield route
+
+
+def _is_tight(route: Route, demand: DemandSpec) -> bool:
+    """Return whether a demand needs more than `TIGHT_SHARE` of the route's highest rate."""
+    sample = route.survey()
+    highest_rate = (sample.lanes * sample.success / sample.length).max(initial=0)
+    return bool(demand.requested_rate > TIGHT_SHARE * highest_rate)
 
 
 def _paths_and_schemes(
@@ -133,16 +168,11 @@ def _allocations(network: Network) -> list[Network]:
 
 
 def survey(network: Network, demand: DemandSpec, rules: Protocols) -> Survey:
-    """Sample the protocols that reach a demand's fidelity, whatever its rate."""
+    """Sample the protocols that reach a demand's fidelity, even those that miss its rate."""
     # A `Survey` is a tuple of four arrays with one entry per protocol, so `hstack` joins several
     # field by field. The first is empty, and is the result if there is no route.
     surveys = [Survey(*np.zeros((4, 0)))]
-    for route in _routes(network, demand, rules):
-        surveys.append(survey_swaps(route.chain, route.target))
-        if route.distillation:
-            surveys.append(
-                survey_distillation(route.chain, route.target, route.distillation, route.serial)
-            )
+    surveys += [route.survey() for route in _routes(network, demand, rules)]
     return Survey(*np.hstack(surveys))
 
 
@@ -162,7 +192,7 @@ def _distilling_options(
     """Yield for each period the `limit` distilling options of least load on their busiest pool."""
     capacity = network_of(route.chain).pool_qubits
     nodes = np.array(route.nodes)
-    candidates = distilling_protocols(route.chain, route.target, route.distillation, route.serial)
+    candidates = distilling_protocols(route.chain, route.target, route.distillation, route.caps)
 
     by_load = []
     for candidate in candidates:

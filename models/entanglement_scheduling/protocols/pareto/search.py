@@ -16,6 +16,7 @@ All fidelities here are ideal: they ignore decoherence and gate noise.
 
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from functools import lru_cache
 
 import numpy as np
@@ -103,7 +104,8 @@ def cheapest_protocols(
     chain: Chain, min_fidelity: float, distillation: tuple[Scheme, ...]
 ) -> Iterator[Protocol]:
     """Yield protocols that reach a fidelity, by rising total slots; each is scheduled on demand."""
-    labels = chain_labels(chain, distillation)
+    # Labels do not depend on storage, so chains that differ only in it can share them.
+    labels = chain_labels(replace(chain, storage_qubits=(0,) * (chain.hops + 1)), distillation)
     indices: set[int] = set()
     for margin in FIDELITY_MARGINS:
         indices.update(_promising(labels, min_fidelity + margin))
