@@ -278,9 +278,7 @@ def test_goodput_is_an_alias_of_throughput_and_rates_can_still_count_attempts():
     instance = pl.load(routers() | {"objective": "goodput"})
     assert instance.objective == "throughput"
     assert "`objective: goodput` is `throughput`" in instance.origin.notes[0]
-    old = {"hardware.herald_wait": False, "limits.rates": "scheduled"}
-    result = pl.solve(repeater(0.999), overrides=old)
-    assert result.metrics["fidelity_decohered"] == pytest.approx([0.8653] * 2, abs=5e-5)
+    result = pl.solve(repeater(0.999), overrides={"limits.rates": "scheduled"})
     assert (
         "Rates count attempts: 15 per second deliver 15 pairs." in answer_of(result).comparison.note
     )

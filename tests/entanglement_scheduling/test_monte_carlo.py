@@ -6,9 +6,9 @@ import random
 
 import numpy as np
 import pytest
+from quantum_simulator.timetables import replay
 from repeats import ALL, repeated
 from scipy.stats import binom
-from timetable_replay import replay
 
 import planner as pl
 
@@ -203,7 +203,7 @@ def check_jitter(data, demand, outcome, timetable):
 def check(data, result, timetable, seed):
     """Replay a timetable, check every admitted demand, and return their z-scores by name."""
     check_hardware(data, timetable)
-    outcomes, metrics = replay(timetable, seed=seed), result.metrics
+    outcomes, metrics = replay(timetable, pl.load(result.instance), seed=seed), result.metrics
     assert list(outcomes) == metrics["demands"]
     keys = ("lanes", "scheduled_rate", "delivered_rate", "success", "fidelity_decohered")
     admitted = [demand for demand in data["workload"]["demands"] if demand["name"] in outcomes]

@@ -8,6 +8,7 @@ from repeats import repeated
 
 import planner as pl
 from planner.models.entanglement_scheduling.costs.menus import serves_alone
+from planner.models.entanglement_scheduling.protocols.fitted.options import survey
 
 BOTH = ["bbpssw", "dejmps"]
 NO_STORAGE = ["topology.storage_qubits=0", "topology.nodes[*].storage_qubits=0"]
@@ -45,7 +46,32 @@ def test_a_second_communication_qubit_keeps_the_protocol_that_needs_one():
     assert result.value == 0.92
     assert pl.verify(result).ok
     # Results without the correction keep the candidates for which their bounds hold.
-    assert not is_servable(data, second, "protocols.serial_distillation=false")
+    assert not is_servable(
+        data, second, "protocols.serial_distillation=false", "protocols.fewer_qubits=false"
+    )
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("field", ["communication_qubits", "storage_qubits"])
+def test_more_qubits_never_lower_the_highest_rate(field):
+    data = line([3] * 3, 100, 0.93, ["bbpssw"], 0.01) | {"limits": {"periods": [1000]}}
+    data["topology"] = {
+        "links": [["n0", "n1"], ["n1", "n2"]],
+        "length": "2 km",
+        "communication_qubits": 2,
+    }
+    data["hardware"] |= {
+        "single_click": {"detection": 0.1, "bright": [0.02, 0.05]},
+        "slot": "10 us",
+    }
+
+    rates = []
+    for count in range(1, 5):
+        view = pl.load(data, overrides={f"topology.{field}": count}).view
+        sample = survey(view.network, view.demands[0], view.instance.protocols)
+        rates.append((sample.lanes * sample.success / sample.length).max(initial=0))
+    assert rates == sorted(rates)
+    assert rates[-1] > 0
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import random
 
 import numpy as np
 import pytest
-from timetable_replay import replay
+from quantum_simulator.timetables import replay
 
 import planner as pl
 
@@ -58,7 +58,7 @@ def test_the_timetable_delivers_what_the_result_says(seed, tmp_path):
     pl.export(result, "node-timetable", tmp_path / "timetable.json")
     timetable = json.loads((tmp_path / "timetable.json").read_text())
     assert all(each["end"] <= timetable["hyperperiod_slots"] for each in timetable["operations"])
-    outcomes, metrics = replay(timetable, seed=seed), result.metrics
+    outcomes, metrics = replay(timetable, pl.load(result.instance), seed=seed), result.metrics
     assert list(outcomes) == metrics["demands"]
     demands = {each["name"]: each for each in data["workload"]["demands"]}
     for (name, outcome), success in zip(outcomes.items(), metrics["success"], strict=True):
@@ -76,8 +76,8 @@ def test_the_timetable_delivers_what_the_result_says(seed, tmp_path):
 def test_better_hardware_never_lowers_the_optimum(seed):
     """More qubits, longer coherence, or a faster link."""
     data = draw(seed, limits=(60,))
-    # With the herald wait, a faster link makes its pair wait longer for the end of the slot.
-    data["hardware"]["herald_wait"] = False
+    # A faster link makes its pair wait longer for the end of the slot, so that must cost little.
+    data["hardware"] |= dict.fromkeys(("storage_time", "communication_time"), "50 s")
     before = pl.solve(data, "windows").value
     for section, field, value in (
         ("topology", "communication_qubits", 3),

@@ -6,8 +6,8 @@ import json
 from collections import defaultdict
 
 import pytest
+from quantum_simulator.timetables import replay
 from repeats import ALL, repeated
-from timetable_replay import replay
 
 import planner as pl
 from planner.pictures.entanglement_scheduling import pictures
@@ -89,7 +89,7 @@ def timetable(two_lanes, tmp_path):
 def test_replay_gives_the_planned_rate_and_fidelity(data, lanes, rate, fidelity, schemes, tmp_path):
     result = pl.solve(data, "windows")
     timetable = exported(result, "node-timetable", tmp_path / "t.json")
-    outcome = replay(timetable)["d0"]
+    outcome = replay(timetable, pl.load(result.instance))["d0"]
     assert timetable["demands"]["d0"]["lanes"] == lanes
     assert {row["scheme"] for row in timetable["operations"]} - {None} == schemes
     assert outcome.fidelities.mean() == pytest.approx(fidelity, abs=1e-3)
@@ -155,11 +155,11 @@ def run_a_lane_twice(timetable):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("spoil", [keep_the_other_qubit, swap_in_the_other_lane, run_a_lane_twice])
-def test_replaying_a_timetable_with_wrong_qubits_fails(timetable, spoil):
-    assert replay(timetable, runs=10)
+def test_replaying_a_timetable_with_wrong_qubits_fails(two_lanes, timetable, spoil):
+    assert replay(timetable, pl.load(two_lanes.instance), runs=10)
     spoil(timetable)
     with pytest.raises(AssertionError):
-        replay(timetable, runs=10)
+        replay(timetable, pl.load(two_lanes.instance), runs=10)
 
 
 def test_delivery_follows_a_row_around_the_cycle(two_lanes, tmp_path):
@@ -171,7 +171,7 @@ def test_delivery_follows_a_row_around_the_cycle(two_lanes, tmp_path):
     times = {(r["operation"], r["start"], r["end"], r["delivery"]) for r in timetable["operations"]}
     before = {("link", 5, 10, 12), ("link", 6, 11, 12)}
     assert times == before | {("distil", 2, 3, 4), ("swap", 3, 4, 4)}
-    assert replay(timetable, runs=10)["d0"].deliveries == [4, 4]
+    assert replay(timetable, pl.load(two_lanes.instance), runs=10)["d0"].deliveries == [4, 4]
 
 
 def test_a_preempted_plan_holds_the_qubits_of_each_lane(two_lanes, tmp_path):

@@ -1,13 +1,12 @@
 """The closed forms of a reservation, against values worked by hand and an event simulation."""
 
-import heapq
 import math
 import random
-from collections import defaultdict
 from itertools import pairwise
-from statistics import fmean
 
 import pytest
+from quantum_simulator.links import Source
+from quantum_simulator.reservations import Chain
 from repeats import ALL, repeated
 
 from planner.models.entanglement_scheduling.costs.reservation_physics import Delivery, Hop, predict
@@ -43,12 +42,13 @@ def test_the_predicted_rate_of_two_links_with_one_memory_matches_the_closed_form
 @pytest.mark.parametrize("cutoff", [0.005, 0.02, 0.1])
 def test_pairs_that_expire_cost_rate_and_no_fidelity(cutoff):
     """A round lasts until one link has a pair, and then until the other has or that one expires."""
-    hardware = Hardware.model_construct(swap=0, communication_time=cutoff, expiry=True)
+    hardware = Hardware.model_construct(
+        swap=0, communication_time=cutoff, expiry=True, cutoff_queues=True
+    )
     in_time = -math.expm1(-100 * cutoff)
     exact = in_time / (0.005 + in_time / 100)
     delivery = predict([Hop(100, 0.85, 0)] * 2, 1, hardware)
-    assert 0.55 * exact < delivery.rate <= exact
-    assert delivery.rate == pytest.approx(in_time / 0.015)
+    assert delivery.rate == pytest.approx(exact, rel=0.002)
     assert delivery.fidelity == pytest.approx(0.25 + 0.75 * 0.8**2)
 
 
@@ -61,7 +61,7 @@ def test_two_links_with_a_cutoff_match_the_closed_form(swap):
     assert predict([Hop(100, 1, 0)] * 2, 1, hardware).rate == pytest.approx(exact, abs=0.05)
 
 
-def test_waits_before_an_earlier_swap_count_towards_expiry():
+def test_in_former_results_waits_before_an_earlier_swap_count_towards_expiry():
     """The slowest link of three is the first, so nearly all waiting precedes the first swap."""
     hardware = Hardware.model_construct(swap=0, communication_time=0.01, expiry=True)
     lasting = hardware.model_copy(update={"expiry": False})
@@ -71,7 +71,7 @@ def test_waits_before_an_earlier_swap_count_towards_expiry():
     assert share == pytest.approx(-math.expm1(-0.5), rel=1e-3)
 
 
-def test_swaps_on_both_sides_count_towards_expiry():
+def test_in_former_results_swaps_on_both_sides_count_towards_expiry():
     """Links are instant, and each of the three swaps takes 1 ms."""
     hardware = Hardware.model_construct(swap=0.001, communication_time=0.003, expiry=True)
     lasting = hardware.model_copy(update={"expiry": False})
@@ -81,7 +81,9 @@ def test_swaps_on_both_sides_count_towards_expiry():
 
 
 def test_no_pair_arrives_if_it_expires_before_the_messages_of_its_swap():
-    hardware = Hardware.model_construct(swap=0, communication_time=0.002, expiry=True)
+    hardware = Hardware.model_construct(
+        swap=0, communication_time=0.002, expiry=True, cutoff_queues=True
+    )
     assert predict([Hop(100, 1, 0.001)] * 2, 1, hardware).rate < 0.001
 
 
@@ -92,37 +94,8 @@ def test_two_memories_follow_the_birth_death_chain():
 
 
 def simulate(hops, memories, hardware, pairs):
-    """Swap the oldest pairs as soon as possible, on Poisson links without length."""
-    rng, last, lifetime = random.Random(0), len(hops), hardware.communication_time
-    # Free memories at the left and right end of each hop.
-    left, right = [memories] * last, [memories] * last
-    events, waiting, delivered, now = [], defaultdict(list), [], 0.0
-    while len(delivered) < pairs:
-        for k, hop in enumerate(hops):
-            while left[k] and right[k]:
-                left[k], right[k] = left[k] - 1, right[k] - 1
-                herald = now + rng.expovariate(hop.rate)
-                heapq.heappush(events, (herald, k, k + 1, 0, (4 * hop.fidelity - 1) / 3))
-        now, a, b, middle, werner = heapq.heappop(events)
-        if middle:
-            left[middle], right[middle - 1] = left[middle] + 1, right[middle - 1] + 1
-        has_failed = middle and rng.random() > hardware.swap_success
-        if has_failed or (a, b) == (0, last):
-            left[a], right[b - 1] = left[a] + 1, right[b - 1] + 1
-            delivered += [] if has_failed else [(now, werner)]
-            continue
-        waiting[a, b].append((now, werner))
-        for node in {a, b} - {0, last}:
-            reach = node & -node
-            ends = node - reach, min(node + reach, last)
-            sides = waiting[ends[0], node], waiting[node, ends[1]]
-            if all(sides):
-                times, werners = zip(*(side.pop(0) for side in sides), strict=True)
-                decay = math.exp(-2 * (now - min(times) + hardware.swap) / lifetime)
-                werner = math.prod(werners) * decay * (1 - hardware.swap_error)
-                heapq.heappush(events, (now + hardware.swap, *ends, node, werner))
-    times, werners = zip(*delivered[pairs // 10 :], strict=True)
-    return Delivery(len(times) / (now - times[0]), 0.25 + 0.75 * fmean(werners))
+    """Swap the oldest pairs first, which gives the lowest fidelity."""
+    return Chain([Source(*hop) for hop in hops], memories, hardware, oldest_first=True).run(pairs)
 
 
 def draw(seed):
@@ -143,6 +116,17 @@ def test_simulated_random_chains_deliver_the_predicted_rate_and_fidelity(seed):
     predicted, simulated = predict(*draw(seed)), simulate(*draw(seed), pairs=2500)
     assert predicted.promised().rate < simulated.rate < 1.1 * predicted.rate
     assert predicted.promised().fidelity < simulated.fidelity < predicted.fidelity + 0.06
+
+
+@repeated("seed", range(14), quick=0, in_ci=3)
+def test_simulated_chains_with_a_cutoff_deliver_the_promise(seed):
+    hops, memories, lasting = draw(seed)
+    cutoff = len(hops) * (0.01 + lasting.swap)
+    hardware = lasting.model_copy(update={"cutoff": cutoff, "cutoff_queues": True})
+    predicted = predict(hops, memories, hardware)
+    simulated = Chain([Source(*hop) for hop in hops], memories, hardware).run(pairs=2500)
+    assert predicted.promised().rate < simulated.rate < predicted.rate / 0.85
+    assert predicted.promised().fidelity < simulated.fidelity
 
 
 @pytest.mark.exhaustive

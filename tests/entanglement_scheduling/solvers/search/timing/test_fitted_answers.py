@@ -195,7 +195,14 @@ def test_the_answer_names_the_demands_with_the_least_surplus_in_rate_and_fidelit
     data = star((("a", "hub"), 10, 0.94), (("b", "hub"), 12.5, 0.9)) | {
         "limits": {"periods": [20, 20]}
     }
-    result = pl.solve(data, overrides=["hardware.slot=1 ms", "hardware.herald_wait=false"])
+    result = pl.solve(
+        data,
+        overrides=[
+            "hardware.slot=1 ms",
+            "hardware.communication_time=1e6 s",
+            "hardware.storage_time=1e6 s",
+        ],
+    )
     assert row(result, "margin") == (
         "The smallest surplus in rate is 3.67 %, for b-hub (12.5 Hz). "
         "The smallest in fidelity is 0.0100, for a-hub (10 Hz)."

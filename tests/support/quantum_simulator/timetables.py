@@ -1,4 +1,4 @@
-"""Monte Carlo execution of a `node-timetable` JSON export; it imports nothing from the planner.
+"""Monte Carlo execution of a `node-timetable` JSON export, or of a preempted plan.
 
 Herald times, swap failures and distillation outcomes are sampled. Each pair is a density matrix,
 stored as its expectation values Tr(rho s_i x s_j) of Pauli operators, and swaps and distillations
@@ -12,7 +12,10 @@ from collections import defaultdict
 from dataclasses import dataclass
 from functools import reduce
 
+import networkx as nx
 import numpy as np
+
+from quantum_simulator.links import Source, sources_of
 
 PAULIS = np.array([[[1, 0], [0, 1]], [[0, 1], [1, 0]], [[0, -1j], [1j, 0]], [[1, 0], [0, -1]]])
 ONE, X = PAULIS[:2]
@@ -82,8 +85,7 @@ class Step:
     end: int
     halves: tuple
     """Two; of a distillation the kept pair, then the measured one."""
-    setting: tuple = ()
-    """Fidelity, rate and bright-state population of a link."""
+    source: Source | None = None
 
 
 @dataclass(frozen=True)
@@ -93,6 +95,8 @@ class Program:
     steps: tuple
     stored: tuple
     """Whether each half is in a storage qubit."""
+    nodes: tuple
+    """The node of each half."""
     delivered: tuple
     length: int
 
@@ -118,12 +122,22 @@ def joint_operations(rows):
             yield row, mate
 
 
-def read_attempt(rows, ends):
+def source_of(row, instance):
+    """Return the setting of the instance that a generation names."""
+    return next(
+        source
+        for source in sources_of(instance, row["link"])
+        if math.isclose(source.fidelity, row["fidelity"])
+        and math.isclose(source.rate, row["rate_hz"])
+    )
+
+
+def read_attempt(rows, ends, instance):
     """Return the program of an attempt, and the intervals (qubit, from, until) that it holds.
 
     Asserts that every operation finds a half, ready for use, in each of its qubits.
     """
-    steps, stored, held = [], [], []
+    steps, stored, nodes, held = [], [], [], []
     holds, since, ready = {}, {}, {}
     for sides in joint_operations(rows):
         row = sides[0]
@@ -136,10 +150,11 @@ def read_attempt(rows, ends):
                 assert qubit not in holds, f"{qubit} is overwritten"
                 holds[qubit], since[qubit] = len(stored), start
                 stored.append(is_storage(qubit))
+                nodes.append(side["node"])
                 if emitter != qubit:
                     held.append((emitter, start, end))
-            setting = (row["fidelity"], row["rate_hz"], row["bright"])
-            steps.append(Step("link", start, end, tuple(holds[each] for each in kept), setting))
+            source = source_of(row, instance)
+            steps.append(Step("link", start, end, tuple(holds[each] for each in kept), source))
         else:
             measured = [side["measured"] for side in sides] if kept else row["qubits"]
             used = kept + measured
@@ -159,15 +174,51 @@ def read_attempt(rows, ends):
     assert sorted(node for node, _ in delivered) == sorted(ends)
     assert {qubit for _, qubit in delivered} == set(holds)
     held += [(qubit, since[qubit], length) for qubit in holds]
-    return Program(tuple(steps), tuple(stored), tuple(sorted(holds.values())), length), held
+    final_pair = tuple(sorted(holds.values()))
+    return Program(tuple(steps), tuple(stored), tuple(nodes), final_pair, length), held
+
+
+def paused_program(instance, plan, row, repetition):
+    """Return the program of one repetition of a preempted plan."""
+    own = (plan.row == row) & (plan.repetition == repetition)
+    pieces = list(zip(plan.begin[own], plan.end[own], plan.start[own], strict=True))
+    steps, stored, nodes, pairs = [], [], [], []
+    for operation in plan.protocols[plan.protocol[row]].operations:
+        (start,) = (
+            piece_start - plan.start[own].min() + operation.start - begin
+            for begin, end, piece_start in pieces
+            if begin <= operation.start <= end - operation.duration
+        )
+        times = start, start + operation.duration
+        if operation.kind == "link":
+            link = instance.topology.graph().links[operation.link]
+            source = sources_of(instance, operation.link)[operation.setting]
+            pairs.append({link.a: len(nodes), link.b: len(nodes) + 1})
+            steps.append(Step("link", *times, tuple(pairs[-1].values()), source))
+            nodes += link.a, link.b
+            stored += operation.stored
+            continue
+
+        first, second = (pairs[index] for index in operation.inputs)
+        if operation.kind == "swap":
+            (node,) = first.keys() & second.keys()
+            steps.append(Step("swap", *times, (first.pop(node), second.pop(node))))
+            pairs.append(first | second)
+        else:
+            steps.append(Step(operation.scheme, *times, (*first.values(), *map(second.get, first))))
+            pairs.append(first)
+
+    steps.sort(key=lambda step: step.start)
+    length = max(step.end for step in steps)
+    return Program(tuple(steps), tuple(stored), tuple(nodes), tuple(pairs[-1].values()), length)
 
 
 class Simulation:
     """Many independent runs of one program."""
 
-    def __init__(self, program, timetable, runs, rng):
+    def __init__(self, program, hardware, runs, rng):
         self.program, self.runs, self.rng = program, runs, rng
-        self.slot, self.hardware = timetable["slot_s"], timetable["hardware"]
+        self.slot, self.hardware = hardware.slot, hardware
         self.alive = np.ones(runs, dtype=bool)
         self.mate, self.clock = {}, {}
         self.state = {}
@@ -175,6 +226,7 @@ class Simulation:
 
     def run(self):
         """Return the fidelity of each delivered pair."""
+        self.assert_outcomes_arrive()
         pending = list(self.program.steps)
         while pending:
             step = pending.pop(self.next_ready(pending))
@@ -183,6 +235,24 @@ class Simulation:
         assert self.mate[first] == second, "the end nodes do not share a pair"
         self.wait((first, second), self.program.length)
         return fidelity_of(self.state[first][self.alive])
+
+    def assert_outcomes_arrive(self):
+        """Assert that gates have their time, and that both ends know all outcomes on delivery."""
+        program, route = self.program, nx.Graph()
+        for step in program.steps:
+            if step.source:
+                route.add_edge(
+                    *(program.nodes[half] for half in step.halves), weight=step.source.delay
+                )
+
+        delays = dict(nx.all_pairs_dijkstra_path_length(route))
+        for step in program.steps:
+            if step.source:
+                continue
+            gate_time = self.hardware.swap if step.kind == "swap" else self.hardware.distillation
+            assert gate_time <= (step.end - step.start) * self.slot + 1e-12
+            farthest = max(max(delays[program.nodes[half]].values()) for half in step.halves)
+            assert farthest <= (program.length - step.start) * self.slot + 1e-12
 
     def next_ready(self, pending):
         """Return the first step whose pairs exist.
@@ -207,9 +277,9 @@ class Simulation:
 
     def wait(self, halves, slot):
         for half in halves:
-            memory = "storage_time_s" if self.program.stored[half] else "communication_time_s"
+            memory = "storage_time" if self.program.stored[half] else "communication_time"
             waited = slot * self.slot - self.clock[half]
-            self.depolarise(half, np.exp(-waited / self.hardware[memory]))
+            self.depolarise(half, np.exp(-waited / getattr(self.hardware, memory)))
             self.clock[half] = slot * self.slot
 
     def apply(self, kind, first, second):
@@ -221,26 +291,28 @@ class Simulation:
         return states / passes
 
     def generate(self, step):
-        fidelity, rate, bright = step.setting
-        heralded = step.start * self.slot + self.rng.exponential(1 / rate, self.runs)
+        fidelity, bright = step.source.fidelity, step.source.bright
+        heralded = step.start * self.slot + step.source.time_to_herald(self.rng, self.runs)
         self.alive &= heralded < step.end * self.slot
         self.clock |= dict.fromkeys(step.halves, np.minimum(heralded, step.end * self.slot))
         uses = [each.kind for each in self.program.steps if step.halves[0] in each.halves]
         state = single_click(fidelity, bright) if uses[1:2] == ["epl"] else werner(fidelity)
         self.join(*step.halves, np.tile(state, (self.runs, 1, 1)))
+        for half in step.halves:  # A half can move to storage only after its herald.
+            self.depolarise(half, math.exp(-step.source.delay / self.hardware.communication_time))
 
     def swap(self, step):
         self.wait(step.halves, step.start)
         left, right = (self.mate[half] for half in step.halves)
         assert left not in step.halves, "a swap measures both halves of one pair"
         self.join(left, right, self.apply("swap", self.state[left], self.state[step.halves[1]]))
-        self.depolarise(left, 1 - self.hardware["swap_error"])
-        self.alive &= self.rng.random(self.runs) < self.hardware["swap_success"]
+        self.depolarise(left, 1 - self.hardware.swap_error)
+        self.alive &= self.rng.random(self.runs) < self.hardware.swap_success
 
     def distil(self, step):
         self.wait(step.halves, step.start)
         for half in step.halves:
-            self.depolarise(half, math.sqrt(1 - self.hardware["distillation_error"]))
+            self.depolarise(half, math.sqrt(1 - self.hardware.distillation_error))
         pairs = [self.state[half] for half in step.halves[::2]]
         if step.kind == "bbpssw":
             twirled = (werner(fidelity_of(pair)) for pair in pairs)
@@ -275,9 +347,10 @@ def assert_exclusive(intervals, cycle):
         assert start + length <= following, f"a qubit is used twice in slot {following % cycle}"
 
 
-def replay(timetable, runs=20_000, seed=0):
+def replay(timetable, instance, runs=20_000, seed=0):
     """Return the `Outcome` of each demand; asserts that the timetable can be executed."""
     rng, cycle = np.random.default_rng(seed), timetable["hyperperiod_slots"]
+    assert timetable["slot_s"] == instance.hardware.slot
     attempts = defaultdict(lambda: defaultdict(list))
     for row in timetable["operations"]:
         attempts[row["demand"]][row["repetition"]].append(row)
@@ -286,7 +359,7 @@ def replay(timetable, runs=20_000, seed=0):
     for name, demand in timetable["demands"].items():
         programs, deliveries = [], []
         for rows in attempts[name].values():
-            program, held = read_attempt(rows, (demand["from"], demand["to"]))
+            program, held = read_attempt(rows, (demand["from"], demand["to"]), instance)
             (begin,) = {(row["start"] - row["offset"]) % cycle for row in rows}
             for qubit, start, end in held:
                 busy[qubit].append(((begin + start) % cycle, end - start))
@@ -294,7 +367,7 @@ def replay(timetable, runs=20_000, seed=0):
             deliveries.append((begin + program.length) % cycle)
         # The attempts of a demand differ only in their qubits, so one stands for all.
         (program,) = set(programs)
-        fidelities = Simulation(program, timetable, runs, rng).run()
+        fidelities = Simulation(program, instance.hardware, runs, rng).run()
         rate = len(programs) / (cycle * timetable["slot_s"])
         outcomes[name] = Outcome(sorted(deliveries), rate, runs, fidelities)
     for intervals in busy.values():
