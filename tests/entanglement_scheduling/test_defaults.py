@@ -166,8 +166,10 @@ def test_fidelity_and_rate_of_a_link_are_one_capability():
 def test_link_lengths_that_have_no_effect_get_a_warning(hardware, pairs, unused):
     topology = {"length": "9 km", "links": [[a, b, {"length": "1 km"}] for a, b in pairs]}
     hardware = hardware | {"link_success": 0.85}
-    [warning] = input_warnings(pl.load(chain(hardware, topology=topology)))
-    assert re.findall("`(topology.*?)`", warning.message) == unused
+    for model, fields in (("ideal", unused), ("decohered", ["topology.length"])):
+        data = chain(hardware, topology=topology, protocols={"fidelity": model})
+        [warning] = input_warnings(pl.load(data))
+        assert re.findall("`(topology.*?)`", warning.message) == fields
 
 
 @pytest.mark.exhaustive

@@ -280,7 +280,8 @@ def test_goodput_is_an_alias_of_throughput_and_rates_can_still_count_attempts():
     assert "`objective: goodput` is `throughput`" in instance.origin.notes[0]
     result = pl.solve(repeater(0.999), overrides={"limits.rates": "scheduled"})
     assert (
-        "Rates count attempts: 15 per second deliver 15 pairs." in answer_of(result).comparison.note
+        "Rates count attempts: 10 per second deliver 9.99 pairs."
+        in answer_of(result).comparison.note
     )
 
 

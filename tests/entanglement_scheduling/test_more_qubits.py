@@ -51,8 +51,7 @@ def test_a_second_communication_qubit_keeps_the_protocol_that_needs_one():
     )
 
 
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("field", ["communication_qubits", "storage_qubits"])
+@repeated("field", ["storage_qubits", "communication_qubits"], quick=0, in_ci=1)
 def test_more_qubits_never_lower_the_highest_rate(field):
     data = line([3] * 3, 100, 0.93, ["bbpssw"], 0.01) | {"limits": {"periods": [1000]}}
     data["topology"] = {

@@ -77,11 +77,11 @@ TIMETABLES = BOTH | {
     **{
         scheme: chain(
             1,
-            0.88,
+            0.9,
             {"length": "10 km"},
             2,
             [scheme],
-            single_click=SLOW_CLICK,
+            single_click=SLOW_CLICK | {"intercept": 0.999, "slope": 1, "emission": "0.3 ms"},
             communication_time="20 ms",
             distillation="2 ms",
             distillation_error=0.005,

@@ -20,11 +20,14 @@ def unused(instance: Fields) -> Iterator[tuple[str, str]]:
             yield path, "rigid tasks state their own use of qubits"
         return
 
+    # Except in the published model, a link with a given rate needs its length for its delay.
+    has_delays = hardware.link_timing or instance._allows_reservations or instance._is_fitted
+    if has_delays and all(link.length is not None for link in graph.links):
+        yield "topology.length", "every link has its own length"
+
     if all(link.capabilities or hardware.capabilities for link in graph.links):
         paths = ["hardware.links", "hardware.single_click"]
-
-        # Except in the published model, the lengths still give the delays of signals.
-        if not (hardware.link_timing or instance._allows_reservations or instance._is_fitted):
+        if not has_delays:
             paths.insert(0, "topology.length")
             if len(graph.links) < len(graph.nodes):  # With a cycle, the lengths select the routes.
                 paths.append("topology.links[*].length")
@@ -33,7 +36,8 @@ def unused(instance: Fields) -> Iterator[tuple[str, str]]:
     else:
         other_model = "single_click" if hardware.links == "nv" else "nv_profile"
         yield f"hardware.{other_model}", f"`hardware.links` is `{hardware.links}`"
-        if all(link.length is not None or link.capabilities for link in graph.links):
+        has_own = all(link.length is not None or link.capabilities for link in graph.links)
+        if has_own and not has_delays:
             yield "topology.length", "every link has its own length or rate"
 
     if all(link.capabilities for link in graph.links):

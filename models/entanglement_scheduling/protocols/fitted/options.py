@@ -72,7 +72,7 @@ class Route(NamedTuple):
     """The route cut out of the network, with its nodes and links numbered from 0 along it."""
     target: Target
     distillation: tuple[Scheme, ...]
-    caps: tuple[QubitCap, ...]
+    caps: tuple[QubitCap, ...] = ()
 
     def survey(self) -> Survey:
         """Sample the protocols that reach the target."""

@@ -94,7 +94,9 @@ def test_a_baseline_that_misses_the_fidelities_is_not_quoted():
 @pytest.mark.exhaustive
 def test_a_plan_of_0_2_0_evaluates_without_its_result():
     stored = ROOT / "tests/released/0.2.0/entanglement_scheduling/template.json"
-    instance, plan = pl.load(stored.with_suffix(".yaml")), json.loads(stored.read_text())["plan"]
+    # A bare plan lacks its periods, which are chosen again by the physics that it was made for.
+    instance = pl.load(stored.with_suffix(".yaml"), overrides=["hardware.link_timing=false"])
+    plan = json.loads(stored.read_text())["plan"]
     result = pl.evaluate(instance, plan)
     assert (result.value, result.violations) == (33, ())
     table = pl.evaluate(instance, result.to_frame(), around=plan)
