@@ -25,6 +25,7 @@ from benchmarks.support.formatting import number, percent
 from benchmarks.support.pages import record, recorded
 from benchmarks.support.replay_cases import Replay
 from benchmarks.support.timing import Case, Figure, Timing
+from tests.peers.ns3_replay import BusiestLink
 
 NUMBER = re.compile(r"\d+(?:[.,]\d+)*")
 
@@ -373,6 +374,12 @@ def test_packets_deny_a_gain_if_less_than_half_of_it_remains_in_the_mean():
     assert "In 1 of 2 questions" in total
     assert "Plans take 1.10 to 1.25 times" in total
     assert denied.endswith("all-to-all: it is 16.0 % instead of 40.0 %.")
+
+
+def test_the_prediction_for_drawn_paths_loads_each_direction_by_itself():
+    rates = {("a", "b"): 2, ("c", "b"): 1}
+    connections = [(3, "abc"), (5, "ab"), (2, "cba")]
+    assert BusiestLink().end_times(rates, connections) == [4, 4, 2]
 
 
 def test_a_tools_regret_is_the_measured_time_of_its_choice_over_the_fastest():

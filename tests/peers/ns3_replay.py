@@ -6,7 +6,9 @@ Each distinct step is simulated once, from a cold start. Times are transfer time
 
 import random
 import subprocess
-from collections import defaultdict
+from abc import ABC, abstractmethod
+from collections import Counter, defaultdict
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
@@ -45,23 +47,20 @@ def slow_link(rate):
     return {"link_overrides": [link]}
 
 
-class Simulator:
-    """The driver, compiled into a folder."""
+def compile_driver(folder):
+    """Compile the driver into a folder, and return the program's path."""
+    program = Path(folder) / "ns3_replay"
+    libraries = [f"-lns3-{module}" for module in MODULES]
+    subprocess.run(["c++", "-std=c++17", SOURCE, "-o", program, *libraries], check=True)
+    return program
 
-    def __init__(self, folder):
-        self.program = Path(folder) / "ns3_replay"
-        libraries = [f"-lns3-{module}" for module in MODULES]
-        subprocess.run(["c++", "-std=c++17", SOURCE, "-o", self.program, *libraries], check=True)
 
+class Replay(ABC):
+    """Routes the connections of a plan or of ECMP. A seed draws the same hash in every subclass."""
+
+    @abstractmethod
     def end_times(self, rates, connections):
         """Return when each connection ends, given the bytes per second of each link by its ends."""
-        lines = [f"link {first} {second} {8 * rate}" for (first, second), rate in rates.items()]
-        lines += [f"send {max(1, round(size))} {' '.join(path)}" for size, path in connections]
-        output = subprocess.check_output([self.program], input="\n".join(lines), text=True)
-
-        times = [float(word) for word in output.split()]
-        assert min(times, default=0) >= 0, "a connection did not end"
-        return times
 
     def plan_time(self, instance, plan, seed=0):
         """Replay a plan, with one connection per subflow unless it leaves flows to ECMP."""
@@ -110,6 +109,39 @@ class Simulator:
                 rates[path[-1], path[-2]] = instance.topology.nic_rate
             total += step.repeat * max([step.scale_up_time, *self.end_times(rates, connections)])
         return total
+
+
+class Simulator(Replay):
+    """Sends packets. A NIC has one FIFO queue that marks, or serves its connections in turn."""
+
+    def __init__(self, program, *, round_robin=False):
+        self.program = program
+        self.round_robin = round_robin
+
+    def end_times(self, rates, connections):
+        lines = []
+        if self.round_robin:
+            senders = {path[0] for _, path in connections}
+            lines += [f"round-robin {sender}" for sender in sorted(senders)]
+        lines += [f"link {first} {second} {8 * rate}" for (first, second), rate in rates.items()]
+        lines += [f"send {max(1, round(size))} {' '.join(path)}" for size, path in connections]
+        output = subprocess.check_output([self.program], input="\n".join(lines), text=True)
+
+        times = [float(word) for word in output.split()]
+        assert min(times, default=0) >= 0, "a connection did not end"
+        return times
+
+
+class BusiestLink(Replay):
+    """The planner's objective: a connection ends when its busiest link has sent all its bytes."""
+
+    def end_times(self, rates, connections):
+        rates = rates | {(second, first): rate for (first, second), rate in rates.items()}
+        busy = Counter()
+        for size, path in connections:
+            for link in pairwise(path):
+                busy[link] += size / rates[link]
+        return [max(busy[link] for link in pairwise(path)) for _, path in connections]
 
 
 def _queue_pairs(step, flow, per_connection, spine):

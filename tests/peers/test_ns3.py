@@ -8,7 +8,7 @@ import pytest
 import planner as pl
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
 
-from .ns3_replay import Connection, Simulator, leaf_spine_instance, slow_link
+from .ns3_replay import Connection, Simulator, compile_driver, leaf_spine_instance, slow_link
 
 pytestmark = [
     pytest.mark.slow,
@@ -22,7 +22,16 @@ TOLERANCE = 0.15
 
 @pytest.fixture(scope="module")
 def simulator(tmp_path_factory):
-    return Simulator(tmp_path_factory.mktemp("ns3"))
+    return Simulator(compile_driver(tmp_path_factory.mktemp("ns3")))
+
+
+@pytest.mark.parametrize(("round_robin", "first_end"), [(False, 0.002), (True, 0.004)])
+def test_a_nic_sends_two_bursts_in_order_or_in_turn(simulator, round_robin, first_end):
+    """Each connection fits in its first window, and would take 2 ms alone."""
+    rates = {("a", "leaf"): 1e8, ("b", "leaf"): 1e10}
+    connections = [Connection(2e5, ("a", "leaf", "b"))] * 2
+    times = Simulator(simulator.program, round_robin=round_robin).end_times(rates, connections)
+    assert sorted(times) == pytest.approx([first_end, 0.004], rel=0.1)
 
 
 @pytest.mark.parametrize(

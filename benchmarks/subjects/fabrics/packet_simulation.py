@@ -1,10 +1,19 @@
 """Predicted times and gains of flow plans, against packet simulation in ns-3.
 
 Each question has one server of eight NICs on each of three leaves, and links of 400 Gbit/s. The
-questions were fixed before the first run. The default plan and tuned ECMP are replayed in unchanged
-ns-3.37, with one TCP connection per subflow or queue pair. Simulated times are means over three
-seeds, which draw the hash and the order in which connections start. A gain is ECMP's time over the
-plan's, minus one. It counts as denied if less than half of it remains.
+default plan and tuned ECMP are replayed in unchanged ns-3.37, with one TCP connection per subflow
+or queue pair. Simulated times are means over three seeds, which draw the hash and the order in
+which connections start. A gain is ECMP's time over the plan's, minus one. It counts as denied if
+less than half of the predicted gain remains.
+
+The same routes and hashes run on two kinds of NIC. A *FIFO* NIC has one queue, which marks its own
+packets. A *round-robin* NIC serves its connections in turn and marks nothing, so this variant
+hardly exercises congestion control. The first eight questions and the FIFO NICs were fixed before
+the first run. **The round-robin NICs and the long ring were chosen after the first results.**
+
+Predictions are the busiest link's times, as a mean over many hashes or *for the hashes drawn* by
+the seeds. For uneven flows, `planner solve` states the gain under fair sharing instead. The rings
+send 5.2 MB per flow and step, and the long ring 21 MB.
 
 Times are transfer times, without NCCL's start-up. Each distinct step runs once from a cold start,
 with a handshake. The transport is DCTCP without loss, and acknowledgements have priority. Links
@@ -26,10 +35,19 @@ import numpy as np
 import planner as pl
 from benchmarks.support.formatting import number, percent, section, table
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
-from tests.peers.ns3_replay import Simulator, leaf_spine_instance, slow_link
+from tests.peers.ns3_replay import (
+    BusiestLink,
+    Replay,
+    Simulator,
+    compile_driver,
+    leaf_spine_instance,
+    slow_link,
+)
 
 LEAVES, NICS = 3, 8
 SEEDS = range(3)
+LONG_RING = "long ring on 6 spines"
+DRAWN, FIFO, ROUND_ROBIN = "for the hashes drawn", "FIFO", "round-robin"
 
 
 class Times(NamedTuple):
@@ -64,6 +82,7 @@ def questions() -> dict[str, dict[str, Any]]:
         return leaf_spine_instance(workload, nics=NICS, leaves=LEAVES, spines=spines, **fabric)
 
     ring = {"collective": {"operation": "all_reduce", "size": "1 GB"}}
+    long_ring = {"collective": {"operation": "all_reduce", "size": "4 GB"}}
     partly_pinned = ring | {"routes": "per_target_or_ecmp"}
     failure = {"failed_links": [["leaf0", "spine0"]]}
     return {
@@ -75,6 +94,7 @@ def questions() -> dict[str, dict[str, Any]]:
         "ring with a failed link, partly pinned": ask(partly_pinned, **failure),
         "ring with a link at half rate": ask(ring, **slow_link("200 Gbit/s")),
         "uneven flows on 4 spines": ask({"flows": _uneven_flows()}, spines=4),
+        LONG_RING: ask(long_ring, spines=6),
     }
 
 
@@ -89,17 +109,20 @@ def _uneven_flows() -> list[dict[str, str]]:
     return flows
 
 
-def replay(simulator: Simulator, data: dict[str, Any]) -> Outcome:
-    """Solve a question, and simulate its plan and tuned ECMP with each seed."""
+def measure(replays: dict[str, Replay], data: dict[str, Any]) -> dict[str, Outcome]:
+    """Solve a question, and time its plan and tuned ECMP in each replay with each seed."""
     instance = pl.load(data)
     result = pl.solve(instance)
     tuning = tune_queue_pairs(instance)
 
-    by_seed = []
-    for seed in SEEDS:
-        plan_time = simulator.plan_time(instance, result.plan, seed)
-        by_seed.append(Times(plan_time, simulator.ecmp_time(instance, tuning, seed)))
-    return Outcome(Times(result.value, tuning.time), by_seed)
+    outcomes = {}
+    for variant, replay in replays.items():
+        by_seed = []
+        for seed in SEEDS:
+            plan_time = replay.plan_time(instance, result.plan, seed)
+            by_seed.append(Times(plan_time, replay.ecmp_time(instance, tuning, seed)))
+        outcomes[variant] = Outcome(Times(result.value, tuning.time), by_seed)
+    return outcomes
 
 
 def report(*, quick: bool, repeats: int) -> str:
@@ -107,9 +130,19 @@ def report(*, quick: bool, repeats: int) -> str:
     del repeats  # Nothing is timed.
     asked = itertools.islice(questions().items(), 1 if quick else None)
     with tempfile.TemporaryDirectory() as folder:
-        simulator = Simulator(folder)
-        outcomes = {name: replay(simulator, data) for name, data in asked}
-    return "\n\n".join([findings(outcomes), _gains(outcomes), _times(outcomes)])
+        program = compile_driver(folder)
+        replays = {
+            DRAWN: BusiestLink(),
+            FIFO: Simulator(program),
+            ROUND_ROBIN: Simulator(program, round_robin=True),
+        }
+        measured = {name: measure(replays, data) for name, data in asked}
+
+    parts = []
+    for nic in (FIFO, ROUND_ROBIN):
+        fixed = {name: outcomes[nic] for name, outcomes in measured.items() if name != LONG_RING}
+        parts += [f"With {nic} NICs, on the questions that were fixed in advance:", findings(fixed)]
+    return "\n\n".join([*parts, _gains(measured), _times(measured)])
 
 
 def findings(outcomes: dict[str, Outcome]) -> str:
@@ -131,21 +164,26 @@ def findings(outcomes: dict[str, Outcome]) -> str:
     return "\n".join(lines)
 
 
-def _gains(outcomes: dict[str, Outcome]) -> str:
+def _gains(measured: dict[str, dict[str, Outcome]]) -> str:
     rows = []
-    for name, outcome in outcomes.items():
-        by_seed = [times.gain for times in outcome.by_seed]
-        gains = outcome.predicted.gain, outcome.simulated.gain, min(by_seed), max(by_seed)
-        rows.append((name, *map(percent, gains)))
-    columns = "question", "predicted", "simulated", "worst seed", "best seed"
+    for name, outcomes in measured.items():
+        drawn = outcomes[DRAWN]
+        row = [name, percent(drawn.predicted.gain), percent(drawn.simulated.gain)]
+        for nic in (FIFO, ROUND_ROBIN):
+            by_seed = [times.gain for times in outcomes[nic].by_seed]
+            spread = f"{percent(min(by_seed))} to {percent(max(by_seed))}"
+            row += [percent(outcomes[nic].simulated.gain), spread]
+        rows.append(row)
+    columns = "question", "predicted", DRAWN, FIFO, "by seed", ROUND_ROBIN, "by seed"
     return section("Gain over tuned ECMP", table(columns, rows))
 
 
-def _times(outcomes: dict[str, Outcome]) -> str:
+def _times(measured: dict[str, dict[str, Outcome]]) -> str:
+    variants = DRAWN, FIFO, ROUND_ROBIN
     rows = []
-    for name, outcome in outcomes.items():
-        predicted, simulated = outcome.predicted, outcome.simulated
-        seconds = predicted.plan, simulated.plan, predicted.ecmp, simulated.ecmp
-        rows.append((name, *(number(1000 * time) for time in seconds)))
-    columns = "question", "plan, predicted", "plan, simulated", "ECMP, predicted", "ECMP, simulated"
-    return section("Transfer times in ms", table(columns, rows))
+    for name, outcomes in measured.items():
+        times = [outcomes[DRAWN].predicted, *(outcomes[variant].simulated for variant in variants)]
+        cells = [f"{number(1000 * plan)} / {number(1000 * ecmp)}" for plan, ecmp in times]
+        rows.append((name, *cells))
+    columns = "question", "predicted", *variants
+    return section("Transfer times in ms, plan / tuned ECMP", table(columns, rows))

@@ -1,11 +1,13 @@
 // Simulates TCP connections on given paths of a Clos fabric in ns-3, with DCTCP and without loss.
 //
 // It reads lines `link NODE NODE BITS_PER_SECOND`, and then lines `send BYTES NODE NODE ...`.
+// A line `round-robin NODE` before them makes that node serve its connections in turn.
 // It prints the seconds that each connection took, in the order of the input; -1 if it did not end.
 
 #include <ns3/bulk-send-helper.h>
 #include <ns3/core-module.h>
 #include <ns3/data-rate.h>
+#include <ns3/fq-codel-queue-disc.h>
 #include <ns3/internet-stack-helper.h>
 #include <ns3/ipv4-static-routing-helper.h>
 #include <ns3/packet-filter.h>
@@ -25,6 +27,7 @@ using Path = std::vector<Name>;
 
 const int PAYLOAD_BYTES = 8192;
 const int HEADER_BYTES = 54;
+const int LINK_HEADER_BYTES = 2;
 const int MAX_ACK_BYTES = 100;
 const int FIRST_PORT = 1024;
 
@@ -42,6 +45,11 @@ const std::map<std::string, std::string> SETTINGS = {
     {"RedQueueDisc::MaxSize", "1000000p"},
     {"RedQueueDisc::MinTh", "64"},
     {"RedQueueDisc::MaxTh", "64"},
+    // With a target that no delay reaches, FQ-CoDel is deficit round robin without marks.
+    {"FqCoDelQueueDisc::Target", "1s"},
+    {"FqCoDelQueueDisc::Interval", "1s"},
+    {"FqCoDelQueueDisc::MaxSize", "1000000p"},
+    {"FqCoDelQueueDisc::Flows", "1048576"},
 };
 
 struct Connection {
@@ -50,6 +58,7 @@ struct Connection {
 };
 
 std::map<Name, Ptr<Node>> nodes;
+std::set<Name> roundRobinNodes;
 std::map<std::pair<Name, Name>, uint32_t> interfaces;  // By node and neighbour.
 std::vector<Connection> connections;
 
@@ -79,12 +88,25 @@ Ipv4Address addAddress(const Name& name, const Name& neighbour) {
   return address;
 }
 
-void addPort(const Name& name, const Name& neighbour, Ptr<NetDevice> device) {
+void addQueues(Ptr<NetDevice> device, bool isRoundRobin) {
   TrafficControlHelper queues;
   auto root = queues.SetRootQueueDisc("ns3::PrioQueueDisc");
   auto classes = queues.AddQueueDiscClasses(root, 2, "ns3::QueueDiscClass");
-  queues.AddChildQueueDiscs(root, classes, "ns3::RedQueueDisc");
-  queues.Install(device).Get(0)->AddPacketFilter(CreateObject<AcksFirst>());
+  auto dataQueue = isRoundRobin ? "ns3::FqCoDelQueueDisc" : "ns3::RedQueueDisc";
+  queues.AddChildQueueDisc(root, classes[0], "ns3::RedQueueDisc");
+  queues.AddChildQueueDisc(root, classes[1], dataQueue);
+
+  auto installed = queues.Install(device).Get(0);
+  installed->AddPacketFilter(CreateObject<AcksFirst>());
+  if (isRoundRobin) {
+    // A turn is one packet.
+    auto data = DynamicCast<FqCoDelQueueDisc>(installed->GetQueueDiscClass(1)->GetQueueDisc());
+    data->SetQuantum(PAYLOAD_BYTES + HEADER_BYTES - LINK_HEADER_BYTES);
+  }
+}
+
+void addPort(const Name& name, const Name& neighbour, Ptr<NetDevice> device) {
+  addQueues(device, roundRobinNodes.count(name));
 
   auto interface = ip(name)->AddInterface(device);
   interfaces[{name, neighbour}] = interface;
@@ -162,7 +184,9 @@ int main() {
   for (std::string line; std::getline(std::cin, line);) {
     std::istringstream stream(line);
     std::vector<std::string> words{std::istream_iterator<std::string>(stream), {}};
-    if (words.at(0) == "link") {
+    if (words.at(0) == "round-robin") {
+      roundRobinNodes.insert(words.at(1));
+    } else if (words.at(0) == "link") {
       addLink(words.at(1), words.at(2), std::stod(words.at(3)));
     } else {
       addConnection(std::stoll(words.at(1)), {words.begin() + 2, words.end()});
