@@ -7,10 +7,12 @@ from fractions import Fraction
 from itertools import groupby
 from operator import attrgetter
 
+from planner.formats.accounting import note
 from planner.formats.fabrics.leaf_spine import recognise
 from planner.formats.fabrics.two_tiers import NotLeafSpine
 from planner.formats.fabrics.units import rate_text, time_text
 from planner.formats.fabrics.wiring import Shape, Wiring
+from planner.loading.words import choices
 
 
 def shape_of(
@@ -25,14 +27,21 @@ def shape_of(
         shape = recognise(wiring)
         if not has_detours:
             return shape
-        note = "Written as a graph, because the forwarding tables take detours through leaves."
+        why_graph = "Written as a graph, because the forwarding tables take detours through leaves."
     except NotLeafSpine as reason:
-        note = f"Not a leaf-spine fabric: {reason}."
+        why_graph = f"Not a leaf-spine fabric: {reason}."
 
-    graph = as_graph(wiring, name=name, notes=(note,))
+    graph = as_graph(wiring, name=name, notes=(why_graph,))
 
     # Declared hosts never forward, which a device with several cables, as in a ring, may have to.
     cable_counts = Counter(end for cable in wiring.cables for end in (cable.a, cable.b))
+    hosts = zip(sorted(wiring.hosts), graph.hosts, strict=True)
+    multi_homed = [host_name for host, host_name in hosts if cable_counts[host] > 1]
+    if multi_homed:
+        note(
+            f"Plans may forward traffic through hosts with several cables: {choices(multi_homed)}. "
+            "If hosts do not forward, list them all in `topology.hosts`."
+        )
     if any(cable_counts[host] != 1 for host in wiring.hosts):
         return graph
     fields = {"hosts": list(graph.hosts), **wiring.server_field()}

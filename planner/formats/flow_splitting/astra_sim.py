@@ -2,7 +2,7 @@
 
 Line 1: devices, switches, links (further numbers describe tiers and are not needed). Line 2: the
 numbers of the switches. Then one line per link: `source target rate latency error-rate`, for
-example `0 256 400Gbps 0.0005ms 0`.
+example `0 256 400Gbps 0.0005ms 0`. Lines after the announced links are ignored.
 """
 
 # Two hosts (devices 0 and 1) below one switch (device 2):
@@ -14,7 +14,7 @@ example `0 256 400Gbps 0.0005ms 0`.
 
 from pathlib import Path
 
-from planner.formats.accounting import note_unused_keys
+from planner.formats.accounting import note, note_unused_keys
 from planner.formats.fabrics.default_workload import OPTIONS, default_workload
 from planner.formats.fabrics.general import shape_of
 from planner.formats.fabrics.units import read_rate, read_time
@@ -24,6 +24,7 @@ from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source, share, whole
 from planner.formats.yaml_writer import InstanceData
+from planner.models.base.readable import counted
 
 FORMAT = Format(
     name="astra-sim",
@@ -90,6 +91,15 @@ def _read_wiring(file: Source) -> tuple[Wiring, int]:
     if switch_count:
         line, words = link_lines.pop(0)
         switches = _read_switches(file, line, words, device_count, switch_count)
+
+    # Published files go on with spare links, or with a description of the format.
+    link_lines, further_lines = link_lines[:link_count], link_lines[link_count:]
+    if further_lines:
+        first_ignored, _ = further_lines[0]
+        note(
+            f"Line {counts_line} announces {counted(link_count, 'link')}, so the text from line "
+            f"{first_ignored} on is ignored, as in the simulator."
+        )
 
     cables = []
     lossy_links = 0

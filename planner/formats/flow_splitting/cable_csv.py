@@ -29,6 +29,7 @@ from planner.formats.fabrics.port_ranges import dashed_prefixes, may_be_range, p
 from planner.formats.fabrics.report import Finding
 from planner.formats.fabrics.units import rate_text
 from planner.formats.flow_splitting.fabrics.sheet_columns import (
+    AVD_COLUMNS,
     DEVICE_COLUMNS,
     PORT_COLUMNS,
     rate_unit,
@@ -79,7 +80,8 @@ _PortSplitter = Callable[[str], list[str]]
 
 def signature(sample: Sample) -> Match:
     """Match a table with two headings of devices, or possibly of ports; an edge list has none."""
-    return Match.of(sample.has_columns(DEVICE_COLUMNS), possible=sample.has_columns(PORT_COLUMNS))
+    has_devices = sample.has_columns(DEVICE_COLUMNS) or sample.has_columns(AVD_COLUMNS)
+    return Match.of(has_devices, possible=sample.has_columns(PORT_COLUMNS))
 
 
 def read(source: Path, options: Options) -> InstanceData:

@@ -21,7 +21,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from planner.formats.accounting import note_unused_keys
+from planner.formats.accounting import note, note_unused_keys
 from planner.formats.format import Format
 from planner.formats.graphs.demand_network import (
     MAX_AMOUNT,
@@ -84,6 +84,12 @@ def read(source: Path, options: Options) -> InstanceData:
     if not edges:
         file.add_error("import-syntax", "there are no edges", _GRAPH_FIX)
     file.stop_if_faulty()
+
+    if len({row.cells["weight"] for row in sections["EDGES"]}) > 1:
+        note(
+            "The file's IGP weights are ignored. Plans are compared with ECMP on hop counts or "
+            "OSPF's default costs, so the gain over these weights may be smaller."
+        )
 
     origin = f"{source.name} (REPETITA)"
     notes = ["Weights and delays of the arcs are ignored."]

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from planner.formats.accounting import note
 from planner.formats.graphs.node_names import changed, usable_names
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
@@ -60,6 +61,9 @@ def demand_instance(
         for source, target, amount in network.demands
         if source != target and amount
     ]
+    if not uniform and not network.is_directed:
+        _note_one_way_demands(network)
+
     values = {
         "problem": "flow_splitting",
         "schema_version": 1,
@@ -73,6 +77,16 @@ def demand_instance(
         "Demands and capacities are in the source's unit; the objective is load over capacity."
     )
     return InstanceData(values, header=notes, comments={"workload": comment})
+
+
+def _note_one_way_demands(network: DemandNetwork) -> None:
+    """Warn of a triangular matrix, whose source may mean traffic in both directions."""
+    pairs = {(a, b) for a, b, amount in network.demands if a != b and amount}
+    if pairs and not any((b, a) in pairs for a, b in pairs):
+        note(
+            "No demand has a reverse demand. Each is routed one way over full-duplex links; "
+            "if they are undirected, add the reverse demands."
+        )
 
 
 def _topology(

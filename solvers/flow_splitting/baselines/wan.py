@@ -31,7 +31,7 @@ def wan_baselines(view: View) -> tuple[list[Baseline], IgpRouting]:
 
 
 def _baseline(scheme: str, routing: IgpRouting, method: str | None = None) -> Baseline:
-    name = f"{scheme} under OSPF" if routing.is_ospf else scheme
+    name = f"{scheme} under OSPF's default costs" if routing.is_ospf else f"{scheme} by hop count"
     return Baseline(name=name, short=scheme, method=method, value=routing.utilisation)
 
 

@@ -5,6 +5,7 @@ from itertools import product
 
 import pytest
 
+import planner as pl
 from planner.formats import import_file, write_instance
 from planner.formats.fabrics.units import (
     rate_text,
@@ -316,3 +317,26 @@ def test_quantities_are_written_in_readable_units():
     assert size_text(Fraction(1, 3)) == "0.3333333333333333 B"
     assert time_text(read_time("0.0005ms")) == "500 ns"
     assert time_text(Fraction(0)) == "0 ps"
+
+
+@pytest.mark.parametrize("tail", ["Line 1: the counts\n", "0 99 25Gbps 1us 0\n\nsrc dst ...\n"])
+def test_lines_after_the_announced_links_are_ignored_with_a_note(read, tail):
+    text = text_of(fabric_lines(), range(4, 8))
+    clean, data = read(text), read(text + tail)
+    assert data["topology"] == clean["topology"]
+    assert "8 links, so the text from line 11 on is ignored" in " ".join(data.header)
+    assert "is ignored" not in " ".join(clean.header)
+
+
+@pytest.mark.exhaustive
+def test_a_host_that_may_forward_is_named_and_the_suggested_field_stops_it(read):
+    """Two leaves are joined by a spine at 1 GB/s, and by host 2 at 4 GB/s."""
+    lines = dict.fromkeys([(0, 3), (1, 4), (2, 3), (2, 4)], "32Gbps 1us 0")
+    lines |= dict.fromkeys([(3, 5), (4, 5)], "8Gbps 1us 0")
+    data = read(text_of(lines, [3, 4, 5]))
+    assert "through hosts with several cables: `host2`." in " ".join(data.header)
+
+    data = {**data, "workload": {"flows": [{"from": "host0", "to": "host1", "size": "4 GB"}]}}
+    assert pl.solve(data).value == pytest.approx(1)
+    data["topology"]["hosts"] = ["host0", "host1", "host2"]
+    assert pl.solve(data).value == pytest.approx(4)

@@ -3,6 +3,8 @@
 import pytest
 
 import planner as pl
+from planner.formats.flow_splitting.cable_csv import signature
+from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import instance_text
 
 SERVERS = """\
@@ -254,3 +256,21 @@ def test_servers_on_a_management_network_are_not_taken_for_switches(read):
     text = sheet(TWO_UPLINKS + "".join(f"gpu{at},BMC,oob1,{at},1G\n" for at in range(1, 5)))
     assert read(text, exclude="oob1")["fabrics"] == read(sheet(TWO_UPLINKS))["fabrics"]
     assert read(text, switches="leaf*,spine*")["fabrics"] == read(sheet(TWO_UPLINKS))["fabrics"]
+
+
+@pytest.mark.parametrize("options", [{}, {"from_column": "Node", "to_column": "Peer Node"}])
+def test_aristas_sheet_counts_each_enabled_cable_once(read, options, tmp_path):
+    once = "leaf1,31,spine1,1,400G\nleaf2,31,spine1,2,400G\n"
+    reverse = "spine1,1,leaf1,31,400G\nspine1,2,leaf2,31,400G\n"
+    text = "Node,Node Interface,Peer Node,Peer Interface,Node Interface Enabled\n"
+    text += (SERVERS + once + reverse).replace("400G", "True")
+    text += "leaf1,32,spine1,3,True\nspine1,3,leaf1,32,False\n"
+    expected = read(sheet(once), **ALL_TO_ALL)["topology"]
+    assert read(text, rate="400G", **options, **ALL_TO_ALL)["topology"] == expected
+    assert signature(Sample(tmp_path / "cables.csv")) == Match.SURE
+
+
+def test_aristas_headings_do_not_replace_the_usual_ones(read):
+    rows = TWO_UPLINKS.replace("\n", ",x,y,z\n")
+    text = sheet(rows, "Node,Node Interface,Peer Node", "x,y,z")
+    assert dict(read(text, **ALL_TO_ALL)) == dict(read(sheet(TWO_UPLINKS), **ALL_TO_ALL))

@@ -161,3 +161,24 @@ def test_a_graph_without_demands_needs_the_option_uniform(read):
     assert caught.value.findings[0].code == "import-missing"
     data = read("repetita", {"net.graph": GRAPH}, uniform=3)
     assert data["workload"]["demands"] == {"uniform": 3}
+
+
+@pytest.mark.parametrize(("weight", "warns"), [(10, False), (35, True)])
+def test_repetita_warns_if_its_weights_are_not_hop_counts(read, caplog, weight, warns):
+    graph = GRAPH.replace("0 2 10", f"0 2 {weight}")
+    read("repetita", {"Ring.graph": graph, "Ring.demands": DEMANDS})
+    assert ("IGP weights are ignored" in caplog.text) == warns
+
+
+@pytest.mark.parametrize(
+    ("ends", "options", "warns"),
+    [
+        ("C B", {}, True),
+        ("B A", {}, False),
+        ("C B", {"uniform": "1"}, False),
+        ("B C", {"directed": "true"}, False),
+    ],
+)
+def test_a_triangular_matrix_is_said_to_be_routed_one_way(read, caplog, ends, options, warns):
+    read("sndlib", {"net.txt": NATIVE.replace("D2 ( C B )", f"D2 ( {ends} )")}, **options)
+    assert ("routed one way" in caplog.text) == warns

@@ -9,6 +9,7 @@ import re
 from collections.abc import Collection
 
 from planner.formats.options import Options
+from planner.formats.sample import Sample
 from planner.formats.source import Source
 from planner.loading.data_files.edge_columns import FIRST_END, SECOND_END
 from planner.loading.data_files.tables import Table
@@ -49,6 +50,12 @@ PORT_COLUMNS = {
     "from_port_column": (*_headings(_FIRST, "port", "interface"), "side a name", "termination a"),
     "to_port_column": (*_headings(_SECOND, "port", "interface"), "side b name", "termination b"),
 }
+AVD_COLUMNS = {
+    "from_column": ("Node",),
+    "from_port_column": ("Node Interface",),
+    "to_column": ("Peer Node",),
+}
+"""Arista AVD's headings. They count only together, since other sheets use `Node` for other data."""
 TYPE_COLUMNS = ("type", "cable_type", "side_a_type", "side_b_type")
 _RATE_QUALIFIERS = ("", "link", "Gbps", "Gbit/s", "Mbps", "Mbit/s")
 _COUNTS = ("qty", "quantity", "count", "cables", "links")
@@ -70,7 +77,7 @@ def read_sheet(file: Source, options: Options) -> Table:
     user_headings = {name: (options.text(name, ""),) for name in _COLUMNS if name in options}
     set_to_none = {name for name in user_headings if user_headings[name] == ("none",)}
     ignored = set_to_none - DEVICE_COLUMNS.keys()
-    headings = _COLUMNS | user_headings
+    headings = _usual_headings(Sample(file.path)) | user_headings
 
     # An empty cell is refused, unless it has a meaning here, which a note then tells the user.
     # Power cables and circuits have no rate or device; in other rows these are required later.
@@ -89,6 +96,14 @@ def read_sheet(file: Source, options: Options) -> Table:
         quantities={"rate_column": LINK_RATE},
         empty=empty_means,
     )
+
+
+def _usual_headings(sample: Sample) -> dict[str, tuple[str, ...]]:
+    """Return the headings of the columns that the user has not named."""
+    if sample.has_columns(AVD_COLUMNS) and not sample.has_columns(DEVICE_COLUMNS):
+        statuses = (*_COLUMNS["status_column"], "Node Interface Enabled")
+        return {**_COLUMNS, **AVD_COLUMNS, "status_column": statuses}
+    return _COLUMNS
 
 
 def rate_unit(table: Table, options: Options) -> str:

@@ -20,8 +20,8 @@ def triangle_with_spur(core, spur):
     ("core", "spur", "ending", "keeps_ecmp"),
     [
         (85, 95, "reach 60 % instead of 85 %.", False),
-        (40, 95, "a tie with ECMP.", True),
-        (85, 60, "lower than with ECMP.", False),
+        (40, 95, "a tie with ECMP by hop count.", True),
+        (85, 60, "lower than with ECMP by hop count.", False),
     ],
 )
 def test_ecmp_suffices_only_if_the_plan_relieves_no_link(core, spur, ending, keeps_ecmp):
