@@ -118,8 +118,8 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     return replace(weighted, unweighted=plain)
 
 
-def tune_without_slow_links(instance: FlowSplitting) -> Tuning | None:
-    """Return unweighted ECMP with the slow links of `link_overrides` shut down, or `None`."""
+def without_slow_links(instance: FlowSplitting) -> FlowSplitting | None:
+    """Return the instance with the slow links of `link_overrides` shut down, or `None`."""
     topology = instance.topology
     if not isinstance(topology, LeafSpine) or not topology.link_overrides:
         return None
@@ -134,8 +134,7 @@ def tune_without_slow_links(instance: FlowSplitting) -> Tuning | None:
         return None
 
     topology = topology.model_copy(update={"failed_links": (*topology.failed_links, *slow)})
-    tuning = tune_queue_pairs(instance.model_copy(update={"topology": topology}))
-    return tuning.plain if tuning else None
+    return instance.model_copy(update={"topology": topology})
 
 
 def with_count_if_faster(instance: FlowSplitting, tuning: Tuning, count: int) -> Tuning:

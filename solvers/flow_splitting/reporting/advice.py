@@ -4,7 +4,7 @@ Tuned ECMP (`Tuning`) needs only a number of queue pairs (the export `nccl-env`)
 needs routes in the switches (`frr-policy`) or control over paths. The plan is therefore advised
 only if it gains 5 % (`NEGLIGIBLE_RATIO`), for the whole workload or for one job. A gain is the time
 of ECMP over that of the plan. Both include the start-up time, which no routing changes. With
-several jobs, both are the simulated end of the last job, where that is known.
+several jobs or uneven flows, both are the simulated end of the last one, where that is known.
 
 A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins. Each function
 returns a changed copy of the answer's `Headline`, called `summary`, whose first baseline is tuned
@@ -86,9 +86,10 @@ def with_advice(
         is_worthwhile = True
 
     # ECMP that is weighted by link bandwidth needs more than `nccl-env`, so the remark `SMALL_GAIN`
-    # would be wrong for it. Advise it directly instead, as also if the last job ends no sooner.
-    last_job_gains_nothing = summary.compared is not None and not is_faster
-    if (tuning.is_weighted or last_job_gains_nothing) and not is_worthwhile:
+    # would be wrong for it. Advise it directly instead, as also if the last job ends no sooner, or
+    # if uneven flows were replayed.
+    replay_favours_ecmp = summary.compared is not None and not (jobs and is_faster)
+    if (tuning.is_weighted or replay_favours_ecmp) and not is_worthwhile:
         return _advising_ecmp(instance, plan, summary, tuning)
 
     # The plan pins some flows, and leaves the others to ECMP.
@@ -120,19 +121,24 @@ def with_advice(
 def with_static_routes_advice(
     instance: FlowSplitting, summary: Headline, outcome: Outcome, tuning: Tuning
 ) -> Headline:
-    """Advise InfiniBand's static routes if no job gains, or say that paths cannot be loaded."""
+    """Advise InfiniBand's static routes if a replay shows no gain, or say that no paths load."""
+    (static,) = summary.baselines
     jobs = job_times(instance, outcome, tuning)
-    if outcome.options.get("method") in SPRAYING or not _no_job_gains(instance, summary, jobs):
+    suffices = _no_job_gains(instance, summary, jobs)
+    if summary.compared and static.figure and not jobs and not instance.pin:
+        suffices = static.figure < NEGLIGIBLE_RATIO * summary.compared
+    if outcome.options.get("method") in SPRAYING or not suffices:
         return on_infiniband(summary, outcome)
 
-    static = replace(summary.baselines[0], method="ecmp", is_advised=True)
-    decision = "Keep the static routes"
-    return replace(summary, decision=decision, reason=NO_JOB_GAINS, baselines=[static], exports=[])
+    if jobs:
+        summary = replace(summary, reason=NO_JOB_GAINS)
+    static = replace(static, method="ecmp", is_advised=True)
+    return replace(summary, decision="Keep the static routes", baselines=[static], exports=[])
 
 
 def _no_job_gains(instance: FlowSplitting, summary: Headline, jobs: list[JobTimes]) -> bool:
     """Return whether the plan speeds up none of several jobs, and has no pins to justify it."""
-    if summary.compared is None or instance.pin:
+    if summary.compared is None or not jobs or instance.pin:
         return False
     return not any(job.gain > 1 and _differs(instance, job) for job in jobs)
 

@@ -7,7 +7,7 @@ Tuned ECMP is ECMP with a well-chosen number of queue pairs per connection. A `T
 
 A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins.
 
-Several jobs are compared by the simulated end of the last one (`is_replayed`). The plan's end is
+Several jobs, and uneven flows, are compared by the simulated end of the last one. The plan's end is
 then `summary.compared`, and that of a baseline is its `figure`.
 """
 
@@ -23,21 +23,23 @@ from planner.models.flow_splitting.variants.host_order import sorted_by_leaf
 from planner.solvers.flow_splitting.baselines.queue_pairs import (
     NEGLIGIBLE_RATIO,
     Tuning,
-    ecmp_job_times,
     format_time,
     tune_queue_pairs,
-    tune_without_slow_links,
     with_count_if_faster,
+    without_slow_links,
 )
 from planner.solvers.flow_splitting.reporting.advice import with_advice, with_static_routes_advice
-from planner.solvers.flow_splitting.reporting.deployment import SPRAYING, with_remark
+from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
 from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows
-from planner.solvers.flow_splitting.reporting.job_times import is_replayed, job_rows, last_end
+from planner.solvers.flow_splitting.reporting.job_times import job_rows
+from planner.solvers.flow_splitting.reporting.replay import (
+    ecmp_end,
+    with_pacing_remark,
+    with_replay,
+)
 from planner.solvers.headline import Baseline, Headline, Outcome
 
 ONE_PORT = "each flow has only one port, because `workload.chooses_ports` is true"
-LAST_JOB_GAIN = "the last job finishes {difference} than with {baseline}"
-REPLAYED = "Each baseline is replayed too, until the last job ends."
 
 
 def against_ecmp(
@@ -66,16 +68,16 @@ def against_ecmp(
     if tuning.limit and tuning.count == max(tuning.times):
         tried = f"No more than {counted(tuning.count, 'queue pair')} per connection"
         rows.append(("tuning", Aside(f"{tried}: {tuning.limit}.")))
-    rows += _change_rows(instance, outcome, tuning)
     summary = replace(summary, details=rows)
 
+    # A plan hashes uniformly. Without pins it is thus tuned ECMP itself, unless that has weights.
+    is_tuned_ecmp = uses_ecmp(plan) and not tuning.is_weighted and not pinned_flows(instance, plan)
     tuned_end = None
-    if is_replayed(instance, outcome, tuning):
-        assert tuning.job_times is not None
-        tuned_end = last_end(instance, tuning.job_times)
-        planned_end = last_end(instance, outcome.metrics["job_times"])
-        summary = replace(summary, compared=planned_end, gain=LAST_JOB_GAIN)
-        summary = with_remark(summary, REPLAYED)
+    if instance.workload.jobs or not is_tuned_ecmp:
+        summary, tuned_end = with_replay(instance, plan, summary, outcome, tuning)
+
+    changes = _change_rows(instance, outcome, tuning, is_replayed=tuned_end is not None)
+    summary = replace(summary, details=[*summary.details, *changes])
 
     # InfiniBand has no ECMP, so the random paths that were sampled stand for static routes.
     if instance.is_infiniband:
@@ -89,11 +91,10 @@ def against_ecmp(
         summary = replace(summary, baselines=[static])
         return with_static_routes_advice(instance, summary, outcome, tuning)
 
-    # A plan hashes uniformly. Without pins it is thus tuned ECMP itself, unless that has weights.
-    if uses_ecmp(plan) and not tuning.is_weighted and not pinned_flows(instance, plan):
+    if is_tuned_ecmp:
         return _as_tuned_ecmp(instance, summary, outcome, tuning)
 
-    summary = replace(summary, baselines=_ecmp_baselines(instance, tuning, tuned_end))
+    summary = replace(summary, baselines=_ecmp_baselines(instance, outcome, tuning, tuned_end))
     # If the user asked for a scheme that sprays packets over all paths, there is nothing to load.
     if outcome.options.get("method") in SPRAYING:
         return replace(summary, exports=[])
@@ -101,28 +102,31 @@ def against_ecmp(
 
 
 def _change_rows(
-    instance: FlowSplitting, outcome: Outcome, tuning: Tuning
+    instance: FlowSplitting, outcome: Outcome, tuning: Tuning, *, is_replayed: bool
 ) -> Iterator[tuple[str, str]]:
     """Yield a row for each change that speeds up ECMP without routes, timed like the baselines."""
-    changes = []  # The row's label, the change, and ECMP before and after it.
+    changes = []  # The row's label, the change, the changed instance, and ECMP before and after.
     if by_leaf := sorted_by_leaf(instance):
-        changes.append(("host order", "it is sorted by leaf", tuning, tune_queue_pairs(by_leaf)))
-    if not instance.is_infiniband:
-        without = tune_without_slow_links(instance)
-        changes.append(("slow links", "they are shut down", tuning.plain, without))
+        after = tune_queue_pairs(by_leaf)
+        changes.append(("host order", "it is sorted by leaf", by_leaf, tuning, after))
+    if not instance.is_infiniband and (pruned := without_slow_links(instance)):
+        retuned = tune_queue_pairs(pruned)
+        after = retuned.plain if retuned else None
+        changes.append(("slow links", "they are shut down", pruned, tuning.plain, after))
 
     startup = stated_startup(instance, outcome.metrics)
-    for label, change, before, after in changes:
+    for label, change, changed, before, after in changes:
         if after is None or NEGLIGIBLE_RATIO * after.time > before.time:
             continue
 
         time = format_time(instance, after.time + startup)
         effect = f"has a {'total' if startup else 'transfer'} time of {time}"
-        if is_replayed(instance, outcome, tuning):
-            if after.job_times is None:  # Too many flows to simulate.
+        if is_replayed:
+            end = ecmp_end(changed, outcome, after, after.count)
+            if end is None:
                 continue
-            time = format_time(instance, last_end(instance, after.job_times))
-            effect = f"ends the last job after {time}"
+            last = "job" if instance.workload.jobs else "flow"
+            effect = f"ends the last {last} after {format_time(instance, end)}"
 
         unneeded = " and no routes" if after.is_weighted else ", no weights and no routes"
         text = f"{after.scheme} {effect} with {counted(after.count, 'queue pair')}{unneeded}"
@@ -132,11 +136,11 @@ def _change_rows(
 
 
 def _ecmp_baselines(
-    instance: FlowSplitting, tuning: Tuning, tuned_end: float | None
+    instance: FlowSplitting, outcome: Outcome, tuning: Tuning, tuned_end: float | None
 ) -> list[Baseline]:
     """Return tuned ECMP, and then the simpler settings that are no faster.
 
-    `tuned_end` is the end of the last job under tuned ECMP, if the comparison is by simulation.
+    `tuned_end` is the end under tuned ECMP, if the comparison is by simulation.
     """
     name = "bandwidth-weighted ECMP" if tuning.is_weighted else "tuned ECMP"
     if instance.pin:
@@ -165,12 +169,9 @@ def _ecmp_baselines(
         if tuned_end is None:
             if time >= tuning.time:
                 baselines.append(simpler)
-        elif plain.job_times is not None:  # Otherwise it has too many queue pairs to simulate.
-            times = plain.job_times
-            if count != plain.count:
-                times = ecmp_job_times(instance.under_nccl, count, is_weighted=False)
-            end = last_end(instance, times)
-            if end >= tuned_end:
+        else:
+            end = ecmp_end(instance, outcome, plain, count)
+            if end is not None and end >= tuned_end:
                 baselines.append(replace(simpler, figure=end))
     return baselines
 
@@ -188,4 +189,5 @@ def _as_tuned_ecmp(
         return replace(summary, reason="the plan needs no routes")
 
     remark = f"Default ECMP has 1 queue pair, and takes {format_time(instance, default_time)}."
-    return replace(summary, reason=f"{gain_text(gain)} faster than default ECMP", remark=remark)
+    summary = replace(summary, reason=f"{gain_text(gain)} faster than default ECMP", remark=remark)
+    return with_pacing_remark(instance, summary)

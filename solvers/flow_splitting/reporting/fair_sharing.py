@@ -10,6 +10,7 @@ from planner.solvers.flow_splitting.common.fair_time import fair_time_if_split
 from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
 from planner.solvers.headline import Outcome
 
+UNPACED = "unpaced"
 LATE = 1.1
 """Ratio of the time under fair sharing to the stated time above which the answer gives both."""
 
@@ -37,4 +38,4 @@ def fair_sharing_rows(
         return []
 
     text = f"{format_time(instance, time + startup)} if queue pairs share each link fairly"
-    return [("unpaced", f"{text}; the table assumes ideal pacing")]
+    return [(UNPACED, f"{text}; the table assumes ideal pacing")]

@@ -5,6 +5,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.results.performance import headline_parts
 from planner.results.result import Result
 from planner.solvers.flow_splitting.baselines.queue_pairs import format_time
+from planner.solvers.flow_splitting.reporting.job_times import needs_replay
 
 
 def startup_of(result: Result, instance: FlowSplitting) -> float:
@@ -13,15 +14,16 @@ def startup_of(result: Result, instance: FlowSplitting) -> float:
 
 
 def last_job_lines(result: Result, instance: FlowSplitting, condition: str = "") -> list[str]:
-    """Return the simulated ends of the last job, if the answer compares these."""
+    """Return the simulated ends of the last job or flow, if the answer compares these."""
     baseline = result.performance.baseline if result.performance else None
-    headline = headline_parts(result) if len(instance.workload.jobs) > 1 else None
+    headline = headline_parts(result) if needs_replay(instance) else None
     if baseline is None or headline is None or headline.compared is None:
         return []
 
+    last = "last job" if instance.workload.jobs else "last flow"
     setting = f"{baseline.description} with {baseline.note}"
     return [
         "Those are the busiest link's times. Simulated with start-up and fair sharing:",
-        f"The plan's last job ends after {format_time(instance, baseline.planned)}{condition}.",
-        f"Under {setting}, the last job ends after {format_time(instance, baseline.value)}.",
+        f"The plan's {last} ends after {format_time(instance, baseline.planned)}{condition}.",
+        f"Under {setting}, the {last} ends after {format_time(instance, baseline.value)}.",
     ]

@@ -345,7 +345,8 @@ def test_the_answer_times_ecmp_without_a_slow_link_if_that_is_faster(rate, is_sh
     slow = FABRIC | {"link_overrides": [{"leaf": "leaf0", "spine": "spine1", "up_rate": rate}]}
     instance = load(slow, collective=STRIPED)
     shut_down = tune_queue_pairs(load(FAILED, collective=STRIPED)).plain
-    assert queue_pairs.tune_without_slow_links(instance).time == shut_down.time
+    pruned = queue_pairs.without_slow_links(instance)
+    assert queue_pairs.tune_queue_pairs(pruned).plain.time == shut_down.time
     assert ("If they are shut down, ECMP has" in said(pl.solve(instance))) == is_shown
 
 
