@@ -8,6 +8,7 @@ The stretch varies much less between hashes than either time. A mean time under 
 ratio estimate: the stretch of a few hashes, times the busiest link's mean over many.
 """
 
+import math
 from collections.abc import Iterable
 
 import numpy as np
@@ -27,8 +28,6 @@ MAX_FLOWS = 5_000
 MAX_SUBFLOWS = 100_000
 """Subflows of one simulation; tuned ECMP stays below this with `MAX_FLOWS` flows."""
 MAX_SAMPLES = 12
-SAMPLED_FLOWS = 400
-"""Flows of all simulated hashes together, beyond which no further one is drawn."""
 MAX_DELAY = 0.03
 """Replaces `Precision.max_delay`, whose value for hashes would add up to 3 points to a gain."""
 MIN_STRETCH = 1.001
@@ -76,8 +75,9 @@ def _sharing_by_queue_pair(instance: FlowSplitting) -> FlowSplitting:
 
 
 def _samples(instance: FlowSplitting) -> range:
+    """Return the hashes to simulate; the work of one grows about with the root of the flows."""
     flows = len(instance.view.steps[0].traffic)
-    return range(min(1 + SAMPLED_FLOWS // flows, MAX_SAMPLES))
+    return range(min(math.ceil(math.sqrt(MAX_FLOWS / flows)), MAX_SAMPLES))
 
 
 def _stretch(simulations: Iterable[FluidSimulation]) -> float:
