@@ -370,10 +370,10 @@ def test_packets_deny_a_gain_if_less_than_half_of_it_remains_in_the_mean():
         "ring": Outcome(predicted, [Times(11, 13), Times(11, 14)]),
         "all-to-all": Outcome(predicted, [Times(12, 15), Times(13, 14)]),
     }
-    total, denied = findings(outcomes).splitlines()
-    assert "In 1 of 2 questions" in total
+    total, denied = findings(outcomes, "FIFO").splitlines()
+    assert "in 1 of the first 2 questions" in total
     assert "Plans take 1.10 to 1.25 times" in total
-    assert denied.endswith("all-to-all: it is 16.0 % instead of 40.0 %.")
+    assert denied.endswith("all-to-all is 16.0 % instead of 40.0 %.")
 
 
 def test_the_prediction_for_drawn_paths_loads_each_direction_by_itself():

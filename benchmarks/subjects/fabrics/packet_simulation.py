@@ -3,8 +3,8 @@
 Each question has one server of eight NICs on each of three leaves, and links of 400 Gbit/s. The
 default plan and tuned ECMP are replayed in unchanged ns-3.37, with one TCP connection per subflow
 or queue pair. Simulated times are means over three seeds, which draw the hash and the order in
-which connections start. A gain is ECMP's time over the plan's, minus one. It counts as denied if
-less than half of the predicted gain remains.
+which connections start. A gain is ECMP's time over the plan's, minus one. The findings name each
+question that keeps less than half of its predicted gain.
 
 The same routes and hashes run on two kinds of NIC. A *FIFO* NIC has one queue, which marks its own
 packets. A *round-robin* NIC serves its connections in turn and marks nothing, so this variant
@@ -141,24 +141,26 @@ def report(*, quick: bool, repeats: int) -> str:
     parts = []
     for nic in (FIFO, ROUND_ROBIN):
         fixed = {name: outcomes[nic] for name, outcomes in measured.items() if name != LONG_RING}
-        parts += [f"With {nic} NICs, on the questions that were fixed in advance:", findings(fixed)]
-    return "\n\n".join([*parts, _gains(measured), _times(measured)])
+        parts.append(findings(fixed, nic))
+    times = [_times(measured, "plan", "the plan"), _times(measured, "ecmp", "tuned ECMP")]
+    return "\n\n".join([*parts, _gains(measured), *times])
 
 
-def findings(outcomes: dict[str, Outcome]) -> str:
+def findings(outcomes: dict[str, Outcome], nic: str) -> str:
     """Return a list with the errors of the times, and each gain that the simulation denies."""
     denied = {name: outcome for name, outcome in outcomes.items() if outcome.is_denied}
     plan_ratios = [each.simulated.plan / each.predicted.plan for each in outcomes.values()]
     ecmp_ratios = [each.simulated.ecmp / each.predicted.ecmp for each in outcomes.values()]
     lines = [
-        f"- In {len(outcomes) - len(denied)} of {len(outcomes)} questions, at least half of the "
-        f"predicted gain over tuned ECMP remains. Plans take {number(min(plan_ratios))} to "
+        f"- With {nic} NICs, at least half of the predicted gain over tuned ECMP remains in "
+        f"{len(outcomes) - len(denied)} of the first {len(outcomes)} questions. "
+        f"Plans take {number(min(plan_ratios))} to "
         f"{number(max(plan_ratios))} times their predicted time, and tuned ECMP "
         f"{number(min(ecmp_ratios))} to {number(max(ecmp_ratios))} times."
     ]
     for name, outcome in denied.items():
         lines.append(
-            f"- Packets deny the gain of the {name}: it is {percent(outcome.simulated.gain)} "
+            f"- With {nic} NICs, the gain of the {name} is {percent(outcome.simulated.gain)} "
             f"instead of {percent(outcome.predicted.gain)}."
         )
     return "\n".join(lines)
@@ -178,12 +180,11 @@ def _gains(measured: dict[str, dict[str, Outcome]]) -> str:
     return section("Gain over tuned ECMP", table(columns, rows))
 
 
-def _times(measured: dict[str, dict[str, Outcome]]) -> str:
+def _times(measured: dict[str, dict[str, Outcome]], field: str, routing: str) -> str:
     variants = DRAWN, FIFO, ROUND_ROBIN
     rows = []
     for name, outcomes in measured.items():
         times = [outcomes[DRAWN].predicted, *(outcomes[variant].simulated for variant in variants)]
-        cells = [f"{number(1000 * plan)} / {number(1000 * ecmp)}" for plan, ecmp in times]
-        rows.append((name, *cells))
+        rows.append((name, *(number(1000 * getattr(pair, field)) for pair in times)))
     columns = "question", "predicted", *variants
-    return section("Transfer times in ms, plan / tuned ECMP", table(columns, rows))
+    return section(f"Transfer times of {routing} in ms", table(columns, rows))
