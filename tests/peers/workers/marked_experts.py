@@ -68,6 +68,8 @@ class Checkpoint:
         if self.vision is not None:
             config = {"text_config": text, "vision_config": self.vision, "dtype": "bfloat16"}
         config = config | {"architectures": [self.architecture], "model_type": self.model_type}
+        if self.precision == "FP8":
+            config.setdefault("quantization_config", FP8)
         (folder / "config.json").write_text(json.dumps(config))
 
     @property
@@ -129,8 +131,7 @@ def run_cases(path: Path, run) -> None:
     for name, case in json.loads(path.read_text()).items():
         checkpoint = CHECKPOINTS[case.pop("family")]
         if case.pop("in_fp8", False):
-            text = checkpoint.text | {"quantization_config": FP8}
-            checkpoint = replace(checkpoint, text=text, precision="FP8")
+            checkpoint = replace(checkpoint, precision="FP8")
         with tempfile.TemporaryDirectory() as folder:
             checkpoint.save_config(Path(folder), case["experts"])
             try:
