@@ -69,7 +69,9 @@ class Checkpoint:
             config = {"text_config": text, "vision_config": self.vision, "dtype": "bfloat16"}
         config = config | {"architectures": [self.architecture], "model_type": self.model_type}
         if self.precision == "FP8":
-            config.setdefault("quantization_config", FP8)
+            # The gates of linear attention are narrower than a block, and stay in BF16.
+            gates = ["in_proj_a", "in_proj_b", "in_proj_ba"]
+            config.setdefault("quantization_config", FP8 | {"modules_to_not_convert": gates})
         (folder / "config.json").write_text(json.dumps(config))
 
     @property
