@@ -108,3 +108,11 @@ def test_a_flow_within_its_leaf_has_as_many_queue_pairs_as_a_hashed_one(count):
 )
 def test_flows_are_uneven_in_size_or_in_their_number_per_nic(flows, is_uneven):
     assert uneven_flows.has_uneven_flows(pl.load(fabric(flows))) == is_uneven
+
+
+@pytest.mark.exhaustive
+def test_ecmp_without_a_slow_link_is_replayed_on_the_remaining_spine():
+    data = fabric(HELD_BACK, spines=2)
+    slow_link = {"leaf": "leaf0", "spine": "spine0", "up_rate": "0.1 GB/s"}
+    data["topology"]["link_overrides"] = [slow_link]
+    assert "ends the last flow after 5" in " ".join(str(pl.solve(data, "lpt")).split())
