@@ -25,9 +25,13 @@ def simulator(tmp_path_factory):
     return Simulator(compile_driver(tmp_path_factory.mktemp("ns3")))
 
 
-@pytest.mark.parametrize(("round_robin", "first_end"), [(False, 0.002), (True, 0.004)])
+@pytest.mark.parametrize(("round_robin", "first_end"), [(False, 0.00257), (True, 0.004)])
 def test_a_nic_sends_two_bursts_in_order_or_in_turn(simulator, round_robin, first_end):
-    """Each connection fits in its first window, and would take 2 ms alone."""
+    """Each connection would take 2 ms alone.
+
+    The handshake's unscaled window admits seven packets. In a FIFO queue, only these 0.57 ms of the
+    second connection come before the rest of the first.
+    """
     rates = {("a", "leaf"): 1e8, ("b", "leaf"): 1e10}
     connections = [Connection(2e5, ("a", "leaf", "b"))] * 2
     times = Simulator(simulator.program, round_robin=round_robin).end_times(rates, connections)
