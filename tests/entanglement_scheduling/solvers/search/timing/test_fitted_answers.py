@@ -94,7 +94,9 @@ def test_a_baseline_that_misses_the_fidelities_is_not_quoted():
 @pytest.mark.exhaustive
 def test_a_plan_of_0_2_0_evaluates_without_its_result():
     stored = ROOT / "tests/released/0.2.0/entanglement_scheduling/template.json"
-    instance, plan = pl.load(stored.with_suffix(".yaml")), json.loads(stored.read_text())["plan"]
+    # A bare plan lacks its periods, which are chosen again by the physics that it was made for.
+    instance = pl.load(stored.with_suffix(".yaml"), overrides=["hardware.link_timing=false"])
+    plan = json.loads(stored.read_text())["plan"]
     result = pl.evaluate(instance, plan)
     assert (result.value, result.violations) == (33, ())
     table = pl.evaluate(instance, result.to_frame(), around=plan)
@@ -195,7 +197,14 @@ def test_the_answer_names_the_demands_with_the_least_surplus_in_rate_and_fidelit
     data = star((("a", "hub"), 10, 0.94), (("b", "hub"), 12.5, 0.9)) | {
         "limits": {"periods": [20, 20]}
     }
-    result = pl.solve(data, overrides=["hardware.slot=1 ms", "hardware.herald_wait=false"])
+    result = pl.solve(
+        data,
+        overrides=[
+            "hardware.slot=1 ms",
+            "hardware.communication_time=1e6 s",
+            "hardware.storage_time=1e6 s",
+        ],
+    )
     assert row(result, "margin") == (
         "The smallest surplus in rate is 3.67 %, for b-hub (12.5 Hz). "
         "The smallest in fidelity is 0.0100, for a-hub (10 Hz)."
