@@ -4,6 +4,7 @@ import pytest
 
 import planner as pl
 from planner.api.training.advice.speedups import DEEPEP, _features, _with_features
+from planner.api.training.summary.assumptions import assumptions
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
@@ -64,6 +65,13 @@ def test_the_search_for_advice_has_the_same_rule():
 def test_without_nvlink_only_users_of_a_port_are_advised_deepep(gpu):
     assert DEEPEP not in _features(job(gpu, dispatcher="alltoall"))
     assert DEEPEP in _features(job(gpu, dispatcher="alltoall", **PORT))
+
+
+def test_the_assumptions_name_the_limit_only_where_it_applies():
+    efa = {"nic": "EFA-400"}
+    assert "needs InfiniBand or RoCE" in " ".join(assumptions(job(**efa)))
+    for changes in ({}, efa | PORT, efa | {"cluster.pools[0].nodes": 1}):
+        assert "Stock DeepEP" not in " ".join(assumptions(job(**changes)))
 
 
 def test_a_given_plan_is_priced_whatever_its_groups():

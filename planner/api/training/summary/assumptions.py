@@ -11,7 +11,9 @@ from collections.abc import Iterator
 from planner.api.training.launching import can_overlap_tensor
 from planner.api.training.summary.hardware import hardware_assumptions
 from planner.models.base.readable import Aside, counted
+from planner.models.descriptions.deepep import DEEPEP_RANKS
 from planner.models.descriptions.variants import FeatureName
+from planner.models.heterogeneous_training.input.machines import deepep_requirement
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 
@@ -67,6 +69,20 @@ def expert_headroom(instance: HeterogeneousTraining) -> Iterator[str]:
         )
     else:
         yield f"The search and its bound cover {covered} (job.expert_load)."
+
+
+def _deepep_limit(instance: HeterogeneousTraining) -> Iterator[str]:
+    """Yield what keeps the job's DeepEP inside a node, or from running at all."""
+    training = instance.view.training
+    uses_stock_deepep = training.dispatcher == "deepep" and training.stock_deepep is not False
+    if not uses_stock_deepep or not instance._has_expert_parallelism:
+        return
+
+    for pool in instance.clusters:
+        largest_group = max((ranks for ranks in DEEPEP_RANKS if ranks <= pool.gpus), default=1)
+        if requirement := deepep_requirement(pool, largest_group, training.effective_framework):
+            yield f"Stock DeepEP, which needs {requirement} (a port: training.stock_deepep=false)."
+            return
 
 
 def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
@@ -185,6 +201,7 @@ def _software(instance: HeterogeneousTraining, plan: object) -> Iterator[str]:
         yield from map(Aside, _optimisations(instance, plan))
 
     yield from expert_headroom(instance)
+    yield from _deepep_limit(instance)
     margin = training.megatron_fsdp_margin
     if training.effective_framework == "megatron" and margin:
         yield Aside(
