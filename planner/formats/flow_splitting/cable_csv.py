@@ -87,7 +87,15 @@ def signature(sample: Sample) -> Match:
 def read(source: Path, options: Options) -> InstanceData:
     """Return a cluster description or an instance; raises `InputError` with the first error."""
     file = Source(source)
-    links, rate_of_speed = _read_links(file, read_sheet(file, options), options)
+    table = read_sheet(file, options)
+    links, rate_of_speed = _read_links(file, table, options)
+
+    # Arista AVD marks its servers, whose names may look like a switch's: `dc1-leaf1-server1`.
+    is_switch = {
+        clean_name(cells["to_column"]): False
+        for _, cells in table.records()
+        if cells.get("peer_type") == "server"
+    }
 
     # Two rows that name the same two ports are one cable.
     cables, listed_once = merge_ends(file, links)
@@ -96,7 +104,8 @@ def read(source: Path, options: Options) -> InstanceData:
     pairs = {(link.near.device, link.far.device) for link in listed_once}
     both_ways = [f"{a} and {b}" for a, b in sorted(pairs) if a < b and (b, a) in pairs]
     title = "Devices listed in both directions without matching ports; each row counts as a cable"
-    return ethernet_data(file, cables, options, rate_of_speed, Finding(title, both_ways))
+    doubt = Finding(title, both_ways)
+    return ethernet_data(file, cables, options, rate_of_speed, doubt, is_switch=is_switch)
 
 
 def _read_links(

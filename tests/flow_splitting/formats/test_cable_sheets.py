@@ -270,6 +270,16 @@ def test_aristas_sheet_counts_each_enabled_cable_once(read, options, tmp_path):
     assert signature(Sample(tmp_path / "cables.csv")) == Match.SURE
 
 
+def test_aristas_servers_may_be_named_after_their_leaves(read):
+    text = "Node,Node Interface,Peer Type,Peer Node,Peer Interface\n"
+    for leaf in (1, 2):
+        text += f"leaf{leaf},Ethernet1,spine,spine1,Ethernet{leaf}\n"
+        text += f"leaf{leaf},Ethernet2,,spine2,Ethernet{leaf}\n"
+        text += f"leaf{leaf},Ethernet5,server,leaf{leaf}-server1,PCI1\n"
+    expected = read(text, rate="100G", switches="leaf1,leaf2,spine*")
+    assert dict(read(text, rate="100G")) == dict(expected)
+
+
 def test_aristas_headings_do_not_replace_the_usual_ones(read):
     rows = TWO_UPLINKS.replace("\n", ",x,y,z\n")
     text = sheet(rows, "Node,Node Interface,Peer Node", "x,y,z")

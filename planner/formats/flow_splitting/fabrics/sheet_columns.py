@@ -86,6 +86,7 @@ def read_sheet(file: Source, options: Options) -> Table:
         **dict.fromkeys(TYPE_COLUMNS, "network cables"),
         "count_column": "one cable per port",
         "status_column": "connected",
+        "peer_type": "unknown",
         **dict.fromkeys(DEVICE_COLUMNS, "missing"),
         "rate_column": options.text("rate", "missing"),
     }
@@ -102,7 +103,7 @@ def _usual_headings(sample: Sample) -> dict[str, tuple[str, ...]]:
     """Return the headings of the columns that the user has not named."""
     if sample.has_columns(AVD_COLUMNS) and not sample.has_columns(DEVICE_COLUMNS):
         statuses = (*_COLUMNS["status_column"], "Node Interface Enabled")
-        return {**_COLUMNS, **AVD_COLUMNS, "status_column": statuses}
+        return {**_COLUMNS, **AVD_COLUMNS, "status_column": statuses, "peer_type": ()}
     return _COLUMNS
 
 
