@@ -137,6 +137,21 @@ def test_only_poisson_estimates_are_called_low(arrivals):
     assert ("usually low" in dict(question(pl.load(data)))["assumed"]) == bool(arrivals)
 
 
+def rejection_under_cutoff(*overrides):
+    """Return the reasons if every pair is discarded halfway through its flight of 0.1 ms."""
+    result = pl.solve(LINE, overrides=[*RESERVED, "hardware.cutoff=0.05 ms", *overrides])
+    assert result.value == 0
+    return str(pl.explain(result))
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("coherence", ["10 ms", "0.1 ms"])
+def test_no_timetable_is_suggested_to_evade_a_cutoff(coherence):
+    reasons = rejection_under_cutoff(f"hardware.communication_time={coherence}")
+    assert "asks for 10 Hz" in reasons
+    assert "timetable" not in reasons
+
+
 def script_plan(result, folder):
     (path,) = pl.export(result, "sequence", folder / "run.py")
     return ast.literal_eval(ast.parse(path.read_text()).body[-2].value)
