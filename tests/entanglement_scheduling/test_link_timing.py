@@ -141,7 +141,7 @@ def rejection_under_cutoff(*overrides):
     """Return the reasons if every pair is discarded halfway through its flight of 0.1 ms."""
     result = pl.solve(LINE, overrides=[*RESERVED, "hardware.cutoff=0.05 ms", *overrides])
     assert result.value == 0
-    return str(pl.explain(result))
+    return " ".join(reason.message for reason in pl.explain(result).reasons)
 
 
 @pytest.mark.exhaustive
@@ -150,6 +150,13 @@ def test_no_timetable_is_suggested_to_evade_a_cutoff(coherence):
     reasons = rejection_under_cutoff(f"hardware.communication_time={coherence}")
     assert "asks for 10 Hz" in reasons
     assert "timetable" not in reasons
+
+
+@pytest.mark.exhaustive
+def test_no_rate_is_suggested_if_no_pair_survives_the_cutoff():
+    reasons = rejection_under_cutoff()
+    assert "no entangled pairs" in reasons
+    assert "It fits at" not in reasons
 
 
 def script_plan(result, folder):

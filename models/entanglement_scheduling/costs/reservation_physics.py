@@ -156,7 +156,7 @@ def _span(
         if cutoff is None:
             return span
         if cutoff <= hop.delay:  # The pair is lost before its herald.
-            return span._replace(mean=span.mean / _TINY, life=Life(_TINY * cutoff))
+            return span._replace(mean=span.mean / _TINY**2, life=Life(_TINY * cutoff))
         return span._replace(life=Life(cutoff - hop.delay))
 
     split = 2 ** ((len(hops) - 1).bit_length() - 1)  # The largest power of two below the count.

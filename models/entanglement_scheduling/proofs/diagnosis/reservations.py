@@ -22,6 +22,7 @@ from planner.models.entanglement_scheduling.costs.reservations import candidates
 from planner.models.entanglement_scheduling.costs.reserved_route import memories_held, predicted
 from planner.models.entanglement_scheduling.costs.route_sizing import Route, routes_for
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import (
+    MIN_RATE_SHARE,
     SEPARABLE_FIDELITY,
     rounded_down,
 )
@@ -122,7 +123,7 @@ def lower_targets(view: View, demand: int, held: IntArray) -> str:
 
     text = ""
     rate_on_one_route = max((route.rate(memories) for route, memories in largest), default=0)
-    if rate_on_one_route:
+    if rate_on_one_route > MIN_RATE_SHARE * view.demands[demand].requested_rate:
         disjoint = [route for route in routes if route.is_disjoint]
         split_rates = [_split_rate(view, demand, held, group) for group in (routes, disjoint)]
         rate = max(rounded_down(rate_on_one_route), *split_rates)
