@@ -7,7 +7,7 @@ Times are in seconds, and rates are per second. The columns are:
 - `protocol_slots`: the length of one repetition of the protocol, in slots.
 - `repetitions`: the number of repetitions in a cycle of the schedule.
 - `start_jitter`, `delivery_jitter`: the largest deviation from the period between consecutive
-  starts, and between consecutive deliveries.
+  starts, and between the ends of consecutive attempts, even failed ones.
 - `response_time`: the longest time from the start of a period to a delivery.
 - `fidelity`: the end-to-end fidelity **without** decoherence and gate noise.
 - `fidelity_decohered`: the fidelity with both, which is that of the delivered pairs.
