@@ -17,6 +17,8 @@ from planner.cli import files, show
 if TYPE_CHECKING:
     from planner.results.result import Result
 
+_LAST = ".last.json"
+
 
 @dataclass
 class ResultFile:
@@ -40,8 +42,13 @@ class ResultFile:
 
     def report_earlier(self) -> None:
         """Say on stderr where the replaced plan is."""
-        if self.earlier_copy is not None:
-            show.note(f"kept the earlier plan as {self.earlier_copy}")
+        if self.earlier_copy is None:
+            return
+
+        message = f"kept the earlier plan as {self.earlier_copy}"
+        if self.earlier_copy.name.endswith(_LAST):
+            message += ", which the next solve may replace"
+        show.note(message)
 
 
 class _Summary(NamedTuple):
@@ -93,7 +100,7 @@ def _keep_plan(path: Path, result: "Result", inputs: Sequence[Path]) -> Path | N
         if _Summary.read(copy) == old:
             return copy
 
-    target = path.with_suffix(".last.json")
+    target = path.with_suffix(_LAST)
     is_input = any(target.resolve() == file.resolve() for file in inputs)
     if not copies or is_input or _may_be_deployed(old, new):
         target = path.with_suffix(f".kept-{max(copies, default=0) + 1}.json")

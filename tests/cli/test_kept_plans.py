@@ -27,9 +27,10 @@ def test_a_series_of_what_ifs_keeps_its_base_and_its_last_step(planner, instance
     planner("solve", instance)
     assert "kept" not in planner("solve", instance).stderr
     done = planner("solve", instance, "--set", "choose=1")
-    assert "kept the earlier plan as numbers.result.kept-1.json" in done.stderr
+    assert "kept the earlier plan as numbers.result.kept-1.json\n" in done.stderr
     for count in (3, 4):
-        planner("solve", instance, "--set", f"choose={count}")
+        done = planner("solve", instance, "--set", f"choose={count}")
+        assert "may replace" in done.stderr
     assert values() == {"": 3 + 5 + 8 + 9, ".last": 3 + 5 + 8, ".kept-1": 3 + 5}
 
     planner("solve", instance)
