@@ -42,13 +42,13 @@ def test_the_time_stays_that_of_unfused_attention():
         {"model": "gemma-2-2b"},
         {"model": "gpt-oss-20b"},
         {"model": {"base": "qwen3-4b", "head_size": 100}},
-        {"framework": "megatron"},
+        {"framework": "megatron", "efficient_attention": True},
         {"gpu": "H100", "flash_attention": False},
     ],
     ids=["soft cap", "sinks", "unaligned heads", "Megatron-LM", "eager on a new GPU"],
 )
 def test_other_kernels_still_store_scores(changes):
-    with_scores = evaluated(**changes, efficient_attention=False).metrics["peak_memory"]
+    with_scores = evaluated(**changes | {"efficient_attention": False}).metrics["peak_memory"]
     assert evaluated(**changes).metrics["peak_memory"] == with_scores
 
 

@@ -50,3 +50,12 @@ def test_expert_placement_derives_the_rule_from_its_cluster(nodes, nic, expected
     data["workload"] = {"loads": [[1] * 32]}
     assert pl.load(data).topology.runs_deepep == expected
     assert pl.load(data, overrides={"topology.runs_deepep": True}).topology.runs_deepep
+
+
+def test_pools_that_share_only_tcp_form_no_group():
+    def pool(name):
+        nics = [{"fabric": name, "profile": "NDR"}, {"fabric": "eth", "profile": "TCP-100"}]
+        return {"name": name, "gpu": "H100", "nodes": 2, "nics": nics}
+
+    data = {"problem": "expert_placement", "cluster": {"pools": [pool("a"), pool("b")]}}
+    assert not pl.load(data | {"workload": {"loads": [[1] * 32]}}).topology.runs_deepep

@@ -6,6 +6,7 @@ import planner as pl
 from planner.api.training.advice.speedups import DEEPEP, _features, _with_features
 from planner.api.training.summary.assumptions import assumptions
 from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.input.machines import deepep_requirement
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
 PORT = {"training.stock_deepep": False}
@@ -72,6 +73,11 @@ def test_the_assumptions_name_the_limit_only_where_it_applies():
     assert "needs InfiniBand or RoCE" in " ".join(assumptions(job(**efa)))
     for changes in ({}, efa | PORT, efa | {"cluster.pools[0].nodes": 1}):
         assert "Stock DeepEP" not in " ".join(assumptions(job(**changes)))
+
+
+def test_a_group_of_one_gpu_needs_no_kernel():
+    (pool,) = job("MI300X").clusters
+    assert deepep_requirement(pool, 1, "megatron") is None
 
 
 def test_a_given_plan_is_priced_whatever_its_groups():
