@@ -141,6 +141,7 @@ class HeterogeneousTraining(Fields):
 
         # Without FlashAttention, Megatron-LM has no context parallelism.
         needs_context_parallelism = 1 not in (self.search.context or (1,))
+        needs_context_parallelism |= any(run.plan.context > 1 for run in self.measurements)
         is_limited = training.effective_framework == "megatron" and training.head_limit is not False
         head_limit = {}
         if is_limited and not needs_context_parallelism and self._clusters_with_too_wide_heads():

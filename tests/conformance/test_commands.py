@@ -46,7 +46,8 @@ def commands_in(text):
 
 
 def unnumbered(text):
-    """Remove the number that an export's name gets once an earlier export has the usual one."""
+    """Remove the number that a file's name gets once an earlier file has the usual one."""
+    text = re.sub(r" -o 'my file\.report_\d\.html'", "", text)
     return re.sub(r"( -o \w+)_\d\.", r"\1.", text)
 
 

@@ -80,6 +80,12 @@ def test_a_group_of_one_gpu_needs_no_kernel():
     assert deepep_requirement(pool, 1, "megatron") is None
 
 
+@pytest.mark.parametrize(("measured_group", "is_limited"), [(8, True), (16, False)])
+def test_a_measured_run_of_a_port_lifts_the_limit(measured_group, is_limited):
+    run = {"plan": plan(measured_group).model_dump(mode="json"), "step_time": "2 s"}
+    assert is_refused(job(nic="EFA-400", measurements=[run]), 16) == is_limited
+
+
 def test_a_given_plan_is_priced_whatever_its_groups():
     assert not pl.evaluate(job(nic="EFA-400"), plan(16)).violations
 

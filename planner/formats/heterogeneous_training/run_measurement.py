@@ -59,7 +59,8 @@ def measurement_of(row: Mapping[str, Any]) -> "Measurement":
         message = "`memory_gib` needs a `memory_kind`"
         raise RowError(message, "Write `allocated` or `reserved`, as PyTorch reports them.")
 
-    instance = _instance(row, gpus)
+    # A run that took place had its kernels, even if the stock libraries lack them.
+    instance = _instance(row, gpus)._with_any_expert_groups()._without_head_limit()
     plan = _plan(row, instance)
 
     # A row is refused only if no time can be predicted for it. Other violations, such as of the

@@ -148,3 +148,17 @@ def test_a_rack_with_one_fabric_needs_no_further_variable(export):
     assert "--tp-comm-overlap" in script
     assert "UB_SKIPMC" not in script
     assert "NCCL_IB_HCA" not in script
+
+
+@pytest.mark.parametrize("context", [1, 2])
+def test_a_measured_run_with_wide_heads_loads(context):
+    stage = {"hosts": [{"cluster": "a"}], "layers": 28}
+    plan = {"stages": [stage], "data": 8 // context, "context": context}
+    data = {
+        "problem": "heterogeneous_training",
+        "cluster": {"pools": [{"name": "a", "gpu": "L40S", "nodes": 1}]},
+        "model": {"base": "qwen3-0.6b", "head_size": 256},
+        "job": {"sequence": 2048, "global_batch": 8},
+        "measurements": [{"plan": plan, "step_time": "1 s"}],
+    }
+    assert pl.load(data).training.flash_attention == (context > 1)
