@@ -30,6 +30,7 @@ from planner.models.entanglement_scheduling.costs.reserved_route import (
     memories_held,
     nodes_of,
 )
+from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.link_settings import attempt_time
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import PreemptedPlan, Protocol, ReservationPlan
@@ -234,7 +235,7 @@ def _reservation_notes(
         )
 
 
-def _timetable_notes(instance: EntanglementScheduling) -> Iterator[str]:
+def _timetable_notes(instance: Fields) -> Iterator[str]:
     """Yield the stated fields that the run of a timetable does not test."""
     for field in ("cutoff", "expiry"):
         if getattr(instance.hardware, field):
