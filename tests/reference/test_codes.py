@@ -23,7 +23,9 @@ NOT_CODES = {
     *("all-linear", "all-embedding", "linear-names", "ms-swift", "heat-map", "start-up"),
     *("re-check", "re-checked", "solver-reported", "runner-up", "runners-up", "micro-batch"),
     *("deepseek-v3", "gpt-oss-20b", "gpt-oss-120b", "llama-3-8b", "mgmt-net", "what-if"),
-    *("in-place", "out-of-place"),
+    *("in-place", "out-of-place", "deepseek-r1", "deepseek-v4", "glm-5", "minimax-m"),
+    *("causal-conv1d", "emerging-optimizers", "fast-hadamard-transform", "flash-attn"),
+    *("flash-linear-attention", "mamba-ssm"),
 }
 """Words with a hyphen that stand alone in the sources and are no codes."""
 NOT_CODES_OF = {"name", "encoding"}
@@ -119,7 +121,7 @@ def endings(tree: ast.AST) -> set[str]:
         and len(node.values) == 2
         and isinstance(node.values[-1], ast.Constant)
         and re.fullmatch(r"-[a-z]+", str(node.values[-1].value))
-    } - {"-shm", "-wal"}  # These end the names of SQLite's files.
+    } - {"-shm", "-wal", "-bit"}  # These end the names of SQLite's files, and of number formats.
 
 
 def test_codes_that_are_raised_are_those_declared() -> None:

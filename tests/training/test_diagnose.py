@@ -167,13 +167,15 @@ def test_train_from_and_import_read_a_script_on_the_command_line(tmp_path, monke
 
 @pytest.mark.exhaustive
 def test_a_t4_has_no_flash_attention_in_either_plan(tmp_path):
-    """Without checkpointing, 16 layers keep 32 x 4,096^2 scores each: 16 GiB in 16 bits alone."""
     planned = pl.train("llama-3.2-1b", "T4:1", batch=2, sequence=4096, lora=8)
     assert "fp16, Hugging Face Trainer" in str(planned)
     pl.export(planned.result, "trl", tmp_path / "sft.yaml")
     found = pl.diagnose(tmp_path / "sft.yaml", "T4:1")
     assert found.current.value == planned.result.value
-    assert found.summary.result.plan.stages[0].recompute == "full"
+    assert found.summary.result.instance.data["training"]["flash_attention"] is False
+
+    # SDPA stores no scores, which would take 16 GiB without checkpointing.
+    assert found.summary.result.plan.stages[0].recompute == "none"
 
 
 @pytest.mark.exhaustive

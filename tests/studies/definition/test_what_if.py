@@ -182,7 +182,7 @@ def test_a_plan_that_misses_its_own_requirements_is_passed_over():
 
     ranked, decided = run([1, 4]), run([1, 4], choose={})
     assert (decided.decision.eligible, len(ranked.best())) == ([0], 1)
-    assert "(budget.node = 4: overloads a link)." in ranked.headline
+    assert "(budget.node = 4: overloads a link) at the first shortfall." in ranked.headline
     assert "Passed over because the plan overloads a link: budget.node = 4." in decided.notes
     assert "ms (overloads a link)." in run([4]).headline
     assert run([4], choose={}).headline.startswith("Nothing can be chosen: every case misses")
