@@ -5,6 +5,7 @@ Even an earlier export is spared, since the user may have edited it.
 
 import glob
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -30,7 +31,10 @@ def _is_taken(path: Path) -> bool:
     stem = glob.escape(path.stem)
     name = glob.escape(path.name)
     patterns = (pattern.format(stem=stem, name=name) for pattern in _SIDE_FILES)
-    return os.path.lexists(path) or any(any(path.parent.glob(pattern)) for pattern in patterns)
+    with suppress(OSError):  # The current folder may be unreadable.
+        if any(any(path.parent.glob(pattern)) for pattern in patterns):
+            return True
+    return os.path.lexists(path)
 
 
 def output_unless_free(default: Path) -> list[str]:
