@@ -225,7 +225,7 @@ class Launch:
             yield from self._hybridep_obstacles()
 
     def _hybridep_obstacles(self) -> Iterator[Obstacle]:
-        """Yield the GPUs without NVLink or TMA (DeepEP's `docs/README_Hybrid-EP.md`)."""
+        """Yield the GPUs without NVLink or TMA (DeepEP's README of HybridEP)."""
         training = self.view.training
         if training.dispatcher != "hybridep" or training.stock_deepep is False:
             return
