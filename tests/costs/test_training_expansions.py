@@ -228,7 +228,7 @@ def test_a_plan_that_recomputes_says_so(tmp_path, caplog):
         load(HIERARCHICAL, job=FUSED, limits={"memory": "20 kB"}, policy=free), "zero1"
     )
     assert roomier.metrics["schedule"] == "2x1-none"
-    assert "needs full recomputation" in str(result.provenance.notes)
+    assert str(result).count("recomputation") == 1
     export_file("deepspeed", result, instance, tmp_path / "config.json")
     assert "activation checkpointing" in caplog.text
 

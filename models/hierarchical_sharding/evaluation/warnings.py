@@ -105,7 +105,7 @@ def missing_inputs(instance: HierarchicalSharding, number: int) -> Iterator[Plan
 def recomputation_notes(
     instance: HierarchicalSharding, number: int, exported_time: float | None
 ) -> tuple[str, ...]:
-    """Return a note if the schedule with this number recomputes activations.
+    """Return a note if the schedule with this number recomputes only parts of a layer.
 
     `exported_time` is the step time with full instead of partial recomputation, if it is known.
     """
@@ -114,18 +114,15 @@ def recomputation_notes(
         return ()
 
     chosen = batch.recomputation_of(number)
-    if chosen.activations == 1:  # This is the fraction that is kept, so nothing is recomputed.
+    keeps_all = chosen.activations == 1
+    if keeps_all or chosen.name == "full":
         return ()
-    if chosen.name != "full":
-        cost = f" ({readable(exported_time, DURATION)} per step)" if exported_time else ""
-        return (
-            f"The plan needs {chosen.name} recomputation, which no export sets up. Turn on this "
-            "kind of activation checkpointing yourself. As written, `fsdp2` and `megatron-fsdp` "
-            f"recompute whole layers instead{cost}.",
-        )
+
+    cost = f" ({readable(exported_time, DURATION)} per step)" if exported_time else ""
     return (
-        "The plan needs full recomputation. The exports `fsdp2` and `megatron-fsdp` "
-        "turn it on for all layers. With any other, turn on activation checkpointing yourself.",
+        f"The plan needs {chosen.name} recomputation, which no export sets up. Turn on this "
+        "kind of activation checkpointing yourself. As written, `fsdp2` and `megatron-fsdp` "
+        f"recompute whole layers instead{cost}.",
     )
 
 

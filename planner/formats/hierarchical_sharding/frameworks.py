@@ -108,9 +108,14 @@ def _log_warnings(framework: str, instance: "HierarchicalSharding", nearest: "Ne
         log.warning("warning: %s", warning)
 
     # The Python exports set up the recomputation of whole layers; DeepSpeed's JSON sets up none.
-    if framework.startswith("deepspeed") or not recomputes_layers(instance, nearest.plan):
+    if not recomputes_layers(instance, nearest.plan):
         for note in evaluate(instance, nearest.plan).notes:
             log.warning("%s", note)
+    elif framework.startswith("deepspeed"):
+        log.warning(
+            "warning: The plan needs full recomputation, which this file cannot set up. "
+            "Turn on activation checkpointing for all layers in your code."
+        )
     for note in _network_notes(instance):
         log.warning("%s", note)
 

@@ -6,6 +6,7 @@ import planner as pl
 from planner.api.answer import answer_of
 from planner.models.hierarchical_sharding.reporting.explain import mean_received
 from planner.results.instance import question_rows
+from planner.results.outline import asides
 from planner.results.performance import headline_parts
 
 
@@ -74,11 +75,8 @@ def test_deepspeed_overlaps_nothing_and_is_compared_with_its_own_zero3():
     assert result.performance.baseline.method == "zero3"
 
 
-def test_a_limit_below_the_memory_share_is_explained(caplog):
-    changes = {"cluster.base": "p4de.24xlarge", "job.framework": "other"}
-    with caplog.at_level("INFO", logger="planner"):
-        changed(changes | {"limits.memory": "70 GiB"})
-        changed(changes | {"job.memory_share": 0.95})
-        assert "allocator" not in caplog.text
-        changed(changes)
-    assert f"usable, not the {0.92 * 80:.1f} GiB of `job.memory_share`" in caplog.text
+@pytest.mark.parametrize("own_limit", [{}, {"limits.memory": "70 GiB"}, {"job.memory_share": 0.95}])
+def test_the_allocators_margin_is_left_to_explain(own_limit):
+    instance = changed({"cluster.base": "p4de.24xlarge", "job.framework": "other"} | own_limit)
+    assert "allocator" not in str(instance.origin.notes)
+    assert ("allocator" in str(asides(question_rows(instance)))) == (not own_limit)
