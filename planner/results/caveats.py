@@ -12,13 +12,15 @@ from planner.results.performance import ADVISED, shown_warnings
 from planner.results.records import ResultRecord
 from planner.results.shown import time_range
 
-IN_LIKELY_RANGE = (UNVALIDATED, "estimate-uncertain", "gpu-partly-validated")
-"""Codes of the warnings that a likely range expresses."""
+IN_LIKELY_RANGE = (UNVALIDATED,)
+"""Codes of the warnings that a likely range expresses. It says nothing about memory."""
+_IN_ANSWER = (*IN_LIKELY_RANGE, "estimate-uncertain")
+"""A sharding's answer also marks an unvalidated memory, which a study's table does not."""
 
 
 def is_caveat(result: ResultRecord, warning: PlanWarning) -> bool:
-    """Return whether a warning only tells why the likely range is as wide as it is."""
-    return warning.code in IN_LIKELY_RANGE and time_range(result.metrics) is not None
+    """Return whether a warning only explains an uncertainty that the answer shows."""
+    return warning.code in _IN_ANSWER and time_range(result.metrics) is not None
 
 
 def decisive_warnings(result: ResultRecord) -> list[PlanWarning]:

@@ -55,5 +55,5 @@ def test_a_constrained_answer_keeps_the_facts_of_its_plan_and_drops_the_advice()
     formulation.add(formulation.variables["shards"]["optimizer"] >= 8, "eight shards")
     text = str(formulation.solve())
     assert "micro-batch size" in text
-    assert "at the peak" in text
+    assert "GiB peak" in text
     assert "--set" not in text

@@ -340,7 +340,7 @@ def test_the_baseline_is_the_value_behind_the_gain():
 
 @pytest.mark.parametrize("has_range", [True, False])
 def test_a_caveat_that_the_likely_range_expresses_marks_no_case(has_range):
-    caveat = PlanWarning(code="estimate-uncertain", field="activities", message="It is a guess.")
+    caveat = PlanWarning(code="outside-validated-range", field="activities", message="A guess.")
     likely = {"time_ratio_low": 0.8, "time_ratio_high": 1.4} if has_range else {}
     answer = sweep(row_of(100, warnings=(caveat,), metrics={"score": 100} | likely), row_of(200))
     for sheet in (answer.cases(), answer.pivot("racks", None)):
