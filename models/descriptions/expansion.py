@@ -52,6 +52,8 @@ class Expansion:
     """What was approximated or left out, as sentences; the loader drops repetitions."""
     rewritten: dict[str, Any] = field(default_factory=dict)
     """Top-level fields of `given` that are replaced, such as a list whose entries name models."""
+    stand_ins: dict[str, Any] = field(default_factory=dict)
+    """Further `fields` for an instance that loses its descriptions, from which answers read."""
 
 
 class ExpansionError(PicklableError):

@@ -57,3 +57,17 @@ def test_a_constrained_answer_keeps_the_facts_of_its_plan_and_drops_the_advice()
     assert "micro-batch size" in text
     assert "GiB peak" in text
     assert "--set" not in text
+
+
+@pytest.mark.parametrize(
+    "change", ["topology.levels[0].unit_bandwidth=100 GB/s", "model.gradient_bytes=2"]
+)
+def test_changing_a_derived_field_keeps_the_unit(change, tmp_path):
+    pl.solve(QUESTION, overrides=[change]).save(tmp_path / "result.json")
+    result = pl.Result.load(tmp_path / "result.json")
+    assert result.performance.figure.unit == "tokens/s"
+    assert result.performance.figure.value == pytest.approx(64 * 2048 / result.value)
+
+
+def test_an_instance_with_a_job_does_not_store_its_sequence_length_twice():
+    assert "tokens" not in pl.load(QUESTION).data()["training"]["batch"]
