@@ -48,7 +48,7 @@ def is_consecutive(machine: MachineArrays, degrees: Sequence[int]) -> bool:
     return tuple(degrees[:outermost]) == machine.fanout[:outermost]
 
 
-def group_words(machine: MachineArrays, degrees: Sequence[int]) -> str:
+def group_words(machine: MachineArrays, degrees: Sequence[int], *, is_brief: bool) -> str:
     """Return over what a state is sharded: `within each node`, `in 4 groups of 16 GPUs`."""
     size = math.prod(degrees)
     if size == machine.devices:
@@ -58,4 +58,6 @@ def group_words(machine: MachineArrays, degrees: Sequence[int]) -> str:
         unit_of_size = dict(zip(machine.unit_devices.tolist(), unit_names(machine), strict=False))
         if size in unit_of_size:
             return f"within each {unit_of_size[size]}"
+    if is_brief:
+        return f"over {device_count(machine, size)}"
     return f"in {machine.devices // size:,} groups of {device_count(machine, size)}"

@@ -59,10 +59,13 @@ def decision_words(view: View, shardings: set[Sharding]) -> str:
         "gradients": sharding.gradients,
         "optimizer states": sharding.optimizer,
     }
+    sharded = {state: degrees for state, degrees in states.items() if math.prod(degrees) > 1}
+    # A headline has space to count the groups of only one size.
+    is_brief = len(set(sharded.values()) - {view.machine.fanout}) > 1
+
     by_group: dict[str, list[str]] = {}
-    for state, degrees in states.items():
-        if math.prod(degrees) > 1:
-            by_group.setdefault(group_words(view.machine, degrees), []).append(state)
+    for state, degrees in sharded.items():
+        by_group.setdefault(group_words(view.machine, degrees, is_brief=is_brief), []).append(state)
     if not by_group:
         return f"Replicate all state on {devices}"
 
