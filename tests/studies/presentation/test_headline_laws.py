@@ -40,6 +40,13 @@ def said(answer):
     return " ".join([headline(answer), *notes(answer)])
 
 
+def failures_in(line):
+    """Return how many equal failures share a row, as in `M or P` and `M or 4 others`."""
+    if others := re.search(r" or (\d+) others", str(line)):
+        return 1 + int(others[1])
+    return 1 + str(line).count(" or ")
+
+
 def scores_in(text):
     return [int(x) for x in re.findall(r"(?<![+\d])\d{3}(?!\d)", text)]
 
@@ -64,11 +71,8 @@ def test_the_answer_always_reports_infeasible_cases_and_missed_requirements(seed
     )
     assert ("is late" in text) == any(entry.missed_requirement for entry in answer.table)
     _, lines, _ = answer.sheet().for_people().text(100)
-    late = [str(line) for line in lines if "is late" in str(line)]
-    merged = sum(map(int, re.findall(r"and (\d+) more", str(late))))
-    assert str(late).count("is late") + merged == sum(
-        bool(entry.missed_requirement) for entry in answer.table
-    )
+    late_cases = sum(str(line).count("is late") * failures_in(line) for line in lines)
+    assert late_cases == sum(bool(entry.missed_requirement) for entry in answer.table)
     assert ("replanning" in text) == bool(
         re.search("after the worst failure|worsens|takes|: score goes", text)
     )
