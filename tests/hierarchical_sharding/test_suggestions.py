@@ -12,6 +12,7 @@ from suggestions import Question, apply_suggestions, no_advice, settings_in
 import planner as pl
 from planner.cli.main import main
 from planner.models.base.quantities import DURATION, parse
+from planner.models.base.readable import readable
 from planner.models.hierarchical_sharding.reporting.levels import link_words
 
 TIME = r"(?P<time>[\d.]+ \w+)"
@@ -68,35 +69,49 @@ def other_limit(question, match):
     assert changed.metrics["memory"] != question.result.metrics["memory"]
 
 
-def upgrade(question, match):
-    changed = question.improved(*settings_in(match[0]))
-    assert changed.value == pytest.approx(seconds(match), rel=ROUNDING)
-
-
-def fix(question, match):
-    question.improved(*settings_in(match[0]))
-
-
-def train(question, match):
-    command = [*shlex.split(match[1]), "-o", "trained.json"]
-    assert CliRunner().invoke(main, command, catch_exceptions=False).exit_code == 0
-    if stated := re.search(rf"{TIME} per step", match[0]):
-        assert pl.Result.load("trained.json").value <= seconds(stated) * (1 + ROUNDING)
-
-
-RULES = {
+PROSE_RULES = {
     rf"With custom code \(.*\), a step takes {TIME}": custom_code,
     r"within 1 %: `--method (\w+)`": standard_plan,
     rf"Twice the usable memory saves the best plan {TIME}": more_memory,
     rf"Twice the bandwidth (.*) saves at least {TIME}": more_bandwidth,
     r"[Ss]et `[\w.]+: [^`]+`": quoted_settings,
     r"A plan .*: --set '(limits.memory=.*)'": other_limit,
-    rf"{TIME} per step with `--set .*`": upgrade,
-    r"^(?!.*A plan ).*: --set .*": fix,
-    r"^.*: planner (train .*)": train,
-    r"^Use ": no_advice,  # The decision itself.
-    r"^Set explicitly, so not derived": no_advice,
 }
+"""Remarks and bottlenecks, whose changes exist only as text."""
+
+
+def follow_fix(question, fix):
+    words = shlex.split(fix.usage)
+    if fix.command:
+        command = [*words[1:], "-o", "trained.json"]
+        assert CliRunner().invoke(main, command, catch_exceptions=False).exit_code == 0
+        changed = pl.Result.load("trained.json")
+    else:
+        changed = question.improved(*words[1::2])
+    assert changed.value <= fix.step_time * (1 + ROUNDING)
+
+
+def follow_upgrade(question, reason):
+    changed = question.improved(*settings_in(reason.message))
+    assert reason.message.startswith(f"{readable(changed.value, DURATION)} per step")
+
+
+def follow_all(question):
+    """Follow the advice that has a record, then that in the other texts; return its texts."""
+    explanation = pl.explain(question.result)
+    followed = []
+    for fix in filter(None, [*explanation.fixes, explanation.faster]):
+        follow_fix(question, fix)
+        followed.append(f"{fix.label}: {fix.usage}")
+    for reason in explanation.reasons:
+        if reason.code == "upgrade":
+            follow_upgrade(question, reason)
+            followed.append(reason.message)
+
+    # A headline starts with "Use", and a note of the loader with "Set explicitly".
+    settled = {re.escape(text): no_advice for text in followed}
+    settled["^(Use|Set explicitly,) "] = no_advice
+    return followed + apply_suggestions(question, PROSE_RULES | settled)
 
 
 @repeated("seed", range(40), quick=0, in_ci=3)
@@ -105,12 +120,12 @@ def test_applying_each_printed_suggestion_has_the_promised_effect(seed, tmp_path
     is_overloaded = seed % 3 == 2
     data = seeded_job(seed + 100, state_share=1.0 if is_overloaded else None)
     question = Question(data, *SETTINGS[seed % len(SETTINGS)])
-    assert apply_suggestions(question, RULES) or question.result.is_infeasible
+    assert follow_all(question) or question.result.is_infeasible
 
 
 @pytest.mark.exhaustive
 def test_the_memory_limit_is_a_bottleneck_although_some_is_free():
     job = {"sequence": 4096, "global_batch": 128}
     data = seeded_job(0) | {"cluster": "p4d.24xlarge:4", "model": "qwen3-32b", "job": job}
-    followed = apply_suggestions(Question(data, "policy.secondary=true"), RULES)
+    followed = follow_all(Question(data, "policy.secondary=true"))
     assert any("usable memory" in suggestion for suggestion in followed)

@@ -49,3 +49,9 @@ def test_the_stated_saving_is_that_of_twice_the_bandwidth():
     saving = result.value - faster.value
     (reason,) = pl.explain(result).reasons
     assert f"between nodes saves at least {saving:.3g} s." in reason.message
+
+
+def test_the_headline_does_not_count_groups_of_several_sizes():
+    assert evaluated((2, 2, 1), optimizer=(2, 4, 2)).headline.startswith(
+        "Shard parameters and gradients over 4 GPUs, optimizer states over 16 GPUs"
+    )
