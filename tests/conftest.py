@@ -112,6 +112,14 @@ def lasting_workers() -> None:
     warm.IDLE = 3600.0
 
 
+@pytest.fixture(scope="session", autouse=True)
+def unhurried_advice() -> None:
+    """Let searches for advice finish on a busy machine too."""
+    from planner.api import advice
+
+    advice.SEARCH_SECONDS = 3600.0
+
+
 @pytest.fixture(scope="module")
 def preloaded_workers() -> Iterator[None]:
     """Fork new workers with their imports done; see `fork_server`."""

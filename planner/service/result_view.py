@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, cast
 
+from planner.api.advice import skip_advice
 from planner.api.answer import answer_of
 from planner.api.explain import explain
 from planner.api.training.narrowed import is_narrowed
@@ -36,9 +37,11 @@ PLAN_ROWS = 100
 """The most rows of a plan that the page shows."""
 
 
-def view(solved: Solved) -> View:
+def view(solved: Solved, with_advice: bool = True) -> View:
     """Return all that the page shows of a finished solve, given its stored request and result."""
     result = solved.result()
+    if not with_advice:
+        skip_advice(result)
     explanation = explain(result)
     # The plan of an earlier version may no longer verify; it is then not shown.
     plan_holds = not is_outdated(explanation.warnings)

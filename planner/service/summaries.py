@@ -6,7 +6,7 @@ from dataclasses import replace
 from planner.api.training.advice.fewest_gpus import enlarged
 from planner.api.training.command import exact_tokens
 from planner.api.training.question import Question, read_prices, read_tokens
-from planner.api.training.stored import question_of, summary_of
+from planner.api.training.stored import question_of, question_to_change, summary_of
 from planner.api.training.summary.key_metrics import summarised_instance
 from planner.api.training.summary.outline import outline
 from planner.api.training.summary.records import TrainingSummary
@@ -26,10 +26,10 @@ def summary(solved: Solved) -> Summary | None:
     result = solved.result()
     instance = summarised_instance(result)
     training = summary_of(result)
-    asked = _question(result)
     if instance is None or training is None:
         return None
 
+    asked = question_to_change(result, instance)
     can_launch = result.value and not result.violations and not training.launch_refusal
     file = get(result.problem).main_exports.get(instance.launch_format)
     return Summary(

@@ -6,7 +6,7 @@ import pytest
 from suggestions import settings_in
 
 import planner as pl
-from planner.api.sharding_alternatives.search import upgrades_of
+from planner.api.advice import advice_of
 from planner.models.hierarchical_sharding.frameworks.precision import qgz_obstacle
 
 OPTIONAL = {"precision": {"forward": [16, 8], "backward": [16, 8], "gradients": [16, 4]}}
@@ -87,7 +87,11 @@ def test_a_request_is_solved_but_only_its_fix_is_exported(nodes, cause, tmp_path
 
 @pytest.mark.exhaustive
 def test_the_advised_quantisation_has_an_export(tmp_path):
-    (advice,) = (each for each in upgrades_of(pl.solve(job(3))) if "ZeRO++" in each.where)
+    (advice,) = (
+        each
+        for each in advice_of(pl.solve(job(3)), with_upgrades=True).upgrades
+        if "ZeRO++" in each.where
+    )
     settings = settings_in(advice.message)
     (path,) = pl.export(pl.solve(job(3), overrides=settings), "deepspeed", tmp_path / "ds.json")
     assert "zero_quantized_weights" in path.read_text()

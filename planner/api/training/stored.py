@@ -11,19 +11,19 @@ the restrictions are lifted before any alternative is sought.
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
-from threading import Timer
 from typing import Any, cast
 
+from planner.api.advice import advice_of, advice_run
 from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.narrowed import is_narrowed, pinned_paths, unpinned
 from planner.api.training.question import Question, text_of
 from planner.api.training.summary.assumptions import assumptions
 from planner.api.training.summary.key_metrics import summarised_instance
 from planner.api.training.summary.records import TrainingSummary, launch_refusal
-from planner.api.training.train import advice_fields
+from planner.api.training.train import with_tuning
 from planner.loading import load_instance
 from planner.loading.changes.overrides import Overrides
-from planner.loading.changes.written import refitted_fields, unabridged
+from planner.loading.changes.written import for_change, refitted_fields, unabridged
 from planner.loading.shared.gpus import read_gpus
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError, StoppedError
@@ -33,15 +33,11 @@ from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePl
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.assessment import matches
 from planner.results.result import Result
-from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.alternatives import SIMPLICITY_MARGIN
 
-SEARCH_SECONDS = 20.0
-"""The default time for runners-up and advice."""
 
-
-def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSummary | None:
-    """Return what `train` would say of a result; no search starts after `seconds`.
+def summary_of(result: Result) -> TrainingSummary | None:
+    """Return what `train` would say of a result, within the time for advice.
 
     Returns `None` if `train` does not plan such instances, if the plan can no longer be timed or
     verified, or if the result is *extended*, which means that the user changed the solver's model.
@@ -51,30 +47,21 @@ def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSumma
         return None
 
     question = question_of(result, instance)
-    open_instance = instance  # The instance without any narrowing.
-    if is_narrowed(result):
-        with without_notes():
-            open_instance = question.instance() if question else unpinned(instance)
+    open_instance = open_instance_of(result, instance, question)
 
-    # A time limit would select other searches than those of `train`, and so other plans. Instead,
-    # a timer stops the run.
-    fields: dict[str, Any] = {}  # The fields of the summary that need a search.
-    run = Run()
-    timer = Timer(seconds, run.stop)
-    timer.start()
-    try:
-        with suppress(StoppedError):
-            fields = ranking_fields(open_instance, result, run)
+    run = advice_run(result)
+    advice = advice_of(result)
+    fields = dict(advice.summary)  # The fields of the summary that need a search.
+    with suppress(StoppedError):
+        fields |= ranking_fields(open_instance, result, run)
 
-            # Give no advice if a runner-up is clearly faster than the stored plan: each suggested
-            # change would be credited with the gain of the better layout. The margin is the share
-            # by which a plan may be slower for the sake of simplicity.
-            cutoff = (result.value or 0) / (1 + SIMPLICITY_MARGIN)
-            is_slow = any(other.step_time < cutoff for other in fields.get("runners_up", ()))
-            if question and not result.violations and not is_slow:
-                fields |= advice_fields(question, open_instance, result, run)
-    finally:
-        timer.cancel()
+        # Tune nothing if a runner-up is clearly faster than the stored plan: each suggested
+        # change would be credited with the gain of the better layout. The margin is the share
+        # by which a plan may be slower for the sake of simplicity.
+        cutoff = (result.value or 0) / (1 + SIMPLICITY_MARGIN)
+        is_slow = any(other.step_time < cutoff for other in fields.get("runners_up", ()))
+        if question and not result.violations and not is_slow:
+            fields |= with_tuning(advice.summary, question, open_instance, result, run)
 
     return TrainingSummary(
         result=result,
@@ -84,6 +71,16 @@ def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSumma
         launch_refusal=launch_refusal(result),
         **fields,
     )
+
+
+def open_instance_of(
+    result: Result, instance: HeterogeneousTraining, question: Question | None
+) -> HeterogeneousTraining:
+    """Return the instance of a result without any narrowing."""
+    if not is_narrowed(result):
+        return instance
+    with without_notes():
+        return question.instance() if question else unpinned(instance)
 
 
 def question_of(result: Result, instance: HeterogeneousTraining) -> Question | None:
@@ -100,8 +97,27 @@ def question_of(result: Result, instance: HeterogeneousTraining) -> Question | N
     if today is None or not _still_answers(result, instance, today):
         return None
     question = _with_command_options(Question(written, overrides=(), gpus=()), result, today)
+    return _with_sections_as_overrides(question, result, instance)
 
-    # `train` gets the fields of these sections as overrides. Drop those that narrowing added.
+
+def question_to_change(result: Result, instance: HeterogeneousTraining) -> Question | None:
+    """Return the question that remedies change, even if no `planner train` command can ask it.
+
+    Returns `None` if the user's input no longer loads.
+    """
+    if question := question_of(result, instance):
+        return question
+
+    written = for_change(instance)
+    if _loaded(written, result) is None:
+        return None
+    return _with_sections_as_overrides(Question(written, overrides=(), gpus=()), result, instance)
+
+
+def _with_sections_as_overrides(
+    question: Question, result: Result, instance: HeterogeneousTraining
+) -> Question:
+    """Move the sections that `train` gets as overrides, without the pins that narrowing added."""
     added_paths = pinned_paths(result, instance)
     data = dict(question.data)
     overrides = {}

@@ -95,9 +95,12 @@ async def result(service: Served, id: str) -> Response:
 
 
 @router.get("/solves/{id}/view")
-async def view(service: Served, id: str) -> View:
-    """Give the result in words: explanation, metrics, plan, and the fields of the instance."""
-    return await service.slow(result_view.view, _solved(service, id))
+async def view(service: Served, id: str, advice: bool = True) -> View:
+    """Give the result in words: explanation, metrics, plan, and the fields of the instance.
+
+    `advice=false` skips the search for changes, which `summary` also gives for a training job.
+    """
+    return await service.slow(result_view.view, _solved(service, id), advice)
 
 
 @router.get("/solves/{id}/summary")

@@ -104,8 +104,9 @@ function JobSheet({ path, against, problems }) {
   const { job, points, error } = useJob(path);
   const request = useOnce(job && `${path}/request`).data;
   const draft = useMemo(() => request && draftOf(request), [request]);
-  const view = useOnce(job?.has_result && `${path}/view`);
-  const summary = useOnce(job?.has_result && job.problem === "heterogeneous_training" && `${path}/summary`);
+  const hasSummary = job?.problem === "heterogeneous_training"; // It has the advice.
+  const view = useOnce(job?.has_result && `${path}/view?advice=${!hasSummary}`);
+  const summary = useOnce(job?.has_result && hasSummary && `${path}/summary`);
   const [isEdited, setEdited] = useState(false);
   useLayoutEffect(() => {
     if (!job) return;

@@ -2,7 +2,7 @@
 
 A headline is the summary at the top of an answer. `serving_headline` says which demands a plan
 serves. `with_comparison` adds the rejected demands and the baselines. Planning the baselines and
-finding why demands are rejected take time, so both are deferred to `Headline.refined`.
+finding why demands are rejected take time, so they are deferred to `refined` and `remarks`.
 
 A demand's rate counts delivered pairs if `view.counts_pairs`, and otherwise attempts, which may
 fail. Rigid tasks have no fidelity.
@@ -141,18 +141,20 @@ def with_comparison(
     other_mode: str,
     edf_baseline: Callable[[], Baseline] | None = None,
 ) -> Headline:
-    """Add the rejected demands, and a `refined` headline with their causes and the baselines.
+    """Add the rejected demands with `remarks` on their causes, and defer the baselines.
 
     `parts` is the headline so far, and `other_mode` names the mode that the plan does not use.
     `edf_baseline`, if given, plans the baseline of earliest deadline first.
     """
     rejected = sorted(set(range(len(view.demands))) - set(plan.demand))
     name_rows = [("rejected", listed(view, rejected))] if rejected else []
+    parts = replace(parts, details=[*name_rows, *parts.details])
+    if rejected and not view.is_rigid:
+        parts = replace(parts, remarks=lambda: rejection_rows(view, plan, rejected))
 
     def refined() -> Headline:
-        rejected_rows = name_rows if view.is_rigid else rejection_rows(view, plan, rejected)
         baselines = [*parts.baselines, edf_baseline()] if edf_baseline else parts.baselines
-        compared = replace(parts, baselines=baselines, details=[*rejected_rows, *parts.details])
+        compared = replace(parts, baselines=baselines)
 
         # Compare the two modes, unless reservations cannot honour some setting of the input.
         unsupported_setting = view.instance._against_reservations()
@@ -160,6 +162,5 @@ def with_comparison(
             return compared
         return with_reservations(view, compared, outcome, other_mode)
 
-    details = [*name_rows, *parts.details]
     facts = ("rejected", "distils", "margin", "generation", "simulation")
-    return replace(parts, details=details, facts=facts, refined=refined)
+    return replace(parts, facts=facts, refined=refined)

@@ -21,7 +21,7 @@ from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.reporting.engine_advice import sglang_refusal
 from planner.models.expert_placement.view import View
-from planner.solvers.expert_placement.reporting.balance import balance_headline
+from planner.solvers.expert_placement.reporting.balance import balance_headline, uncompared_headline
 from planner.solvers.expert_placement.reporting.rivals import score, scored_placement
 from planner.solvers.expert_placement.reporting.traffic import traffic_headline
 from planner.solvers.expert_placement.reporting.wording import LEVEL_TOLERANCE
@@ -36,12 +36,27 @@ _SYNTHETIC = "The loads are synthetic; replace them with `workload.loads.file`."
 def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Headline:
     """Return the parts of the answer for a feasible plan."""
     view = instance.view
-    minimises_peak_load = instance.balances
-    if minimises_peak_load:
-        parts = balance_headline(view, plan, outcome)
-    else:
-        parts = traffic_headline(view, plan, outcome)
+    if not instance.balances:
+        return _completed(traffic_headline(view, plan, outcome), instance, plan, outcome)
 
+    def compared() -> Headline:
+        parts = balance_headline(view, plan, outcome)
+        return _completed(parts, instance, plan, outcome, is_compared=True)
+
+    draft = uncompared_headline(view, plan, outcome, may_be_fitted=view.current is not None)
+    return replace(_completed(draft, instance, plan, outcome), refined=compared)
+
+
+def _completed(
+    parts: Headline,
+    instance: ExpertPlacement,
+    plan: Placement,
+    outcome: Outcome,
+    *,
+    is_compared: bool = False,
+) -> Headline:
+    """Add the rows, remarks and exports that all objectives share."""
+    view = instance.view
     overview = list(_overview_rows(view, plan, outcome))
     details = [*_migration_rows(view, outcome), *parts.details]
     parts = replace(parts, overview=overview, details=details)
@@ -57,10 +72,11 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
             can_run=False,
         )
 
-    if minimises_peak_load and "layer_time" in outcome.metrics and view.gpus > 1:
+    if instance.balances and "layer_time" in outcome.metrics and view.gpus > 1:
         assumption = _WITHOUT_DEEPEP if deepep_obstacle(view, view.gpus) else _ALL_TO_ALL
         parts = replace(parts, remark=f"{parts.remark} {assumption}".strip())
-        parts = _with_time_in_sglang(view, plan, parts)
+        if is_compared:
+            parts = _with_time_in_sglang(view, plan, parts)
     if instance.workload.is_synthetic:
         parts = replace(parts, remark=f"{parts.remark} {_SYNTHETIC}".strip())
 

@@ -9,11 +9,12 @@ GPUs idle, so a job that fits on some GPUs also fits on more.
 import math
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
 
 from planner.api.training.question import Question
 from planner.api.training.summary.records import Enough
 from planner.loading.changes.written import for_change
-from planner.loading.shared.gpus import read_gpus
+from planner.loading.shared.gpus import cluster_of, read_gpus
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError, StoppedError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -107,13 +108,32 @@ def enlarged(question: Question, instance: HeterogeneousTraining, enough: Enough
     """Return the question on the GPUs that are enough."""
     if enough.argument is not None:  # The new value of `--gpus`.
         return question.on(read_gpus(enough.argument))
+    overrides = enlarging_overrides(instance, enough)
+    return replace(question, overrides=[*question.changes, *overrides.items()])
+
+
+def enlarging_overrides(instance: HeterogeneousTraining, enough: Enough) -> dict[str, Any]:
+    """Return the overrides that give a file the GPUs that are enough."""
+    if enough.argument is not None:
+        return _usual_nodes(instance, enough.argument)
+
+    cluster = for_change(instance).get("cluster")  # As an input file would have it.
+    if cluster is None:
+        return {f"clusters[{enough.pool}].nodes": enough.nodes}
 
     # The field `cluster` either lists pools, or takes some nodes of a described site. In the second
     # form it is the site's name, or a mapping with a count of `nodes`.
-    cluster = for_change(instance)["cluster"]  # As an input file would have it.
     selects_nodes = isinstance(cluster, str) or "nodes" in cluster
     path = "cluster.nodes" if selects_nodes else f"cluster.pools[{enough.pool}].nodes"
-    return replace(question, overrides=[*question.changes, (path, enough.nodes)])
+    return {path: enough.nodes}
+
+
+def _usual_nodes(instance: HeterogeneousTraining, gpus: str) -> dict[str, Any]:
+    """Return the overrides that replace a cluster by the one that `--gpus` describes."""
+    overrides: dict[str, Any] = {"cluster": cluster_of(read_gpus(gpus))}
+    if prices := {pool.gpu.name: pool.price for pool in instance.clusters if pool.price}:
+        overrides["cluster.pools[*].price"] = prices
+    return overrides
 
 
 def _first_that_fits(fits: Callable[[int], bool], low: int, high: int) -> int | None:

@@ -1,4 +1,4 @@
-"""The records of an alternative to a sharding: what to change, and how to ask for it."""
+"""The records of advice: what to change, and how to ask for it."""
 
 import json
 import shlex
