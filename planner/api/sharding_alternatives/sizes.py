@@ -1,13 +1,15 @@
-"""The larger clusters to try for an infeasible sharding, and the overrides that select them.
+"""The other cluster sizes to try for a sharding, and the overrides that select them.
 
 The overrides apply to the fields as the user wrote them, which `for_change` returns.
 """
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from planner.catalog import get
 from planner.loading.changes.written import for_change
 from planner.loading.documents.tree import inside
 from planner.loading.load import load_instance
+from planner.loading.shared.expand import descriptions_in
 from planner.models.base.errors import InputError
 from planner.models.base.readable import counted
 from planner.models.descriptions.expansion import given_at
@@ -38,6 +40,23 @@ def resizing_overrides(instance: "HierarchicalSharding", nodes: int) -> dict[str
     # A cluster that lists its pools has a size for each pool, unless it also selects `nodes`.
     lists_pools = inside(cluster, "pools") and "nodes" not in cluster
     return {"cluster.pools[*].nodes" if lists_pools else "cluster.nodes": nodes}
+
+
+def one_node_overrides(instance: "HierarchicalSharding") -> dict[str, Any]:
+    """Return the overrides that select the job's first node, if its `cluster` has several."""
+    written = for_change(instance)
+    cluster = descriptions_in(written, get(instance.problem)).cluster
+    if cluster is None or "topology" in written:
+        return {}
+
+    pools = [pool for pool in cluster.selected if pool.nodes]
+    if sum(pool.nodes for pool in pools) == 1:
+        return {}
+    if cluster.hosts:
+        return {"cluster.hosts": [pools[0].hosts[0]]}
+    if len(cluster.selected) > 1:
+        return {"cluster.pool": pools[0].name, "cluster.nodes": 1}
+    return {"cluster.nodes": 1}
 
 
 def larger_sizes(instance: "HierarchicalSharding") -> list[ClusterSize]:
