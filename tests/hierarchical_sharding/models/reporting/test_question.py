@@ -3,10 +3,9 @@
 import pytest
 
 import planner as pl
-from planner.api.answer import answer_of
+from planner.api.answer import answer_of, left_out
 from planner.models.hierarchical_sharding.reporting.explain import mean_received
 from planner.results.instance import question_rows
-from planner.results.outline import asides
 from planner.results.performance import headline_parts
 
 
@@ -75,8 +74,9 @@ def test_deepspeed_overlaps_nothing_and_is_compared_with_its_own_zero3():
     assert result.performance.baseline.method == "zero3"
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("own_limit", [{}, {"limits.memory": "70 GiB"}, {"job.memory_share": 0.95}])
 def test_the_allocators_margin_is_left_to_explain(own_limit):
-    instance = changed({"cluster.base": "p4de.24xlarge", "job.framework": "other"} | own_limit)
-    assert "allocator" not in str(instance.origin.notes)
-    assert ("allocator" in str(asides(question_rows(instance)))) == (not own_limit)
+    result = pl.solve(changed({"cluster": "p4de.24xlarge:1", "job.framework": "other"} | own_limit))
+    assert "allocator" not in str(answer_of(result, is_short=True, is_new=True))
+    assert ("allocator" in dict(left_out(result))) == (not own_limit)
