@@ -25,9 +25,9 @@ WARNINGS = {
         "Measure the rate with nccl-tests, and give its share as the `efficiency` of the NICs.",
     ),
     "baseline-advised": (
-        "The answer advises current practice instead of the plan.",
+        "The answer advises current practice or another setting instead of the plan.",
         "8 rings on 7 spines, where tuned ECMP is faster than pinned paths",
-        "Follow the headline, or solve with the baseline's method.",
+        "Follow the headline, or solve with the method or the setting that is named.",
     ),
     "domains-uneven": (
         "A training job has unequal shares of NVLink domains that span several nodes.",

@@ -10,11 +10,13 @@ import threading
 from collections.abc import Mapping
 from multiprocessing.connection import Connection
 
+from planner.api import advice
 from planner.solvers import forked
 from planner.solvers.child import Child
 
 PRELOADED = [
     "pytest",  # multiprocessing imports the main script in every process.
+    "planner.api.advice",
     "planner.solvers.worker",
     "planner.studies.running.work",
     "planner.service.studies",
@@ -27,6 +29,7 @@ _polling = threading.Lock()
 
 
 def _serve(streams: list[Connection], lifeline: Connection, environment: Mapping[str, str]) -> None:
+    advice.SEARCH_SECONDS = 3600.0  # As the fixture `unhurried_advice` does.
     forked._serve(tuple(stream.fileno() for stream in streams), lifeline.fileno(), environment)
 
 
