@@ -5,8 +5,10 @@ import re
 
 import pytest
 from launch_plans import job, pipeline
+from suggestions import settings_in
 
 import planner as pl
+from planner.api.answer import answer_of
 
 pytestmark = pytest.mark.exhaustive
 
@@ -28,9 +30,9 @@ def text_of(result):
     return " ".join(str(result).split())
 
 
-def with_suggested_limit(data, result):
-    setting = re.search(r"--set '(limits.memory=.*?)'", text_of(result))[1]
-    return pl.solve(data, overrides=[setting])
+def with_suggested_limit(data, result, label):
+    remark = dict(answer_of(result).metrics)[label]
+    return pl.solve(data, overrides=settings_in(remark))
 
 
 TIGHT = question("A100-40G", "qwen2.5-72b", nodes=8, framework="deepspeed")
@@ -39,7 +41,7 @@ TIGHT = question("A100-40G", "qwen2.5-72b", nodes=8, framework="deepspeed")
 def test_a_plan_that_lacks_only_memory_is_not_called_custom_code():
     result = pl.solve(TIGHT)
     assert "custom code" not in text_of(result)
-    faster = with_suggested_limit(TIGHT, result)
+    faster = with_suggested_limit(TIGHT, result, "frameworks")
     assert f"A plan of {faster.value:.1f} s per step" in text_of(result)
 
 
@@ -54,7 +56,7 @@ def test_an_almost_equally_fast_plan_with_much_less_memory_is_named():
     data["job"]["framework"] = "deepspeed"
     data["precision"] = QUANTISED
     result = pl.solve(data)
-    leaner = with_suggested_limit(data, result)
+    leaner = with_suggested_limit(data, result, "less memory")
     assert leaner.value <= 1.01 * result.value
     assert leaner.metrics["memory"] <= 0.8 * result.metrics["memory"]
     assert "no quantised plan" not in text_of(result)

@@ -20,7 +20,7 @@ CLUSTERS = {
     "one pool": {"pools": [POOL]},
     "some nodes": {"pools": [POOL], "nodes": 4},
     "some hosts": {"pools": [POOL | {"nodes": 4, "hosts": "n[1-4]"}], "hosts": "n[3-4]"},
-    "two pools": {"pools": [POOL, POOL | {"name": "b"}]},
+    "one of two pools": {"pools": [POOL, POOL | {"name": "b"}], "pool": "b"},
     "a pool is down": {"pools": [POOL | {"nodes": 0}, POOL | {"name": "b"}]},
 }
 

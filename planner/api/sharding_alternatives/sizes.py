@@ -49,13 +49,13 @@ def one_node_overrides(instance: "HierarchicalSharding") -> dict[str, Any]:
     if cluster is None or "topology" in written:
         return {}
 
-    pools = [pool for pool in cluster.selected if pool.nodes]
-    if sum(pool.nodes for pool in pools) == 1:
+    pool = next(pool for pool in cluster.selected if pool.nodes)  # A sharding has only one.
+    if pool.nodes == 1:
         return {}
     if cluster.hosts:
-        return {"cluster.hosts": [pools[0].hosts[0]]}
-    if len(cluster.selected) > 1:
-        return {"cluster.pool": pools[0].name, "cluster.nodes": 1}
+        return {"cluster.hosts": [pool.hosts[0]]}
+    if len(cluster.selected) > 1:  # `nodes` alone would also resize the pools that are down.
+        return {"cluster.pool": pool.name, "cluster.nodes": 1}
     return {"cluster.nodes": 1}
 
 
