@@ -8,6 +8,7 @@
 """
 
 import functools
+from collections import Counter
 from collections.abc import Callable
 from typing import Annotated, Any, Literal, TypeVar
 
@@ -161,17 +162,21 @@ def changes(old: Plan, new: Plan) -> int | None:
     """Return how many demands, protocols and starts changed, or `None` if that is unknown.
 
     If both plans admit the same demands, every changed protocol and start counts. Otherwise starts
-    cannot be matched without the instance, so only newly admitted demands count. Between plans of
-    standing reservations, each new or changed reservation counts.
+    cannot be matched without the instance, so only added and dropped demands count. Between plans
+    of standing reservations, each added, dropped or replaced reservation counts once.
     """
     if isinstance(old, ReservationPlan) and isinstance(new, ReservationPlan):
-        return len(set(new.reservations) - set(old.reservations))
+        dropped = Counter(old.reservations) - Counter(new.reservations)
+        added = Counter(new.reservations) - Counter(old.reservations)
+        dropped_by_demand = Counter(each.demand for each in dropped.elements())
+        added_by_demand = Counter(each.demand for each in added.elements())
+        return (dropped_by_demand | added_by_demand).total()  # The union takes the larger count.
     if not isinstance(old, SchedulePlan) or not isinstance(new, SchedulePlan):
         return None
 
     before, after = set(old.demand.tolist()), set(new.demand.tolist())
     if before != after:
-        return len(after - before)
+        return len(after ^ before)
     # Even with the same demands, the entries do not match if a plan lists a demand twice, or if
     # the plans were made for different periods.
     if len(old.demand) != len(new.demand) or len(old.start) != len(new.start):

@@ -41,8 +41,9 @@ def test_rejections_with_one_cause_share_a_row():
     assert "every demand" not in answer.comparison.rows[1][-1]
     (label, text), _, (margin, _) = answer.metrics
     assert (label, margin) == ("rejected", "margin")
-    assert (
-        text == "a-b (10 Hz) and a-c (20 Hz): it fits with more communication qubits: 2 more at hub"
+    assert text == (
+        "a-b (10 Hz) and a-c (20 Hz), each separately: "
+        "it fits with more communication qubits: 2 more at hub"
     )
     assert answer.comparison.note == (
         "The bound covers only reservations. Your `mode: reservations` excludes timetables. "

@@ -111,3 +111,11 @@ def test_contention_is_answered_with_the_qubits_that_are_missing_together():
     text = str(pl.explain(pl.solve(data)).reasons)
     assert "with further communication qubits (2 at a, 2 at b)." in text
     assert pl.solve(data, overrides=["topology.communication_qubits=4"]).value == 290
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("mode", "kind"), [("auto", "schedule"), ("reservations", "reservations")])
+def test_only_an_answer_of_reservations_counts_the_qubits_that_they_lack(mode, kind):
+    result = pl.solve(chain(mode, [demand("ac", 150)], storage_qubits=0))
+    assert (result.plan.kind, result.value) == (kind, 0)
+    assert ("more communication qubits" in said(result)) == (kind == "reservations")

@@ -43,7 +43,12 @@ def rejection_rows(view: View, plan: ServingPlan, rejected: Sequence[int]) -> li
     for demand in rejected[:EXPLAINED]:
         by_cause.setdefault(cause_of(plan_view, plan, demand), []).append(demand)
 
-    texts = [f"{listed(plan_view, demands)}: {cause}" for cause, demands in by_cause.items()]
+    texts = []
+    for cause, demands in by_cause.items():
+        subject = listed(plan_view, demands)
+        if len(demands) > 1:  # A change that admits any of them need not admit them all.
+            subject += ", each separately"
+        texts.append(f"{subject}: {cause}")
     if others := rejected[EXPLAINED:]:
         texts.append(f"also {listed(plan_view, others)}")
     return [("rejected" if index == 0 else "", text) for index, text in enumerate(texts)]

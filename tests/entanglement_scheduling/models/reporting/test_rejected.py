@@ -10,7 +10,12 @@ from repeats import repeated
 from planner.models.entanglement_scheduling.evaluate import evaluate
 from planner.models.entanglement_scheduling.evaluation.free_slots import find_starts
 from planner.models.entanglement_scheduling.evaluation.timetable import build_timetable, occupation
-from planner.models.entanglement_scheduling.plan import SchedulePlan, changes
+from planner.models.entanglement_scheduling.plan import (
+    Reservation,
+    ReservationPlan,
+    SchedulePlan,
+    changes,
+)
 from planner.models.entanglement_scheduling.proofs.certificate import (
     BranchingCertificate,
     UnservedCertificate,
@@ -239,11 +244,12 @@ def test_quality_table_has_every_demand(demands, served):
 
 
 def test_changes_count_what_moved(plan):
-    """Changes count moved starts if the same demands are admitted, and otherwise new demands."""
+    """Changes count moved starts if the same demands are admitted, and otherwise demands."""
     old = plan((0, [0, 4]), (1, [2]))
     assert changes(old, old) == 0
     assert changes(old, plan((0, [0, 5]), (1, [3]))) == 2
-    assert changes(old, plan((0, [0, 4]), (2, [2]))) == 1
+    assert changes(old, plan((0, [0, 4]), (2, [2]))) == 2
+    assert changes(old, plan((0, [0, 4]))) == 1
 
 
 @pytest.mark.exhaustive
@@ -260,3 +266,17 @@ def test_a_tiny_share_of_the_rate_is_not_suggested(one_qubit, rate, is_suggested
     view = one_qubit((1, 10)).view
     text = describe_fixes(view, view.demands[0], Rejection(demand=0, rate=rate))
     assert bool(text) == is_suggested
+
+
+def test_changes_count_added_dropped_and_replaced_reservations_once():
+    def reserved(*demands_and_links):
+        reservations = [
+            Reservation(demand=demand, links=(link,), settings=(0,), memories=1)
+            for demand, link in demands_and_links
+        ]
+        return ReservationPlan(reservations=tuple(reservations))
+
+    old = reserved((0, 0), (1, 1), (1, 2), (2, 3))
+    assert changes(old, old) == 0
+    assert changes(old, reserved((0, 0), (3, 1))) == 4
+    assert changes(old, reserved((0, 0), (2, 1))) == 3
