@@ -13,6 +13,7 @@ C = sum_e cost_e rate_e. The objectives, and the graphs on which their optimum i
     fastest_mixing                    trees, Cartesian products, complete (bipartite) graphs
     fewest_messages, gradient_rate    paths with equal costs, edge-transitive graphs
     total_resistance                  trees, edge-transitive graphs
+    fdla, fmmc (mixing weights)       complete graphs
 
 By convexity, equal rates are optimal on an edge-transitive graph. Trees and complete graphs are
 recognised from their edges, and others only if the instance names their `family`, such as `torus`.
@@ -24,6 +25,7 @@ any method. A misrecognised graph therefore cannot yield a false proof.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.resistances.trace import trace_sensitivities
 from planner.models.gossip_rates.plan import RatesPlan
@@ -38,6 +40,7 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.refusals import refuses_limits
+from planner.solvers.gossip_rates.common.synchronous import radius_proof, refuses_size
 from planner.solvers.gossip_rates.search.symmetric.products import (
     MAX_COMPLETE_NODES,
     bipartite_points,
@@ -62,6 +65,9 @@ def refuses(instance: GossipRates) -> str | None:
     if (reason := refuses_limits(view)) is not None:
         return reason
 
+    if view.objective in SYNCHRONOUS and _can_average_at_once(view):
+        return refuses_size(view)
+
     recognisers = {
         "fastest_mixing": _has_mixing_formula,
         "fewest_messages": _has_messages_formula,
@@ -81,9 +87,15 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
 
+    view = instance.view
+    if view.objective in SYNCHRONOUS:
+        # The convergence factor is 0, a bound that any embedding proves.
+        embedding = EmbeddingCertificate(value=0.0, points=np.eye(view.nodes, 1))
+        plan = RatesPlan(rate=np.full(view.edges, 1 / view.nodes))
+        return Answer(plan=plan, certificate=radius_proof(view, embedding))
+
     # Each formula returns rates up to a common factor, and a certificate whose `value` is the
     # placeholder 0. `with_bound` replaces it by the bound that the certificate proves.
-    view = instance.view
     formulas = {
         "fastest_mixing": _fastest_mixing,
         "fewest_messages": _fewest_messages,
@@ -106,6 +118,12 @@ def _is_complete(view: NetworkView) -> bool:
     """Return whether the graph is complete with equal costs, and small enough to embed."""
     has_all_pairs = 2 * view.edges == view.nodes * (view.nodes - 1)
     return has_all_pairs and bool(np.ptp(view.cost) == 0) and view.nodes <= MAX_COMPLETE_NODES
+
+
+def _can_average_at_once(view: NetworkView) -> bool:
+    """Return whether the mixing matrix may be 11^T / n, whose other eigenvalues are 0."""
+    has_all_pairs = 2 * view.edges == view.nodes * (view.nodes - 1)
+    return has_all_pairs and round(view.min_eigenvalue or 0, 12) <= 0
 
 
 def _is_edge_transitive(instance: GossipRates) -> bool:

@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 from repeats import repeated
 
+import planner as pl
 from planner.models.gossip_rates import Instance, check_certificate, evaluate
 from planner.solvers.contract import Run
 from planner.solvers.gossip_rates.search.symmetric import closed_forms
@@ -108,3 +109,23 @@ def test_what_has_no_closed_form_is_refused(
     name: str, size: list[int], objective: str, more: dict[str, Any]
 ) -> None:
     assert closed_forms.refuses(family(name, size, objective, **more)) is not None
+
+
+@repeated(
+    ("algorithm", "workers"),
+    [("dsgd", 36), ("dimat", 2), ("gradient_tracking", 37), ("dsgd", 150), ("dimat", 150)],
+    quick=1,
+    in_ci=5,
+)
+def test_a_complete_graph_provably_averages_in_one_round(algorithm, workers):
+    topology = {"family": "complete", "size": [workers]}
+    result = pl.solve({"problem": "gossip_rates", "algorithm": algorithm, "topology": topology})
+    assert (result.status, result.value, result.bound) == ("optimal", 0, 0)
+    assert result.verified
+
+
+def test_a_limit_or_a_forbidden_link_rules_out_averaging_in_one_round():
+    edges = [{"a": a, "b": b} for a, b in ("ab", "bc", "ca")]
+    data = {"problem": "gossip_rates", "algorithm": "dsgd", "topology": {"edges": edges}}
+    for change in ("min_eigenvalue=0.5", "topology.edges[0].max_rate=0"):
+        assert closed_forms.refuses(pl.load(data, overrides=[change]))
