@@ -39,8 +39,10 @@ def test_rounds_have_no_negligible_share_and_name_faster_greedy_pairs(tmp_path):
     pl.export(result, "gossip-schedule", tmp_path / "slots.json", options={"pairs": "greedy"})
     slots = json.loads((tmp_path / "slots.json").read_text(encoding="utf-8"))["slots"]
     pairs = [np.array([[int(name[1:]) for name in pair] for pair in slot]) for slot in slots]
-    rounds = cycle._slots_to_agree(16, pairs)
-    assert f"pairs=greedy`, the workers agree in {rounds} time units" in said(result)
+    rounds = cycle._slots_to_agree(16, pairs, cycle.worst_error)
+    assert f"greedy pairs {rounds} replayed" in said(result)
+    assert result.headline.startswith("Use greedy pairs")
+    assert main_export(result).options == {"pairs": "greedy"}
 
 
 @pytest.mark.exhaustive
@@ -138,14 +140,16 @@ def test_one_of_several_equal_nics_is_not_named(data):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize(("clock", "gain"), [(100, "100.0"), (0.75, "50.0")])
-def test_the_rates_of_a_large_network_rise_only_as_far_as_the_clocks_allow(clock, gain):
-    topology = {"family": "cycle", "size": [130], "bandwidth": "1 GB/s"}
-    data = {"problem": "gossip_rates", "objective": "fastest_mixing", "message_size": "1 GB"}
-    result = pl.solve(data | {"topology": topology, "budget": {"node": 1, "clock": clock}})
+def test_a_large_network_with_unequal_clocks_has_its_limits_named_without_gains():
+    edges = [{"a": f"w{a}", "b": f"w{b}"} for a, b in nx.circulant_graph(25, range(1, 6)).edges]
+    data = network(edges, objective="fastest_mixing", budget={"clock": 2})
+    data["topology"]["workers"] = [{"node": "w0", "clock": 0.2}]
+    result = pl.solve(data)
+    assert result.performance.baseline.name == "random peers"
+    assert "at a rate of 0.2 to 2 per time unit" in said(result)
+
     messages = {reason.constraint: reason.message for reason in pl.explain(result).reasons}
-    rise = float(re.findall(r"rise by ([\d.]+) %", messages["topology.bandwidth"])[0])
-    assert rise == pytest.approx(float(gain), abs=0.5)
+    assert messages["budget.clock"] == "These workers call a peer each time that they wake."
 
 
 @pytest.mark.exhaustive

@@ -106,7 +106,7 @@ def test_the_table_has_the_time_and_the_gradient_steps_of_every_row():
 
 
 def test_timed_weights_are_compared_in_seconds_and_rounds():
-    _, _, metropolis = comparison_table(solve({"algorithm": "dsgd"})).rows
+    _, _, metropolis, _ = comparison_table(solve({"algorithm": "dsgd"})).rows
     assert metropolis == ("Metropolis weights", "9.15 s", "68", "")
 
 

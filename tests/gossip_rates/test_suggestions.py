@@ -7,11 +7,12 @@ import re
 import pytest
 from answer_text import said
 from repeats import repeated
-from suggestions import Question, apply_suggestions, no_advice
+from suggestions import Question, apply_suggestions, no_advice, settings_in
 
 import planner as pl
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
+from planner.results.performance import headline_parts
 
 KINDS = (
     {"algorithm": "dsgd"},
@@ -98,7 +99,16 @@ def advised_baseline(question, match):
     assert f"agree in {time}" in said(result) or f"this plan {time}" in said(result)
 
 
+def one_peer(question, match):
+    row = headline_parts(question.result).alternative
+    wording = headline_parts(question.changed(*settings_in(match[0]), method=row.method))
+    time = wording.alternative.figure if wording.alternative else wording.replayed
+    assert row.note.startswith(readable(time, DURATION))
+    assert row.figure < question.result.performance.figure.value
+
+
 RULES = {
+    r"For one peer per round, .*": one_peer,
     r"only (\d+) of the \d+ links \| (.+?) \|.*method fewer_links": fewer_links,
     r"only (\d+) of the \d+ links: the workers then agree in (.+?), .*": fewer_links,
     r"An exchange (on|takes) .*": faster_exchange,

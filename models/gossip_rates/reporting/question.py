@@ -5,6 +5,7 @@ under `assumed`. The `SYNCHRONOUS` objectives choose averaging weights for whole
 exchange rates, and so have no budget.
 """
 
+import math
 from collections.abc import Iterator
 
 from planner.models.base.arrays import FloatArray
@@ -79,8 +80,10 @@ def _budgets(fields: Fields, view: NetworkView) -> Iterator[str]:
         yield "within the bandwidths"
     if budget.matching:
         yield "in each round, a worker has at most one peer"
-    if budget.clock:
-        yield f"each worker calls a peer at a rate of {budget.clock:g} per {_period(view)}"
+    if view.clock is not None:
+        slowest, fastest = view.clock.min(), view.clock.max()
+        rate = f"{fastest:g}" if slowest == fastest else f"{slowest:g} to {fastest:g}"
+        yield f"each worker calls a peer at a rate of {rate} per {_period(view)}"
     if budget.edges:
         yield f"at most {counted(budget.edges, 'optional link')}"
 
@@ -101,6 +104,8 @@ def _assumptions(fields: Fields, view: NetworkView) -> Iterator[str]:
             yield "1 exchange at a time per worker (`budget.node`)"
         if fields.message_size is not None:
             yield "a round waits for the slowest worker"
+            if view.edges < math.comb(view.nodes, 2):
+                yield "an all-reduce is compared only if all pairs are linked"
         if view.min_eigenvalue is not None:
             yield f"for stability, no eigenvalue of the weights is below {view.min_eigenvalue:.3g}"
         return

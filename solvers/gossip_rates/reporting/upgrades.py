@@ -10,7 +10,7 @@ import numpy as np
 
 from planner.models.base.defaults import steps_of, value_at, with_value
 from planner.models.base.evaluation import Reason
-from planner.models.gossip_rates.evaluation.constraints import calls_made, round_times
+from planner.models.gossip_rates.evaluation.constraints import round_times
 from planner.models.gossip_rates.evaluation.slow_links import subgraph
 from planner.models.gossip_rates.evaluation.warnings import overload_warnings
 from planner.models.gossip_rates.input.columns import edge_columns
@@ -20,7 +20,6 @@ from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.proofs.certificate import GossipCertificate
 from planner.models.gossip_rates.reporting import explain as bottlenecks
 from planner.solvers.contract import Run
-from planner.solvers.gossip_rates.common.limits import max_scale
 from planner.solvers.gossip_rates.search.exact import iterates
 from planner.solvers.gossip_rates.search.exact.incumbent import minimising_sign
 from planner.solvers.gossip_rates.search.exact.programs import rates_model
@@ -40,7 +39,6 @@ CHANGES = {
 }
 """By the name of a field, the factor that relaxes it and the words for that change."""
 _OPTIMUM = "improves the optimum by"
-_RATES = "lets all rates rise by"
 _ROUND = "speeds up a round by"
 
 
@@ -52,10 +50,14 @@ def explain(
     view = instance.view
     if isinstance(plan, MatchingPlan) or view.objective in SYNCHRONOUS:
         effect = _ROUND
-    elif view.objective == "edge_selection" or any(overload_warnings(instance, plan.rate)):
+    elif (
+        view.objective == "edge_selection"
+        or any(overload_warnings(instance, plan.rate))
+        or view.edges > MAX_EDGES
+    ):
         return reasons
     else:
-        effect = _OPTIMUM if view.edges <= MAX_EDGES else _RATES
+        effect = _OPTIMUM
 
     speed = cache(lambda *fields: _speed(_relaxed(instance, fields), plan, effect))
 
@@ -170,9 +172,6 @@ def _speed(instance: GossipRates, plan: GossipPlan, effect: str) -> float:
         return 1 / float(round_times(instance.view, plan.rate != 0).max())
 
     view = subgraph(instance.view, plan.dropped)
-    if effect == _RATES:
-        use = 0 if view.clock is None else max(calls_made(view, plan.rate, plan.calls) / view.clock)
-        return max_scale(view, plan.rate, cap=1 / use if use else None)
     model = rates_model(view)
     assert model is not None, "the plan's rates remain feasible"
     optimum = iterates.optimise(view, model, Run(), quiet=True).objective

@@ -33,9 +33,9 @@ def question(graph):
     return ROUNDS | {"message_size": "1 GB", "topology": {"kind": "graph", "edges": edges}}
 
 
-def run_export(result, graph, folder):
-    """Run the default export slot by slot, and return the seconds until every start agrees."""
-    (file,) = pl.export(result, "gossip-schedule", folder / "slots.json")
+def run_export(result, graph, folder, **options):
+    """Run the export slot by slot, and return the seconds until every start agrees."""
+    (file,) = pl.export(result, "gossip-schedule", folder / "slots.json", options=options)
     slots = json.loads(file.read_bytes())["slots"]
     models, seconds = np.eye(len(graph)), 0.0
     while True:
@@ -57,9 +57,9 @@ def test_the_stated_gain_equals_that_of_replaying_the_exported_schedules(seed, t
 
     uniform = run_export(pl.solve(question(graph), "uniform"), graph, tmp_path)
     assert result.performance.gain == pytest.approx(uniform / planned)
-    has_greedy_pairs = "pairs=greedy" in headline_parts(result).remark
-    has_slow_round = any(warning.code == "gossip-slow-round" for warning in result.warnings)
-    if has_greedy_pairs and (has_slow_round or planned > 1.1 * uniform):
+    if greedy := headline_parts(result).alternative:
+        assert greedy.figure == pytest.approx(run_export(result, graph, tmp_path, pairs="greedy"))
+        assert 1.1 * greedy.figure <= min(planned, uniform)
         assert result.headline.startswith("Use greedy pairs")
         assert not result.performance.baseline.is_advised
     else:

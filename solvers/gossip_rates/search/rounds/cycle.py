@@ -4,9 +4,11 @@ A plan's `consensus_time` is a guarantee for exchanges that are drawn at random.
 the same exchanges is usually faster, by a factor that differs between plans, but can be slower.
 
 A schedule is a list of slots. Each slot lists the edges whose two workers average their models.
+A *deviation* is the matrix that maps the initial models to their differences from the mean.
 """
 
 import math
+from collections.abc import Callable
 
 import numpy as np
 
@@ -57,7 +59,15 @@ def can_replay(instance: GossipRates) -> bool:
 
 
 def replayed_time(instance: GossipRates, slots: list[list[int]]) -> float:
-    """Return the time until repeating the slots makes the workers agree, from the worst start.
+    """Return the time until repeating the slots makes the workers agree, from the worst start."""
+    time, _ = replay(instance, slots, worst_error)
+    return time
+
+
+def replay(
+    instance: GossipRates, slots: list[list[int]], error: Callable[[FloatArray], float]
+) -> tuple[float, int | None]:
+    """Return the time and the number of slots until `error` has fallen to `FINAL_ERROR`.
 
     A slot lasts as long as its slowest exchange. If that pace would exceed a limit on the rates,
     all slots are stretched alike. The time is infinite if the workers never agree.
@@ -65,17 +75,17 @@ def replayed_time(instance: GossipRates, slots: list[list[int]]) -> float:
     view = _without_rounds(instance)
     slots = [slot for slot in slots if slot]
     if not slots:
-        return math.inf
+        return math.inf, None
 
     slot_times = np.array([view.duration[slot].max() for slot in slots])
     rate = np.bincount(np.concatenate(slots), minlength=view.edges) / slot_times.sum()
     slot_times /= min(1.0, max_scale(view, rate))
 
-    count = _slots_to_agree(view.nodes, [view.ends[slot] for slot in slots])
+    count = _slots_to_agree(view.nodes, [view.ends[slot] for slot in slots], error)
     if count is None:
-        return math.inf
+        return math.inf, None
     periods, rest = divmod(count, len(slots))
-    return float(periods * slot_times.sum() + slot_times[:rest].sum())
+    return float(periods * slot_times.sum() + slot_times[:rest].sum()), count
 
 
 def _without_rounds(instance: GossipRates) -> NetworkView:
@@ -87,17 +97,18 @@ def _without_rounds(instance: GossipRates) -> NetworkView:
     return compile_view(instance.model_copy(update={"budget": budget}))
 
 
-def _slots_to_agree(nodes: int, pairs: list[IntArray]) -> int | None:
+def _slots_to_agree(
+    nodes: int, pairs: list[IntArray], error: Callable[[FloatArray], float]
+) -> int | None:
     """Return the number of slots until agreement, by bisection, as the error never rises.
 
-    `pairs` has the workers of each slot, shape (k, 2). A *deviation* is the matrix that maps the
-    initial models to their differences from the mean.
+    `pairs` has the workers of each slot, shape (k, 2).
     """
     deviation = np.eye(nodes) - 1 / nodes
 
     # `powers[k]` is the deviation after 2^k periods.
     powers = [_averaged(deviation, pairs)]
-    while not _agrees(powers[-1]):
+    while error(powers[-1]) > FINAL_ERROR:
         if len(powers) > MAX_DOUBLINGS:
             return None
         powers.append(powers[-1] @ powers[-1])
@@ -106,7 +117,7 @@ def _slots_to_agree(nodes: int, pairs: list[IntArray]) -> int | None:
     periods = 0
     for exponent in reversed(range(len(powers) - 1)):
         later = powers[exponent] @ deviation
-        if not _agrees(later):
+        if error(later) > FINAL_ERROR:
             deviation = later
             periods += 2**exponent
 
@@ -115,7 +126,7 @@ def _slots_to_agree(nodes: int, pairs: list[IntArray]) -> int | None:
     while high - low > 1:
         middle = (low + high) // 2
         later = _averaged(deviation, pairs[low:middle])
-        if _agrees(later):
+        if error(later) <= FINAL_ERROR:
             high = middle
         else:
             deviation, low = later, middle
@@ -131,6 +142,11 @@ def _averaged(deviation: FloatArray, pairs: list[IntArray]) -> FloatArray:
     return deviation
 
 
-def _agrees(deviation: FloatArray) -> bool:
-    """Return whether the squared spectral norm, the error of the worst start, is small enough."""
-    return bool(np.linalg.eigvalsh(deviation.T @ deviation)[-1] <= FINAL_ERROR)
+def worst_error(deviation: FloatArray) -> float:
+    """Return the relative squared error of the worst start, the squared spectral norm."""
+    return float(np.linalg.eigvalsh(deviation.T @ deviation)[-1])
+
+
+def mean_error(deviation: FloatArray) -> float:
+    """Return the expected relative squared error of a random start."""
+    return float(np.vdot(deviation, deviation)) / (len(deviation) - 1)

@@ -1,0 +1,165 @@
+"""Comparisons of schedules with one peer per round, by replays of what `gossip-schedule` exports.
+
+A plan of matchings is compared with uniform rates and greedy pairs. Synchronous weights are
+compared with the faster of these two, on the same links.
+"""
+
+import math
+from dataclasses import replace
+
+import numpy as np
+
+from planner.models.base.defaults import steps_of, with_value
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+from planner.models.gossip_rates import evaluate
+from planner.models.gossip_rates.evaluation.objectives import matching_rates
+from planner.models.gossip_rates.evaluation.warnings import delaying_links
+from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.plan import MatchingPlan
+from planner.models.gossip_rates.view import NetworkView, exchange_times
+from planner.solvers.gossip_rates.common.matchings.edge_colouring import shortest_equal_rounds
+from planner.solvers.gossip_rates.search.rounds import cycle, greedy_pairs
+from planner.solvers.headline import Baseline, Headline, Outcome
+
+MAX_GREEDY_NODES = 200
+MAX_GREEDY_EDGES = 2_048
+"""Sizes up to which greedy pairs are found and replayed in about a second."""
+REPLAY_TIE = 1.1
+"""Ratio below which two replays tie, since the order of the matchings alone matters as much."""
+
+_REPLAYED = "A replay cycles through the matchings of `gossip-schedule`."
+_FASTER_CYCLE = "in a cycle of matchings, they average faster than this plan"
+
+
+def rounds_headline(
+    instance: GossipRates, plan: MatchingPlan, outcome: Outcome, parts: Headline
+) -> Headline:
+    """Return `parts` for rounds, which run in a cycle although their guarantee is for random ones.
+
+    Cycling speeds up uniform rates more than most plans, so the guarantees overstate the gain.
+    """
+    bound_note = "for random matchings"
+    if delaying_links(instance).any():  # Links differ only if their times are in seconds.
+        bound_note += f" in rounds of {readable(float(instance.view.duration[0]), DURATION)}"
+    parts = replace(parts, plan_note="guarantee", bound_note=bound_note)
+    if outcome.method == "uniform" and cycle.can_replay(instance):
+        return replace(parts, refined=lambda: _with_replayed_time(instance, plan, parts))
+    if outcome.method == "uniform" or not parts.baselines:
+        return parts
+    if cycle.can_replay(instance):
+        return replace(parts, refined=lambda: _replayed_headline(instance, plan, parts))
+    return replace(parts, gain=f"if matchings are drawn at random, {parts.gain}")
+
+
+def is_uniform(view: NetworkView, plan: MatchingPlan) -> bool:
+    """Return whether the matchings use all usable edges equally often."""
+    rate = matching_rates(view, plan)[view.usable]
+    return math.isclose(rate.min(), rate.max(), rel_tol=1e-3)
+
+
+def _with_replayed_time(instance: GossipRates, plan: MatchingPlan, parts: Headline) -> Headline:
+    """Return `parts` with the replayed time, by which another answer may have advised this plan."""
+    time = cycle.replayed_time(instance, cycle.slots_by_share(plan))
+    if math.isinf(time):
+        return parts
+    parts = replace(parts, replayed=time, remark=f"{_REPLAYED} {parts.remark}".strip())
+    return _with_greedy_pairs(instance, plan, parts, time)
+
+
+def _replayed_headline(instance: GossipRates, plan: MatchingPlan, parts: Headline) -> Headline:
+    """Return `parts` with the plan and uniform rates compared in replays of their exports."""
+    uniform = shortest_equal_rounds(instance.view, exchange_times(instance))
+    if evaluate(instance, uniform).violations:
+        return parts
+    plan_time = cycle.replayed_time(instance, cycle.slots_by_share(plan))
+    uniform_time = cycle.replayed_time(instance, cycle.slots_by_share(uniform))
+    if math.isinf(plan_time + uniform_time):
+        return parts
+
+    parts = _with_greedy_pairs(instance, plan, parts, min(plan_time, uniform_time))
+
+    is_slower = plan_time > REPLAY_TIE * uniform_time
+    is_faster = uniform_time >= REPLAY_TIE * plan_time
+    only_matchings_differ = is_uniform(instance.view, plan) and (is_slower or is_faster)
+    baseline = Baseline(
+        name="the rounds of an edge colouring" if only_matchings_differ else "uniform rates",
+        note="replayed",
+        method="uniform",
+        plan=lambda: uniform,
+        figure=uniform_time,
+        is_tie=not is_slower and not is_faster,
+        is_advised=is_slower and not parts.reason,
+    )
+    if baseline.is_advised:
+        parts = replace(parts, decision=f"Use {baseline.name}", reason=_FASTER_CYCLE, can_run=False)
+
+    remark = f"{_REPLAYED} {parts.remark}".strip()
+    return replace(parts, baselines=[baseline], compared=plan_time, remark=remark)
+
+
+def _with_greedy_pairs(
+    instance: GossipRates, plan: MatchingPlan, parts: Headline, time_to_beat: float
+) -> Headline:
+    """Return `parts` with the advice to export greedy pairs, if they are clearly faster."""
+    time = cycle.replayed_time(instance, _greedy_slots(instance, plan))
+    if REPLAY_TIE * time > time_to_beat:
+        return parts
+
+    row = Baseline(name="greedy pairs", figure=time, note="replayed; --option pairs=greedy")
+    parts = replace(parts, alternative=row, export_options={"pairs": "greedy"})
+    if parts.reason:  # The advice to use an all-reduce comes first.
+        return parts
+    return replace(parts, decision="Use greedy pairs", reason=_FASTER_CYCLE)
+
+
+def _suits_greedy_pairs(view: NetworkView) -> bool:
+    is_small = view.nodes <= MAX_GREEDY_NODES and view.edges <= MAX_GREEDY_EDGES
+    return is_small and greedy_pairs.refuses(view) is None
+
+
+def _greedy_slots(instance: GossipRates, plan: MatchingPlan) -> list[list[int]]:
+    """Return the export's greedy pairs; none if they are too costly to find, or do not apply."""
+    if not _suits_greedy_pairs(instance.view):
+        return []
+    view = replace(instance.view, duration=exchange_times(instance))
+    return greedy_pairs.better_slots(view, np.unique(plan.edge), cycle.slots_by_share(plan)) or []
+
+
+def one_peer_row(instance: GossipRates) -> Baseline | None:
+    """Return the row that compares synchronous weights with one peer per round, if that applies."""
+    if (instance.min_eigenvalue or 0) > 0:  # Averaging a pair has the eigenvalue 0.
+        return None
+
+    overrides: dict[str, object] = {
+        field: None
+        for field in ("algorithm", "min_eigenvalue")
+        if getattr(instance, field) is not None
+    }
+    overrides |= {"objective": "fastest_mixing", "budget.matching": True}
+    paired = instance
+    for field, value in overrides.items():
+        paired = with_value(paired, steps_of(field), value)
+    paired = paired.corrected()
+    if not _suits_greedy_pairs(paired.view):
+        return None
+
+    # Choose the slots as the answer of the method `uniform` does, which is by the worst start.
+    plan = shortest_equal_rounds(paired.view, exchange_times(paired))
+    slots = cycle.slots_by_share(plan)
+    worst_time = cycle.replayed_time(paired, slots)
+    greedy = _greedy_slots(paired, plan)
+    greedy_time = cycle.replayed_time(paired, greedy)
+    if REPLAY_TIE * greedy_time <= worst_time:
+        slots, worst_time = greedy, greedy_time
+
+    # The other rows of the table are for a random start.
+    time, rounds = cycle.replay(paired, slots, cycle.mean_error)
+    return Baseline(
+        name="one peer per round",
+        note=f"{readable(worst_time, DURATION)} from the worst start",
+        method="uniform",
+        figure=time,
+        second=rounds,
+        overrides=overrides,
+    )
