@@ -54,26 +54,22 @@ class Queue:
     ) -> None:
         self.lives = lives
 
-        # The density of each side's wait, less its factor n a. Its powers would overflow.
-        waits = []
-        log_weights = []
-        for mean, other_mean, life in zip(means, means[::-1], lives, strict=True):
-            wait, width = _grid(min(life.longest, _HORIZON * other_mean))
-            alive = np.maximum(life.exceeds(wait), _TINY) * width  # S(x) dx
-            integral = alive.cumsum() - alive / 2  # G(x)
-            growth = (memories - 1) * np.log1p(integral / mean)
-            log_weights.append(np.log(alive) + growth - memories * wait / other_mean)
-            waits.append(wait)
+        left_mean, right_mean = means
+        left_life, right_life = lives
+        left_waits, left_weights = _log_density(left_life, left_mean, right_mean, memories)
+        right_waits, right_weights = _log_density(right_life, right_mean, left_mean, memories)
+        self.waits = np.array([left_waits, right_waits])
+        log_weights = np.array([left_weights, right_weights])
 
         # A wait ends in a swap at the rate n b, so both sides have the same factor, n a n b.
-        log_total = np.logaddexp.reduce(np.concatenate(log_weights))
-        self.waits = np.array(waits)
-        self.shares = np.exp(np.array(log_weights) - log_total)
+        log_total = np.logaddexp.reduce(log_weights.ravel())
+        self.shares = np.exp(log_weights - log_total)
         """(2, grid): the share of swaps in which each side has had each of the `waits`."""
 
         # A side that waits does so for the other side's pair.
         while_empty = min(math.prod(means) * math.exp(-log_total) / memories, _NEVER)
-        self.both_ready = float(while_empty + self.shares.sum(axis=1) @ means[::-1])
+        while_waiting = self.shares.sum(axis=1) @ (right_mean, left_mean)
+        self.both_ready = float(while_empty + while_waiting)
         """The mean time until a memory has pairs on both sides."""
 
     def decay(self, rates: list[float]) -> float:
@@ -81,7 +77,8 @@ class Queue:
 
         The oldest pair is swapped first, which is the cautious order.
         """
-        return float((self.shares * np.exp(-self.waits * np.array(rates)[:, None])).sum())
+        factors = np.exp(-self.waits * np.array(rates)[:, None])
+        return float((self.shares * factors).sum())
 
     def after_swap(self, swap_time: float, unlimited: "Queue") -> tuple[float, Life]:
         """Return the probability that both pairs outlive their swap, and the new pair's life.
@@ -93,19 +90,42 @@ class Queue:
         if longest <= 0:
             return _TINY, Life(_TINY)
 
+        # Both the pair that has waited and the fresh one must have the `needed` time left.
         needed = swap_time + longest * _LIVES
         survival = np.zeros_like(needed)
-        for side, (own, other) in enumerate((self.lives, self.lives[::-1])):
-            turn = np.average(unlimited.waits[side], weights=unlimited.shares[side] + 1e-300)
-
-            # Row 0 counts all pairs that get their turn, and the others those with `needed` left.
-            remaining = np.append(0, needed)[:, None]
-            wait, width = _grid(np.minimum(own.longest - remaining, _HORIZON * turn))
-            served = (own.exceeds(wait + remaining) * np.exp(-wait / turn) * width).sum(axis=1)
-            survival += self.shares[side].sum() * served[1:] / served[0] * other.exceeds(needed)
+        for side, waiting in enumerate(self.lives):
+            fresh = self.lives[1 - side]
+            weights = unlimited.shares[side] + 1e-300  # One side may never wait.
+            mean_wait = np.average(unlimited.waits[side], weights=weights)
+            has_time_left = _survival_after_wait(waiting, mean_wait, needed)
+            survival += self.shares[side].sum() * has_time_left * fresh.exceeds(needed)
 
         survival = np.maximum(survival, _TINY)
-        return min(float(survival[0]), 1), Life(longest, survival / survival[0])
+        outlive_swap = float(survival[0])
+        return min(outlive_swap, 1), Life(longest, survival / outlive_swap)
+
+
+def _log_density(
+    life: Life, mean: float, other_mean: float, memories: float
+) -> tuple[FloatArray, FloatArray]:
+    """Return a grid of one side's waits, and the logarithm of their weights without the factor n a.
+
+    `mean` is 1 / a and `other_mean` is 1 / b. The density itself would overflow.
+    """
+    wait, width = _grid(min(life.longest, _HORIZON * other_mean))
+    alive = np.maximum(life.exceeds(wait), _TINY) * width  # S(x) dx
+    integral = alive.cumsum() - alive / 2  # G(x)
+    growth = (memories - 1) * np.log1p(integral / mean)
+    return wait, np.log(alive) + growth - memories * wait / other_mean
+
+
+def _survival_after_wait(life: Life, mean_wait: float, needed: FloatArray) -> FloatArray:
+    """Return the probability that a pair which outlives an exponential wait has `needed` left."""
+    # Row 0 counts all pairs that outlive the wait, and the others those with enough time left.
+    remaining = np.append(0, needed)[:, None]
+    wait, width = _grid(np.minimum(life.longest - remaining, _HORIZON * mean_wait))
+    alive = (life.exceeds(wait + remaining) * np.exp(-wait / mean_wait) * width).sum(axis=1)
+    return np.asarray(alive[1:] / alive[0])
 
 
 def _grid(longest: float | FloatArray) -> tuple[FloatArray, FloatArray]:

@@ -2,12 +2,12 @@
 
 A shortest path may block every second path, so it is not enough to remove it and search again.
 
-In the flow network, node v has an entry 2 v and an exit 2 v + 1, joined by an arc of capacity 1.
+In the flow network, each node has an entry and an exit, joined by an arc of capacity 1.
 """
 
 import math
 from collections import deque
-from itertools import pairwise
+from itertools import chain, pairwise
 
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.protocols.chain import nodes_on
@@ -42,10 +42,21 @@ def disjoint_paths(
         _min_cost_paths(network, start, end, count, banned)
         for start, end in pairwise([source, *cut_vertices, target])
     ]
-    return [
-        tuple(link for paths in sections for link in paths[rank % len(paths)])
-        for rank in range(max(map(len, sections)))
-    ]
+
+    # A section with too few paths repeats them in turn.
+    routes = []
+    for rank in range(max(map(len, sections))):
+        pieces = [paths[rank % len(paths)] for paths in sections]
+        routes.append(tuple(chain.from_iterable(pieces)))
+    return routes
+
+
+def _entry(node: int) -> int:
+    return 2 * node
+
+
+def _exit(node: int) -> int:
+    return 2 * node + 1
 
 
 def _min_cost_paths(
@@ -57,26 +68,29 @@ def _min_cost_paths(
     arcs: _Residual = []
     for node, adjacent in enumerate(neighbours(network)):
         is_repeater = node not in banned and node not in (source, target)
-        arcs.append({(2 * node + 1, _INNER): 0} if is_repeater else {})
-        arcs.append({(2 * other, link): length[link] for other, link in adjacent})
+        arcs.append({(_exit(node), _INNER): 0} if is_repeater else {})
+        arcs.append({(_entry(other), link): length[link] for other, link in adjacent})
 
     residual = [dict(leaving) for leaving in arcs]
     for _ in range(count):
-        if not _augment(residual, 2 * source + 1, 2 * target):
+        if not _augment(residual, _exit(source), _entry(target)):
             break
 
-    def flow_from(node: int) -> set[_Arc]:
-        return arcs[2 * node + 1].keys() - residual[2 * node + 1].keys()
-
-    paths = []
-    for first_arc in sorted(flow_from(source)):
-        entry, link = first_arc
-        links = [link]
-        while entry != 2 * target:
-            ((entry, link),) = flow_from(entry // 2)
-            links.append(link)
-        paths.append(tuple(links))
+    # The arcs that carry flow are those that have no capacity left.
+    flow = [before.keys() - after.keys() for before, after in zip(arcs, residual, strict=True)]
+    paths = [_follow(flow, arc, _entry(target)) for arc in sorted(flow[_exit(source)])]
     return sorted(paths, key=lambda path: sum(length[link] for link in path))
+
+
+def _follow(flow: list[set[_Arc]], first_arc: _Arc, end: int) -> Path:
+    """Return the links along one unit of flow, which leaves each vertex by a single arc."""
+    head, link = first_arc
+    links = [link]
+    while head != end:
+        head, link = next(iter(flow[head]))
+        if link != _INNER:
+            links.append(link)
+    return tuple(links)
 
 
 def _augment(residual: _Residual, start: int, end: int) -> bool:

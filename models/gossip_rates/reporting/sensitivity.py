@@ -58,22 +58,29 @@ def priced_shares(
     if duals is None or coefficient is None:
         return None
 
-    # The dual of an edge's own limit is its reduced cost.
+    # The dual of an edge's own limit is its reduced cost: that of `max_rate` if the edge is worth
+    # more than the budgets that it uses, and that of `min_rate` if less.
     dual_cost, dual_value = dual_terms(view, duals)
     reduced_cost = coefficient - dual_cost
-    max_term = np.maximum(reduced_cost, 0) * np.where(view.max_rate < NO_LIMIT, view.max_rate, 0)
+    stated_max_rate = np.where(view.max_rate < NO_LIMIT, view.max_rate, 0)
+    max_term = np.maximum(reduced_cost, 0) * stated_max_rate
     min_term = np.maximum(-reduced_cost, 0) * view.min_rate
     bound = dual_value + max_term.sum() - min_term.sum()
+
+    # The duals of a bound that these rates are far from reaching describe some other plan.
     if not math.isclose(bound, coefficient @ rate, rel_tol=SLACKNESS_TOLERANCE):
         return None
 
     def by_node(dual: FloatArray, limit: FloatArray | float | None) -> FloatArray:
-        return np.zeros(view.nodes) if limit is None or not len(dual) else dual * limit / bound
+        if limit is None or not len(dual):
+            return np.zeros(view.nodes)
+        return dual * limit / bound
 
-    # An odd set limits the concurrent exchanges of its members.
+    # A matching has only so many pairs within an odd set, whose members share that limit equally.
     concurrency = by_node(proof.node_price, view.concurrency)
     for nodes, dual in duals.sets:
-        concurrency[nodes] += dual * (len(nodes) // 2) / len(nodes) / bound
+        max_pairs = len(nodes) // 2
+        concurrency[nodes] += dual * max_pairs / len(nodes) / bound
 
     return Shares(
         total=duals.total * (view.total or 0) / bound,
@@ -86,16 +93,19 @@ def priced_shares(
 
 
 def _coefficients(view: NetworkView, proof: DualCertificate) -> FloatArray | None:
-    """Return the linear function of the rates (m,) that a certificate's duals bound, if any."""
+    """Return each edge's coefficient (m,) in the certificate's linearised objective, if any."""
     if isinstance(proof, EmbeddingCertificate) and view.objective == "fastest_mixing":
         return squared_lengths(proof.points, view.ends)
 
     if isinstance(proof, MessagesCertificate):
         dense = proof.inverse == "whole"
         terms = lagrangian_terms(view, proof.points, proof.theta, proof.reference, dense=dense)
-        return None if terms is None else inequality_sides(terms, proof.beta)[0]
+        if terms is None:
+            return None
+        coefficient, _ = inequality_sides(terms, proof.beta)
+        return coefficient
 
-    if isinstance(proof, ReferenceCertificate):
+    if isinstance(proof, ReferenceCertificate):  # It bounds the total resistance by a tangent.
         usable = view.usable
         gradient = np.zeros(view.edges)
         trace, gradient[usable] = trace_sensitivities(

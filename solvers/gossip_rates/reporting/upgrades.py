@@ -1,140 +1,158 @@
-"""The bottlenecks of a plan, with the gain from relaxing them, found by solving again.
+"""The bottlenecks of a plan, ranked by the gain from upgrading them alone or with others.
 
 Dual variables divide the bound among equally slow links, although none may gain anything alone.
+The gains therefore come from `upgrade_gains`. A *field* is a path such as `budget.node`, and its
+*attribute* is the last name in it.
 """
 
-from collections.abc import Callable, Iterator, Sequence
-from functools import cache
+from collections.abc import Iterator
+from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.defaults import steps_of, value_at, with_value
+from planner.models.base.defaults import steps_of, value_at
 from planner.models.base.evaluation import Reason
-from planner.models.gossip_rates.evaluation.constraints import round_times
-from planner.models.gossip_rates.evaluation.slow_links import subgraph
-from planner.models.gossip_rates.evaluation.warnings import overload_warnings
 from planner.models.gossip_rates.input.columns import edge_columns
-from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
+from planner.models.gossip_rates.plan import GossipPlan
 from planner.models.gossip_rates.proofs.certificate import GossipCertificate
 from planner.models.gossip_rates.reporting import explain as bottlenecks
-from planner.solvers.contract import Run
-from planner.solvers.gossip_rates.search.exact import iterates
-from planner.solvers.gossip_rates.search.exact.incumbent import minimising_sign
-from planner.solvers.gossip_rates.search.exact.programs import rates_model
+from planner.solvers.gossip_rates.reporting.upgrade_gains import Gains, gains_for
 from planner.solvers.headline import joined
 
-MAX_EDGES = 120
-"""Size up to which a solve takes about a second."""
 LINK_WORK = 500
 """Limit on the number of links that are upgraded on trial, times the number of edges."""
-CHANGES = {
-    "bandwidth": (2, "Twice the bandwidth"),
-    "nic_rate": (2, "Twice the NIC's rate"),
-    "latency": (0.5, "Half the latency"),
-    "node": (2, "Twice the limit, with `budget.bandwidth: true`,"),
-    "concurrency": (2, "Twice the first worker's limit, with `budget.bandwidth: true`,"),
-    "clock": (2, "Twice this clock rate"),
+UPGRADES = {
+    "bandwidth": "Twice the bandwidth",
+    "nic_rate": "Twice the NIC's rate",
+    "latency": "Half the latency",
+    "node": "Twice the limit, with `budget.bandwidth: true`,",
+    "concurrency": "Twice the first worker's limit, with `budget.bandwidth: true`,",
+    "clock": "Twice this clock rate",
 }
-"""By the name of a field, the factor that relaxes it and the words for that change."""
-_OPTIMUM = "improves the optimum by"
-_ROUND = "speeds up a round by"
+"""The attributes that can be upgraded, each with the words for that change."""
+
+
+class _Upgrade(NamedTuple):
+    """The gain from upgrading a bottleneck alone, and with each group that adds to it."""
+
+    bottleneck: Reason
+    gain: float
+    gain_by_group: dict[str, float]
+    best_gain: float
 
 
 def explain(
     instance: GossipRates, plan: GossipPlan, certificate: GossipCertificate | None
 ) -> list[Reason]:
-    """Return the binding constraints; those in `CHANGES` are ranked by their evaluated gains."""
+    """Return the binding constraints; those that can be upgraded are ranked by their gains."""
     reasons = bottlenecks.explain(instance, plan, certificate)
-    view = instance.view
-    if isinstance(plan, MatchingPlan) or view.objective in SYNCHRONOUS:
-        effect = _ROUND
-    elif (
-        view.objective == "edge_selection"
-        or any(overload_warnings(instance, plan.rate))
-        or view.edges > MAX_EDGES
-    ):
+    gains = gains_for(instance, plan)
+    if gains is None:
         return reasons
-    else:
-        effect = _OPTIMUM
 
-    speed = cache(lambda *fields: _speed(_relaxed(instance, fields), plan, effect))
-
-    def gain(*fields: str) -> float:
-        return max(speed(*fields) / speed() - 1, 0)
-
-    if effect == _OPTIMUM and any(reason.code == "slow-exchange" for reason in reasons):
+    if not gains.keeps_plan and any(reason.code == "slow-exchange" for reason in reasons):
         named = {reason.constraint for reason in reasons}
-        reasons += [link for link in _best_links(instance, gain) if link.constraint not in named]
+        reasons += [link for link in _best_links(instance, gains) if link.constraint not in named]
 
-    explained: list[Reason] = []
-    gains = {}  # The gain alone and the best gain, by position in `explained`.
+    entries: list[Reason | _Upgrade] = []
     for reason in reasons:
-        is_relaxable = steps_of(reason.constraint)[-1] in CHANGES
-        if is_relaxable and (reason.code == "slow-exchange" or not view.is_matching):
-            upgraded, best_gain = _with_gains(instance, reason, effect, gain)
-            # The other effects keep the plan, so they do not show that a change is useless.
-            if effect != _OPTIMUM or best_gain >= bottlenecks.MIN_SHARE:
-                gains[len(explained)] = round(gain(reason.constraint), 3), round(best_gain, 3)
-                explained.append(upgraded)
-        else:
-            explained.append(reason)
+        if not _can_upgrade(instance, reason):
+            entries.append(reason)
+            continue
+        # Only a new solve can show that an upgrade is useless.
+        upgrade = _evaluate(instance, reason, gains)
+        if gains.keeps_plan or upgrade.best_gain >= bottlenecks.MIN_SHARE:
+            entries.append(upgrade)
 
-    # A limit without an evaluated gain keeps the position that its dual variable gives it.
-    ranked = iter(sorted(gains, key=gains.__getitem__, reverse=True))
-    return [explained[next(ranked) if i in gains else i] for i in range(len(explained))]
+    return [
+        _worded(entry, keeps_plan=gains.keeps_plan) if isinstance(entry, _Upgrade) else entry
+        for entry in _ranked(entries)
+    ]
 
 
-def _with_gains(
-    instance: GossipRates, reason: Reason, effect: str, gain: Callable[..., float]
-) -> tuple[Reason, float]:
-    """Return the reason with the gains of its field alone and with others, and the largest gain."""
-    field = reason.constraint
-    _, change = CHANGES[steps_of(field)[-1]]
+def _can_upgrade(instance: GossipRates, reason: Reason) -> bool:
+    # Only a faster exchange shortens a round of matchings.
+    if instance.view.is_matching and reason.code != "slow-exchange":
+        return False
+    return steps_of(reason.constraint)[-1] in UPGRADES
+
+
+def _evaluate(instance: GossipRates, bottleneck: Reason, gains: Gains) -> _Upgrade:
+    """Upgrade a bottleneck alone, and then with ever larger groups."""
+    gain = gains.of(bottleneck.constraint)
+    best_gain = gain
+    gain_by_group = {}
+    for name, fields in _groups(instance, bottleneck.constraint):
+        if len(fields) > 1 and gains.of(*fields) >= best_gain + bottlenecks.MIN_SHARE:
+            best_gain = gains.of(*fields)
+            gain_by_group[name] = best_gain
+    return _Upgrade(bottleneck, gain, gain_by_group, best_gain)
+
+
+def _ranked(entries: list[Reason | _Upgrade]) -> list[Reason | _Upgrade]:
+    """Sort the upgrades by gain; other limits keep the places that their dual variables gave."""
+    upgrades = [entry for entry in entries if isinstance(entry, _Upgrade)]
+    upgrades.sort(key=lambda each: (round(each.gain, 3), round(each.best_gain, 3)), reverse=True)
+    best_first = iter(upgrades)
+    return [next(best_first) if isinstance(entry, _Upgrade) else entry for entry in entries]
+
+
+def _worded(upgrade: _Upgrade, *, keeps_plan: bool) -> Reason:
+    """Return the bottleneck with a sentence for each gain."""
+    field = upgrade.bottleneck.constraint
+    change = UPGRADES[steps_of(field)[-1]]
     if field.startswith("topology.edges["):
         change += " of this link"
-    best_gain = gain(field)
-    message = f"{reason.message} {change} {effect} {100 * best_gain:.1f} %.".lstrip()
+    effect = "speeds up a round" if keeps_plan else "improves the optimum"
 
-    for words, group in _joint_upgrades(instance, field):
-        if len(group) > 1 and gain(*group) >= best_gain + bottlenecks.MIN_SHARE:
-            best_gain = gain(*group)
-            message += f" Doing so for {words} gains {100 * best_gain:.1f} %."
-    if gain(field) < bottlenecks.MIN_SHARE:
+    message = f"{upgrade.bottleneck.message} {change} {effect} by {100 * upgrade.gain:.1f} %."
+    for group, gain in upgrade.gain_by_group.items():
+        message += f" Doing so for {group} gains {100 * gain:.1f} %."
+
+    if upgrade.gain < bottlenecks.MIN_SHARE:  # Changing only this field would disappoint.
         field = "topology"
-    return reason.model_copy(update={"constraint": field, "message": message}), best_gain
+    return upgrade.bottleneck.model_copy(update={"constraint": field, "message": message.lstrip()})
 
 
-def _joint_upgrades(instance: GossipRates, field: str) -> Iterator[tuple[str, list[str]]]:
-    """Yield the words for each group to relax with `field`, and its fields; the smaller first."""
-    attribute = steps_of(field)[-1]
-    if attribute in ("node", "concurrency", "clock"):
-        default, own = ("clock", "clock") if attribute == "clock" else ("node", "concurrency")
-        workers = range(len(getattr(instance.topology, "workers", ())))
-        fields = [f"budget.{default}", *(f"topology.workers[{i}].{own}" for i in workers)]
-        yield "every worker", [each for each in fields if value_at(instance, steps_of(each))]
-        return
-
-    equally_slow = _slower(instance, field, bottlenecks.NEARLY_SLOWEST)
-    yield "every link or NIC that is about as slow or slower", list(equally_slow)
-
-    # These become the bottleneck once `field` is twice as fast.
-    overtaken = _slower(instance, field, 0.5)
-    if len(equally_slow) < len(overtaken) <= bottlenecks.MAX_NAMED:
-        yield joined(list(overtaken.values())), list(overtaken)
-
-
-def _best_links(instance: GossipRates, gain: Callable[[str], float]) -> Iterator[Reason]:
+def _best_links(instance: GossipRates, gains: Gains) -> Iterator[Reason]:
     """Yield the two links whose bandwidth gains most, of the slowest ones, even if unused."""
     listed = getattr(instance.topology, "edges", ())
+    if not listed:
+        return
+
     _, columns = edge_columns(instance)
-    tried = np.argsort(columns["bandwidth"], kind="stable")[: LINK_WORK // instance.view.edges]
-    links = {f"topology.edges[{index}].bandwidth": listed[index] for index in tried if listed}
-    for field in sorted(links, key=lambda field: -round(gain(field), 3))[:2]:
-        if gain(field) >= bottlenecks.MIN_EXCHANGE_SHARE:
+    slowest = np.argsort(columns["bandwidth"], kind="stable")[: LINK_WORK // instance.view.edges]
+    links = {f"topology.edges[{index}].bandwidth": listed[index] for index in slowest}
+    best_first = sorted(links, key=lambda field: round(gains.of(field), 3), reverse=True)
+    for field in best_first[:2]:
+        if gains.of(field) >= bottlenecks.MIN_EXCHANGE_SHARE:
             where = f"{links[field].a} - {links[field].b}"
             yield Reason(code="slow-exchange", constraint=field, where=where, message="")
+
+
+def _groups(instance: GossipRates, field: str) -> Iterator[tuple[str, list[str]]]:
+    """Yield the name and the fields of each group to upgrade with `field`, the smaller first."""
+    attribute = steps_of(field)[-1]
+    if attribute == "clock":
+        yield "every worker", _worker_fields(instance, "budget.clock", "clock")
+    elif attribute in ("node", "concurrency"):
+        yield "every worker", _worker_fields(instance, "budget.node", "concurrency")
+    else:
+        equally_slow = _slower(instance, field, bottlenecks.NEARLY_SLOWEST)
+        yield "every link or NIC that is about as slow or slower", list(equally_slow)
+
+        # These become the bottleneck once `field` is twice as fast.
+        overtaken = _slower(instance, field, 0.5)
+        if len(equally_slow) < len(overtaken) <= bottlenecks.MAX_NAMED:
+            yield joined(list(overtaken.values())), list(overtaken)
+
+
+def _worker_fields(instance: GossipRates, default: str, attribute: str) -> list[str]:
+    """Return the stated fields of a limit on workers: its default, and their own values."""
+    workers = range(len(getattr(instance.topology, "workers", ())))
+    fields = [default, *(f"topology.workers[{index}].{attribute}" for index in workers)]
+    return [field for field in fields if value_at(instance, steps_of(field))]
 
 
 def _slower(instance: GossipRates, field: str, fraction: float) -> dict[str, str]:
@@ -147,32 +165,9 @@ def _slower(instance: GossipRates, field: str, fraction: float) -> dict[str, str
         for index, worker in enumerate(getattr(instance.topology, "workers", ())):
             names[f"topology.workers[{index}].nic_rate"] = f"the NIC of {worker.node}"
 
-    values = {each: value_at(instance, steps_of(each)) for each in names}
-    power = 1 if attribute == "latency" else -1
-    slowness = {each: value**power for each, value in values.items() if value}
+    slowness = {}
+    for each in names:
+        if value := value_at(instance, steps_of(each)):
+            slowness[each] = value if attribute == "latency" else 1 / value
     limit = fraction * slowness.get(field, np.inf)
     return {each: names[each] for each in slowness if slowness[each] > limit}
-
-
-def _relaxed(instance: GossipRates, fields: Sequence[str]) -> GossipRates:
-    """Return the instance with `fields` relaxed, and its rates kept within the bandwidths."""
-    changed: GossipRates = with_value(instance, ["budget", "bandwidth"], value=True)
-    for steps in map(steps_of, fields):
-        factor, _ = CHANGES[steps[-1]]
-        value = value_at(instance, steps) or value_at(instance.topology, steps[-1:])
-        changed = with_value(changed, steps, value and factor * value)
-    return changed
-
-
-def _speed(instance: GossipRates, plan: GossipPlan, effect: str) -> float:
-    """Return the quantity that `effect` names, on the plan's links; higher is better."""
-    if isinstance(plan, MatchingPlan):
-        return 1 / float(instance.view.duration.max())
-    if effect == _ROUND:
-        return 1 / float(round_times(instance.view, plan.rate != 0).max())
-
-    view = subgraph(instance.view, plan.dropped)
-    model = rates_model(view)
-    assert model is not None, "the plan's rates remain feasible"
-    optimum = iterates.optimise(view, model, Run(), quiet=True).objective
-    return float(optimum ** -minimising_sign(view))
