@@ -97,6 +97,7 @@ IN_CI = [
     ("sharding", 1),
     ("training", 2),
     ("experts", 0),
+    ("gossip", 7),
     ("quantum", 1),
     ("quantum", 13),
 ]

@@ -96,6 +96,8 @@ def evaluated(data, result, quoted):
         free = {"pin": {}, "limits.moves": None, "limits.moves_per_gpu": None}
         plan = pl.solve(data, "eplb", overrides=free).plan
         return pl.evaluate(data, plan)
+    if baseline.method == "plain_reservations":  # A timetable is compared with the other mode too.
+        return pl.solve(data, baseline.method, overrides={"mode": "reservations"})
     if baseline.plan is None:
         return pl.solve(data, baseline.method, options=baseline.options)
     if "in FSDP2" in quoted.description:

@@ -178,3 +178,11 @@ def test_selected_links_are_listed_without_the_mandatory_ones():
     for edge in data["topology"]["edges"]:
         edge |= {"max_rate": 1, "min_rate": 0 if "bandwidth" in edge else 1}
     assert "`w0 - w4` and `w2 - w6`, beside 8 mandatory links" in said(pl.solve(data))
+
+
+def test_quoted_metropolis_weights_keep_the_limit_on_eigenvalues():
+    """On a square, their eigenvalues of 1/3 and -1/3 become 1/2 and 0."""
+    data = {"problem": "gossip_rates", "algorithm": "dsgd", "min_eigenvalue": 0}
+    baseline = pl.solve(data | {"topology": {"family": "cycle", "size": [4]}}).performance.baseline
+    assert baseline.objective == pytest.approx(0.5)
+    assert baseline.is_tie

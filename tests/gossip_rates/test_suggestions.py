@@ -5,11 +5,11 @@ import random
 import re
 
 import pytest
-from answer_text import said
 from repeats import repeated
 from suggestions import Question, apply_suggestions, no_advice, settings_in
 
 import planner as pl
+from planner.formats.applicable import main_export
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.results.performance import headline_parts
@@ -53,9 +53,10 @@ def seeded(seed):
 
 
 def fewer_links(question, match):
-    result = question.improved(method="fewer_links")
+    row = question.result.performance.baseline
+    result = question.improved(method=row.method)
     assert (result.plan.rate != 0).sum() == int(match[1])
-    assert f"this plan {match[2]} " in said(result)
+    assert result.performance.figure.value == pytest.approx(row.value)
 
 
 def faster_exchange(question, match):
@@ -64,7 +65,7 @@ def faster_exchange(question, match):
         if match[0] not in reason.message:
             continue
         field = reason.constraint
-        cause, change, *_ = match[0].split(". ")
+        cause, _, change = match[0].partition(". ")
         if field == "topology":
             assert re.search(r"by (0\.\d|1\.0) %", change)
             continue
@@ -95,8 +96,16 @@ def advised_baseline(question, match):
     baseline = question.result.performance.baseline
     result = question.changed(method=baseline.method)
     assert baseline.value < baseline.planned
-    time = readable(baseline.value, DURATION)
-    assert f"agree in {time}" in said(result) or f"this plan {time}" in said(result)
+    time = headline_parts(result).replayed or result.performance.figure.value
+    assert time == pytest.approx(baseline.value)
+
+
+def greedy_pairs(question, match):
+    """`test_replayed_rounds.py` checks the stated time against a replay of this export."""
+    assert main_export(question.result).options == {"pairs": "greedy"}
+    baseline = question.result.performance.baseline
+    row = headline_parts(question.result).alternative
+    assert row.figure < min(baseline.value, baseline.planned)
 
 
 def one_peer(question, match):
@@ -109,8 +118,8 @@ def one_peer(question, match):
 
 RULES = {
     r"For one peer per round, .*": one_peer,
-    r"only (\d+) of the \d+ links \| (.+?) \|.*method fewer_links": fewer_links,
-    r"only (\d+) of the \d+ links: the workers then agree in (.+?), .*": fewer_links,
+    r"only (\d+) of the \d+ links.*": fewer_links,
+    r"Use greedy pairs": greedy_pairs,
     r"An exchange (on|takes) .*": faster_exchange,
     r"Set `budget.bandwidth: true`": lambda q, _: without_overload(q, "budget.bandwidth=true"),
     r"([\d.]+) times its capacity.* Lower `budget.total`": lower_total,
