@@ -17,11 +17,11 @@ from planner.results.performance import headline_parts
 
 def weights(graph, *overrides):
     """Solve for the weights of a graph on which each exchange takes half a second."""
-    edges = [
-        {"a": f"w{a}", "b": f"w{b}"} for a, b in nx.convert_node_labels_to_integers(graph).edges
-    ]
+    graph = nx.convert_node_labels_to_integers(graph)
+    nodes = [f"w{node}" for node in graph]
+    edges = [{"a": nodes[a], "b": nodes[b]} for a, b in graph.edges]
     data = {"problem": "gossip_rates", "algorithm": "dsgd", "message_size": "1 GB"}
-    data["topology"] = {"edges": edges, "bandwidth": "2 GB/s"}
+    data["topology"] = {"nodes": nodes, "edges": edges, "bandwidth": "2 GB/s"}
     return pl.solve(data, overrides=overrides)
 
 
@@ -68,14 +68,14 @@ def test_the_printed_settings_give_the_stated_rounds_and_times(graph, overrides,
 
     rounds = rounds_to_agree(schedule, "fro")
     assert (row.figure, row.second) == pytest.approx((rounds / 2, rounds))
-    worst_time = float(row.note.removesuffix(" s from the worst start"))
+    worst_time = float(row.note.removesuffix(" s from the worst start") or row.figure)
     assert worst_time == rounds_to_agree(schedule, 2) / 2
 
 
 @repeated("dimensions", [3, 7], quick=0, in_ci=ALL)
 def test_a_hypercube_agrees_after_one_round_for_each_dimension(dimensions):
     row = headline_parts(weights(nx.hypercube_graph(dimensions))).alternative
-    assert row.second == dimensions
+    assert (row.second, row.note) == (dimensions, "")
 
 
 @pytest.mark.parametrize("limit", ["min_eigenvalue=0.2", "budget.clock=1"])

@@ -112,7 +112,7 @@ def one_peer(question, match):
     row = headline_parts(question.result).alternative
     wording = headline_parts(question.changed(*settings_in(match[0]), method=row.method))
     time = wording.alternative.figure if wording.alternative else wording.replayed
-    assert row.note.startswith(readable(time, DURATION))
+    assert time == row.figure or row.note.startswith(readable(time, DURATION))
     assert row.figure < question.result.performance.figure.value
 
 

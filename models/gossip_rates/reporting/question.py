@@ -81,7 +81,8 @@ def _budgets(fields: Fields, view: NetworkView) -> Iterator[str]:
     if budget.matching:
         yield "in each round, a worker has at most one peer"
     if view.clock is not None:
-        slowest, fastest = view.clock.min(), view.clock.max()
+        slowest = view.clock.min()
+        fastest = view.clock.max()
         rate = f"{fastest:g}" if slowest == fastest else f"{slowest:g} to {fastest:g}"
         yield f"each worker calls a peer at a rate of {rate} per {_period(view)}"
     if budget.edges:

@@ -157,7 +157,7 @@ def one_peer_row(instance: GossipRates) -> Baseline | None:
     time, rounds = cycle.replay(paired, slots, cycle.mean_error)
     return Baseline(
         name="one peer per round",
-        note=f"{readable(worst_time, DURATION)} from the worst start",
+        note=f"{readable(worst_time, DURATION)} from the worst start" if worst_time > time else "",
         method="uniform",
         figure=time,
         second=rounds,
