@@ -140,7 +140,6 @@ def one_peer_row(instance: GossipRates) -> Baseline | None:
     paired = instance
     for field, value in overrides.items():
         paired = with_value(paired, steps_of(field), value)
-    paired = paired.corrected()
     if not _suits_greedy_pairs(paired.view):
         return None
 
