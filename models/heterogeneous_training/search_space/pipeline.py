@@ -58,6 +58,18 @@ def _with_equal_cluster_axes(stages: Sequence[StageCoefficients]) -> Sequence[St
     ]
 
 
+def chunk_sizes(layers: IntArray, chunks: int) -> IntArray:
+    """Return the layers of each chunk, as `[turn, stage, plan]`, given `[plan, stage]`."""
+    # A stage divides its layers evenly, with the larger chunks first: 7 layers become 3, 2, 2.
+    turn = np.arange(chunks)[:, None, None]
+    sizes: IntArray = (layers.T + chunks - 1 - turn) // chunks
+
+    # If the first stage has an empty chunk, that one comes first and holds the embedding.
+    has_empty_chunk = layers[:, 0] < chunks
+    sizes[:, 0] = np.where(has_empty_chunk, sizes[::-1, 0], sizes[:, 0])
+    return sizes
+
+
 class PlacedPipeline:
     """A configuration with the GPUs of each stage, which evaluates partitions of the layers.
 
@@ -185,24 +197,13 @@ class PlacedPipeline:
         """Seconds of the transfer at each boundary, and 0 at both ends of the pipeline."""
         return np.concatenate([[0], (self.link_time + self.delay)[: self.stages - 1], [0]])
 
-    def chunk_sizes(self, layers: IntArray) -> IntArray:
-        """Return the layers of each chunk, as `[turn, stage, plan]`."""
-        # A stage divides its layers evenly, with the larger chunks first: 7 layers become 3, 2, 2.
-        turn = np.arange(self.chunks)[:, None, None]
-        sizes: IntArray = (layers.T + self.chunks - 1 - turn) // self.chunks
-
-        # If the first stage has an empty chunk, that one comes first and holds the embedding.
-        has_empty_chunk = layers[:, 0] < self.chunks
-        sizes[:, 0] = np.where(has_empty_chunk, sizes[::-1, 0], sizes[:, 0])
-        return sizes
-
     def stage_costs(self, layers: IntArray, recompute: IntArray | None = None) -> StageCosts:
         """Return the costs of a batch of partitions.
 
         By default each stage takes the lightest recomputation that fits. `recompute`, of the shape
         `[stage, 1]`, prescribes the index of each stage's choice instead.
         """
-        sizes = self.chunk_sizes(layers)
+        sizes = chunk_sizes(layers, self.chunks)
 
         # Flattening `[turn, stage]` lists the chunks in the order of the model.
         ends = sizes.reshape(-1, len(layers)).cumsum(axis=0).reshape(sizes.shape)

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline
+from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline, chunk_sizes
 from planner.models.heterogeneous_training.search_space.stage_costs import StageCosts
 from planner.solvers.heterogeneous_training.formulation.durations import Duration, Durations
 
@@ -57,14 +57,15 @@ def _enumerate_contents(
     # A stage has its minimum of layers, plus up to all the layers that no stage requires.
     spare_layers = max(pipeline.view.layers - pipeline.min_layers.sum(), 0)
     layer_counts = pipeline.min_layers + np.arange(spare_layers + 1)[:, None]  # [count, stage]
-    chunk_sizes = pipeline.chunk_sizes(layer_counts).transpose(1, 2, 0)  # [stage, count, turn]
+    # [stage, count, turn]
+    sizes_by_stage = chunk_sizes(layer_counts, pipeline.chunks).transpose(1, 2, 0)
 
     # A *mix* is a number of layers of each kind. windows[n] has the mix of every run of n
     # consecutive layers, and mixes[n] the distinct ones among them, as [mix, kind].
     mixes = [np.unique(windows, axis=0) for windows in pipeline.windows]
     mix_counts = np.array([len(mixes_of_size) for mixes_of_size in mixes], float)
     # A stage with a given layer count has as many contents as the product of its chunks' mixes.
-    content_count = mix_counts[chunk_sizes].prod(axis=2).sum()
+    content_count = mix_counts[sizes_by_stage].prod(axis=2).sum()
 
     approximation = None
     # With only one mix of each size, the mean layer would not reduce the number of contents.
@@ -79,7 +80,7 @@ def _enumerate_contents(
 
     # A content combines one mix for each chunk.
     contents_by_stage = []
-    for stage_sizes in chunk_sizes:
+    for stage_sizes in sizes_by_stage:
         contents: list[tuple[FloatArray, ...]] = []
         for sizes in stage_sizes:
             contents.extend(product(*(mixes[size] for size in sizes)))

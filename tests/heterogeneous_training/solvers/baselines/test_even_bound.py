@@ -1,0 +1,81 @@
+"""The bound on even splits, against the evaluator's time for the rule's plan in every layout."""
+
+import math
+import random
+
+import pytest
+from repeats import repeated
+
+import planner as pl
+from planner.models.heterogeneous_training import evaluate
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.baselines.even_bound import even_split_configurations
+from planner.solvers.heterogeneous_training.baselines.layouts import BoundedUniform
+
+
+def three_pools(gpus=("A100-40G", "H100", "A100-80G"), model="llama-2-7b", **search):
+    nics = [{"fabric": "ib", "profile": "NDR", "count": 2}]
+    pools = [
+        {"name": f"p{index}", "gpu": gpu, "nodes": nodes, "gpus_per_node": 2, "nics": nics}
+        for index, (gpu, nodes) in enumerate(zip(gpus, (3, 1, 2), strict=True))
+    ]
+    few = {"tensor": 1, "data": [2, 4], "pipeline": [2, 3, 6], "interleave": [1, 2], "context": 1}
+    few |= {"micro_batch": 1, "sharding": "optimizer", "recompute": ["none", "full"]}
+    return pl.load(
+        {
+            "problem": "heterogeneous_training",
+            "cluster": {"pools": pools},
+            "model": model,
+            "job": {"sequence": 4096, "global_batch": 48},
+            "search": few | search,
+        }
+    )
+
+
+def times_and_bounds(instance):
+    """Return both by layout, after checking that the brief search finds the least time."""
+    search = BoundedUniform(instance, Run()).solve()
+    table = search.table
+    times = {}
+    for degrees in table.degrees(table.configurations(table.below(math.inf))):
+        plans = [evaluate(instance, each.plan()) for each in search.candidates(degrees, 0)]
+        if feasible := [plan.objective.value for plan in plans if not plan.violations]:
+            times[degrees] = min(feasible)
+    assert search.objective == pytest.approx(min(times.values()))
+
+    configs = even_split_configurations(table, math.inf)
+    return times, dict(zip(table.degrees(configs), configs.bound, strict=True))
+
+
+def test_on_a_fast_fabric_the_bound_is_tight_and_drops_the_splits_that_overflow():
+    times, bounds = times_and_bounds(three_pools())
+    assert bounds.keys() == times.keys()
+    for degrees, seconds in times.items():
+        assert 0.8 * seconds < bounds[degrees] <= seconds
+
+
+VARIANTS = [
+    {"tensor": [1, 2], "data": [1, 2], "per_stage": ["tensor", "recompute"]},
+    {"model": {"base": "deepseek-v3", "layers": 11, "hidden": 128}, "expert": [1, 4]},
+    {"mixed_stages": False, "data": [1, 3, 4]},
+    {"mixed_stages": True, "data": [3, 4]},
+    {"sharding": ["none", "parameters"], "pipeline": [1, 2], "data": [4, 6, 12]},
+]
+
+
+@repeated("seed", range(10), quick=0, in_ci=3)
+def test_no_even_split_beats_its_bound(seed):
+    gpus = random.Random(seed).sample(["A100-40G", "A100-80G", "H100", "H200"], 3)
+    times, bounds = times_and_bounds(three_pools(gpus, **VARIANTS[seed % len(VARIANTS)]))
+    for degrees, seconds in times.items():
+        assert bounds[degrees] <= seconds * (1 + 1e-9)
+
+
+@pytest.mark.exhaustive
+def test_a_job_that_fits_no_pool_is_compared_without_the_full_search(monkeypatch):
+    instance = three_pools(model="llama-2-13b", gpus=("A100-40G", "H100", "A100-40G"))
+    result = pl.solve(instance)
+    expected = pl.solve(instance, "uniform").value
+
+    monkeypatch.delattr("planner.solvers.heterogeneous_training.reporting.comparisons.uniform")
+    assert result.performance.baseline.objective == pytest.approx(expected)
