@@ -320,7 +320,8 @@ class Search(Record):
     """The largest margin by which an untried plan must be faster, for the method `chain` to prefer
     it to a plan of `measurements` at this cluster size. The margin is the spread of the runs'
     ratios of measured to predicted time: 8 % for the ratios 1.0 and 1.08. It is raised to at least
-    3 %, and then capped at this share."""
+    3 %, and then capped at this share. If all runs were across pools, a plan inside one pool must
+    instead win by their median ratio. With 0, the fastest plan is always returned."""
     simplest_within: Annotated[Share, Field(le=0.25)] | None = None
     """With a `model`, the method `chain` returns the simplest plan that is at most this share
     slower than the fastest: with the fewest of TP, PP, interleaving, CP, EP and FSDP, then without

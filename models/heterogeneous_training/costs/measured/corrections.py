@@ -252,6 +252,9 @@ class Corrections:
 
     def _required_speedup(self, scaling: Scaling) -> float:
         """Return the factor by which an untried plan with this scaling must beat those that ran."""
+        if not self.view.search.untried_margin:
+            return 1.0
+
         is_time_corrected = bool(scaling.sample)  # The trials on which its factors rest.
         if is_time_corrected:
             return 1 + scaling.margin
