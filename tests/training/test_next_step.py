@@ -9,10 +9,13 @@ import yaml
 from click.testing import CliRunner
 
 import planner as pl
-from planner.api.training.pins import blocking_pins
+from planner.api.training.advice import remedies
+from planner.api.training.pins import blocking_pins, is_worth_freeing_all
 from planner.api.training.question import job_fields, question
 from planner.cli.main import main
+from planner.models.base.errors import StoppedError
 from planner.service.summaries import _remedied
+from planner.solvers.contract import Run
 
 exhaustive = pytest.mark.exhaustive
 
@@ -82,6 +85,41 @@ def test_solve_unpins_a_file_and_keeps_its_preferences(framework, search):
 )
 def test_only_the_pins_that_leave_no_plan_are_removed(needed, removed):
     assert blocking_pins(tuple("abc"), lambda pins: set(needed) <= set(pins)) == tuple(removed)
+
+
+@pytest.mark.parametrize(("seconds", "frees_all"), [(9.0, False), (10.4, False), (10.6, True)])
+def test_freeing_all_pins_must_gain_five_percent(seconds, frees_all):
+    assert is_worth_freeing_all(without_blocking=seconds, without_all=10) == frees_all
+
+
+def freed_pins(recompute):
+    """Return the pins that advice removes from a job whose micro-batch is too large."""
+    pins = {"search.recompute": recompute, "search.micro_batch": 64}
+    asked = question("llama-3.2-1b", "H100:1", None, job_fields(batch=64, sequence=8192), pins)
+    return set(remedies.unpinned_remedy(asked, asked.instance(), Run()).unpinned)
+
+
+@exhaustive
+def test_a_pin_that_leaves_a_plan_is_freed_only_if_it_is_slow():
+    assert freed_pins("none") == {"micro_batch"}
+    assert freed_pins("full") == {"micro_batch", "recompute"}  # It repeats the forward pass.
+
+
+@exhaustive
+@pytest.mark.parametrize("obstacle", ["time", "launch"])
+def test_the_blocking_pin_is_still_freed_if_freeing_all_fails(monkeypatch, obstacle):
+    solve_remedy = remedies.solve_remedy
+
+    def fails_without_pins(asked, change, run):
+        remedy = solve_remedy(asked, change, run)
+        if len(change.unpinned) == 1:
+            return remedy
+        if obstacle == "time":
+            raise StoppedError
+        return remedy.model_copy(update={"launch_refusal": "No launch file."})
+
+    monkeypatch.setattr(remedies, "solve_remedy", fails_without_pins)
+    assert freed_pins("full") == {"micro_batch"}
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,9 @@ from collections.abc import Callable, Iterable
 from planner.loading.changes.written import for_result
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 
+_UNPINNING_GAIN = 0.05
+"""The gain in throughput above which advice also removes the pins that leave a plan."""
+
 _UNRESTRICTIVE = {
     "extra_warmup",
     "micro_batch_tokens",
@@ -34,6 +37,11 @@ def blocking_pins(
         if others and fits_without(others):
             blocking = others
     return blocking
+
+
+def is_worth_freeing_all(*, without_blocking: float, without_all: float) -> bool:
+    """Return whether to remove all pins and not only the blocking ones, given both step times."""
+    return without_blocking > without_all * (1 + _UNPINNING_GAIN)
 
 
 def without_pins(pins: Iterable[str]) -> str:
