@@ -9,6 +9,7 @@ import planner as pl
 from planner.api.training.question import read_tokens
 from planner.api.training.stored import summary_of
 from planner.api.training.summary.outline import outline
+from planner.api.training.train import solve_draft
 from planner.loading.shared.gpus import cluster_of, read_gpus
 from planner.models.descriptions.hardware import catalog
 from planner.pictures import pictures_of
@@ -315,3 +316,35 @@ def test_an_idle_pool_is_said_to_gain_nothing():
     result = pl.solve(two_rooms("A100-40G", 1, "gpt2", sequence=1024, global_batch=8))
     (pool,) = {host.cluster for stage in result.plan.stages for host in stage.hosts}
     assert f"no gain over using `{pool}` alone" in outline(summary_of(result)).comparison.note
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("model", "gpus"), [("gpt2", "H100:2"), ("llama-3-8b", "H100:1")])
+def test_the_answer_says_once_that_the_time_limit_ended_its_advice(model, gpus):
+    job = {"batch": 8, "sequence": 1024, "overrides": NARROW_OVERRIDES}
+    draft = solve_draft(model, gpus, cluster=None, time_limit=3600, **job)
+    draft.run.reserve = 3600
+
+    answer = str(draft.with_advice(None))
+    assert answer.count("The time limit ended the search for advice.") == 1
+    assert "No change that fits" not in answer
+    assert "was stopped" not in answer
+
+
+@pytest.mark.exhaustive
+def test_only_explain_shows_how_to_change_the_assumptions():
+    job = {"batch": 8, "sequence": 1024}
+    summary = pl.train("gpt2", "H100:1", **job)
+    for answer in (str(summary), str(summary.result)):
+        assert "to change" not in answer
+        assert "time limit" not in answer
+
+    row = str(pl.explain(summary.result)).partition("to change")[2]
+    options = re.findall(r"--set\s+(\S+\w)", row)
+    assert len(options) == 3
+    for option in options:
+        assert pl.solve(summary.instance_text, overrides=[option]).has_plan
+
+    # These fields do not exist in a file without `cluster` and `job`.
+    expanded = pl.evaluate(summary.result.instance.data, summary.result.plan)
+    assert "to change" not in str(pl.explain(expanded))

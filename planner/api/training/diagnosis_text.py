@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, cast
 from planner.api.training.summary import words
 from planner.api.training.summary.assumptions import assumptions, expert_headroom
 from planner.api.training.summary.key_metrics import breakdown_words, run_metrics
+from planner.api.training.summary.outline import time_limit_rows
 from planner.api.training.summary.text import SummaryWriter, write_outline
 from planner.api.training.summary.words import GIB, figure
 from planner.formats.frameworks.configuration import SAMPLE_LIMIT
@@ -114,7 +115,9 @@ def _advice_outline(diagnosis: Diagnosis) -> Outline:
         sections.append(Section("Changes of the job", head=("", *_COLUMNS), rows=rows))
         sections += _listings(_remedies(diagnosis))
 
-    remarks = Section("Assumptions", rows=list(_remarks(diagnosis)))
+    remarks = Section(
+        "Assumptions", rows=[*time_limit_rows(diagnosis.summary), *_remarks(diagnosis)]
+    )
     return replace(start, answer=sections, basis=[remarks])
 
 

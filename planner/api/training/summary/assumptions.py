@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from planner.api.training.launching import can_overlap_tensor
 from planner.api.training.summary.hardware import hardware_assumptions
+from planner.loading.changes.written import for_result
 from planner.models.base.readable import Aside, counted
 from planner.models.descriptions.deepep import DEEPEP_RANKS
 from planner.models.descriptions.variants import FeatureName
@@ -120,8 +121,11 @@ def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
         yield "Layouts that need about as much memory as a failed run are excluded."
 
 
-def how_to_change(instance: HeterogeneousTraining) -> str:
-    """Return examples of options that change the assumptions of this job."""
+def how_to_change(instance: HeterogeneousTraining) -> Iterator[Aside]:
+    """Yield examples of options that change the assumptions of a described cluster and job."""
+    if not {"cluster", "job"} <= for_result(instance).keys():
+        return
+
     training = instance.view.training
     pools = instance.clusters
 
@@ -139,14 +143,13 @@ def how_to_change(instance: HeterogeneousTraining) -> str:
         software = "job.overlap_tensor=true"
     else:
         software = "job.gradient_bytes=2"
-    examples = f"for example --set {hardware} or --set {software}; see also --save-instance FILE"
+    yield Aside(f"For example, plan with --set {hardware} or --set {software}.")
 
     # Megatron-LM is the default, but such small machines suggest fine-tuning.
     has_one_gpu = sum(pool.gpus for pool in pools) == 1
     is_small = has_one_gpu or all(pool.gpu.link == "pcie" for pool in pools)
     if is_small and training.effective_framework == "megatron":
-        return f"To fine-tune with TRL, add --framework transformers. Also: {examples}"
-    return examples
+        yield Aside("To fine-tune with TRL, plan with --set job.framework=transformers.")
 
 
 def _optimisations(instance: HeterogeneousTraining, plan: object) -> Iterator[str]:

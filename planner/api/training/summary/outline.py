@@ -147,7 +147,7 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
             "not help; the same is assumed of other programs. Axolotl can shard it while loading: "
             "plan that with `--set job.sharded_loading=true`.",
         )
-    elif closest and not summary.remedies and summary.enough is None:
+    elif closest and not summary.remedies and summary.enough is None and not summary.is_cut_short:
         yield "no plan", "No change that fits was found."
 
     # The key metrics already show the memory of the closest layout.
@@ -160,6 +160,13 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
     has_gpu_remedy = any(remedy.adds_gpus for remedy in summary.remedies)
     if summary.enough is not None and not has_gpu_remedy:
         yield "would fit", _enough_words(summary.enough)
+    yield from time_limit_rows(summary)
+
+
+def time_limit_rows(summary: TrainingSummary) -> Iterator[Row]:
+    """Yield a row if runners-up or advice may be missing for lack of time."""
+    if summary.is_cut_short:
+        yield "advice", "The time limit ended the search for advice."
 
 
 def _advice(summary: TrainingSummary) -> Iterator[Row]:
@@ -183,8 +190,10 @@ def _advice(summary: TrainingSummary) -> Iterator[Row]:
         label = "idle" if result.metrics["idle_gpus"] else "batch"
         yield label, summary.idle
 
+    yield from time_limit_rows(summary)
+
     # The runners-up are the best layouts of other kinds; `None` means that they are unknown.
-    if summary.runners_up is None and not result.violations:
+    if summary.runners_up is None and not result.violations and not summary.is_cut_short:
         yield "runners-up", "unknown: the search was stopped"
     elif summary.runners_up == () and result.metrics["gpus"] != 1:
         yield "runners-up", f"no clearly different layout is within {100 * RUNNER_UP_MARGIN:.0f} %"

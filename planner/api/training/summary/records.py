@@ -5,7 +5,6 @@ from typing import Any, cast
 from pydantic import Field
 
 from planner.api.training.launching import export_refusal, has_exportable_plan, why_unlaunchable
-from planner.api.training.summary.assumptions import how_to_change
 from planner.api.training.summary.outline import outline, plan_outline
 from planner.api.training.summary.text import text, write_outline
 from planner.models.base.record import Record
@@ -96,6 +95,8 @@ class TrainingSummary(Record):
     next_command: str | None = None
     """The `planner train` command that removes the `search` that is in the way, or that moves the
     job to a framework that can launch it."""
+    is_cut_short: bool = False
+    """Whether the time limit ended the search for runners-up or advice."""
 
     @property
     def days(self) -> float | None:
@@ -106,14 +107,8 @@ class TrainingSummary(Record):
         return self.tokens / rate / DAY
 
     def __str__(self) -> str:
-        if self.result.status == "infeasible":  # The outline lists the changes that were tried.
-            return text(outline(self)).rstrip()
-
-        instance = cast("HeterogeneousTraining", instance_of(self.result))
-        # This row tells the user how to change the assumptions.
-        last_row = ("to change", how_to_change(instance))
         # `performance` exists only for a feasible plan, whose text is short: it leaves out asides.
-        return text(outline(self), last_row, is_short=self.result.performance is not None)
+        return text(outline(self), is_short=self.result.performance is not None).rstrip()
 
     def plan_text(self) -> str:
         """Return the beginning of the printed summary, which does not depend on the advice."""

@@ -37,14 +37,11 @@ def write_outline(out: Writer, outline: Outline, *, is_short: bool = False) -> N
             out.section(section)
 
 
-def text(outline: Outline, *last_rows: Row, is_short: bool = False) -> str:
-    """Return an outline, and further rows directly below it."""
+def text(outline: Outline, *, is_short: bool = False) -> str:
+    """Return the text of an outline, which ends with a line break."""
     out = SummaryWriter()
     write_outline(out, outline, is_short=is_short)
-    if last_rows:
-        out.facts(last_rows)
-    else:
-        out.line()
+    out.line()
     return "\n".join(out.lines)
 
 
