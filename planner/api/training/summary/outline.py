@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
+from planner.api.advice import CUT_SHORT
 from planner.api.training.pins import pins_of
 from planner.api.training.summary.assumptions import assumptions
 from planner.api.training.summary.key_metrics import (
@@ -166,7 +167,7 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
 def time_limit_rows(summary: TrainingSummary) -> Iterator[Row]:
     """Yield a row if runners-up or advice may be missing for lack of time."""
     if summary.is_cut_short:
-        yield "advice", "The time limit ended the search for advice."
+        yield "advice", f"{CUT_SHORT}."
 
 
 def _advice(summary: TrainingSummary) -> Iterator[Row]:

@@ -13,7 +13,7 @@ from planner.solvers.heterogeneous_training.baselines.even_bound import even_spl
 from planner.solvers.heterogeneous_training.baselines.layouts import BoundedUniform
 
 
-def three_pools(gpus=("A100-40G", "H100", "A100-80G"), model="llama-2-7b", **search):
+def three_pools(gpus=("A100-40G", "B200", "H100"), model="llama-2-7b", **search):
     nics = [{"fabric": "ib", "profile": "NDR", "count": 2}]
     pools = [
         {"name": f"p{index}", "gpu": gpu, "nodes": nodes, "gpus_per_node": 2, "nics": nics}
@@ -47,11 +47,22 @@ def times_and_bounds(instance):
     return times, dict(zip(table.degrees(configs), configs.bound, strict=True))
 
 
-def test_on_a_fast_fabric_the_bound_is_tight_and_drops_the_splits_that_overflow():
-    times, bounds = times_and_bounds(three_pools())
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("others", [("B200", "H100"), ("H100", "A100-80G")])
+def test_on_a_fast_fabric_the_bound_is_tight_and_drops_the_splits_that_overflow(others):
+    times, bounds = times_and_bounds(three_pools(("A100-40G", *others)))
     assert bounds.keys() == times.keys()
     for degrees, seconds in times.items():
         assert 0.8 * seconds < bounds[degrees] <= seconds
+
+
+@pytest.mark.exhaustive
+def test_a_run_that_was_faster_than_predicted_lowers_the_bounds():
+    instance = three_pools(data=2, interleave=1)
+    search = BoundedUniform(instance, Run()).solve()
+    run = {"plan": search.solution.model_dump(), "step_time": f"{0.7 * search.objective} s"}
+    times, bounds = times_and_bounds(pl.load(instance, overrides={"measurements": [run]}))
+    assert all(bounds[degrees] <= seconds for degrees, seconds in times.items())
 
 
 VARIANTS = [
