@@ -12,6 +12,7 @@ from click.testing import CliRunner
 import planner as pl
 from planner.api import advice
 from planner.api.advice import CUT_SHORT, advice_of, end_advice_after
+from planner.api.training.stored import summary_of
 from planner.cli.main import main
 from planner.results.performance import with_performance
 
@@ -66,6 +67,7 @@ def test_the_default_time_for_advice_ends_too(monkeypatch):
     result = pl.solve(NO_MEMORY)
     assert advice_of(result).rows == [(CUT_SHORT, "")]
     assert CUT_SHORT in str(pl.explain(result))
+    assert CUT_SHORT in str(summary_of(result))
 
 
 def test_a_plan_that_needs_no_advice_does_not_mention_the_time_limit():

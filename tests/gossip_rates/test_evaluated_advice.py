@@ -41,6 +41,7 @@ def test_rounds_have_no_negligible_share_and_name_faster_greedy_pairs(tmp_path):
     pairs = [np.array([[int(name[1:]) for name in pair] for pair in slot]) for slot in slots]
     rounds = cycle._slots_to_agree(16, pairs, cycle.worst_error)
     assert f"greedy pairs {rounds} replayed" in said(result)
+    assert "baseline-advised" in {warning.code for warning in pl.explain(result).warnings}
     assert result.headline.startswith("Use greedy pairs")
     assert main_export(result).options == {"pairs": "greedy"}
 

@@ -69,6 +69,7 @@ def summary_of(result: Result) -> TrainingSummary | None:
         assumptions=assumptions(open_instance, result.plan),
         tokens=instance.view.run_tokens,
         launch_refusal=launch_refusal(result),
+        is_cut_short=advice.is_cut_short or run.ended_by == "time",
         **fields,
     )
 

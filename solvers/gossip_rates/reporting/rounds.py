@@ -10,6 +10,7 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.defaults import steps_of, with_value
+from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.gossip_rates import evaluate
@@ -110,7 +111,12 @@ def _with_greedy_pairs(
     parts = replace(parts, alternative=row, export_options={"pairs": "greedy"})
     if parts.reason:  # The advice to use an all-reduce comes first.
         return parts
-    return replace(parts, decision="Use greedy pairs", reason=_FASTER_CYCLE)
+
+    message = "Prefer greedy pairs to this plan: export `gossip-schedule` with `pairs=greedy`."
+    warning = PlanWarning(code="baseline-advised", field="budget.matching", message=message)
+    return replace(
+        parts, decision="Use greedy pairs", reason=_FASTER_CYCLE, warnings=lambda: [warning]
+    )
 
 
 def _suits_greedy_pairs(view: NetworkView) -> bool:
