@@ -74,7 +74,7 @@ def priced_shares(
     def by_node(dual: FloatArray, limit: FloatArray | float | None) -> FloatArray:
         if limit is None or not len(dual):
             return np.zeros(view.nodes)
-        return dual * limit / bound
+        return np.asarray(dual * limit / bound)
 
     # A matching has only so many pairs within an odd set, whose members share that limit equally.
     concurrency = by_node(proof.node_price, view.concurrency)

@@ -86,7 +86,7 @@ def _bounds_of_style(table: FamilyTable, configs: Configurations) -> FloatArray:
             parts = _parts_by_chunk(view, stages, chunks)
             seconds = _critical_path(member_costs, parts, hosts, batches[members])
             bounds[is_member] = np.minimum(bounds[is_member], seconds)
-    return bounds * view.corrections.least_factor
+    return np.asarray(bounds * view.corrections.least_factor)
 
 
 def _least_costs(costs: BestCaseCosts, variant: int, clusters: IntArray) -> _Costs:
