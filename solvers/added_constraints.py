@@ -21,11 +21,11 @@ _CONIC_NOISE = 2e-6
 
 
 def as_constraint(library: str, row: Any) -> Any:
-    """Return a row that the library accepts; comparing an empty `sum` gives a truth value."""
+    """Turn a truth value, such as that of `sum([]) <= 1`, into a constraint of the library."""
     if not isinstance(row, bool | np.bool_) or library == "cpsat":
         return row
 
-    limit = 1 if row else -1
+    limit = 1 if row else -1  # `0 <= 1` always holds, and `0 <= -1` never does.
     if library == "pulp":
         import pulp
 
@@ -84,13 +84,16 @@ def _conic_violation(row: Any) -> float:
     if not isinstance(row, Equality | Inequality):  # `solve_cvxpy` has checked a cone as a whole.
         return 0.0
 
+    # Entries are flattened column by column, as in CVXPY's gradients.
     amount = np.ravel(np.abs(row.residual), order="F")
-    sizes = [np.abs(side.value) for side in row.args]
-    tolerance = _CONIC_TOLERANCE * np.ravel(np.maximum(*sizes), order="F")
+    left, right = (np.abs(side.value) for side in row.args)
+    tolerance = _CONIC_TOLERANCE * np.ravel(np.maximum(left, right), order="F")
+
+    # If both sides are near zero, so is that tolerance. Allow for noise in the variables too.
     if (amount > tolerance).any():
-        # If both sides are near zero, only the gradient gives the row a scale.
         for variable, gradient in row.expr.grad.items():
             if gradient is not None:
-                slope = np.ravel(np.sum(abs(gradient), axis=0))
-                tolerance += _CONIC_NOISE * np.abs(variable.value).max(initial=1.0) * slope
+                noise = _CONIC_NOISE * np.abs(variable.value).max(initial=1.0)
+                sensitivity = np.ravel(np.sum(abs(gradient), axis=0))
+                tolerance += noise * sensitivity
     return float(amount[amount > tolerance].max(initial=0.0))

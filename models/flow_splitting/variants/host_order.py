@@ -1,5 +1,9 @@
-"""The same workload with the servers of each job sorted by leaf."""
+"""The same workload with the servers of each job sorted by leaf.
 
+Neighbours in a ring then mostly share a leaf, so that less traffic passes the spines.
+"""
+
+from planner.models.base.defaults import with_value
 from planner.models.flow_splitting.input.ranks import host_switches, rank_hosts
 from planner.models.flow_splitting.input.workload import Job, Workload
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -8,9 +12,14 @@ from planner.models.topologies.fabrics import servers
 
 def sorted_by_leaf(instance: FlowSplitting) -> FlowSplitting | None:
     """Return the instance with sorted servers, if fewer bytes then cross between leaves."""
+    if instance.pin:  # Pins name the flows of the given order.
+        return None
+
+    # A workload either is one job itself, or lists several.
+    workload = _sorted_job(instance.workload, instance)
     jobs = tuple(_sorted_job(job, instance) for job in instance.workload.jobs)
-    workload = _sorted_job(instance.workload, instance).model_copy(update={"jobs": jobs})
-    if workload == instance.workload or instance.pin:  # Pins name the flows of the given order.
+    workload = workload.model_copy(update={"jobs": jobs})
+    if workload == instance.workload:
         return None
 
     reordered = instance.model_copy(update={"workload": workload})
@@ -18,28 +27,35 @@ def sorted_by_leaf(instance: FlowSplitting) -> FlowSplitting | None:
 
 
 def _sorted_job(job: Job | Workload, instance: FlowSplitting) -> Job | Workload:
-    """Sort the ranks or servers of a job. Each server or NVLink domain moves as a whole."""
-    if job.training is None and (job.collective is None or job.collective.algorithm == "direct"):
-        return job
-
+    """Sort the servers of a training job, or the ranks of a collective whose order matters."""
     topology = instance.topology
-    leaf = host_switches(topology)
-    domains = sorted(servers.domain_ports(topology), key=lambda ports: leaf[ports].min())
-    place = {host: position for position, ports in enumerate(domains) for host in ports}
-
     if job.training is not None:
-        ports_of = servers.server_ports(topology)
-        used = servers.job_servers(ports_of, job.training)[: job.training.nodes]
-        hosts = tuple(sorted(used, key=lambda name: place[ports_of[name][0]]))
-        return job.model_copy(update={"training": job.training.model_copy(update={"hosts": hosts})})
+        position = _sorted_positions(instance)
+        hosts_of_server = servers.server_ports(topology)
+        used_servers = servers.job_servers(hosts_of_server, job.training)[: job.training.nodes]
+        order = sorted(used_servers, key=lambda server: position[hosts_of_server[server][0]])
+        job = with_value(job, ["training", "hosts"], tuple(order))
 
-    assert job.collective is not None
-    names = topology.host_names()
-    ranks = sorted(rank_hosts(job.collective, topology).tolist(), key=lambda host: place[host])
-    collective = job.collective.model_copy(update={"ranks": tuple(names[host] for host in ranks)})
-    return job.model_copy(update={"collective": collective})
+    elif job.collective is not None and job.collective.algorithm != "direct":
+        position = _sorted_positions(instance)
+        hosts = rank_hosts(job.collective, topology).tolist()
+        hosts.sort(key=lambda host: position[host])
+        names = topology.host_names()
+        job = with_value(job, ["collective", "ranks"], tuple(names[host] for host in hosts))
+    return job
+
+
+def _sorted_positions(instance: FlowSplitting) -> dict[int, int]:
+    """Return each host's sort key. The hosts of a server or NVLink domain stay together."""
+    leaf_of_host = host_switches(instance.topology)
+    domains = servers.domain_ports(instance.topology)
+    by_first_leaf = sorted(domains, key=lambda hosts: leaf_of_host[hosts].min())
+    return {host: position for position, hosts in enumerate(by_first_leaf) for host in hosts}
 
 
 def _crossing_bytes(instance: FlowSplitting) -> float:
-    steps = [(step.repeat, step.flows) for step in instance.view.steps]
-    return sum(repeat * flows.size[flows.source != flows.target].sum() for repeat, flows in steps)
+    total = 0.0
+    for step in instance.view.steps:
+        is_crossing = step.flows.source != step.flows.target
+        total += step.repeat * step.flows.size[is_crossing].sum()
+    return total

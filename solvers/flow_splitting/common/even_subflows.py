@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.flow_splitting.evaluation.budgets import overruns
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed, Routes
@@ -32,7 +33,10 @@ def with_even_subflows(instance: FlowSplitting, answer: Answer, run: Run) -> Ans
 
     clock = run.part()
     old_time = fair_time_if_split(instance, answer.plan)
-    if old_time is None or old_time <= MIN_GAIN * (answer.objective or 0.0) or clock.is_late():
+    if old_time is None or clock.is_late():
+        return answer
+    paced_time = answer.objective or 0.0  # Fair sharing cannot beat this.
+    if old_time <= MIN_GAIN * paced_time:
         return answer
 
     assert view.fabric is not None
@@ -40,7 +44,8 @@ def with_even_subflows(instance: FlowSplitting, answer: Answer, run: Run) -> Ans
     for listed in list_subflows(view, answer.plan):
         routes = Routes(view.fabric, listed.flows, keeps_pins=True)
         subflows = listed.routed(routes)
-        if listed.number_in_flow().any():
+        has_split_flows = listed.number_in_flow().any()
+        if has_split_flows:
             wrapped = _wrapped(routes, subflows)
             if not any(overruns(view.limits, listed.flows, wrapped.flow)):
                 subflows = wrapped
@@ -57,21 +62,34 @@ def _wrapped(routes: Routes, subflows: Routed) -> Routed:
 
     It takes n + k - 1 subflows to connect n flows and k paths, and wrapping makes no more.
     """
+    component = _components(routes, subflows)
+
+    # Each path is a bin of the size of its load. To sum that load, a component counts as one flow.
+    bins = merge_subflows(subflows._replace(flow=component[subflows.flow]))
+    bins = bins.take(np.lexsort((bins.size, bins.flow)))
+    component_of_bin = bins.flow
+
+    # The flows fill the bins of their component in turn, and are split where a bin is full.
+    by_component = np.argsort(component[routes.flows_to_route], kind="stable")
+    flows = routes.flows_to_route[by_component]
+    flow_index, bin_index, size = wrap_around(
+        component[flows], routes.flows.size[flows], component_of_bin, bins.size
+    )
+    return merge_subflows(Routed(flows[flow_index], bins.route[bin_index], size))
+
+
+def _components(routes: Routes, subflows: Routed) -> IntArray:
+    """Return component[flow] in the bipartite graph that joins each flow to the paths it uses."""
     from scipy.sparse import coo_array, csgraph
 
-    # The bipartite graph numbers the flows first, and then the paths of each commodity.
-    _, commodity = routes.commodities()
-    path_key = commodity[subflows.flow] * routes.count + subflows.route
-    paths, path = np.unique(path_key, return_inverse=True)
-    node_count = len(commodity) + len(paths)
-    edges = (subflows.flow, len(commodity) + path)
-    graph = coo_array((np.ones(len(path)), edges), (node_count, node_count))
+    _, commodity_of_flow = routes.commodities()
+    path_key = commodity_of_flow[subflows.flow] * routes.count + subflows.route
+    paths, path_of_subflow = np.unique(path_key, return_inverse=True)
+
+    # The flows are numbered first, and then the paths.
+    flow_count = len(commodity_of_flow)
+    node_count = flow_count + len(paths)
+    edges = (subflows.flow, flow_count + path_of_subflow)
+    graph = coo_array((np.ones(len(subflows.flow)), edges), shape=(node_count, node_count))
     _, component = csgraph.connected_components(graph, directed=False)
-
-    # A bin is a path with its load. Its field `flow` holds the component.
-    bins = merge_subflows(subflows._replace(flow=component[subflows.flow].astype(np.int64)))
-    bins = bins.take(np.lexsort((bins.size, bins.flow)))
-
-    flow = routes.flows_to_route[np.argsort(component[routes.flows_to_route], kind="stable")]
-    item, bin_, size = wrap_around(component[flow], routes.flows.size[flow], bins.flow, bins.size)
-    return merge_subflows(Routed(flow[item], bins.route[bin_], size))
+    return np.asarray(component[:flow_count], dtype=np.int64)

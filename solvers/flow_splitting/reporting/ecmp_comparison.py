@@ -32,11 +32,8 @@ from planner.solvers.flow_splitting.reporting.advice import with_advice, with_st
 from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
 from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows
 from planner.solvers.flow_splitting.reporting.job_times import job_rows
-from planner.solvers.flow_splitting.reporting.replay import (
-    ecmp_end,
-    with_pacing_remark,
-    with_replay,
-)
+from planner.solvers.flow_splitting.reporting.replay import ecmp_end
+from planner.solvers.flow_splitting.reporting.replay_headline import with_pacing_remark, with_replay
 from planner.solvers.headline import Baseline, Headline, Outcome
 
 ONE_PORT = "each flow has only one port, because `workload.chooses_ports` is true"

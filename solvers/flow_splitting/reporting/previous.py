@@ -13,20 +13,24 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import format_time
 def describe_previous(
     instance: FlowSplitting, deployed: FlowPlan, running: FlowPlan, evaluation: Evaluation
 ) -> tuple[str, str]:
-    """Return the figure as deployed, and the queue pairs to set if `running` has other ones."""
+    """Return a phrase on the plan's time, and the NCCL setting that must change for it, if any.
+
+    `running` is what the `deployed` plan does on today's fabric, and `evaluation` is of `running`.
+    """
     figure = _figure(instance, evaluation)
     if not uses_ecmp(running):
         return figure, ""
 
     # Routes that pin every flow are deployed with NCCL's default.
-    count = deployed.queue_pairs if uses_ecmp(deployed) else 1
-    setting = counted(count, "queue pair")
-    if count == running.queue_pairs:
-        return f"{figure} at {setting}", ""
+    deployed_count = deployed.queue_pairs if uses_ecmp(deployed) else 1
+    deployed_setting = counted(deployed_count, "queue pair")
+    if deployed_count == running.queue_pairs:
+        return f"{figure} at {deployed_setting}", ""
 
-    as_deployed = evaluate(instance, running.model_copy(update={"queue_pairs": count}))
-    both = f"{_figure(instance, as_deployed)} at {setting}, or {figure} at {running.queue_pairs}"
-    return both, f"`NCCL_IB_QPS_PER_CONNECTION={running.queue_pairs}`"
+    untuned = running.model_copy(update={"queue_pairs": deployed_count})
+    untuned_figure = _figure(instance, evaluate(instance, untuned))
+    phrase = f"{untuned_figure} at {deployed_setting}, or {figure} at {running.queue_pairs}"
+    return phrase, f"`NCCL_IB_QPS_PER_CONNECTION={running.queue_pairs}`"
 
 
 def _figure(instance: FlowSplitting, evaluation: Evaluation) -> str:

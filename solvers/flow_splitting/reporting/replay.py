@@ -1,10 +1,8 @@
 """The simulated end of concurrent jobs or of uneven flows, by which their plans are compared.
 
 An *end* is when the last job or flow completes under fair sharing, and includes the start-up time.
+For flows, the simulation gives a *stretch*, which multiplies the time of the busiest link.
 """
-
-import math
-from dataclasses import replace
 
 import numpy as np
 
@@ -15,8 +13,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
 from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning, ecmp_job_times
-from planner.solvers.flow_splitting.reporting.deployment import SPRAYING, with_remark
-from planner.solvers.flow_splitting.reporting.fair_sharing import UNPACED
+from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
 from planner.solvers.flow_splitting.reporting.figures import is_one_sample, mean_transfer
 from planner.solvers.flow_splitting.reporting.job_times import is_replayed, last_end, needs_replay
 from planner.solvers.flow_splitting.reporting.uneven_flows import (
@@ -24,58 +21,20 @@ from planner.solvers.flow_splitting.reporting.uneven_flows import (
     has_uneven_flows,
     plan_stretch,
 )
-from planner.solvers.headline import Headline, Outcome
-
-LAST_JOB_GAIN = "the last job finishes {difference} than with {baseline}"
-LAST_FLOW_GAIN = "the plan is {difference} than {baseline} under fair sharing"
-JOBS_REPLAYED = "Each baseline is replayed too, until the last job ends."
-FLOWS_REPLAYED = "The plan and each baseline are replayed with a fair share for every queue pair."
-PACED = "The gain assumes paced senders."
+from planner.solvers.headline import Outcome
 
 
-def with_replay(
-    instance: FlowSplitting, plan: FlowPlan, summary: Headline, outcome: Outcome, tuning: Tuning
-) -> tuple[Headline, float | None]:
-    """Return the summary with the plan's end, and tuned ECMP's end; `None` if not compared so."""
-    planned_end = _flows_end(instance, plan, outcome)
+def plan_end(
+    instance: FlowSplitting, plan: FlowPlan, outcome: Outcome, tuning: Tuning
+) -> float | None:
+    """Return the end to compare with tuned ECMP's; `None` if the plan is not simulated."""
     if is_replayed(instance, outcome, tuning):
-        planned_end = last_end(instance, outcome.metrics["job_times"])
-    tuned_end = None if planned_end is None else ecmp_end(instance, outcome, tuning, tuning.count)
-
-    paced = with_pacing_remark(instance, summary) if tuning.time > outcome.value else summary
-    if planned_end is None or tuned_end is None:
-        return paced, None
-
-    startup = stated_startup(instance, outcome.metrics)
-    paced_ends = outcome.value + startup, tuning.time + startup
-    if len(instance.workload.jobs) < 2:
-        if all(map(math.isclose, (planned_end, tuned_end), paced_ends)):  # Neither is delayed.
-            return summary, None
-
-        # A result of an earlier release keeps its stored gain, and its advice must follow that.
-        stored = outcome.stored_baseline
-        if stored and all(map(math.isclose, (stored.planned, stored.value), paced_ends)):
-            return paced, None
-
-    summary = replace(summary, compared=planned_end)
-    if instance.workload.jobs:
-        return with_remark(replace(summary, gain=LAST_JOB_GAIN), JOBS_REPLAYED), tuned_end
-
-    rows = [(label, text) for label, text in summary.details if label != UNPACED]
-    summary = replace(summary, gain=LAST_FLOW_GAIN, details=rows)
-    if planned_end > outcome.value + startup:
-        notes = filter(None, [summary.plan_note, "with paced senders"])
-        summary = replace(summary, plan_note="; ".join(notes))
-    return with_remark(summary, FLOWS_REPLAYED), tuned_end
-
-
-def with_pacing_remark(instance: FlowSplitting, summary: Headline) -> Headline:
-    """Say what the gain assumes, if uneven flows are compared without a replay."""
-    return with_remark(summary, PACED) if has_uneven_flows(instance) else summary
+        return last_end(instance, outcome.metrics["job_times"])
+    return _flows_end(instance, plan, outcome)
 
 
 def ecmp_end(instance: FlowSplitting, outcome: Outcome, tuning: Tuning, count: int) -> float | None:
-    """Return the end under a tuning's hash with `count` queue pairs; `None` if it is too large."""
+    """Return the end under ECMP with `count` queue pairs; `None` if too large to simulate."""
     if instance.workload.jobs:
         times = tuning.job_times
         if times is None:
@@ -126,9 +85,7 @@ def _jobs_end(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> floa
 
     options = outcome.options
     if is_one_sample(plan, outcome):
-        # The mean is that of NCCL's connections, which the sample need not have counted.
-        has_one_connection = np.all(nccl_connections(instance)[0] == 1)
-        if "subflows" in options or not ("queue_pairs" in options or has_one_connection):
+        if not _hashes_like_nccl(instance, outcome):  # The mean is known only for NCCL.
             return None
         count = options.get("queue_pairs", 1)
         try:
@@ -136,3 +93,11 @@ def _jobs_end(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> floa
         except CapabilityError:  # There are too many queue pairs to simulate.
             return None
     return last_end(instance, times)
+
+
+def _hashes_like_nccl(instance: FlowSplitting, outcome: Outcome) -> bool:
+    """Return whether a sample of ECMP has divided each flow among NCCL's connections."""
+    if "subflows" in outcome.options:
+        return False
+    has_one_connection = bool(np.all(nccl_connections(instance)[0] == 1))
+    return "queue_pairs" in outcome.options or has_one_connection

@@ -29,7 +29,7 @@ MAX_SUBFLOWS = 100_000
 """Subflows of one simulation; tuned ECMP stays below this with `MAX_FLOWS` flows."""
 MAX_SAMPLES = 12
 MAX_DELAY = 0.03
-"""Replaces `Precision.max_delay`, whose value for hashes would add up to 3 points to a gain."""
+"""The simulation's `Precision.max_delay`. Its default would overstate a gain by up to 3 points."""
 MIN_STRETCH = 1.001
 """A smaller stretch counts as none."""
 
@@ -42,8 +42,11 @@ def has_uneven_flows(instance: FlowSplitting) -> bool:
 
     (step,) = instance.view.steps
     flows = step.flows
-    flows_per_nic = [np.unique(nic[nic >= 0], return_counts=True)[1] for nic in flows.nics]
-    return any((values != values[:1]).any() for values in (flows.size, *flows_per_nic))
+    for nic_of_flow in flows.nics:  # The senders, and then the receivers; -1 is no NIC.
+        _, flows_per_nic = np.unique(nic_of_flow[nic_of_flow >= 0], return_counts=True)
+        if len(np.unique(flows_per_nic)) > 1:
+            return True
+    return len(np.unique(flows.size)) > 1
 
 
 def plan_stretch(instance: FlowSplitting, plan: FlowPlan) -> float:

@@ -38,17 +38,17 @@ class EjectionChains:
         """How often the routes of a group were examined."""
         self._deployed = deployed
         self._guide = guide
-        self._free = capacity - search.pinned_loads(deployed)
-        self._path = search.pinned_links(deployed)
+        self._free = capacity - search.pinned_loads(deployed)  # Bytes[link, step].
+        self._path = search.pinned_links(deployed)  # Link[tier, group].
         self._is_locked = np.zeros(search.group_count, dtype=bool)
 
     def relieve(self, links: IntArray, spared: int = -1) -> list[int]:
-        """Displace groups other than `spared` until the links fit; return these groups."""
+        """Displace groups until no link is overloaded, `spared` last; return these groups."""
         displaced = []
-        for link in links[(self._free[links] < 0).any(axis=1)]:
-            while (is_full := self._free[link] < 0).any():
-                groups = np.flatnonzero((self._path == link).any(axis=0) & ~self._is_locked)
-                groups = groups[self.search.size[groups][:, is_full].any(axis=1)]
+        is_overloaded = (self._free[links] < 0).any(axis=1)
+        for link in links[is_overloaded]:
+            while (self._free[link] < 0).any():
+                groups = self._overloading_groups(link)
                 others = groups[groups != spared]
                 group = self._cheapest_to_displace(others, link) if len(others) else spared
                 self._move(group, LEFT_TO_ECMP)
@@ -57,7 +57,7 @@ class EjectionChains:
 
     def insert(self, group: int) -> bool:
         """Give a displaced group its old route, or else the emptiest; return whether any fits."""
-        slack = self._slack(group).min(axis=0)
+        slack = self._slack(group).min(axis=0)  # Of each route's fullest link.
         route = self._deployed[group]
         if route == LEFT_TO_ECMP or slack[route] < 0:
             route = self.search.rng.choice(np.flatnonzero(slack == slack.max()))
@@ -76,11 +76,10 @@ class EjectionChains:
             if self.insert(group):
                 continue
 
-            slack = self._slack(group)
-            full_links = np.where(np.isneginf(slack), np.inf, slack < 0).sum(axis=0)  # By route.
+            # No route has enough free capacity, so the group takes one and ejects others from it.
+            least_blocked = self._least_blocked_routes(group)
             ejections[group] += 1
-            if ejections[group] <= max_ejections and np.isfinite(full_links.min()):
-                least_blocked = np.flatnonzero(full_links == full_links.min())
+            if ejections[group] <= max_ejections and len(least_blocked):
                 self._move(group, self.search.rng.choice(least_blocked))
             else:
                 waiting += self._lock(group)
@@ -97,15 +96,35 @@ class EjectionChains:
                     self._move(group, self._deployed[group])
                     has_restored = True
 
+    def _overloading_groups(self, link: int) -> IntArray:
+        """Return the unlocked groups that send on a link in a step in which it is overloaded."""
+        uses_link = (self._path == link).any(axis=0)
+        groups = np.flatnonzero(uses_link & ~self._is_locked)
+        is_overloaded_step = self._free[link] < 0
+        contributes = self.search.size[groups][:, is_overloaded_step].any(axis=1)
+        return np.asarray(groups[contributes])
+
+    def _least_blocked_routes(self, group: int) -> IntArray:
+        """Return the allowed routes on which a group would overload the fewest links."""
+        slack = self._slack(group)
+        is_allowed = ~np.isneginf(slack).any(axis=0)
+        overloaded_links = np.where(is_allowed, (slack < 0).sum(axis=0), np.inf)
+        return np.flatnonzero(is_allowed & (overloaded_links == overloaded_links.min()))
+
     def _lock(self, group: int) -> list[int]:
         """Fix a group to the guide's route; displace and return those with other next hops."""
         self._move(group, self._guide[group])
         self._is_locked[group] = True
 
+        # A switch has one next hop per target, so all groups with that target must agree on it.
         peers = np.flatnonzero(self.search.target == self.search.target[group])
-        own, theirs = self._path[:, group, None, None], self._path[:, peers]
+        peer_links = self._path[:, peers]
         switch = self.search.switch_of_link
-        has_conflict = ((switch[own] == switch[theirs]) & (own != theirs)).any(axis=(0, 1))
+        has_conflict = np.zeros(len(peers), dtype=bool)
+        for link in self._path[:, group]:
+            diverges = (switch[peer_links] == switch[link]) & (peer_links != link)
+            has_conflict |= diverges.any(axis=0)
+
         displaced: list[int] = peers[has_conflict].tolist()
         for peer in displaced:
             self._move(peer, LEFT_TO_ECMP)
@@ -116,26 +135,33 @@ class EjectionChains:
         groups = self.search.rng.permutation(groups)
         frees_enough = (self._free[link] + self.search.size[groups] >= 0).all(axis=1)
         has_moved = self.route[groups] != self._deployed[groups]
-        for group in groups[np.lexsort((~has_moved, ~frees_enough))][:MAX_LOOKAHEAD]:
+        by_preference = groups[np.lexsort((~has_moved, ~frees_enough))]
+
+        for group in by_preference[:MAX_LOOKAHEAD]:
             if self._fits(group).any():
                 return int(group)
         return int(groups[frees_enough.argmax()])
 
     def _fits(self, group: int) -> BoolArray:
+        """Return by route whether the group fits there."""
         return np.asarray((self._slack(group) >= 0).all(axis=0))
 
     def _slack(self, group: int) -> FloatArray:
-        """Return the bytes[tier, route] that stay free with the group; -inf on barred routes."""
+        """Return the bytes[tier, route] that stay free with the group; -inf if not allowed."""
         search = self.search
         search.run.check()
         self.work += 1
 
+        # The group's bytes are already deducted on the links of its present route.
         links = search.links_of_all_routes(group)
-        size = search.size[group]
+        size_by_step = search.size[group]
         is_current = links == self._path[:, group, None]
-        free = self._free[links] - np.where(is_current[..., None], 0.0, size)
+        free_by_step = self._free[links] - np.where(is_current[..., None], 0.0, size_by_step)
+        slack = free_by_step[..., size_by_step > 0].min(axis=-1, initial=np.inf)
+
+        # A route is barred if it is down, or contradicts the next hop of another group.
         (is_barred,) = search.barred_routes(self.route, np.array([group]), links[:, None])
-        return np.where(is_barred, -np.inf, free[..., size > 0].min(axis=-1, initial=np.inf))
+        return np.where(is_barred, -np.inf, slack)
 
     def _move(self, group: int, route: int) -> None:
         size = self.search.size[group]

@@ -4,7 +4,7 @@ import pytest
 
 import planner as pl
 from planner.results.performance import with_performance
-from planner.solvers.flow_splitting.reporting import replay, uneven_flows
+from planner.solvers.flow_splitting.reporting import replay_headline, uneven_flows
 
 
 def fabric(flows, spines=1, link_rate=1.5, protocol="roce", **workload):
@@ -68,7 +68,7 @@ def test_ecmp_is_advised_if_only_paced_senders_gain():
     assert baseline.planned == pytest.approx(5)
     assert 1 <= baseline.gain < 1.05
     assert baseline.is_advised
-    assert replay.PACED not in str(result)
+    assert replay_headline.PACED not in str(result)
 
 
 @pytest.mark.exhaustive
@@ -84,7 +84,7 @@ def test_a_gain_without_a_replay_assumes_pacing_and_stays_so_when_stored(limit, 
         patch.setattr(uneven_flows, limit, value)
         result = with_performance(pl.solve(late_plan()))
         assert result.performance.baseline.planned == pytest.approx(4)
-        assert replay.PACED in " ".join(str(result).split())
+        assert replay_headline.PACED in " ".join(str(result).split())
         headline = result.headline
 
     result._memo.headline = None

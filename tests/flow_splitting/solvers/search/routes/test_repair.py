@@ -8,7 +8,7 @@ from repeats import repeated
 import planner as pl
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.search.failures import route_repair
+from planner.solvers.flow_splitting.search.failures import repair_candidates, route_repair
 from planner.solvers.flow_splitting.search.routes.per_target import run_heuristics
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
@@ -97,7 +97,7 @@ def test_arbitrary_paths_become_valid_routes_as_fast_as_the_guide(seed, max_ejec
 
     search.restart_from(rng.integers(search.routes.count, size=search.group_count))
     run = Run(previous=search.answer().plan)
-    monkeypatch.setattr(route_repair, "EJECTION_LIMITS", (max_ejections,))
+    monkeypatch.setattr(repair_candidates, "EJECTION_LIMITS", (max_ejections,))
     repaired = route_repair.repair_routes(instance, fresh, 1.0, run)
     evaluation = evaluate(instance, repaired.plan)
     assert not evaluation.violations

@@ -1,0 +1,154 @@
+"""Candidate repairs of deployed routes per target, by ejection chains with restarts.
+
+A *repair* is a route[group] that changes few of the `previous` routes. The *guide* is a plan from
+scratch. Its times give each link a capacity, into which the pinned groups of a repair must fit.
+"""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.flow_splitting.network.routes import NO_LINK
+from planner.models.flow_splitting.plan import LEFT_TO_ECMP
+from planner.solvers.flow_splitting.common.answer import simple_proofs
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
+from planner.solvers.flow_splitting.search.failures.ejection_chains import EjectionChains
+from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
+
+EJECTION_LIMITS = (4, 0, 16, 1) * 8
+"""For each restart, how often a group may displace others before it follows the guide."""
+MAX_WORK = 3_000
+"""Examined groups after which no restart begins."""
+
+
+def candidate_repairs(
+    search: DestinationRoutingSearch,
+    previous: IntArray,
+    guide: IntArray,
+    slowdown: float,
+    *,
+    may_hash: bool,
+) -> Iterator[IntArray]:
+    """Yield repairs that fit in the guide's times, or in `slowdown` times the bound if longer."""
+    step_bound = np.array([proof.value for proof in simple_proofs(search.view)])
+    guide_times = (search.pinned_loads(guide) / search.rate[:, None]).max(axis=0)
+    capacity = _capacity(search, np.maximum(guide_times, slowdown * step_bound))
+    yield _follow_guide(search, previous, guide, capacity)
+    if not may_hash:
+        return
+
+    # Which groups the guide leaves to ECMP is often arbitrary, so the previous choice is tried too.
+    yield from _greedy_repairs(search, previous, guide, capacity)
+
+    # If the guide's pins end before the bound, it has left that capacity to hashed traffic.
+    if (guide_times * TIME_SLACK < step_bound).any():
+        yield from _greedy_repairs(search, previous, guide, _capacity(search, guide_times))
+
+
+def _follow_guide(
+    search: DestinationRoutingSearch, previous: IntArray, guide: IntArray, capacity: FloatArray
+) -> IntArray:
+    """Return the smallest repair found that pins the same groups as the guide."""
+    must_pin = guide != LEFT_TO_ECMP
+    deployed = np.where(must_pin, _usable(search, previous), LEFT_TO_ECMP)
+    unavoidable_changes = np.count_nonzero(must_pin & (deployed == LEFT_TO_ECMP))
+
+    def changes(route: IntArray) -> int:
+        return int(np.count_nonzero(route != deployed))
+
+    # A link that hashed traffic may take gets no more pinned load than in the guide.
+    shared_links = np.unique(search.routes.every(search.first_flow[~must_pin]))
+    rounding_margin = (TIME_SLACK - 1) * capacity[shared_links]
+    capacity = capacity.copy()
+    capacity[shared_links] = search.pinned_loads(guide)[shared_links] + rounding_margin
+
+    best = guide
+    work = 0
+    for max_ejections in EJECTION_LIMITS:
+        chains = EjectionChains(search, deployed, guide, capacity)
+        chains.relieve(links=np.arange(len(capacity)))
+        displaced = np.flatnonzero(must_pin & (chains.route == LEFT_TO_ECMP))
+        chains.insert_all(_largest_first(search, displaced), max_ejections)
+        chains.restore()
+
+        best = min(best, chains.route, key=changes)
+        work += chains.work
+        if changes(best) == unavoidable_changes or work > MAX_WORK:
+            break
+    return best
+
+
+def _greedy_repairs(
+    search: DestinationRoutingSearch, previous: IntArray, guide: IntArray, capacity: FloatArray
+) -> Iterator[IntArray]:
+    """Yield a repair that hashes whatever does not fit, and then ones that pin ever more groups."""
+    chains = EjectionChains(search, _usable(search, previous), guide, capacity)
+    chains.relieve(links=np.arange(len(capacity)))
+    yield chains.route.copy()
+
+    # The groups that lost their routes come first, and then the hashed ones in doubling batches.
+    was_hashed = previous == LEFT_TO_ECMP
+    displaced = np.flatnonzero(~was_hashed & (chains.route == LEFT_TO_ECMP))
+    hashed = _busiest_first(search, np.flatnonzero(was_hashed))
+    powers_of_two = 2 ** np.arange(len(hashed).bit_length())
+    batches = [_largest_first(search, displaced)]
+    batches += [batch.tolist() for batch in np.split(hashed, powers_of_two)]
+
+    # An ejected group needs a route in the guide to fall back on.
+    may_eject = (guide != LEFT_TO_ECMP).all()
+    for groups in batches:
+        before = chains.route.copy()
+        if may_eject:
+            chains.insert_all(groups, EJECTION_LIMITS[0])
+        else:
+            for group in groups:
+                chains.insert(group)
+        if (chains.route != before).any():
+            yield chains.route.copy()
+
+
+def _usable(search: DestinationRoutingSearch, route: IntArray) -> IntArray:
+    """Return route[group] without the routes that are down, or contradict another's next hop."""
+    path_rate = search.routes.width(search.first_flow, route.clip(0))
+    works = (route >= 0) & (path_rate > 0)
+    links = search.pinned_links(np.where(works, route, LEFT_TO_ECMP))  # By [tier, group].
+
+    # A switch has one entry per target. If a plan per flow gave it several, the first one stays.
+    switch_count = search.switch_of_link.max() + 2  # Includes -1, the switch of `NO_LINK`.
+    entry_key = search.target * switch_count + search.switch_of_link[links]
+    _, first_use, entry = np.unique(entry_key.ravel(), return_index=True, return_inverse=True)
+    next_hop_of_entry = links.ravel()[first_use]
+    agrees = (links == next_hop_of_entry[entry].reshape(links.shape)).all(axis=0)
+    return np.where(works & agrees, route, LEFT_TO_ECMP)
+
+
+def _capacity(search: DestinationRoutingSearch, times: FloatArray) -> FloatArray:
+    """Return the bytes[link, step] that pass within times[step]."""
+    # The margin is positive even for the time 0, so that rounding never overloads an empty link.
+    margin = (TIME_SLACK - 1) * np.maximum(times, search.bound)
+    capacity = np.outer(np.nan_to_num(search.routes.rate, posinf=0.0), times + margin)
+    capacity[NO_LINK] = np.inf
+    return capacity
+
+
+def _largest_first(search: DestinationRoutingSearch, groups: IntArray) -> list[int]:
+    """Sort groups by their bytes in all steps, with random ties."""
+    groups = search.rng.permutation(groups)
+    size = search.size[groups] @ search.repeat
+    return list(groups[np.argsort(-size, kind="stable")])
+
+
+def _busiest_first(search: DestinationRoutingSearch, groups: IntArray) -> IntArray:
+    """Sort groups by the time that the busier of their two leaves needs for all its traffic."""
+
+    def leaf_time(leaf_of_flow: IntArray, link_rates: FloatArray) -> FloatArray:
+        leaf_of_group = leaf_of_flow[search.first_flow]
+        leaf_traffic = np.bincount(leaf_of_group, weights=search.size @ search.repeat)
+        leaf_rate = link_rates.sum(axis=(1, 2))  # Over spines and lanes.
+        leaves = leaf_of_group[groups]
+        return np.asarray(leaf_traffic[leaves] / leaf_rate[leaves])
+
+    flows, fabric = search.routes.flows, search.routes.fabric
+    time = np.maximum(leaf_time(flows.source, fabric.up), leaf_time(flows.target, fabric.down))
+    return groups[np.argsort(-time, kind="stable")]
