@@ -10,7 +10,12 @@ The rules are those of deepseek-ai/DeepEP at dd758ca (`README.md`, `csrc/legacy/
 
 from typing import Literal, NamedTuple
 
-from planner.models.descriptions.vendors import Generation, generation_of, is_amd
+from planner.models.descriptions.vendors import (
+    Generation,
+    generation_of,
+    is_amd,
+    is_hopper_or_blackwell,
+)
 
 Caller = Literal["megatron", "sglang", "torchtitan"]
 
@@ -49,9 +54,8 @@ def unmet_deepep_requirement(group: ExpertGroup, caller: Caller) -> str | None:
         return "Ampere or newer GPUs"
 
     is_version_1 = caller != "torchtitan"
-    if is_version_1 and group.ranks > 1 and group.ranks not in DEEPEP_RANKS:
-        sizes = ", ".join(map(str, DEEPEP_RANKS[:-1]))
-        return f"a group of {sizes} or {DEEPEP_RANKS[-1]} GPUs"
+    if is_version_1 and (requirement := unmet_group_size(group.ranks)):
+        return requirement
 
     nvlink_gpus = group.gpus_per_node if caller == "megatron" else group.gpus_per_domain
     if group.pool_gpus <= nvlink_gpus or nvlink_gpus % group.ranks == 0:
@@ -61,6 +65,24 @@ def unmet_deepep_requirement(group: ExpertGroup, caller: Caller) -> str | None:
         return "Hopper or newer GPUs for a group across nodes"
     if group.protocol not in ("ib", "roce"):
         return "InfiniBand or RoCE for a group across nodes"
-    if is_version_1 and nvlink_gpus % _NVLINK_PEERS != 0:
-        return f"{_NVLINK_PEERS} GPUs per node for a group across nodes"
-    return None
+    return unmet_node_size(nvlink_gpus) if is_version_1 else None
+
+
+def unmet_group_size(ranks: int) -> str | None:
+    """Return the sizes of groups that version 1 needs, unless `ranks` is one of them."""
+    if ranks <= 1 or ranks in DEEPEP_RANKS:
+        return None
+    sizes = ", ".join(map(str, DEEPEP_RANKS[:-1]))
+    return f"a group of {sizes} or {DEEPEP_RANKS[-1]} GPUs"
+
+
+def unmet_node_size(nvlink_gpus: int) -> str | None:
+    """Return the size of nodes that version 1 needs to span them, unless they have it."""
+    if nvlink_gpus % _NVLINK_PEERS == 0:
+        return None
+    return f"{_NVLINK_PEERS} GPUs per node for a group across nodes"
+
+
+def runs_hybridep(gpu_name: str, link: str) -> bool:
+    """Return whether a GPU has NVLink and TMA, which DeepEP's README of HybridEP requires."""
+    return link != "pcie" and is_hopper_or_blackwell(gpu_name)

@@ -47,6 +47,12 @@ def is_amd(name: str) -> bool:
     return _AMD.search(name) is not None
 
 
+def is_hopper_or_blackwell(name: str) -> bool:
+    """Return whether a GPU may be a data-centre GPU of these generations; an unknown one may."""
+    generations = (Generation.HOPPER, Generation.BLACKWELL, None)
+    return not is_amd(name) and generation_of(name) in generations
+
+
 def mixes_vendors(names: Sequence[str]) -> bool:
     """Return whether there are GPUs of both AMD and NVIDIA; other names count for neither."""
     others = [name for name in names if not is_amd(name)]

@@ -6,7 +6,7 @@ and sgl-deep-gemm 0.2.5).
 
 import math
 
-from planner.models.descriptions.deepep import ExpertGroup, unmet_deepep_requirement
+from planner.models.descriptions.deepep import unmet_group_size, unmet_node_size
 from planner.models.expert_placement.costs.layer_time import assumes_all_to_all
 from planner.models.expert_placement.input.engine_support import (
     UNKNOWN,
@@ -89,18 +89,13 @@ def _unmet_group_requirement(view: View, gpus: int) -> str | None:
 
     # `runs_deepep` covers the hardware of a `cluster`. The size of the group is checked again,
     # since a plain `topology` has no cluster, and failed GPUs may leave nodes incomplete.
+    if requirement := unmet_group_size(gpus):
+        return requirement
+
     gpus_per_node = view.gpus // view.nodes
     has_incomplete_nodes = gpus_per_node < topology.gpus // topology.nodes
-    group = ExpertGroup(
-        ranks=gpus,
-        gpu_name="H100",
-        link="switch",
-        gpus_per_node=gpus_per_node,
-        gpus_per_domain=gpus_per_node if has_incomplete_nodes and not topology.one_domain else gpus,
-        pool_gpus=gpus,
-        protocol="ib",
-    )
-    if requirement := unmet_deepep_requirement(group, "sglang"):
+    spans_domains = gpus > gpus_per_node and not topology.one_domain
+    if has_incomplete_nodes and spans_domains and (requirement := unmet_node_size(gpus_per_node)):
         return requirement
 
     if topology.runs_deepep:

@@ -32,7 +32,7 @@ from planner.models.base.quantities import AnySize, Duration, Rate
 from planner.models.base.record import Count, Name, Record, Share, Text
 from planner.models.costs.layout import Sharding
 from planner.models.descriptions.attention_kernels import has_head_limit, has_wide_heads
-from planner.models.descriptions.job import Recipe, RunLength, Tokens
+from planner.models.descriptions.job import Dispatcher, Recipe, RunLength, Tokens
 from planner.models.descriptions.settings import merged
 from planner.models.descriptions.transformer import Transformer
 from planner.models.descriptions.variants import Variants
@@ -250,6 +250,10 @@ class Training(RunLength, Recipe):
     def effective_expert_load(self) -> float:
         """`expert_load`, or else the load that a search chose."""
         return self.expert_load or self.chosen_expert_load or 1.0
+
+    def uses_stock(self, dispatcher: Dispatcher) -> bool:
+        """Return whether the job has this dispatcher, from stock DeepEP and not from a port."""
+        return self.dispatcher == dispatcher and self.stock_deepep is not False
 
 
 class Search(Record):

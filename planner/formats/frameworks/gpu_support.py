@@ -8,7 +8,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from planner.formats.frameworks.obstacles import Obstacle
-from planner.models.descriptions.vendors import Generation, generation_of, is_amd
+from planner.models.descriptions.vendors import (
+    Generation,
+    generation_of,
+    is_amd,
+    is_hopper_or_blackwell,
+)
 
 if TYPE_CHECKING:
     from planner.models.descriptions.job import Framework, Precision
@@ -34,17 +39,11 @@ def any_precedes(pools: Iterable["Cluster"], generation: Generation) -> bool:
     return any(each < generation for each in known)
 
 
-def is_hopper_or_blackwell(gpu: "Gpu") -> bool:
-    """Return whether a GPU may be a data-centre GPU of these generations."""
-    generations = (Generation.HOPPER, Generation.BLACKWELL, None)
-    return not is_amd(gpu.name) and generation_of(gpu.name) in generations
-
-
 def has_multicast(pool: "Cluster") -> bool:
     """Return whether an NVSwitch of Hopper's generation or later joins the GPUs of a node."""
     is_switched = pool.gpu.link not in ("pcie", "mesh")
     is_full_board = pool.gpus_per_node * pool.nodes_per_domain >= _NVSWITCH_GPUS
-    return is_switched and is_full_board and is_hopper_or_blackwell(pool.gpu)
+    return is_switched and is_full_board and is_hopper_or_blackwell(pool.gpu.name)
 
 
 def runs_precision(gpu: "Gpu", precision: "Precision", framework: "Framework") -> bool:

@@ -74,8 +74,7 @@ def expert_headroom(instance: HeterogeneousTraining) -> Iterator[str]:
 def _deepep_limit(instance: HeterogeneousTraining) -> Iterator[str]:
     """Yield what keeps the job's DeepEP inside a node, or from running at all."""
     training = instance.view.training
-    uses_stock_deepep = training.dispatcher == "deepep" and training.stock_deepep is not False
-    if not uses_stock_deepep or not instance._has_expert_parallelism:
+    if not training.uses_stock("deepep") or not instance._has_expert_parallelism:
         return
 
     for pool in instance.clusters:

@@ -14,7 +14,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from planner.formats.frameworks.gpu_support import is_hopper_or_blackwell, missing_on
+from planner.formats.frameworks.gpu_support import missing_on
 from planner.formats.frameworks.launch.features import Feature, FeatureName, features_of
 from planner.formats.frameworks.launch.names import check_word, host_name, with_hosts
 from planner.formats.frameworks.launch.stored_model import complete_transformer
@@ -24,6 +24,7 @@ from planner.formats.frameworks.obstacles import Obstacle, ObstacleError, descri
 from planner.formats.options import Options
 from planner.loading.output import write_files
 from planner.models.base.errors import CapabilityError
+from planner.models.descriptions.deepep import runs_hybridep
 
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance
@@ -225,24 +226,20 @@ class Launch:
             yield from self._hybridep_obstacles()
 
     def _hybridep_obstacles(self) -> Iterator[Obstacle]:
-        """Yield the GPUs without NVLink or TMA (DeepEP's README of HybridEP)."""
-        training = self.view.training
-        if training.dispatcher != "hybridep" or training.stock_deepep is False:
+        """Yield the GPUs on which stock HybridEP does not run."""
+        if not self.view.training.uses_stock("hybridep"):
             return
 
-        unsupported = [
-            pool
-            for pool in self.used_pools
-            if pool.gpu.link == "pcie" or not is_hopper_or_blackwell(pool.gpu)
+        pools = [
+            each for each in self.used_pools if not runs_hybridep(each.gpu.name, each.gpu.link)
         ]
-        yield from missing_on(unsupported, "HybridEP", "training.dispatcher=alltoall")
+        yield from missing_on(pools, "HybridEP", "training.dispatcher=alltoall")
 
     def _deepep_obstacles(self, framework: "Framework", layout: "Layout") -> Iterator[Obstacle]:
         """Yield the first pool in which stock DeepEP cannot run the expert groups."""
         from planner.models.heterogeneous_training.input.machines import deepep_requirement
 
-        training = self.view.training
-        if training.dispatcher != "deepep" or training.stock_deepep is False:
+        if not self.view.training.uses_stock("deepep"):
             return
 
         for pool in self.used_pools:

@@ -15,7 +15,6 @@ from planner.formats.frameworks.buildable import why_unbuildable
 from planner.formats.frameworks.gpu_support import (
     any_precedes,
     has_multicast,
-    is_hopper_or_blackwell,
     missing_on,
     nearest_precision,
     runs_precision,
@@ -40,7 +39,7 @@ from planner.models.descriptions.attention_kernels import (
     has_head_limit,
     has_wide_heads,
 )
-from planner.models.descriptions.vendors import Generation
+from planner.models.descriptions.vendors import Generation, is_hopper_or_blackwell
 
 if TYPE_CHECKING:
     from planner.models.costs.layout import Layout, Recompute, Sharding
@@ -127,7 +126,7 @@ class MegatronJob:
             settings |= cuda_graph_settings(layout, model, self._recomputed_modules)
             settings |= model_settings(model, self.sequence, layout.tensor)
 
-            has_flash_mla = all(is_hopper_or_blackwell(pool.gpu) for pool in self.pools)
+            has_flash_mla = all(is_hopper_or_blackwell(pool.gpu.name) for pool in self.pools)
             if _needs_flash_mla(model) and has_flash_mla:
                 settings["dsa_kernel_backend"] = "cudnn"
         return {name: value for name, value in settings.items() if value}
@@ -202,7 +201,7 @@ class MegatronJob:
     def _kernel_obstacles(self, model: "Transformer", sequence: int) -> Iterator[Obstacle]:
         """Yield the layers whose planned kernels some GPU lacks."""
         if _needs_flash_mla(model):
-            lacking = [pool for pool in self.pools if not is_hopper_or_blackwell(pool.gpu)]
+            lacking = [pool for pool in self.pools if not is_hopper_or_blackwell(pool.gpu.name)]
             yield from missing_on(
                 lacking, "fused sparse attention", "training.framework=transformers"
             )
