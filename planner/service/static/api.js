@@ -79,20 +79,25 @@ export function useOnce(path) {
   return found.path === path ? found : {};
 }
 
+/** Pass the `{data}` or `{error}` of `ask(signal)` to `keep`; return a function that cancels that. */
+export function cancellable(ask, keep, delay = 0) {
+  const ending = new AbortController();
+  const keepAs = (key) => (value) => ending.signal.aborted || keep({ [key]: value });
+  const timer = setTimeout(() => ask(ending.signal).then(keepAs("data"), keepAs("error")), delay);
+  return () => {
+    clearTimeout(timer);
+    ending.abort();
+  };
+}
+
 /** Check a draft when the typing rests; `isFresh` says that the answer is about this one. */
 export function useCheck(draft) {
   const [found, setFound] = useState({});
   useEffect(() => {
     if (!draft?.instance.trim()) return setFound({});
-    const ending = new AbortController();
-    const keep = (key) => (value) => ending.signal.aborted || setFound({ draft, [key]: value });
-    const ask = () =>
-      api("check", { body: draft, signal: ending.signal }).then(keep("checked"), keep("error"));
-    const timer = setTimeout(ask, found.draft ? 400 : 0);
-    return () => {
-      clearTimeout(timer);
-      ending.abort();
-    };
+    const ask = (signal) => api("check", { body: draft, signal });
+    const keep = ({ data, error }) => setFound({ draft, checked: data, error });
+    return cancellable(ask, keep, found.draft ? 400 : 0);
   }, [draft]);
   return { ...found, isFresh: found.draft === draft };
 }

@@ -1,6 +1,6 @@
 // The form of a core problem, as `forms.yaml` declares it. Several values in a field make a study.
 import { html, useEffect, useState } from "./vendor/htm-preact.js";
-import { api, useOnce } from "./api.js";
+import { api, cancellable, useOnce } from "./api.js";
 import { draftOf, edit, go, recall, remember, start, useRemembered } from "./drafts.js";
 import { FilePicker, Trouble, useAction, useWindow, words } from "./parts.js";
 import { ambiguityOf, rangeOf, valuesOf } from "./values.js";
@@ -71,12 +71,7 @@ export function Form({ problem, job, request }) {
     setFileCheck({});
     const isNewFile = shown.Model?.[0] in form.files && form.files !== request?.files;
     if (!isNewFile) return;
-    const ending = new AbortController();
-    pose(ending.signal).then(
-      ({ notes }) => setFileCheck({ notes }),
-      (error) => ending.signal.aborted || setFileCheck({ error }),
-    );
-    return () => ending.abort();
+    return cancellable(pose, ({ data, error }) => setFileCheck({ notes: data?.notes, error }));
   }, [form.files, shown.Model?.[0]]);
 
   function change(values, files = form.files) {
