@@ -21,6 +21,8 @@ CAPABILITIES = {
     "MI3[02]": (9, 4),
     "MI355": (9, 5),
 }
+MEMORY_MIB = {"A100-80G": 81920, "L40S": 46068, "H100": 81559, "H200": 143771, "B200": 183359}
+"""What the driver reports, for the workers that get only a GPU's name."""
 H100 = {"name": "H100", "memory": 80 << 30}
 GPU = SimpleNamespace(multi_processor_count=132)
 
@@ -32,9 +34,13 @@ PROPERTIES = {
 """The functions of `torch.cuda` that describe the selected GPU."""
 
 
+def capability_of(name):
+    return next(each for start, each in CAPABILITIES.items() if re.match(start, name))
+
+
 def select(name, memory):
     GPU.name, GPU.total_memory = name, int(memory)
-    GPU.major, GPU.minor = next(x for start, x in CAPABILITIES.items() if re.match(start, name))
+    GPU.major, GPU.minor = capability_of(name)
 
 
 def attach(name, memory):

@@ -16,14 +16,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import MagicMock, patch
 
-GPUS = {
-    "A100-80G": (81920, (8, 0)),
-    "L40S": (46068, (8, 9)),
-    "H100": (81559, (9, 0)),
-    "H200": (143771, (9, 0)),
-    "B200": (183359, (10, 0)),
-}
-"""The MiB and the compute capability that each GPU reports."""
 GPU_BYTES = 40 * 10**9
 CONTEXT_BYTES = 5 * 10**8
 """What the CUDA context of a server is taken to need outside its share."""

@@ -20,7 +20,8 @@ from unittest import mock
 os.environ.update(HF_HUB_OFFLINE="1", SGLANG_HOST_IP="127.0.0.1")
 
 from marked_experts import experts_by_slot, run_cases
-from server_flags import GPUS, MissingPackages
+from planned_gpu import MEMORY_MIB, capability_of
+from server_flags import MissingPackages
 from transformers.utils import is_torchvision_available
 
 is_torchvision_available()  # Cached, so that transformers does not take the mock for real.
@@ -52,7 +53,7 @@ from sglang.srt.server_args import ServerArgs
 @contextlib.contextmanager
 def reported(gpu):
     """Make SGLang choose what it would on this GPU, as far as that needs no driver."""
-    mib, (major, minor) = GPUS[gpu]
+    major, minor = capability_of(gpu)
     platform = {
         "is_cuda": True,
         "is_sm90": major == 9,
@@ -67,7 +68,7 @@ def reported(gpu):
         runtime_context.override_platform(**platform),
         mock.patch("torch.cuda.get_device_capability", return_value=(major, minor)),
         mock.patch("sglang.srt.layers.deep_gemm_wrapper.ENABLE_JIT_DEEPGEMM", major >= 9),
-        mock.patch.object(memory_hook, "get_device_memory_capacity", return_value=mib),
+        mock.patch.object(memory_hook, "get_device_memory_capacity", return_value=MEMORY_MIB[gpu]),
     ):
         yield
 
@@ -196,7 +197,7 @@ def start(args, checkpoint, gpu):
         assert TopKOutputFormat.BYPASSED not in formats, "in-kernel routing rejects the map"
 
     return {
-        "static_bytes": settings.mem_fraction_static * GPUS[gpu][0] * 2**20,
+        "static_bytes": settings.mem_fraction_static * MEMORY_MIB[gpu] * 2**20,
         "gpus_per_node": settings.tp_size // settings.nnodes,
         "backend": settings.moe_a2a_backend,
         "runner": settings.moe_runner_backend,

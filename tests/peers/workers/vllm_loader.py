@@ -18,7 +18,8 @@ os.environ.update(HF_HUB_OFFLINE="1", VLLM_NO_USAGE_STATS="1", VLLM_PLUGINS="")
 os.environ.update(VLLM_HOST_IP="127.0.0.1")
 
 from marked_experts import experts_by_slot, run_cases
-from server_flags import GPUS, MissingPackages
+from planned_gpu import MEMORY_MIB, capability_of
+from server_flags import MissingPackages
 from transformers.utils import is_torchvision_available
 
 is_torchvision_available()  # Cached, so that transformers does not take the mock for real.
@@ -63,11 +64,10 @@ def pretend_gpu():
 
 def engine_config(folder, flags):
     """Return what `vllm serve` makes of the flags on an H100."""
-    mib, capability = GPUS["H100"]
     answers = {
-        "get_device_total_memory": mib * 2**20,
+        "get_device_total_memory": MEMORY_MIB["H100"] * 2**20,
         "get_device_name": "NVIDIA H100 80GB HBM3",
-        "get_device_capability": DeviceCapability(*capability),
+        "get_device_capability": DeviceCapability(*capability_of("H100")),
         "is_cpu": False,
         "support_static_graph_mode": True,
     }
