@@ -1,4 +1,5 @@
 import pytest
+from browsing import see
 from serving import served
 
 from planner.service.scheduler import QUANTA
@@ -22,3 +23,15 @@ def client(tmp_path_factory):
     """A client of a server that the tests of a file share."""
     with served(tmp_path_factory.mktemp("jobs")) as client:
         yield client
+
+
+@pytest.fixture
+def page(tab, client):
+    """The first page; at the end its console was silent, and it has asked nobody else."""
+    tab.page.set_default_timeout(60_000)
+    tab.page.emulate_media(reduced_motion="reduce")
+    tab.page.goto(client.url)
+    see(tab.page, ".cards button")
+    yield tab.page
+    assert tab.messages == []
+    assert all(url.startswith((client.url, "data:", "blob:")) for url in tab.requests)
