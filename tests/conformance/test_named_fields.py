@@ -90,7 +90,8 @@ VARIANTS = [
     Variant(
         "all targets pinned",
         FLOWS,
-        {"workload.routes": "per_target", f"{FABRIC}.spines": 3},
+        # Two of a leaf's eight flows share a spine, so hashing gains even with few queue pairs.
+        {"workload.routes": "per_target", f"{FABRIC}.spines": 7},
         "workload.routes",
         "ecmp-excluded",
     ),
