@@ -206,7 +206,9 @@ def test_the_stagnation_timer_restarts_and_applies_only_by_default(monkeypatch, 
 
 @pytest.mark.exhaustive
 @pytest.mark.usefixtures("no_patience")
-def test_a_stop_on_stagnation_is_noted_is_no_timeout_and_starts_no_further_method():
+def test_a_stop_on_stagnation_is_noted_is_no_timeout_and_starts_no_further_method(monkeypatch):
+    for module in ("solve", "anytime"):  # However slow the machine is, it reaches no cutoff.
+        monkeypatch.setattr(sys.modules[f"planner.api.{module}"], "CUTOFF", 1e6)
     result = pl.solve(switch(1))
     assert (result.method, result.status, result.stopped_by) == ("windows", "feasible", None)
     assert patience.NOTE in result.provenance.notes
