@@ -3,7 +3,7 @@
 import pytest
 
 import planner as pl
-from planner.models.descriptions.deepep import ExpertGroup, unmet_deepep_requirement
+from planner.models.descriptions.deepep import ExpertGroup, runs_hybridep, unmet_deepep_requirement
 
 DGX = ExpertGroup(
     ranks=32,
@@ -59,3 +59,8 @@ def test_pools_that_share_only_tcp_form_no_group():
 
     data = {"problem": "expert_placement", "cluster": {"pools": [pool("a"), pool("b")]}}
     assert not pl.load(data | {"workload": {"loads": [[1] * 32]}}).topology.runs_deepep
+
+
+def test_hybridep_needs_nvlink_even_on_hopper():
+    assert runs_hybridep("H100", "switch")
+    assert not runs_hybridep("H100", "pcie")

@@ -189,3 +189,9 @@ def test_the_map_is_written_even_if_no_flags_start(plan, cause, tmp_path, caplog
     assert "physical_to_logical_map" in path.read_text()
     assert cause in caplog.text
     assert "--tp-size" not in caplog.text
+
+
+def test_deepep_allows_incomplete_nodes_within_one_nvlink_domain():
+    topology = {"failed_gpus": [*range(0, 32, 4)], "one_domain": True}
+    instance = question("qwen3-30b", 2, "H100", 32, topology=topology, limits={"extra_slots": 3})
+    assert deepep_obstacle(instance.view, 24) is None
