@@ -33,7 +33,6 @@ SOURCE_PORTS = range(49_152, 65_536)
 TIMEOUT = 60
 """Seconds that any one command, transfer or change of routes may take."""
 
-_FRR = Path("/usr/lib/frr")
 _MTU, _ETHERNET_HEADER, _TCP_IP_HEADERS = 4200, 14, 52
 _WINDOW, _BUFFER, _TRACE_BYTES = 32_768, 2**25, 100_000
 _SO_SNDBUFFORCE, _SO_RCVBUFFORCE, _SO_TIMESTAMPNS = 32, 33, 35
@@ -52,6 +51,7 @@ _BGP = """\
 router bgp {number}
  bgp router-id {address}
  no bgp ebgp-requires-policy
+ no bgp network import-check
  bgp bestpath as-path multipath-relax
  neighbor FABRIC peer-group
  neighbor FABRIC remote-as external
@@ -59,6 +59,7 @@ router bgp {number}
 {neighbours}
  address-family ipv4 unicast
   redistribute kernel
+{networks}
 """
 
 
@@ -132,7 +133,9 @@ class PacketFabric:
         """Run FRR's shell on a switch."""
         folder = self._frr_folders[switch]
         shell = ["vtysh", "--vty_socket", folder, "--config_dir", folder]
-        return _run("ip", "netns", "exec", self._prefix + switch, *shell, *arguments)
+        printed = _run("ip", "netns", "exec", self._prefix + switch, *shell, *arguments)
+        # Other lines with a `%` are errors.
+        return printed.replace("% Configuration applied with notes", "")
 
     def switch_links(self) -> list[Link]:
         """Return the working links between switches."""
@@ -160,14 +163,20 @@ class PacketFabric:
             self.ip(switch, f"route add {self.addresses[target]} {hops}")
 
     def start_frr(self) -> None:
-        """Start zebra and bgpd on every switch, and wait until BGP has built the ECMP groups."""
+        """Start FRR's daemons on every switch, and wait until BGP has built the ECMP groups."""
         for switch in self.switches:
             folder = Path(self._cleanup.enter_context(tempfile.TemporaryDirectory(prefix="frr-")))
             shutil.chown(folder, "frr", "frr")
             (folder / "vtysh.conf").touch()
             self._frr_folders[switch] = folder
-            self._start_daemon(switch, "zebra")
-            self._start_daemon(switch, "bgpd")
+            if _daemon_path("mgmtd"):  # FRR 8 has none.
+                self._start_daemon(switch, "mgmtd")
+            self._start_daemon(switch, "zebra", "-f", os.devnull)
+            self._start_daemon(switch, "bgpd", "-f", os.devnull)
+
+            # FRR 10.7 stops redistributing a leaf's kernel routes when one of its uplinks fails.
+            hosts = [host for host, leaf in self.leaf_of.items() if leaf == switch]
+            networks = [f"  network {self.addresses[host]}/32" for host in hosts]
             neighbours = [
                 f" neighbor {self.interfaces[link]} interface peer-group FABRIC"
                 for link in self.switch_links()
@@ -177,6 +186,7 @@ class PacketFabric:
                 number=self.as_numbers[switch],
                 address=self._address[switch],
                 neighbours="\n".join(neighbours),
+                networks="\n".join(networks),
             )
             (folder / "base.conf").write_text(settings)
             self.vtysh(switch, "-f", folder / "base.conf")
@@ -289,13 +299,16 @@ class PacketFabric:
                 program="tc",
             )
 
-    def _start_daemon(self, switch: str, name: str) -> None:
+    def _start_daemon(self, switch: str, name: str, *options: str) -> None:
         folder = self._frr_folders[switch]
         # `-P 0`: no shell on a TCP port.
-        command = [_FRR / name, "-P", "0", "-f", os.devnull, "--vty_socket", folder]
+        command = [_daemon_path(name), *options, "-P", "0", "--vty_socket", folder]
         command += ["-z", folder / "zserv.api", "-i", folder / f"{name}.pid"]
+
+        # mgmtd's sockets have fixed paths in /run. `ip netns exec` keeps this mount private.
+        with_own_run = ["sh", "-c", 'mount -n --bind "$0" /run && exec "$@"', folder]
         daemon = subprocess.Popen(
-            ["ip", "netns", "exec", self._prefix + switch, *command],
+            ["ip", "netns", "exec", self._prefix + switch, *with_own_run, *command],
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
@@ -363,7 +376,7 @@ def packet_fabric(topology: LeafSpine, *, frr: bool = False) -> Iterator[PacketF
     """Yield a fabric that routes by ECMP. Skips the test where it cannot be built."""
     if os.geteuid() != 0 or not (shutil.which("ip") and shutil.which("tc")):
         pytest.skip("needs root and iproute2")
-    if frr and not (shutil.which("vtysh") and (_FRR / "bgpd").exists()):
+    if frr and not (shutil.which("vtysh") and _daemon_path("bgpd")):
         pytest.skip("needs frr")
     with contextlib.ExitStack() as cleanup:
         fabric = PacketFabric(topology, cleanup)
@@ -372,6 +385,11 @@ def packet_fabric(topology: LeafSpine, *, frr: bool = False) -> Iterator[PacketF
         else:
             fabric.add_static_routes()
         yield fabric
+
+
+def _daemon_path(name: str) -> str | None:
+    """Find one of FRR's daemons; a version on the `PATH` precedes the system's."""
+    return shutil.which(name) or shutil.which(name, path="/usr/lib/frr")
 
 
 def _run(*command: str | Path, text: str = "") -> str:

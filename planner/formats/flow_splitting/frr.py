@@ -17,7 +17,7 @@ FORMAT = Format(
     },
     target=Target(
         program="FRR",
-        loaded_in=("FRR 8.4.4",),
+        loaded_in=("FRR 8.4.4", "FRR 10.7.1"),
         test="test_frr_sites.py::test_a_drained_spine_empties_and_a_failed_link_is_avoided",
         note="TCP between Linux network namespaces took the planned links. No switch ASIC was run.",
     ),
