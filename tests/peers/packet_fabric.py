@@ -305,10 +305,10 @@ class PacketFabric:
         command = [_daemon_path(name), *options, "-P", "0", "--vty_socket", folder]
         command += ["-z", folder / "zserv.api", "-i", folder / f"{name}.pid"]
 
-        # mgmtd's sockets have fixed paths in /run. `ip netns exec` keeps this mount private.
-        with_own_run = ["sh", "-c", 'mount -n --bind "$0" /run && exec "$@"', folder]
+        # mgmtd's sockets and history have fixed paths. `ip netns exec` keeps these mounts private.
+        script = 'mount -n --bind "$0" /run && mount -n --bind "$0" /var/lib && exec "$@"'
         daemon = subprocess.Popen(
-            ["ip", "netns", "exec", self._prefix + switch, *with_own_run, *command],
+            ["ip", "netns", "exec", self._prefix + switch, "sh", "-c", script, folder, *command],
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
