@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from planner.api.training.command import command
-from planner.api.training.launching import destination
+from planner.api.training.job_changes import destination
 from planner.api.training.pins import pins_of
 from planner.api.training.question import Question
 from planner.api.training.summary.records import Remedy, launch_refusal
