@@ -45,9 +45,8 @@ def launchable_jobs(instance: HeterogeneousTraining) -> Iterator[dict[str, Any]]
     for framework in PRETRAINING_FRAMEWORKS:
         if not training.adapter and not unbuildable_parts(instance, framework):
             yield {"framework": framework}
-            if without_options.keys() != {
-                "framework"
-            }:  # The export may lack an option, such as FP8.
+            # The export may lack an option, such as FP8.
+            if without_options.keys() != {"framework"}:
                 yield without_options | {"framework": framework}
     yield without_options
 
