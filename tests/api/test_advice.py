@@ -135,6 +135,24 @@ def test_each_printed_fix_gives_its_step_time(solve):
         )
 
 
+@exhaustive
+def test_an_expanded_file_with_named_hosts_gets_the_fixes_of_its_source():
+    pool = {"name": "a", "gpu": "H100", "nodes": 1, "gpus_per_node": 1, "hosts": ["one"]}
+    pool["nics"] = [{"fabric": "eth", "profile": "RoCE-400"}]
+    source = pl.load(NO_MEMORY | {"cluster": {"pools": [pool]}})
+    expanded = source.expanded_data()
+    expected = advice_of(pl.solve(source))
+    found = advice_of(pl.solve(expanded))
+
+    assert [fix.label for fix in found.fixes] == [fix.label for fix in expected.fixes]
+    assert pl.solve(expanded, overrides=found.fixes[0].overrides).value == pytest.approx(
+        expected.fixes[0].step_time
+    )
+    sentence, usage = found.rows[-1]
+    assert sentence.startswith("It would fit on")
+    assert not usage
+
+
 def test_no_next_command_changes_the_training(monkeypatch):
     lora = advice.Fix(label="with LoRA", overrides={"job.adapter.rank": 8}, changes_training=True)
     found = advice.Advice(fixes=(lora,))

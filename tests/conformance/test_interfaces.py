@@ -128,6 +128,7 @@ def test_every_interface_gives_the_same_value_and_advice(client, name):
     explanation = pl.explain(result)
     expected = advised(explanation.model_dump(mode="json"))
     view = client.get(f"{address}/view").json()
+    assert client.get(f"{address}/view?advice=false").json()["answer"]["advice"] == []
     assert question.advice in words(f"{result} {explanation}")
     assert advised(view["explanation"]) == expected
     assert advised(pl.explain(studied).model_dump(mode="json")) == expected

@@ -15,6 +15,7 @@ from planner.api.training.launching import (
     unbuildable_parts,
 )
 from planner.api.training.summary.words import FRAMEWORK_NAMES
+from planner.models.descriptions.expansion import given_at
 from planner.models.descriptions.job import Recipe
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
@@ -75,6 +76,27 @@ def nearest_jobs(instance: HeterogeneousTraining, result: Result) -> list[dict[s
 
     moves = [move for move in launchable_jobs(instance) if destination(training, move)]
     return [settings, *moves]
+
+
+def job_overrides(written: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the overrides that apply the changes to a file with the fields `written`."""
+    overrides = {}
+    for name, value in changes.items():
+        is_in_job = "job" in written and name not in (written.get("training") or {})
+        section = "job" if is_in_job else "training"
+        overrides[f"{section}.{name}"] = value
+    return overrides | outdated_constants(written, changes)
+
+
+def outdated_constants(written: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the overrides that remove the former framework's constants from an expanded file."""
+    if "framework" not in changes:
+        return {}
+    return {
+        f"clusters[{index}].calibration": None
+        for index, pool in enumerate(written.get("clusters") or ())
+        if given_at(pool, "calibration.name") == "shipped"
+    }
 
 
 def settings_words(changes: Mapping[str, Any]) -> str:

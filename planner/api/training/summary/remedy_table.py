@@ -8,9 +8,10 @@ plan, its remedies make it faster or give it a launch file. Otherwise they make 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, cast
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, cast
 
+from planner.api.training.job_changes import job_overrides
 from planner.api.training.pins import without_pins
 from planner.api.training.summary.key_metrics import (
     run_metrics,
@@ -22,6 +23,7 @@ from planner.api.training.summary.words import (
     layout_words,
     tokens_per_second,
 )
+from planner.loading.changes.written import for_result
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results import shown
@@ -51,13 +53,14 @@ def remedy_table(summary: TrainingSummary) -> Section:
         title = "Changes that make it fit"
         head = ("fits with", "tokens/s", "GiB/GPU")
 
+    written = for_result(instance_of(summary.result))
     has_footnote = any(remedy.changes_training for remedy in remedies)
     return Section(
         title,
         head,
         [_row(remedy, seconds) for remedy in remedies],
         note="* changes the training result" if has_footnote else "",
-        details=["; ".join(_details(remedy)) for remedy in remedies],
+        details=["; ".join(_details(remedy, written)) for remedy in remedies],
         commands=[remedy.command for remedy in remedies],
     )
 
@@ -98,8 +101,8 @@ def _short_label(remedy: Remedy) -> str:
     return remedy.label if len(remedy.label) <= _LONGEST_LABEL else "combined"
 
 
-def _details(remedy: Remedy) -> Iterator[str]:
-    """Yield the phrases that stand below the row of a remedy."""
+def _details(remedy: Remedy, written: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the phrases that stand below the row of a remedy; `written` is the user's input."""
     result = remedy.result
     view = cast("HeterogeneousTraining", instance_of(result)).view
     if _short_label(remedy) != remedy.label:
@@ -125,7 +128,7 @@ def _details(remedy: Remedy) -> Iterator[str]:
 
     # There is no command if the model or the cluster was given as a Python object.
     if remedy.job and remedy.command is None:
-        overrides = [f"`job.{name}={json.dumps(value)}`" for name, value in remedy.job.items()]
-        yield "set " + ", ".join(overrides)
+        overrides = job_overrides(written, remedy.job).items()
+        yield "set " + ", ".join(f"`{path}={json.dumps(value)}`" for path, value in overrides)
     if remedy.launch_refusal:  # Why no launch file can be written for this plan.
         yield remedy.launch_refusal
