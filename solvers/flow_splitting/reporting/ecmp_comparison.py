@@ -32,7 +32,7 @@ from planner.solvers.flow_splitting.reporting.advice import with_advice, with_st
 from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
 from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows
 from planner.solvers.flow_splitting.reporting.job_times import job_rows
-from planner.solvers.flow_splitting.reporting.replay import ecmp_end
+from planner.solvers.flow_splitting.reporting.replay import ecmp_makespan
 from planner.solvers.flow_splitting.reporting.replay_headline import with_pacing_remark, with_replay
 from planner.solvers.headline import Baseline, Headline, Outcome
 
@@ -69,11 +69,11 @@ def against_ecmp(
 
     # A plan hashes uniformly. Without pins it is thus tuned ECMP itself, unless that has weights.
     is_tuned_ecmp = uses_ecmp(plan) and not tuning.is_weighted and not pinned_flows(instance, plan)
-    tuned_end = None
+    tuned_makespan = None
     if instance.workload.jobs or not is_tuned_ecmp:
-        summary, tuned_end = with_replay(instance, plan, summary, outcome, tuning)
+        summary, tuned_makespan = with_replay(instance, plan, summary, outcome, tuning)
 
-    changes = _change_rows(instance, outcome, tuning, is_replayed=tuned_end is not None)
+    changes = _change_rows(instance, outcome, tuning, is_replayed=tuned_makespan is not None)
     summary = replace(summary, details=[*summary.details, *changes])
 
     # InfiniBand has no ECMP, so the random paths that were sampled stand for static routes.
@@ -83,7 +83,7 @@ def against_ecmp(
             short="static routes",
             note="mean of many draws",
             value=tuning.time,
-            figure=tuned_end,
+            figure=tuned_makespan,
         )
         summary = replace(summary, baselines=[static])
         return with_static_routes_advice(instance, summary, outcome, tuning)
@@ -91,7 +91,7 @@ def against_ecmp(
     if is_tuned_ecmp:
         return _as_tuned_ecmp(instance, summary, outcome, tuning)
 
-    summary = replace(summary, baselines=_ecmp_baselines(instance, outcome, tuning, tuned_end))
+    summary = replace(summary, baselines=_ecmp_baselines(instance, outcome, tuning, tuned_makespan))
     # If the user asked for a scheme that sprays packets over all paths, there is nothing to load.
     if outcome.options.get("method") in SPRAYING:
         return replace(summary, exports=[])
@@ -119,11 +119,11 @@ def _change_rows(
         time = format_time(instance, after.time + startup)
         effect = f"has a {'total' if startup else 'transfer'} time of {time}"
         if is_replayed:
-            end = ecmp_end(changed, outcome, after, after.count)
-            if end is None:
+            makespan = ecmp_makespan(changed, outcome, after, after.count)
+            if makespan is None:
                 continue
             last = "job" if instance.workload.jobs else "flow"
-            effect = f"ends the last {last} after {format_time(instance, end)}"
+            effect = f"ends the last {last} after {format_time(instance, makespan)}"
 
         unneeded = " and no routes" if after.is_weighted else ", no weights and no routes"
         text = f"{after.scheme} {effect} with {counted(after.count, 'queue pair')}{unneeded}"
@@ -133,11 +133,11 @@ def _change_rows(
 
 
 def _ecmp_baselines(
-    instance: FlowSplitting, outcome: Outcome, tuning: Tuning, tuned_end: float | None
+    instance: FlowSplitting, outcome: Outcome, tuning: Tuning, tuned_makespan: float | None
 ) -> list[Baseline]:
     """Return tuned ECMP, and then the simpler settings that are no faster.
 
-    `tuned_end` is the end under tuned ECMP, if the comparison is by simulation.
+    `tuned_makespan` is the end under tuned ECMP, if the comparison is by simulation.
     """
     name = "bandwidth-weighted ECMP" if tuning.is_weighted else "tuned ECMP"
     if instance.pin:
@@ -149,7 +149,7 @@ def _ecmp_baselines(
         note=note,
         method="ecmp_tuned",
         value=tuning.time,
-        figure=tuned_end,
+        figure=tuned_makespan,
     )
 
     plain = tuning.plain
@@ -163,13 +163,13 @@ def _ecmp_baselines(
     for setting, count in simpler_settings.items():
         time = plain.times[count].mean
         simpler = Baseline(name=setting, note=counted(count, "queue pair"), value=time)
-        if tuned_end is None:
+        if tuned_makespan is None:
             if time >= tuning.time:
                 baselines.append(simpler)
         else:
-            end = ecmp_end(instance, outcome, plain, count)
-            if end is not None and end >= tuned_end:
-                baselines.append(replace(simpler, figure=end))
+            makespan = ecmp_makespan(instance, outcome, plain, count)
+            if makespan is not None and makespan >= tuned_makespan:
+                baselines.append(replace(simpler, figure=makespan))
     return baselines
 
 

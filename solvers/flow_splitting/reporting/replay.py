@@ -1,6 +1,6 @@
-"""The simulated end of concurrent jobs or of uneven flows, by which their plans are compared.
+"""The simulated makespan of concurrent jobs or of uneven flows, by which plans are compared.
 
-An *end* is when the last job or flow completes under fair sharing, and includes the start-up time.
+The makespan is when the last job or flow completes under fair sharing, including the start-up time.
 For flows, the simulation gives a *stretch*, which multiplies the time of the busiest link.
 """
 
@@ -24,43 +24,47 @@ from planner.solvers.flow_splitting.reporting.uneven_flows import (
 from planner.solvers.headline import Outcome
 
 
-def plan_end(
+def comparable_makespan(
     instance: FlowSplitting, plan: FlowPlan, outcome: Outcome, tuning: Tuning
 ) -> float | None:
-    """Return the end to compare with tuned ECMP's; `None` if the plan is not simulated."""
+    """Return the plan's makespan for the headline; for jobs, only if tuned ECMP has one too."""
     if is_replayed(instance, outcome, tuning):
         return last_end(instance, outcome.metrics["job_times"])
-    return _flows_end(instance, plan, outcome)
+    return _flows_makespan(instance, plan, outcome)
 
 
-def ecmp_end(instance: FlowSplitting, outcome: Outcome, tuning: Tuning, count: int) -> float | None:
-    """Return the end under ECMP with `count` queue pairs; `None` if too large to simulate."""
+def ecmp_makespan(
+    instance: FlowSplitting, outcome: Outcome, tuning: Tuning, count: int
+) -> float | None:
+    """Return the ECMP baseline's makespan with `count` queue pairs; `None` if not simulated."""
+    # A plan runs on the NIC ports that it chose, but the baseline on those of stock NCCL.
+    baseline = instance.under_nccl
     if instance.workload.jobs:
         times = tuning.job_times
         if times is None:
             return None
         if count != tuning.count:
-            times = ecmp_job_times(instance.under_nccl, count, tuning.is_weighted)
+            times = ecmp_job_times(baseline, count, tuning.is_weighted)
         return last_end(instance, times)
 
     try:
-        stretch = ecmp_stretch(instance.under_nccl, count, tuning.is_weighted)
+        stretch = ecmp_stretch(baseline, count, tuning.is_weighted)
     except CapabilityError:
         return None
     return stretch * tuning.times[count].mean + stated_startup(instance, outcome.metrics)
 
 
 def replayed(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure | None:
-    """Return the plan's end; for a sample of ECMP, the mean over hashes."""
-    end_of = _jobs_end if instance.workload.jobs else _flows_end
-    end = end_of(instance, plan, outcome)
-    if end is None:
+    """Return the plan's makespan for comparing methods; for ECMP, the mean over hashes."""
+    makespan_of = _jobs_makespan if instance.workload.jobs else _flows_makespan
+    makespan = makespan_of(instance, plan, outcome)
+    if makespan is None:
         return None
-    return Figure(name="replayed", label="replayed time", value=end, unit=instance.view.unit)
+    return Figure(name="replayed", label="replayed time", value=makespan, unit=instance.view.unit)
 
 
-def _flows_end(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> float | None:
-    """Return the end of uneven flows; `None` for other workloads, and beyond the limits on work."""
+def _flows_makespan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> float | None:
+    """Return the makespan of uneven flows; `None` for other workloads, or if not simulated."""
     options = outcome.options
     is_sprayed = options.get("method") in SPRAYING  # Sprayed packets form no subflows.
     if instance.workload.jobs or is_sprayed or not has_uneven_flows(instance):
@@ -77,8 +81,8 @@ def _flows_end(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> flo
     return stretch * mean_transfer(plan, outcome) + stated_startup(instance, outcome.metrics)
 
 
-def _jobs_end(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> float | None:
-    """Return the end of the last job; for a sample of ECMP, by the jobs' mean times."""
+def _jobs_makespan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> float | None:
+    """Return the makespan of the jobs; for a sample of ECMP, from their mean times."""
     times = outcome.metrics.get("job_times")
     if not times or not needs_replay(instance) or not instance.workload.counts_connections:
         return None
@@ -97,7 +101,10 @@ def _jobs_end(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> floa
 
 def _hashes_like_nccl(instance: FlowSplitting, outcome: Outcome) -> bool:
     """Return whether a sample of ECMP has divided each flow among NCCL's connections."""
-    if "subflows" in outcome.options:
+    has_custom_split = "subflows" in outcome.options
+    if has_custom_split:
         return False
-    has_one_connection = bool(np.all(nccl_connections(instance)[0] == 1))
-    return "queue_pairs" in outcome.options or has_one_connection
+
+    hashes_each_connection = "queue_pairs" in outcome.options  # Otherwise, each flow as a whole.
+    has_one_connection_per_flow = bool(np.all(nccl_connections(instance)[0] == 1))
+    return hashes_each_connection or has_one_connection_per_flow

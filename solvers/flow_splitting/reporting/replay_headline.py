@@ -1,4 +1,4 @@
-"""The wording of a gain over ECMP: by the simulated ends of `replay`, or by paced times.
+"""The wording of a gain over ECMP: by simulated makespans, or by paced times.
 
 The *paced* time is the objective, which assumes that senders never let the busiest link idle.
 """
@@ -12,7 +12,7 @@ from planner.models.flow_splitting.plan import FlowPlan
 from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning
 from planner.solvers.flow_splitting.reporting.deployment import with_remark
 from planner.solvers.flow_splitting.reporting.fair_sharing import UNPACED
-from planner.solvers.flow_splitting.reporting.replay import ecmp_end, plan_end
+from planner.solvers.flow_splitting.reporting.replay import comparable_makespan, ecmp_makespan
 from planner.solvers.flow_splitting.reporting.uneven_flows import has_uneven_flows
 from planner.solvers.headline import Headline, Outcome
 
@@ -26,15 +26,15 @@ PACED = "The gain assumes paced senders."
 def with_replay(
     instance: FlowSplitting, plan: FlowPlan, summary: Headline, outcome: Outcome, tuning: Tuning
 ) -> tuple[Headline, float | None]:
-    """Return the summary, and the end under tuned ECMP if the summary compares simulated ends."""
+    """Return the summary, and tuned ECMP's makespan if the summary compares makespans."""
     beats_ecmp = outcome.value < tuning.time
     paced_summary = with_pacing_remark(instance, summary) if beats_ecmp else summary
 
-    planned_end = plan_end(instance, plan, outcome, tuning)
-    if planned_end is None:
+    plan_makespan = comparable_makespan(instance, plan, outcome, tuning)
+    if plan_makespan is None:
         return paced_summary, None
-    tuned_end = ecmp_end(instance, outcome, tuning, tuning.count)
-    if tuned_end is None:
+    tuned_makespan = ecmp_makespan(instance, outcome, tuning, tuning.count)
+    if tuned_makespan is None:
         return paced_summary, None
 
     startup = stated_startup(instance, outcome.metrics)
@@ -46,17 +46,17 @@ def with_replay(
 
     has_concurrent_jobs = len(instance.workload.jobs) > 1
     if not has_concurrent_jobs:
-        if are_paced_times(planned_end, tuned_end):  # Pacing makes no difference.
+        if are_paced_times(plan_makespan, tuned_makespan):  # Pacing makes no difference.
             return summary, None
 
-        # A result of an earlier release keeps its stored gain, and its advice must follow that.
+        # Earlier releases stored a gain in paced times, and the advice must agree with it.
         stored = outcome.stored_baseline
         if stored and are_paced_times(stored.planned, stored.value):
             return paced_summary, None
 
     if instance.workload.jobs:
-        return _comparing_last_jobs(summary, planned_end), tuned_end
-    return _comparing_last_flows(summary, planned_end, paced_plan_time), tuned_end
+        return _comparing_last_jobs(summary, plan_makespan), tuned_makespan
+    return _comparing_last_flows(summary, plan_makespan, paced_plan_time), tuned_makespan
 
 
 def with_pacing_remark(instance: FlowSplitting, summary: Headline) -> Headline:
@@ -64,17 +64,17 @@ def with_pacing_remark(instance: FlowSplitting, summary: Headline) -> Headline:
     return with_remark(summary, PACED) if has_uneven_flows(instance) else summary
 
 
-def _comparing_last_jobs(summary: Headline, end: float) -> Headline:
-    summary = replace(summary, compared=end, gain=LAST_JOB_GAIN)
+def _comparing_last_jobs(summary: Headline, makespan: float) -> Headline:
+    summary = replace(summary, compared=makespan, gain=LAST_JOB_GAIN)
     return with_remark(summary, JOBS_REPLAYED)
 
 
-def _comparing_last_flows(summary: Headline, end: float, paced_time: float) -> Headline:
-    # The table now has the time without pacing, so the row on it is redundant.
+def _comparing_last_flows(summary: Headline, makespan: float, paced_time: float) -> Headline:
+    # The compared makespan is the time without pacing, so that needs no row of its own.
     rows = [(label, text) for label, text in summary.details if label != UNPACED]
-    summary = replace(summary, compared=end, gain=LAST_FLOW_GAIN, details=rows)
+    summary = replace(summary, compared=makespan, gain=LAST_FLOW_GAIN, details=rows)
 
-    if end > paced_time:
+    if makespan > paced_time:
         notes = filter(None, [summary.plan_note, "with paced senders"])
         summary = replace(summary, plan_note="; ".join(notes))
     return with_remark(summary, FLOWS_REPLAYED)

@@ -43,7 +43,7 @@ class EjectionChains:
         self._is_locked = np.zeros(search.group_count, dtype=bool)
 
     def relieve(self, links: IntArray, spared: int = -1) -> list[int]:
-        """Displace groups until no link is overloaded, `spared` last; return these groups."""
+        """Displace and return groups until `links` fit; the group `spared` is the last resort."""
         displaced = []
         is_overloaded = (self._free[links] < 0).any(axis=1)
         for link in links[is_overloaded]:
@@ -135,7 +135,7 @@ class EjectionChains:
         groups = self.search.rng.permutation(groups)
         frees_enough = (self._free[link] + self.search.size[groups] >= 0).all(axis=1)
         has_moved = self.route[groups] != self._deployed[groups]
-        by_preference = groups[np.lexsort((~has_moved, ~frees_enough))]
+        by_preference = groups[np.lexsort((~has_moved, ~frees_enough))]  # The last key leads.
 
         for group in by_preference[:MAX_LOOKAHEAD]:
             if self._fits(group).any():
@@ -147,7 +147,7 @@ class EjectionChains:
         return np.asarray((self._slack(group) >= 0).all(axis=0))
 
     def _slack(self, group: int) -> FloatArray:
-        """Return the bytes[tier, route] that stay free with the group; -inf if not allowed."""
+        """Return the bytes[tier, route] left free if the group took each route; -inf if barred."""
         search = self.search
         search.run.check()
         self.work += 1

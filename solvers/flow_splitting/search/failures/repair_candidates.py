@@ -19,7 +19,7 @@ from planner.solvers.flow_splitting.search.routes.state import DestinationRoutin
 EJECTION_LIMITS = (4, 0, 16, 1) * 8
 """For each restart, how often a group may displace others before it follows the guide."""
 MAX_WORK = 3_000
-"""Examined groups after which no restart begins."""
+"""Limit on `EjectionChains.work` over all restarts; the current restart still finishes."""
 
 
 def candidate_repairs(
@@ -41,7 +41,8 @@ def candidate_repairs(
     # Which groups the guide leaves to ECMP is often arbitrary, so the previous choice is tried too.
     yield from _greedy_repairs(search, previous, guide, capacity)
 
-    # If the guide's pins end before the bound, it has left that capacity to hashed traffic.
+    # If the guide's pinned traffic ends before the bound, hashed traffic needs the remaining time.
+    # So also try repairs whose pinned traffic ends as early.
     if (guide_times * TIME_SLACK < step_bound).any():
         yield from _greedy_repairs(search, previous, guide, _capacity(search, guide_times))
 
@@ -51,17 +52,17 @@ def _follow_guide(
 ) -> IntArray:
     """Return the smallest repair found that pins the same groups as the guide."""
     must_pin = guide != LEFT_TO_ECMP
-    deployed = np.where(must_pin, _usable(search, previous), LEFT_TO_ECMP)
+    deployed = np.where(must_pin, _usable_routes(search, previous), LEFT_TO_ECMP)
     unavoidable_changes = np.count_nonzero(must_pin & (deployed == LEFT_TO_ECMP))
 
     def changes(route: IntArray) -> int:
         return int(np.count_nonzero(route != deployed))
 
     # A link that hashed traffic may take gets no more pinned load than in the guide.
-    shared_links = np.unique(search.routes.every(search.first_flow[~must_pin]))
-    rounding_margin = (TIME_SLACK - 1) * capacity[shared_links]
+    hashed_links = np.unique(search.routes.every(search.first_flow[~must_pin]))
+    rounding_margin = (TIME_SLACK - 1) * capacity[hashed_links]
     capacity = capacity.copy()
-    capacity[shared_links] = search.pinned_loads(guide)[shared_links] + rounding_margin
+    capacity[hashed_links] = search.pinned_loads(guide)[hashed_links] + rounding_margin
 
     best = guide
     work = 0
@@ -83,7 +84,7 @@ def _greedy_repairs(
     search: DestinationRoutingSearch, previous: IntArray, guide: IntArray, capacity: FloatArray
 ) -> Iterator[IntArray]:
     """Yield a repair that hashes whatever does not fit, and then ones that pin ever more groups."""
-    chains = EjectionChains(search, _usable(search, previous), guide, capacity)
+    chains = EjectionChains(search, _usable_routes(search, previous), guide, capacity)
     chains.relieve(links=np.arange(len(capacity)))
     yield chains.route.copy()
 
@@ -108,7 +109,7 @@ def _greedy_repairs(
             yield chains.route.copy()
 
 
-def _usable(search: DestinationRoutingSearch, route: IntArray) -> IntArray:
+def _usable_routes(search: DestinationRoutingSearch, route: IntArray) -> IntArray:
     """Return route[group] without the routes that are down, or contradict another's next hop."""
     path_rate = search.routes.width(search.first_flow, route.clip(0))
     works = (route >= 0) & (path_rate > 0)
@@ -117,9 +118,11 @@ def _usable(search: DestinationRoutingSearch, route: IntArray) -> IntArray:
     # A switch has one entry per target. If a plan per flow gave it several, the first one stays.
     switch_count = search.switch_of_link.max() + 2  # Includes -1, the switch of `NO_LINK`.
     entry_key = search.target * switch_count + search.switch_of_link[links]
-    _, first_use, entry = np.unique(entry_key.ravel(), return_index=True, return_inverse=True)
+    _, first_use, entry_of_hop = np.unique(
+        entry_key.ravel(), return_index=True, return_inverse=True
+    )
     next_hop_of_entry = links.ravel()[first_use]
-    agrees = (links == next_hop_of_entry[entry].reshape(links.shape)).all(axis=0)
+    agrees = (links == next_hop_of_entry[entry_of_hop].reshape(links.shape)).all(axis=0)
     return np.where(works & agrees, route, LEFT_TO_ECMP)
 
 

@@ -47,9 +47,11 @@ def repair_routes(instance: FlowSplitting, fresh: Answer, slowdown: float, run: 
         return replace(fresh, notes=(*fresh.notes, note))
 
     queue_pairs = _queue_pairs(instance, fresh.plan, run.previous)
+    may_hash = queue_pairs > 0
     repairs: list[IntArray] = []
-    with suppress(StoppedError):  # At the time limit, those found so far remain.
-        repairs += candidate_repairs(search, previous, guide, slowdown, may_hash=queue_pairs > 0)
+    with suppress(StoppedError):  # At the time limit, the repairs found so far remain.
+        for repair in candidate_repairs(search, previous, guide, slowdown, may_hash=may_hash):
+            repairs.append(repair)
 
     def changes(route: IntArray) -> int:
         return int(np.count_nonzero(route != previous))
@@ -59,8 +61,7 @@ def repair_routes(instance: FlowSplitting, fresh: Answer, slowdown: float, run: 
             break
         answer = _answer_if_as_fast(instance, search, route, queue_pairs, fresh)
         if answer is not None:
-            search.may_move = route != previous
-            return with_balanced_jobs(instance, search, answer)
+            return with_balanced_jobs(instance, search, answer, may_move=route != previous)
     return replace(fresh, stopped_by=run.stopping() or fresh.stopped_by)
 
 
@@ -97,11 +98,13 @@ def _answer_if_as_fast(
     fresh: Answer,
 ) -> Answer | None:
     """Return the answer with route[group], unless hashing makes it measurably slower."""
-    if (route != LEFT_TO_ECMP).all():  # Such routes are fast enough, since they fit.
+    if (route != LEFT_TO_ECMP).all():
+        # Nothing is hashed, and a candidate's pinned traffic always ends within the allowed time.
         search.restart_from(route)
         answer = search.answer()
     else:
-        route_of_flow = route[search.group_of_flow[search.routes.flows_to_route]]
+        groups = search.group_of_flow[search.routes.flows_to_route]
+        route_of_flow = route[groups]
         plain_ecmp = all_hashed(instance.view, queue_pairs)
         plan = with_routes(plain_ecmp, search.routes, route_of_flow)
         is_too_large_to_sample = not sample_count(instance.view, plan)

@@ -41,7 +41,9 @@ OWN_FLOWS = 1
 """The number of the job's own flows, which tells whether it uses a link at all."""
 
 
-def balance_jobs(search: DestinationRoutingSearch, plan: ExplicitPlan) -> ExplicitPlan:
+def balance_jobs(
+    search: DestinationRoutingSearch, plan: ExplicitPlan, may_move: BoolArray | None = None
+) -> ExplicitPlan:
     """Return a plan of the search, with pinned routes changed so that they slow its jobs less."""
     # Concurrent jobs form a single step of the workload. Its `job` is `None` without any jobs.
     job_of_flow = search.view.steps[0].flows.job
@@ -57,7 +59,9 @@ def balance_jobs(search: DestinationRoutingSearch, plan: ExplicitPlan) -> Explic
     # `pinned` lists the pinned flows of that step; `routed` gives each one's `flow` and `route`.
     (pinned,) = list_subflows(search.view, pinned_part(plan))
     balance = _JobBalance(search, job_of_flow, pinned.routed(search.routes))
-    balance.descend()
+    if may_move is None:
+        may_move = np.ones(search.group_count, dtype=bool)
+    balance.descend(may_move)
 
     route_of_row = balance.route[search.group_of_flow[plan.flow]]  # A plan has a row per subflow.
     return with_routes(plan, search.routes, route_of_row)
@@ -128,7 +132,7 @@ class _JobBalance:
         groups = self.pinned_groups  # The first flow of a group stands for all of them.
         return self.search.routes.links(self.search.first_flow[groups], self.route[groups])
 
-    def descend(self) -> None:
+    def descend(self, may_move: BoolArray) -> None:
         """Move the groups on the links that slow a job, for as long as the cost falls."""
         search = self.search
         moves_left = min(MAX_MOVES, MAX_WORK // len(self.route))
@@ -143,7 +147,7 @@ class _JobBalance:
             best_cost = min(best_cost, cost)
 
             is_on_costly_link = link_cost[self._links()].any(axis=0)
-            movers = self.pinned_groups[is_on_costly_link & search.may_move[self.pinned_groups]]
+            movers = self.pinned_groups[is_on_costly_link & may_move[self.pinned_groups]]
             for group in search.rng.permutation(movers)[:moves_left]:
                 if search.run.stopping():
                     return

@@ -15,6 +15,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from planner.models.base.arrays import BoolArray
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation import fluid
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -79,14 +80,18 @@ def _with_exact_pinning(search: DestinationRoutingSearch, best: Answer) -> Answe
 
 
 def with_balanced_jobs(
-    instance: FlowSplitting, search: DestinationRoutingSearch, best: Answer
+    instance: FlowSplitting,
+    search: DestinationRoutingSearch,
+    best: Answer,
+    may_move: BoolArray | None = None,
 ) -> Answer:
     """Return the answer with routes that are fairer to concurrent jobs, if the jobs gain.
 
     The objective depends only on the busiest link, so other routes may speed up the shorter jobs.
+    Only the groups with may_move[group] are rerouted; by default, any may be.
     """
     assert isinstance(best.plan, ExplicitPlan)
-    plan = balance_jobs(search, best.plan)
+    plan = balance_jobs(search, best.plan, may_move)
     if plan is best.plan or not _jobs_gain(instance, best.plan, plan, search.run):
         return best
 
