@@ -1,14 +1,19 @@
 """A vectorised lower bound on the iteration time of an even layer split.
 
-The rule fixes the layers and the cluster of every stage, so this bound is much cheaper than the
-period bound, which covers all partitions and placements. It ignores transfers between stages.
+An even split gives the stages equal layer counts, and fills the clusters in their listed order. So
+this bound is much cheaper than the period bound, which covers all partitions and placements. It
+ignores transfers between stages.
+
+A *style* fixes the categorical choices such as the sharding, a *family* adds the degrees and the
+micro-batch size, and a *configuration* adds the numbers of stages and chunks. A *variant* is a
+stage's TP degree and recomputation. A *part* is a kind of layer, the embedding or the output.
 """
 
 from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.costs.layout import Layout
 from planner.models.heterogeneous_training.costs.degrees import block_gpus
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT
@@ -25,6 +30,9 @@ from planner.models.heterogeneous_training.search_space.pipeline import chunk_si
 from planner.models.heterogeneous_training.view import View
 
 _FAMILIES_AT_ONCE = 8_192
+_LAYER_PARTS = slice(None, EMBEDDING)
+_END_PARTS = slice(EMBEDDING, None)
+"""The axis `part` lists the kinds of layer, and then the two ends: the embedding and the output."""
 
 
 def even_partition(layers: int, stages: int) -> list[int]:
@@ -43,7 +51,7 @@ class _Costs(NamedTuple):
     closing: FloatArray
     resident: FloatArray
     activations: FloatArray
-    handoff: FloatArray
+    overhead_per_pass: FloatArray
     free_memory: FloatArray
 
 
@@ -70,40 +78,51 @@ def _bounds_of_style(table: FamilyTable, configs: Configurations) -> FloatArray:
     best_case = table.costs(rows).costs
     batches = view.batches(families.data, families.micro_batch)
     schedules = set(zip(configs.stages.tolist(), configs.interleave.tolist(), strict=True))
+    style = styles(view)[families.style[0]]
+
+    # `best_case` has the fastest cluster first, but an even split takes them as listed.
+    listed_order = [table.best_case.clusters.index(cluster) for cluster in view.nonempty_clusters]
 
     bounds = np.full(len(configs.bound), np.inf)
-    for variant, layout in enumerate(variants(view, styles(view)[families.style[0]], families)):
-        costs = _least_costs(best_case, variant, np.argsort(table.best_case.clusters))
+    for variant, layout in enumerate(variants(view, style, families)):
+        costs = _best_costs(best_case, variant, listed_order)
         supply = _cumulative_stages(view, layout)
         for stages, chunks in schedules:
             is_member = (configs.stages == stages) & (configs.interleave == chunks)
             is_member &= supply[-1, family_of_config] >= stages
             members = family_of_config[is_member]
 
-            # A stage that spans clusters is priced in the last of them.
-            hosts = (supply[:, None, members] <= np.arange(stages)[:, None]).sum(axis=0)
+            hosts = _host_clusters(supply[:, members], stages)
             member_costs = _Costs._make(values[..., members] for values in costs)
             parts = _parts_by_chunk(view, stages, chunks)
             seconds = _critical_path(member_costs, parts, hosts, batches[members])
+            seconds[~_fits_memory(member_costs, parts, hosts, batches[members])] = np.inf
             bounds[is_member] = np.minimum(bounds[is_member], seconds)
     return np.asarray(bounds * view.corrections.least_factor)
 
 
-def _least_costs(costs: BestCaseCosts, variant: int, clusters: IntArray) -> _Costs:
-    """Return the best case over the kinds of stage; where none can run, no memory is free."""
-    is_possible = costs.is_possible[:, clusters, variant, None]
+def _best_costs(costs: BestCaseCosts, variant: int, clusters: list[int]) -> _Costs:
+    """Return the best costs over the kinds of stage: within one cluster, or spanning several."""
+
+    def by_kind(values: FloatArray, if_impossible: float) -> FloatArray:
+        """Return the variant's values as `[kind of stage, cluster, part, family]`."""
+        is_possible = costs.is_possible[:, clusters, variant, None]
+        return np.where(is_possible, values[:, clusters, variant], if_impossible)
 
     def least(values: FloatArray) -> FloatArray:
-        return np.asarray(np.where(is_possible, values[:, clusters, variant], NEVER).min(axis=0))
+        return np.asarray(by_kind(values, if_impossible=NEVER).min(axis=0))
 
+    part_axis = -2
+    overhead_per_pass = np.expand_dims(costs.handoff, part_axis)
+    free_memory = np.expand_dims(costs.free_memory, part_axis)
     return _Costs(
         forward=least(costs.forward),
         work=least(costs.work),
         closing=least(costs.closing),
         resident=least(costs.resident),
         activations=least(costs.activations),
-        handoff=least(costs.handoff[..., None, :]),
-        free_memory=-least(-costs.free_memory[..., None, :]),
+        overhead_per_pass=least(overhead_per_pass),
+        free_memory=by_kind(free_memory, if_impossible=-NEVER).max(axis=0),
     )
 
 
@@ -114,8 +133,21 @@ def _cumulative_stages(view: View, layout: Layout) -> IntArray:
     return np.asarray((gpus - gpus % indivisible).cumsum(axis=0) // layout.stage_gpus)
 
 
+def _host_clusters(cumulative_stages: IntArray, stages: int) -> IntArray:
+    """Return each stage's cluster, as `[stage, family]`; the last one if it spans several."""
+    # The index of a stage's cluster is the number of clusters that earlier stages have used up.
+    stage = np.arange(stages)[:, None]
+    is_used_up = cumulative_stages[:, None] <= stage  # [cluster, stage, family]
+    return np.asarray(is_used_up.sum(axis=0))
+
+
+def _on_hosts(values: FloatArray, hosts: IntArray) -> FloatArray:
+    """Reduce `[cluster, stage, family]` to `[stage, family]`, by taking each stage's cluster."""
+    return np.asarray(np.take_along_axis(values, hosts[None], axis=0)[0])
+
+
 def _parts_by_chunk(view: View, stages: int, chunks: int) -> FloatArray:
-    """Return how often each part of the model occurs in each chunk, as `[turn, stage, part]`."""
+    """Return how often each part occurs in each chunk, as `[chunk of a stage, stage, part]`."""
     sizes = chunk_sizes(np.array([even_partition(view.layers, stages)]), chunks)
     chunk_of_layer = np.repeat(np.arange(sizes.size), sizes.ravel())
     kinds = view.prices.kind_of_layer
@@ -130,30 +162,36 @@ def _parts_by_chunk(view: View, stages: int, chunks: int) -> FloatArray:
 def _critical_path(
     costs: _Costs, parts: FloatArray, hosts: IntArray, batches: IntArray
 ) -> FloatArray:
-    """Return the longest path through all passes of one stage; infinite if some stage overflows.
-
-    `hosts` has the cluster of each stage, as `[stage, family]`.
-    """
-    chunks, stages, _ = parts.shape
+    """Return, by family, the longest path that includes all passes of one stage."""
     stage_parts = parts.sum(axis=0)
 
-    def on_hosts(by_cluster: FloatArray) -> FloatArray:
-        return np.asarray(np.take_along_axis(by_cluster, hosts[None], axis=0)[0])
-
     def upstream(by_part: FloatArray) -> FloatArray:
-        first_chunks = on_hosts(parts[0] @ by_part)
+        """Return the total time of the first chunks of all earlier stages."""
+        first_chunks = _on_hosts(parts[0] @ by_part, hosts)
         return np.asarray(first_chunks.cumsum(axis=0) - first_chunks)
 
-    # After a stage's last pass, both it and the first stage must still synchronise and update.
-    busy = batches * on_hosts(stage_parts @ costs.work + 2 * chunks * costs.handoff)
-    closing = on_hosts(stage_parts @ costs.closing)
-    idle = np.maximum(upstream(costs.forward) + closing, upstream(costs.work) + closing[0])
+    passes = 2 * len(parts)  # A micro-batch passes each chunk forward and backward.
+    busy = batches * _on_hosts(stage_parts @ costs.work + passes * costs.overhead_per_pass, hosts)
 
-    # Each chunk in flight counts as the stage's largest, as in the evaluator.
+    # A stage first waits for a forward pass to reach it. The path ends with its own gradient
+    # synchronisation and update, or with the first stage's, once the last backward pass gets there.
+    closing = _on_hosts(stage_parts @ costs.closing, hosts)
+    ending_here = upstream(costs.forward) + closing
+    ending_at_first_stage = upstream(costs.work) + closing[0]
+    idle = np.maximum(ending_here, ending_at_first_stage)
+    return np.asarray((busy + idle).max(axis=0))
+
+
+def _fits_memory(costs: _Costs, parts: FloatArray, hosts: IntArray, batches: IntArray) -> BoolArray:
+    """Return, by family, whether every stage fits in the memory of its cluster's GPUs."""
+    chunks, stages, _ = parts.shape
+    stage_parts = parts.sum(axis=0)
     depths = usual_depth(np.arange(stages), stages, chunks)
     in_flight = np.minimum(depths[:, None], batches * chunks)
-    largest_chunk = (parts[:, None, :, :EMBEDDING] @ costs.activations[:, :EMBEDDING]).max(axis=0)
-    at_ends = stage_parts[:, EMBEDDING:] @ costs.activations[:, EMBEDDING:]
+
+    # Each chunk in flight counts as the stage's largest, as in the evaluator.
+    by_chunk = parts[:, None, :, _LAYER_PARTS] @ costs.activations[:, _LAYER_PARTS]
+    largest_chunk = by_chunk.max(axis=0)  # [cluster, stage, family]
+    at_ends = stage_parts[:, _END_PARTS] @ costs.activations[:, _END_PARTS]
     memory = stage_parts @ costs.resident + in_flight * largest_chunk + at_ends
-    fits = (on_hosts(costs.free_memory - memory) >= 0).all(axis=0)
-    return np.where(fits, (busy + idle).max(axis=0), np.inf)
+    return np.asarray((_on_hosts(costs.free_memory - memory, hosts) >= 0).all(axis=0))
