@@ -61,21 +61,23 @@ class Queue:
         self.waits = np.array([left_waits, right_waits])
         log_weights = np.array([left_weights, right_weights])
 
-        # A wait ends in a swap at the rate n b, so both sides have the same factor, n a n b.
+        # The weights omit the factor n a, and a wait ends in a swap at the rate n b. On either
+        # side, swaps thus occur at the rate P(empty) n a n b times the weight.
         log_total = np.logaddexp.reduce(log_weights.ravel())
         self.shares = np.exp(log_weights - log_total)
         """(2, grid): the share of swaps in which each side has had each of the `waits`."""
 
-        # A side that waits does so for the other side's pair.
-        while_empty = min(math.prod(means) * math.exp(-log_total) / memories, _NEVER)
-        while_waiting = self.shares.sum(axis=1) @ (right_mean, left_mean)
-        self.both_ready = float(while_empty + while_waiting)
+        # Per swap of one of the n memories, the queue is therefore empty for 1 / (n a b total).
+        time_empty = min(math.prod(means) * math.exp(-log_total) / memories, _NEVER)
+        # For the rest of the time, one side waits for the other side's next pair.
+        time_waiting = self.shares.sum(axis=1) @ (right_mean, left_mean)
+        self.time_per_swap = float(time_empty + time_waiting)
         """The mean time until a memory has pairs on both sides."""
 
     def decay(self, rates: list[float]) -> float:
         """Return the mean factor on the Werner parameter, given each side's rate of decay.
 
-        The oldest pair is swapped first, which is the cautious order.
+        This assumes that the oldest pair is swapped first, which is cautious for the fidelity.
         """
         factors = np.exp(-self.waits * np.array(rates)[:, None])
         return float((self.shares * factors).sum())
@@ -83,8 +85,9 @@ class Queue:
     def after_swap(self, swap_time: float, unlimited: "Queue") -> tuple[float, Life]:
         """Return the probability that both pairs outlive their swap, and the new pair's life.
 
-        SeQUeNCe takes waiting pairs regardless of their age. A pair's turn therefore comes after
-        an exponential time, whose mean is the wait in the `unlimited` queue without a cutoff.
+        Unlike `decay`, this follows SeQUeNCe's order, which ignores the age of waiting pairs. A
+        pair's turn then comes after an exponential time, whose mean is the wait in the `unlimited`
+        queue without a cutoff. The lives of this queue must be finite.
         """
         longest = min(life.longest for life in self.lives) - swap_time
         if longest <= 0:
@@ -121,11 +124,15 @@ def _log_density(
 
 def _survival_after_wait(life: Life, mean_wait: float, needed: FloatArray) -> FloatArray:
     """Return the probability that a pair which outlives an exponential wait has `needed` left."""
-    # Row 0 counts all pairs that outlive the wait, and the others those with enough time left.
-    remaining = np.append(0, needed)[:, None]
-    wait, width = _grid(np.minimum(life.longest - remaining, _HORIZON * mean_wait))
-    alive = (life.exceeds(wait + remaining) * np.exp(-wait / mean_wait) * width).sum(axis=1)
-    return np.asarray(alive[1:] / alive[0])
+
+    def weight_with(time_left: FloatArray) -> FloatArray:
+        """Return P(life > wait + time_left) for each time, up to a constant factor."""
+        remaining = time_left[:, None]
+        wait, width = _grid(np.minimum(life.longest - remaining, _HORIZON * mean_wait))
+        alive = life.exceeds(wait + remaining) * np.exp(-wait / mean_wait) * width
+        return np.asarray(alive.sum(axis=1))
+
+    return weight_with(time_left=needed) / weight_with(time_left=np.zeros(1))
 
 
 def _grid(longest: float | FloatArray) -> tuple[FloatArray, FloatArray]:

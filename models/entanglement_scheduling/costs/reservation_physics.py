@@ -204,7 +204,7 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
         in_time, life = queue.after_swap(swap_time, unlimited)
 
         # Discarded pairs lengthen a round, and make its time more nearly exponential.
-        longer = both_ready + max(queue.both_ready - unlimited.both_ready, 0)
+        longer = both_ready + max(queue.time_per_swap - unlimited.time_per_swap, 0)
         variance = unpooled_variance + longer**2 - both_ready**2
         mean, shape = _time_until_success(longer + swap_time, variance, success * in_time)
 

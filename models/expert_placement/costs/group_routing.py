@@ -35,15 +35,15 @@ class Router(NamedTuple):
     expert_share: FloatArray
     """[step, group, expert of a group]: the expert's share of its group's load."""
 
-    def reach(self, chances: FloatArray) -> FloatArray:
+    def reach(self, dispatch_chances: FloatArray) -> FloatArray:
         """Return [step, node]: the chance that any of a token's experts is served on a node.
 
-        `chances` [node, E] is that chance for a single expert.
+        `dispatch_chances` [node, E] is the chance that a token for an expert goes to the node.
         """
-        chances_by_group = chances.reshape(len(chances), *self.expert_share.shape[1:])
+        by_group = dispatch_chances.reshape(len(dispatch_chances), *self.expert_share.shape[1:])
 
         # Both are by [step, node, group]. A token misses a node if all its groups do.
-        draw_hits = np.einsum("sge,nge->sng", self.expert_share, chances_by_group)
+        draw_hits = np.einsum("sge,nge->sng", self.expert_share, by_group)
         group_misses = np.maximum(1 - draw_hits, 0) ** self.draws[:, None]
         return 1 - _mean_product(group_misses, self.group_share, self.chosen_groups)
 
@@ -60,11 +60,16 @@ def fitted_router(view: View, steps: FloatArray) -> Router:
     group_loads = loads.sum(axis=2)
     group_share = group_loads / group_loads.sum(axis=1, keepdims=True)
 
-    # With the factor 0 for one group and 1 for the others, the product is 1 unless it is chosen.
-    group_chance = 1 - _mean_product(1 - np.eye(groups), group_share, chosen_groups)
+    # Over a token's groups, the product of row g is 1 if they all differ from g, and 0 otherwise.
+    is_other_group = 1 - np.eye(groups)[None]  # [1, g, group], the same in every step.
+    skip_chance = _mean_product(is_other_group, group_share, chosen_groups)
+    group_chance = 1 - skip_chance
 
-    # In the mean, group_chance * draws = top_k * group_share, with 1 to `top_k` draws.
-    draws = np.maximum(top_k * group_share / np.maximum(group_chance, group_share), 1)
+    # Solve group_chance * draws = top_k * group_share, so that each group gets its load.
+    min_chance = group_share  # A lower chance would need more than `top_k` draws.
+    capped_draws = top_k * group_share / np.maximum(group_chance, min_chance)
+    draws = np.maximum(capped_draws, 1)
+
     expert_share = loads / group_loads[..., None]
     return Router(chosen_groups, group_share, group_chance, draws, expert_share)
 

@@ -34,14 +34,16 @@ def remote_nodes(view: View, chances: FloatArray) -> float:
 
 
 def dispatch_chances(view: View, placed: IntArray, shares: FloatArray | None) -> FloatArray:
-    """Return [L, nodes, E]: the chance that a node gets another node's token for an expert."""
-    amounts = np.ones(placed.shape) if shares is None else shares.reshape(placed.shape)
+    """Return [L, nodes, E]: the chance that a remote token for an expert goes to the node."""
+    slot_shares = np.ones(placed.shape) if shares is None else shares.reshape(placed.shape)
     node_gpus = [view.node_of_gpu == node for node in range(view.nodes)]
-    by_node = [sum_by_expert(placed[:, gpus], view.experts, amounts[:, gpus]) for gpus in node_gpus]
+    by_node = [
+        sum_by_expert(placed[:, gpus], view.experts, slot_shares[:, gpus]) for gpus in node_gpus
+    ]
     received = np.stack(by_node, axis=1)
     chances: FloatArray = received / np.maximum(received.sum(axis=1, keepdims=True), 1e-30)
 
-    # Under this rule, only the nodes without a replica send any token to another node. A baseline
+    # With `nearest`, only the nodes without a replica send any token to another node. A baseline
     # without shares splits its tokens evenly instead.
     if view.fields.split == "nearest" and shares is not None:
         nodes_without_replica = (received == 0).sum(axis=1, keepdims=True)
@@ -84,11 +86,11 @@ def min_peak_reach(view: View, routing: Routing, steps: FloatArray) -> FloatArra
     first_draws = (router.group_chance[..., None] * router.expert_share).reshape(steps.shape)
     if view.fields.split == "nearest" and not view.confined_groups:
         # At best, the spare slots put the most frequently drawn experts on every node.
-        local_experts = math.ceil((view.slots_per_layer - view.experts) / (view.nodes - 1))
+        experts_on_every_node = math.ceil((view.slots_per_layer - view.experts) / (view.nodes - 1))
         most_drawn_first = np.sort(first_draws)[:, ::-1]
-        first_draws = most_drawn_first[:, local_experts:]
+        first_draws = most_drawn_first[:, experts_on_every_node:]
 
-    # With a single group, all draws are independent, so each of them is a trial.
+    # Each group is one trial. If there is only one, its independent draws are the trials instead.
     groups = router.draws.shape[1]
     trials = groups if groups > 1 else router.draws[:, 0]
     hit_chance = first_draws.sum(axis=1) / (view.nodes * groups)
