@@ -1,7 +1,7 @@
 """Sensitivity analysis: the share of a certificate's bound that each limit accounts for.
 
 The bound is proportional to a sum of dual variables times their limits. A limit's *share* of that
-sum is an elasticity: relaxing the limit by 1 % improves the bound by that many per cent.
+sum is an elasticity: relaxing the limit by 1 % improves the bound by `share` %.
 """
 
 import math
@@ -63,21 +63,21 @@ def priced_shares(
     dual_cost, dual_value = dual_terms(view, duals)
     reduced_cost = coefficient - dual_cost
     stated_max_rate = np.where(view.max_rate < NO_LIMIT, view.max_rate, 0)
-    max_term = np.maximum(reduced_cost, 0) * stated_max_rate
-    min_term = np.maximum(-reduced_cost, 0) * view.min_rate
-    bound = dual_value + max_term.sum() - min_term.sum()
+    max_rate_term = np.maximum(reduced_cost, 0) * stated_max_rate
+    min_rate_term = np.maximum(-reduced_cost, 0) * view.min_rate
+    bound = dual_value + max_rate_term.sum() - min_rate_term.sum()
 
-    # The duals of a bound that these rates are far from reaching describe some other plan.
+    # If these rates are far from attaining the bound, its duals describe some other plan.
     if not math.isclose(bound, coefficient @ rate, rel_tol=SLACKNESS_TOLERANCE):
         return None
 
-    def by_node(dual: FloatArray, limit: FloatArray | float | None) -> FloatArray:
+    def node_shares(dual: FloatArray, limit: FloatArray | float | None) -> FloatArray:
         if limit is None or not len(dual):
             return np.zeros(view.nodes)
         return np.asarray(dual * limit / bound)
 
-    # A matching has only so many pairs within an odd set, whose members share that limit equally.
-    concurrency = by_node(proof.node_price, view.concurrency)
+    # An odd-set constraint limits the pairs within a set of nodes, which divide its share equally.
+    concurrency = node_shares(proof.node_price, view.concurrency)
     for nodes, dual in duals.sets:
         max_pairs = len(nodes) // 2
         concurrency[nodes] += dual * max_pairs / len(nodes) / bound
@@ -85,10 +85,10 @@ def priced_shares(
     return Shares(
         total=duals.total * (view.total or 0) / bound,
         concurrency=concurrency,
-        clock=by_node(proof.clock_price, view.clock),
-        nic=by_node(proof.nic_price, 1),
-        max_rate=max_term / bound,
-        min_rate=min_term / bound,
+        clock=node_shares(proof.clock_price, view.clock),
+        nic=node_shares(proof.nic_price, 1),
+        max_rate=max_rate_term / bound,
+        min_rate=min_rate_term / bound,
     )
 
 

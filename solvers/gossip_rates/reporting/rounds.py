@@ -34,23 +34,24 @@ _FASTER_CYCLE = "in a cycle of matchings, they average faster than this plan"
 
 
 def rounds_headline(
-    instance: GossipRates, plan: MatchingPlan, outcome: Outcome, parts: Headline
+    instance: GossipRates, plan: MatchingPlan, outcome: Outcome, headline: Headline
 ) -> Headline:
-    """Return `parts` for rounds, which run in a cycle although their guarantee is for random ones.
+    """Return the headline of a plan of matchings, with replayed times where possible.
 
-    Cycling speeds up uniform rates more than most plans, so the guarantees overstate the gain.
+    The guarantee is for matchings drawn at random, but the export cycles through them. That speeds
+    up uniform rates more than most plans, so comparing guarantees would overstate the gain.
     """
     bound_note = "for random matchings"
-    if delaying_links(instance).any():  # Links differ only if their times are in seconds.
+    if delaying_links(instance).any():  # This implies that durations are in seconds.
         bound_note += f" in rounds of {readable(float(instance.view.duration[0]), DURATION)}"
-    parts = replace(parts, plan_note="guarantee", bound_note=bound_note)
+    headline = replace(headline, plan_note="guarantee", bound_note=bound_note)
     if outcome.method == "uniform" and cycle.can_replay(instance):
-        return replace(parts, refined=lambda: _with_replayed_time(instance, plan, parts))
-    if outcome.method == "uniform" or not parts.baselines:
-        return parts
+        return replace(headline, refined=lambda: _with_replayed_time(instance, plan, headline))
+    if outcome.method == "uniform" or not headline.baselines:
+        return headline
     if cycle.can_replay(instance):
-        return replace(parts, refined=lambda: _replayed_headline(instance, plan, parts))
-    return replace(parts, gain=f"if matchings are drawn at random, {parts.gain}")
+        return replace(headline, refined=lambda: _replayed_headline(instance, plan, headline))
+    return replace(headline, gain=f"if matchings are drawn at random, {headline.gain}")
 
 
 def is_uniform(view: NetworkView, plan: MatchingPlan) -> bool:
@@ -59,30 +60,31 @@ def is_uniform(view: NetworkView, plan: MatchingPlan) -> bool:
     return math.isclose(rate.min(), rate.max(), rel_tol=1e-3)
 
 
-def _with_replayed_time(instance: GossipRates, plan: MatchingPlan, parts: Headline) -> Headline:
-    """Return `parts` with the replayed time, by which another answer may have advised this plan."""
+def _with_replayed_time(instance: GossipRates, plan: MatchingPlan, headline: Headline) -> Headline:
+    """Add the replayed time of uniform rates, which other answers quote when they advise them."""
     time = cycle.replayed_time(instance, cycle.slots_by_share(plan))
     if math.isinf(time):
-        return parts
-    parts = replace(parts, replayed=time, remark=f"{_REPLAYED} {parts.remark}".strip())
-    return _with_greedy_pairs(instance, plan, parts, time)
+        return headline
+    headline = replace(headline, replayed=time, remark=f"{_REPLAYED} {headline.remark}".strip())
+    return _with_greedy_pairs(instance, plan, headline, time)
 
 
-def _replayed_headline(instance: GossipRates, plan: MatchingPlan, parts: Headline) -> Headline:
-    """Return `parts` with the plan and uniform rates compared in replays of their exports."""
+def _replayed_headline(instance: GossipRates, plan: MatchingPlan, headline: Headline) -> Headline:
+    """Return `headline` with the plan and uniform rates compared in replays of their exports."""
     uniform = shortest_equal_rounds(instance.view, exchange_times(instance))
     if evaluate(instance, uniform).violations:
-        return parts
+        return headline
     plan_time = cycle.replayed_time(instance, cycle.slots_by_share(plan))
     uniform_time = cycle.replayed_time(instance, cycle.slots_by_share(uniform))
-    if math.isinf(plan_time + uniform_time):
-        return parts
+    if math.isinf(plan_time) or math.isinf(uniform_time):
+        return headline
 
-    parts = _with_greedy_pairs(instance, plan, parts, min(plan_time, uniform_time))
+    headline = _with_greedy_pairs(instance, plan, headline, min(plan_time, uniform_time))
 
     is_slower = plan_time > REPLAY_TIE * uniform_time
     is_faster = uniform_time >= REPLAY_TIE * plan_time
     only_matchings_differ = is_uniform(instance.view, plan) and (is_slower or is_faster)
+    has_other_advice = bool(headline.reason)
     baseline = Baseline(
         name="the rounds of an edge colouring" if only_matchings_differ else "uniform rates",
         note="replayed",
@@ -90,32 +92,34 @@ def _replayed_headline(instance: GossipRates, plan: MatchingPlan, parts: Headlin
         plan=lambda: uniform,
         figure=uniform_time,
         is_tie=not is_slower and not is_faster,
-        is_advised=is_slower and not parts.reason,
+        is_advised=is_slower and not has_other_advice,
     )
     if baseline.is_advised:
-        parts = replace(parts, decision=f"Use {baseline.name}", reason=_FASTER_CYCLE, can_run=False)
+        headline = replace(
+            headline, decision=f"Use {baseline.name}", reason=_FASTER_CYCLE, can_run=False
+        )
 
-    remark = f"{_REPLAYED} {parts.remark}".strip()
-    return replace(parts, baselines=[baseline], compared=plan_time, remark=remark)
+    remark = f"{_REPLAYED} {headline.remark}".strip()
+    return replace(headline, baselines=[baseline], compared=plan_time, remark=remark)
 
 
 def _with_greedy_pairs(
-    instance: GossipRates, plan: MatchingPlan, parts: Headline, time_to_beat: float
+    instance: GossipRates, plan: MatchingPlan, headline: Headline, time_to_beat: float
 ) -> Headline:
-    """Return `parts` with the advice to export greedy pairs, if they are clearly faster."""
+    """Return `headline` with the advice to export greedy pairs, if they are clearly faster."""
     time = cycle.replayed_time(instance, _greedy_slots(instance, plan))
     if REPLAY_TIE * time > time_to_beat:
-        return parts
+        return headline
 
     row = Baseline(name="greedy pairs", figure=time, note="replayed; --option pairs=greedy")
-    parts = replace(parts, alternative=row, export_options={"pairs": "greedy"})
-    if parts.reason:  # The advice to use an all-reduce comes first.
-        return parts
+    headline = replace(headline, alternative=row, export_options={"pairs": "greedy"})
+    if headline.reason:  # The advice to use an all-reduce comes first.
+        return headline
 
     message = "Prefer greedy pairs to this plan: export `gossip-schedule` with `pairs=greedy`."
     warning = PlanWarning(code="baseline-advised", field="budget.matching", message=message)
     return replace(
-        parts, decision="Use greedy pairs", reason=_FASTER_CYCLE, warnings=lambda: [warning]
+        headline, decision="Use greedy pairs", reason=_FASTER_CYCLE, warnings=lambda: [warning]
     )
 
 
@@ -149,7 +153,7 @@ def one_peer_row(instance: GossipRates) -> Baseline | None:
     if not _suits_greedy_pairs(paired.view):
         return None
 
-    # Choose the slots as the answer of the method `uniform` does, which is by the worst start.
+    # Like the method `uniform`, choose the schedule by its time from the worst initial values.
     plan = shortest_equal_rounds(paired.view, exchange_times(paired))
     slots = cycle.slots_by_share(plan)
     worst_time = cycle.replayed_time(paired, slots)
@@ -158,7 +162,7 @@ def one_peer_row(instance: GossipRates) -> Baseline | None:
     if REPLAY_TIE * greedy_time <= worst_time:
         slots, worst_time = greedy, greedy_time
 
-    # The other rows of the table are for a random start.
+    # The other rows of the table are for random initial values.
     time, rounds = cycle.replay(paired, slots, cycle.mean_error)
     return Baseline(
         name="one peer per round",

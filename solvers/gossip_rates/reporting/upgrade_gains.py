@@ -27,25 +27,28 @@ class Gains:
     """The gains of upgrades in a network's `speed`, which is computed once for each upgrade."""
 
     def __init__(
-        self, instance: GossipRates, speed: Callable[[NetworkView], float], *, keeps_plan: bool
+        self, instance: GossipRates, speed: Callable[[NetworkView], float], *, reoptimises: bool
     ) -> None:
-        self.keeps_plan = keeps_plan
+        self.reoptimises = reoptimises
+        """Whether a gain compares optima, instead of the round times of one fixed plan."""
         self._speed_with = cache(lambda *fields: speed(_upgraded(instance, fields).view))
 
     def of(self, *fields: str) -> float:
         """Return the gain from upgrading the fields at these paths together; 1 is twice as fast."""
-        return max(self._speed_with(*fields) / self._speed_with() - 1, 0)
+        upgraded_speed = self._speed_with(*fields)
+        present_speed = self._speed_with()
+        return max(upgraded_speed / present_speed - 1, 0)
 
 
 def gains_for(instance: GossipRates, plan: GossipPlan) -> Gains | None:
     """Return the gains that suit the kind of plan, or `None` if they cannot be evaluated."""
     if isinstance(plan, MatchingPlan) or instance.objective in SYNCHRONOUS:
-        return Gains(instance, lambda view: 1 / _round_time(view, plan), keeps_plan=True)
+        return Gains(instance, lambda view: 1 / _round_time(view, plan), reoptimises=False)
 
     is_slow_to_solve = instance.objective == "edge_selection" or instance.view.edges > MAX_EDGES
     if is_slow_to_solve or any(overload_warnings(instance, plan.rate)):
         return None
-    return Gains(instance, lambda view: _optimal_speed(view, plan), keeps_plan=False)
+    return Gains(instance, lambda view: _optimal_speed(view, plan), reoptimises=True)
 
 
 def _upgraded(instance: GossipRates, fields: Sequence[str]) -> GossipRates:
@@ -74,4 +77,5 @@ def _optimal_speed(view: NetworkView, plan: RatesPlan) -> float:
     model = rates_model(kept)
     assert model is not None, "the plan's rates remain feasible"
     optimum = iterates.optimise(kept, model, Run(), quiet=True).objective
-    return optimum if minimising_sign(kept) < 0 else 1 / optimum
+    is_maximised = minimising_sign(kept) < 0
+    return optimum if is_maximised else 1 / optimum

@@ -51,7 +51,7 @@ def explain(
     if gains is None:
         return reasons
 
-    if not gains.keeps_plan and any(reason.code == "slow-exchange" for reason in reasons):
+    if gains.reoptimises and any(reason.code == "slow-exchange" for reason in reasons):
         named = {reason.constraint for reason in reasons}
         reasons += [link for link in _best_links(instance, gains) if link.constraint not in named]
 
@@ -62,11 +62,12 @@ def explain(
             continue
         # Only a new solve can show that an upgrade is useless.
         upgrade = _evaluate(instance, reason, gains)
-        if gains.keeps_plan or upgrade.best_gain >= bottlenecks.MIN_SHARE:
+        is_useless = gains.reoptimises and upgrade.best_gain < bottlenecks.MIN_SHARE
+        if not is_useless:
             entries.append(upgrade)
 
     return [
-        _worded(entry, keeps_plan=gains.keeps_plan) if isinstance(entry, _Upgrade) else entry
+        _worded(entry, reoptimises=gains.reoptimises) if isinstance(entry, _Upgrade) else entry
         for entry in _ranked(entries)
     ]
 
@@ -98,25 +99,27 @@ def _ranked(entries: list[Reason | _Upgrade]) -> list[Reason | _Upgrade]:
     return [next(best_first) if isinstance(entry, _Upgrade) else entry for entry in entries]
 
 
-def _worded(upgrade: _Upgrade, *, keeps_plan: bool) -> Reason:
+def _worded(upgrade: _Upgrade, *, reoptimises: bool) -> Reason:
     """Return the bottleneck with a sentence for each gain."""
     field = upgrade.bottleneck.constraint
     change = UPGRADES[steps_of(field)[-1]]
     if field.startswith("topology.edges["):
         change += " of this link"
-    effect = "speeds up a round" if keeps_plan else "improves the optimum"
+    effect = "improves the optimum" if reoptimises else "speeds up a round"
 
     message = f"{upgrade.bottleneck.message} {change} {effect} by {100 * upgrade.gain:.1f} %."
     for group, gain in upgrade.gain_by_group.items():
         message += f" Doing so for {group} gains {100 * gain:.1f} %."
 
-    if upgrade.gain < bottlenecks.MIN_SHARE:  # Changing only this field would disappoint.
+    # `constraint` is shown to the user as the field to change. If that gains nothing alone, point
+    # to the network as a whole instead.
+    if upgrade.gain < bottlenecks.MIN_SHARE:
         field = "topology"
     return upgrade.bottleneck.model_copy(update={"constraint": field, "message": message.lstrip()})
 
 
 def _best_links(instance: GossipRates, gains: Gains) -> Iterator[Reason]:
-    """Yield the two links whose bandwidth gains most, of the slowest ones, even if unused."""
+    """Try upgrading each of the slowest links, used or not; yield up to two that gain the most."""
     listed = getattr(instance.topology, "edges", ())
     if not listed:
         return
@@ -139,11 +142,11 @@ def _groups(instance: GossipRates, field: str) -> Iterator[tuple[str, list[str]]
     elif attribute in ("node", "concurrency"):
         yield "every worker", _worker_fields(instance, "budget.node", "concurrency")
     else:
-        equally_slow = _slower(instance, field, bottlenecks.NEARLY_SLOWEST)
+        equally_slow = _slow_fields(instance, field, bottlenecks.NEARLY_SLOWEST)
         yield "every link or NIC that is about as slow or slower", list(equally_slow)
 
         # These become the bottleneck once `field` is twice as fast.
-        overtaken = _slower(instance, field, 0.5)
+        overtaken = _slow_fields(instance, field, 0.5)
         if len(equally_slow) < len(overtaken) <= bottlenecks.MAX_NAMED:
             yield joined(list(overtaken.values())), list(overtaken)
 
@@ -155,8 +158,11 @@ def _worker_fields(instance: GossipRates, default: str, attribute: str) -> list[
     return [field for field in fields if value_at(instance, steps_of(field))]
 
 
-def _slower(instance: GossipRates, field: str, fraction: float) -> dict[str, str]:
-    """Return the links and NICs that are over `fraction` times as slow, as names by field."""
+def _slow_fields(instance: GossipRates, field: str, fraction: float) -> dict[str, str]:
+    """Return {field: name} of each link or NIC whose slowness exceeds `fraction` of `field`'s.
+
+    Slowness is the latency if `field` is a latency, and otherwise the inverse of the bandwidth.
+    """
     attribute = "latency" if field.endswith("latency") else "bandwidth"
     names = {f"topology.{attribute}": f"`topology.{attribute}`"}
     for index, link in enumerate(getattr(instance.topology, "edges", ())):
