@@ -56,13 +56,15 @@ def repair_routes(instance: FlowSplitting, fresh: Answer, slowdown: float, run: 
     def changes(route: IntArray) -> int:
         return int(np.count_nonzero(route != previous))
 
+    best = fresh
     for route in sorted(repairs, key=changes):
         if changes(route) >= changes(guide):
             break
         answer = _answer_if_as_fast(instance, search, route, queue_pairs, fresh)
         if answer is not None:
-            return with_balanced_jobs(instance, search, answer, may_move=route != previous)
-    return replace(fresh, stopped_by=run.stopping() or fresh.stopped_by)
+            best = with_balanced_jobs(instance, search, answer, may_move=route != previous)
+            break
+    return replace(best, stopped_by=run.stopping() or fresh.stopped_by)
 
 
 def _queue_pairs(instance: FlowSplitting, fresh: object, previous: object) -> int:

@@ -103,3 +103,21 @@ def test_arbitrary_paths_become_valid_routes_as_fast_as_the_guide(seed, max_ejec
     assert not evaluation.violations
     assert evaluation.objective.value == pytest.approx(repaired.objective)
     assert repaired.objective <= fresh.objective * (1 + 1e-8)
+
+
+def test_a_stopped_repair_keeps_its_candidate_and_reports_the_stop(monkeypatch):
+    old = pl.solve(fabric())
+    instance = fabric(**FAILED)
+    fresh = run_heuristics(DestinationRoutingSearch(instance.view, Run()))
+    run = Run(previous=old.plan)
+
+    def stop_after_first(*arguments, **options):
+        yield next(repair_candidates.candidate_repairs(*arguments, **options))
+        run.stop()
+        run.check()
+
+    monkeypatch.setattr(route_repair, "candidate_repairs", stop_after_first)
+    repaired = route_repair.repair_routes(instance, fresh, 1.0, run)
+    assert repaired.plan is not fresh.plan
+    assert repaired.objective == pytest.approx(15)
+    assert repaired.stopped_by == "interrupt"
