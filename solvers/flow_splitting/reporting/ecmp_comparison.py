@@ -137,7 +137,7 @@ def _ecmp_baselines(
 ) -> list[Baseline]:
     """Return tuned ECMP, and then the simpler settings that are no faster.
 
-    `tuned_makespan` is the end under tuned ECMP, if the comparison is by simulation.
+    `tuned_makespan` is given only if the comparison is by simulation.
     """
     name = "bandwidth-weighted ECMP" if tuning.is_weighted else "tuned ECMP"
     if instance.pin:
