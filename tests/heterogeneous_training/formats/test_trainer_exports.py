@@ -277,7 +277,7 @@ def test_olmo_3_is_exported_as_a_text_model(export, tmp_path):
 )
 def test_train_suggests_the_transformers_framework_only_for_small_machines(gpus, is_led):
     summary = pl.train("qwen3-0.6b", gpus, batch=2, sequence=512)
-    assert ("add --framework transformers" in str(summary)) == is_led
+    assert ("job.framework=transformers" in str(pl.explain(summary.result))) == is_led
 
 
 @pytest.mark.exhaustive
