@@ -18,6 +18,7 @@ from planner.results.performance import with_performance
 
 exhaustive = pytest.mark.exhaustive
 CAUSES = "planner.solvers.entanglement_scheduling.reporting.serving.rejection_rows"
+SHARDING = job("llama-3.2-1b", gpus=2) | {"problem": "hierarchical_sharding"}
 PINNED = job("llama-3.2-1b", global_batch=32, sequence=8192) | {"search": {"micro_batch": 32}}
 
 
@@ -54,7 +55,9 @@ def test_the_command_saves_and_prints_the_plan_before_it_seeks_causes(monkeypatc
     assert "a cause" in after
 
 
-@pytest.mark.parametrize(("data", "kept"), [(CHAIN, "greedy"), (NO_MEMORY, "Infeasible")])
+@pytest.mark.parametrize(
+    ("data", "kept"), [(CHAIN, "greedy"), (NO_MEMORY, "Infeasible"), (SHARDING, "this plan")]
+)
 def test_the_command_says_that_its_time_limit_ended_the_advice(data, kept, monkeypatch):
     monkeypatch.setattr("planner.cli.solving._seconds_for_baselines", lambda *given: 0.0)
     printed = solve_command(data, "--time-limit", "600").stdout
