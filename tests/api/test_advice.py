@@ -14,7 +14,8 @@ from planner.api import advice
 from planner.api.advice import CUT_SHORT, advice_of, end_advice_after
 from planner.api.training.stored import summary_of
 from planner.cli.main import main
-from planner.results.performance import with_performance
+from planner.models.base.readable import Aside
+from planner.results.performance import shown_warnings, with_performance
 
 exhaustive = pytest.mark.exhaustive
 CAUSES = "planner.solvers.entanglement_scheduling.reporting.serving.rejection_rows"
@@ -163,3 +164,33 @@ def test_no_next_command_changes_the_training(monkeypatch):
     done = solve_command(NO_MEMORY)
     assert "It fits with LoRA:\n  --set job.adapter.rank=8" in done.stdout
     assert "next:" not in done.stderr
+
+
+def test_ctrl_c_in_the_solve_of_a_remedy_is_not_taken_for_the_time_limit(monkeypatch):
+    result = pl.solve(NO_MEMORY)
+    interrupted = result.model_copy(update={"stopped_by": "interrupt"})
+    solve = "planner.api.training.advice.remedies.solve_loaded"
+    monkeypatch.setattr(solve, lambda *given: interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        advice_of(result)
+
+
+def test_a_result_with_added_constraints_gets_no_advice(monkeypatch):
+    result = pl.solve(NO_MEMORY)
+    monkeypatch.setattr(pl.Result, "is_extended", True)
+    assert advice_of(result).rows == []
+
+
+def test_an_advised_setting_does_not_hide_an_advised_baseline():
+    stored = with_performance(pl.solve(SLOTS))
+    baseline = stored.performance.baseline.model_copy(update={"is_advised": True})
+    stored._memo.performance = stored.performance.model_copy(update={"baseline": baseline})
+    advised = [each.field for each in shown_warnings(stored) if each.code == "baseline-advised"]
+    assert len(advised) == 2
+    assert "method" in advised
+
+
+def test_the_command_leaves_minor_remarks_to_explain(monkeypatch):
+    monkeypatch.setattr(CAUSES, lambda *given: [("cause", Aside("a minor cause"))])
+    assert "a minor cause" not in solve_command(CHAIN).stdout
+    assert "a minor cause" in str(pl.explain("q.result.json"))
