@@ -80,7 +80,7 @@ def test_a_plan_that_needs_no_advice_does_not_mention_the_time_limit():
     assert advice_of(result).rows == []
 
 
-def test_a_later_view_gets_the_time_limit_anew():
+def test_a_later_view_gets_the_time_limit_again():
     result = pl.solve(NO_MEMORY)
     timing = result.provenance.timing.model_copy(update={"solve": 30.0})
     used_up = result.provenance.model_copy(update={"options": {"time_limit": 30}, "timing": timing})
