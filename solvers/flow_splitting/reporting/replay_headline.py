@@ -5,6 +5,7 @@ The *paced* time is the objective, which assumes that senders never let the busi
 
 import math
 from dataclasses import replace
+from typing import NamedTuple
 
 from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -23,40 +24,39 @@ FLOWS_REPLAYED = "The plan and each baseline are replayed with a fair share for 
 PACED = "The gain assumes paced senders."
 
 
+class _Times(NamedTuple):
+    """The times of the plan and of tuned ECMP, including the start-up time."""
+
+    plan: float
+    ecmp: float
+
+    def matches(self, other: "_Times | None") -> bool:
+        return other is not None and all(map(math.isclose, self, other))
+
+
 def with_replay(
     instance: FlowSplitting, plan: FlowPlan, summary: Headline, outcome: Outcome, tuning: Tuning
 ) -> tuple[Headline, float | None]:
     """Return the summary, and tuned ECMP's makespan if the summary compares makespans."""
-    beats_ecmp = outcome.value < tuning.time
-    paced_summary = with_pacing_remark(instance, summary) if beats_ecmp else summary
-
-    plan_makespan = comparable_makespan(instance, plan, outcome, tuning)
-    if plan_makespan is None:
-        return paced_summary, None
-    tuned_makespan = ecmp_makespan(instance, outcome, tuning, tuning.count)
-    if tuned_makespan is None:
-        return paced_summary, None
-
     startup = stated_startup(instance, outcome.metrics)
-    paced_plan_time = outcome.value + startup
-    paced_ecmp_time = tuning.time + startup
+    paced = _Times(plan=outcome.value + startup, ecmp=tuning.time + startup)
+    makespans = _makespans(instance, plan, outcome, tuning)
+    stored = outcome.stored_baseline
+    stored_times = _Times(plan=stored.planned, ecmp=stored.value) if stored else None
 
-    def are_paced_times(plan_time: float, ecmp_time: float) -> bool:
-        return math.isclose(plan_time, paced_plan_time) and math.isclose(ecmp_time, paced_ecmp_time)
-
+    # Concurrent jobs are compared by makespans. So is other traffic if pacing matters, unless an
+    # earlier release has stored its gain in paced times, with which the advice must agree.
     has_concurrent_jobs = len(instance.workload.jobs) > 1
-    if not has_concurrent_jobs:
-        if are_paced_times(plan_makespan, tuned_makespan):  # Pacing makes no difference.
-            return summary, None
+    pacing_may_matter = not paced.matches(makespans)
+    is_stored_as_paced = paced.matches(stored_times)
+    prefers_makespans = has_concurrent_jobs or (pacing_may_matter and not is_stored_as_paced)
+    if prefers_makespans and makespans is not None:
+        return _comparing_makespans(instance, summary, makespans.plan, paced.plan), makespans.ecmp
 
-        # Earlier releases stored a gain in paced times, and the advice must agree with it.
-        stored = outcome.stored_baseline
-        if stored and are_paced_times(stored.planned, stored.value):
-            return paced_summary, None
-
-    if instance.workload.jobs:
-        return _comparing_last_jobs(summary, plan_makespan), tuned_makespan
-    return _comparing_last_flows(summary, plan_makespan, paced_plan_time), tuned_makespan
+    beats_ecmp = outcome.value < tuning.time
+    if beats_ecmp and pacing_may_matter:
+        summary = with_pacing_remark(instance, summary)
+    return summary, None
 
 
 def with_pacing_remark(instance: FlowSplitting, summary: Headline) -> Headline:
@@ -64,12 +64,25 @@ def with_pacing_remark(instance: FlowSplitting, summary: Headline) -> Headline:
     return with_remark(summary, PACED) if has_uneven_flows(instance) else summary
 
 
-def _comparing_last_jobs(summary: Headline, makespan: float) -> Headline:
-    summary = replace(summary, compared=makespan, gain=LAST_JOB_GAIN)
-    return with_remark(summary, JOBS_REPLAYED)
+def _makespans(
+    instance: FlowSplitting, plan: FlowPlan, outcome: Outcome, tuning: Tuning
+) -> _Times | None:
+    """Return both makespans, or `None` if either is not simulated."""
+    planned = comparable_makespan(instance, plan, outcome, tuning)
+    if planned is None:
+        return None
+    ecmp = ecmp_makespan(instance, outcome, tuning, tuning.count)
+    return None if ecmp is None else _Times(planned, ecmp)
 
 
-def _comparing_last_flows(summary: Headline, makespan: float, paced_time: float) -> Headline:
+def _comparing_makespans(
+    instance: FlowSplitting, summary: Headline, makespan: float, paced_time: float
+) -> Headline:
+    """Word the gain by the last job to finish or, without jobs, by the last flow."""
+    if instance.workload.jobs:
+        summary = replace(summary, compared=makespan, gain=LAST_JOB_GAIN)
+        return with_remark(summary, JOBS_REPLAYED)
+
     # The compared makespan is the time without pacing, so that needs no row of its own.
     rows = [(label, text) for label, text in summary.details if label != UNPACED]
     summary = replace(summary, compared=makespan, gain=LAST_FLOW_GAIN, details=rows)
