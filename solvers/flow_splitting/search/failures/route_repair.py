@@ -1,7 +1,10 @@
-"""Repairs deployed routes per target, so that they are as fast as a plan from scratch.
+"""Repair of deployed routes per target, guided by `fresh`, the answer planned from scratch.
 
-That plan, `fresh`, guides the search in `repair_candidates`. Of the candidates that are fast
-enough, the one that changes the fewest routes wins.
+Of the candidates that are *fast enough*, the one that changes the fewest routes wins:
+
+- Pinned traffic may take as long as in `fresh`, or `slowdown` times the bound if that is longer.
+  `candidate_repairs` ensures this.
+- A plan that hashes flows must match the time of `fresh` up to sampling noise, whatever `slowdown`.
 """
 
 from contextlib import suppress
@@ -32,46 +35,50 @@ from planner.solvers.flow_splitting.search.routes.state import DestinationRoutin
 
 
 def repair_routes(instance: FlowSplitting, fresh: Answer, slowdown: float, run: Run) -> Answer:
-    """Return a plan near `run.previous`, as fast as `fresh` or within `slowdown` of the bound."""
+    """Return the smallest repair found for `run.previous`, or `fresh` if that changes no more."""
     # Hashed flows avoid a failed link by themselves, so such a plan may need no change.
     if uses_ecmp(run.previous) and not evaluate(instance, run.previous).violations:
         unchanged = hashed_answer(instance, run.previous)
-        if time_of(unchanged) < NOISE_FACTOR * time_of(fresh):
+        if _is_fast_enough(unchanged, fresh):
             return replace(unchanged, stopped_by=fresh.stopped_by)
 
     search = DestinationRoutingSearch(instance.view, run)
-    previous = _routes_of(instance, search, run.previous)
+    deployed = _routes_of(instance, search, run.previous)
     guide = _routes_of(instance, search, fresh.plan)
-    if previous is None or guide is None:
+    if deployed is None or guide is None:
         note = "Planned from scratch: there are no previous routes for this fabric."
         return replace(fresh, notes=(*fresh.notes, note))
 
-    queue_pairs = _queue_pairs(instance, fresh.plan, run.previous)
+    queue_pairs = _queue_pairs(instance, [fresh.plan, run.previous])
     may_hash = queue_pairs > 0
     repairs: list[IntArray] = []
     with suppress(StoppedError):  # At the time limit, the repairs found so far remain.
-        for repair in candidate_repairs(search, previous, guide, slowdown, may_hash=may_hash):
+        for repair in candidate_repairs(search, deployed, guide, slowdown, may_hash=may_hash):
             repairs.append(repair)
 
     def changes(route: IntArray) -> int:
-        return int(np.count_nonzero(route != previous))
+        return int(np.count_nonzero(route != deployed))
 
     best = fresh
-    for route in sorted(repairs, key=changes):
-        if changes(route) >= changes(guide):
-            break
-        answer = _answer_if_as_fast(instance, search, route, queue_pairs, fresh)
+    smaller_repairs = [route for route in repairs if changes(route) < changes(guide)]
+    for route in sorted(smaller_repairs, key=changes):
+        answer = _answer_if_fast_enough(instance, search, route, queue_pairs, fresh)
         if answer is not None:
-            best = with_balanced_jobs(instance, search, answer, may_move=route != previous)
+            # Routes that change anyway can be chosen to speed up the shorter concurrent jobs.
+            best = with_balanced_jobs(instance, search, answer, may_move=route != deployed)
             break
     return replace(best, stopped_by=run.stopping() or fresh.stopped_by)
 
 
-def _queue_pairs(instance: FlowSplitting, fresh: object, previous: object) -> int:
-    """Return the queue pairs of a repair that hashes flows; 0 if neither plan chose to hash any."""
+def _is_fast_enough(hashed: Answer, fresh: Answer) -> bool:
+    return time_of(hashed) <= NOISE_FACTOR * time_of(fresh)
+
+
+def _queue_pairs(instance: FlowSplitting, plans: list[object]) -> int:
+    """Return the queue pairs of a repair that hashes flows; 0 if no plan chose to hash any."""
     counts = [
         plan.queue_pairs
-        for plan in (fresh, previous)
+        for plan in plans
         if instance.view.may_hash and uses_ecmp(plan) and (plan.spine == LEFT_TO_ECMP).any()
     ]
     allowed, _ = usable_counts(instance)
@@ -92,16 +99,15 @@ def _routes_of(
     return np.array([table.get(key, LEFT_TO_ECMP) for key in keys], dtype=np.int64)
 
 
-def _answer_if_as_fast(
+def _answer_if_fast_enough(
     instance: FlowSplitting,
     search: DestinationRoutingSearch,
     route: IntArray,
     queue_pairs: int,
     fresh: Answer,
 ) -> Answer | None:
-    """Return the answer with route[group], unless hashing makes it measurably slower."""
+    """Return `fresh` with the plan of route[group], if that is known to be fast enough."""
     if (route != LEFT_TO_ECMP).all():
-        # Nothing is hashed, and a candidate's pinned traffic always ends within the allowed time.
         search.restart_from(route)
         answer = search.answer()
     else:
@@ -113,7 +119,7 @@ def _answer_if_as_fast(
         if search.run.stopping() or is_too_large_to_sample:
             return None
         answer = hashed_answer(instance, plan)
-        if time_of(answer) > NOISE_FACTOR * time_of(fresh):
+        if not _is_fast_enough(answer, fresh):
             return None
 
     return replace(
