@@ -9,6 +9,7 @@ micro-batch size, and a *configuration* adds the numbers of stages and chunks. A
 stage's TP degree and recomputation. A *part* is a kind of layer, the embedding or the output.
 """
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 import numpy as np
@@ -41,9 +42,9 @@ def even_partition(layers: int, stages: int) -> list[int]:
 
 
 class _Costs(NamedTuple):
-    """`BestCaseCosts` of one variant, as `[cluster, part, family]` with the clusters as listed.
+    """The inputs of the bound in one variant, with the clusters as listed.
 
-    The last two fields belong to the whole stage, so their axis `part` has length 1.
+    Costs are `[cluster, part, family]`. For those of a whole stage, the axis `part` has length 1.
     """
 
     forward: FloatArray
@@ -53,6 +54,11 @@ class _Costs(NamedTuple):
     activations: FloatArray
     overhead_per_pass: FloatArray
     free_memory: FloatArray
+    cumulative_stages: IntArray
+    batches: IntArray
+
+    def take(self, families: IntArray) -> "_Costs":
+        return _Costs._make(values[..., families] for values in self)
 
 
 def even_split_configurations(table: FamilyTable, cutoff: float) -> Configurations:
@@ -72,36 +78,49 @@ def even_split_configurations(table: FamilyTable, cutoff: float) -> Configuratio
 
 def _bounds_of_style(table: FamilyTable, configs: Configurations) -> FloatArray:
     """Return the bound of each configuration in its best variant; all must have one style."""
-    view = table.view
-    rows, family_of_config = np.unique(configs.family, return_inverse=True)
-    families = table.families.take(rows)
-    best_case = table.costs(rows).costs
-    batches = view.batches(families.data, families.micro_batch)
+    distinct_families, family_of_config = np.unique(configs.family, return_inverse=True)
     schedules = set(zip(configs.stages.tolist(), configs.interleave.tolist(), strict=True))
-    style = styles(view)[families.style[0]]
-
-    # `best_case` has the fastest cluster first, but an even split takes them as listed.
-    listed_order = [table.best_case.clusters.index(cluster) for cluster in view.nonempty_clusters]
 
     bounds = np.full(len(configs.bound), np.inf)
-    for variant, layout in enumerate(variants(view, style, families)):
-        costs = _best_costs(best_case, variant, listed_order)
-        supply = _cumulative_stages(view, layout)
+    for costs in _costs_by_variant(table, distinct_families):
+        has_enough_gpus = costs.cumulative_stages[-1, family_of_config] >= configs.stages
         for stages, chunks in schedules:
-            is_member = (configs.stages == stages) & (configs.interleave == chunks)
-            is_member &= supply[-1, family_of_config] >= stages
-            members = family_of_config[is_member]
+            selected = has_enough_gpus & (configs.stages == stages) & (configs.interleave == chunks)
+            seconds = _bound(table.view, costs.take(family_of_config[selected]), stages, chunks)
+            bounds[selected] = np.minimum(bounds[selected], seconds)
 
-            hosts = _host_clusters(supply[:, members], stages)
-            member_costs = _Costs._make(values[..., members] for values in costs)
-            parts = _parts_by_chunk(view, stages, chunks)
-            seconds = _critical_path(member_costs, parts, hosts, batches[members])
-            seconds[~_fits_memory(member_costs, parts, hosts, batches[members])] = np.inf
-            bounds[is_member] = np.minimum(bounds[is_member], seconds)
-    return np.asarray(bounds * view.corrections.least_factor)
+    # Measured runs rescale the predicted times, and the bound must hold for the smallest factor.
+    return np.asarray(bounds * table.view.corrections.least_factor)
 
 
-def _best_costs(costs: BestCaseCosts, variant: int, clusters: list[int]) -> _Costs:
+def _bound(view: View, costs: _Costs, stages: int, chunks: int) -> FloatArray:
+    """Return, by family, the bound of one schedule; infinite if a stage runs out of memory."""
+    parts = _parts_by_chunk(view, stages, chunks)
+    hosts = _host_clusters(costs.cumulative_stages, stages)
+    return np.where(_fits_memory(costs, parts, hosts), _critical_path(costs, parts, hosts), np.inf)
+
+
+def _costs_by_variant(table: FamilyTable, rows: IntArray) -> Iterator[_Costs]:
+    """Yield each variant's costs for some families of the table, which must have one style."""
+    view = table.view
+    families = table.families.take(rows)
+    style = styles(view)[families.style[0]]
+    costs = table.costs(rows).costs
+    batches = view.batches(families.data, families.micro_batch)
+
+    # The table has the fastest cluster first, but an even split takes them as listed.
+    listed_order = [table.best_case.clusters.index(cluster) for cluster in view.nonempty_clusters]
+    for variant, layout in enumerate(variants(view, style, families)):
+        yield _best_costs(costs, variant, listed_order, _cumulative_stages(view, layout), batches)
+
+
+def _best_costs(
+    costs: BestCaseCosts,
+    variant: int,
+    clusters: list[int],
+    cumulative_stages: IntArray,
+    batches: IntArray,
+) -> _Costs:
     """Return the best costs over the kinds of stage: within one cluster, or spanning several."""
 
     def by_kind(values: FloatArray, if_impossible: float) -> FloatArray:
@@ -123,12 +142,16 @@ def _best_costs(costs: BestCaseCosts, variant: int, clusters: list[int]) -> _Cos
         activations=least(costs.activations),
         overhead_per_pass=least(overhead_per_pass),
         free_memory=by_kind(free_memory, if_impossible=-NEVER).max(axis=0),
+        cumulative_stages=cumulative_stages,
+        batches=batches,
     )
 
 
 def _cumulative_stages(view: View, layout: Layout) -> IntArray:
     """Return how many stages each cluster and those before it supply, as `[cluster, family]`."""
     gpus = np.array([[view.usable[cluster]] for cluster in view.nonempty_clusters])
+
+    # Even if a stage may span clusters, each TP, CP, EP or HSDP shard group stays within one.
     indivisible = block_gpus(layout) if view.may_mix else layout.stage_gpus
     return np.asarray((gpus - gpus % indivisible).cumsum(axis=0) // layout.stage_gpus)
 
@@ -159,9 +182,7 @@ def _parts_by_chunk(view: View, stages: int, chunks: int) -> FloatArray:
     return counts.reshape(chunks, stages, -1)
 
 
-def _critical_path(
-    costs: _Costs, parts: FloatArray, hosts: IntArray, batches: IntArray
-) -> FloatArray:
+def _critical_path(costs: _Costs, parts: FloatArray, hosts: IntArray) -> FloatArray:
     """Return, by family, the longest path that includes all passes of one stage."""
     stage_parts = parts.sum(axis=0)
 
@@ -171,7 +192,8 @@ def _critical_path(
         return np.asarray(first_chunks.cumsum(axis=0) - first_chunks)
 
     passes = 2 * len(parts)  # A micro-batch passes each chunk forward and backward.
-    busy = batches * _on_hosts(stage_parts @ costs.work + passes * costs.overhead_per_pass, hosts)
+    per_batch = _on_hosts(stage_parts @ costs.work + passes * costs.overhead_per_pass, hosts)
+    busy = costs.batches * per_batch
 
     # A stage first waits for a forward pass to reach it. The path ends with its own gradient
     # synchronisation and update, or with the first stage's, once the last backward pass gets there.
@@ -182,14 +204,15 @@ def _critical_path(
     return np.asarray((busy + idle).max(axis=0))
 
 
-def _fits_memory(costs: _Costs, parts: FloatArray, hosts: IntArray, batches: IntArray) -> BoolArray:
+def _fits_memory(costs: _Costs, parts: FloatArray, hosts: IntArray) -> BoolArray:
     """Return, by family, whether every stage fits in the memory of its cluster's GPUs."""
     chunks, stages, _ = parts.shape
     stage_parts = parts.sum(axis=0)
     depths = usual_depth(np.arange(stages), stages, chunks)
-    in_flight = np.minimum(depths[:, None], batches * chunks)
+    in_flight = np.minimum(depths[:, None], costs.batches * chunks)
 
     # Each chunk in flight counts as the stage's largest, as in the evaluator.
+    # [chunk, 1, stage, part] @ [cluster, part, family] gives [chunk, cluster, stage, family].
     by_chunk = parts[:, None, :, _LAYER_PARTS] @ costs.activations[:, _LAYER_PARTS]
     largest_chunk = by_chunk.max(axis=0)  # [cluster, stage, family]
     at_ends = stage_parts[:, _END_PARTS] @ costs.activations[:, _END_PARTS]
