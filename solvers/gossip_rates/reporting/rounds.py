@@ -1,7 +1,7 @@
-"""Comparisons of schedules with one peer per round, by replays of what `gossip-schedule` exports.
+"""Comparison of a plan of matchings with uniform rates and greedy pairs, by replays of exports.
 
-A plan of matchings is compared with uniform rates and greedy pairs. Synchronous weights are
-compared with the faster of these two, on the same links.
+`gossip-schedule` exports a cycle of *slots*, each of which lists the edges of one round. *Greedy
+pairs* ignore the planned rates, and fill each slot with the pairs whose models differ most.
 """
 
 import math
@@ -9,7 +9,6 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.base.defaults import steps_of, with_value
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
@@ -45,13 +44,14 @@ def rounds_headline(
     if delaying_links(instance).any():  # This implies that durations are in seconds.
         bound_note += f" in rounds of {readable(float(instance.view.duration[0]), DURATION)}"
     headline = replace(headline, plan_note="guarantee", bound_note=bound_note)
-    if outcome.method == "uniform" and cycle.can_replay(instance):
+
+    if outcome.method == "uniform":  # The plan is the baseline itself.
+        if not cycle.can_replay(instance):
+            return headline
         return replace(headline, refined=lambda: _with_replayed_time(instance, plan, headline))
-    if outcome.method == "uniform" or not headline.baselines:
-        return headline
-    if cycle.can_replay(instance):
+    if headline.baselines and cycle.can_replay(instance):
         return replace(headline, refined=lambda: _replayed_headline(instance, plan, headline))
-    return replace(headline, gain=f"if matchings are drawn at random, {headline.gain}")
+    return _comparing_guarantees(headline)
 
 
 def is_uniform(view: NetworkView, plan: MatchingPlan) -> bool:
@@ -60,13 +60,17 @@ def is_uniform(view: NetworkView, plan: MatchingPlan) -> bool:
     return math.isclose(rate.min(), rate.max(), rel_tol=1e-3)
 
 
+def _comparing_guarantees(headline: Headline) -> Headline:
+    return replace(headline, gain=f"if matchings are drawn at random, {headline.gain}")
+
+
 def _with_replayed_time(instance: GossipRates, plan: MatchingPlan, headline: Headline) -> Headline:
     """Add the replayed time of uniform rates, which other answers quote when they advise them."""
     time = cycle.replayed_time(instance, cycle.slots_by_share(plan))
     if math.isinf(time):
         return headline
     headline = replace(headline, replayed=time, remark=f"{_REPLAYED} {headline.remark}".strip())
-    return _with_greedy_pairs(instance, plan, headline, time)
+    return _with_advice(_with_greedy_row(instance, plan, headline, time))
 
 
 def _replayed_headline(instance: GossipRates, plan: MatchingPlan, headline: Headline) -> Headline:
@@ -79,12 +83,9 @@ def _replayed_headline(instance: GossipRates, plan: MatchingPlan, headline: Head
     if math.isinf(plan_time) or math.isinf(uniform_time):
         return headline
 
-    headline = _with_greedy_pairs(instance, plan, headline, min(plan_time, uniform_time))
-
     is_slower = plan_time > REPLAY_TIE * uniform_time
     is_faster = uniform_time >= REPLAY_TIE * plan_time
     only_matchings_differ = is_uniform(instance.view, plan) and (is_slower or is_faster)
-    has_other_advice = bool(headline.reason)
     baseline = Baseline(
         name="the rounds of an edge colouring" if only_matchings_differ else "uniform rates",
         note="replayed",
@@ -92,83 +93,62 @@ def _replayed_headline(instance: GossipRates, plan: MatchingPlan, headline: Head
         plan=lambda: uniform,
         figure=uniform_time,
         is_tie=not is_slower and not is_faster,
-        is_advised=is_slower and not has_other_advice,
     )
-    if baseline.is_advised:
-        headline = replace(
-            headline, decision=f"Use {baseline.name}", reason=_FASTER_CYCLE, can_run=False
-        )
 
     remark = f"{_REPLAYED} {headline.remark}".strip()
-    return replace(headline, baselines=[baseline], compared=plan_time, remark=remark)
+    headline = replace(headline, baselines=[baseline], compared=plan_time, remark=remark)
+    headline = _with_greedy_row(instance, plan, headline, min(plan_time, uniform_time))
+    return _with_advice(headline, faster_uniform=baseline if is_slower else None)
 
 
-def _with_greedy_pairs(
+def _with_advice(headline: Headline, faster_uniform: Baseline | None = None) -> Headline:
+    """Advise the first that beats the plan: an all-reduce, greedy pairs, or uniform rates."""
+    is_already_rejected = bool(headline.reason)  # For an all-reduce, or for overloaded links.
+    if is_already_rejected:
+        return headline
+
+    has_faster_greedy_pairs = headline.alternative is not None
+    if has_faster_greedy_pairs:
+        message = "Prefer greedy pairs to this plan: export `gossip-schedule` with `pairs=greedy`."
+        warning = PlanWarning(code="baseline-advised", field="budget.matching", message=message)
+        return replace(
+            headline, decision="Use greedy pairs", reason=_FASTER_CYCLE, warnings=lambda: [warning]
+        )
+
+    if faster_uniform is not None:
+        headline = replace(headline, baselines=[replace(faster_uniform, is_advised=True)])
+        decision = f"Use {faster_uniform.name}"
+        return replace(headline, decision=decision, reason=_FASTER_CYCLE, can_run=False)
+    return headline
+
+
+def _with_greedy_row(
     instance: GossipRates, plan: MatchingPlan, headline: Headline, time_to_beat: float
 ) -> Headline:
-    """Return `headline` with the advice to export greedy pairs, if they are clearly faster."""
-    time = cycle.replayed_time(instance, _greedy_slots(instance, plan))
-    if REPLAY_TIE * time > time_to_beat:
+    greedy = faster_greedy_pairs(instance, plan, time_to_beat)
+    if greedy is None:
         return headline
-
+    _, time = greedy
     row = Baseline(name="greedy pairs", figure=time, note="replayed; --option pairs=greedy")
-    headline = replace(headline, alternative=row, export_options={"pairs": "greedy"})
-    if headline.reason:  # The advice to use an all-reduce comes first.
-        return headline
-
-    message = "Prefer greedy pairs to this plan: export `gossip-schedule` with `pairs=greedy`."
-    warning = PlanWarning(code="baseline-advised", field="budget.matching", message=message)
-    return replace(
-        headline, decision="Use greedy pairs", reason=_FASTER_CYCLE, warnings=lambda: [warning]
-    )
+    return replace(headline, alternative=row, export_options={"pairs": "greedy"})
 
 
-def _suits_greedy_pairs(view: NetworkView) -> bool:
+def suits_greedy_pairs(view: NetworkView) -> bool:
+    """Return whether greedy pairs apply to the network, and are cheap enough to find."""
     is_small = view.nodes <= MAX_GREEDY_NODES and view.edges <= MAX_GREEDY_EDGES
     return is_small and greedy_pairs.refuses(view) is None
 
 
-def _greedy_slots(instance: GossipRates, plan: MatchingPlan) -> list[list[int]]:
-    """Return the export's greedy pairs; none if they are too costly to find, or do not apply."""
-    if not _suits_greedy_pairs(instance.view):
-        return []
+def faster_greedy_pairs(
+    instance: GossipRates, plan: MatchingPlan, time_to_beat: float
+) -> tuple[list[list[int]], float] | None:
+    """Return the slots and replayed time of the export's greedy pairs, if clearly faster."""
+    if not suits_greedy_pairs(instance.view):
+        return None
     view = replace(instance.view, duration=exchange_times(instance))
-    return greedy_pairs.better_slots(view, np.unique(plan.edge), cycle.slots_by_share(plan)) or []
-
-
-def one_peer_row(instance: GossipRates) -> Baseline | None:
-    """Return the row that compares synchronous weights with one peer per round, if that applies."""
-    if (instance.min_eigenvalue or 0) > 0:  # Averaging a pair has the eigenvalue 0.
+    slots = greedy_pairs.better_slots(view, np.unique(plan.edge), cycle.slots_by_share(plan))
+    if slots is None:
         return None
 
-    overrides: dict[str, object] = {
-        field: None
-        for field in ("algorithm", "min_eigenvalue")
-        if getattr(instance, field) is not None
-    }
-    overrides |= {"objective": "fastest_mixing", "budget.matching": True}
-    paired = instance
-    for field, value in overrides.items():
-        paired = with_value(paired, steps_of(field), value)
-    if not _suits_greedy_pairs(paired.view):
-        return None
-
-    # Like the method `uniform`, choose the schedule by its time from the worst initial values.
-    plan = shortest_equal_rounds(paired.view, exchange_times(paired))
-    slots = cycle.slots_by_share(plan)
-    worst_time = cycle.replayed_time(paired, slots)
-    greedy = _greedy_slots(paired, plan)
-    greedy_time = cycle.replayed_time(paired, greedy)
-    if REPLAY_TIE * greedy_time <= worst_time:
-        slots, worst_time = greedy, greedy_time
-
-    # The other rows of the table are for random initial values.
-    time, rounds = cycle.replay(paired, slots, cycle.mean_error)
-    return Baseline(
-        name="one peer per round",
-        note=f"{readable(worst_time, DURATION)} from the worst start" if worst_time > time else "",
-        method="uniform",
-        figure=time,
-        second=rounds,
-        overrides=overrides,
-    )
+    time = cycle.replayed_time(instance, slots)
+    return (slots, time) if REPLAY_TIE * time <= time_to_beat else None
