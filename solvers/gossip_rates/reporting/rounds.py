@@ -77,11 +77,11 @@ def _replayed_headline(instance: GossipRates, plan: MatchingPlan, headline: Head
     """Return `headline` with the plan and uniform rates compared in replays of their exports."""
     uniform = shortest_equal_rounds(instance.view, exchange_times(instance))
     if evaluate(instance, uniform).violations:
-        return headline
+        return _comparing_guarantees(headline)
     plan_time = cycle.replayed_time(instance, cycle.slots_by_share(plan))
     uniform_time = cycle.replayed_time(instance, cycle.slots_by_share(uniform))
     if math.isinf(plan_time) or math.isinf(uniform_time):
-        return headline
+        return _comparing_guarantees(headline)
 
     is_slower = plan_time > REPLAY_TIE * uniform_time
     is_faster = uniform_time >= REPLAY_TIE * plan_time

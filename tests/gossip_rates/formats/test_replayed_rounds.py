@@ -97,6 +97,15 @@ def test_without_a_replay_the_gain_is_for_random_matchings(monkeypatch, tmp_path
     assert "too large to replay" in caplog.text
 
 
+def test_the_gain_is_for_random_matchings_if_the_uniform_cycle_is_infeasible():
+    """The slow links get a fourth round of their own, which leaves each link a rate of 1/4."""
+    graph = nx.Graph([(1, 4), (2, 5), (3, 6)])
+    nx.add_star(graph, range(4), seconds=0.1)
+    limited = question(graph)
+    limited["topology"]["edges"][0]["min_rate"] = 0.3
+    assert "if matchings are drawn at random, the workers agree" in pl.solve(limited).headline
+
+
 def regions(seed):
     """Return cliques of five on a ring of slow links, each of which has two workers to itself."""
     rng = random.Random(seed)
