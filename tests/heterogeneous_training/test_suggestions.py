@@ -105,7 +105,20 @@ def other_batch(question, match):
     assert round(100 * gain) >= int(match[2])
 
 
+def example_settings(question, match):
+    for setting in settings_in(match[0]):
+        assert pl.load(question.data, overrides=[setting]) != pl.load(question.data)
+
+
+def fix_that_fits(question, match):
+    result = question.changed(*settings_in(match.string))
+    stated = float(match[1].replace(",", ""))
+    assert result.metrics["tokens_per_second"] == pytest.approx(stated, rel=ROUNDING)
+
+
 RULES = {
+    r"For example, plan with .*": example_settings,
+    r"^with.*, at ([\d,.]+) tokens/s.*": fix_that_fits,
     r"To plan for twice the rate, solve with `--set": faster_trunk,
     rf"If no `trunk` limits .* at most {TIME}": unlimited_trunk,
     rf"On a faster network, with 10 times .* at most {TIME}": faster_network,

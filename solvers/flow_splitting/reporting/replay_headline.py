@@ -30,8 +30,8 @@ class _Times(NamedTuple):
     plan: float
     ecmp: float
 
-    def matches(self, other: "_Times | None") -> bool:
-        return other is not None and all(map(math.isclose, self, other))
+    def matches(self, other: "_Times") -> bool:
+        return all(map(math.isclose, self, other))
 
 
 def with_replay(
@@ -42,13 +42,12 @@ def with_replay(
     paced = _Times(plan=outcome.value + startup, ecmp=tuning.time + startup)
     makespans = _makespans(instance, plan, outcome, tuning)
     stored = outcome.stored_baseline
-    stored_times = _Times(plan=stored.planned, ecmp=stored.value) if stored else None
 
     # Concurrent jobs are compared by makespans. So is other traffic if pacing matters, unless an
-    # earlier release has stored its gain in paced times, with which the advice must agree.
+    # earlier release has stored its gain in paced times, with which the headline must agree.
     has_concurrent_jobs = len(instance.workload.jobs) > 1
-    pacing_may_matter = not paced.matches(makespans)
-    is_stored_as_paced = paced.matches(stored_times)
+    pacing_may_matter = makespans is None or not paced.matches(makespans)
+    is_stored_as_paced = stored is not None and paced.matches(_Times(stored.planned, stored.value))
     prefers_makespans = has_concurrent_jobs or (pacing_may_matter and not is_stored_as_paced)
     if prefers_makespans and makespans is not None:
         return _comparing_makespans(instance, summary, makespans.plan, paced.plan), makespans.ecmp

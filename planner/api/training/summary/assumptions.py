@@ -142,13 +142,13 @@ def how_to_change(instance: HeterogeneousTraining) -> Iterator[Aside]:
         software = "job.overlap_tensor=true"
     else:
         software = "job.gradient_bytes=2"
-    yield Aside(f"For example, plan with --set {hardware} or --set {software}.")
+    yield Aside(f"For example, plan with `--set {hardware}` or `--set {software}`.")
 
     # Megatron-LM is the default, but such small machines suggest fine-tuning.
     has_one_gpu = sum(pool.gpus for pool in pools) == 1
     is_small = has_one_gpu or all(pool.gpu.link == "pcie" for pool in pools)
     if is_small and training.effective_framework == "megatron":
-        yield Aside("To fine-tune with TRL, plan with --set job.framework=transformers.")
+        yield Aside("To fine-tune with TRL, plan with `--set job.framework=transformers`.")
 
 
 def _optimisations(instance: HeterogeneousTraining, plan: object) -> Iterator[str]:
