@@ -18,12 +18,18 @@ Data = dict[str, Any]
 SEEDS = range(40)
 
 
-def seeded(names: Iterable[str], quick: Collection[str]) -> pytest.MarkDecorator:
-    """Parametrise a test by `name` and `seed`. The first seed runs in CI, or even by default."""
+def seeded(
+    names: Iterable[str], quick: Collection[str], regressions: Collection[tuple[str, int]] = ()
+) -> pytest.MarkDecorator:
+    """Parametrise a test by `name` and `seed`.
+
+    The first seed runs in CI, or by default if `quick`. The `regressions` also run in CI.
+    """
     names = list(names)
     cases = [(name, seed) for seed in SEEDS for name in names]
     positions = [names.index(name) for name in quick]
-    return repeated(("name", "seed"), cases, quick=positions, in_ci=len(names))
+    in_ci = [*range(len(names)), *map(cases.index, regressions)]
+    return repeated(("name", "seed"), cases, quick=positions, in_ci=in_ci)
 
 
 def question(problem: str, **fields: Any) -> Data:

@@ -128,7 +128,11 @@ def feasible_results(data):
             yield result
 
 
-@questions.seeded(QUESTIONS, quick=["fabric", "wan", "sharding", "experts", "gossip"])
+@questions.seeded(
+    QUESTIONS,
+    quick=["fabric", "wan", "sharding", "experts", "gossip"],
+    regressions=[("damaged fabric", 27)],
+)
 def test_the_answer_table_matches_the_performance_and_no_plan_beats_its_best_possible(name, seed):
     rng = random.Random(seed)
     results = []

@@ -15,7 +15,6 @@ from planner.models.entanglement_scheduling import MODEL
 from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import why_unserved
 from planner.pictures.entanglement_scheduling import pictures
 from planner.results.messages import reasons_of
-from planner.results.performance import headline_parts
 from planner.results.run_warnings import input_warnings
 from planner.solvers.entanglement_scheduling.search.timing import fitted as search
 from planner.solvers.entanglement_scheduling.search.timing import uniform
@@ -122,7 +121,7 @@ def test_interrupted_trials_keep_the_best_finished_one(monkeypatch):
 @pytest.mark.exhaustive
 def test_explain_names_demands_as_the_answer_does():
     result = pl.solve(chain(rate="6 kHz"))
-    assert dict(headline_parts(result).details)["rejected"].startswith("0-2 (6000 Hz): ")
+    assert dict(answer_of(result).metrics)["rejected"].startswith("0-2 (6000 Hz): ")
     assert "0-2 (6000 Hz)" in str(pl.explain(result))
 
 
