@@ -10,7 +10,7 @@
 - {set: {job.precision: fp8}, objective: refused, says: bf16}
 - {set: {job.precision: mxfp8}, objective: refused, says: bf16}
 - {set: {job.precision: nvfp4}, objective: refused, says: bf16}
-- {set: {"cluster.pools[0].nics[0].profile": EDR}, objective: rises, slow: true}
+- {set: {"cluster.pools[0].nics[0].profile": EDR}, objective: same, limited_by: {"cluster.pools[0].nics[0].count": 1}, slow: true}
 - {set: {"cluster.pools[*].gpus_per_node": 4}, objective: rises, slow: true}
 - {set: {"cluster.pools[1].speed": 0.7}, objective: rises, slow: true}
 - {set: {cluster.links: [{a: ib, b: roce, trunk: 10 Gbit/s}]}, objective: rises, slow: true}
@@ -27,9 +27,9 @@
 - {set: {job.offload: optimizer}, objective: rises, slow: true}
 - {set: {job.adapter: {rank: 16}}, objective: differs, slow: true}
 - {set: {job.cuda_graphs: full}, objective: same, limited_by: {job.sequence: 128, search.micro_batch: 1, search.pipeline: 1}, slow: true}
-- {set: {job.overlap_tensor: true}, objective: falls, slow: true}
+- {set: {job.overlap_tensor: true}, objective: same, limited_by: {search.tensor: 2}, slow: true}
 - {set: {job.collectives: best}, objective: same, limited_by: {search.pipeline: 1, search.every_cluster: true, search.sharding: optimizer}, slow: true}
-- {set: {search.spread_stages: false}, objective: same, limited_by: {"cluster.pools[*].nodes": 3, "cluster.pools[*].nics[1].profile": TCP-25}, slow: true}
+- {set: {search.spread_stages: false}, objective: rises, slow: true}
 - {set: {job.dispatcher: deepep}, objective: unused, says: no experts, slow: true}
 - {set: {job.expert_load: 2}, objective: unused, says: no experts are spread, slow: true}
 - {set: {job.step_time: 10 s}, objective: unused, says: job.step_time, slow: true}
