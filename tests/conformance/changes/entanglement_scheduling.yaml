@@ -16,7 +16,7 @@
 - {set: {hardware.swap_success: 0.5}, objective: falls, slow: true}
 - {set: {hardware.swap: 100 ms}, objective: falls, slow: true}
 - {set: {hardware.slot: 50 ms}, objective: falls}
-- {set: {hardware.link_success: uniform}, objective: same, limited_by: {topology.length: 14 km}, slow: true}
+- {set: {hardware.link_success: uniform}, objective: falls, slow: true}
 - {set: {hardware.link_success: fitted}, objective: same, limited_by: {topology.length: 14 km, hardware.link_success: 0.85}, slow: true}
 - {set: {hardware.link_success: 0.1}, objective: falls, slow: true}
 - {set: {'workload.demands[6].rate': 2 Hz}, objective: falls, slow: true}
@@ -33,7 +33,7 @@
 - {set: {objective: demands}, objective: differs, slow: true}
 - {set: {objective: weight}, objective: differs, slow: true}
 - {set: {objective: latency}, objective: differs, slow: true}
-- {set: {objective: goodput}, objective: unused, says: objective throughput, slow: true}
+- {set: {objective: goodput}, objective: unused, says: Rates count delivered pairs, slow: true}
 # A repeater with one communication qubit can hold no reservation.
 - {set: {mode: reservations}, objective: falls}
 - {set: {mode: timetable}, objective: same, limited_by: {topology.communication_qubits: 2, 'workload.demands[6].rate': 75 Hz}, slow: true}

@@ -20,8 +20,8 @@
 - {set: {split: nearest}, objective: same, limited_by: {cluster.nodes: 2}, slow: true}
 - {set: {split: by_rank}, objective: differs, slow: true}
 - {set: {split: uneven}, objective: falls, slow: true}
-- {set: {runtime_model: hierarchical}, objective: unused, says: traffic does not count, slow: true}
-- {set: {runtime_model: context_coherent}, objective: unused, says: traffic does not count, slow: true}
+- {set: {runtime_model: hierarchical}, objective: unused, says: not for the network traffic, slow: true}
+- {set: {runtime_model: context_coherent}, objective: unused, says: not for the network traffic, slow: true}
 - {set: {objective: load}, objective: falls, slow: true}
 - {set: {objective: activated_experts}, objective: differs, slow: true}
 - {set: {objective: distance}, objective: differs}
