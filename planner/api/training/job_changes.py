@@ -1,6 +1,8 @@
 """The changes of a training job that may give it a launch file, and their wording.
 
-Changes are new values for some fields of `job`, such as `{"framework": "torchtitan"}`.
+Changes are new values for some fields of `job`, such as `{"framework": "torchtitan"}`. A file's
+`job` is shorthand: loading *expands* it to `training`, and gives each pool the framework's shipped
+calibration. A file may have either section, or both; `training` then takes precedence.
 """
 
 from collections.abc import Iterator, Mapping
@@ -42,14 +44,14 @@ def launchable_jobs(instance: HeterogeneousTraining) -> Iterator[dict[str, Any]]
     Trainer comes last, as it is planned with data parallelism alone. It runs a model's own code.
     """
     training = instance.view.training
-    without_options = to_trainer(training)
+    resets = _option_resets(training)
     for framework in PRETRAINING_FRAMEWORKS:
         if not training.adapter and not unbuildable_parts(instance, framework):
             yield {"framework": framework}
-            # The export may lack an option, such as FP8.
-            if without_options.keys() != {"framework"}:
-                yield without_options | {"framework": framework}
-    yield without_options
+            if resets:  # The export may lack an option, such as FP8.
+                yield {"framework": framework} | resets
+    if not training.uses_trainer:
+        yield to_trainer(training)
 
 
 def nearest_jobs(instance: HeterogeneousTraining, result: Result) -> list[dict[str, Any]]:
@@ -70,11 +72,11 @@ def nearest_jobs(instance: HeterogeneousTraining, result: Result) -> list[dict[s
                 settings[_FEATURE_FIELDS[path]] = yaml.safe_load(value)
 
     # Naming the present framework only confines the search to its layouts.
-    training = instance.view.training
-    if settings in ({}, {"framework": training.effective_framework}):
+    present = instance.view.training.effective_framework
+    if settings in ({}, {"framework": present}):
         return []
 
-    moves = [move for move in launchable_jobs(instance) if destination(training, move)]
+    moves = [move for move in launchable_jobs(instance) if move["framework"] != present]
     return [settings, *moves]
 
 
@@ -89,7 +91,7 @@ def job_overrides(written: Mapping[str, Any], changes: Mapping[str, Any]) -> dic
 
 
 def outdated_constants(written: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the overrides that remove the former framework's constants from an expanded file."""
+    """Return the overrides that remove the former framework's calibration, if expanded."""
     if "framework" not in changes:
         return {}
     return {
@@ -106,19 +108,19 @@ def settings_words(changes: Mapping[str, Any]) -> str:
 
 def to_trainer(training: Recipe) -> dict[str, Any]:
     """Return the fields that move a job to Hugging Face's Trainer; none if it runs there."""
+    return {} if training.uses_trainer else {"framework": "transformers"} | _option_resets(training)
+
+
+def _option_resets(training: Recipe) -> dict[str, Any]:
+    """Return the changes that turn off the options of a job in a pretraining framework."""
     if training.uses_trainer:
         return {}
-
-    fields: dict[str, Any] = {"framework": "transformers"}
-    for name in _PRETRAINING_OPTIONS:
-        default = Recipe.model_fields[name].default
-        if getattr(training, name) != default:
-            fields[name] = default
-    return fields
+    defaults = {name: Recipe.model_fields[name].default for name in _PRETRAINING_OPTIONS}
+    return {name: value for name, value in defaults.items() if getattr(training, name) != value}
 
 
 def destination(training: Recipe, changes: Mapping[str, Any]) -> str | None:
-    """Return the framework to which the changes move a job, with any new precision."""
+    """Return words such as `Trainer (bf16)` for a job's new framework; `None` if it stays."""
     framework = changes.get("framework", training.effective_framework)
     if framework == training.effective_framework:
         return None

@@ -214,11 +214,14 @@ def notes(summary: TrainingSummary) -> Iterator[str]:
         yield _enough_words(summary.enough)
 
 
+def pool_words(enough: Enough) -> str:
+    """Return the size of the enlarged pool: "4 nodes in the pool `a`"."""
+    return f"{counted(enough.nodes, 'node')} in the pool `{enough.pool}`"
+
+
 def _enough_words(enough: Enough) -> str:
     """Return what would fit, in a sentence."""
-    how = f"{counted(enough.nodes, 'node')} in the pool `{enough.pool}`"
-    if enough.argument is not None:  # The user gave `--gpus`, and this is its new value.
-        how = f"--gpus {enough.argument}"
+    how = pool_words(enough) if enough.argument is None else f"--gpus {enough.argument}"
 
     # Only `--gpus` can ask for a part of a node, and only within the first node.
     unit = "" if enough.argument and enough.nodes == 1 else " in whole nodes"
