@@ -31,9 +31,10 @@ def with_even_subflows(instance: FlowSplitting, answer: Answer, run: Run) -> Ans
     if not isinstance(answer.plan, ExplicitPlan) or view.splitting != "free" or run.stopping():
         return answer
 
-    clock = run.part()
+    # The new plan needs a second simulation; `is_late` assumes that it takes as long as this one.
+    stopwatch = run.part()
     old_time = fair_time_if_split(instance, answer.plan)
-    if old_time is None or clock.is_late():
+    if old_time is None or stopwatch.is_late():
         return answer
     paced_time = answer.objective or 0.0  # Fair sharing cannot beat this.
     if old_time <= MIN_GAIN * paced_time:
@@ -62,34 +63,33 @@ def _wrapped(routes: Routes, subflows: Routed) -> Routed:
 
     It takes n + k - 1 subflows to connect n flows and k paths, and wrapping makes no more.
     """
-    component = _components(routes, subflows)
-
-    # Each path is a bin of the size of its load. To sum that load, a component counts as one flow.
-    bins = merge_subflows(subflows._replace(flow=component[subflows.flow]))
-    bins = bins.take(np.lexsort((bins.size, bins.flow)))
-    component_of_bin = bins.flow
-
-    # The flows fill the bins of their component in turn, and are split where a bin is full.
-    by_component = np.argsort(component[routes.flows_to_route], kind="stable")
-    flows = routes.flows_to_route[by_component]
-    flow_index, bin_index, size = wrap_around(
-        component[flows], routes.flows.size[flows], component_of_bin, bins.size
-    )
-    return merge_subflows(Routed(flows[flow_index], bins.route[bin_index], size))
-
-
-def _components(routes: Routes, subflows: Routed) -> IntArray:
-    """Return component[flow] in the bipartite graph that joins each flow to the paths it uses."""
-    from scipy.sparse import coo_array, csgraph
-
     _, commodity_of_flow = routes.commodities()
     path_key = commodity_of_flow[subflows.flow] * routes.count + subflows.route
-    paths, path_of_subflow = np.unique(path_key, return_inverse=True)
+    _, first_subflow, path_of_subflow = np.unique(path_key, return_index=True, return_inverse=True)
+    path_route = subflows.route[first_subflow]
+    path_load = np.bincount(path_of_subflow, weights=subflows.size).astype(float)
+
+    flow_component = _components(len(commodity_of_flow), subflows.flow, path_of_subflow)
+    path_component = flow_component[subflows.flow[first_subflow]]
+
+    # A component's flows fill its paths in turn, each up to its present load. A flow thus takes
+    # consecutive paths, and sorting these by load gives it subflows of similar sizes.
+    paths = np.lexsort((path_load, path_component))
+    by_component = np.argsort(flow_component[routes.flows_to_route], kind="stable")
+    flows = routes.flows_to_route[by_component]
+    flow_index, path_index, size = wrap_around(
+        flow_component[flows], routes.flows.size[flows], path_component[paths], path_load[paths]
+    )
+    return merge_subflows(Routed(flows[flow_index], path_route[paths[path_index]], size))
+
+
+def _components(flow_count: int, flow: IntArray, path: IntArray) -> IntArray:
+    """Return component[flow] in the bipartite graph with the edges (flow[i], path[i])."""
+    from scipy.sparse import coo_array, csgraph
 
     # The flows are numbered first, and then the paths.
-    flow_count = len(commodity_of_flow)
-    node_count = flow_count + len(paths)
-    edges = (subflows.flow, flow_count + path_of_subflow)
-    graph = coo_array((np.ones(len(subflows.flow)), edges), shape=(node_count, node_count))
+    node_count = flow_count + path.max() + 1
+    edges = (flow, flow_count + path)
+    graph = coo_array((np.ones(len(flow)), edges), shape=(node_count, node_count))
     _, component = csgraph.connected_components(graph, directed=False)
     return np.asarray(component[:flow_count], dtype=np.int64)

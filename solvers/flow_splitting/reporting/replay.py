@@ -2,6 +2,9 @@
 
 The makespan is when the last job or flow completes under fair sharing, including the start-up time.
 For flows, the simulation gives a *stretch*, which multiplies the time of the busiest link.
+
+The headline compares `plan_makespan` with `ecmp_makespan`; their `Tuning` has ECMP's times by count
+of queue pairs, and the best count. The command `compare` ranks methods by `makespan_figure`.
 """
 
 import numpy as np
@@ -24,13 +27,15 @@ from planner.solvers.flow_splitting.reporting.uneven_flows import (
 from planner.solvers.headline import Outcome
 
 
-def comparable_makespan(
+def plan_makespan(
     instance: FlowSplitting, plan: FlowPlan, outcome: Outcome, tuning: Tuning
 ) -> float | None:
     """Return the plan's makespan for the headline; for jobs, only if tuned ECMP has one too."""
-    if is_replayed(instance, outcome, tuning):
-        return last_end(instance, outcome.metrics["job_times"])
-    return _flows_makespan(instance, plan, outcome)
+    if not instance.workload.jobs:
+        return _flows_makespan(instance, plan, outcome)
+    if not is_replayed(instance, outcome, tuning):
+        return None
+    return last_end(instance, outcome.metrics["job_times"])
 
 
 def ecmp_makespan(
@@ -54,7 +59,7 @@ def ecmp_makespan(
     return stretch * tuning.times[count].mean + stated_startup(instance, outcome.metrics)
 
 
-def replayed(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure | None:
+def makespan_figure(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure | None:
     """Return the plan's makespan for comparing methods; for ECMP, the mean over hashes."""
     makespan_of = _jobs_makespan if instance.workload.jobs else _flows_makespan
     makespan = makespan_of(instance, plan, outcome)
@@ -66,14 +71,13 @@ def replayed(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figur
 def _flows_makespan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> float | None:
     """Return the makespan of uneven flows; `None` for other workloads, or if not simulated."""
     options = outcome.options
-    is_sprayed = options.get("method") in SPRAYING  # Sprayed packets form no subflows.
-    if instance.workload.jobs or is_sprayed or not has_uneven_flows(instance):
+    requested_scheme = options.get("method")  # `outcome.method` is the method that ran for it.
+    if requested_scheme in SPRAYING or not has_uneven_flows(instance):  # Spraying has no subflows.
         return None
 
     try:
         if outcome.method == "ecmp":
-            count = options.get("queue_pairs", 1) * options.get("subflows", 1)
-            stretch = ecmp_stretch(instance, count, options.get("weighted", False))
+            stretch = ecmp_stretch(instance, _queue_pairs(outcome), options.get("weighted", False))
         else:
             stretch = plan_stretch(instance, plan)
     except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
@@ -84,27 +88,30 @@ def _flows_makespan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -
 def _jobs_makespan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> float | None:
     """Return the makespan of the jobs; for a sample of ECMP, from their mean times."""
     times = outcome.metrics.get("job_times")
-    if not times or not needs_replay(instance) or not instance.workload.counts_connections:
+    has_share_per_queue_pair = instance.workload.counts_connections  # Older results lack this.
+    if not times or not needs_replay(instance) or not has_share_per_queue_pair:
         return None
 
-    options = outcome.options
     if is_one_sample(plan, outcome):
         if not _hashes_like_nccl(instance, outcome):  # The mean is known only for NCCL.
             return None
-        count = options.get("queue_pairs", 1)
+        is_weighted = outcome.options.get("weighted", False)
         try:
-            times = ecmp_job_times(instance, count, options.get("weighted", False))
+            times = ecmp_job_times(instance, _queue_pairs(outcome), is_weighted)
         except CapabilityError:  # There are too many queue pairs to simulate.
             return None
     return last_end(instance, times)
 
 
+def _queue_pairs(outcome: Outcome) -> int:
+    """Return into how many separately hashed parts the method `ecmp` was asked to split."""
+    return int(outcome.options.get("queue_pairs", 1) * outcome.options.get("subflows", 1))
+
+
 def _hashes_like_nccl(instance: FlowSplitting, outcome: Outcome) -> bool:
     """Return whether a sample of ECMP has divided each flow among NCCL's connections."""
-    has_custom_split = "subflows" in outcome.options
-    if has_custom_split:
+    # The option `subflows` splits flows, and `queue_pairs` connections; otherwise flows stay whole.
+    if "subflows" in outcome.options:
         return False
-
-    hashes_each_connection = "queue_pairs" in outcome.options  # Otherwise, each flow as a whole.
-    has_one_connection_per_flow = bool(np.all(nccl_connections(instance)[0] == 1))
-    return hashes_each_connection or has_one_connection_per_flow
+    connections_per_flow, *_ = nccl_connections(instance)  # Concurrent jobs form one step.
+    return "queue_pairs" in outcome.options or bool(np.all(connections_per_flow == 1))

@@ -13,7 +13,7 @@ from planner.models.flow_splitting.plan import FlowPlan
 from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning
 from planner.solvers.flow_splitting.reporting.deployment import with_remark
 from planner.solvers.flow_splitting.reporting.fair_sharing import UNPACED
-from planner.solvers.flow_splitting.reporting.replay import comparable_makespan, ecmp_makespan
+from planner.solvers.flow_splitting.reporting.replay import ecmp_makespan, plan_makespan
 from planner.solvers.flow_splitting.reporting.uneven_flows import has_uneven_flows
 from planner.solvers.headline import Headline, Outcome
 
@@ -41,21 +41,24 @@ def with_replay(
     startup = stated_startup(instance, outcome.metrics)
     paced = _Times(plan=outcome.value + startup, ecmp=tuning.time + startup)
     makespans = _makespans(instance, plan, outcome, tuning)
-    stored = outcome.stored_baseline
 
-    # Concurrent jobs are compared by makespans. So is other traffic if pacing matters, unless an
-    # earlier release has stored its gain in paced times, with which the headline must agree.
-    has_concurrent_jobs = len(instance.workload.jobs) > 1
-    pacing_may_matter = makespans is None or not paced.matches(makespans)
-    is_stored_as_paced = stored is not None and paced.matches(_Times(stored.planned, stored.value))
-    prefers_makespans = has_concurrent_jobs or (pacing_may_matter and not is_stored_as_paced)
-    if prefers_makespans and makespans is not None:
-        return _comparing_makespans(instance, summary, makespans.plan, paced.plan), makespans.ecmp
+    if makespans is not None:
+        has_concurrent_jobs = len(instance.workload.jobs) > 1
+        if not has_concurrent_jobs and paced.matches(makespans):  # Pacing makes no difference.
+            return summary, None
+        if has_concurrent_jobs or not _stores_paced_gain(outcome, paced):
+            summary = _comparing_makespans(instance, summary, makespans.plan, paced.plan)
+            return summary, makespans.ecmp
 
-    beats_ecmp = outcome.value < tuning.time
-    if beats_ecmp and pacing_may_matter:
+    if outcome.value < tuning.time:
         summary = with_pacing_remark(instance, summary)
     return summary, None
+
+
+def _stores_paced_gain(outcome: Outcome, paced: _Times) -> bool:
+    """Return whether an earlier release stored a paced gain, with which the headline must agree."""
+    stored = outcome.stored_baseline
+    return stored is not None and paced.matches(_Times(plan=stored.planned, ecmp=stored.value))
 
 
 def with_pacing_remark(instance: FlowSplitting, summary: Headline) -> Headline:
@@ -67,7 +70,7 @@ def _makespans(
     instance: FlowSplitting, plan: FlowPlan, outcome: Outcome, tuning: Tuning
 ) -> _Times | None:
     """Return both makespans, or `None` if either is not simulated."""
-    planned = comparable_makespan(instance, plan, outcome, tuning)
+    planned = plan_makespan(instance, plan, outcome, tuning)
     if planned is None:
         return None
     ecmp = ecmp_makespan(instance, outcome, tuning, tuning.count)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.flow_splitting.network.routes import NO_LINK
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP
 from planner.solvers.flow_splitting.common.answer import simple_proofs
@@ -20,6 +20,7 @@ EJECTION_LIMITS = (4, 0, 16, 1) * 8
 """For each restart, how often a group may displace others before it follows the guide."""
 MAX_WORK = 3_000
 """Limit on `EjectionChains.work` over all restarts; the current restart still finishes."""
+_EPSILON = TIME_SLACK - 1
 
 
 def candidate_repairs(
@@ -31,9 +32,9 @@ def candidate_repairs(
     may_hash: bool,
 ) -> Iterator[IntArray]:
     """Yield repairs that fit in the guide's times, or in `slowdown` times the bound if longer."""
-    step_bound = np.array([proof.value for proof in simple_proofs(search.view)])
+    bound_with_ecmp = np.array([proof.value for proof in simple_proofs(search.view)])
     guide_times = (search.pinned_loads(guide) / search.rate[:, None]).max(axis=0)
-    capacity = _capacity(search, np.maximum(guide_times, slowdown * step_bound))
+    capacity = _capacity(search, np.maximum(guide_times, slowdown * bound_with_ecmp))
     yield _follow_guide(search, previous, guide, capacity)
     if not may_hash:
         return
@@ -41,9 +42,9 @@ def candidate_repairs(
     # Which groups the guide leaves to ECMP is often arbitrary, so the previous choice is tried too.
     yield from _greedy_repairs(search, previous, guide, capacity)
 
-    # If the guide's pinned traffic ends before the bound, hashed traffic needs the remaining time.
-    # So also try repairs whose pinned traffic ends as early.
-    if (guide_times * TIME_SLACK < step_bound).any():
+    # The guide's times count only pinned traffic. Below the bound, they leave capacity for hashed
+    # traffic, so also try to leave as much.
+    if (guide_times * (1 + _EPSILON) < bound_with_ecmp).any():
         yield from _greedy_repairs(search, previous, guide, _capacity(search, guide_times))
 
 
@@ -59,8 +60,9 @@ def _follow_guide(
         return int(np.count_nonzero(route != deployed))
 
     # A link that hashed traffic may take gets no more pinned load than in the guide.
-    hashed_links = np.unique(search.routes.every(search.first_flow[~must_pin]))
-    rounding_margin = (TIME_SLACK - 1) * capacity[hashed_links]
+    hashed_flows = search.first_flow[~must_pin]  # One flow stands for each group.
+    hashed_links = np.unique(search.routes.every(hashed_flows))  # The links of all their routes.
+    rounding_margin = _EPSILON * capacity[hashed_links]
     capacity = capacity.copy()
     capacity[hashed_links] = search.pinned_loads(guide)[hashed_links] + rounding_margin
 
@@ -111,26 +113,30 @@ def _greedy_repairs(
 
 def _usable_routes(search: DestinationRoutingSearch, route: IntArray) -> IntArray:
     """Return route[group] without the routes that are down, or contradict another's next hop."""
-    path_rate = search.routes.width(search.first_flow, route.clip(0))
-    works = (route >= 0) & (path_rate > 0)
-    links = search.pinned_links(np.where(works, route, LEFT_TO_ECMP))  # By [tier, group].
+    is_pinned = route >= 0
+    bottleneck_rate = search.routes.width(search.first_flow, np.where(is_pinned, route, 0))
+    working = np.where(is_pinned & (bottleneck_rate > 0), route, LEFT_TO_ECMP)
+    return np.where(_agrees_with_first_next_hop(search, working), working, LEFT_TO_ECMP)
 
-    # A switch has one entry per target. If a plan per flow gave it several, the first one stays.
+
+def _agrees_with_first_next_hop(search: DestinationRoutingSearch, route: IntArray) -> BoolArray:
+    """Return, by group, whether it leaves each switch like the first group with the same target."""
+    # A switch has one entry per target, but a plan per flow may have given it several next hops.
+    links = search.pinned_links(route)  # By [tier, group].
     switch_count = search.switch_of_link.max() + 2  # Includes -1, the switch of `NO_LINK`.
-    entry_key = search.target * switch_count + search.switch_of_link[links]
-    _, first_use, entry_of_hop = np.unique(
-        entry_key.ravel(), return_index=True, return_inverse=True
-    )
-    next_hop_of_entry = links.ravel()[first_use]
-    agrees = (links == next_hop_of_entry[entry_of_hop].reshape(links.shape)).all(axis=0)
-    return np.where(works & agrees, route, LEFT_TO_ECMP)
+    entry = search.target * switch_count + search.switch_of_link[links]
+    entries, first_use = np.unique(entry, return_index=True)
+    first_next_hop = links.ravel()[first_use]
+    return np.asarray((links == first_next_hop[np.searchsorted(entries, entry)]).all(axis=0))
 
 
 def _capacity(search: DestinationRoutingSearch, times: FloatArray) -> FloatArray:
     """Return the bytes[link, step] that pass within times[step]."""
     # The margin is positive even for the time 0, so that rounding never overloads an empty link.
-    margin = (TIME_SLACK - 1) * np.maximum(times, search.bound)
-    capacity = np.outer(np.nan_to_num(search.routes.rate, posinf=0.0), times + margin)
+    margin = _EPSILON * np.maximum(times, search.bound)
+
+    # `search.rate` is infinite for links that are down, and for the placeholder of a skipped tier.
+    capacity = np.outer(np.nan_to_num(search.rate, posinf=0.0), times + margin)
     capacity[NO_LINK] = np.inf
     return capacity
 
