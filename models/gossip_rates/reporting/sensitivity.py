@@ -1,7 +1,11 @@
 """Sensitivity analysis: the share of a certificate's bound that each limit accounts for.
 
-The bound is proportional to a sum of dual variables times their limits. A limit's *share* of that
-sum is an elasticity: relaxing the limit by 1 % improves the bound by `share` %.
+A certificate linearises the objective as c^T w in the rates w. With duals y of the budgets A w <= b
+and the reduced costs r = c - A^T y, its bound follows from
+
+    c^T w  <=  b^T y + max(r, 0)^T max_rate - max(-r, 0)^T min_rate.
+
+A limit's *share* of this sum is an elasticity: relaxing it by 1 % improves the bound by `share` %.
 """
 
 import math
@@ -32,6 +36,7 @@ BINDING_TOLERANCE = 1e-6
 """Relative distance from a limit at which it counts as reached."""
 SLACKNESS_TOLERANCE = 0.1
 """Relative error in complementary slackness up to which the duals describe a plan."""
+_MAX_NIC_UTILISATION = 1
 
 
 class Shares(NamedTuple):
@@ -58,26 +63,24 @@ def priced_shares(
     if duals is None or coefficient is None:
         return None
 
-    # The dual of an edge's own limit is its reduced cost: that of `max_rate` if the edge is worth
-    # more than the budgets that it uses, and that of `min_rate` if less.
-    dual_cost, dual_value = dual_terms(view, duals)
-    reduced_cost = coefficient - dual_cost
+    edge_costs, budgets_term = dual_terms(view, duals)  # A^T y and b^T y.
+    reduced_cost = coefficient - edge_costs
     stated_max_rate = np.where(view.max_rate < NO_LIMIT, view.max_rate, 0)
     max_rate_term = np.maximum(reduced_cost, 0) * stated_max_rate
     min_rate_term = np.maximum(-reduced_cost, 0) * view.min_rate
-    bound = dual_value + max_rate_term.sum() - min_rate_term.sum()
+    bound = budgets_term + max_rate_term.sum() - min_rate_term.sum()
 
     # If these rates are far from attaining the bound, its duals describe some other plan.
     if not math.isclose(bound, coefficient @ rate, rel_tol=SLACKNESS_TOLERANCE):
         return None
 
-    def node_shares(dual: FloatArray, limit: FloatArray | float | None) -> FloatArray:
-        if limit is None or not len(dual):
+    def node_shares(dual: FloatArray | None, limit: FloatArray | float | None) -> FloatArray:
+        if limit is None or dual is None or not len(dual):
             return np.zeros(view.nodes)
         return np.asarray(dual * limit / bound)
 
     # An odd-set constraint limits the pairs within a set of nodes, which divide its share equally.
-    concurrency = node_shares(proof.node_price, view.concurrency)
+    concurrency = node_shares(duals.node, view.concurrency)
     for nodes, dual in duals.sets:
         max_pairs = len(nodes) // 2
         concurrency[nodes] += dual * max_pairs / len(nodes) / bound
@@ -85,27 +88,30 @@ def priced_shares(
     return Shares(
         total=duals.total * (view.total or 0) / bound,
         concurrency=concurrency,
-        clock=node_shares(proof.clock_price, view.clock),
-        nic=node_shares(proof.nic_price, 1),
+        clock=node_shares(duals.clock, view.clock),
+        nic=node_shares(duals.nic, _MAX_NIC_UTILISATION),
         max_rate=max_rate_term / bound,
         min_rate=min_rate_term / bound,
     )
 
 
 def _coefficients(view: NetworkView, proof: DualCertificate) -> FloatArray | None:
-    """Return each edge's coefficient (m,) in the certificate's linearised objective, if any."""
+    """Return c (m,), on the scale of the certificate's duals; `None` if it has no such form."""
+    # For lambda_2, c is the edge's squared length in the certificate's embedding of the nodes.
     if isinstance(proof, EmbeddingCertificate) and view.objective == "fastest_mixing":
         return squared_lengths(proof.points, view.ends)
 
+    # For lambda_2 / R_max, add beta^2 times the edge's effect on the theta-weighted mean of R_e.
     if isinstance(proof, MessagesCertificate):
-        dense = proof.inverse == "whole"
+        dense = proof.inverse == "whole"  # All of L^+ is computed, instead of sparse factors.
         terms = lagrangian_terms(view, proof.points, proof.theta, proof.reference, dense=dense)
         if terms is None:
             return None
         coefficient, _ = inequality_sides(terms, proof.beta)
         return coefficient
 
-    if isinstance(proof, ReferenceCertificate):  # It bounds the total resistance by a tangent.
+    # For the total resistance, c is the gradient of -log tr L^+ at the reference rates.
+    if isinstance(proof, ReferenceCertificate):
         usable = view.usable
         gradient = np.zeros(view.edges)
         trace, gradient[usable] = trace_sensitivities(
@@ -127,7 +133,7 @@ def reached_limits(view: NetworkView, rate: FloatArray, calls: FloatArray) -> Sh
         total=float(reached(view.cost @ rate, view.total)),
         concurrency=reached(node_loads(view, rate), view.concurrency),
         clock=reached(wake_ups, view.clock),
-        nic=reached(nic_loads(view, rate), 1),
+        nic=reached(nic_loads(view, rate), _MAX_NIC_UTILISATION),
         max_rate=reached(rate, view.max_rate) * view.usable,
         min_rate=np.zeros(view.edges),
     )

@@ -45,12 +45,13 @@ def rounds_headline(
         bound_note += f" in rounds of {readable(float(instance.view.duration[0]), DURATION)}"
     headline = replace(headline, plan_note="guarantee", bound_note=bound_note)
 
+    # `refined` defers the replays until the baselines run, under their time limit.
     if outcome.method == "uniform":  # The plan is the baseline itself.
         if not cycle.can_replay(instance):
             return headline
-        return replace(headline, refined=lambda: _with_replayed_time(instance, plan, headline))
+        return replace(headline, refined=lambda: _uniform_headline(instance, plan, headline))
     if headline.baselines and cycle.can_replay(instance):
-        return replace(headline, refined=lambda: _replayed_headline(instance, plan, headline))
+        return replace(headline, refined=lambda: _against_uniform(instance, plan, headline))
     return _comparing_guarantees(headline)
 
 
@@ -64,16 +65,16 @@ def _comparing_guarantees(headline: Headline) -> Headline:
     return replace(headline, gain=f"if matchings are drawn at random, {headline.gain}")
 
 
-def _with_replayed_time(instance: GossipRates, plan: MatchingPlan, headline: Headline) -> Headline:
-    """Add the replayed time of uniform rates, which other answers quote when they advise them."""
+def _uniform_headline(instance: GossipRates, plan: MatchingPlan, headline: Headline) -> Headline:
+    """Show the replayed time of a uniform plan, which has no baseline to be compared with."""
     time = cycle.replayed_time(instance, cycle.slots_by_share(plan))
     if math.isinf(time):
         return headline
     headline = replace(headline, replayed=time, remark=f"{_REPLAYED} {headline.remark}".strip())
-    return _with_advice(_with_greedy_row(instance, plan, headline, time))
+    return _with_advice(headline, _greedy_row(instance, plan, time), faster_uniform=None)
 
 
-def _replayed_headline(instance: GossipRates, plan: MatchingPlan, headline: Headline) -> Headline:
+def _against_uniform(instance: GossipRates, plan: MatchingPlan, headline: Headline) -> Headline:
     """Return `headline` with the plan and uniform rates compared in replays of their exports."""
     uniform = shortest_equal_rounds(instance.view, exchange_times(instance))
     if evaluate(instance, uniform).violations:
@@ -97,40 +98,39 @@ def _replayed_headline(instance: GossipRates, plan: MatchingPlan, headline: Head
 
     remark = f"{_REPLAYED} {headline.remark}".strip()
     headline = replace(headline, baselines=[baseline], compared=plan_time, remark=remark)
-    headline = _with_greedy_row(instance, plan, headline, min(plan_time, uniform_time))
-    return _with_advice(headline, faster_uniform=baseline if is_slower else None)
+    faster_greedy = _greedy_row(instance, plan, min(plan_time, uniform_time))
+    return _with_advice(headline, faster_greedy, faster_uniform=baseline if is_slower else None)
 
 
-def _with_advice(headline: Headline, faster_uniform: Baseline | None = None) -> Headline:
-    """Advise the first that beats the plan: an all-reduce, greedy pairs, or uniform rates."""
-    is_already_rejected = bool(headline.reason)  # For an all-reduce, or for overloaded links.
-    if is_already_rejected:
+def _with_advice(
+    headline: Headline, faster_greedy: Baseline | None, faster_uniform: Baseline | None
+) -> Headline:
+    """Advise greedy pairs, or else uniform rates; each is given only if it beats the plan."""
+    if faster_greedy is not None:
+        headline = replace(headline, alternative=faster_greedy, export_options={"pairs": "greedy"})
+    if headline.reason:  # Earlier advice against the plan, such as to use an all-reduce, stands.
         return headline
 
-    has_faster_greedy_pairs = headline.alternative is not None
-    if has_faster_greedy_pairs:
+    if faster_greedy is not None:
         message = "Prefer greedy pairs to this plan: export `gossip-schedule` with `pairs=greedy`."
         warning = PlanWarning(code="baseline-advised", field="budget.matching", message=message)
         return replace(
             headline, decision="Use greedy pairs", reason=_FASTER_CYCLE, warnings=lambda: [warning]
         )
 
-    if faster_uniform is not None:
+    if faster_uniform is not None:  # `can_run=False` withholds the export of the slower plan.
         headline = replace(headline, baselines=[replace(faster_uniform, is_advised=True)])
         decision = f"Use {faster_uniform.name}"
         return replace(headline, decision=decision, reason=_FASTER_CYCLE, can_run=False)
     return headline
 
 
-def _with_greedy_row(
-    instance: GossipRates, plan: MatchingPlan, headline: Headline, time_to_beat: float
-) -> Headline:
+def _greedy_row(instance: GossipRates, plan: MatchingPlan, time_to_beat: float) -> Baseline | None:
     greedy = faster_greedy_pairs(instance, plan, time_to_beat)
     if greedy is None:
-        return headline
+        return None
     _, time = greedy
-    row = Baseline(name="greedy pairs", figure=time, note="replayed; --option pairs=greedy")
-    return replace(headline, alternative=row, export_options={"pairs": "greedy"})
+    return Baseline(name="greedy pairs", figure=time, note="replayed; --option pairs=greedy")
 
 
 def suits_greedy_pairs(view: NetworkView) -> bool:

@@ -1,8 +1,10 @@
 """The bottlenecks of a plan, ranked by the gain from upgrading them alone or with others.
 
 Dual variables divide the bound among equally slow links, although none may gain anything alone.
-The gains therefore come from `upgrade_gains`. A *field* is a path such as `budget.node`, and its
-*attribute* is the last name in it.
+So each upgrade is tried, in one of two modes: rates are optimised again (`Gains.reoptimises`),
+whereas a plan in rounds is kept, and only timed again.
+
+A *field* is a path such as `budget.node`, and its *attribute* is the last name in it.
 """
 
 from collections.abc import Iterator
@@ -20,6 +22,10 @@ from planner.models.gossip_rates.reporting import explain as bottlenecks
 from planner.solvers.gossip_rates.reporting.upgrade_gains import Gains, gains_for
 from planner.solvers.headline import joined
 
+MIN_GAIN = bottlenecks.MIN_SHARE
+"""Gain that is worth reporting; doubling a limit gains at most its share of the bound."""
+MIN_LINK_GAIN = bottlenecks.MIN_EXCHANGE_SHARE
+"""The same for a link that the dual variables do not name."""
 LINK_WORK = 500
 """Limit on the number of links that are upgraded on trial, times the number of edges."""
 UPGRADES = {
@@ -51,25 +57,25 @@ def explain(
     if gains is None:
         return reasons
 
-    if gains.reoptimises and any(reason.code == "slow-exchange" for reason in reasons):
-        named = {reason.constraint for reason in reasons}
-        reasons += [link for link in _best_links(instance, gains) if link.constraint not in named]
+    # Only a new solve can show that another link is worth upgrading, or that an upgrade is useless.
+    if gains.reoptimises:
+        if any(reason.code == "slow-exchange" for reason in reasons):
+            named = {reason.constraint for reason in reasons}
+            links = _best_links(instance, gains)
+            reasons += [link for link in links if link.constraint not in named]
+        reasons = [reason for reason in reasons if not _is_useless(instance, reason, gains)]
 
-    entries: list[Reason | _Upgrade] = []
-    for reason in reasons:
-        if not _can_upgrade(instance, reason):
-            entries.append(reason)
-            continue
-        # Only a new solve can show that an upgrade is useless.
-        upgrade = _evaluate(instance, reason, gains)
-        is_useless = gains.reoptimises and upgrade.best_gain < bottlenecks.MIN_SHARE
-        if not is_useless:
-            entries.append(upgrade)
+    # Upgrades are sorted among themselves; other limits keep the places that their duals gave.
+    places = [place for place, reason in enumerate(reasons) if _can_upgrade(instance, reason)]
+    upgrades = [_evaluate(instance, reasons[place], gains) for place in places]
+    upgrades.sort(key=lambda each: (round(each.gain, 3), round(each.best_gain, 3)), reverse=True)
+    for place, upgrade in zip(places, upgrades, strict=True):
+        reasons[place] = _worded(upgrade, reoptimises=gains.reoptimises)
+    return reasons
 
-    return [
-        _worded(entry, reoptimises=gains.reoptimises) if isinstance(entry, _Upgrade) else entry
-        for entry in _ranked(entries)
-    ]
+
+def _is_useless(instance: GossipRates, limit: Reason, gains: Gains) -> bool:
+    return _can_upgrade(instance, limit) and _evaluate(instance, limit, gains).best_gain < MIN_GAIN
 
 
 def _can_upgrade(instance: GossipRates, reason: Reason) -> bool:
@@ -85,18 +91,10 @@ def _evaluate(instance: GossipRates, bottleneck: Reason, gains: Gains) -> _Upgra
     best_gain = gain
     gain_by_group = {}
     for name, fields in _groups(instance, bottleneck.constraint):
-        if len(fields) > 1 and gains.of(*fields) >= best_gain + bottlenecks.MIN_SHARE:
+        if len(fields) > 1 and gains.of(*fields) >= best_gain + MIN_GAIN:
             best_gain = gains.of(*fields)
             gain_by_group[name] = best_gain
     return _Upgrade(bottleneck, gain, gain_by_group, best_gain)
-
-
-def _ranked(entries: list[Reason | _Upgrade]) -> list[Reason | _Upgrade]:
-    """Sort the upgrades by gain; other limits keep the places that their dual variables gave."""
-    upgrades = [entry for entry in entries if isinstance(entry, _Upgrade)]
-    upgrades.sort(key=lambda each: (round(each.gain, 3), round(each.best_gain, 3)), reverse=True)
-    best_first = iter(upgrades)
-    return [next(best_first) if isinstance(entry, _Upgrade) else entry for entry in entries]
 
 
 def _worded(upgrade: _Upgrade, *, reoptimises: bool) -> Reason:
@@ -107,15 +105,17 @@ def _worded(upgrade: _Upgrade, *, reoptimises: bool) -> Reason:
         change += " of this link"
     effect = "improves the optimum" if reoptimises else "speeds up a round"
 
-    message = f"{upgrade.bottleneck.message} {change} {effect} by {100 * upgrade.gain:.1f} %."
+    message = f"{change} {effect} by {100 * upgrade.gain:.1f} %."
+    if upgrade.bottleneck.message:
+        message = f"{upgrade.bottleneck.message} {message}"
     for group, gain in upgrade.gain_by_group.items():
         message += f" Doing so for {group} gains {100 * gain:.1f} %."
 
     # `constraint` is shown to the user as the field to change. If that gains nothing alone, point
     # to the network as a whole instead.
-    if upgrade.gain < bottlenecks.MIN_SHARE:
+    if upgrade.gain < MIN_GAIN:
         field = "topology"
-    return upgrade.bottleneck.model_copy(update={"constraint": field, "message": message.lstrip()})
+    return upgrade.bottleneck.model_copy(update={"constraint": field, "message": message})
 
 
 def _best_links(instance: GossipRates, gains: Gains) -> Iterator[Reason]:
@@ -129,7 +129,7 @@ def _best_links(instance: GossipRates, gains: Gains) -> Iterator[Reason]:
     links = {f"topology.edges[{index}].bandwidth": listed[index] for index in slowest}
     best_first = sorted(links, key=lambda field: round(gains.of(field), 3), reverse=True)
     for field in best_first[:2]:
-        if gains.of(field) >= bottlenecks.MIN_EXCHANGE_SHARE:
+        if gains.of(field) >= MIN_LINK_GAIN:
             where = f"{links[field].a} - {links[field].b}"
             yield Reason(code="slow-exchange", constraint=field, where=where, message="")
 
@@ -146,9 +146,10 @@ def _groups(instance: GossipRates, field: str) -> Iterator[tuple[str, list[str]]
         yield "every link or NIC that is about as slow or slower", list(equally_slow)
 
         # These become the bottleneck once `field` is twice as fast.
-        overtaken = _slow_fields(instance, field, 0.5)
+        overtaken = _slow_fields(instance, field, fraction=1 / 2)
         if len(equally_slow) < len(overtaken) <= bottlenecks.MAX_NAMED:
-            yield joined(list(overtaken.values())), list(overtaken)
+            label = joined(list(overtaken.values()))
+            yield label, list(overtaken)
 
 
 def _worker_fields(instance: GossipRates, default: str, attribute: str) -> list[str]:
