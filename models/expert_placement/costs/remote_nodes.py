@@ -52,7 +52,7 @@ def dispatch_chances(view: View, placed: IntArray, shares: FloatArray | None) ->
 
 
 def node_reach(
-    view: View, routing: Routing, layer: int, steps: FloatArray, chances: FloatArray
+    view: View, routing: Routing, layer: int, step_loads: FloatArray, chances: FloatArray
 ) -> FloatArray:
     """Return the reach [step, nodes], from a layer's loads [step, E] and `dispatch_chances`.
 
@@ -60,41 +60,44 @@ def node_reach(
     """
     trace = full_trace(view, routing)
     if trace is None:
-        return fitted_router(view, steps).reach(chances)
+        return fitted_router(view, step_loads).reach(chances)
 
     stride = math.ceil(len(trace) / MAX_SAMPLED_TOKENS)
     chosen = trace[::stride, layer]  # [tokens, k] expert ids, padded with -1.
     token_misses = (1 - chances[:, chosen]).prod(axis=2, where=chosen >= 0)  # [nodes, tokens]
     reach = 1 - token_misses.mean(axis=1)
-    return np.tile(reach, (len(steps), 1))
+    return np.tile(reach, (len(step_loads), 1))
 
 
-def min_peak_reach(view: View, routing: Routing, steps: FloatArray) -> FloatArray:
+def min_peak_reach(view: View, routing: Routing, step_loads: FloatArray) -> FloatArray:
     """Return a lower bound [step] on the highest `node_reach` of any placement.
 
-    1. Count only the first expert that a token draws from each of its groups. Some node receives at
-       least 1 / N of these draws.
+    With g groups, the bound is 1 - (1 - d / (N g))^g:
+
+    1. Count only the first expert that a token draws from each of its groups. If d of these draws
+       may go to other nodes, some node receives at least d / N.
     2. Choosing one group makes the others less likely (negative association). So all groups miss
        that node at most as often as independent trials would.
     3. Independent trials all miss most often if their chances are equal.
     """
     if full_trace(view, routing) is not None:
-        return np.zeros(len(steps))  # The experts of each token might share a node.
+        return np.zeros(len(step_loads))  # The experts of each token might share a node.
 
     # By [step, E], the chance that an expert is a token's first draw from its group.
-    router = fitted_router(view, steps)
-    first_draws = (router.group_chance[..., None] * router.expert_share).reshape(steps.shape)
+    router = fitted_router(view, step_loads)
+    first_draws = (router.group_chance[..., None] * router.expert_share).reshape(step_loads.shape)
     if view.fields.split == "nearest" and not view.confined_groups:
-        # At best, the spare slots put the most frequently drawn experts on every node.
+        # Each spare slot keeps 1 / (N - 1) of one expert's remote draws local. So at best, the most
+        # drawn experts are on every node, and get no remote tokens.
         experts_on_every_node = math.ceil((view.slots_per_layer - view.experts) / (view.nodes - 1))
         most_drawn_first = np.sort(first_draws)[:, ::-1]
         first_draws = most_drawn_first[:, experts_on_every_node:]
 
-    # Each group is one trial. If there is only one, its independent draws are the trials instead.
+    remote_draws = first_draws.sum(axis=1)
     groups = router.draws.shape[1]
-    trials = groups if groups > 1 else router.draws[:, 0]
-    hit_chance = first_draws.sum(axis=1) / (view.nodes * groups)
-    return np.asarray(1 - (1 - hit_chance) ** trials)
+    if groups == 1:  # The independent draws from the only group are the trials instead.
+        return np.asarray(1 - (1 - remote_draws / view.nodes) ** router.draws[:, 0])
+    return np.asarray(1 - (1 - remote_draws / (view.nodes * groups)) ** groups)
 
 
 def full_trace(view: View, routing: Routing) -> NDArray[np.int16] | None:
