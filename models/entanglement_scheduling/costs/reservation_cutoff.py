@@ -9,7 +9,13 @@ to an empty queue, the time x for which that side's oldest pair has waited has t
 
     n a (1 + a G(x))^(n - 1) S(x) exp(-n b x).
 
-This is exact for two links with instant swaps.
+Its *weight* omits the factor n a. A wait ends in a swap at the rate n b, so swaps occur at the rate
+P(empty) n a n b W, where W is the total weight of both sides. If the sides have the shares p and q
+of W, the mean time per swap and memory is
+
+    1 / (n a b W)  +  p / b + q / a,
+
+for the empty queue and for waiting. This is exact for two links with instant swaps.
 """
 
 import math
@@ -26,7 +32,7 @@ _LIVES = np.linspace(0, 1, 33)
 _HORIZON = 12
 """Waits beyond this many of the other side's mean times are too rare to count."""
 _NEVER = 1e30
-"""Upper limit on a mean time, which a hopeless cutoff would square at each swap."""
+"""Upper limit on a mean time, against overflow if a cutoff discards nearly all pairs."""
 _TINY = 1e-9
 """Lower limit on lives and probabilities, which must stay positive."""
 
@@ -50,27 +56,23 @@ class Queue:
     """The waiting pairs at a repeater, given each side's mean time per pair and memory."""
 
     def __init__(
-        self, means: tuple[float, float], lives: tuple[Life, Life], memories: float
+        self, pair_times: tuple[float, float], lives: tuple[Life, Life], memories: float
     ) -> None:
         self.lives = lives
 
-        left_mean, right_mean = means
+        left_time, right_time = pair_times
         left_life, right_life = lives
-        left_waits, left_weights = _log_density(left_life, left_mean, right_mean, memories)
-        right_waits, right_weights = _log_density(right_life, right_mean, left_mean, memories)
+        left_waits, left_log_weights = _log_weights(left_life, left_time, right_time, memories)
+        right_waits, right_log_weights = _log_weights(right_life, right_time, left_time, memories)
         self.waits = np.array([left_waits, right_waits])
-        log_weights = np.array([left_weights, right_weights])
+        log_weights = np.array([left_log_weights, right_log_weights])
 
-        # The weights omit the factor n a, and a wait ends in a swap at the rate n b. On either
-        # side, swaps thus occur at the rate P(empty) n a n b times the weight.
-        log_total = np.logaddexp.reduce(log_weights.ravel())
+        log_total = np.logaddexp.reduce(log_weights.ravel())  # log W
         self.shares = np.exp(log_weights - log_total)
         """(2, grid): the share of swaps in which each side has had each of the `waits`."""
 
-        # Per swap of one of the n memories, the queue is therefore empty for 1 / (n a b total).
-        time_empty = min(math.prod(means) * math.exp(-log_total) / memories, _NEVER)
-        # For the rest of the time, one side waits for the other side's next pair.
-        time_waiting = self.shares.sum(axis=1) @ (right_mean, left_mean)
+        time_empty = min(left_time * right_time * math.exp(-log_total) / memories, _NEVER)
+        time_waiting = self.shares.sum(axis=1) @ (right_time, left_time)
         self.time_per_swap = float(time_empty + time_waiting)
         """The mean time until a memory has pairs on both sides."""
 
@@ -82,25 +84,28 @@ class Queue:
         factors = np.exp(-self.waits * np.array(rates)[:, None])
         return float((self.shares * factors).sum())
 
-    def after_swap(self, swap_time: float, unlimited: "Queue") -> tuple[float, Life]:
+    def mean_waits(self) -> FloatArray:
+        """Return each side's mean wait, over the swaps in which that side has waited."""
+        weights = self.shares + 1e-300  # One side may never wait.
+        return np.asarray(np.average(self.waits, axis=1, weights=weights))
+
+    def after_swap(self, swap_time: float, mean_waits: FloatArray) -> tuple[float, Life]:
         """Return the probability that both pairs outlive their swap, and the new pair's life.
 
         Unlike `decay`, this follows SeQUeNCe's order, which ignores the age of waiting pairs. A
-        pair's turn then comes after an exponential time, whose mean is the wait in the `unlimited`
-        queue without a cutoff. The lives of this queue must be finite.
+        pair's turn then comes after an exponential time, with the `mean_waits` of a queue without a
+        cutoff. The lives of this queue must be finite.
         """
         longest = min(life.longest for life in self.lives) - swap_time
         if longest <= 0:
             return _TINY, Life(_TINY)
 
-        # Both the pair that has waited and the fresh one must have the `needed` time left.
+        # Sum over the sides: P(it waits) P(its pair has `needed` left) P(the fresh pair has too).
         needed = swap_time + longest * _LIVES
         survival = np.zeros_like(needed)
         for side, waiting in enumerate(self.lives):
             fresh = self.lives[1 - side]
-            weights = unlimited.shares[side] + 1e-300  # One side may never wait.
-            mean_wait = np.average(unlimited.waits[side], weights=weights)
-            has_time_left = _survival_after_wait(waiting, mean_wait, needed)
+            has_time_left = _survival_after_wait(waiting, mean_waits[side], needed)
             survival += self.shares[side].sum() * has_time_left * fresh.exceeds(needed)
 
         survival = np.maximum(survival, _TINY)
@@ -108,18 +113,15 @@ class Queue:
         return min(outlive_swap, 1), Life(longest, survival / outlive_swap)
 
 
-def _log_density(
-    life: Life, mean: float, other_mean: float, memories: float
+def _log_weights(
+    life: Life, pair_time: float, other_pair_time: float, memories: float
 ) -> tuple[FloatArray, FloatArray]:
-    """Return a grid of one side's waits, and the logarithm of their weights without the factor n a.
-
-    `mean` is 1 / a and `other_mean` is 1 / b. The density itself would overflow.
-    """
-    wait, width = _grid(min(life.longest, _HORIZON * other_mean))
+    """Return a grid of one side's waits, and their log weights; the times are 1 / a and 1 / b."""
+    wait, width = _grid(min(life.longest, _HORIZON * other_pair_time))
     alive = np.maximum(life.exceeds(wait), _TINY) * width  # S(x) dx
     integral = alive.cumsum() - alive / 2  # G(x)
-    growth = (memories - 1) * np.log1p(integral / mean)
-    return wait, np.log(alive) + growth - memories * wait / other_mean
+    growth = (memories - 1) * np.log1p(integral / pair_time)
+    return wait, np.log(alive) + growth - memories * wait / other_pair_time
 
 
 def _survival_after_wait(life: Life, mean_wait: float, needed: FloatArray) -> FloatArray:
