@@ -79,7 +79,9 @@ def test_all_entry_points_give_the_same_plan(client, tmp_path, model, gpus, batc
     result, file = summary.result, short_file(**asked)
     assert result.has_plan
     assert summary.launch_refusal is None
-    assert result.instance.sha256 == pl.load(tmp_path / "saved.yaml").sha256()
+    # The stored instance also has the expert load that the solve chose.
+    saved = pl.solve(tmp_path / "saved.yaml")
+    assert (saved.instance.sha256, saved.plan) == (result.instance.sha256, result.plan)
     assert pl.solve(file).plan == result.plan
     [case] = pl.study(file, axes={"job.global_batch": [batch]}).run(workers=1)
     assert case.result().plan == result.plan
