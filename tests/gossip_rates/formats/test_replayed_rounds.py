@@ -97,13 +97,27 @@ def test_without_a_replay_the_gain_is_for_random_matchings(monkeypatch, tmp_path
     assert "too large to replay" in caplog.text
 
 
-def test_the_gain_is_for_random_matchings_if_the_uniform_cycle_is_infeasible():
-    """The slow links get a fourth round of their own, which leaves each link a rate of 1/4."""
-    graph = nx.Graph([(1, 4), (2, 5), (3, 6)])
-    nx.add_star(graph, range(4), seconds=0.1)
+@pytest.mark.parametrize(("min_rate", "rounds"), [(0.3, 3), (0.4, 2), (0.5, 2)])
+def test_slow_links_get_their_own_round_only_within_the_minimum_rates(min_rate, rounds, tmp_path):
+    """A third round shortens the cycle from 2 s to 1.2 s, but leaves each link a rate of 1/3."""
+    graph = nx.path_graph(5)
+    nx.add_path(graph, [1, 2, 3], seconds=0.1)
     limited = question(graph)
-    limited["topology"]["edges"][0]["min_rate"] = 0.3
-    assert "if matchings are drawn at random, the workers agree" in pl.solve(limited).headline
+    limited["topology"]["edges"][0]["min_rate"] = min_rate
+
+    uniform = pl.solve(limited, "uniform")
+    assert not uniform.violations
+    assert len(uniform.plan.share) == rounds
+    (baseline,) = headline_parts(pl.solve(limited)).baselines
+    assert baseline.figure == pytest.approx(run_export(uniform, graph, tmp_path))
+
+
+def test_infeasible_uniform_rates_are_not_replayed():
+    """A star of three links needs three rounds, which leaves each link a rate of 1/3."""
+    limited = question(nx.star_graph(3))
+    limited["topology"]["edges"][0]["min_rate"] = 0.4
+    assert pl.solve(limited, "uniform").violations
+    assert headline_parts(pl.solve(limited)).compared is None
 
 
 def regions(seed):
