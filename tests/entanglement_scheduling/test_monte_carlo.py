@@ -19,6 +19,8 @@ SIGMAS = 5
 """Standard errors allowed; one of a thousand comparisons exceeds them with probability 0.0006."""
 QUICK = (35, 59, 78, 86, 107)
 """One seed per method, with lanes, all three distillation schemes and a repetition that wraps."""
+HARD = (21, 27, 32, 41, 73, 101, 115, 116, 160, 167, 176, 187)
+"""Seeds whose gap takes long to close, so that their first timetable is replayed."""
 
 
 def method_of(seed):
@@ -219,10 +221,17 @@ def check(data, result, timetable, seed):
     return scores
 
 
+def stop_at_first_plan(progress, answer):
+    if answer is not None and answer.objective:
+        raise KeyboardInterrupt
+
+
 def solve(seed):
     data = draw(seed)
-    limit = None if seed in QUICK else 5
-    return data, pl.solve(data, method_of(seed), gap=0.2, workers=1, time_limit=limit)
+    listener = stop_at_first_plan if seed in HARD else None
+    # Unlike a time limit, the cutoff waits for a plan. It only guards against an endless search.
+    budget = pl.Budget(gap=0.2, workers=1, cutoff=120)
+    return data, pl.solve(data, method_of(seed), budget=budget, progress=listener)
 
 
 @repeated(
@@ -235,4 +244,4 @@ def test_every_admitted_demand_is_delivered(seed, tmp_path):
     """Rate, fidelity, confidence and jitter are as requested, and the metrics as measured."""
     data, result = solve(seed)
     scores = check(data, result, exported(result, tmp_path), seed)
-    assert scores or seed not in QUICK
+    assert scores or seed not in QUICK + HARD
