@@ -26,8 +26,8 @@
 - {set: {'workload.demands[0].weight': 5}, objective: unused, says: has no effect, slow: true}
 - {set: {protocols.fidelity: ideal}, objective: falls, metric: goodput, slow: true}
 - {set: {limits.rates: scheduled}, objective: falls, metric: goodput, slow: true}
-# The template's plan is strictly periodic already.
-- {set: {limits.jitter: zero}, objective: same, limited_by: {'workload.demands[*].rate': 4 Hz, 'workload.demands[6].rate': 8 Hz}, slow: true}
+# The template needs no jitter. Coprime periods, here of 25 and 16 slots, collide without it.
+- {set: {limits.jitter: zero}, objective: same, limited_by: {limits.rates: scheduled, hardware.slot: 10 ms, workload.demands: [{from: a, to: b, min_fidelity: 0.8, rate: 4 Hz}, {from: a, to: c, min_fidelity: 0.8, rate: 6.25 Hz}]}, slow: true}
 - {set: {workload: {load: 10 Hz, min_fidelity: 0.7, served_by: published}}, objective: falls, slow: true}
 - {set: {workload: {load: 10 Hz, min_fidelity: 0.7, served_by: swaps}}, objective: falls, slow: true}
 - {set: {objective: demands}, objective: differs, slow: true}
@@ -36,4 +36,4 @@
 - {set: {objective: goodput}, objective: unused, says: Rates count delivered pairs, slow: true}
 # A repeater with one communication qubit can hold no reservation.
 - {set: {mode: reservations}, objective: falls}
-- {set: {mode: timetable}, objective: same, limited_by: {topology.communication_qubits: 2, 'workload.demands[6].rate': 75 Hz}, slow: true}
+- {set: {mode: timetable}, objective: same, limited_by: {topology.length: 10 km, topology.communication_qubits: 2, 'workload.demands[6].rate': 75 Hz}, slow: true}
