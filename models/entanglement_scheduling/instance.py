@@ -145,6 +145,13 @@ class EntanglementScheduling(Fields):
         workload = self.workload
         return unused_by_requests(workload) if workload.kind == "requests" else unused(self)
 
+    def _attempts(self) -> list[Self]:
+        """Fall back on fitted generations where `link_success: auto` prefers uniform ones."""
+        prefers_uniform = self.hardware.link_success == "auto" and not self._is_fitted
+        if prefers_uniform and self._allows_fitting:
+            return [self, self._with_chosen("hardware", link_success="fitted").corrected()]
+        return [self]
+
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
         """Choose the timing and `limits.periods`, so that no later search can change them.
 
@@ -206,7 +213,7 @@ class EntanglementScheduling(Fields):
 
         A timetable counts in the slots of its own timing, and that depends on the search method.
         """
-        yield self
+        yield from self._attempts()
 
         defaults_to_fitted = self._is_fitted and self._has_open_timing
         if defaults_to_fitted and isinstance(plan, EntanglementPlan):

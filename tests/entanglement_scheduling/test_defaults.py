@@ -59,6 +59,29 @@ def test_the_latency_objective_uses_the_same_slot_length_for_any_hardware():
     assert len(slots) == 1
 
 
+@pytest.mark.exhaustive
+@pytest.mark.usefixtures("in_process")
+@pytest.mark.parametrize(("length", "is_fitted"), [("10 km", False), ("12 km", True)])
+def test_the_latency_objective_fits_generations_only_if_uniform_ones_fail(length, is_fitted):
+    overrides = {"objective": "latency", "topology.length": length}
+    instance = pl.load(pl.new("entanglement_scheduling"), overrides=overrides)
+    uniform = pl.solve(instance, overrides={"hardware.link_success": "uniform"})
+    assert uniform.is_infeasible == is_fitted
+
+    result = pl.solve(instance)
+    assert len(result.metrics["demands"]) == 7
+    assert (result.instance.data["hardware"]["link_success"] == "fitted") == is_fitted
+    for source in (result, result.plan):
+        assert not pl.evaluate(instance, source).violations
+
+
+@pytest.mark.exhaustive
+def test_a_study_of_latency_also_falls_back_on_fitted_generations():
+    template = pl.load(pl.new("entanglement_scheduling"))
+    (case,) = pl.study(template, axes={"objective": ["latency"]}).run(workers=1)
+    assert len(case.result().metrics["demands"]) == 7
+
+
 @repeated("mandatory", [False, True], quick=1, in_ci=ALL)
 def test_a_rejection_due_to_the_slot_length_suggests_a_length_that_admits_the_demand(mandatory):
     old = pl.load(chain(schema_version=1, protocols={"fidelity": "decohered"}))

@@ -135,8 +135,8 @@ class Fields(Instance):
     def _is_fitted(self) -> bool:
         """Whether generations are or will be fitted, that is, given lengths to suit their demands.
 
-        `link_success: auto` does not fit them for the objective `latency`. That minimises the
-        protocols' lengths, and would reward generations so short that they hardly ever succeed.
+        For the objective `latency`, `link_success: auto` fits them only if there is no other plan.
+        That objective would reward generations so short that they hardly ever succeed.
         """
         if self.hardware.link_success == "auto":
             return self._allows_fitting and self.objective != "latency"

@@ -114,14 +114,18 @@ def _find_result(
     if not is_repair:
         previous = _try_unpack(task.previous, base) or previous
 
-    # For a repair, and for each of several kinds of plan, `solve_loaded` picks the method itself.
+    # Preparation may have fixed a default that a later attempt would relax.
+    has_lost_attempts = len(instance._attempts()) < len(first_kind._attempts())
+    has_other_instances = bool(other_kinds) or has_lost_attempts
+
+    # For a repair, and for each of several instances, `solve_loaded` picks the method itself.
     result = solve_loaded(
-        unprepared if other_kinds else instance,
+        unprepared if has_other_instances else instance,
         method_name,
         replace(request, options=options),
         previous=previous if previous and previous.has_plan else None,
         load=load_seconds,
-        picked=None if other_kinds or is_repair else (method, note),
+        picked=None if has_other_instances or is_repair else (method, note),
         runner=runner,
         may_continue=task.rescued is None,  # No further method runs after a rescued answer.
     )
