@@ -11,6 +11,7 @@ name: frontier_three_levels
 source: Xu et al. (arXiv 2501.04266), of which we could read the abstract but not the tables.
 
 cluster: {base: frontier, nodes: 48}
-model: gpt-neox-20b
+# DeepSpeed's 4-bit gradients need the vocabulary padded to a multiple of the 384 GCDs.
+model: {base: gpt-neox-20b, vocabulary: 50688}
 job: {sequence: 2048, global_batch: 1536, framework: deepspeed}
 precision: {forward: 8, gradients: 4, sync: 4}  # bits, as in ZeRO++

@@ -4,6 +4,7 @@ import json
 import re
 
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.api.examples import FABRICS, LEADING, STUDIES, examples, groups, leading
@@ -48,9 +49,12 @@ def test_the_template_is_copied_like_an_example(planner, folder):
     assert (folder / "template.yaml").read_text() == pl.new("gossip_rates")
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "example", [each for name in LEADING for each in leading(name)], ids=lambda each: each.name
+@repeated(
+    "example",
+    [each for name in LEADING for each in leading(name)],
+    quick=0,
+    in_ci=["hierarchical_sharding/frontier_three_levels"],
+    ids=lambda each: each.name,
 )
 def test_a_leading_example_gives_a_plan_that_could_run(example):
     instance = pl.load(example.path)
