@@ -25,7 +25,7 @@ def fair_time_if_split(instance: FlowSplitting, plan: FabricPlan) -> float | Non
         return None
 
     steps = list_subflows(view, plan)
-    if not any(subflows.number_in_flow().any() for subflows in steps):
+    if not any(subflows.has_split_flows() for subflows in steps):
         return None
 
     work = 0

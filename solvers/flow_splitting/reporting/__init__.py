@@ -2,4 +2,5 @@
 
 `headline` joins `notes`, `job_times`, `upgrades` and `ecmp_comparison`, which leads to `advice` and
 `deployment`. `figures` fills the table. `link_failure` estimates the time after the worst failure.
+`replay` gives the makespans that `replay_headline` and `ranking` compare.
 """

@@ -30,7 +30,7 @@ def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure
     or of the bound into the first figure, and `convert_second` into the second.
     """
     startup = stated_startup(instance, outcome.metrics)  # 0 if it is not worth stating.
-    time = mean_transfer(plan, outcome) + startup
+    time = mean_transfer_time(plan, outcome) + startup
     total_time = Figure(name="alpha_beta_time", label="total time", value=time, unit="s")
     time_figures = Figures(
         plan=_short_plan(instance, plan, outcome),
@@ -56,7 +56,7 @@ def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure
     second: str | None = outcome.objective
     if startup:
         second = total_time.name
-    elif is_one_sample(plan, outcome):
+    elif is_ecmp_sample(plan, outcome):
         second = None  # The objective is that of the sample, and the bandwidth is the mean.
 
     bandwidth = Figure(
@@ -91,14 +91,14 @@ def compared_times(performance: Performance) -> dict[str, float]:
     return times
 
 
-def is_one_sample(plan: FlowPlan, outcome: Outcome) -> bool:
+def is_ecmp_sample(plan: FlowPlan, outcome: Outcome) -> bool:
     """Return whether the plan is one random sample of ECMP, whose mean the result has too."""
     return outcome.method == "ecmp" and not uses_ecmp(plan) and bool(outcome.baselines.get("ecmp"))
 
 
-def mean_transfer(plan: FlowPlan, outcome: Outcome) -> float:
+def mean_transfer_time(plan: FlowPlan, outcome: Outcome) -> float:
     """Return the transfer time; for a sample of ECMP, the mean of all samples."""
-    mean = outcome.baselines["ecmp"] if is_one_sample(plan, outcome) else None
+    mean = outcome.baselines["ecmp"] if is_ecmp_sample(plan, outcome) else None
     return mean or outcome.value
 
 
@@ -107,7 +107,7 @@ def _subflow_column(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -
     subflows = outcome.metrics.get("parts")
     if not instance.view.fabric or subflows is None or outcome.options.get("method") in SPRAYING:
         return {}
-    if is_one_sample(plan, outcome):  # A sample merges the subflows that meet on one path.
+    if is_ecmp_sample(plan, outcome):  # A sample merges the subflows that meet on one path.
         return {"subflows": hashed_subflows(instance, outcome.options)}
     return {"subflows": round(subflows) - local_flow_count(instance)}
 

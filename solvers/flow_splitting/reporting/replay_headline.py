@@ -1,6 +1,7 @@
-"""The wording of a gain over ECMP: by simulated makespans, or by paced times.
+"""Chooses whether the headline compares the plan with tuned ECMP by makespans or by paced times.
 
-The *paced* time is the objective, which assumes that senders never let the busiest link idle.
+A headline starts with paced times. It changes to makespans if both are simulated, and there are
+several jobs or the replay changes a time. The answer's table keeps the plan's paced time.
 """
 
 import math
@@ -17,8 +18,11 @@ from planner.solvers.flow_splitting.reporting.replay import ecmp_makespan, plan_
 from planner.solvers.flow_splitting.reporting.uneven_flows import has_uneven_flows
 from planner.solvers.headline import Headline, Outcome
 
+# Templates for the gain in the first sentence.
 LAST_JOB_GAIN = "the last job finishes {difference} than with {baseline}"
 LAST_FLOW_GAIN = "the plan is {difference} than {baseline} under fair sharing"
+
+# Remarks below the table.
 JOBS_REPLAYED = "Each baseline is replayed too, until the last job ends."
 FLOWS_REPLAYED = "The plan and each baseline are replayed with a fair share for every queue pair."
 PACED = "The gain assumes paced senders."
@@ -35,61 +39,72 @@ class _Times(NamedTuple):
 
 
 def with_replay(
-    instance: FlowSplitting, plan: FlowPlan, summary: Headline, outcome: Outcome, tuning: Tuning
+    instance: FlowSplitting, plan: FlowPlan, headline: Headline, outcome: Outcome, tuning: Tuning
 ) -> tuple[Headline, float | None]:
-    """Return the summary, and tuned ECMP's makespan if the summary compares makespans."""
+    """Return the new headline, and tuned ECMP's makespan if that headline compares makespans."""
+    makespans = _makespans(instance, plan, outcome, tuning)
+    if makespans is None:
+        return _by_paced_times(instance, headline, outcome, tuning), None
+    if len(instance.workload.jobs) > 1:
+        return _by_last_job(headline, makespans.plan), makespans.ecmp
+
+    # What remains is uneven flows, which the input lists directly or as its only job.
     startup = stated_startup(instance, outcome.metrics)
     paced = _Times(plan=outcome.value + startup, ecmp=tuning.time + startup)
-    makespans = _makespans(instance, plan, outcome, tuning)
+    if paced.matches(makespans):  # The gain holds with and without pacing.
+        return headline, None
+    if _stores_paced_gain(outcome, paced):
+        return _by_paced_times(instance, headline, outcome, tuning), None
 
-    if makespans is not None:
-        has_concurrent_jobs = len(instance.workload.jobs) > 1
-        if not has_concurrent_jobs and paced.matches(makespans):  # Pacing makes no difference.
-            return summary, None
-        if has_concurrent_jobs or not _stores_paced_gain(outcome, paced):
-            summary = _comparing_makespans(instance, summary, makespans.plan, paced.plan)
-            return summary, makespans.ecmp
-
-    if outcome.value < tuning.time:
-        summary = with_pacing_remark(instance, summary)
-    return summary, None
-
-
-def _stores_paced_gain(outcome: Outcome, paced: _Times) -> bool:
-    """Return whether an earlier release stored a paced gain, with which the headline must agree."""
-    stored = outcome.stored_baseline
-    return stored is not None and paced.matches(_Times(plan=stored.planned, ecmp=stored.value))
-
-
-def with_pacing_remark(instance: FlowSplitting, summary: Headline) -> Headline:
-    """Say what the gain assumes, if uneven flows are compared without a replay."""
-    return with_remark(summary, PACED) if has_uneven_flows(instance) else summary
+    if instance.workload.jobs:
+        return _by_last_job(headline, makespans.plan), makespans.ecmp
+    return _by_last_flow(headline, makespans.plan, paced.plan), makespans.ecmp
 
 
 def _makespans(
     instance: FlowSplitting, plan: FlowPlan, outcome: Outcome, tuning: Tuning
 ) -> _Times | None:
     """Return both makespans, or `None` if either is not simulated."""
-    planned = plan_makespan(instance, plan, outcome, tuning)
+    planned = plan_makespan(instance, plan, outcome)
     if planned is None:
         return None
     ecmp = ecmp_makespan(instance, outcome, tuning, tuning.count)
     return None if ecmp is None else _Times(planned, ecmp)
 
 
-def _comparing_makespans(
-    instance: FlowSplitting, summary: Headline, makespan: float, paced_time: float
+def _by_paced_times(
+    instance: FlowSplitting, headline: Headline, outcome: Outcome, tuning: Tuning
 ) -> Headline:
-    """Word the gain by the last job to finish or, without jobs, by the last flow."""
-    if instance.workload.jobs:
-        summary = replace(summary, compared=makespan, gain=LAST_JOB_GAIN)
-        return with_remark(summary, JOBS_REPLAYED)
+    """Keep the comparison of paced times, and qualify any gain."""
+    is_plan_faster = outcome.value < tuning.time
+    return with_pacing_remark(instance, headline) if is_plan_faster else headline
 
-    # The compared makespan is the time without pacing, so that needs no row of its own.
-    rows = [(label, text) for label, text in summary.details if label != UNPACED]
-    summary = replace(summary, compared=makespan, gain=LAST_FLOW_GAIN, details=rows)
 
-    if makespan > paced_time:
-        notes = filter(None, [summary.plan_note, "with paced senders"])
-        summary = replace(summary, plan_note="; ".join(notes))
-    return with_remark(summary, FLOWS_REPLAYED)
+def with_pacing_remark(instance: FlowSplitting, headline: Headline) -> Headline:
+    """Add the remark that the gain assumes pacing, if the flows are uneven."""
+    return with_remark(headline, PACED) if has_uneven_flows(instance) else headline
+
+
+def _by_last_job(headline: Headline, makespan: float) -> Headline:
+    """Compute the gain from the plan's `makespan`, and word it for jobs."""
+    headline = replace(headline, compared=makespan, gain=LAST_JOB_GAIN)
+    return with_remark(headline, JOBS_REPLAYED)
+
+
+def _by_last_flow(headline: Headline, makespan: float, paced_time: float) -> Headline:
+    """Compute the gain from the plan's `makespan`, and word it for flows."""
+    # The detail labelled `UNPACED` would repeat the makespan.
+    details = [(label, text) for label, text in headline.details if label != UNPACED]
+    headline = replace(headline, compared=makespan, gain=LAST_FLOW_GAIN, details=details)
+
+    # The plan's row of the table still has the paced time, so its note says why that is shorter.
+    if paced_time < makespan:
+        notes = filter(None, [headline.plan_note, "with paced senders"])
+        headline = replace(headline, plan_note="; ".join(notes))
+    return with_remark(headline, FLOWS_REPLAYED)
+
+
+def _stores_paced_gain(outcome: Outcome, paced: _Times) -> bool:
+    """Return whether an earlier release stored a paced gain, with which the headline must agree."""
+    stored = outcome.stored_baseline
+    return stored is not None and paced.matches(_Times(plan=stored.planned, ecmp=stored.value))

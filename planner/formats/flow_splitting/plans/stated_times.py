@@ -1,4 +1,7 @@
-"""The times that the comments of exports state, which are those of the answer."""
+"""Predicted times for the comments in exported files, such as NCCL's environment.
+
+They are read from the result, so that a file shows the same numbers as the printed answer.
+"""
 
 from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -10,20 +13,41 @@ from planner.solvers.flow_splitting.reporting.job_times import needs_replay
 
 def startup_of(result: Result, instance: FlowSplitting) -> float:
     """Return the start-up time that the answer adds to every transfer time."""
-    return stated_startup(instance, {**result.metrics, "completion_time": result.value})
+    metrics = {**result.metrics, "completion_time": result.value}
+    return stated_startup(instance, metrics)
 
 
-def last_job_lines(result: Result, instance: FlowSplitting, condition: str = "") -> list[str]:
-    """Return the simulated ends of the last job or flow, if the answer compares these."""
-    baseline = result.performance.baseline if result.performance else None
-    headline = headline_parts(result) if needs_replay(instance) else None
-    if baseline is None or headline is None or headline.compared is None:
+def makespan_lines(result: Result, instance: FlowSplitting, caveat: str = "") -> list[str]:
+    """Return comments on the makespans of the plan and its baseline, if the answer compares them.
+
+    The caller puts them below its paced times, to which "Those" refers:
+
+        Those are the busiest link's times. Simulated with start-up and fair sharing:
+        The plan's last job ends after 5 s, but stock NCCL cannot choose its paths.
+        Under tuned ECMP with 4 queue pairs, the last job ends after 6 s.
+
+    In this example, `caveat` is ", but stock NCCL cannot choose its paths".
+    """
+    comparison = result.performance.baseline if result.performance else None
+    if comparison is None or not _compares_makespans(result, instance):
         return []
 
+    plan_makespan = format_time(instance, comparison.planned)
+    baseline_makespan = format_time(instance, comparison.value)
+    baseline = f"{comparison.description} with {comparison.note}"
     last = "last job" if instance.workload.jobs else "last flow"
-    setting = f"{baseline.description} with {baseline.note}"
     return [
         "Those are the busiest link's times. Simulated with start-up and fair sharing:",
-        f"The plan's {last} ends after {format_time(instance, baseline.planned)}{condition}.",
-        f"Under {setting}, the {last} ends after {format_time(instance, baseline.value)}.",
+        f"The plan's {last} ends after {plan_makespan}{caveat}.",
+        f"Under {baseline}, the {last} ends after {baseline_makespan}.",
     ]
+
+
+def _compares_makespans(result: Result, instance: FlowSplitting) -> bool:
+    """Return whether the result's comparison with its baseline holds makespans."""
+    if not needs_replay(instance):
+        return False
+
+    # A headline sets `compared` only if it uses the plan's makespan in place of the paced time.
+    headline = headline_parts(result)
+    return headline is not None and headline.compared is not None

@@ -1,26 +1,35 @@
-"""Candidate repairs of deployed routes per target, by ejection chains with restarts.
+"""Candidate repairs of routes per target, after a change of the fabric such as a failed link.
 
-A *repair* is a route[group] that changes few of the `previous` routes. The *guide* is a plan from
-scratch. Its times give each link a capacity, into which the pinned groups of a repair must fit.
+A *repair* changes few of the `previous` routes, and should be as fast as the *guide*, a plan that
+was made from scratch. All three are arrays route[group], with `LEFT_TO_ECMP` for a hashed group.
+
+An allowed time for each step gives each link a capacity in bytes, and `EjectionChains` fits the
+pinned groups into these capacities. Hashed traffic is not counted, so the caller has to time the
+repairs that have any. The candidates differ in which groups they pin:
+
+- `_repair_with_restarts` pins the same groups as the guide.
+- `_incremental_repairs` starts with the previous pins that still fit, and adds ever more.
 """
 
 from collections.abc import Iterator
 
 import numpy as np
 
-from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.network.routes import NO_LINK
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP
 from planner.solvers.flow_splitting.common.answer import simple_proofs
 from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.failures.ejection_chains import EjectionChains
+from planner.solvers.flow_splitting.search.failures.usable_routes import usable_routes
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 EJECTION_LIMITS = (4, 0, 16, 1) * 8
-"""For each restart, how often a group may displace others before it follows the guide."""
+"""For each restart, how often a group may eject others before it must take the guide's route."""
 MAX_WORK = 3_000
-"""Limit on `EjectionChains.work` over all restarts; the current restart still finishes."""
+"""No restart begins once the routes of groups have been examined more often than this."""
 _EPSILON = TIME_SLACK - 1
+"""The relative margin for rounding errors."""
 
 
 def candidate_repairs(
@@ -31,49 +40,64 @@ def candidate_repairs(
     *,
     may_hash: bool,
 ) -> Iterator[IntArray]:
-    """Yield repairs that fit in the guide's times, or in `slowdown` times the bound if longer."""
-    bound_with_ecmp = np.array([proof.value for proof in simple_proofs(search.view)])
-    guide_times = (search.pinned_loads(guide) / search.rate[:, None]).max(axis=0)
-    capacity = _capacity(search, np.maximum(guide_times, slowdown * bound_with_ecmp))
-    yield _follow_guide(search, previous, guide, capacity)
+    """Yield one repair, and further ones if `may_hash` allows leaving groups to ECMP.
+
+    A step may take as long as in the guide, or `slowdown` times its lower bound if that is longer.
+    """
+    # All times are by step. These bounds also hold for plans that hash groups.
+    lower_bounds = np.array([proof.value for proof in simple_proofs(search.view)])
+    guide_pinned_times = (search.pinned_loads(guide) / search.rate[:, None]).max(axis=0)
+    allowed_times = np.maximum(guide_pinned_times, slowdown * lower_bounds)
+    capacity = _capacity(search, allowed_times)
+
+    yield _repair_with_restarts(search, previous, guide, capacity)
     if not may_hash:
         return
 
     # Which groups the guide leaves to ECMP is often arbitrary, so the previous choice is tried too.
-    yield from _greedy_repairs(search, previous, guide, capacity)
+    yield from _incremental_repairs(search, previous, guide, capacity)
 
-    # The guide's times count only pinned traffic. Below the bound, they leave capacity for hashed
-    # traffic, so also try to leave as much.
-    if (guide_times * (1 + _EPSILON) < bound_with_ecmp).any():
-        yield from _greedy_repairs(search, previous, guide, _capacity(search, guide_times))
+    # Those repairs may fill links with pinned traffic. If the guide keeps a part of every link free
+    # for hashed traffic, try again with that part reserved.
+    guide_leaves_headroom = (guide_pinned_times * (1 + _EPSILON) < lower_bounds).any()
+    if guide_leaves_headroom:
+        reduced_capacity = _capacity(search, guide_pinned_times)
+        yield from _incremental_repairs(search, previous, guide, reduced_capacity)
 
 
-def _follow_guide(
+def _capacity(search: DestinationRoutingSearch, times: FloatArray) -> FloatArray:
+    """Return the bytes[link, step] that pass within times[step]."""
+    # A time may be 0. The step's bound then keeps the margin positive, so that a rounding error
+    # cannot overload an empty link.
+    margin = _EPSILON * np.maximum(times, search.bound)
+
+    # `search.rate` serves as a divisor, so it has infinity in place of 0 for a link that is down.
+    link_rate = np.where(np.isinf(search.rate), 0.0, search.rate)
+    capacity = np.outer(link_rate, times + margin)
+    capacity[NO_LINK] = np.inf  # The dummy link of a route that skips a tier.
+    return capacity
+
+
+def _repair_with_restarts(
     search: DestinationRoutingSearch, previous: IntArray, guide: IntArray, capacity: FloatArray
 ) -> IntArray:
-    """Return the smallest repair found that pins the same groups as the guide."""
+    """Pin the same groups as the guide, with the fewest changes that any random restart finds."""
+    capacity = _reserving_for_hashed_groups(search, guide, capacity)
     must_pin = guide != LEFT_TO_ECMP
-    deployed = np.where(must_pin, _usable_routes(search, previous), LEFT_TO_ECMP)
-    unavoidable_changes = np.count_nonzero(must_pin & (deployed == LEFT_TO_ECMP))
+    kept_routes = np.where(must_pin, usable_routes(search, previous), LEFT_TO_ECMP)
+    unavoidable_changes = np.count_nonzero(must_pin & (kept_routes == LEFT_TO_ECMP))
 
     def changes(route: IntArray) -> int:
-        return int(np.count_nonzero(route != deployed))
-
-    # A link that hashed traffic may take gets no more pinned load than in the guide.
-    hashed_flows = search.first_flow[~must_pin]  # One flow stands for each group.
-    hashed_links = np.unique(search.routes.every(hashed_flows))  # The links of all their routes.
-    rounding_margin = _EPSILON * capacity[hashed_links]
-    capacity = capacity.copy()
-    capacity[hashed_links] = search.pinned_loads(guide)[hashed_links] + rounding_margin
+        return int(np.count_nonzero(route != kept_routes))
 
     best = guide
     work = 0
     for max_ejections in EJECTION_LIMITS:
-        chains = EjectionChains(search, deployed, guide, capacity)
-        chains.relieve(links=np.arange(len(capacity)))
-        displaced = np.flatnonzero(must_pin & (chains.route == LEFT_TO_ECMP))
-        chains.insert_all(_largest_first(search, displaced), max_ejections)
-        chains.restore()
+        chains = EjectionChains(search, kept_routes, guide, capacity)
+        chains.unpin_overloaded()
+        unpinned = np.flatnonzero(must_pin & (chains.route == LEFT_TO_ECMP))
+        chains.pin_with_ejections(_largest_first(search, unpinned), max_ejections)
+        chains.revert_needless_changes()
 
         best = min(best, chains.route, key=changes)
         work += chains.work
@@ -82,82 +106,72 @@ def _follow_guide(
     return best
 
 
-def _greedy_repairs(
+def _reserving_for_hashed_groups(
+    search: DestinationRoutingSearch, guide: IntArray, capacity: FloatArray
+) -> FloatArray:
+    """Lower the capacity to the guide's pinned load, on links that its hashed groups may take."""
+    hashed_flows = search.first_flow[guide == LEFT_TO_ECMP]  # One flow stands for each group.
+    links_of_all_routes = search.routes.every(hashed_flows)
+    links = np.unique(links_of_all_routes)
+
+    lowered = capacity.copy()
+    lowered[links] = search.pinned_loads(guide)[links] + _EPSILON * capacity[links]
+    return lowered
+
+
+def _incremental_repairs(
     search: DestinationRoutingSearch, previous: IntArray, guide: IntArray, capacity: FloatArray
 ) -> Iterator[IntArray]:
     """Yield a repair that hashes whatever does not fit, and then ones that pin ever more groups."""
-    chains = EjectionChains(search, _usable_routes(search, previous), guide, capacity)
-    chains.relieve(links=np.arange(len(capacity)))
+    chains = EjectionChains(search, usable_routes(search, previous), guide, capacity)
+    chains.unpin_overloaded()
     yield chains.route.copy()
-
-    # The groups that lost their routes come first, and then the hashed ones in doubling batches.
-    was_hashed = previous == LEFT_TO_ECMP
-    displaced = np.flatnonzero(~was_hashed & (chains.route == LEFT_TO_ECMP))
-    hashed = _busiest_first(search, np.flatnonzero(was_hashed))
-    powers_of_two = 2 ** np.arange(len(hashed).bit_length())
-    batches = [_largest_first(search, displaced)]
-    batches += [batch.tolist() for batch in np.split(hashed, powers_of_two)]
 
     # An ejected group needs a route in the guide to fall back on.
     may_eject = (guide != LEFT_TO_ECMP).all()
-    for groups in batches:
+    for groups in _batches_to_pin(search, previous, chains.route):
         before = chains.route.copy()
         if may_eject:
-            chains.insert_all(groups, EJECTION_LIMITS[0])
+            chains.pin_with_ejections(groups, max_ejections=EJECTION_LIMITS[0])
         else:
             for group in groups:
-                chains.insert(group)
+                chains.pin_if_fits(group)
         if (chains.route != before).any():
             yield chains.route.copy()
 
 
-def _usable_routes(search: DestinationRoutingSearch, route: IntArray) -> IntArray:
-    """Return route[group] without the routes that are down, or contradict another's next hop."""
-    is_pinned = route >= 0
-    bottleneck_rate = search.routes.width(search.first_flow, np.where(is_pinned, route, 0))
-    working = np.where(is_pinned & (bottleneck_rate > 0), route, LEFT_TO_ECMP)
-    return np.where(_agrees_with_first_next_hop(search, working), working, LEFT_TO_ECMP)
+def _batches_to_pin(
+    search: DestinationRoutingSearch, previous: IntArray, current: IntArray
+) -> list[list[int]]:
+    """Return all groups that lost their routes, and then 1, 1, 2, 4, ... that had none before."""
+    was_hashed = previous == LEFT_TO_ECMP
+    lost_route = np.flatnonzero(~was_hashed & (current == LEFT_TO_ECMP))
 
-
-def _agrees_with_first_next_hop(search: DestinationRoutingSearch, route: IntArray) -> BoolArray:
-    """Return, by group, whether it leaves each switch like the first group with the same target."""
-    # A switch has one entry per target, but a plan per flow may have given it several next hops.
-    links = search.pinned_links(route)  # By [tier, group].
-    switch_count = search.switch_of_link.max() + 2  # Includes -1, the switch of `NO_LINK`.
-    entry = search.target * switch_count + search.switch_of_link[links]
-    entries, first_use = np.unique(entry, return_index=True)
-    first_next_hop = links.ravel()[first_use]
-    return np.asarray((links == first_next_hop[np.searchsorted(entries, entry)]).all(axis=0))
-
-
-def _capacity(search: DestinationRoutingSearch, times: FloatArray) -> FloatArray:
-    """Return the bytes[link, step] that pass within times[step]."""
-    # The margin is positive even for the time 0, so that rounding never overloads an empty link.
-    margin = _EPSILON * np.maximum(times, search.bound)
-
-    # `search.rate` is infinite for links that are down, and for the placeholder of a skipped tier.
-    capacity = np.outer(np.nan_to_num(search.rate, posinf=0.0), times + margin)
-    capacity[NO_LINK] = np.inf
-    return capacity
+    hashed = _busiest_first(search, np.flatnonzero(was_hashed))
+    powers_of_two = 2 ** np.arange(len(hashed).bit_length())
+    hashed_batches = [batch.tolist() for batch in np.split(hashed, powers_of_two)]
+    return [_largest_first(search, lost_route), *hashed_batches]
 
 
 def _largest_first(search: DestinationRoutingSearch, groups: IntArray) -> list[int]:
-    """Sort groups by their bytes in all steps, with random ties."""
+    """Sort groups by their bytes in all repetitions of all steps, with random ties."""
     groups = search.rng.permutation(groups)
-    size = search.size[groups] @ search.repeat
-    return list(groups[np.argsort(-size, kind="stable")])
+    group_bytes = search.size[groups] @ search.repeat
+    return list(groups[np.argsort(-group_bytes, kind="stable")])
 
 
 def _busiest_first(search: DestinationRoutingSearch, groups: IntArray) -> IntArray:
     """Sort groups by the time that the busier of their two leaves needs for all its traffic."""
+    group_bytes = search.size @ search.repeat
 
     def leaf_time(leaf_of_flow: IntArray, link_rates: FloatArray) -> FloatArray:
         leaf_of_group = leaf_of_flow[search.first_flow]
-        leaf_traffic = np.bincount(leaf_of_group, weights=search.size @ search.repeat)
+        leaf_bytes = np.bincount(leaf_of_group, weights=group_bytes)
         leaf_rate = link_rates.sum(axis=(1, 2))  # Over spines and lanes.
         leaves = leaf_of_group[groups]
-        return np.asarray(leaf_traffic[leaves] / leaf_rate[leaves])
+        return np.asarray(leaf_bytes[leaves] / leaf_rate[leaves])
 
     flows, fabric = search.routes.flows, search.routes.fabric
-    time = np.maximum(leaf_time(flows.source, fabric.up), leaf_time(flows.target, fabric.down))
-    return groups[np.argsort(-time, kind="stable")]
+    send_time = leaf_time(flows.source, link_rates=fabric.up)
+    receive_time = leaf_time(flows.target, link_rates=fabric.down)
+    return groups[np.argsort(-np.maximum(send_time, receive_time), kind="stable")]

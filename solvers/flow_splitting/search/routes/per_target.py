@@ -86,7 +86,7 @@ def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
         return answer
 
     # Routes per target cannot split a flow. The subflows of each flow are numbered from 0.
-    is_split = any(subflows.number_in_flow().any() for subflows in list_subflows(view, plan))
+    is_split = any(subflows.has_split_flows() for subflows in list_subflows(view, plan))
     if is_split:
         return answer
 

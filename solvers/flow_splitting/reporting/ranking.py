@@ -1,0 +1,64 @@
+"""The makespan by which the command `compare` ranks the plans of several methods.
+
+It is usually `plan_makespan`. But the method `ecmp` may return one sample as its plan, whose jobs
+can be lucky or unlucky. That method is ranked by its jobs' mean times over several samples.
+"""
+
+import numpy as np
+
+from planner.models.base.errors import CapabilityError
+from planner.models.base.performance import Figure
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import FlowPlan
+from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
+from planner.solvers.flow_splitting.baselines.queue_pairs import ecmp_job_times
+from planner.solvers.flow_splitting.reporting.figures import is_ecmp_sample
+from planner.solvers.flow_splitting.reporting.job_times import jobs_makespan
+from planner.solvers.flow_splitting.reporting.replay import ecmp_options, plan_makespan
+from planner.solvers.headline import Outcome
+
+
+def makespan_figure(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure | None:
+    """Return the plan's entry in the column "replayed time", if it has a comparable makespan."""
+    makespan = plan_makespan(instance, plan, outcome)
+    if makespan is None or _has_legacy_job_times(instance):
+        return None
+
+    if instance.workload.jobs and is_ecmp_sample(plan, outcome):
+        makespan = _makespan_of_mean_job_times(instance, outcome)
+        if makespan is None:
+            return None
+    return Figure(name="replayed", label="replayed time", value=makespan, unit=instance.view.unit)
+
+
+def _has_legacy_job_times(instance: FlowSplitting) -> bool:
+    """Return whether jobs are replayed as in older results, which lack `counts_connections`.
+
+    There, a flow's queue pairs on the same path get one fair share together, instead of one each.
+    """
+    return bool(instance.workload.jobs) and not instance.workload.counts_connections
+
+
+def _makespan_of_mean_job_times(instance: FlowSplitting, outcome: Outcome) -> float | None:
+    """Replay new samples with the options of the method `ecmp`; `None` if that is impossible."""
+    if not _splits_flows_like_nccl(instance, outcome):  # `ecmp_job_times` knows no other split.
+        return None
+
+    queue_pairs, is_weighted = ecmp_options(outcome)
+    try:
+        mean_times = ecmp_job_times(instance, queue_pairs, is_weighted)
+    except CapabilityError:  # There are too many queue pairs to simulate.
+        return None
+    return jobs_makespan(instance, mean_times)
+
+
+def _splits_flows_like_nccl(instance: FlowSplitting, outcome: Outcome) -> bool:
+    """Return whether the method `ecmp` has hashed one subflow for each of NCCL's queue pairs."""
+    if "subflows" in outcome.options:  # The user has chosen another split.
+        return False
+    if "queue_pairs" in outcome.options:
+        return True
+
+    # Without either option, the method splits no flow.
+    connections_per_flow = nccl_connections(instance)[0]  # Jobs have a single step.
+    return bool(np.all(connections_per_flow == 1))
