@@ -144,15 +144,15 @@ def test_a_map_made_from_the_held_out_step_does_not_count_as_better():
 
 
 def test_slots_that_do_not_speed_up_eplb_are_shown_without_advice():
-    row = better_slots(pl.load(seeded(0)).view, ["layer_time"], to_beat=0)
+    row = better_slots(pl.load(seeded(0)).view, "layer_time", "max_to_mean", to_beat=0)
     assert (row.name, row.is_advised) == ("fewer slots", False)
 
 
 def test_a_slot_that_costs_memory_is_advised_only_for_a_large_gain():
     template = {"model.base": "mixtral-8x7b", "limits.extra_slots": 0}
     view = pl.load(pl.new("expert_placement"), overrides=template).view
-    time = better_slots(view, ["layer_time"], to_beat=1.0).figure
-    rows = [better_slots(view, ["layer_time"], to_beat=gain * time) for gain in (1.05, 1.15)]
+    time = better_slots(view, "layer_time", "max_to_mean", to_beat=1.0).figure
+    rows = [better_slots(view, "layer_time", "max_to_mean", gain * time) for gain in (1.05, 1.15)]
     assert [row.is_advised for row in rows] == [False, True]
 
 

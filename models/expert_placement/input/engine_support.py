@@ -55,6 +55,11 @@ class Family:
     """Whether SGLang builds the model on more GPUs than a layer has experts."""
 
     @property
+    def supports_replicas(self) -> bool:
+        """Whether at least one engine is known to load a map with replicas."""
+        return self.sglang == "replicas" or self.vllm is not None
+
+    @property
     def bytes_per_weight(self) -> float:
         """The bytes of one weight in the published precision, without quantisation scales."""
         return _WEIGHT_BYTES[self.precision]

@@ -20,9 +20,9 @@ from planner.models.expert_placement.costs.layer_time import (
     sampled_steps,
 )
 from planner.models.expert_placement.costs.loads import max_to_mean
-from planner.models.expert_placement.costs.remote_nodes import min_peak_reach
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.proofs.peaks.layers import bounds_for_weights
+from planner.models.expert_placement.proofs.reach_bound import min_peak_reach
 from planner.models.expert_placement.view import View
 
 

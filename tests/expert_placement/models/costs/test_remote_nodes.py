@@ -6,11 +6,8 @@ from repeats import repeated
 
 import planner as pl
 from planner.models.expert_placement.costs.loads import shares_of
-from planner.models.expert_placement.costs.remote_nodes import (
-    dispatch_chances,
-    min_peak_reach,
-    node_reach,
-)
+from planner.models.expert_placement.costs.remote_nodes import dispatch_chances, node_reach
+from planner.models.expert_placement.proofs.reach_bound import min_peak_reach
 
 RATES = {"gpu_compute": "6 TFLOP/s", "gpu_memory_bandwidth": "600 GB/s", "node_bandwidth": "4 GB/s"}
 """A token of the hidden size 1,000 takes 1 us on the network, there and back."""
