@@ -1,21 +1,27 @@
-"""What a cutoff changes at one swap of a reservation, as a double-ended queue with impatience.
+"""Rate and fidelity of one repeater's swaps under a cutoff: a double-ended queue with impatience.
 
-Pairs from the two sides of a repeater wait for each other. A pair's *life* is the time until it is
-discarded, and a swapped pair inherits the shorter of the two lives. Times are in seconds.
+A pair from one side waits until the other side has a partner for it, or until its life ends. A
+link's pair arrives with a fixed life: the cutoff minus the delay of its herald. A swapped pair
+inherits the shorter remaining life of its two pairs, so its life is random. Times are in seconds.
 
-Let each of n memories make pairs at the rate a on one side, and at the rate b on the other. Let
-S(x) be the probability that a life on the first side exceeds x, and G its integral from 0. Relative
-to an empty queue, the time x for which that side's oldest pair has waited has the density
+Each side has n memories. An empty one makes pairs at the rate a on the left, and b on the right.
+Let S(x) be the probability that a left pair's life exceeds x, and G(x) its integral from 0 to x. If
+the oldest pair is swapped first, the state "the oldest left pair has waited for x" has a density
+that is the product of:
 
-    n a (1 + a G(x))^(n - 1) S(x) exp(-n b x).
+    P(empty) n a           the pair arrives;
+    S(x)                   it is still alive;
+    (1 + a G(x))^(n - 1)   each other left memory is empty (1), or has a younger live pair (a G);
+    exp(-n b x)            no right memory has made a partner since.
 
-Its *weight* omits the factor n a. A wait ends in a swap at the rate n b, so swaps occur at the rate
-P(empty) n a n b W, where W is the total weight of both sides. If the sides have the shares p and q
-of W, the mean time per swap and memory is
+The last three factors are the *weight* of the wait x. The right side is symmetric. Let W be the
+integral of both sides' weights, of which the left has the share p and the right q. Then:
 
-    1 / (n a b W)  +  p / b + q / a,
+    1 / P(empty)   = 1 + n a p W + n b q W,        as all probabilities sum to 1;
+    rate of swaps  = P(empty) n a n b W,           as partners arrive at the rate n b or n a;
+    n / that rate  = 1 / (n a b W) + p / b + q / a.
 
-for the empty queue and for waiting. This is exact for two links with instant swaps.
+The last line is the mean time per swap and memory. It is exact for two links with instant swaps.
 """
 
 import math
@@ -25,12 +31,12 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 
-_EDGES = np.linspace(0, 1, 49) ** 2
-"""The grid of the integrals over waits, as shares of the longest; it is finest for short waits."""
-_LIVES = np.linspace(0, 1, 33)
-"""The grid of a life, as shares of the longest."""
+_WAIT_GRID = np.linspace(0, 1, 49) ** 2
+"""The edges of the intervals of integration, as shares of the longest wait; finest near 0."""
+_LIFE_GRID = np.linspace(0, 1, 33)
+"""The times at which a life's distribution is stored, as shares of the longest life."""
 _HORIZON = 12
-"""Waits beyond this many of the other side's mean times are too rare to count."""
+"""Waits beyond this multiple of the mean time for a partner are too rare to count."""
 _NEVER = 1e30
 """Upper limit on a mean time, against overflow if a cutoff discards nearly all pairs."""
 _TINY = 1e-9
@@ -38,22 +44,25 @@ _TINY = 1e-9
 
 
 class Life(NamedTuple):
-    """The distribution of a pair's life; by default, it is always `longest`."""
+    """The distribution of a pair's life on arrival; by default, it is always `longest`."""
 
     longest: float
-    survival: FloatArray = np.ones_like(_LIVES)
-    """The probability of outliving each of the times `longest * _LIVES`."""
+    survival: FloatArray = np.ones_like(_LIFE_GRID)
+    """S(x) at the times `longest * _LIFE_GRID`."""
 
     def exceeds(self, times: FloatArray) -> FloatArray:
         """Return the probability that the life exceeds each time."""
-        return np.interp(times / self.longest, _LIVES, self.survival, right=0)
+        return np.interp(times / self.longest, _LIFE_GRID, self.survival, right=0)
 
 
 UNLIMITED = Life(math.inf)
 
 
 class Queue:
-    """The waiting pairs at a repeater, given each side's mean time per pair and memory."""
+    """The steady state of the pairs that wait at a repeater.
+
+    `pair_times` is (1 / a, 1 / b), and `memories` is n. Values by side are ordered (left, right).
+    """
 
     def __init__(
         self, pair_times: tuple[float, float], lives: tuple[Life, Life], memories: float
@@ -65,78 +74,89 @@ class Queue:
         left_waits, left_log_weights = _log_weights(left_life, left_time, right_time, memories)
         right_waits, right_log_weights = _log_weights(right_life, right_time, left_time, memories)
         self.waits = np.array([left_waits, right_waits])
-        log_weights = np.array([left_log_weights, right_log_weights])
+        """[side, interval]: the waits x."""
 
+        log_weights = np.array([left_log_weights, right_log_weights])
         log_total = np.logaddexp.reduce(log_weights.ravel())  # log W
         self.shares = np.exp(log_weights - log_total)
-        """(2, grid): the share of swaps in which each side has had each of the `waits`."""
+        """[side, interval]: the share of all swaps in which that side has waited that long."""
 
-        time_empty = min(left_time * right_time * math.exp(-log_total) / memories, _NEVER)
-        time_waiting = self.shares.sum(axis=1) @ (right_time, left_time)
-        self.time_per_swap = float(time_empty + time_waiting)
+        side_shares = self.shares.sum(axis=1)  # (p, q)
+        partner_times = (right_time, left_time)  # Each side waits for the other: (1 / b, 1 / a).
+        time_waiting = side_shares @ partner_times  # p / b + q / a
+        time_empty = left_time * right_time * math.exp(-log_total) / memories  # 1 / (n a b W)
+        self.time_per_swap = float(min(time_empty, _NEVER) + time_waiting)
         """The mean time until a memory has pairs on both sides."""
 
     def decay(self, rates: list[float]) -> float:
         """Return the mean factor on the Werner parameter, given each side's rate of decay.
 
-        This assumes that the oldest pair is swapped first, which is cautious for the fidelity.
+        Swapping the oldest pair first gives the lowest fidelity, so this is cautious.
         """
         factors = np.exp(-self.waits * np.array(rates)[:, None])
         return float((self.shares * factors).sum())
 
-    def mean_waits(self) -> FloatArray:
-        """Return each side's mean wait, over the swaps in which that side has waited."""
-        weights = self.shares + 1e-300  # One side may never wait.
-        return np.asarray(np.average(self.waits, axis=1, weights=weights))
-
-    def after_swap(self, swap_time: float, mean_waits: FloatArray) -> tuple[float, Life]:
+    def after_swap(self, swap_time: float, without_cutoff: "Queue") -> tuple[float, Life]:
         """Return the probability that both pairs outlive their swap, and the new pair's life.
 
-        Unlike `decay`, this follows SeQUeNCe's order, which ignores the age of waiting pairs. A
-        pair's turn then comes after an exponential time, with the `mean_waits` of a queue without a
-        cutoff. The lives of this queue must be finite.
+        This queue's lives must be finite; `without_cutoff` is the same with `UNLIMITED` lives.
+
+        Here the oldest pair is not taken first, as it would often expire during its swap. As in the
+        simulator SeQUeNCe, age is ignored. A pair's turn then comes after an exponential time,
+        whether or not it lives that long, so the mean is that of the queue `without_cutoff`.
         """
         longest = min(life.longest for life in self.lives) - swap_time
         if longest <= 0:
             return _TINY, Life(_TINY)
 
-        # Sum over the sides: P(it waits) P(its pair has `needed` left) P(the fresh pair has too).
-        needed = swap_time + longest * _LIVES
+        # For the new pair to live for x, both pairs need `swap_time` + x left when the swap starts.
+        # One of them has waited, and its partner has just arrived.
+        needed = swap_time + longest * _LIFE_GRID
         survival = np.zeros_like(needed)
-        for side, waiting in enumerate(self.lives):
-            fresh = self.lives[1 - side]
-            has_time_left = _survival_after_wait(waiting, mean_waits[side], needed)
-            survival += self.shares[side].sum() * has_time_left * fresh.exceeds(needed)
+        for side, mean_wait in enumerate(without_cutoff.mean_waits()):
+            side_share = self.shares[side].sum()  # p or q
+            waiting_pair_lasts = _survival_after_wait(self.lives[side], mean_wait, needed)
+            partner_lasts = self.lives[1 - side].exceeds(needed)
+            survival += side_share * waiting_pair_lasts * partner_lasts
 
+        # The new pair exists only if both outlive the swap (x = 0), so condition on that.
         survival = np.maximum(survival, _TINY)
         outlive_swap = float(survival[0])
         return min(outlive_swap, 1), Life(longest, survival / outlive_swap)
 
+    def mean_waits(self) -> FloatArray:
+        """Return each side's mean wait, over the swaps in which that side has waited."""
+        weights = self.shares + 1e-300  # Avoids 0 / 0 if a side never waits.
+        return np.asarray(np.average(self.waits, axis=1, weights=weights))
+
 
 def _log_weights(
-    life: Life, pair_time: float, other_pair_time: float, memories: float
+    life: Life, pair_time: float, partner_time: float, memories: float
 ) -> tuple[FloatArray, FloatArray]:
-    """Return a grid of one side's waits, and their log weights; the times are 1 / a and 1 / b."""
-    wait, width = _grid(min(life.longest, _HORIZON * other_pair_time))
+    """Return one side's waits x, and log(weight dx); on the left, the times are 1 / a and 1 / b."""
+    wait, width = _midpoint_rule(min(life.longest, _HORIZON * partner_time))
     alive = np.maximum(life.exceeds(wait), _TINY) * width  # S(x) dx
-    integral = alive.cumsum() - alive / 2  # G(x)
-    growth = (memories - 1) * np.log1p(integral / pair_time)
-    return wait, np.log(alive) + growth - memories * wait / other_pair_time
+    alive_integral = alive.cumsum() - alive / 2  # G(x); half of its own interval lies beyond x.
+
+    log_other_memories = (memories - 1) * np.log1p(alive_integral / pair_time)
+    log_no_partner = -memories * wait / partner_time
+    return wait, np.log(alive) + log_other_memories + log_no_partner
 
 
 def _survival_after_wait(life: Life, mean_wait: float, needed: FloatArray) -> FloatArray:
-    """Return the probability that a pair which outlives an exponential wait has `needed` left."""
+    """Return P(life > wait + t | life > wait) for an exponential wait, and each t in `needed`."""
 
-    def weight_with(time_left: FloatArray) -> FloatArray:
-        """Return P(life > wait + time_left) for each time, up to a constant factor."""
-        remaining = time_left[:, None]
-        wait, width = _grid(np.minimum(life.longest - remaining, _HORIZON * mean_wait))
-        alive = life.exceeds(wait + remaining) * np.exp(-wait / mean_wait) * width
-        return np.asarray(alive.sum(axis=1))
+    def outlives_wait_by(times: FloatArray) -> FloatArray:
+        """Return P(life > wait + t) for each t, times `mean_wait`, which cancels in the ratio."""
+        time_left = times[:, None]
+        wait, width = _midpoint_rule(np.minimum(life.longest - time_left, _HORIZON * mean_wait))
+        integrand = life.exceeds(wait + time_left) * np.exp(-wait / mean_wait)  # [t, interval]
+        return np.asarray((integrand * width).sum(axis=1))
 
-    return weight_with(time_left=needed) / weight_with(time_left=np.zeros(1))
+    return outlives_wait_by(needed) / outlives_wait_by(np.zeros(1))
 
 
-def _grid(longest: float | FloatArray) -> tuple[FloatArray, FloatArray]:
-    """Return the midpoints and widths of intervals from 0 to `longest`."""
-    return longest * (_EDGES[1:] + _EDGES[:-1]) / 2, longest * (_EDGES[1:] - _EDGES[:-1])
+def _midpoint_rule(longest: float | FloatArray) -> tuple[FloatArray, FloatArray]:
+    """Return points x and widths dx, such that the sum of f(x) dx integrates f up to `longest`."""
+    starts, ends = _WAIT_GRID[:-1], _WAIT_GRID[1:]
+    return longest * (starts + ends) / 2, longest * (ends - starts)

@@ -201,7 +201,7 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
         means = left.mean, right.mean
         queue = Queue(means, (left.life, right.life), 1 + other_memories)
         unlimited = Queue(means, (UNLIMITED, UNLIMITED), 1 + other_memories)
-        in_time, life = queue.after_swap(swap_time, unlimited.mean_waits())
+        in_time, life = queue.after_swap(swap_time, without_cutoff=unlimited)
 
         # Discarded pairs lengthen a round, and make its time more nearly exponential.
         longer = both_ready + max(queue.time_per_swap - unlimited.time_per_swap, 0)
