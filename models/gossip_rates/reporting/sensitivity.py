@@ -1,11 +1,13 @@
-"""Sensitivity analysis: the share of a certificate's bound that each limit accounts for.
+"""Sensitivity analysis: how much of a certificate's bound is due to each limit on the rates.
 
-A certificate linearises the objective as c^T w in the rates w. With duals y of the budgets A w <= b
-and the reduced costs r = c - A^T y, its bound follows from
+A certificate bounds the objective through a linear function c^T w of the rates w, so c_e is the
+value of a unit of rate on edge e. It also has duals y of the budgets A w <= b. With the reduced
+costs r = c - A^T y, LP duality gives
 
     c^T w  <=  b^T y + max(r, 0)^T max_rate - max(-r, 0)^T min_rate.
 
-A limit's *share* of this sum is an elasticity: relaxing it by 1 % improves the bound by `share` %.
+The right side has one term for each limit. That term, divided by the whole side, is the limit's
+*share*. Relaxing a limit with a share of 0.3 by 1 % improves the bound by about 0.3 %.
 """
 
 import math
@@ -19,7 +21,7 @@ from planner.models.gossip_rates.evaluation.slow_links import subgraph
 from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.laplacian.resistances.trace import trace_sensitivities
 from planner.models.gossip_rates.proofs.bounds.embedding import squared_lengths
-from planner.models.gossip_rates.proofs.bounds.tangents import inequality_sides, lagrangian_terms
+from planner.models.gossip_rates.proofs.bounds.tangents import lagrangian_terms
 from planner.models.gossip_rates.proofs.certificate import (
     DualCertificate,
     EmbeddingCertificate,
@@ -29,13 +31,13 @@ from planner.models.gossip_rates.proofs.certificate import (
     SubgraphCertificate,
 )
 from planner.models.gossip_rates.proofs.check import duals_of
-from planner.models.gossip_rates.proofs.duals import dual_terms
+from planner.models.gossip_rates.proofs.duals import BudgetDuals, dual_terms
 from planner.models.gossip_rates.view import NetworkView
 
 BINDING_TOLERANCE = 1e-6
 """Relative distance from a limit at which it counts as reached."""
 SLACKNESS_TOLERANCE = 0.1
-"""Relative error in complementary slackness up to which the duals describe a plan."""
+"""Relative gap between the two sides above, up to which the duals describe a plan."""
 _MAX_NIC_UTILISATION = 1
 
 
@@ -50,79 +52,111 @@ class Shares(NamedTuple):
     min_rate: FloatArray
 
 
-def priced_shares(
+def dual_shares(
     view: NetworkView, rate: FloatArray, proof: GossipCertificate | None
 ) -> Shares | None:
-    """Return the shares by a certificate; `None` if it has no duals that suit these rates."""
+    """Return each limit's share of a proof's bound; `None` without duals that suit these rates."""
     if not isinstance(proof, DualCertificate):
         return None
-    if isinstance(proof, SubgraphCertificate):
+    if isinstance(proof, SubgraphCertificate):  # Its bound holds only without the dropped edges.
         view = subgraph(view, proof.dropped)
     duals = duals_of(view, proof)
-    coefficient = _coefficients(view, proof)
-    if duals is None or coefficient is None:
+    edge_values = _edge_values(view, proof)
+    if duals is None or edge_values is None:
         return None
 
     edge_costs, budgets_term = dual_terms(view, duals)  # A^T y and b^T y.
-    reduced_cost = coefficient - edge_costs
+    reduced_cost = edge_values - edge_costs
     stated_max_rate = np.where(view.max_rate < NO_LIMIT, view.max_rate, 0)
     max_rate_term = np.maximum(reduced_cost, 0) * stated_max_rate
     min_rate_term = np.maximum(-reduced_cost, 0) * view.min_rate
     bound = budgets_term + max_rate_term.sum() - min_rate_term.sum()
 
     # If these rates are far from attaining the bound, its duals describe some other plan.
-    if not math.isclose(bound, coefficient @ rate, rel_tol=SLACKNESS_TOLERANCE):
+    if not math.isclose(bound, edge_values @ rate, rel_tol=SLACKNESS_TOLERANCE):
         return None
-
-    def node_shares(dual: FloatArray | None, limit: FloatArray | float | None) -> FloatArray:
-        if limit is None or dual is None or not len(dual):
-            return np.zeros(view.nodes)
-        return np.asarray(dual * limit / bound)
-
-    # An odd-set constraint limits the pairs within a set of nodes, which divide its share equally.
-    concurrency = node_shares(duals.node, view.concurrency)
-    for nodes, dual in duals.sets:
-        max_pairs = len(nodes) // 2
-        concurrency[nodes] += dual * max_pairs / len(nodes) / bound
 
     return Shares(
         total=duals.total * (view.total or 0) / bound,
-        concurrency=concurrency,
-        clock=node_shares(duals.clock, view.clock),
-        nic=node_shares(duals.nic, _MAX_NIC_UTILISATION),
+        concurrency=_concurrency_shares(view, duals, bound),
+        clock=_node_terms(view, duals.clock, view.clock) / bound,
+        nic=_node_terms(view, duals.nic, _MAX_NIC_UTILISATION) / bound,
         max_rate=max_rate_term / bound,
         min_rate=min_rate_term / bound,
     )
 
 
-def _coefficients(view: NetworkView, proof: DualCertificate) -> FloatArray | None:
-    """Return c (m,), on the scale of the certificate's duals; `None` if it has no such form."""
-    # For lambda_2, c is the edge's squared length in the certificate's embedding of the nodes.
-    if isinstance(proof, EmbeddingCertificate) and view.objective == "fastest_mixing":
-        return squared_lengths(proof.points, view.ends)
-
-    # For lambda_2 / R_max, add beta^2 times the edge's effect on the theta-weighted mean of R_e.
+def _edge_values(view: NetworkView, proof: DualCertificate) -> FloatArray | None:
+    """Return c (m,), on the scale of the certificate's duals; `None` if it gives no shares."""
+    if isinstance(proof, EmbeddingCertificate):
+        return _connectivity_values(view, proof)
     if isinstance(proof, MessagesCertificate):
-        dense = proof.inverse == "whole"  # All of L^+ is computed, instead of sparse factors.
-        terms = lagrangian_terms(view, proof.points, proof.theta, proof.reference, dense=dense)
-        if terms is None:
-            return None
-        coefficient, _ = inequality_sides(terms, proof.beta)
-        return coefficient
-
-    # For the total resistance, c is the gradient of -log tr L^+ at the reference rates.
+        return _connectivity_per_resistance_values(view, proof)
     if isinstance(proof, ReferenceCertificate):
-        usable = view.usable
-        gradient = np.zeros(view.edges)
-        trace, gradient[usable] = trace_sensitivities(
-            view.nodes, view.ends[usable], proof.reference[usable]
-        )
-        return gradient / trace
+        return _total_resistance_values(view, proof)
     return None
 
 
+def _connectivity_values(view: NetworkView, proof: EmbeddingCertificate) -> FloatArray | None:
+    """Return c for lambda_2: each edge's squared length, with the nodes at the proof's points."""
+    # Only `fastest_mixing` maximises lambda_2 over continuous rates. For the other objectives, an
+    # embedding bounds a relaxation, or does not use the duals.
+    if view.objective != "fastest_mixing":
+        return None
+    return squared_lengths(proof.points, view.ends)
+
+
+def _connectivity_per_resistance_values(
+    view: NetworkView, proof: MessagesCertificate
+) -> FloatArray | None:
+    """Return c for lambda_2 / R_max, which is c_e = h_e + beta^2 s_e; `LagrangianTerms` derives it.
+
+    - h_e is the edge's value for lambda_2: its normalised squared length between the `points`.
+    - s_e is its value for R_max: how fast its rate lowers a mean of all edges' resistances. That
+      mean has the weights `theta`, and is differentiated at the rates `reference`.
+    - `beta` balances the two.
+    """
+    uses_dense_inverse = proof.inverse == "whole"
+    terms = lagrangian_terms(
+        view, proof.points, proof.theta, proof.reference, dense=uses_dense_inverse
+    )
+    return None if terms is None else terms.rate_coefficients(proof.beta)
+
+
+def _total_resistance_values(view: NetworkView, proof: ReferenceCertificate) -> FloatArray:
+    """Return c for the total resistance: the gradient of -log tr L^+ at the rates `reference`."""
+    usable = view.usable
+    trace, decrease_per_rate = trace_sensitivities(
+        view.nodes, view.ends[usable], proof.reference[usable]
+    )
+    values = np.zeros(view.edges)
+    values[usable] = decrease_per_rate / trace
+    return values
+
+
+def _concurrency_shares(view: NetworkView, duals: BudgetDuals, bound: float) -> FloatArray:
+    """Return the share (n,) of each node's limit on simultaneous exchanges."""
+    shares = _node_terms(view, duals.node, view.concurrency) / bound
+
+    # Plans of matchings have further constraints: an odd set of nodes, say 5, holds at most 2 pairs
+    # at once. This follows from each node having one peer, so they divide the set's share equally.
+    for nodes, dual in duals.sets:
+        max_pairs = len(nodes) // 2
+        shares[nodes] += dual * max_pairs / len(nodes) / bound
+    return shares
+
+
+def _node_terms(
+    view: NetworkView, dual: FloatArray | None, limit: FloatArray | float | None
+) -> FloatArray:
+    """Return each node's term (n,) of b^T y for one kind of limit; zeros if there is none."""
+    if limit is None or dual is None or not len(dual):
+        return np.zeros(view.nodes)
+    return np.asarray(dual * limit)
+
+
 def reached_limits(view: NetworkView, rate: FloatArray, calls: FloatArray) -> Shares:
-    """Return 1 for each upper limit that a plan reaches and 0 for the rest, in place of shares."""
+    """Return a substitute for `dual_shares`: 1 for each upper limit that is reached, else 0."""
 
     def reached(load: FloatArray, limit: FloatArray | float | None) -> FloatArray:
         threshold = np.inf if limit is None else limit * (1 - BINDING_TOLERANCE)

@@ -85,7 +85,7 @@ def test_a_replay_keeps_the_budget():
     instance = pl.load(
         ROUNDS | {"topology": nx.path_graph(2), "budget": {"matching": True, "total": 0.1}}
     )
-    slots = cycle.slots_by_share(pl.solve(instance, "uniform").plan)
+    slots = cycle.periodic_schedule(pl.solve(instance, "uniform").plan)
     assert cycle.replayed_time(instance, slots) == pytest.approx(10)
 
 

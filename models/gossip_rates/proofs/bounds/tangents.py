@@ -62,6 +62,18 @@ class LagrangianTerms:
     rate: float
     """The largest reference rate, by which all of them were divided to normalise them."""
 
+    def rate_coefficients(self, beta: float) -> FloatArray:
+        """Return the coefficients h_k + beta^2 s_k on the left of (*), shape (m,)."""
+        # Dividing the reference rates by `rate` has multiplied rho by that number, and s by its
+        # square. Dividing beta by it undoes both factors.
+        scaled_beta = beta / self.rate
+        return self.stretch + scaled_beta * scaled_beta * self.sensitivity
+
+    def two_beta_rho(self, beta: float) -> float:
+        """Return the factor on the right of (*)."""
+        scaled_beta = beta / self.rate
+        return 2 * scaled_beta * self.resistance
+
     def unscaled(self) -> "UnscaledTerms":
         """Return the terms at the reference rates as given."""
         # Resistances are inversely proportional to the rates, and their derivatives to the square.
@@ -152,15 +164,6 @@ def unscaled_terms(
     return None if terms is None else terms.unscaled()
 
 
-def inequality_sides(terms: LagrangianTerms, beta: float) -> tuple[FloatArray, float]:
-    """Return the coefficients h_k + beta^2 s_k on the left of (*), and 2 beta rho on its right."""
-    # Dividing the reference rates by `terms.rate` has multiplied rho by that number, and s by its
-    # square. Dividing beta by it undoes both factors.
-    scaled_beta = beta / terms.rate
-    coefficient = terms.stretch + scaled_beta * scaled_beta * terms.sensitivity
-    return coefficient, 2 * scaled_beta * terms.resistance
-
-
 def messages_bound(view: NetworkView, terms: LagrangianTerms, beta: float) -> float:
     """Return a lower bound on the messages of every plan that keeps all edges.
 
@@ -171,9 +174,9 @@ def messages_bound(view: NetworkView, terms: LagrangianTerms, beta: float) -> fl
 
     A plan that drops edges is not covered, since their resistances no longer count in R_max.
     """
-    coefficient, two_beta_rho = inequality_sides(terms, beta)
+    coefficient = terms.rate_coefficients(beta)
     max_per_cost = float((coefficient / view.cost)[view.usable].max())
-    return two_beta_rho / max_per_cost * (1 - INVERSE_ERROR)
+    return terms.two_beta_rho(beta) / max_per_cost * (1 - INVERSE_ERROR)
 
 
 def gradient_bound(
@@ -184,11 +187,11 @@ def gradient_bound(
     Let U be the `linear_bound` on the left side of (*). The objective is then at most
     U / (2 beta rho). The result is `None` if the duals cannot be made feasible.
     """
-    coefficient, two_beta_rho = inequality_sides(terms, beta)
+    coefficient = terms.rate_coefficients(beta)
     max_left_side = linear_bound(view, coefficient, duals)
     if max_left_side is None:
         return None
-    return max_left_side / two_beta_rho * (1 + INVERSE_ERROR)
+    return max_left_side / terms.two_beta_rho(beta) * (1 + INVERSE_ERROR)
 
 
 def resistance_bound(view: NetworkView, rate: FloatArray, duals: BudgetDuals) -> float | None:

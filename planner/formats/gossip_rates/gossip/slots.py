@@ -10,7 +10,7 @@ from planner.formats.gossip_rates.gossip.planned import PlannedRates
 from planner.models.gossip_rates.laplacian.matrices import laplacian
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.solvers.gossip_rates.common.matchings.edge_colouring import colour_copies
-from planner.solvers.gossip_rates.search.rounds.cycle import GOLDEN, MIN_LENGTH, slots_by_share
+from planner.solvers.gossip_rates.search.rounds.cycle import GOLDEN, MIN_LENGTH, periodic_schedule
 
 
 def periodic(solution: PlannedRates, length: int | None) -> list[list[int]]:
@@ -21,7 +21,7 @@ def periodic(solution: PlannedRates, length: int | None) -> list[list[int]]:
     `None` stands for the default length.
     """
     if isinstance(solution.plan, MatchingPlan):
-        return slots_by_share(solution.plan, length)
+        return periodic_schedule(solution.plan, length)
 
     nodes, ends, rate = solution.view.nodes, solution.ends, solution.rate
     rate_of_worker = np.bincount(ends.ravel(), weights=np.repeat(rate, 2), minlength=nodes)

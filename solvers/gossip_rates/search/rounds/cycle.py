@@ -31,7 +31,7 @@ MAX_DOUBLINGS = 40
 """Workers that do not agree within 2^40 periods never do."""
 
 
-def slots_by_share(plan: MatchingPlan, length: int | None = None) -> list[list[int]]:
+def periodic_schedule(plan: MatchingPlan, length: int | None = None) -> list[list[int]]:
     """Return about `length` slots, in which each matching recurs evenly and at least once."""
     if length is None:
         length = max(MIN_LENGTH, SLOTS_PER_MATCHING * len(plan.share))

@@ -3,7 +3,7 @@
 import pytest
 
 import planner as pl
-from planner.models.gossip_rates.reporting.sensitivity import priced_shares
+from planner.models.gossip_rates.reporting.sensitivity import dual_shares
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
 
@@ -101,7 +101,7 @@ def test_only_the_limits_with_a_price_are_named(data, fields):
 def test_a_share_is_the_elasticity_of_the_optimum(objective):
     instance = pl.load(path({"node": 0.5}, objective, max_rate=0.1))
     result = pl.solve(instance, "newton")
-    shares = priced_shares(instance.view, result.plan.rate, result.certificate)
+    shares = dual_shares(instance.view, result.plan.rate, result.certificate)
     relaxed = pl.solve(path({"node": 0.5}, objective, max_rate=0.1001), "newton")
     elasticity = 1000 * abs(relaxed.value / result.value - 1)
     assert shares.max_rate.sum() == pytest.approx(elasticity, rel=0.01)
