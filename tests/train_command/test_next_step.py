@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 import planner as pl
 from planner.api.training.advice import remedies
+from planner.api.training.job_changes import launchable_jobs
 from planner.api.training.pins import blocking_pins, is_worth_freeing_all
 from planner.api.training.question import job_fields, question
 from planner.cli.main import main
@@ -252,3 +253,17 @@ def test_train_leads_from_fp8_to_torchtitans_mxfp8():
     assert re.search(rf"precision: mxfp8\W+{throughput(changed)}", words(refused))
     assert follow(changed, "export torchtitan").exit_code == 0
     assert "overlap_tensor" not in changed.stdout  # TorchTitan has it only in bf16.
+
+
+@pytest.mark.parametrize("framework", ["transformers", "deepspeed"])
+def test_a_job_in_trainer_gets_no_duplicate_or_empty_change(framework):
+    instance = pl.load(
+        {
+            "problem": "heterogeneous_training",
+            "cluster": {"pools": [{"name": "a", "gpu": "H100", "nodes": 1, "gpus_per_node": 8}]},
+            "model": "qwen3-0.6b",
+            "job": {"sequence": 1024, "global_batch": 8, "framework": framework},
+        }
+    )
+    changes = list(launchable_jobs(instance))
+    assert changes == [{"framework": "megatron"}, {"framework": "torchtitan"}]

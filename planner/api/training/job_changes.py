@@ -1,8 +1,11 @@
-"""The changes of a training job that may give it a launch file, and their wording.
+"""The changes of a training job that may give it a launch file.
 
-Changes are new values for some fields of `job`, such as `{"framework": "torchtitan"}`. A file's
-`job` is shorthand: loading *expands* it to `training`, and gives each pool the framework's shipped
-calibration. A file may have either section, or both; `training` then takes precedence.
+A *change* holds new values for some fields of the job, such as `{"precision": "bf16"}`. This module
+lists and words the candidates; its callers solve them in order, until one has a launch file.
+
+- If the framework's export lacks the model or its LoRA adapters, `launchable_jobs` proposes
+  frameworks that have them.
+- If it only lacks a feature, such as FP8, `nearest_jobs` first proposes what the export suggests.
 """
 
 from collections.abc import Iterator, Mapping
@@ -17,7 +20,7 @@ from planner.api.training.launching import (
     unbuildable_parts,
 )
 from planner.api.training.summary.words import FRAMEWORK_NAMES
-from planner.models.descriptions.expansion import given_at
+from planner.formats.applicable import Refusal
 from planner.models.descriptions.job import Recipe
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
@@ -39,99 +42,88 @@ _SHORT_NAMES = FRAMEWORK_NAMES | {"transformers": "Trainer", "deepspeed": "DeepS
 
 
 def launchable_jobs(instance: HeterogeneousTraining) -> Iterator[dict[str, Any]]:
-    """Yield the fields that move a job to each framework whose export has its model and adapters.
-
-    Trainer comes last, as it is planned with data parallelism alone. It runs a model's own code.
-    """
+    """Yield the changes that move a job to a framework whose export can build its model."""
     training = instance.view.training
     resets = _option_resets(training)
-    for framework in PRETRAINING_FRAMEWORKS:
-        if not training.adapter and not unbuildable_parts(instance, framework):
-            yield {"framework": framework}
-            if resets:  # The export may lack an option, such as FP8.
-                yield {"framework": framework} | resets
+    for framework in _capable_pretraining_frameworks(instance):
+        yield {"framework": framework}
+        if resets:  # That export may lack one of the job's options, so also try without them.
+            yield {"framework": framework} | resets
+
+    # Trainer runs a model's own code. It comes last, as it is planned with data parallelism alone.
     if not training.uses_trainer:
         yield to_trainer(training)
 
 
-def nearest_jobs(instance: HeterogeneousTraining, result: Result) -> list[dict[str, Any]]:
-    """Return changes of the job that avoid a missing feature, the smallest first.
-
-    The list is empty unless the export refuses the plan for such a feature.
-    """
-    refusal = export_refusal(result) if has_exportable_plan(result) else None
-    if refusal is None:
-        return []
-
-    # Each obstacle names its remedies as for `--set`, such as `training.precision=bf16`.
-    settings = {}
-    for obstacle in refusal.obstacles:
-        for change in obstacle.changes:
-            path, _, value = change.partition("=")
-            if path in _FEATURE_FIELDS:
-                settings[_FEATURE_FIELDS[path]] = yaml.safe_load(value)
-
-    # Naming the present framework only confines the search to its layouts.
-    present = instance.view.training.effective_framework
-    if settings in ({}, {"framework": present}):
-        return []
-
-    moves = [move for move in launchable_jobs(instance) if move["framework"] != present]
-    return [settings, *moves]
-
-
-def job_overrides(written: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the overrides that apply the changes to a file with the fields `written`."""
-    overrides = {}
-    for name, value in changes.items():
-        is_in_job = "job" in written and name not in (written.get("training") or {})
-        section = "job" if is_in_job else "training"
-        overrides[f"{section}.{name}"] = value
-    return overrides | outdated_constants(written, changes)
-
-
-def outdated_constants(written: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the overrides that remove the former framework's calibration, if expanded."""
-    if "framework" not in changes:
-        return {}
-    return {
-        f"clusters[{index}].calibration": None
-        for index, pool in enumerate(written.get("clusters") or ())
-        if given_at(pool, "calibration.name") == "shipped"
-    }
-
-
-def settings_words(changes: Mapping[str, Any]) -> str:
-    """Return fields of a job as in a file: `precision: fp8, overlap_tensor: false`."""
-    return ", ".join(f"{name}: {str(value).lower()}" for name, value in changes.items())
-
-
-def to_trainer(training: Recipe) -> dict[str, Any]:
-    """Return the fields that move a job to Hugging Face's Trainer; none if it runs there."""
-    return {} if training.uses_trainer else {"framework": "transformers"} | _option_resets(training)
-
-
 def _option_resets(training: Recipe) -> dict[str, Any]:
-    """Return the changes that turn off the options of a job in a pretraining framework."""
+    """Return the change that restores the defaults of `_PRETRAINING_OPTIONS`; empty in Trainer."""
     if training.uses_trainer:
         return {}
     defaults = {name: Recipe.model_fields[name].default for name in _PRETRAINING_OPTIONS}
     return {name: value for name, value in defaults.items() if getattr(training, name) != value}
 
 
-def destination(training: Recipe, changes: Mapping[str, Any]) -> str | None:
+def _capable_pretraining_frameworks(instance: HeterogeneousTraining) -> list[str]:
+    if instance.view.training.adapter:  # Only Trainer's export has LoRA adapters.
+        return []
+    return [name for name in PRETRAINING_FRAMEWORKS if not unbuildable_parts(instance, name)]
+
+
+def to_trainer(training: Recipe) -> dict[str, Any]:
+    """Return the change that moves a job to Trainer; empty if it already runs there."""
+    if training.uses_trainer:
+        return {}
+    return {"framework": "transformers"} | _option_resets(training)
+
+
+def nearest_jobs(instance: HeterogeneousTraining, result: Result) -> list[dict[str, Any]]:
+    """Return the changes that avoid a feature for which the export refuses the plan, if any."""
+    refusal = export_refusal(result) if has_exportable_plan(result) else None
+    if refusal is None:
+        return []
+
+    # An export suggests its own framework if the plan's layout breaks that framework's rules. If
+    # that is all it suggests, the job needs another layout, but no feature is missing.
+    suggested = _suggested_change(refusal)
+    framework = instance.view.training.effective_framework
+    if not suggested or suggested == {"framework": framework}:
+        return []
+
+    to_other_frameworks = [
+        change for change in launchable_jobs(instance) if change["framework"] != framework
+    ]
+    return [suggested, *to_other_frameworks]
+
+
+def _suggested_change(refusal: Refusal) -> dict[str, Any]:
+    """Merge the export's suggestions for `_FEATURE_FIELDS` into one change."""
+    change = {}
+    for obstacle in refusal.obstacles:
+        for assignment in obstacle.changes:  # A text such as `training.precision=bf16`.
+            path, _, value = assignment.partition("=")
+            if path in _FEATURE_FIELDS:
+                change[_FEATURE_FIELDS[path]] = yaml.safe_load(value)
+    return change
+
+
+def settings_words(change: Mapping[str, Any]) -> str:
+    """Return a change as in a file: `precision: fp8, overlap_tensor: false`."""
+    return ", ".join(f"{name}: {str(value).lower()}" for name, value in change.items())
+
+
+def new_framework_label(training: Recipe, change: Mapping[str, Any]) -> str | None:
     """Return words such as `Trainer (bf16)` for a job's new framework; `None` if it stays."""
-    framework = changes.get("framework", training.effective_framework)
+    framework = change.get("framework", training.effective_framework)
     if framework == training.effective_framework:
         return None
 
     name = _SHORT_NAMES[framework]
-    return f"{name} ({changes['precision']})" if "precision" in changes else name
+    return f"{name} ({change['precision']})" if "precision" in change else name
 
 
-def no_launchable_plan(training: Recipe, changes: Mapping[str, Any]) -> str:
-    """Return the sentence on one of the `launchable_jobs` whose search was in vain."""
+def no_launchable_plan(training: Recipe, change: Mapping[str, Any]) -> str:
+    """Return the sentence for a change of framework that gave no launch file either."""
     return (
-        f"{destination(training, changes)} can train the model, but no plan with a launch file was "
+        f"{new_framework_label(training, change)} can train the model, but no plan with a launch file was "
         "found for this job on these GPUs."
     )

@@ -47,7 +47,7 @@ def summary_of(result: Result) -> TrainingSummary | None:
         return None
 
     question = question_of(result, instance)
-    open_instance = open_instance_of(result, instance, question)
+    open_instance = unnarrowed_instance(result, instance, question)
 
     run = advice_run(result)
     advice = advice_of(result)
@@ -74,7 +74,7 @@ def summary_of(result: Result) -> TrainingSummary | None:
     )
 
 
-def open_instance_of(
+def unnarrowed_instance(
     result: Result, instance: HeterogeneousTraining, question: Question | None
 ) -> HeterogeneousTraining:
     """Return the instance of a result without any narrowing."""

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from planner.api.training.command import command
-from planner.api.training.job_changes import destination
+from planner.api.training.job_changes import new_framework_label
 from planner.api.training.pins import pins_of
 from planner.api.training.question import Question
 from planner.api.training.summary.records import Remedy, launch_refusal
@@ -50,7 +50,7 @@ class Change(NamedTuple):
         """Return the change with what it implies: the new framework's name, and the lost pins."""
         if "framework" not in self.job:
             return self
-        framework = destination(instance.view.training, self.job)
+        framework = new_framework_label(instance.view.training, self.job)
         label = " in ".join(filter(None, (self.label, framework)))
         return self._replace(label=label, unpinned=pins_of(instance))
 

@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, cast
 
-from planner.api.training.job_changes import job_overrides
+from planner.api.training.job_overrides import job_overrides
 from planner.api.training.pins import without_pins
 from planner.api.training.summary.key_metrics import (
     run_metrics,
