@@ -124,6 +124,6 @@ def new_framework_label(training: Recipe, change: Mapping[str, Any]) -> str | No
 def no_launchable_plan(training: Recipe, change: Mapping[str, Any]) -> str:
     """Return the sentence for a change of framework that gave no launch file either."""
     return (
-        f"{new_framework_label(training, change)} can train the model, but no plan with a launch file was "
-        "found for this job on these GPUs."
+        f"{new_framework_label(training, change)} can train the model, but no plan with a "
+        "launch file was found for this job on these GPUs."
     )

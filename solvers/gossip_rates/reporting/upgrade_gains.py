@@ -59,7 +59,7 @@ def gains_for(instance: GossipRates, plan: GossipPlan) -> Gains | None:
     if is_slow_to_solve:
         return None
 
-    # Gains assume that the traffic fits the bandwidths, so they do not hold for an overloading plan.
+    # Gains assume that the traffic fits the bandwidths, so they do not apply if it exceeds them.
     if any(overload_warnings(instance, plan.rate)):
         return None
     return Gains(instance, lambda view: _optimal_speed(view, plan), reoptimises=True)
