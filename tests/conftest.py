@@ -115,9 +115,9 @@ def lasting_workers() -> None:
 @pytest.fixture(scope="session", autouse=True)
 def unhurried_advice() -> None:
     """Let searches for advice finish on a busy machine too."""
-    from planner.api import advice
+    from planner.api import advice_time
 
-    advice.SEARCH_SECONDS = 3600.0
+    advice_time.SEARCH_SECONDS = 3600.0
 
 
 @pytest.fixture(scope="module")

@@ -10,8 +10,8 @@ from advised_questions import CHAIN, NO_MEMORY, SLOTS, job
 from click.testing import CliRunner
 
 import planner as pl
-from planner.api import advice
-from planner.api.advice import CUT_SHORT, advice_of, end_advice_after
+from planner.api import advice, advice_time
+from planner.api.advice import CUT_SHORT, advice_of
 from planner.api.training.stored import summary_of
 from planner.cli.main import main
 from planner.models.base.readable import Aside
@@ -67,7 +67,7 @@ def test_the_command_says_that_its_time_limit_ended_the_advice(data, kept, monke
 
 
 def test_the_default_time_for_advice_ends_too(monkeypatch):
-    monkeypatch.setattr(advice, "SEARCH_SECONDS", 0.0)
+    monkeypatch.setattr(advice_time, "SEARCH_SECONDS", 0.0)
     result = pl.solve(NO_MEMORY)
     assert advice_of(result).rows == [(CUT_SHORT, "")]
     assert CUT_SHORT in str(pl.explain(result))
@@ -76,7 +76,7 @@ def test_the_default_time_for_advice_ends_too(monkeypatch):
 
 def test_a_plan_that_needs_no_advice_does_not_mention_the_time_limit():
     result = pl.solve(job("llama-3.2-1b"))
-    end_advice_after(result, 0.0)
+    advice_time.end_advice_after(result, 0.0)
     assert advice_of(result).rows == []
 
 
@@ -84,7 +84,7 @@ def test_a_later_view_gets_the_time_limit_again():
     result = pl.solve(NO_MEMORY)
     timing = result.provenance.timing.model_copy(update={"solve": 30.0})
     used_up = result.provenance.model_copy(update={"options": {"time_limit": 30}, "timing": timing})
-    run = advice.advice_run(result.model_copy(update={"provenance": used_up}))
+    run = advice_time.advice_run(result.model_copy(update={"provenance": used_up}))
     assert 14 < run.budget.time_limit < 30
 
 

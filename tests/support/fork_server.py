@@ -10,7 +10,7 @@ import threading
 from collections.abc import Mapping
 from multiprocessing.connection import Connection
 
-from planner.api import advice
+from planner.api import advice_time
 from planner.solvers import forked
 from planner.solvers.child import Child
 
@@ -29,7 +29,7 @@ _polling = threading.Lock()
 
 
 def _serve(streams: list[Connection], lifeline: Connection, environment: Mapping[str, str]) -> None:
-    advice.SEARCH_SECONDS = 3600.0  # As the fixture `unhurried_advice` does.
+    advice_time.SEARCH_SECONDS = 3600.0  # As the fixture `unhurried_advice` does.
     forked._serve(tuple(stream.fileno() for stream in streams), lifeline.fileno(), environment)
 
 

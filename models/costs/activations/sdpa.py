@@ -31,7 +31,8 @@ def uses_efficient_kernel(recipe: Recipe, model: Transformer) -> bool:
 
 
 def needs_new_pytorch(recipe: Recipe, model: Transformer) -> bool:
-    """Return whether PyTorch before 2.14 would store the scores of a batch without a mask."""
+    """Return whether PyTorch before 2.14 may fall back to a kernel that stores the scores."""
+    # A batch without a mask keeps its heads grouped, which the older efficient kernel rejects.
     has_grouped_heads = model.effective_key_value_heads < model.heads
     return has_grouped_heads and uses_efficient_kernel(recipe, model)
 
@@ -44,8 +45,12 @@ def sdpa_bytes(setting: Setting, widths: Widths) -> Values:
 
     # Each layer converts the Boolean mask to an additive one of its own.
     mask_row = setting.sequence
-    repeated_keys_and_values = attention.queries + attention.output - attention.keys_and_values
-    return ACTIVATION_BYTES * setting.group_tokens * (mask_row + repeated_keys_and_values)
+
+    # Repeated for every head, keys are as wide as the queries, and values as wide as the output.
+    # They replace the grouped keys and values that FlashAttention keeps.
+    repeated_width = attention.queries + attention.output
+    added_width = repeated_width - attention.keys_and_values
+    return ACTIVATION_BYTES * setting.group_tokens * (mask_row + added_width)
 
 
 def shared_mask_bytes(setting: Setting, widths: Widths) -> Values:
@@ -53,4 +58,4 @@ def shared_mask_bytes(setting: Setting, widths: Widths) -> Values:
     layout = setting.layout
     if layout.recompute != "full" or not uses_efficient_kernel(layout.recipe, widths.model):
         return 0.0
-    return setting.group_tokens * setting.sequence
+    return setting.group_tokens * setting.sequence  # One byte for each pair of tokens.

@@ -13,7 +13,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, cast
 
-from planner.api.advice import advice_of, advice_run
+from planner.api.advice import advice_of
+from planner.api.advice_time import advice_run
 from planner.api.training.advice.runners_up import ranking_fields
 from planner.api.training.narrowed import is_narrowed, pinned_paths, unpinned
 from planner.api.training.question import Question, text_of

@@ -26,9 +26,9 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import (
     tune_queue_pairs,
 )
 from planner.solvers.flow_splitting.reporting.deployment import (
-    SPRAYING,
     ecmp_instruction,
     on_infiniband,
+    sprays_packets,
     with_deployment,
     with_remark,
 )
@@ -127,7 +127,7 @@ def with_static_routes_advice(
     suffices = _no_job_gains(instance, summary, jobs)
     if summary.compared and static.figure and not jobs and not instance.pin:
         suffices = static.figure < NEGLIGIBLE_RATIO * summary.compared
-    if outcome.options.get("method") in SPRAYING or not suffices:
+    if sprays_packets(outcome) or not suffices:
         return on_infiniband(summary, outcome)
 
     if jobs:
@@ -147,7 +147,11 @@ def _differs(instance: FlowSplitting, job: JobTimes) -> bool:
     """Return whether the job's row shows different times for the plan and for ECMP."""
     if job.hashed is None:
         return False
-    return format_time(instance, job.planned) != format_time(instance, job.hashed)
+
+    # An exact `15 s` and a rounded `15.0 s` show the same time.
+    planned, _, planned_unit = format_time(instance, job.planned).partition(" ")
+    hashed, _, hashed_unit = format_time(instance, job.hashed).partition(" ")
+    return float(planned) != float(hashed) or planned_unit != hashed_unit
 
 
 def _with_failed_pins(instance: FlowSplitting, plan: ExplicitPlan, summary: Headline) -> Headline:

@@ -19,9 +19,13 @@ from planner.solvers.headline import Headline, Outcome
 
 MAX_TRACED_FLOWS = 2_000_000
 """Flows up to which forwarding tables are followed, and a plan's next hops are listed."""
-SPRAYING = ("spraying", "adaptive")
-"""The schemes that spray packets over all paths, and so need no routes."""
 ON_INFINIBAND = "No export pins flows on InfiniBand."
+
+
+def sprays_packets(outcome: Outcome) -> bool:
+    """Return whether the user asked to spray packets over all paths, which needs no routes."""
+    requested_scheme = outcome.options.get("method")  # `outcome.method` is the search that ran.
+    return requested_scheme in ("spraying", "adaptive")
 
 
 def with_deployment(
@@ -72,7 +76,7 @@ def with_deployment(
 def on_infiniband(summary: Headline, outcome: Outcome) -> Headline:
     """Say that InfiniBand cannot load the paths of a plan, unless the plan needs no routes."""
     # `outcome.method` made the plan. The option `method` is what the user named, such as a scheme.
-    if outcome.method in ("ecmp", "tables") or outcome.options.get("method") in SPRAYING:
+    if outcome.method in ("ecmp", "tables") or sprays_packets(outcome):
         return summary
     return _if_paths_can_be_chosen(summary, ON_INFINIBAND)
 

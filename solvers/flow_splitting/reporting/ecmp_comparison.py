@@ -29,7 +29,7 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import (
     without_slow_links,
 )
 from planner.solvers.flow_splitting.reporting.advice import with_advice, with_static_routes_advice
-from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
+from planner.solvers.flow_splitting.reporting.deployment import sprays_packets
 from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows
 from planner.solvers.flow_splitting.reporting.job_times import job_rows
 from planner.solvers.flow_splitting.reporting.replay import ecmp_makespan
@@ -93,7 +93,7 @@ def against_ecmp(
 
     summary = replace(summary, baselines=_ecmp_baselines(instance, outcome, tuning, tuned_makespan))
     # If the user asked for a scheme that sprays packets over all paths, there is nothing to load.
-    if outcome.options.get("method") in SPRAYING:
+    if sprays_packets(outcome):
         return replace(summary, exports=[])
     return with_advice(instance, plan, summary, outcome, tuning)
 

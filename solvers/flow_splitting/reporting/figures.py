@@ -14,7 +14,7 @@ from planner.models.base.readable import counted
 from planner.models.flow_splitting.evaluation.startup import bus_bytes, stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
-from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
+from planner.solvers.flow_splitting.reporting.deployment import sprays_packets
 from planner.solvers.flow_splitting.reporting.flow_counts import (
     hashed_subflows,
     local_flow_count,
@@ -105,7 +105,7 @@ def mean_transfer_time(plan: FlowPlan, outcome: Outcome) -> float:
 def _subflow_column(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> dict[str, int]:
     """Count the separately routed subflows between leaves; sprayed packets form none."""
     subflows = outcome.metrics.get("parts")
-    if not instance.view.fabric or subflows is None or outcome.options.get("method") in SPRAYING:
+    if not instance.view.fabric or subflows is None or sprays_packets(outcome):
         return {}
     if is_ecmp_sample(plan, outcome):  # A sample merges the subflows that meet on one path.
         return {"subflows": hashed_subflows(instance, outcome.options)}
@@ -120,10 +120,7 @@ def _short_plan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> st
             return f"{pinned:,} pinned, ECMP for the rest"
         return f"ECMP, {counted(plan.queue_pairs, 'queue pair')}"
 
-    # The user may name a scheme such as packet spraying in place of a method. `outcome.method` is
-    # the method that has actually made the plan.
-    requested_scheme = outcome.options.get("method")
-    if requested_scheme in SPRAYING:
+    if sprays_packets(outcome):
         return "packet spraying"
     if outcome.method == "ecmp":
         return "ECMP"

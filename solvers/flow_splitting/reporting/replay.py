@@ -13,7 +13,7 @@ from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.solvers.flow_splitting.baselines.queue_pairs import Tuning, ecmp_job_times
-from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
+from planner.solvers.flow_splitting.reporting.deployment import sprays_packets
 from planner.solvers.flow_splitting.reporting.figures import mean_transfer_time
 from planner.solvers.flow_splitting.reporting.job_times import jobs_makespan, needs_replay
 from planner.solvers.flow_splitting.reporting.uneven_flows import ecmp_stretch, plan_stretch
@@ -33,8 +33,7 @@ def plan_makespan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> 
 
 def _flows_makespan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> float | None:
     """Return the makespan of a plan without jobs; for ECMP, the mean over its samples."""
-    sprays_packets = outcome.options.get("method") in SPRAYING
-    if sprays_packets:  # There are no subflows to simulate.
+    if sprays_packets(outcome):  # There are no subflows to simulate.
         return None
 
     try:

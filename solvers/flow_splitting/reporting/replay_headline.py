@@ -45,16 +45,15 @@ def with_replay(
     makespans = _makespans(instance, plan, outcome, tuning)
     if makespans is None:
         return _by_paced_times(instance, headline, outcome, tuning), None
-    if len(instance.workload.jobs) > 1:
-        return _by_last_job(headline, makespans.plan), makespans.ecmp
-
-    # What remains is uneven flows, which the input lists directly or as its only job.
     startup = stated_startup(instance, outcome.metrics)
     paced = _Times(plan=outcome.value + startup, ecmp=tuning.time + startup)
-    if paced.matches(makespans):  # The gain holds with and without pacing.
-        return headline, None
-    if _stores_paced_gain(outcome, paced):
-        return _by_paced_times(instance, headline, outcome, tuning), None
+
+    # Several jobs are always compared by the last one. Other traffic may keep its paced times.
+    if len(instance.workload.jobs) <= 1:
+        if paced.matches(makespans):  # The gain holds with and without pacing.
+            return headline, None
+        if _stores_paced_gain(outcome, paced):
+            return _by_paced_times(instance, headline, outcome, tuning), None
 
     if instance.workload.jobs:
         return _by_last_job(headline, makespans.plan), makespans.ecmp

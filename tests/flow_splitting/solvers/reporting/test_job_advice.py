@@ -64,7 +64,7 @@ def last_end_by_progressive_filling(flows, spines):
     return now
 
 
-@repeated("seed", range(40), quick=1, in_ci=8)
+@repeated("seed", range(40), quick=1, in_ci=[*range(7), 17])
 @pytest.mark.parametrize(
     ("protocol", "routes"),
     [("roce", "per_target"), ("roce", "per_target_or_ecmp"), ("ib", "per_target")],
