@@ -1,8 +1,10 @@
-"""Saves a command's result, and keeps a copy of the plan that had its default name.
+"""Saves a command's result without losing the plan that it replaces.
 
-The new result takes the default name, since scripts export that file. A plan that may be deployed
-is copied to `NAME.result.kept-N.json`, which is never replaced. The steps of a series of edits or
-what-ifs share `NAME.result.last.json`, so that they do not fill the folder.
+Without `-o`, every solve of `NAME.yaml` writes `NAME.result.json`, which scripts then export. The
+plan that was in that file is first copied to one of two places:
+
+- `NAME.result.kept-N.json` is permanent. It takes the first plan, and any that may be deployed.
+- `NAME.result.last.json` is reused, so that a series of edits does not fill the folder.
 """
 
 import json
@@ -57,9 +59,10 @@ class _Summary(NamedTuple):
     problem: str
     digest: str
     """Of the instance and the plan."""
-    overridden_paths: set[str]
+    overridden_fields: set[str]
     has_plan: bool
     is_repair: bool
+    """Whether it was solved with `--previous`."""
 
     @classmethod
     def of(cls, values: Mapping[str, Any]) -> Self:
@@ -69,7 +72,7 @@ class _Summary(NamedTuple):
         return cls(
             problem=values["problem"],
             digest=digest({"instance": instance["sha256"], "plan": values["plan"]}),
-            overridden_paths=set(instance["overrides"]),
+            overridden_fields=set(instance["overrides"]),
             has_plan=values["plan"] is not None,
             is_repair="changed_parts" in values["metrics"],
         )
@@ -100,21 +103,26 @@ def _keep_plan(path: Path, result: "Result", inputs: Sequence[Path]) -> Path | N
         if _Summary.read(copy) == old:
             return copy
 
-    target = path.with_suffix(_LAST)
-    is_input = any(target.resolve() == file.resolve() for file in inputs)
-    if not copies or is_input or _may_be_deployed(old, new):
+    last = path.with_suffix(_LAST)
+    is_first_plan = not copies
+    last_is_input = any(last.resolve() == file.resolve() for file in inputs)
+    if is_first_plan or last_is_input or _needs_permanent_copy(old, new):
         target = path.with_suffix(f".kept-{max(copies, default=0) + 1}.json")
+    else:
+        target = last
     _copy_result(path, target)
     return target
 
 
-def _may_be_deployed(old: _Summary, new: _Summary) -> bool:
-    """Return whether `old` is more than a step in a series that `new` continues."""
-    # A repair depends on the plan before it, so no solve of its instance brings it back.
+def _needs_permanent_copy(old: _Summary, new: _Summary) -> bool:
+    """Return whether the user may still run `old`, rather than having moved on to `new`."""
+    # A repair starts from a deployed plan, and no solve of its instance alone brings it back.
     if old.is_repair or new.is_repair:
         return True
-    is_base_of_what_if = old.overridden_paths < new.overridden_paths
-    return is_base_of_what_if or not new.has_plan or new.problem != old.problem
+
+    cannot_supersede = not new.has_plan or new.problem != old.problem
+    adds_overrides = new.overridden_fields > old.overridden_fields  # A what-if on top of `old`.
+    return cannot_supersede or adds_overrides
 
 
 def _numbered_copies(path: Path) -> dict[int, Path]:

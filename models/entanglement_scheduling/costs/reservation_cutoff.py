@@ -11,7 +11,7 @@ that is the product of:
 
     P(empty) n a           the pair arrives;
     S(x)                   it is still alive;
-    (1 + a G(x))^(n - 1)   each other left memory is empty (1), or has a younger live pair (a G);
+    (1 + a G(x))^(n - 1)   each other left memory is empty or has a younger pair, at odds 1 : a G;
     exp(-n b x)            no right memory has made a partner since.
 
 The last three factors are the *weight* of the wait x. The right side is symmetric. Let W be the
@@ -36,7 +36,7 @@ _WAIT_GRID = np.linspace(0, 1, 49) ** 2
 _LIFE_GRID = np.linspace(0, 1, 33)
 """The times at which a life's distribution is stored, as shares of the longest life."""
 _HORIZON = 12
-"""Waits beyond this multiple of the mean time for a partner are too rare to count."""
+"""Waits beyond this multiple of a partner memory's mean time per pair are too rare to count."""
 _NEVER = 1e30
 """Upper limit on a mean time, against overflow if a cutoff discards nearly all pairs."""
 _TINY = 1e-9
@@ -103,7 +103,8 @@ class Queue:
 
         Here the oldest pair is not taken first, as it would often expire during its swap. As in the
         simulator SeQUeNCe, age is ignored. A pair's turn then comes after an exponential time,
-        whether or not it lives that long, so the mean is that of the queue `without_cutoff`.
+        whether or not it lives that long, so the mean is that of the queue `without_cutoff`. The
+        sides' shares p and q are kept from this queue, as an approximation.
         """
         longest = min(life.longest for life in self.lives) - swap_time
         if longest <= 0:

@@ -6,7 +6,7 @@ from planner.loading.changes.written import for_result
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 
 _UNPINNING_GAIN = 0.05
-"""The gain in throughput above which advice also removes the pins that leave a plan."""
+"""The gain in throughput above which advice removes all pins, and not only the blocking ones."""
 
 _UNRESTRICTIVE = {
     "extra_warmup",
@@ -16,11 +16,13 @@ _UNRESTRICTIVE = {
     "spread_stages",
     "untried_margin",
 }
+"""The fields of `search` that widen or tune the search, and so are no pins."""
 
 
 def pins_of(instance: HeterogeneousTraining) -> tuple[str, ...]:
     """Return the names of the pins, whether they were written in a file or as overrides."""
-    search = for_result(instance).get("search") or {}
+    written_fields = for_result(instance)  # Without defaults.
+    search = written_fields.get("search") or {}
     return tuple(name for name in search if name not in _UNRESTRICTIVE and search[name] is not None)
 
 

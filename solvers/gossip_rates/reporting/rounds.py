@@ -1,19 +1,11 @@
 """The headline of a plan of matchings, which says whether it beats uniform rates and greedy pairs.
 
-The guarantee is for random matchings, but users run the exported schedule. That speeds up uniform
-rates more than most plans, so comparing guarantees would overstate the gain. Schedules are
-therefore replayed where possible, and one that clearly beats the plan is advised instead.
+The guarantee is for random matchings, but users run the exported cycle. A cycle helps the uniform
+plan more than it helps most optimised plans, so comparing guarantees would overstate the gain.
+Schedules are therefore replayed where possible, and one that clearly beats the plan is advised.
 
-An abridged answer, with the fields of `Headline` that this module sets:
-
-    Use greedy pairs: in a cycle of matchings, ...       `decision`: `reason`
-                         time to agree
-    this plan, replayed           30 s                   `compared`; without baselines, `replayed`
-    uniform rates                 43 s  replayed         `baselines`; the time is a row's `figure`
-    greedy pairs                  21 s  replayed         `alternative`
-    this plan                     94 s  guarantee        `plan_note`
-    best possible                 94 s  for random ...   `bound_note`
-    A replay cycles through the matchings ...            `remark`
+The plan's replayed time goes into `Headline.compared` if a gain is computed from it, and into
+`Headline.replayed` if it is only shown.
 """
 
 import math
@@ -125,7 +117,7 @@ def _replay_remark(headline: Headline) -> str:
 
 def _uniform_name(view: NetworkView, plan: MatchingPlan, *, is_tie: bool) -> str:
     """Name the baseline by what makes its time differ from the plan's: its rates, or its rounds."""
-    if is_uniform(view, plan) and not is_tie:
+    if is_uniform(view, plan) and not is_tie:  # Only their grouping into rounds differs.
         return "the rounds of an edge colouring"
     return "uniform rates"
 
