@@ -94,6 +94,7 @@ IN_CI = [
     ("flows", 0),
     ("flows", 1),
     ("flows", 10),
+    ("flows", 34),
     ("sharding", 1),
     ("training", 2),
     ("experts", 0),

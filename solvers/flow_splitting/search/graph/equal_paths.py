@@ -42,6 +42,8 @@ from planner.solvers.flow_splitting.search.graph.state import GraphState, in_any
 
 LP_TIME_SHARE = 0.4
 """Share of the remaining time for the flow LP."""
+SINGLE_PATH_TIME_SHARE = 0.3
+"""Share of the remaining time for the single-path MILP."""
 RECREATE_TIME_SHARE = 0.9
 """Share of the remaining time for ruin and recreate; the rest is for reducing the subflows."""
 MAX_QUICK_VARIABLES = 1_000
@@ -165,6 +167,16 @@ def solve_milp_if_small(state: GraphState) -> None:
             state.submit_solver_bound(bound, "HiGHS")
 
 
+def improve_single_paths(state: GraphState) -> None:
+    """If no split has helped, continue from the best routing that the single-path MILP finds."""
+    splits_have_helped = state.objective * (1 + ROOT_GAP) < state.single_paths.utilisation()
+    if splits_have_helped or state.is_nearly_closed:
+        return
+
+    exact_paths.improve_by_brief_milp(state, state.run.part(SINGLE_PATH_TIME_SHARE))
+    split_single_paths(state)
+
+
 def ruin_and_recreate(state: GraphState) -> None:
     """Remove and reinsert random sets of flows: for most of the time limit, or until it stalls."""
     routing = state.equal_splits
@@ -201,6 +213,7 @@ EQUAL_PATH_STAGES = (
     bound_by_enumeration,  # The exact optimum, if the step is small enough.
     split_single_paths,
     solve_milp_if_small,
+    improve_single_paths,
     ruin_and_recreate,
 )
 SUBFLOW_STAGES = (merge_subflows, minimise_latency)

@@ -146,6 +146,14 @@ def narrow_gap_by_milp(state: GraphState) -> None:
         state.stopped_by = run.stopping()  # Reaching this gap does not end the search.
 
 
+def improve_by_brief_milp(state: GraphState, run: Run) -> None:
+    """Improve the routing of a small step, without a bound, which would not hold for splits."""
+    if _suits_milp(state):
+        stopped_by = state.stopped_by
+        _solve_milp(state, run, as_heuristic=True)
+        state.stopped_by = stopped_by or state.run.stopping()  # The MILP's limits end no search.
+
+
 def solve_milp_if_small(state: GraphState) -> None:
     """Solve the MILP of a small step. Otherwise, spend any time limit on ruin and recreate."""
     if _suits_milp(state):
@@ -182,7 +190,7 @@ def _suits_milp(state: GraphState) -> bool:
     return class_count * arc_count <= MAX_MILP_VARIABLES
 
 
-def _solve_milp(state: GraphState, run: Run) -> bool:
+def _solve_milp(state: GraphState, run: Run, *, as_heuristic: bool = False) -> bool:
     """Submit the MILP's routing and bound; return whether it finished before any limit."""
     from planner.solvers.engines.pulp_engine import solve_pulp
 
@@ -190,7 +198,7 @@ def _solve_milp(state: GraphState, run: Run) -> bool:
     program = build_graph_ilp(state.network, classes, state.bound, state.flows.pins)
     hint = hint_of(program, state.single_paths)
     options = {}
-    if state.is_nearly_closed:
+    if as_heuristic or state.is_nearly_closed:
         options["mip_max_nodes"] = BRIEF_MILP_WORK // len(program.problem.variables())
     outcome = solve_pulp(program.problem, run=run, hint=hint, options=options)
 
@@ -199,7 +207,7 @@ def _solve_milp(state: GraphState, run: Run) -> bool:
         routing = SinglePathRouting(state.network, state.flows)
         put_solution(program, routing)
         _improve_and_submit(state, routing)
-    if outcome.bound is not None:
+    if outcome.bound is not None and not as_heuristic:
         # The MILP measures utilisation in units of `program.reference`.
         state.submit_milp_bound(outcome.bound * program.reference, outcome.backend)
     return outcome.stopped_by is None
