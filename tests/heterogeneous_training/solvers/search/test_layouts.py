@@ -198,7 +198,10 @@ def test_exhaustive_search_finds_the_best_plan_of_a_configuration(seed):
 def test_the_search_finds_the_optimum(seed):
     few = {"pipeline": [1, 2], "interleave": [1, 2], "data": [2], "context": [1], "expert": [1, 2]}
     instance = job(seed, layers=4, **few, expert_tensor=1, shard_group=2, recompute="none")
-    best, result = optimum(instance), pl.solve(instance)
+    result = pl.solve(instance)
+
+    # The proof holds for the first expert load at which some plan fits.
+    best = next(filter(None, map(optimum, instance._attempts())), None)
     assert result.verified
     if best is None:
         assert result.status == "infeasible" or result.bound_scope is None
