@@ -98,7 +98,7 @@ def try_cluster_orders(search: LayoutSearch) -> None:
 
 def _submit_if_promising(search: LayoutSearch, arranger: Arranger, stages: Arrangement) -> None:
     candidate = candidate_on(search, arranger, stages)
-    if candidate and candidate.time < parameters.PROMISING_RATIO * search.objective:
+    if candidate and candidate.time < parameters.DESCENT_RATIO * search.objective:
         search.improve_and_submit(candidate)
 
 

@@ -1,9 +1,13 @@
 """Jobs on three or four pools, in which weak bounds hide the best plan."""
 
 import pytest
+from narrow_search import NARROW
 
 import planner as pl
 from planner.api import anytime
+from planner.solvers import isolation
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.search.layouts import method, parameters
 
 
 @pytest.fixture(autouse=True)
@@ -69,6 +73,33 @@ def test_a_locally_optimal_placement_is_tried_with_other_degrees_and_orders():
         d=("A100-80G", 6, "RoCE-100", 2),
     )
     assert pl.solve(data).value < 4.46
+
+
+def three_pools(**degrees):
+    data = job(
+        "llama-2-7b",
+        64,
+        "TCP-100",
+        a=("L40S-48G", 2, "NDR", 8),
+        b=("A100-80G", 2, "NDR", 8),
+        c=("A100-40G", 2, "RoCE-200", 2),
+    )
+    return pl.load(data | {"search": NARROW | degrees}, overrides={"job.sequence": 2048})
+
+
+@pytest.mark.exhaustive
+def test_the_best_order_of_pools_is_found_despite_its_poor_first_partition(monkeypatch):
+    # With all degrees open, the exhaustion runs out of steps before it finds this plan.
+    monkeypatch.setattr(parameters, "EXHAUSTION_STEPS", 0)
+    monkeypatch.setattr(isolation, "run_isolated", isolation.run_within)
+    assert pl.solve(three_pools(pipeline=3, data=16)).value < 1.16
+
+
+def test_a_candidate_that_spreading_slows_is_tried_on_consecutive_gpus():
+    instance = three_pools(pipeline=8, interleave=2, data=4)  # It takes 1.23 s if it is spread.
+    search = method.quick_search(instance, Run(), parameters.ALONE_STEPS, cutoff=1.17)
+    assert search.objective < 1.16
+    assert not search.solution.spread
 
 
 @pytest.mark.exhaustive
