@@ -3,6 +3,7 @@
 import re
 
 import pytest
+from repeats import repeated
 from suite import CORE, KINDS, PROBLEMS, SOLVES, result_of, run_with
 
 import planner as pl
@@ -40,8 +41,10 @@ def test_every_kind_of_plan_has_a_headline(problem, kind):
     assert check(result) not in str(result.data())
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("run", [run for run in SOLVES if run.get("exit") != 2], ids=str)
+RUNS = [run for run in SOLVES if run.get("exit") != 2]
+
+
+@repeated("run", RUNS, quick=0, in_ci=[[*map(str, RUNS)].index("frontier_20b_quantised")], ids=str)
 def test_headline_of_every_shipped_run_survives_saving(run, tmp_path):
     result = result_of(run)
     result.save(tmp_path / "result.json")

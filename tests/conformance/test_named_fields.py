@@ -72,7 +72,12 @@ VARIANTS = [
         names="cluster.pools[0].nics[0].bandwidth",
     ),
     Variant("few spines", FLOWS, {f"{FABRIC}.spines": 2}, f"{FABRIC}.link_rate"),
-    Variant("no fabric", FLOWS, {"cluster.fabrics": {}}, "cluster.pools[0].nics[0].bandwidth"),
+    Variant(
+        "no fabric",
+        FLOWS,
+        {"cluster.fabrics": {}, "workload.collective.size": "1 GB"},  # Start-up limits 64 MB.
+        "cluster.pools[0].nics[0].bandwidth",
+    ),
     Variant("latency", FLOWS, {f"{FABRIC}.latency": "2 ms"}, f"{FABRIC}.latency"),
     Variant("named spines", FLOWS, {f"{FABRIC}.spines": [2, 4]}, f"{FABRIC}.spines"),
     Variant(
