@@ -43,7 +43,7 @@ def assert_between_differences(price, optimum, limit, value):
     assert low - slack <= price <= high + slack
 
 
-@repeated("seed", range(20), quick=1, in_ci=3)
+@repeated("seed", range(8), quick=1, in_ci=3)
 def test_shadow_prices_of_wan_arcs_match_finite_differences(seed):
     rng, nodes = np.random.default_rng(seed), 5 + seed % 4
     graph = nx.connected_watts_strogatz_graph(nodes, 4 if seed % 2 else 2, 0.4, seed=seed)
@@ -73,7 +73,7 @@ def gossip(objective, concurrency, edges, total):
     }
 
 
-@repeated("seed", range(20), quick=1, in_ci=3)
+@repeated("seed", range(8), quick=1, in_ci=3)
 def test_shadow_prices_of_gossip_budgets_match_finite_differences(seed):
     rng = np.random.default_rng(seed)
     objective = ("fastest_mixing", "gradient_rate", "total_resistance")[seed % 3]

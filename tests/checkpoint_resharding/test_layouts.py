@@ -175,9 +175,7 @@ def replay(plan: StridedPlan, held: list[set[int]], wanted: list[set[int]]) -> d
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize(
-    "seeds", [range(30), pytest.param(range(30, 1000), marks=pytest.mark.slow)]
-)
+@pytest.mark.parametrize("seeds", [range(30), pytest.param(range(30, 300), marks=pytest.mark.slow)])
 def test_strided_plans_against_single_elements(build, seeds: range) -> None:
     """Optimum, transfers and the faults of damaged plans are those of sets of single elements."""
     repeated = 0

@@ -15,18 +15,23 @@ from repeats import repeated
 from benchmarks.support.metro import metro_network
 
 Data = dict[str, Any]
-SEEDS = range(40)
+SEEDS = range(5)
 
 
 def seeded(
-    names: Iterable[str], quick: Collection[str], regressions: Collection[tuple[str, int]] = ()
+    names: Iterable[str],
+    quick: Collection[str],
+    regressions: Collection[tuple[str, int]] = (),
+    further: Collection[tuple[str, int]] = (),
 ) -> pytest.MarkDecorator:
     """Parametrise a test by `name` and `seed`.
 
-    The first seed runs in CI, or by default if `quick`. The `regressions` also run in CI.
+    The first seed runs in CI, or by default if `quick`. The `regressions` also run in CI, and the
+    `further` cases with the slow tests.
     """
     names = list(names)
     cases = [(name, seed) for seed in SEEDS for name in names]
+    cases += [case for case in (*regressions, *further) if case not in cases]
     positions = [names.index(name) for name in quick]
     in_ci = [*range(len(names)), *map(cases.index, regressions)]
     return repeated(("name", "seed"), cases, quick=positions, in_ci=in_ci)

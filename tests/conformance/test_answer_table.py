@@ -132,6 +132,7 @@ def feasible_results(data):
     QUESTIONS,
     quick=["fabric", "wan", "sharding", "experts", "gossip"],
     regressions=[("damaged fabric", 27)],
+    further=[("damaged fabric", seed) for seed in (11, 12, 38)],
 )
 def test_the_answer_table_matches_the_performance_and_no_plan_beats_its_best_possible(name, seed):
     rng = random.Random(seed)

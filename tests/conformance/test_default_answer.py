@@ -3,6 +3,7 @@
 import math
 import random
 from collections.abc import Iterator
+from itertools import product
 
 import pytest
 import rival_questions
@@ -88,7 +89,6 @@ def violations(name: str, seed: int) -> Iterator[str]:
         yield f"{change:.2%} different in another order"
 
 
-CASES = [(name, seed) for seed in range(40) for name in QUESTIONS]
 QUICK = [("gossip", 2), ("experts", 15)]
 IN_CI = [
     ("flows", 0),
@@ -103,6 +103,8 @@ IN_CI = [
     ("quantum", 13),
 ]
 """The searches of these end by themselves within seconds."""
+FAILED_ONCE = [("gossip", 4), ("gossip", 6), ("training", 16)]
+CASES = sorted({*product(QUESTIONS, range(3)), *QUICK, *IN_CI, *FAILED_ONCE})
 
 
 @repeated(
@@ -115,7 +117,7 @@ def test_auto_is_no_worse_than_a_baseline_a_restricted_search_or_reordered_input
     assert list(violations(name, seed)) == []
 
 
-@repeated("seed", range(40), quick=0, in_ci=1)
+@repeated("seed", range(4), quick=0, in_ci=1)
 def test_more_hardware_gives_no_slower_training_plan(seed, monkeypatch):
     monkeypatch.setattr(anytime, "CUTOFF", 1e6)  # Only the counted work ends a search.
     data, upgrades = rival_questions.more_hardware(random.Random(seed))

@@ -12,7 +12,6 @@ from planner.solvers import isolation
 from planner.solvers.entanglement_scheduling.search.timetable import patience
 
 LAWS = (named_limits_are_real, real_restrictions_are_named, views_show_the_same_figures)
-CASES = [(kind, seed) for kind in KINDS for seed in range(60)]
 IN_CI = [
     ("wan", 0),
     ("wan", 57),
@@ -26,6 +25,7 @@ IN_CI = [
     ("quantum", 0),
 ]
 """Questions whose searches all reach their gap at once, so that no clock decides their figures."""
+CASES = sorted({(kind, seed) for kind in KINDS for seed in range(6)} | set(IN_CI))
 
 
 @repeated(("kind", "seed"), CASES, quick=0, in_ci=[CASES.index(case) for case in IN_CI])

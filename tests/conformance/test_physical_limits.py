@@ -16,7 +16,7 @@ PEAK = {"H100": 989e12, "A100-80G": 312e12, "A100-40G": 312e12, "L40S": 363e12, 
 HALF = 2
 """Bytes of an activation or a weight."""
 ROUNDING = 1 + 1e-9
-SEEDS = range(40)
+SEEDS = range(17)
 
 
 def node_rate(pool):

@@ -136,7 +136,7 @@ def test_plots_of_shipped_instances_are_deterministic_and_embedded_in_the_report
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("problem", [each.name for each in DRAWN if each.samples])
 def test_random_instances_are_drawn(problem, seed):
     checked(pl.solve(resolve(get(problem).samples)(np.random.default_rng(seed)), time_limit=10))

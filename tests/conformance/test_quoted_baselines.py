@@ -106,7 +106,9 @@ def evaluated(data, result, quoted):
     return pl.evaluate(baseline.instance or result.instance, baseline.plan())
 
 
-@questions.seeded(QUESTIONS, quick=["wan", "experts", "gossip"])
+@questions.seeded(
+    QUESTIONS, quick=["wan", "experts", "gossip"], further=[("timetable", 12), ("timetable", 32)]
+)
 def test_a_quoted_baseline_is_evaluated_and_keeps_the_requirements(name, seed):
     rng = random.Random(seed)
     for _ in range(20):  # Some questions have no plan, or no feasible baseline.

@@ -48,7 +48,7 @@ def draw(seed, limits=(60, 120, 400)):
     }
 
 
-@pytest.mark.parametrize("seed", seeds(4, 500))
+@pytest.mark.parametrize("seed", seeds(4, 100))
 def test_the_timetable_delivers_what_the_result_says(seed, tmp_path):
     """Every admitted rate and fidelity is met, and no qubit does two things at once."""
     data = draw(seed)

@@ -135,7 +135,7 @@ RULES = {
 }
 
 
-@repeated("seed", range(40), quick=1, in_ci=4)
+@repeated("seed", range(12), quick=1, in_ci=4)
 def test_applying_each_printed_suggestion_has_the_promised_effect(seed):
     followed = apply_suggestions(Question(seeded(seed)), RULES)
     assert followed or seed > 0

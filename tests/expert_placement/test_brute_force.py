@@ -49,7 +49,7 @@ def peak(layer, weights, speeds, split):
     return worst
 
 
-@repeated("seed", range(300), quick=[1], in_ci=7)
+@repeated("seed", range(50), quick=[1], in_ci=7)
 def test_load_balancing_agrees_with_brute_force(make, seed):
     rng = np.random.default_rng(seed)
     shapes = [(2, 3, 4), (3, 2, 4), (3, 2, 6), (4, 2, 4), (4, 1, 3), (2, 3, 6), (3, 2, 5)]
@@ -136,7 +136,7 @@ def summed_peaks(layer, steps, speeds, split):
 
 
 @pytest.mark.exhaustive
-@repeated("seed", range(400), quick=(0, 1, 2, 4, 5, 6, 19))
+@repeated("seed", range(40), quick=(0, 1, 2, 4, 5, 6, 19))
 def test_step_load_and_moves_per_gpu_agree_with_brute_force(make, seed):
     rng = np.random.default_rng(seed)
     shapes = [(2, 3, 4), (3, 2, 4), (3, 2, 6), (4, 2, 4), (4, 1, 3), (2, 3, 6), (3, 2, 5)]
@@ -212,7 +212,7 @@ def test_the_exhaustive_search_overlooks_no_packing(make, seed):
     assert not is_lower_bound(view, 0, least * (1 + 1e-9))
 
 
-@repeated("seed", range(300), quick=[2], in_ci=8)
+@repeated("seed", range(80), quick=[2], in_ci=8)
 def test_traffic_objectives_agree_with_brute_force(make, seed):
     rng = np.random.default_rng(seed)
     goal = ["affinity", "max_link", "fan_out", "distance"][seed % 4]

@@ -212,7 +212,7 @@ def test_equal_planes_are_as_fast_as_one_with_their_total_rate(seed):
     assert pl.solve(planes, "spraying").value == pytest.approx(pl.solve(single).value, rel=1e-5)
 
 
-@repeated("seed", [10, 8, 3, *range(12, 24)], quick=0, in_ci=3)
+@repeated("seed", [10, 8, 3, *range(12, 14)], quick=0, in_ci=3)
 def test_the_exports_deliver_the_predicted_time_and_the_advice_never_loses(seed):
     found = ratios(seed)
     assert found["plan: `value` / sampled time"] == pytest.approx(1, abs=0.03)

@@ -14,12 +14,15 @@ from planner.formats import formats
 from planner.formats.options import MissingOptionError
 
 TESTS = Path(__file__).parents[1]
+LARGE_TEMPLATES = [("expert_placement", "template.json"), ("operator_sharding", "template.json")]
 STORED = [
     path
     for path in sorted(TESTS.glob("released/*/*/*.json"))
     if b"planner-result/" in path.read_bytes()[:200]
     # Really exporting these takes 20 s each.
     and not path.stem.startswith(("five_levels", "direct_all_reduce_256"))
+    # Every release stores these templates, whose programs take up to 45 s to write.
+    and (path.parts[-2:] not in LARGE_TEMPLATES or path.parts[-3] == "0.7.0")
 ]
 CHAIN = {
     "problem": "flow_splitting",

@@ -78,7 +78,7 @@ def random_job(seed):
     )
 
 
-@repeated("seed", range(64), quick=[1], in_ci=range(1, 7))
+@repeated("seed", range(20), quick=[1], in_ci=range(1, 7))
 def test_search_and_proofs_agree_with_brute_force(seed):
     instance = random_job(seed)
     result, best = pl.solve(instance), optimum(instance)

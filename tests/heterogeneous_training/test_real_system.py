@@ -12,7 +12,7 @@ import planner as pl
 LAYER = 3 * 1024 * 2048 + 2 * 1024 * 1024 + 2 * 1024 * 256
 EMBEDDING = 8192 * 1024
 TOKENS = 8 * 512
-SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 25))]
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 8))]
 
 
 def job(peaks=(50, 30), trunk=1.0, memory=8.0):

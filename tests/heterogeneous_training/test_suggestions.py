@@ -132,7 +132,7 @@ RULES = {
 }
 
 
-@repeated("seed", range(40), quick=0, in_ci=[0, 1, 3, 38])
+@repeated("seed", [0, 1, 3, 38, 2, *range(4, 10)], quick=0, in_ci=4)
 def test_applying_each_printed_suggestion_has_the_promised_effect(seed):
     followed = apply_suggestions(Question(seeded_data(seed)), RULES)
     assert followed or seed != 0

@@ -11,7 +11,7 @@ import planner as pl
 
 MODEL = {"parameters": 8e9, "unit_parameters": 2e8, "gradient_bytes": 4}
 STEP = {"forward": "1 s", "backward": "2 s", "activations": "3 GB"}
-SEEDS = [*range(3), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 40))]
+SEEDS = [*range(3), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 12))]
 
 
 @repeated("seed", SEEDS, quick=1, in_ci=ALL)

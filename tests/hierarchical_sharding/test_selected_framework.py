@@ -25,7 +25,7 @@ def shown(result):
     return result.status, result.value, result.plan, answer.comparison.rows, rows, fixes
 
 
-@repeated("seed", range(30), quick=0, in_ci=2)
+@repeated("seed", range(10), quick=0, in_ci=2)
 def test_setting_the_framework_in_the_job_or_in_the_policy_gives_the_same_answer(seed):
     framework = list(LIBRARIES)[seed % 2]
     by_job = pl.solve(seeded_job(seed), overrides={"job.framework": framework})

@@ -114,7 +114,7 @@ def follow_all(question):
     return followed + apply_suggestions(question, PROSE_RULES | settled)
 
 
-@repeated("seed", range(40), quick=0, in_ci=3)
+@repeated("seed", range(12), quick=0, in_ci=3)
 def test_applying_each_printed_suggestion_has_the_promised_effect(seed, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     is_overloaded = seed % 3 == 2

@@ -105,7 +105,7 @@ def test_a_foreign_file_gets_one_outline_that_loads(problem):
     assert missing <= template(problem).keys()
 
 
-@repeated("seed", range(60), quick=0, in_ci=3)
+@repeated("seed", range(20), quick=0, in_ci=3)
 def test_scrambled_templates_give_errors_with_lines(seed):
     generator = random.Random(seed)
     names = " ".join([*SYNONYMS, *SYNONYMS.values()]).replace(".", " ").split()

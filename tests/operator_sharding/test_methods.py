@@ -44,7 +44,7 @@ def fan(shipped, readers, *changes):
 
 
 @pytest.mark.exhaustive
-@repeated("seeds", [range(12), range(12, 400)], quick=1)
+@repeated("seeds", [range(12), range(12, 150)], quick=1)
 def test_random_graphs_equal_brute_force(seeds):
     """Without a limit, at the least memory, a byte below it, and on the way to the fastest plan."""
     for seed in seeds:

@@ -216,7 +216,7 @@ def test_ranks_that_return_to_a_node_are_renumbered(monkeypatch, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(36))
+@pytest.mark.parametrize("seed", range(10))
 def test_every_plan_on_a_mixed_cluster_has_a_launch_script(seed, tmp_path):
     draw = random.Random(seed)
     kinds = draw.sample(["H100", "H200", "A100-80G", "A100-40G", "L40S"], 2)

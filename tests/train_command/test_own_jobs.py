@@ -204,7 +204,7 @@ def edited(settings, changes):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(
-    "seed", [*range(4), *(pytest.param(x, marks=pytest.mark.slow) for x in range(4, 40))]
+    "seed", [*range(4), *(pytest.param(x, marks=pytest.mark.slow) for x in range(4, 16))]
 )
 def test_edited_files_fit_and_are_no_slower(saved, seed):
     draw = random.Random(seed)

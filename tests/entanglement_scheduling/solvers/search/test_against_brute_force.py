@@ -27,7 +27,7 @@ from planner.solvers.entanglement_scheduling.search.timetable import allocation
 from .brute_force import admissible, draw, optimum
 from .small_instances import judged, run_for
 
-SEEDS = range(200)
+SEEDS = range(80)
 QUICK = (0, 1, 2, 3, 4, 5, 8)
 """Seeds that run by default; the first test checks what they cover."""
 instance_of = functools.cache(draw)

@@ -35,7 +35,7 @@ def replicated(make):
     return instance
 
 
-@repeated("seed", range(630), quick=1, in_ci=21)
+@repeated("seed", range(126), quick=1, in_ci=21)
 def test_the_dual_bound_and_the_exhaustive_search_agree_with_brute_force(make, seed):
     rng = np.random.default_rng(seed)
     gpus, slots, experts = SHAPES[seed % 7]

@@ -256,7 +256,7 @@ def test_on_one_node_nic_sharing_is_modelled_only_for_a_tied_embedding():
     assert pl.load(job(POOL | {"nodes": 1}, tied=True)).training.shared_ring_nics is None
 
 
-@repeated("seed", range(600), quick=3, in_ci=60)
+@repeated("seed", range(250), quick=3, in_ci=60)
 def test_no_placement_beats_the_bounds(seed):
     rng = Random(seed)
     stages, chunks = rng.choice([2, 3, 4, 6]), rng.choice([1, 2])

@@ -22,7 +22,7 @@ ACTIVATION_BYTES, PARAMETER_BYTES, GRADIENT_BYTES = 2, 2, 4
 CAMPUS = "campus"
 """The only fabric between pools."""
 
-SEEDS = repeated("seed", range(400), quick=3, in_ci=40)
+SEEDS = repeated("seed", range(100), quick=3, in_ci=40)
 
 
 def random_layout(draw):

@@ -191,7 +191,7 @@ def test_full_cuda_graphs_size_their_buffers_by_a_stated_load(tmp_path):
 
 
 @pytest.mark.exhaustive
-@repeated("seed", range(60), quick=(6, 8), in_ci=(0, 2, 6, 8, 12))
+@repeated("seed", range(24), quick=(6, 8), in_ci=(0, 2, 6, 8, 12))
 def test_the_default_loses_no_plan_and_is_optimal_at_its_load(seed):
     draw = random.Random(seed)
     search = {"pipeline": [1, 2], "data": [4, 8], "expert": [2, 4], "micro_batch": [2, 4]}

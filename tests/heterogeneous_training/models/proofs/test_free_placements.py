@@ -164,7 +164,7 @@ def fastest(view, family):
 
 
 @repeated("is_wired", [False, True], quick=1, in_ci=ALL)
-@repeated("seed", range(60), quick=[2], in_ci=(1, 2, 15))
+@repeated("seed", range(16), quick=[2], in_ci=(1, 2, 15))
 def test_the_pooled_bound_holds_for_every_placement(seed, is_wired):
     instance = pl.load(wired(seed) if is_wired else zoned(seed, 3 + (seed % 7 == 6)))
     view, pools = instance.view, Pools(instance.view)

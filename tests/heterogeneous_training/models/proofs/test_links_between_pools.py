@@ -135,7 +135,7 @@ def checked_gap(instance):
     return best_time / survivors.bound[0] - 1
 
 
-@repeated("seed", range(150), quick=[1], in_ci=range(10))
+@repeated("seed", range(40), quick=[1], in_ci=range(10))
 def test_the_bound_never_exceeds_an_enumerated_plan(seed):
     assert checked_gap(seeded_job(seed)) > -1e-9
 

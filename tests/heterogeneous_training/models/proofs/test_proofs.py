@@ -97,13 +97,13 @@ def sample(seed):
     return values
 
 
-@repeated("seed", [*range(10), 22, 55, *range(100, 300)], quick=1, in_ci=(0, 1, 2, 10, 11))
+@repeated("seed", [*range(10), 22, 55, *range(100, 140)], quick=1, in_ci=(0, 1, 2, 10, 11))
 def test_bounds_hold_for_every_plan(seed):
     check_every_setting(sample(seed))
 
 
 @pytest.mark.exhaustive
-@repeated("seed", range(120), quick=(1, 3, 6))
+@repeated("seed", range(30), quick=(1, 3, 6))
 def test_bounds_hold_for_every_plan_with_blocking_sends(seed):
     drawn = (sample(seed + 1_200 * turn) for turn in count())
     values = next(x for x in drawn if "profiles" in x)

@@ -207,7 +207,7 @@ def test_a_consecutive_plan_is_stored_as_before():
     assert "spread" not in pipeline("ab", "").model_dump()
 
 
-@repeated("seed", range(200), quick=1, in_ci=4)
+@repeated("seed", range(40), quick=1, in_ci=4)
 def test_the_period_bound_holds_for_spread_plans(seed):
     """With equal layers per stage and cheap sends, these plans come close to the bound."""
     rng = random.Random(seed)

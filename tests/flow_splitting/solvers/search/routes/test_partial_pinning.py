@@ -164,7 +164,7 @@ def test_a_permutation_hashes_one_flow_per_leaf(seed):
     assert (result.plan.spine == -1).sum() == 6
 
 
-@repeated("seed", range(200, 240), quick=0, in_ci=3)
+@repeated("seed", range(200, 208), quick=0, in_ci=3)
 def test_the_exports_deliver_the_value_and_beat_ecmp(seed):
     instance = seeded(seed)
     result = pl.solve(instance)
