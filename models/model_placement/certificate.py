@@ -33,7 +33,6 @@ REASONS = {
     "loaded-on-demand": ("A model that causes much of the cold-start latency.", "`chat`, 560 ms"),
 }
 
-SCOPES = (STATIC,)
 MAX_EXPLAINED_MODELS = 5
 
 

@@ -8,7 +8,10 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.model_placement.instance import ModelPlacement
-from planner.models.model_placement.view import HOST, MEMORY, ROUNDING_FACTOR, SLOTS, View
+from planner.models.model_placement.view import HOST, MEMORY, ROUNDING_FACTOR, SLOTS, STATIC, View
+
+SCOPES = (STATIC,)
+"""The classes of plans that the enumeration covers. Eviction by LRU can do better."""
 
 # The states of a model on a node, in the enumeration.
 ON_DEMAND, RESIDENT, ABSENT = range(3)
