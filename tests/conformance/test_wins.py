@@ -29,6 +29,12 @@ MIN_SECONDS_SAVED = 1.0
 GRACE_SECONDS = 0.5
 """CPU seconds in which a stopped rival may wind down."""
 HARDER = {
+    # `routing` reaches the same time, but with 88 subflows instead of 64.
+    ("flow_splitting", "equal_search"): {
+        "topology.spine_groups[0].count": 24,
+        "topology.spine_groups[1].count": 40,
+        "workload.flows": [{"from": "leaf0", "to": "leaf1", "size": 2}] * 11,
+    },
     ("gossip_rates", "closed_form"): {"topology.size": [16]},
     ("gossip_rates", "orbits"): {"topology.size": [250]},
     ("expert_placement", "balance"): {"cluster.nodes": 9},
