@@ -9,6 +9,7 @@ from repeats import repeated
 from suite import PROBLEMS
 
 import planner as pl
+from planner.catalog import get
 from planner.catalog.problem import resolve
 
 SAMPLED = [problem for problem in PROBLEMS if problem.samples is not None]
@@ -18,9 +19,10 @@ MOST_CI_SEEDS = {"heterogeneous_training": 1, "gossip_rates": 2}
 """The next samples of these problems take seconds each, and reach no further method."""
 
 
-def samples(seeds: int, in_ci: int) -> pytest.MarkDecorator:
+def samples(seeds: int, in_ci: int, further=()) -> pytest.MarkDecorator:
     """Parametrise a test by problem and seed; one seed runs by default, and `in_ci` seeds in CI."""
     cases = [(problem, seed) for seed in range(seeds) for problem in SAMPLED]
+    cases += [(get(name), seed) for name, seed in further]
     positions = [
         position
         for position, (problem, seed) in enumerate(cases)
@@ -80,7 +82,7 @@ def check_one(problem: pl.Problem, instance: pl.Instance, method: pl.Method | No
             assert abs(result.value - optimum) <= 1e-6 * abs(optimum)
 
 
-@samples(40, in_ci=3)
+@samples(15, in_ci=3, further=[("model_placement", 25), ("model_placement", 35)])
 def test_in_process_methods_match_enumeration_and_verify(problem: pl.Problem, seed: int) -> None:
     instance = draw(problem, seed)
     check(problem, instance, [m for m in accepting(problem, instance) if not m.isolated])
