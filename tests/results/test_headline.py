@@ -42,7 +42,7 @@ def slow(*values):
         ("gossip_rates/four_sites", "uniform"),
         ("gradient_compression/three_layers", "uniform"),
         ("heterogeneous_training/holmes_30_layers", "uniform"),
-        slow("heterogeneous_training/template", "uniform"),
+        slow("heterogeneous_training/template", "single_cluster"),
         ("hierarchical_sharding/w5_mixed", "zero2"),
         ("job_scheduling/template", "fifo"),
         slow("model_placement/template", "lru"),
