@@ -10,7 +10,12 @@ from planner.models.flow_splitting.proofs.enumeration import optimum
 from planner.solvers.contract import Budget, Run, first_fit
 from planner.solvers.flow_splitting import METHODS
 from planner.solvers.flow_splitting.common.trees import Paths
-from planner.solvers.flow_splitting.search.graph import equal_heuristics, equal_paths, greedy_paths
+from planner.solvers.flow_splitting.search.graph import (
+    equal_heuristics,
+    equal_paths,
+    exact_paths,
+    greedy_paths,
+)
 from planner.solvers.flow_splitting.search.graph.equal_milp import EqualSplitMilp
 from planner.solvers.flow_splitting.search.graph.equal_routing import EqualSplitRouting
 from planner.solvers.flow_splitting.search.graph.flow_lp import bound_by_column_generation
@@ -62,6 +67,15 @@ def test_small_graphs_reach_and_prove_the_enumerated_optimum(seed, judge):
     assert best is not None
     assert found.objective.value == pytest.approx(best, rel=1e-9)
     assert bound.bounds["max_utilisation"] == pytest.approx(best, rel=1e-9)
+
+
+def test_the_single_path_milp_gives_no_bound_for_splits():
+    """Three flows on two links take 2 unsplit, but 1.5 if one is halved."""
+    state = GraphState(build(2, [(0, 1, 1.0)] * 2, [(0, 1, 1.0)] * 3).view, Run())
+    exact_paths.route_initially(state)
+    exact_paths.improve_by_brief_milp(state, state.run)
+    assert state.objective == pytest.approx(2)
+    assert state.bound == pytest.approx(1.5)
 
 
 def test_the_ilp_alone_reaches_the_optimum_from_a_bad_start():
