@@ -2,10 +2,11 @@
 
     situation                                remarks         all solves together
     during a command with a time limit       the time left   `TIME_SHARE` of the time then left
-    later, if that limit is a short one      that limit      `TIME_SHARE` of that limit
+    later, if that is below `SHORT_LIMIT`    that limit      `TIME_SHARE` of that limit
     otherwise                                unlimited       none starts after `SEARCH_SECONDS`
 
-"Later" means another view of the result, such as `explain`.
+*Remarks* are rows on the plan that need a search; they get `seconds_for_advice`. The solves share
+`advice_run`. "Later" is another command, such as `explain`, since the deadline is not saved.
 """
 
 import time

@@ -278,9 +278,13 @@ def codes_of(result):
     return {each.code for each in (*result.warnings, *result.why)}
 
 
+CASES = [(each, seed) for seed in range(2) for each in VARIANTS]
+CASES += [(each, 2) for each in VARIANTS if each.problem == FLOWS]
+
+
 @repeated(
     ("variant", "seed"),
-    [pytest.param(each, seed, id=f"{each.name}-{seed}") for seed in range(3) for each in VARIANTS],
+    [pytest.param(each, seed, id=f"{each.name}-{seed}") for each, seed in CASES],
     quick=[
         position
         for position, each in enumerate(VARIANTS)

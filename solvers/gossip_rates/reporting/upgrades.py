@@ -29,7 +29,7 @@ MIN_GAIN = dual_analysis.MIN_SHARE
 MIN_LINK_GAIN = dual_analysis.MIN_EXCHANGE_SHARE
 """The same for a link that the dual variables do not name."""
 MAX_FURTHER_LINKS = 2
-"""The most links of that kind that are reported."""
+"""How many of the links that gain most are reported, even if no dual variable names them."""
 MAX_TRIAL_EDGES = 500
 """Limit on the edges of all solves that look for such links: 10 solves of a network with 50."""
 GAIN_DECIMALS = 3

@@ -57,8 +57,8 @@ def candidate_repairs(
     # Which groups the guide leaves to ECMP is often arbitrary, so the previous choice is tried too.
     yield from _incremental_repairs(search, previous, guide, capacity)
 
-    # Those repairs may fill links with pinned traffic. If the guide keeps a part of every link free
-    # for hashed traffic, try again with that part reserved.
+    # Those repairs may fill links with pinned traffic. If the guide's pinned traffic ends before
+    # the bound in some step, it leaves the rest to hashed traffic, so try to leave as much.
     guide_leaves_headroom = (guide_pinned_times * (1 + _EPSILON) < lower_bounds).any()
     if guide_leaves_headroom:
         reduced_capacity = _capacity(search, guide_pinned_times)
@@ -143,7 +143,7 @@ def _incremental_repairs(
 def _batches_to_pin(
     search: DestinationRoutingSearch, previous: IntArray, current: IntArray
 ) -> list[list[int]]:
-    """Return all groups that lost their routes, and then 1, 1, 2, 4, ... that had none before."""
+    """Return all groups that lost their routes, then batches of 1, 1, 2, 4, ... others."""
     was_hashed = previous == LEFT_TO_ECMP
     lost_route = np.flatnonzero(~was_hashed & (current == LEFT_TO_ECMP))
 

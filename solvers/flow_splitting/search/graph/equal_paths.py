@@ -17,6 +17,7 @@ import math
 
 import numpy as np
 
+from planner.models.base.rounding import COMBINATORIAL
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
@@ -169,7 +170,7 @@ def solve_milp_if_small(state: GraphState) -> None:
 
 def improve_single_paths(state: GraphState) -> None:
     """If no split has helped, continue from the best routing that the single-path MILP finds."""
-    splits_have_helped = state.objective * (1 + ROOT_GAP) < state.single_paths.utilisation()
+    splits_have_helped = state.objective * (1 + COMBINATORIAL) < state.single_paths.utilisation()
     if splits_have_helped or state.is_nearly_closed:
         return
 
