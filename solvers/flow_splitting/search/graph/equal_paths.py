@@ -9,6 +9,7 @@ the best submitted plan and lower `bound`. `EQUAL_PATH_STAGES` run in order unti
 2. Each flow gets candidate paths: those of the LP or, on small graphs, all simple paths.
 3. Greedy splitting, bisection, a MILP, and ruin and recreate choose among the candidates. They all
    modify one working solution, `state.equal_splits`. With all simple paths, the MILP is exact.
+   If no split helps, they continue from the routing of the single-path MILP.
 
 `SUBFLOW_STAGES` then reduce the number of subflows and, on a WAN, the latency.
 """
