@@ -21,6 +21,7 @@ from planner.api.request import Request, choose_method, prepared, variants
 from planner.api.running import Finished, run_method
 from planner.api.schemes import with_scheme
 from planner.api.solve import solve_loaded
+from planner.api.sources import best_suited
 from planner.catalog import get
 from planner.catalog.problem import resolve
 from planner.models.base.errors import AuditError, InputError
@@ -74,7 +75,7 @@ def _find_result(
     )
     unprepared, method_name, request = with_scheme(base.changed(task.changes), task.method, request)
     # A problem may allow several kinds of plan, each of which is searched on its own instance.
-    first_kind, *other_kinds = _instances_by_plan_kind(unprepared, task)
+    first_kind, *other_kinds = _instances_by_plan_kind(unprepared, task, batch.budget.time_limit)
     instance = prepared(first_kind, batch.budget.time_limit)
     load_seconds = time.perf_counter() - start
 
@@ -156,16 +157,25 @@ def _run_under_deadline(
         run.report(ENDED)
 
 
-def _instances_by_plan_kind(instance: Instance, task: Task) -> list[Instance]:
+def _instances_by_plan_kind(
+    instance: Instance, task: Task, time_limit: float | None
+) -> list[Instance]:
     """Return an instance for each kind of plan to search; for a rescued plan, only its own."""
-    by_kind = variants(instance, task.method)
     if task.rescued is None or task.rescued.answer.plan is None:
-        return list(by_kind.values())
+        return list(variants(instance, task.method).values())
 
+    # The lost worker may have been in any attempt, and only its plan shows in which.
     plan = task.rescued.answer.plan
-    # This yields the instances for which the plan may have been made, the likeliest first.
-    likeliest_instance = next(instance._preparations_for(plan))
-    return [by_kind.get(plan.kind, likeliest_instance)]
+    candidates = []
+    for attempt in instance._attempts():
+        likeliest_instance = next(attempt._preparations_for(plan))
+        candidates.append(variants(attempt, task.method).get(plan.kind, likeliest_instance))
+    if len(candidates) == 1:
+        return candidates
+
+    start = time.perf_counter()
+    ready = [prepared(each, time_limit, time.perf_counter() - start) for each in candidates]
+    return [best_suited(ready, plan)]
 
 
 def _offer_of(donor: Donor, batch: Batch, offers: dict[bytes, Offer]) -> Offer | None:
