@@ -5,6 +5,7 @@ import random
 import re
 
 import pytest
+from lost_worker import rescued
 from repeats import repeated
 
 import planner as pl
@@ -67,6 +68,12 @@ def test_a_fixed_layout_assumes_the_highest_default_imbalance_that_fits(tolerate
     is_said = f"memory for {chosen} times the mean expert load" in " ".join(str(result).split())
     assert is_said == (chosen > 1)
     assert pl.verify(result)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("tolerated", "chosen"), [(1.505, 1.5), (1.495, 1.2)])
+def test_a_stopped_solve_assumes_the_highest_imbalance_that_fits(tolerated, chosen):
+    assert chosen_load(rescued(tolerating(tolerated))) == chosen
 
 
 def test_the_default_prefers_a_slower_plan_with_headroom():
