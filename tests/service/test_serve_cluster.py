@@ -1,8 +1,10 @@
 """`planner serve --cluster`: studies run on Dask, and outlive the server and the scheduler."""
 
 import socket
+import sqlite3
 import sys
 import threading
+from contextlib import closing
 
 import pytest
 from serving import CHAIN, FIRST, command, eventually, served
@@ -52,11 +54,19 @@ def half_done(client):
     return study
 
 
+def committed_rows(folder):
+    (store,) = folder.glob("*.results.db")
+    with closing(sqlite3.connect(store)) as database:
+        return database.execute("SELECT count(*) FROM results").fetchone()[0]
+
+
 @pytest.mark.slow
 def test_a_study_survives_a_killed_server_and_solves_no_case_again(tmp_path, gate):
     with local_cluster(1) as dask:
         with command(tmp_path, "--cluster", dask.scheduler_address) as client:
             study = half_done(client)
+            # A case counts as done before the next periodic commit stores it.
+            eventually(lambda: committed_rows(tmp_path) == 3)
         eventually(lambda: not dask.scheduler.tasks)
         eventually(lambda: not dask.workers[0].state.tasks)
         gate.opened.set()
