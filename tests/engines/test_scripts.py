@@ -148,7 +148,10 @@ def test_the_worker_ends_with_its_planner(tmp_path: Path) -> None:
     process.communicate()
     sleeper = Path(f"/proc/{mark.read_text()}/stat")
     for _ in range(500):
-        if not sleeper.exists() or " Z " in sleeper.read_text():
+        try:
+            if " Z " in sleeper.read_text():
+                break
+        except (FileNotFoundError, ProcessLookupError):
             break
         time.sleep(0.01)
     else:
