@@ -12,6 +12,7 @@ from typing import Any
 import engine_entries as entries
 import pytest
 from engine_models import Frozen
+from engine_processes import is_alive
 from repeats import repeated
 
 from planner.models.base.errors import BackendError, CapabilityError, InputError
@@ -19,14 +20,6 @@ from planner.solvers import child, pipes, supervision, warm
 from planner.solvers.contract import Answer, Budget, Progress, Run
 from planner.solvers.engines import cbc
 from planner.solvers.isolation import run_isolated
-
-
-def is_alive(pid: int) -> bool:
-    """Return whether a process runs; one that only waits to be collected does not."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):  # It may end between open and read.
-        return False
 
 
 def children() -> list[int]:

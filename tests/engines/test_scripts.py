@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
+from engine_processes import is_alive
 from repeats import repeated
 
 HERE = Path(__file__).parent
@@ -146,12 +147,9 @@ def test_the_worker_ends_with_its_planner(tmp_path: Path) -> None:
     wait_for(mark, process)
     process.kill()
     process.communicate()
-    sleeper = Path(f"/proc/{mark.read_text()}/stat")
+    sleeper = int(mark.read_text())
     for _ in range(500):
-        try:
-            if " Z " in sleeper.read_text():
-                break
-        except (FileNotFoundError, ProcessLookupError):
+        if not is_alive(sleeper):
             break
         time.sleep(0.01)
     else:
