@@ -120,3 +120,13 @@ def test_a_job_that_asks_for_more_is_solved_but_not_exported(changes, requiremen
     for remedy in ({"training.dispatcher": "alltoall"}, PORT):
         solved = pl.solve(job(**NARROW, **changes, **remedy))
         assert pl.export(solved, "megatron", tmp_path / "launch.sh")
+
+
+@pytest.mark.parametrize(("spare_nodes", "gpu"), [(1, "L40S"), (0, "H100")])
+def test_an_idle_pool_does_not_lift_the_limit_in_the_others(spare_nodes, gpu):
+    nics = [{"fabric": "net", "profile": "NDR", "count": 4}]
+    used = {"name": "p", "gpu": "A100-80G", "nodes": 2, "nics": nics}
+    spare = {"name": "spare", "gpu": gpu, "nodes": spare_nodes, "nics": nics}
+    instance = job(**{"cluster.pools": [used, spare]})
+    assert is_refused(instance, 16)
+    assert not is_refused(instance, 8)
