@@ -1,5 +1,7 @@
 """What the answer to the template, and to changes of it, says."""
 
+import re
+
 import pytest
 
 import planner as pl
@@ -80,3 +82,10 @@ def test_the_allocators_margin_is_left_to_explain(own_limit):
     result = pl.solve(changed({"cluster": "p4de.24xlarge:1", "job.framework": "other"} | own_limit))
     assert "allocator" not in str(answer_of(result, is_short=True, is_new=True))
     assert ("allocator" in dict(left_out(result))) == (not own_limit)
+
+
+@pytest.mark.exhaustive
+def test_a_remark_does_not_call_the_communication_time_a_step():
+    instance = changed({"policy.frameworks": ["deepspeed"], "objective": "communication_time"})
+    remark = dict(answer_of(pl.solve(instance)).metrics)["frameworks"]
+    assert re.search(r"a step takes [\d.]+ m?s of communication\.", remark)
