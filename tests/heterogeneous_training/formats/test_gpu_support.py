@@ -80,7 +80,7 @@ def test_a_refusal_names_the_nearest_precision(framework, gpu, asked, nearest, e
             "overlap_tensor=false",
         ),
         ("L40S", "qwen3.5-9b", {"flash_attention": True}, "flash_attention=false"),
-        ("A100-80G", "deepseek-v3.2", {}, "framework=transformers"),
+        ("A100-80G", "deepseek-v3.2", {}, "A100-80G; plan with only Hopper or Blackwell GPUs"),
         ("MI300X", "qwen3-8b", {"framework": "torchtitan", "cuda_graphs": "full"}, "graphs=none"),
     ],
 )

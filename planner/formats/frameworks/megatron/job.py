@@ -202,9 +202,8 @@ class MegatronJob:
         """Yield the layers whose planned kernels some GPU lacks."""
         if _needs_flash_mla(model):
             lacking = [pool for pool in self.pools if not is_hopper_or_blackwell(pool.gpu.name)]
-            yield from missing_on(
-                lacking, "fused sparse attention", "training.framework=transformers"
-            )
+            for obstacle in missing_on(lacking, "fused sparse attention"):
+                yield obstacle._replace(advice="plan with only Hopper or Blackwell GPUs")
             return
         if not self.layout.recipe.flash_attention:
             return
