@@ -162,3 +162,16 @@ def test_a_measured_run_with_wide_heads_loads(context):
         "measurements": [{"plan": plan, "step_time": "1 s"}],
     }
     assert pl.load(data).training.flash_attention == (context > 1)
+
+
+@pytest.mark.parametrize(
+    ("gpu", "model", "is_fused"),
+    [
+        ("H100", "nemotron-3-nano", True),
+        ("V100-32G", "nemotron-3-nano", False),
+        ("H100", "qwen3-30b", False),
+    ],
+)
+def test_grouped_experts_fuse_squared_relu_with_its_weights(gpu, model, is_fused, export):
+    script = export(on_gpu(gpu, model, EXPERTS), "megatron")
+    assert ("--use-fused-weighted-squared-relu" in script.read_text()) == is_fused
