@@ -362,6 +362,7 @@ def test_saved_activations_of_an_moe_layer_match_the_hand_count_term_by_term(pre
         "expert_inner": 3 * 4 * 4,
         "expert_activated": 3 * q * 4,
         "further": 0,
+        "routing": 0,
     }
     assert found._asdict() == {name: 12 * size for name, size in per_token.items()}
 

@@ -22,7 +22,10 @@ from transformer_engine.pytorch.attention.dot_product_attention import backends,
 ATTENTION_KERNELS = set()
 """The names of those that have run."""
 
-_FORWARD = {kind: kind.forward for kind in (te.Linear, te.LayerNormLinear)}
+OWN_FORWARD = {
+    kind: kind.forward for kind in (te.Linear, te.LayerNormLinear, backends.FusedAttention)
+}
+OWN_SPARSE_ATTENTION = dsa_cudnn_kernels.fused_indexer_sparse_attn
 
 
 class _ReachedKernelError(Exception):
@@ -44,7 +47,7 @@ def _cudnn(head_dim_qk, head_dim_v, **_):
 
 
 def _linear(self, values, *given, **options):
-    own_forward = next(_FORWARD[kind] for kind in _FORWARD if isinstance(self, kind))
+    own_forward = next(OWN_FORWARD[kind] for kind in OWN_FORWARD if isinstance(self, kind))
     with contextlib.suppress(_ReachedKernelError):
         own_forward(self, values, *given, **options)
     if self.fp8:  # The compiled quantiser would check this.

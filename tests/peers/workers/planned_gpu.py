@@ -60,7 +60,7 @@ def attach(name, memory):
     torch.Tensor.cuda = lambda tensor, *_, **__: tensor.to("meta")
 
 
-def _is_gpu(value):
+def is_gpu(value):
     if type(value) is int:
         return value == 0
     return isinstance(value, str | torch.device) and "cuda" in str(value)
@@ -75,10 +75,10 @@ class OnMeta(torch.overrides.TorchFunctionMode):
         if function is torch.device and type(arguments[0]) is int:
             return function("meta")
         if function is torch.Tensor.to:
-            arguments = ["meta" if _is_gpu(each) else each for each in arguments]
+            arguments = ["meta" if is_gpu(each) else each for each in arguments]
 
         options = dict(options or {})
-        if _is_gpu(options.get("device")):
+        if is_gpu(options.get("device")):
             options["device"] = "meta"
         options.pop("pin_memory", None)
         return function(*arguments, **options)

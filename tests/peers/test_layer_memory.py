@@ -1,0 +1,45 @@
+"""The layers of exported models keep the bytes that we count for their backward pass."""
+
+import sys
+from pathlib import Path
+
+import pytest
+from layer_traces import traced
+from traced_bytes import TRACED, megatron, torchtitan
+
+pytestmark = pytest.mark.skipif(
+    not Path(sys.prefix, "off_path", "transformer_engine").exists(),
+    reason="needs the environment `cpu`",
+)
+
+IN_CI = [
+    megatron("qwen3.5-9b", tensor=8),
+    megatron("glm-5", tensor=8),
+    megatron("llama-3-8b", modules=("layernorm",)),
+    torchtitan("qwen3-30b"),
+    torchtitan("llama-3-8b", "selective", context=4),
+]
+FURTHER = [case for case in TRACED if case not in IN_CI]
+CASES_PER_WORKER = 10
+
+
+def assert_as_counted(cases, run_worker, folder):
+    inputs = {case: case.export(folder) for case in cases}
+    for framework in {case.framework for case in cases}:
+        paths = [path for case, path in inputs.items() if case.framework == framework]
+        run_worker(f"{framework}_saved.py", *paths)
+
+    for case, path in inputs.items():
+        layers, predicted = traced(path), case.predicted()
+        for layer, size in predicted.items():
+            assert 0.9 <= layers[layer] / size <= 1.15, f"layer {layer} of {case}"
+        assert [layers[layer] for layer in predicted] == pytest.approx(TRACED[case], abs=1), case
+
+
+def test_a_few_layers(run_worker, tmp_path):
+    assert_as_counted(IN_CI, run_worker, tmp_path)
+
+
+@pytest.mark.parametrize("first", range(0, len(FURTHER), CASES_PER_WORKER))
+def test_all_further_layers(first, run_worker, tmp_path):
+    assert_as_counted(FURTHER[first : first + CASES_PER_WORKER], run_worker, tmp_path)

@@ -1,0 +1,105 @@
+"""Exported jobs whose layers are traced in their framework, and the bytes that we predict."""
+
+import json
+import re
+from collections import Counter
+from typing import NamedTuple
+
+from gpu_jobs import head_of
+from launch_plans import job, pipeline
+from megatron_command import megatron_command
+
+import planner as pl
+from planner.models.costs.activations.layer import whole_layer
+from planner.models.costs.activations.recomputation import kept_bytes
+from planner.models.costs.compute import Device
+from planner.models.costs.layout import Layout
+from planner.models.costs.parts import Links
+from planner.models.costs.setting import Setting
+from planner.models.costs.widths import widths_of
+from planner.models.descriptions.hardware import Calibration
+from planner.models.descriptions.transformer import Transformer
+
+MARK = 13
+"""No traced width has this factor, which thus marks the tensors that grow with the tokens."""
+TOKENS = 8 * MARK
+"""The tokens of a sequence that a context-parallel rank runs."""
+DATA = 8
+
+
+class Case(NamedTuple):
+    """The first layers of a model of the catalog, at their real widths."""
+
+    framework: str
+    model: str
+    recompute: str = "none"
+    modules: tuple[str, ...] = ()
+    tensor: int = 1
+    context: int = 1
+    micro_batch: int = 1
+    expert_tensor: int = 1
+
+    def __str__(self):
+        degrees = f"tp{self.tensor}-cp{self.context}-b{self.micro_batch}-etp{self.expert_tensor}"
+        return "-".join([self.framework, self.model, self.recompute, *self.modules, degrees])
+
+    def instance(self):
+        model = Transformer.named(self.model)
+        shape = {"architecture": self.model, "vocabulary": 1024}
+        shape["sequence"] = 4096 if model.chunked else model.positions or 16_384
+        if model.blocks:
+            shape |= {"layers": 3, "blocks": "M*E"}
+        else:
+            shape["layers"] = 1 + max(kind.layers[0] for kind in widths_of(model).kinds)
+        options = {"framework": self.framework, "recompute_modules": self.modules}
+        return pl.load(job(shape, expert_load=1, **options))
+
+    def degrees(self):
+        degrees = {"data": DATA, "context": self.context, "micro_batch": self.micro_batch}
+        degrees["expert_tensor"] = self.expert_tensor
+        if self.framework == "torchtitan":
+            has_experts = Transformer.named(self.model).experts
+            degrees |= {"sharding": "parameters", "expert": DATA if has_experts else 1}
+        return degrees
+
+    def export(self, folder):
+        """Write the launch file, and return the input file of the worker."""
+        instance = self.instance()
+        plan = pipeline([instance.model.layers], self.tensor, self.recompute, **self.degrees())
+        result = pl.evaluate(instance, plan)
+        gpus = DATA * self.tensor * self.context
+
+        if self.framework == "megatron":
+            (script,) = pl.export(result, "megatron", folder / f"{self}.sh")
+            return megatron_command(script, gpus, head=head_of(script), tokens=TOKENS)
+
+        module = re.sub(r"[.-]", "_", str(self))
+        (recipe,) = pl.export(result, "torchtitan", folder / f"{module}.py")
+        path = recipe.with_suffix(".json")
+        path.write_text(json.dumps({"recipe": str(recipe), "gpus": gpus, "tokens": TOKENS}))
+        return path
+
+    def predicted(self, **recipe):
+        """Return the bytes per token that each kind of layer keeps, by the index of its last."""
+        instance = self.instance().corrected()
+        options = {"tensor": self.tensor, "recompute": self.recompute} | self.degrees()
+        layout = Layout(recipe=instance.training, **options).with_recipe(**recipe)
+        device, links = Device(1, 1, Calibration()), Links(1, False, 1)
+        setting = Setting.of(TOKENS * self.context, layout, device, links)
+        return {
+            kind.layers[-1]: kept_bytes(setting, kind, whole_layer(setting, kind)) / TOKENS
+            for kind in widths_of(instance.view.transformer).kinds
+        }
+
+
+def traced(path):
+    """Return the bytes per token of each layer in a report. Its output stands for its input."""
+    report = json.loads(path.with_name(f"{path.name}.report").read_text())
+    assert "error" not in report, report["error"]
+
+    layers = Counter()
+    for tensor in report["tensors"]:
+        found = re.match(r"(decoder\.)?layers\.(\d+)", tensor["module"])
+        if found and tensor["bytes"] % MARK == 0:
+            layers[int(found[2])] += tensor["bytes"] / TOKENS
+    return layers
