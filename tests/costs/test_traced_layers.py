@@ -1,6 +1,7 @@
 """The activations of each kind of layer, against traces in Megatron-LM and TorchTitan."""
 
 import pytest
+from launch_plans import job, pipeline
 from traced_bytes import TRACED, megatron, torchtitan
 
 import planner as pl
@@ -59,6 +60,44 @@ def test_a_layer_keeps_the_traced_bytes(case):
         assert 0.93 <= traced / size <= LESS_EXACT.get(case, 1.035)
 
 
+def increase(case, other=None, **changes):
+    """Return the bytes per token that the last kind of layer gains in another case or layout."""
+    before, after = case.predicted(), (other or case).predicted(**changes)
+    return after[max(after)] - before[max(before)]
+
+
+def test_sparse_attention_saves_the_indices_and_latent_keys_of_its_sequence():
+    case = megatron("deepseek-v3.2")
+    assert increase(case, tokens=8192) == pytest.approx(4 * (2048 - 104))
+
+    four_ranks = case._replace(context=4)
+    assert increase(case, four_ranks, tokens=26) == pytest.approx(3 * 2 * (512 + 64))
+
+
+def test_only_the_kernels_of_full_cuda_graphs_clamp_without_a_copy():
+    assert increase(megatron("gpt-oss-20b"), cuda_graphs="full") == -2 * 4 * 2 * 2880
+
+
+def test_fine_tuning_counts_the_inputs_of_qk_norms_once():
+    case = megatron("qwen3-8b")
+    former = case.predicted(kernels="fused", traced_layers=None)
+    assert case.predicted(kernels="fused") == former
+
+
+def test_an_uneven_load_does_not_multiply_the_results_of_torchtitans_experts():
+    in_experts = 2 * 8 * (2048 + 3 * 768)
+    assert increase(torchtitan("qwen3-30b"), expert_load=1.5) == pytest.approx(in_experts / 2)
+
+
+def test_torchtitan_keeps_unbiased_results_only_if_it_sends_them():
+    assert increase(torchtitan("gpt-oss-20b", "selective"), expert=1) == -2 * 4 * 2880
+
+
+def test_torchtitans_selective_keeps_its_own_keys_beside_the_gathered_ones():
+    case = torchtitan("llama-3-8b", "selective")
+    assert increase(case, case._replace(context=2)) == 2 * 2 * (2 * 8 * 128)
+
+
 def test_a_stored_result_keeps_its_former_count():
     # Two norms with input and output, the projections and the core's output, and the experts.
     former = 2 * (4 * 2048 + 5120 + 4096 + 8 * (2048 + 3 * 768))
@@ -89,3 +128,13 @@ def test_soft_capped_logits_save_their_tanh():
     uncapped = {"base": "gemma-2-2b", "settings": {"logit_soft_cap": None}}
     increase = sharding_activations("gemma-2-2b") - sharding_activations(uncapped)
     assert increase == pytest.approx(2 * 1024 * 256_000)
+
+
+@pytest.mark.parametrize("framework", ["transformers", "megatron"])
+def test_training_counts_that_tanh_too(framework):
+    model = {"architecture": "gemma-2-2b", "layers": 1, "sequence": 4096}
+    memory = []
+    for settings in ({}, {"settings": {"logit_soft_cap": None}}):
+        instance = job(model | settings, framework=framework, loss="full")
+        memory.append(pl.evaluate(instance, pipeline([1])).metrics["peak_memory"])
+    assert memory[0] - memory[1] == pytest.approx(2 * 4096 * 256_000)

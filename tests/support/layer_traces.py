@@ -5,6 +5,7 @@ import re
 from collections import Counter
 from typing import NamedTuple
 
+from flat_layouts import changed
 from gpu_jobs import head_of
 from launch_plans import job, pipeline
 from megatron_command import megatron_command
@@ -79,15 +80,15 @@ class Case(NamedTuple):
         path.write_text(json.dumps({"recipe": str(recipe), "gpus": gpus, "tokens": TOKENS}))
         return path
 
-    def predicted(self, **recipe):
+    def predicted(self, tokens=TOKENS, **changes):
         """Return the bytes per token that each kind of layer keeps, by the index of its last."""
         instance = self.instance().corrected()
         options = {"tensor": self.tensor, "recompute": self.recompute} | self.degrees()
-        layout = Layout(recipe=instance.training, **options).with_recipe(**recipe)
+        layout = changed(Layout(recipe=instance.training, **options), **changes)
         device, links = Device(1, 1, Calibration()), Links(1, False, 1)
-        setting = Setting.of(TOKENS * self.context, layout, device, links)
+        setting = Setting.of(tokens * self.context, layout, device, links)
         return {
-            kind.layers[-1]: kept_bytes(setting, kind, whole_layer(setting, kind)) / TOKENS
+            kind.layers[-1]: kept_bytes(setting, kind, whole_layer(setting, kind)) / tokens
             for kind in widths_of(instance.view.transformer).kinds
         }
 
