@@ -1,0 +1,34 @@
+"""An answer says what its figure counts, and when two figures cannot be compared."""
+
+import pytest
+
+import planner as pl
+
+
+@pytest.mark.parametrize(
+    ("objective", "runtime", "counts_hops"),
+    [
+        ("affinity", "context_coherent", True),
+        ("max_link", "context_coherent", True),
+        ("distance", "dispatch_combine", True),
+        ("fan_out", "hierarchical", True),
+        ("fan_out", "dispatch_combine", False),
+        ("load", "dispatch_combine", False),
+    ],
+)
+def test_costs_in_hops_are_comparable_only_at_one_link_rate(objective, runtime, counts_hops):
+    def conditions(gpu):
+        nics = [{"fabric": "ib", "profile": "NDR", "count": 2}]
+        pool = {"name": "a", "nodes": 2, "gpus_per_node": 2, "gpu": gpu, "nics": nics}
+        data = {
+            "problem": "expert_placement",
+            "objective": objective,
+            "runtime_model": runtime,
+            "model": {"experts": 4},
+            "cluster": {"pools": [pool]},
+            "workload": {"trace": [[[0, 1], [2, 3]], [[1, 3], [0, 2]]]},
+        }
+        return pl.solve(data, "contiguous").performance.conditions
+
+    assert conditions("H100") == conditions("H200")  # Their NVLink is the same.
+    assert (conditions("H100") != conditions("B200")) == counts_hops
