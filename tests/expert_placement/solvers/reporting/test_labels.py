@@ -3,6 +3,7 @@
 import pytest
 
 import planner as pl
+from planner.models.expert_placement.reporting.question import question
 
 
 @pytest.mark.parametrize(
@@ -32,3 +33,12 @@ def test_costs_in_hops_are_comparable_only_at_one_link_rate(objective, runtime, 
 
     assert conditions("H100") == conditions("H200")  # Their NVLink is the same.
     assert (conditions("H100") != conditions("B200")) == counts_hops
+
+
+@pytest.mark.parametrize("given", [{}, {"attention_gpus": [0, 0]}])
+def test_distance_names_the_attention_gpus_that_it_assumes(make, given):
+    instance = make({"gpus": 2} | given, {"loads": [[1, 2, 3, 4]]}, "distance")
+    assumed = dict(question(instance))["assumed"]
+    assert "`topology.attention_gpus`" in assumed
+    assert ("in order" in assumed) == (not given)
+    assert "returns to its GPU" not in assumed
