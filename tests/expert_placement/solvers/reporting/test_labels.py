@@ -42,3 +42,13 @@ def test_distance_names_the_attention_gpus_that_it_assumes(make, given):
     assert "`topology.attention_gpus`" in assumed
     assert ("in order" in assumed) == (not given)
     assert "returns to its GPU" not in assumed
+
+
+@pytest.mark.parametrize(
+    ("objective", "figure"),
+    [("activated_experts", "the peak of active experts"), ("step_load", "max/mean load")],
+)
+def test_the_figure_of_the_table_is_said_to_count_a_whole_step(make, objective, figure):
+    workload = {"loads": [[[1, 2, 3, 4]], [[4, 3, 2, 1]]], "tokens_per_pass": 1}
+    assumed = dict(question(make(2, workload, objective)))["assumed"]
+    assert f"{figure} is that of a whole step" in assumed
