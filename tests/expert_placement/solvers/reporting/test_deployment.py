@@ -208,3 +208,19 @@ def test_spread_groups_get_no_warning_within_an_nvlink_domain(make, one_domain):
     instance = make(topology, {"loads": [SKEWED]}, model={"groups": 2, "experts_per_token": 2})
     result = pl.evaluate(instance, {"kind": "placement", "experts": [[0, 3, 1, 2]]})
     assert ("expert-groups-ignored" in [each.code for each in result.warnings]) != one_domain
+
+
+@pytest.mark.parametrize(
+    ("tokens", "runtime", "is_warned"),
+    [
+        (512, "dispatch_combine", False),
+        (513, "dispatch_combine", True),
+        (512, "hierarchical", True),
+    ],
+)
+def test_spread_groups_get_no_warning_in_decoding(make, tokens, runtime, is_warned):
+    workload = {"loads": [SKEWED], "tokens_per_pass": tokens}
+    model = {"groups": 2, "experts_per_token": 2}
+    instance = make({"gpus": 2, "nodes": 2}, workload, model=model, runtime_model=runtime)
+    result = pl.evaluate(instance, {"kind": "placement", "experts": [[0, 3, 1, 2]]})
+    assert ("expert-groups-ignored" in [each.code for each in result.warnings]) == is_warned
