@@ -1,6 +1,6 @@
 """The sizes of a mixture-of-experts model, from the catalog or from a whole transformer.
 
-Both functions return values for the fields of `fields.Model`, such as `layers` and `experts`.
+The functions return values for the fields of `fields.Model`, such as `layers` and `experts`.
 """
 
 from typing import Any
@@ -32,6 +32,12 @@ def named_sizes(name: str | None, edition: Edition | None = None) -> dict[str, A
         field: tuple(size) if isinstance(size, list) else size
         for field, size in entry["moe"].items()
     }
+
+
+def named_precision(name: object) -> dict[str, float]:
+    """Return the width of the weights if a name, as the user wrote it, ends in `FP8`."""
+    is_fp8 = isinstance(name, str) and name.lower().rstrip("/ ").endswith("fp8")
+    return {"bytes_per_weight": 1.0} if is_fp8 else {}
 
 
 def moe_sizes(model: Transformer) -> dict[str, Any]:

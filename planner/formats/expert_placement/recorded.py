@@ -26,6 +26,7 @@ from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.models.expert_placement.input.array_checks import amounts_of, ids_of
 from planner.models.expert_placement.input.fields import MAX_SIZE, MOVE_PRICE, Goal, Model, Split
+from planner.models.expert_placement.input.model_sizes import named_precision
 
 OPTIONS = {
     "model": "model name, such as `deepseek-v3` (default: take the sizes from the recording)",
@@ -237,7 +238,8 @@ def _model(
     default_experts = named.experts or recorded_experts
     experts = options.whole("experts", default_experts, least=1, most=MAX_SIZE)
     if named.name is not None:
-        return {"name": named.name, "experts": experts}, ""
+        precision = named_precision(options.text("model", ""))
+        return {"name": named.name, "experts": experts, **precision}, ""
 
     model: dict[str, Any] = {"experts": experts}
     guesses = []

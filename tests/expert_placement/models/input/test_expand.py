@@ -2,6 +2,7 @@
 
 import json
 
+import numpy as np
 import pytest
 
 import planner as pl
@@ -157,3 +158,29 @@ def test_a_base_with_only_expert_data_can_be_overridden_and_is_refused_by_shardi
     assert pl.load(kimi, overrides=["model.base=gpt-oss-20b"]) == described
     with pytest.raises(pl.InputError, match="only the experts"):
         pl.load({"problem": "hierarchical_sharding", "model": {"base": "kimi-k3"}})
+
+
+@pytest.mark.parametrize(
+    ("fields", "width"),
+    [
+        ({"model": "Qwen/Qwen3-30B-A3B-FP8"}, 1),
+        ({"model": {"name": "qwen3-30b-fp8"}}, 1),
+        ({"model": {"base": "Qwen/Qwen3-30B-A3B-FP8"}}, 1),
+        ({"model": "Qwen/Qwen3-30B-A3B"}, 2),
+        ({"model": {"name": "qwen3-30b-fp8", "bytes_per_weight": 2}}, 2),
+        ({"model": {"base": "qwen3-30b-fp8", "bytes_per_weight": 2}}, 2),
+        ({"model": "qwen3-30b-fp8", "job": {"parameter_bytes": 2}}, 2),
+        ({"model": {"base": "qwen3-30b-fp8"}, "job": {"parameter_bytes": 2}}, 2),
+    ],
+)
+def test_a_name_in_fp8_means_one_byte_unless_the_file_says_otherwise(fields, width):
+    data = HEAD | {"topology": {"gpus": 2}, "workload": {"loads": [[1] * 128] * 48}}
+    instance = pl.load(data | fields)
+    assert instance.view.expert_bytes == 3 * 2048 * 768 * width
+    assert pl.load(instance.data()) == instance
+
+
+def test_an_import_keeps_the_precision_of_the_name(tmp_path):
+    np.savez(tmp_path / "loads.npz", loads=np.ones((48, 128)))
+    data = pl.import_("expert-routing", tmp_path / "loads.npz", options={"model": "qwen3-30b-fp8"})
+    assert data["model"] == {"name": "qwen3-30b", "experts": 128, "bytes_per_weight": 1}
