@@ -195,3 +195,72 @@ def test_deepep_allows_incomplete_nodes_within_one_nvlink_domain():
     topology = {"failed_gpus": [*range(0, 32, 4)], "one_domain": True}
     instance = question("qwen3-30b", 2, "H100", 32, topology=topology, limits={"extra_slots": 3})
     assert deepep_obstacle(instance.view, 24) is None
+
+
+def exported(instance, folder, caplog):
+    """Return what the export prints for a result that was saved and read again."""
+    pl.solve(instance, "contiguous").save(folder / "plan.json")
+    pl.export(folder / "plan.json", "sglang", folder / "map.json")
+    return caplog.text
+
+
+def small(**fields):
+    head = {"problem": "expert_placement", "model": "qwen3-30b"}
+    return head | {"workload": {"loads": [[1] * 128] * 48}} | fields
+
+
+def pools(*gpus):
+    nics = [{"fabric": "net", "profile": "NDR", "count": 8}]
+    return {"pools": [{"name": gpu, "gpu": gpu, "nodes": 1, "nics": nics} for gpu in gpus]}
+
+
+@pytest.mark.parametrize(
+    ("hardware", "is_assumed"),
+    [
+        ({"topology": {"gpus": 8}}, True),
+        ({"topology": {"gpus": 8, "gpu_generation": "hopper"}}, False),
+        ({"topology": {"gpus": 8, "gpu_generation": "blackwell"}}, False),
+        ({"cluster": "dgx_h100:1"}, False),
+    ],
+)
+def test_flags_for_unnamed_gpus_say_that_they_assume_hopper(hardware, is_assumed, tmp_path, caplog):
+    assert ("are for Hopper" in exported(small(**hardware), tmp_path, caplog)) == is_assumed
+
+
+@pytest.mark.parametrize("generation", ["ampere", "ada", "amd"])
+@pytest.mark.parametrize("port", [{}, {"runs_deepep": True}])
+def test_other_gpus_get_deepep_only_as_a_declared_port(generation, port, tmp_path, caplog):
+    data = small(topology={"gpus": 8, "gpu_generation": generation} | port, split="nearest")
+    assert ("--moe-a2a-backend deepep" in exported(data, tmp_path, caplog)) == bool(port)
+
+
+@pytest.mark.parametrize(
+    ("cluster", "is_unequal"),
+    [
+        (pools("H100", "H200"), True),
+        (pools("H100", "H800"), False),
+    ],
+)
+def test_unequal_memory_turns_off_the_check_of_its_balance(cluster, is_unequal, tmp_path, caplog):
+    text = exported(small(cluster=cluster), tmp_path, caplog)
+    assert ("`SGLANG_ENABLE_TP_MEMORY_INBALANCE_CHECK=0`" in text) == is_unequal
+
+
+@pytest.mark.parametrize(
+    ("width", "runner", "is_for_all_nodes"),
+    [(2, "triton", True), (0.5, "flashinfer_trtllm_routed", False)],
+)
+def test_blackwell_keeps_its_runner_beside_hopper(
+    width, runner, is_for_all_nodes, tmp_path, caplog
+):
+    model = {"name": "qwen3-30b", "bytes_per_weight": width}
+    text = exported(small(cluster=pools("H200", "B200"), model=model), tmp_path, caplog)
+    flag = f"--moe-runner-backend {runner}"
+    assert (flag in re.search("This plan is for .*", text)[0]) == is_for_all_nodes
+    assert (f"Blackwell GPUs, add `{flag}`" in text) != is_for_all_nodes
+
+
+@pytest.mark.parametrize(("replicas", "runner"), [(2, "triton"), (4, None)])
+def test_fp8_on_blackwell_keeps_its_default_for_a_multiple_of_four_slots(replicas, runner):
+    instance = question("qwen3-next-80b", 1, "B200", 2, limits={"redundant_experts": replicas})
+    assert launched(instance)[0].get("moe-runner-backend") == runner

@@ -328,6 +328,55 @@ def test_sglang_starts_qwen3_30b_on_one_node(on_gpus, name):
     assert found[name]["static_bytes"] > 20e9  # The weights take up to 11 GB.
 
 
+@pytest.fixture(scope="module")
+def untimed(run_worker, tmp_path_factory):
+    """Return what SGLang makes of plans for recorded loads, on other GPUs than equal Hoppers."""
+
+    def case(gpu, other_gpus=(), model="qwen3-30b", **fields):
+        question = {
+            "problem": "expert_placement",
+            "model": model,
+            "workload": {"synthetic": {"skew": 0.7, "drift": 0}},
+            "limits": {"extra_slots": 1},
+        }
+        planned, _ = planned_case(tmp_path_factory.mktemp("plan"), question | fields, gpu)
+        return planned | {"other_gpus": other_gpus}
+
+    def cluster(*gpus, **sizes):
+        pools = [{"name": gpu, "gpu": gpu, "nodes": 1, "nics": [NICS]} | sizes for gpu in gpus]
+        return {"pools": pools}
+
+    ampere = {"gpus": 8, "gpu_generation": "ampere"}
+    hoppers, generations = cluster("H100", "H200"), cluster("H200", "B200")
+    cases = {
+        "A100": case("A100-80G", cluster=cluster("A100-80G"), split="nearest"),
+        "ampere": case("A100-80G", topology=ampere, split="nearest"),
+        "blackwell": case("B200", topology={"gpus": 8, "gpu_generation": "blackwell"}),
+        "H200 beside H100": case("H200", ["H100"], "minimax-m2.5-fp8", cluster=hoppers),
+        "B200 beside H200": case("B200", ["H200"], cluster=generations),
+        "H200 beside B200": case("H200", ["B200"], cluster=generations),
+        "130 slots": case("B200", model="qwen3-30b-fp8", cluster=cluster("B200", gpus_per_node=2)),
+        "132 slots": case("B200", model="qwen3-30b-fp8", cluster=cluster("B200", gpus_per_node=4)),
+    }
+    plug_in = tutorial_case("sglang.launch_server --model-path")
+    runner = re.search("On Blackwell, SGLang needs `(.*?)`", TUTORIAL)[1].split()
+    cases["plug-in"] = plug_in | {"gpu": "B200", "flags": plug_in["flags"] + runner}
+
+    # Controls: each of these settings is needed.
+    cases["unbalanced"] = cases["H200 beside H100"] | {"variables": {}}
+    cases["rejects the map"] = without(cases["B200 beside H200"], "--moe-runner-backend")
+    cases["multiple of four"] = without(cases["130 slots"], "--moe-runner-backend")
+    return outcomes(run_worker, "sglang_loader.py", cases, tmp_path_factory.mktemp("cases"))
+
+
+def test_sglang_starts_on_other_gpus_and_needs_each_setting(untimed):
+    errors = {name: outcome["error"] for name, outcome in untimed.items() if "error" in outcome}
+    assert errors.keys() == {"unbalanced", "rejects the map", "multiple of four"}, errors
+    for cause, error in errors.items():
+        assert cause in error.splitlines()[-1]
+    assert untimed["132 slots"]["runner"] == "flashinfer_trtllm"
+
+
 def test_vllm_starts_the_tutorial_and_reaches_the_overlap_threshold(run_worker, tmp_path):
     parallelism = "--enable-expert-parallel --data-parallel-size 8"
     decode, _, variables = overlap_case(tmp_path, 512, parallelism, phase="decode")

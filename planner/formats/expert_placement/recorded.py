@@ -47,6 +47,7 @@ _SPLITS = (
     "`nearest`: SGLang with an all-to-all backend such as DeepEP; it depends on `topology.nodes`.\n"
     "`even`: SGLang without such a backend, vLLM, TensorRT-LLM. `by_rank`: vLLM-Ascend."
 )
+_HOPPER = "SGLang's flags will be for Hopper GPUs. For others, replace `topology` by a `cluster`."
 MAX_INLINE_SIZE = 500
 """The most entries of an array in the instance file; a larger array gets a file of its own."""
 
@@ -123,8 +124,9 @@ def instance_of(
     if rule != "even":
         data["split"] = rule
         comments["split"] = _SPLITS
+    comments["topology"] = _HOPPER
     if "gpus" not in options:
-        comments["topology"] = "The recording does not describe the GPUs: enter yours."
+        comments["topology"] = f"The recording does not describe the GPUs: enter yours.\n{_HOPPER}"
 
     if placement is not None and _keeps_placement(options, placement, gpus):
         data["migration"] = {"placement": _inline_if_small(placement), "relative_price": MOVE_PRICE}

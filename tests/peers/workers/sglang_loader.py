@@ -1,8 +1,8 @@
 """Builds ranks of an SGLang server on the CPU and loads marked experts into them.
 
 The argument is a JSON file for `run_cases`. A case has the server's `flags`, and may have
-environment `variables` and a `gpu`. With `loads`, its outcome is that of `experts_by_slot`;
-otherwise it holds the limits that SGLang has resolved.
+environment `variables`, a `gpu`, and the `other_gpus` of its group. With `loads`, its outcome is
+that of `experts_by_slot`; otherwise it holds the limits that SGLang has resolved.
 
 SGLang parses and checks the flags, reads the map, builds the model and runs its `load_weights`.
 Process groups, DeepEP and packages of GPU kernels are stand-ins; `check_deepep` has their limits.
@@ -35,6 +35,7 @@ from sglang.srt import runtime_context
 from sglang.srt.arg_groups import memory_hook
 from sglang.srt.configs.load_config import LoadConfig
 from sglang.srt.configs.model_config import ModelConfig
+from sglang.srt.distributed.bootstrap import _check_tp_memory_balance
 from sglang.srt.environ import envs
 from sglang.srt.eplb import expert_location
 from sglang.srt.eplb.expert_distribution import _SinglePassGatherer
@@ -196,6 +197,10 @@ def start(args, checkpoint, gpu):
         formats = {router.topk_config.output_format for router in routers}
         assert TopKOutputFormat.BYPASSED not in formats, "in-kernel routing rejects the map"
 
+    # From `Fp8BlockScaleLauncher::check_routing` of FlashInfer 0.7.7.
+    if checkpoint.precision == "FP8" and settings.moe_runner_backend == "flashinfer_trtllm":
+        assert layer.num_experts % 4 == 0, "FlashInfer needs a multiple of four experts"
+
     return {
         "static_bytes": settings.mem_fraction_static * MEMORY_MIB[gpu] * 2**20,
         "gpus_per_node": settings.tp_size // settings.nnodes,
@@ -204,9 +209,15 @@ def start(args, checkpoint, gpu):
     }
 
 
-def run(folder, checkpoint, experts, flags, *, loads=False, variables=(), gpu="H100"):
+def run(
+    folder, checkpoint, experts, flags, *, loads=False, variables=(), gpu="H100", other_gpus=()
+):
     with mock.patch.dict(os.environ, variables), reported(gpu):
         args = server_args(folder, flags)
+
+        # Each rank compares its free memory with the least of the group.
+        least = min(MEMORY_MIB[each] for each in (gpu, *other_gpus))
+        _check_tp_memory_balance(pre_model_load_memory=least, local_gpu_memory=MEMORY_MIB[gpu])
         if not loads:
             return start(args, checkpoint, gpu)
         models = (build(args, rank) for rank in range(args.tp_size))
