@@ -16,6 +16,7 @@ Read in this order:
 from planner.solvers.expert_placement.methods import METHODS, verification_seconds
 from planner.solvers.expert_placement.reporting import headline
 from planner.solvers.expert_placement.reporting.figures import figures
+from planner.solvers.expert_placement.reporting.rivals import replaces_previous
 from planner.solvers.problem_solver import ProblemSolver
 
 recheck_seconds = verification_seconds  # Released name.
@@ -23,6 +24,7 @@ recheck_seconds = verification_seconds  # Released name.
 SOLVER = ProblemSolver(
     methods=METHODS,
     verification_seconds=verification_seconds,
+    replaces_previous=replaces_previous,
     headline=headline.headline,
     figures=figures,
 )

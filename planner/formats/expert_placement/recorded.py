@@ -25,7 +25,13 @@ from planner.formats.expert_placement.maps import read_placement
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.models.expert_placement.input.array_checks import amounts_of, ids_of
-from planner.models.expert_placement.input.fields import MAX_SIZE, MOVE_PRICE, Goal, Model, Split
+from planner.models.expert_placement.input.fields import (
+    MAX_SIZE,
+    MOVE_PRICE,
+    Model,
+    Split,
+    Workload,
+)
 from planner.models.expert_placement.input.model_sizes import named_precision
 
 OPTIONS = {
@@ -114,8 +120,13 @@ def instance_of(
         "runtime_model": "context_coherent" if kind == "transitions" else "dispatch_combine",
         "topology": {"gpus": gpus, "nodes": options.whole("nodes", 1, least=1, most=MAX_SIZE)},
         "workload": {kind: _inline_if_small(array)},
-        "objective": _objective(kind, array),
     }
+    # A written objective counts as the user's choice, so it is left out where the default suits.
+    if kind == "transitions":
+        data["objective"] = "affinity"
+    elif kind == "trace" and len(array) < 2 * Workload().batch_tokens:
+        data["objective"] = "step_load"  # The default for a single step is `load`.
+
     comments = {"model": model_comment}
     if redundant or "redundant_experts" in options:
         data["limits"] = {"redundant_experts": redundant}
@@ -176,20 +187,6 @@ def _check_recording(kind: str, array: NDArray[Any]) -> None:
         amounts_of(array, kind)  # Raises for a count that is negative or out of range.
     if not (array > 0).any():
         raise ValueError("no token was recorded")
-
-
-def _objective(kind: str, array: NDArray[Any]) -> Goal:
-    """Return the objective that suits a recording.
-
-    `affinity` keeps experts that follow each other close together. `step_load` balances the GPUs in
-    each step, and `load` balances their totals.
-    """
-    if kind == "transitions":
-        return "affinity"
-    if kind == "trace":
-        return "step_load"
-    has_several_steps = array.ndim == 3 and array.any(axis=(1, 2)).sum() > 1
-    return "step_load" if has_several_steps else "load"
 
 
 def _given_placement(options: Options, kind: str, array: NDArray[Any]) -> NDArray[Any]:

@@ -2,5 +2,5 @@
 
 `answers` wraps every method. `greedy` is EPLB's heuristic, `shares` divides tokens among replicas,
 `pins` repairs placements, and `symmetry` relabels interchangeable GPUs. `applicability` says
-which instances each method supports.
+which instances each method supports, and `margins` which differences between plans count.
 """

@@ -18,18 +18,18 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.base.performance import Practice
-from planner.models.expert_placement.costs.layer_time import layer_times
+from planner.models.expert_placement.costs.layer_time import is_placed_by_time, layer_times
 from planner.models.expert_placement.costs.loads import max_to_mean, peaks_by_step, shares_of
 from planner.models.expert_placement.costs.objectives import layer_costs
 from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.evaluation.violations import constraint_violations
+from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View
 from planner.solvers.expert_placement.common.greedy import eplb_placement
+from planner.solvers.expert_placement.common.margins import TIE, min_saving
 from planner.solvers.headline import Baseline
 
-TIE = 0.005
-"""Relative difference on held-out steps that is always a tie even if its noise is unknown."""
 MANY_SAMPLES = 30
 """Degrees of freedom from which Student's t distribution is taken as normal."""
 
@@ -180,6 +180,19 @@ def score(name: str, view: View, placed: IntArray, shares: FloatArray | None) ->
     # A GPU's load is its tokens divided by its relative `speed`.
     peak_load = peaks_by_step(view, routing, placed, shares).sum()
     return max_to_mean(view, routing, peak_load)
+
+
+def replaces_previous(instance: ExpertPlacement, new: Placement, previous: Placement) -> bool:
+    """Return whether a plan that is placed by time is notably faster than the previous one."""
+    view = instance.view
+    if not is_placed_by_time(view):
+        return False
+
+    def time_of(plan: Placement) -> float:
+        placed = plan.by_gpu(view)
+        return layer_times(view, view.profile, placed, shares_of(view, placed)).mean
+
+    return 1 - time_of(new) / time_of(previous) > min_saving(view)
 
 
 def is_within_noise(plan_peaks: FloatArray, rival_peaks: FloatArray) -> bool:

@@ -150,12 +150,13 @@ def test_an_sglang_recording_is_filtered_by_phase(tmp_path, caplog):
         ("loads", [LOADS, np.zeros((2, 3))], "load"),
         ("loads", [LOADS, LOADS], "step_load"),
         ("trace", [[0, 1], [2, 1]], "step_load"),
+        ("trace", [[0, 1], [2, 1]] * 256, "step_load"),
         ("transitions", [[1, 2], [3, 4]], "affinity"),
     ],
 )
 def test_import_picks_the_objective_from_the_recorded_data(tmp_path, kind, array, objective):
     np.savez(tmp_path / "a.npz", **{kind: array})
-    assert import_file("expert-routing", tmp_path / "a.npz")["objective"] == objective
+    assert pl.load(import_file("expert-routing", tmp_path / "a.npz")).objective == objective
 
 
 def write_dumps(folder, **dumps):
@@ -170,7 +171,7 @@ def test_a_folder_of_dumps_is_windows_in_time_order(tmp_path, caplog):
     (tmp_path / "server.log").touch()
     data = import_file("sglang-recorder", tmp_path)
     assert data["workload"]["loads"] == [[[1, 2]], [[5, 6]], [[7, 8]]]
-    assert data["objective"] == "step_load"
+    assert pl.load(data).objective == "step_load"
     assert "not used: `config.json`" in caplog.text
     assert "not used: `server.log`" in caplog.text
 
@@ -178,7 +179,7 @@ def test_a_folder_of_dumps_is_windows_in_time_order(tmp_path, caplog):
 def test_dumps_of_several_ranks_count_once_and_must_agree(tmp_path, caplog):
     write_dumps(tmp_path, t1_0=(0, LOADS), t1_1=(1, LOADS))
     data = import_file("sglang-recorder", tmp_path)
-    assert (data["workload"]["loads"], data["objective"]) == ([LOADS], "load")
+    assert (data["workload"]["loads"], pl.load(data).objective) == ([LOADS], "load")
     assert "count once" in caplog.text
     write_dumps(tmp_path, t1_1=(1, LOADS[::-1]))
     with pytest.raises(pl.InputError, match="ranks' `logical_count` differ"):

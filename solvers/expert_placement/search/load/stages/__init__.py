@@ -1,1 +1,1 @@
-"""Stages of `balance`: a `quick_start`, `regrouping` on the nodes, and `finishing`."""
+"""Stages of `balance`: a `quick_start`, `regrouping` on the nodes, `finishing`, and `locality`."""

@@ -19,16 +19,25 @@ def finish_answer(
     If moves have a price or a limit, a descent of the given `depth` from the current placement
     competes with it. The answer has no plan if neither of them meets the limits.
     """
+    migrated = with_few_moves(view, placed, run, depth)
+    if migrated is None:
+        return Answer(certificate=proof, notes=(_too_few_moves_note(view),))
+    return with_shares(view, migrated, proof, run)
+
+
+def with_few_moves(view: View, placed: IntArray, run: Run, depth: Effort) -> IntArray | None:
+    """Return the placement after allowing for moves; `None` if none meets their limits."""
     # Renumber interchangeable GPUs so that the placement needs as few moves as possible.
     placed = relabelled(view, placed)
-    if view.counts_moves:
-        migrated = plan_migration(view, placed, run, depth=depth)
-        if migrated is None:
-            return Answer(certificate=proof, notes=(_too_few_moves_note(view),))
-        assert view.current is not None
-        # An expert that stays on its GPU also keeps its slot there.
-        placed = preserve_slots(migrated, view.current)
-    return with_shares(view, placed, proof, run)
+    if not view.counts_moves:
+        return placed
+
+    migrated = plan_migration(view, placed, run, depth=depth)
+    if migrated is None:
+        return None
+    assert view.current is not None
+    # An expert that stays on its GPU also keeps its slot there.
+    return preserve_slots(migrated, view.current)
 
 
 def _too_few_moves_note(view: View) -> str:
