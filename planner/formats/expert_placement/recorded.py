@@ -25,7 +25,14 @@ from planner.formats.expert_placement.maps import read_placement
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.models.expert_placement.input.array_checks import amounts_of, ids_of
-from planner.models.expert_placement.input.fields import MAX_SIZE, MOVE_PRICE, Goal, Model, Split
+from planner.models.expert_placement.input.fields import (
+    MAX_SIZE,
+    MOVE_PRICE,
+    Model,
+    Split,
+    Workload,
+)
+from planner.models.expert_placement.input.model_sizes import named_precision
 
 OPTIONS = {
     "model": "model name, such as `deepseek-v3` (default: take the sizes from the recording)",
@@ -46,6 +53,7 @@ _SPLITS = (
     "`nearest`: SGLang with an all-to-all backend such as DeepEP; it depends on `topology.nodes`.\n"
     "`even`: SGLang without such a backend, vLLM, TensorRT-LLM. `by_rank`: vLLM-Ascend."
 )
+_HOPPER = "SGLang's flags will be for Hopper GPUs. For others, replace `topology` by a `cluster`."
 MAX_INLINE_SIZE = 500
 """The most entries of an array in the instance file; a larger array gets a file of its own."""
 
@@ -112,8 +120,13 @@ def instance_of(
         "runtime_model": "context_coherent" if kind == "transitions" else "dispatch_combine",
         "topology": {"gpus": gpus, "nodes": options.whole("nodes", 1, least=1, most=MAX_SIZE)},
         "workload": {kind: _inline_if_small(array)},
-        "objective": _objective(kind, array),
     }
+    # A written objective counts as the user's choice, so it is left out where the default suits.
+    if kind == "transitions":
+        data["objective"] = "affinity"
+    elif kind == "trace" and len(array) < 2 * Workload().batch_tokens:
+        data["objective"] = "step_load"  # The default for a single step is `load`.
+
     comments = {"model": model_comment}
     if redundant or "redundant_experts" in options:
         data["limits"] = {"redundant_experts": redundant}
@@ -122,8 +135,9 @@ def instance_of(
     if rule != "even":
         data["split"] = rule
         comments["split"] = _SPLITS
+    comments["topology"] = _HOPPER
     if "gpus" not in options:
-        comments["topology"] = "The recording does not describe the GPUs: enter yours."
+        comments["topology"] = f"The recording does not describe the GPUs: enter yours.\n{_HOPPER}"
 
     if placement is not None and _keeps_placement(options, placement, gpus):
         data["migration"] = {"placement": _inline_if_small(placement), "relative_price": MOVE_PRICE}
@@ -175,20 +189,6 @@ def _check_recording(kind: str, array: NDArray[Any]) -> None:
         raise ValueError("no token was recorded")
 
 
-def _objective(kind: str, array: NDArray[Any]) -> Goal:
-    """Return the objective that suits a recording.
-
-    `affinity` keeps experts that follow each other close together. `step_load` balances the GPUs in
-    each step, and `load` balances their totals.
-    """
-    if kind == "transitions":
-        return "affinity"
-    if kind == "trace":
-        return "step_load"
-    has_several_steps = array.ndim == 3 and array.any(axis=(1, 2)).sum() > 1
-    return "step_load" if has_several_steps else "load"
-
-
 def _given_placement(options: Options, kind: str, array: NDArray[Any]) -> NDArray[Any]:
     """Return the placement in the file that the option `placement` names."""
     placement = read_placement(Path(options.text("placement", "")))
@@ -237,7 +237,8 @@ def _model(
     default_experts = named.experts or recorded_experts
     experts = options.whole("experts", default_experts, least=1, most=MAX_SIZE)
     if named.name is not None:
-        return {"name": named.name, "experts": experts}, ""
+        precision = named_precision(options.text("model", ""))
+        return {"name": named.name, "experts": experts, **precision}, ""
 
     model: dict[str, Any] = {"experts": experts}
     guesses = []
