@@ -76,6 +76,8 @@ class Instance(Record):
     # The user's input with the overrides applied, before any default is filled in.
     _derivation: Derivation | None = PrivateAttr(default=None)
     # Where the instance's fields come from; `None` for the instance of a stored result.
+    _is_partly_prepared: bool = PrivateAttr(default=False)
+    # Whether the search of `_prepared` was cut short.
 
     # Type checkers do not see this constructor, and so keep the signature of the fields.
     if not TYPE_CHECKING:
@@ -211,6 +213,13 @@ class Instance(Record):
         prepare = pkgutil.resolve_name("planner.catalog.preparation:prepare")
         prepared: Self = prepare(self, is_over)
         return prepared
+
+    def _keeps_proof_after_stop(self, plan: Plan | None) -> bool:
+        """Return whether a proof stands although the preparation or another variant was cut short.
+
+        `plan` is the best plan that was found, if any.
+        """
+        return True
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
         """Return the instance with the prepared fields copied from a result's `stored` data."""

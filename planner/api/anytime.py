@@ -21,7 +21,7 @@ from planner.api.interrupts import held
 from planner.api.previous import Previous
 from planner.api.request import Request
 from planner.api.running import VERIFICATION_SHARE, Finished
-from planner.api.stages import Stage, best_of, sign_of, strength
+from planner.api.stages import Stage, best_of, sign_of, strength, without_proofs
 from planner.models.base.artefacts import Plan
 from planner.models.base.errors import BackendError, CapabilityError
 from planner.models.base.gains import gain_text
@@ -325,6 +325,13 @@ class Stages:
         verification = Run(Budget(time_limit=deadline), elapsed=began)
         answer = finished.answer
         self._failures += answer.failures
+
+        # The method has searched only among the choices that the preparation had time to make.
+        if self._instance._is_partly_prepared:
+            if answer.stopped_by in (None, "gap"):
+                answer = replace(answer, stopped_by="time")
+            if not self._instance._keeps_proof_after_stop(answer.plan):
+                answer = without_proofs(answer)
 
         # Ctrl-C only ends the verification, so that the plan is not lost.
         with held(verification.stop) as ctrl_c_presses:

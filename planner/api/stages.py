@@ -86,6 +86,18 @@ class Stage:
         return own is not None or self.answer.infeasible or is_first_plan
 
 
+def without_proofs(answer: Answer) -> Answer:
+    """Return an answer without its bounds and its claim of infeasibility."""
+    return replace(
+        answer,
+        certificate=None,
+        solver_bound=None,
+        solver_scope=None,
+        infeasible=False,
+        reasons=(),
+    )
+
+
 def sign_of(problem: str, stages: Sequence[Stage]) -> int:
     """Return 1 if the first objective is minimised and -1 if it is maximised."""
     signs = {"min": 1, "max": -1}

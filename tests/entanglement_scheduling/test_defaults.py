@@ -137,7 +137,7 @@ def test_interrupted_trials_keep_the_best_finished_one(monkeypatch):
     data["workload"]["demands"] *= 2
     prepared = pl.load(data)._prepared(lambda: len(begun) > 2)
     assert (len(begun), prepared.hardware.link_success) == (3, 0.95)
-    assert prepared._has_partial_periods
+    assert prepared._is_partly_prepared
     assert all(prepared.view.candidates)
 
 

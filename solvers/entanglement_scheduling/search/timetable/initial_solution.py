@@ -73,7 +73,7 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
         reached = len(view.known_candidates)
         total = len(view.demands)
         note = f"The time limit allowed a protocol search for {reached} of {total} demands."
-    elif instance._has_partial_periods:  # The earlier choice of periods was cut short.
+    elif instance._is_partly_prepared:  # The earlier choice of periods was cut short.
         note = "The time limit ended the choice of periods."
     else:
         return None

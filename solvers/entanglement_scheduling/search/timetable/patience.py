@@ -58,10 +58,6 @@ def concluded(instance: EntanglementScheduling, run: Run, answer: Answer) -> Ans
     if not is_quick_attempt(instance, run):
         return answer
 
-    if instance._has_partial_periods:  # The choice of periods was cut short.
-        stopped_by = run.stopping() or "time"
-        return replace(answer, is_final=True, stopped_by=stopped_by, deterministic=False)
-
     # The end of the patience is reported as a note, not as a time limit.
     if answer.stopped_by == "time" and run.stopping() is None:
         answer = replace(answer, stopped_by=None, notes=(*answer.notes, NOTE))

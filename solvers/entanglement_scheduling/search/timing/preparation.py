@@ -53,7 +53,7 @@ def _with_fitted_generations(instance: EntanglementScheduling) -> EntanglementSc
     # if fitting has computed it, and whether fitting was cut short.
     prepared._warm_start = timing.best.warm_start
     prepared._common_edf = timing.common_edf
-    prepared._has_partial_periods = timing.stopped_by is not None
+    prepared._is_partly_prepared = timing.stopped_by is not None
     prepared._is_interrupted = timing.stopped_by == "interrupt"
     return prepared
 
@@ -63,8 +63,10 @@ def _with_uniform_generations(instance: EntanglementScheduling) -> EntanglementS
     tuned = instance
     trial_periods = None
     if instance._has_open_timing:  # `link_success` is `auto` or `uniform`, and not yet a number.
-        timing, trial_periods = uniform_timing(instance)
-        tuned = instance._with_chosen("hardware", **timing)
+        timing = uniform_timing(instance)
+        trial_periods = timing.periods
+        tuned = instance._with_chosen("hardware", **timing.hardware)
+        tuned._is_partly_prepared = not timing.is_complete
 
     # Periods are open only if rates count delivered pairs. A rate of attempts implies its period.
     if instance.limits.rates != "delivered" or instance.limits.periods is not None:
@@ -75,5 +77,5 @@ def _with_uniform_generations(instance: EntanglementScheduling) -> EntanglementS
     if not is_complete and trial_periods:
         periods = trial_periods
     prepared = tuned._with_periods(periods)
-    prepared._has_partial_periods = not is_complete
+    prepared._is_partly_prepared |= not is_complete
     return prepared

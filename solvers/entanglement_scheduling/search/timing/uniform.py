@@ -6,7 +6,7 @@ short coherence times. Each trial takes one such value, chooses the period at wh
 repeats, and inserts the demands into a schedule by first fit, without distillation.
 """
 
-from contextlib import suppress
+from typing import NamedTuple
 
 from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.input.fields import Fields
@@ -24,8 +24,18 @@ FINE_SUCCESSES = (0.75, 0.8, 0.85, 0.7)
 """Tried with `hardware.fine_slot`; routes of two to three links deliver most in this range."""
 
 
-def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None]:
-    """Return the hardware fields of the best trial, and its periods, if it has chosen any.
+class UniformTiming(NamedTuple):
+    """The best trial."""
+
+    hardware: dict[str, float]
+    periods: list[int] | None = None
+    """`None` if the trial has chosen none."""
+    is_complete: bool = True
+    """Whether there was time for all trials."""
+
+
+def uniform_timing(instance: Fields) -> UniformTiming:
+    """Return the hardware fields and the periods of the best trial.
 
     If the time limit interrupts the trials, the best finished one is returned, or else the first.
 
@@ -41,11 +51,12 @@ def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None
 
     # Trials need demands that are listed, not drawn at random, and whose rates count pairs.
     if not instance._is_tunable:
-        return trials[0], None
+        return UniformTiming(trials[0])
 
     swap_only = _without_distillation(instance)
     ranks, periods = {}, {}
-    with suppress(StoppedError):
+    is_complete = True
+    try:
         for number, settings in enumerate(trials):
             score, periods[number] = _trial(swap_only, **settings)
             # Trials rank first by `score.objective`: the number of admitted mandatory demands, then
@@ -55,9 +66,11 @@ def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None
             ranks[number] = (score.objective, has_coarse_slot, score)
             if score.admitted == count_demands(instance):
                 break
+    except StoppedError:
+        is_complete = False
 
     best = max(ranks, key=ranks.__getitem__, default=0)
-    return trials[best], periods.get(best)
+    return UniformTiming(trials[best], periods.get(best), is_complete)
 
 
 def _without_distillation(instance: Fields) -> Fields:

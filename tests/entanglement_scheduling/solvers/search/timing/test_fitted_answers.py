@@ -114,7 +114,7 @@ def test_a_later_deadline_keeps_a_timetable_that_is_no_worse():
             lambda clock=clock, polls=polls: next(clock) >= polls
         )
         result = first_timetable(prepared)
-        assert prepared._has_partial_periods
+        assert prepared._is_partly_prepared
         assert not result.violations
         values.append(result.value)
     assert 3 <= values[0] < values[1] < values[2]
