@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from planner.api.sources import problem_of
 from planner.models.base.instance import Instance
+from planner.results.assessment import in_scope
 from planner.results.result import Result
 
 
@@ -25,7 +26,8 @@ def best_bound_for_plan(
     # learn its own class.
     scopes = {None, result.bound_scope}
     if result.plan is not None and any(other.bound_scope is not None for other in results):
-        scopes = {None, problem_of(instance).model.evaluate(instance, result.plan).scope}
+        evaluation = problem_of(instance).model.evaluate(instance, result.plan)
+        scopes = {other.bound_scope for other in results if in_scope(other.bound_scope, evaluation)}
 
     best = with_strongest_bound([other for other in results if other.bound_scope in scopes])
     return best.bound if best is not None else None

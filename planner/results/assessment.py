@@ -103,9 +103,9 @@ def assess(
         return _without_plan(checked, solver_bound, solver_scope, claims_infeasible)
 
     # A claim about a class of plans says nothing about a plan outside that class.
-    if checked is not None and not _in_scope(checked.scope, evaluation):
+    if checked is not None and not in_scope(checked.scope, evaluation):
         checked = checked.model_copy(update={"bounds": {}, "infeasible": False})
-    if not _in_scope(solver_scope, evaluation):
+    if not in_scope(solver_scope, evaluation):
         solver_bound = None
 
     primary = evaluation.objective
@@ -212,9 +212,13 @@ def _conflicts(evaluation: Evaluation, proof: CheckedBound | None) -> Iterator[V
         yield _conflict("bound", f"{primary.name} {primary.value!r} is better than {bound!r}")
 
 
-def _in_scope(scope: str | None, evaluation: Evaluation) -> bool:
+def in_scope(scope: str | None, evaluation: Evaluation) -> bool:
     """Return whether the evaluated plan belongs to a class of plans."""
     if scope is None or scope == evaluation.scope:
+        return True
+
+    # A class such as `a, b` restricts the plans in two ways, and so lies within the class `b`.
+    if (evaluation.scope or "").endswith(f", {scope}"):
         return True
 
     # `ADDED` is the class of plans that meet constraints which the user added to the solver's

@@ -52,7 +52,7 @@ _VERIFIED = {
 
 def scope_words(scope: str) -> str:
     """Return what restricts the plans of a stored `bound_scope`: `candidate protocols`."""
-    return _SCOPES.get(scope, scope)
+    return ", ".join(_SCOPES.get(restriction, restriction) for restriction in scope.split(", "))
 
 
 def plans_with(scope: str | None) -> str:

@@ -54,9 +54,13 @@ def test_the_slowest_demand_fits_into_the_hyperperiod():
     assert pl.load(chain(rate="0.004 Hz")).hardware.slot == 0.005  # 250 s in 100,000 slots.
 
 
-def test_the_latency_objective_uses_the_same_slot_length_for_any_hardware():
-    slots = {pl.load(chain(own, "1 Hz", objective="latency")).hardware.slot for own in (FAST, {})}
-    assert len(slots) == 1
+@pytest.mark.parametrize(
+    ("link_rate", "swap", "slot"),
+    [("20 Hz", "1 ms", 1e-4), ("1 kHz", "10 us", 1e-4), ("20 kHz", "10 us", 5e-6)],
+)
+def test_the_latency_objective_shortens_its_slot_only_for_fast_hardware(link_rate, swap, slot):
+    hardware = {"capabilities": [{"fidelity": 0.97, "rate": link_rate}], "swap": swap}
+    assert pl.load(chain(hardware, "10 Hz", objective="latency")).hardware.slot == slot
 
 
 @pytest.mark.exhaustive

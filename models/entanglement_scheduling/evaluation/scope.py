@@ -19,17 +19,39 @@ PAUSED = "protocols with pauses"
 """The plan is preemptive."""
 
 
+def timing_scope(view: View) -> str | None:
+    """Return the timing to which a bound on latency is limited, if the planner has chosen it.
+
+    Results store this text, and verification compares it.
+    """
+    hardware = view.instance.hardware
+    if not hardware.timing_in_scope:
+        return None
+
+    slots = f"slots of {1e6 * view.slot:g} us"
+    if view.is_fitted:
+        return f"{slots} and fitted generations"
+    if hardware.link_success is None:
+        return slots
+    return f"{slots} and a link_success of {hardware.link_success}"
+
+
+def _with_timing(view: View, scope: str) -> str:
+    timing = timing_scope(view)
+    return f"{scope}, {timing}" if timing else scope
+
+
 def search_scope(view: View) -> str:
     """Return the class of plans that the exact methods, and most others, search."""
     if view.is_rigid:
         return UNINTERRUPTED
-    return SHORTENED if view.has_shortened_periods else OFFERED
+    return _with_timing(view, SHORTENED if view.has_shortened_periods else OFFERED)
 
 
 def scope_of(view: View, parsed: ParsedPlan, *, paused: bool) -> str:
     """Return the class of a parsed plan."""
     if paused:
-        return PAUSED
+        return _with_timing(view, PAUSED)
     if view.is_rigid or parsed.rows is None:
         return search_scope(view)
 
@@ -38,5 +60,5 @@ def scope_of(view: View, parsed: ParsedPlan, *, paused: bool) -> str:
         if demand not in candidates:
             candidates[demand] = {candidate.protocol for candidate in view.candidates_of(demand)}
         if protocol not in candidates[demand]:
-            return OTHER
+            return _with_timing(view, OTHER)
     return search_scope(view)

@@ -3,7 +3,7 @@
 from planner.models.base.artefacts import Certificate
 from planner.models.base.rounding import agrees
 from planner.models.entanglement_scheduling.costs.values import demand_values
-from planner.models.entanglement_scheduling.evaluation.scope import search_scope
+from planner.models.entanglement_scheduling.evaluation.scope import search_scope, timing_scope
 from planner.models.entanglement_scheduling.proofs.certificate import (
     ChainCertificate,
     ConflictCertificate,
@@ -28,8 +28,11 @@ def scope_of_bound(view: View, certificate: Certificate) -> str | None:
         return None if is_trivial else search_scope(view)
 
     # These arguments hold for any protocol on any route.
-    if isinstance(certificate, NodeUseCertificate | ChainCertificate):
+    if isinstance(certificate, NodeUseCertificate):
         return None
+    if isinstance(certificate, ChainCertificate):
+        return timing_scope(view)
+
     if isinstance(certificate, ConflictCertificate | EnumerationCertificate | SequencesCertificate):
         return search_scope(view)
     if isinstance(certificate, UnservedCertificate) and not view.is_rigid:
