@@ -101,6 +101,13 @@ def test_gates_last_until_their_outcomes_have_crossed_the_route():
     assert (gates.swap_slots, gates.distil_slots) == (2, 3)
 
 
+def test_a_swap_next_to_the_shortest_link_has_the_longest_way_to_an_end():
+    """Light takes 0.1, 0.1 and 0.4 ms over the links."""
+    network = pl.load(LINE, overrides=["topology.links[2].length=82.7 km"]).view.network
+    gates = network.physics_on([0, 1, 2])
+    assert (gates.swap_slots, gates.distil_slots) == (5, 6)
+
+
 @pytest.mark.parametrize(
     ("overrides", "fields"),
     [

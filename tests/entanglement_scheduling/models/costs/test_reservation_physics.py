@@ -61,6 +61,19 @@ def test_two_links_with_a_cutoff_match_the_closed_form(swap):
     assert predict([Hop(100, 1, 0)] * 2, 1, hardware).rate == pytest.approx(exact, abs=0.05)
 
 
+def test_two_unequal_links_with_a_cutoff_match_the_closed_form():
+    """The first pair comes after 1 / (a + b), and then waits up to 20 ms for the other link."""
+    hardware = Hardware.model_construct(swap=0, cutoff=0.02, cutoff_queues=True)
+    fast, slow = 200, 20
+    swaps, time = 0, 1 / (fast + slow)
+    for first, other in ((fast, slow), (slow, fast)):
+        swapped = first / (fast + slow) * -math.expm1(-other * 0.02)
+        swaps += swapped
+        time += swapped / other
+    rate = predict([Hop(fast, 1, 0), Hop(slow, 1, 0)], 1, hardware).rate
+    assert rate == pytest.approx(swaps / time, rel=0.005)
+
+
 def test_in_former_results_waits_before_an_earlier_swap_count_towards_expiry():
     """The slowest link of three is the first, so nearly all waiting precedes the first swap."""
     hardware = Hardware.model_construct(swap=0, communication_time=0.01, expiry=True)
