@@ -8,7 +8,7 @@ from repeats import repeated
 
 import planner as pl
 from planner.models.entanglement_scheduling.costs.menus import serves_alone
-from planner.models.entanglement_scheduling.protocols.fitted.options import survey
+from planner.models.entanglement_scheduling.protocols.fitted.options import Route, survey
 
 BOTH = ["bbpssw", "dejmps"]
 NO_STORAGE = ["topology.storage_qubits=0", "topology.nodes[*].storage_qubits=0"]
@@ -52,7 +52,8 @@ def test_a_second_communication_qubit_keeps_the_protocol_that_needs_one():
 
 
 @repeated("field", ["storage_qubits", "communication_qubits"], quick=0, in_ci=1)
-def test_more_qubits_never_lower_the_highest_rate(field):
+def test_more_qubits_never_lower_the_highest_rate(field, monkeypatch):
+    monkeypatch.setattr(Route, "for_rate", lambda route, _: route)  # Survey all that miss the rate.
     data = line([3] * 3, 100, 0.93, ["bbpssw"], 0.01) | {"limits": {"periods": [1000]}}
     data["topology"] = {
         "links": [["n0", "n1"], ["n1", "n2"]],

@@ -47,7 +47,7 @@ MAX_TREE_COLUMNS = 60_000
 def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     """Improve the greedy plan by the ILP, and certify as much of its bound as a small tree can."""
     # The greedy plan is reported to `run`. It is also returned if there is no more to do, because
-    # it serves every demand or the time is up.
+    # it serves every demand that has a candidate, or the time is up.
     final = initial_solution(instance, run)
     if final is not None:
         return final

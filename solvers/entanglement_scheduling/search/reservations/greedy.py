@@ -101,7 +101,7 @@ def best_answer(view: View, *plans: object) -> Answer:
 
 
 def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | None:
-    """Report a greedy plan; return it if it serves every demand, or time has run out."""
+    """Report a greedy plan; return it if it serves every demand that it can, or time is up."""
     view = instance.view
     demands = range(len(view.demands))
 
@@ -118,12 +118,13 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
     if was_cut_short:
         return replace(answer, stopped_by=run.stopping())
 
-    total_value = math.fsum(demand_values(view))
+    values = demand_values(view)
+    total_value = math.fsum(values[demand] for demand in demands if candidates_of(view, demand))
     if answer.objective != total_value:
         return None
 
-    # Zero duals certify that no plan exceeds the value of all demands. The certificate is a
-    # branch-and-bound tree with a single leaf, in which nothing is fixed as admitted or left out.
+    # Zero duals certify that no plan exceeds the value of all demands that have a candidate. The
+    # certificate is a branch-and-bound tree with a single leaf, in which nothing is fixed.
     duals = np.zeros((1, len(view.network.names)))
     proof = MemoryCertificate(value=total_value, admitted=((),), left_out=((),), price=duals)
     return replace(answer, certificate=proof)

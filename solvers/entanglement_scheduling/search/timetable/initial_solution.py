@@ -18,9 +18,9 @@ from planner.models.entanglement_scheduling.protocols.routes import search_order
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
-from planner.solvers.entanglement_scheduling.common.answers import answer_for
+from planner.solvers.entanglement_scheduling.common.answers import answer_for, widen_scope
 from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
-from planner.solvers.entanglement_scheduling.common.root_bounds import NO_BOUND
+from planner.solvers.entanglement_scheduling.common.root_bounds import NO_BOUND, root_bound
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     best_schedule,
     by_density,
@@ -40,7 +40,7 @@ NOTE = "Demands are inserted greedily, one by one."
 
 
 def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | None:
-    """Report a greedy schedule; return it as the final answer only if time has run out.
+    """Report a greedy schedule; it is final only if time has run out, or no demand has a protocol.
 
     `None` lets the worker take over. `run.part` gives a run with a share of the remaining time, or
     with so many seconds; `deadline` is such a run.
@@ -60,6 +60,8 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
 
     # Rigid tasks state their use of qubits directly, and have no protocols to search for.
     has_all_protocols = view.is_rigid or _search_protocols(view, deadline.part(SEARCH_SHARE))
+    if has_all_protocols and not instance._is_partly_prepared and not any(view.shapes):
+        return _empty_answer(view, run)
     if has_all_protocols and not has_time_limit:
         return None  # The worker has all the time it needs, so no greedy schedule is required.
 
@@ -80,6 +82,12 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
     return replace(
         answer, stopped_by=run.stopping() or "time", deterministic=False, notes=(NOTE, note)
     )
+
+
+def _empty_answer(view: View, run: Run) -> Answer:
+    """Return the answer if no demand has a protocol, which needs neither a solver nor a worker."""
+    proof = widen_scope(view, {}, root_bound(view, run), run)
+    return answer_for(view, {}, proof, infeasible=proof.infeasible)
 
 
 def _report_warm_start(view: View, run: Run) -> None:
