@@ -161,7 +161,7 @@ def test_no_timetable_is_suggested_to_evade_a_cutoff(coherence):
 
 @pytest.mark.exhaustive
 def test_no_rate_is_suggested_if_no_pair_survives_the_cutoff():
-    reasons = rejection_under_cutoff()
+    reasons = rejection_under_cutoff("workload.demands[0].min_fidelity=0.99")
     assert "no entangled pairs" in reasons
     assert "It fits at" not in reasons
 

@@ -68,7 +68,8 @@ def test_many_demands_keep_their_detours_unless_routes_are_given(tmp_path):
 def test_both_modes_explain_a_demand_that_neither_serves():
     data = network("ab bc", 4, ("ac", 100, 0.88), communication_time="100 ms")
     result = pl.solve(data)
-    (message,) = messages(result)
+    cutoff, message = messages(result)
+    assert cutoff.startswith("With `--set 'hardware.cutoff=")
     assert "it asks for 100 Hz at fidelity 0.88; alone, it can get" in message
     assert "in a timetable; it can get 100 Hz at" in message
     assert "mode=" not in message  # `auto` has tried both.
@@ -172,7 +173,7 @@ def test_a_gap_in_the_reservations_limits_the_time_of_the_timetable(monkeypatch)
     monkeypatch.setattr(exact, "solve", lambda *given: replace(solve(*given), certificate=None))
     monkeypatch.setattr(variants, "CUTOFF", 0)
     result = pl.solve(network("ab", 1, ("ab", 10, 0.8), ("ab", 80, 0.8)))
-    assert (result.value, result.bound, result.stopped_by) == (80, 80, "time")
+    assert (result.value, result.bound, result.stopped_by) == (80, None, "time")
 
 
 @pytest.mark.exhaustive

@@ -123,7 +123,16 @@ def by_reservations(question, match):
     served_alone(question, subject(question, match), "mode=reservations")
 
 
+def with_cutoff(question, match):
+    settings = settings_in(match[0])
+    if match[1] == "it":
+        served_beside_others(question, subject(question, match), *settings)
+    else:
+        assert question.changed(*settings).metrics["admitted"] == 2
+
+
 RULES = {
+    r"[Ww]ith `--set [^`]+`, reservations serve (it|all)": with_cutoff,
     r"(with `--set [^`]+`, )?it can get [^;]+?(?=;|\. |$)": attainable_targets,
     r"Alone, it is served with .*?`\.": wider_search,
     r"(fits with more communication qubits)?: \d+ more at n\d(, \d+ more at n\d)*": missing_qubits,

@@ -22,7 +22,11 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     NodeUseCertificate,
     UtilisationCertificate,
 )
-from planner.models.entanglement_scheduling.reporting.causes import mean_use, rival_reasons
+from planner.models.entanglement_scheduling.reporting.causes import (
+    cutoff_reasons,
+    mean_use,
+    rival_reasons,
+)
 from planner.models.entanglement_scheduling.reporting.rejected.analysis import rejection_reasons
 from planner.models.entanglement_scheduling.reporting.requests import explain_allocation
 from planner.models.entanglement_scheduling.reporting.reservations import explain_reservations
@@ -63,6 +67,7 @@ def explain(
     # If a stored schedule misses a rate, that is the only thing reported. The rivals are the
     # admitted demands that hold the qubits which rejected ones need.
     reasons = _outdated_reasons(view, plan) or [
+        *cutoff_reasons(view, plan),
         *_binding_constraints(view, certificate),
         *rejection_reasons(view, plan),
         *rival_reasons(view, plan),

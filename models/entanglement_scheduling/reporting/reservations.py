@@ -28,7 +28,7 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.reservations import
     missing_qubits,
     rejection,
 )
-from planner.models.entanglement_scheduling.reporting.causes import rival_reasons
+from planner.models.entanglement_scheduling.reporting.causes import cutoff_reasons, rival_reasons
 from planner.models.entanglement_scheduling.view import View
 
 QUBITS = "topology.communication_qubits"
@@ -68,7 +68,7 @@ def explain_reservations(
         cause = QUBITS if reason.constraint == QUBITS else reason.message
         by_cause.setdefault(cause, []).append(demand)
 
-    reasons = []
+    reasons = cutoff_reasons(view, plan)
     for cause, demands in by_cause.items():
         changes = {"where": ", ".join(map(view.described, demands))}
         if cause == QUBITS and len(demands) > 1:

@@ -21,6 +21,7 @@ from planner.models.base.readable import counted
 from planner.models.entanglement_scheduling.costs.reservations import candidates_at, candidates_of
 from planner.models.entanglement_scheduling.costs.reserved_route import memories_held, predicted
 from planner.models.entanglement_scheduling.costs.route_sizing import Route, routes_for
+from planner.models.entanglement_scheduling.proofs.diagnosis.cutoffs import cutoff_override
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import (
     MIN_RATE_SHARE,
     SEPARABLE_FIDELITY,
@@ -56,6 +57,8 @@ def mandatory_reasons(view: View) -> tuple[Reason, ...]:
         held += candidates_of(view, j)[0].held
     hint = " This leaves out the other demands that do not fit." if len(blamed) > 1 else ""
 
+    cutoff = cutoff_override(view.instance, mandatory)
+
     # The headline quotes the first sentence, which must therefore make sense by itself.
     reasons = []
     for demand in blamed:
@@ -65,6 +68,8 @@ def mandatory_reasons(view: View) -> tuple[Reason, ...]:
             cause = "A mandatory demand needs the other mode"
         elif candidates_of(view, demand):
             cause = "A mandatory demand does not fit beside the others"
+        if cutoff:
+            cause += f", but with `--set '{cutoff}'`, reservations serve all mandatory ones"
         reasons.append(reason.model_copy(update={"message": f"{cause}. {reason.message}"}))
     return tuple(reasons)
 
@@ -73,13 +78,15 @@ def with_reservation_reasons(view: View, reasons: tuple[Reason, ...]) -> tuple[R
     """Add to the `reasons` why no timetable exists the reasons why reservations fail too.
 
     A timetable is the other kind of plan, in which demands take turns on the qubits. The added
-    reasons come first if each mandatory demand could have a reservation alone.
+    reasons come first if each mandatory demand could have a reservation alone, or if a cutoff
+    serves them all.
     """
     if not view.instance._allows_reservations:
         return reasons
 
-    fit_alone = all(candidates_of(view, j) for j, spec in enumerate(view.demands) if spec.mandatory)
-    if fit_alone:
+    mandatory = [j for j, spec in enumerate(view.demands) if spec.mandatory]
+    fit_alone = all(candidates_of(view, j) for j in mandatory)
+    if fit_alone or cutoff_override(view.instance, mandatory):
         return mandatory_reasons(view) + reasons
     return reasons + mandatory_reasons(view)
 

@@ -43,7 +43,7 @@ def is_served(view: View, demand: DemandSpec, instance: Fields, targets: Targets
 
     `instance` supplies the settings, which may differ from those of `view.instance`.
     """
-    alone = instance._with_fields(workload=_single_demand(view, demand, targets))
+    alone = instance._with_fields(workload=single_demand(view, demand, targets))
     uses_reservations = instance.mode == "reservations"
     has_free_period = not alone.limits.periods  # This field fixes each demand's period, in slots.
     if not uses_reservations and alone._is_fitted and has_free_period:
@@ -64,7 +64,7 @@ def is_served(view: View, demand: DemandSpec, instance: Fields, targets: Targets
     return bool(alone_view.candidates_of(0))
 
 
-def _single_demand(view: View, demand: DemandSpec, targets: Targets) -> Demands:
+def single_demand(view: View, demand: DemandSpec, targets: Targets) -> Demands:
     """Return the workload of just this demand, with other targets."""
     source, destination, _ = demand.ends_and_fidelity
     guarantee: dict[str, Any] = {
