@@ -13,6 +13,7 @@ from repeats import repeated
 import planner as pl
 from benchmarks.subjects.fabrics import collective_accuracy
 from planner.cli.main import main
+from planner.models.flow_splitting.evaluation.startup import job_startups
 from planner.models.flow_splitting.input.workload import Startup
 
 TREE = 2 * (7 * 3.4 + 4 * 40)
@@ -117,6 +118,87 @@ def test_compare_states_the_startup_and_adds_it_to_the_mean_of_ecmp(tmp_path):
     printed = CliRunner().invoke(main, ["compare", str(path), "-m", "auto,ecmp"]).stdout
     assert "617 us" in printed
     assert "108 GB/s" in printed
+
+
+COLLECTIVES = [
+    {"operation": operation, "algorithm": algorithm}
+    for algorithm in ("ring", "halving_doubling", "direct")
+    for operation in ("all_reduce", "all_gather", "reduce_scatter")
+] + [{"operation": "all_reduce", "algorithm": "double_binary_tree"}, {"operation": "all_to_all"}]
+
+
+def with_nics(count, **workload):
+    """Return four servers of 8 GPUs, whose 3,200 Gbit/s are divided among `count` NICs."""
+    data = template()
+    pool = data["cluster"]["pools"][0]
+    pool["nodes"] = 4
+    pool["nics"][0] |= {"count": count, "bandwidth": f"{3200 / count} Gbit/s"}
+    data["cluster"]["fabrics"]["eth"] |= {"leaves": 2, "spines": 16}
+    return data | {"workload": workload}
+
+
+def times(data):
+    """Return the transfer time and the start-up time in microseconds."""
+    result = pl.solve(data, "spraying")
+    return result.value * 1e6, startup_us(result)
+
+
+@repeated("collective", COLLECTIVES, quick=1, in_ci=len(COLLECTIVES))
+@pytest.mark.parametrize("size", ["1 MB", "256 MB"])
+def test_two_half_rate_ports_are_as_fast_as_one(collective, size):
+    collective = collective | {"size": size}
+    one, two = (times(with_nics(count, collective=collective)) for count in (8, 16))
+    assert two == pytest.approx(one)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("algorithm", ["ring", "halving_doubling", "double_binary_tree"])
+@pytest.mark.parametrize(
+    ("options", "workload"),
+    [({"per_nic": False}, {}), ({"placement": "striped"}, {}), ({}, {"software_overhead": "1 ms"})],
+)
+def test_two_ports_equal_one_with_other_options(algorithm, options, workload):
+    collective = {"operation": "all_reduce", "algorithm": algorithm, "size": "64 MB", **options}
+    one, two = (times(with_nics(count, collective=collective, **workload)) for count in (8, 16))
+    assert two == pytest.approx(one)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("collective", COLLECTIVES)
+def test_two_ports_equal_one_in_a_job(collective):
+    jobs = [{"name": "only", "collective": collective | {"size": "64 MB"}}]
+    one, two = (pl.load(with_nics(count, jobs=jobs)).corrected() for count in (8, 16))
+    assert pl.solve(two, "spraying").value == pytest.approx(pl.solve(one, "spraying").value)
+    assert job_startups(two) == pytest.approx(job_startups(one))
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("algorithm", ["ring", "halving_doubling"])
+def test_two_ports_share_the_slow_nvlink_of_their_gpu(algorithm):
+    collective = {"operation": "all_gather", "algorithm": algorithm, "size": "64 MB"}
+    jobs = [{"name": "only", "collective": collective}]
+    slow = {"topology.scale_up_rate": "10 GB/s"}
+    one, two = (pl.solve(with_nics(count, jobs=jobs), overrides=slow) for count in (8, 16))
+    assert two.value == pytest.approx(one.value)
+    assert two.metrics["job_times"] == pytest.approx(one.metrics["job_times"])
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("nics", "options", "workload", "steps"),
+    [
+        (12, {}, {}, 31),
+        (16, {"ranks": [f"gpus-{node}/0" for node in range(4)]}, {}, 3),
+        (16, {"ranks": 2}, {}, 1),
+        (16, {"ranks": 3}, {}, 2),
+        (16, {"step": 62}, {}, 1),
+        (16, {}, {"counts_gpus": False}, 63),
+    ],
+)
+def test_the_steps_of_a_ring_on_more_nics_than_gpus(nics, options, workload, steps):
+    collective = {"operation": "all_gather", "size": "64 MB", **options}
+    _, startup = times(with_nics(nics, collective=collective, **workload))
+    assert startup == pytest.approx(steps * 3.4)
 
 
 @pytest.mark.slow

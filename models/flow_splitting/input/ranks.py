@@ -68,6 +68,22 @@ def rank_ports(collective: Collective, topology: LeafSpine | Graph) -> list[IntA
     return sorted(servers, key=lambda used_hosts: rank_of_host[used_hosts].min())
 
 
+def gpu_ports(collective: Collective, topology: LeafSpine | Graph, nics_per_gpu: int) -> IntArray:
+    """Return host[GPU, NIC] in the order of the ranks; a GPU has consecutive NICs of a server.
+
+    If the collective's hosts do not divide into at least two such GPUs, each is a GPU of its own.
+    """
+    hosts = rank_hosts(collective, topology)
+    servers = rank_ports(collective, topology)
+    if len(hosts) == nics_per_gpu or any(len(ports) % nics_per_gpu for ports in servers):
+        return hosts[:, None]
+
+    gpus = np.concatenate(servers).reshape(-1, nics_per_gpu)
+    rank_of_host = {host: rank for rank, host in enumerate(hosts.tolist())}
+    first_ranks = [rank_of_host[host] for host in gpus[:, 0].tolist()]
+    return gpus[np.argsort(first_ranks)]
+
+
 def channel_ports(servers: list[IntArray], topology: LeafSpine | Graph) -> IntArray:
     """Return host[server, channel], given the hosts that each server uses.
 

@@ -3,7 +3,7 @@
 A *phase* is a pattern of messages that the algorithm repeats `phase.times` times.
 
 A *channel* is one of NCCL's copies of a ring or tree, and the *members* are the participants
-between which it crosses the network: servers, or single NICs.
+between which it crosses the network: servers, GPUs, or single NICs.
 
 A step also records the number of connections per flow, which ECMP hashes independently, and the
 time that it needs on the scale-up links (NVLink) within a server.
@@ -20,6 +20,7 @@ from planner.models.flow_splitting.input.collectives import (
 )
 from planner.models.flow_splitting.input.ranks import (
     channel_ports,
+    gpu_ports,
     host_switches,
     rank_hosts,
     rank_ports,
@@ -36,21 +37,30 @@ RING_CONNECTIONS = 2
 
 
 def collective_steps(
-    collective: Collective, topology: LeafSpine | Graph, gpus_per_nic: float
+    collective: Collective,
+    topology: LeafSpine | Graph,
+    gpus_per_nic: float,
+    *,
+    shares_gpus: bool = False,
 ) -> tuple[Step, ...]:
     """Return one step for each distinct phase of a collective.
 
-    `gpus_per_nic` GPUs send through each NIC. It is below 1 if a GPU has several NICs.
+    `gpus_per_nic` GPUs send through each NIC. It is below 1 if a GPU has several NICs. With
+    `shares_gpus` these act as one rank, and otherwise each is a rank of its own.
     """
     hosts = rank_hosts(collective, topology)  # The collective's hosts, in the order of its ranks.
     leaf = host_switches(topology)  # The switch of every host of the topology.
-    ports, nics_per_member = _ports_by_channel(collective, topology, hosts)
+    nics_per_gpu = int(1 / gpus_per_nic) if shares_gpus else 1
+    ports, nics_per_member = _ports_by_channel(collective, topology, hosts, nics_per_gpu)
     members, channels = ports.shape
     connections = _collective_connections(collective, gpus_per_nic)
 
     # A channel passes through all n GPUs of a member, and only the last of them sends to another
     # member. On average, the share (n - 1) / n of a GPU's bytes thus uses the scale-up links.
-    gpus_per_member = nics_per_member * max(gpus_per_nic, 1)
+    if shares_gpus:
+        gpus_per_member = max(nics_per_member * gpus_per_nic, 1)
+    else:
+        gpus_per_member = nics_per_member * max(gpus_per_nic, 1)
     scale_up_share = 1 - 1 / gpus_per_member
 
     def all_pairs_step(phase: Phase) -> Step:
@@ -77,9 +87,11 @@ def collective_steps(
         scale_up_time = scale_up_bytes / scale_up_rate(topology)
         return Step(phase.label, phase.times, flows, scale_up_time, connections)
 
-    # `ranks` counts the GPUs of a ring, and the NICs under any other algorithm. It sets the sizes
-    # and repeats of the messages, whereas `members` sets who sends to whom.
-    ranks = algorithm_ranks(collective, len(hosts), gpus_per_nic)
+    # `ranks` sets the sizes and repeats of the messages, whereas `members` sets who sends to whom.
+    if shares_gpus and collective.algorithm != "direct":  # `all_pairs_step` scales its own sizes.
+        ranks = max(round(len(hosts) * gpus_per_nic), members)
+    else:
+        ranks = algorithm_ranks(collective, len(hosts), gpus_per_nic)
     return tuple(
         all_pairs_step(phase) if phase.pattern == "all_pairs" else message_step(phase)
         for phase in distinct_phases(collective, ranks)
@@ -87,7 +99,7 @@ def collective_steps(
 
 
 def _ports_by_channel(
-    collective: Collective, topology: LeafSpine | Graph, hosts: IntArray
+    collective: Collective, topology: LeafSpine | Graph, hosts: IntArray, nics_per_gpu: int
 ) -> tuple[IntArray, int]:
     """Return the sending host[member, channel], and the most NICs that one member has."""
     if runs_per_nic(collective):  # A ring or tree with one copy for each NIC of a server.
@@ -95,6 +107,11 @@ def _ports_by_channel(
         if len(servers) > 1:
             # Each server is a member, with a channel per NIC: 4 servers with 8 NICs give (4, 8).
             return channel_ports(servers, topology), max(map(len, servers))
+
+    if nics_per_gpu > 1:
+        # Each GPU is a member, and divides its messages among its NICs.
+        gpus = gpu_ports(collective, topology, nics_per_gpu)
+        return gpus, gpus.shape[1]
 
     # Each NIC is a member of the only channel: the same servers give the shape (32, 1).
     return hosts[:, None], 1

@@ -35,7 +35,10 @@ def compile_steps(
     """
     if workload.collective is not None:
         gpus_per_nic = workload.ranks_per_host(workload.collective)
-        return collective_steps(workload.collective, topology, gpus_per_nic)
+        shares_gpus = workload.shares_gpus(workload.collective)
+        return collective_steps(
+            workload.collective, topology, gpus_per_nic, shares_gpus=shares_gpus
+        )
     if workload.training is not None:
         return training_steps(workload, topology)
     if workload.jobs:
@@ -58,8 +61,10 @@ def _merge_jobs(workload: Workload, topology: LeafSpine | Graph, *, normalised: 
     names: list[str] = []
     job_of_flow: list[IntArray] = []
     for number, job in enumerate(workload.jobs):
-        # Compile the job as a workload of its own, which inherits these two settings.
-        job_workload = job.alone(workload.gpus_per_nic, workload.counts_connections)
+        # Compile the job as a workload of its own, which inherits these settings.
+        job_workload = job.alone(
+            workload.gpus_per_nic, workload.counts_connections, workload.counts_gpus
+        )
         first = 0  # Unnamed flows are numbered through all steps of their job.
         for step in compile_steps(job_workload, topology, normalised=normalised):
             count = len(step.flows)

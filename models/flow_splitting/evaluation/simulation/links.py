@@ -48,7 +48,7 @@ def simulation_on_fabric(
         for host in flows.nics:
             links, rate = _with_host_hop(links, rate, host[flow], nic_rates)
 
-    server_rate = scale_up_rate(instance.topology)
+    server_rate = scale_up_rate(instance.topology) * instance.workload.scale_up_share
     if np.isfinite(server_rate):
         nic_count = len(instance.topology.host_names()) or 1
         # Likewise, these are the two hosts between which a flow moves within a server, or -1.
