@@ -36,3 +36,30 @@ def test_an_override_may_say_workload_as_the_file_does():
     found = pl.load(TRAINING, overrides=["workload.global_batch=64", "workload.model=llama-2-13b"])
     assert found == pl.load(TRAINING, overrides=["job.global_batch=64", "model=llama-2-13b"])
     assert found.training.global_batch == 64
+
+
+@pytest.mark.parametrize(
+    ("sizes", "words"),
+    [
+        ({"leaves": 10**6, "spines": 10**6}, "1,000,000 leaves, and the limit is 16,384"),
+        ({"spines": 2**52}, "links, and the limit is 16,777,216"),
+        ({"spines": 4097}, "16,781,312 links"),
+        ({"parallel_links": 10**6}, "8,192,000,000 links"),
+        (
+            {"link_overrides": [{"leaf": "leaf0", "spine": "spine0", "parallel_links": 10**6}]},
+            "8,192,000,000 links",
+        ),
+        (
+            {"kind": "fat_tree", "pods": 4096, "cores_per_spine": 4096, "core_rate": "400G"},
+            "33,562,624 links",
+        ),
+        ({"hosts_per_leaf": 10**7, "rails": {"count": 8}}, "40,960,000,000 NICs"),
+    ],
+)
+def test_a_fabric_that_is_too_large_to_build_is_refused_with_the_limit(sizes, words):
+    data = planes(1)
+    del data["topology"]["planes"]
+    data["topology"] |= sizes
+    data["workload"] = {"collective": {"operation": "all_reduce", "size": "1 GB"}}
+    with pytest.raises(pl.InputError, match=words):
+        pl.load(data)

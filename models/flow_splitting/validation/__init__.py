@@ -16,6 +16,7 @@ from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 from planner.models.topologies.fabrics.validation import check_topology
+from planner.models.topologies.fabrics.validation.size import size_issue
 from planner.models.topologies.fabrics.validation.training import check_training
 
 BUNDLES_NEED_STRIPES = Issue(
@@ -31,11 +32,7 @@ BUNDLES_NEED_STRIPES = Issue(
 
 def has_bundles(topology: LeafSpine | Graph) -> bool:
     """Return whether some leaf and spine are joined by a bundle of parallel links."""
-    if not isinstance(topology, LeafSpine):
-        return False
-    counts = [topology.parallel_links, *(group.parallel_links for group in topology.spine_groups)]
-    counts += [link.parallel_links or 1 for link in topology.link_overrides]
-    return max(counts) > 1
+    return isinstance(topology, LeafSpine) and topology.widest_bundle > 1
 
 
 def find_issues(
@@ -47,6 +44,8 @@ def find_issues(
     """
     topology_issues = list(check_topology(topology))
     yield from topology_issues
+    if isinstance(topology, LeafSpine) and size_issue(topology):
+        return  # Checking the workload would build the fabric's arrays.
 
     # Any other value of `routes` asks for one next hop per target, as in a forwarding table.
     if workload.routes != "per_flow" and topology.kind != "leaf_spine":

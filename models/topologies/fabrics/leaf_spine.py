@@ -186,6 +186,13 @@ class LeafSpine(Record):
         return Naming(self.spines or 0, "spine")
 
     @property
+    def widest_bundle(self) -> int:
+        """The most parallel links between any leaf and spine."""
+        counts = [self.parallel_links, *(group.parallel_links for group in self.spine_groups)]
+        counts += [link.parallel_links or 1 for link in self.link_overrides]
+        return max(counts)
+
+    @property
     def has_irregular_rails(self) -> bool:
         """Whether `servers`, and not the order of the leaves, says which ports form a server."""
         return self.rails is not None and self.hosts is not None and bool(self.servers)

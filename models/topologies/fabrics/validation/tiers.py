@@ -17,8 +17,6 @@ from planner.models.topologies.naming import unknown_node
 
 MOST_ROUTES = 16_384
 """Limit on the paths between two hosts of a fat-tree or of planes."""
-MOST_PLANE_LEAVES = 16_384
-"""Limit on the leaves of all planes together; a matrix over them takes 2 GiB."""
 
 
 def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
@@ -78,13 +76,8 @@ def _differ_in_length(hosts_by_leaf: list[tuple[str, ...]]) -> bool:
 
 
 def _check_planes(fabric: LeafSpine) -> Iterator[Issue]:
-    """Check the size of the planes, that they have NICs, and that their failed ports exist."""
+    """Check that the planes have NICs, and that their failed ports exist."""
     assert fabric.planes is not None
-    if (leaves := len(fabric.leaf_names()) * fabric.planes.count) > MOST_PLANE_LEAVES:
-        message = f"the planes have {leaves:,} leaves, and the limit is {MOST_PLANE_LEAVES:,}"
-        fix = "Count the `leaves` of one plane only, or plan a part of the fabric."
-        yield _issue("out-of-range", ("planes",), message, fix)
-
     hosts = fabric.host_names()
     if fabric.nic_rate is None or not len(hosts):
         fix = "Give `hosts_per_leaf` and `nic_rate`, the rate of all ports of a NIC together."
