@@ -261,3 +261,25 @@ def test_the_two_figures_of_lru_have_two_names():
     result = pl.solve(three())
     assert "LRU without a plan" in result.headline
     assert METRICS["lru_waiting"].label == "LRU on this placement"
+
+
+def test_compare_ranks_a_plan_and_lru_by_their_replays():
+    # The objective charges a load for each request of `rare`, although it is never evicted.
+    models = [
+        {"name": "busy", "size": "20 GB", "rate": "0.5 Hz", "run_time": "0.1 s"},
+        {"name": "rare", "size": "10 GB", "rate": "0.1 Hz", "run_time": "0.1 s"},
+    ]
+    node = {"name": "gpu", "memory": "35 GB", "spare": "12 GB", "load_bandwidth": "10 GB/s"}
+    data = {"problem": "model_placement", "models": models, "nodes": [node]}
+
+    compared = pl.compare(data, ["popular_first", "lru"])
+    planned = compared.rows[0]
+    assert planned.objective.value == pytest.approx(1 / 6)
+    assert planned.replayed.value == pytest.approx(1 / planned.metrics["requests"])  # One load.
+    assert "`lru` reaches" not in str(compared)
+    assert "replayed latency" in str(compared).splitlines()[0]
+
+
+def test_compare_replays_lru_with_its_own_evictions():
+    (lru,) = pl.compare(draw(np.random.default_rng(1)), ["lru"]).rows
+    assert lru.replayed.value == lru.metrics["lru_waiting"] != lru.metrics["plan_waiting"]
