@@ -1,12 +1,21 @@
 """A new result takes the default name, and the plan that had it survives."""
 
+import errno
+import fcntl
 import json
+import os
 import re
+import stat
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import planner as pl
+from planner.cli import result_file
+from planner.cli.result_file import ResultFile
+
+RESULT = Path("numbers.result.json")
 
 RING = """
 problem: flow_splitting
@@ -119,3 +128,164 @@ def test_a_repair_outlasts_a_plain_solve(planner, instance):
     planner("solve", instance, "--set", "choose=3", "--previous", "numbers.result.kept-1.json")
     planner("solve", instance)
     assert values() == {"": 8, ".kept-1": 8, ".kept-2": 16}
+
+
+@pytest.fixture
+def choosing(instance):
+    """Solve for the sum of the `count` smallest allowed numbers: 3, 8, 16 or 25."""
+    return lambda count: pl.solve(instance, overrides={"choose": count})
+
+
+def new_run():
+    """Return the result file of a command without `-o` that starts now."""
+    return ResultFile(RESULT, [], keeps_earlier=True)
+
+
+@pytest.fixture
+def three_results(choosing):
+    for count in (1, 2, 3):
+        new_run().save(choosing(count))
+    assert values() == {".kept-1": 3, ".last": 8, "": 16}
+
+
+def link(name, target):
+    Path(name).unlink(missing_ok=True)
+    Path(name).symlink_to(target)
+
+
+@pytest.mark.parametrize(
+    ("name", "target", "expected"),
+    [
+        ("", ".kept-1", {".kept-1": 3, ".last": 8}),
+        ("", ".last", {".kept-1": 3, ".last": 8}),
+        (".last", ".kept-1", {".kept-1": 3, ".last": 3, ".kept-2": 16}),
+        (".last", "", {".kept-1": 3, ".last": 25, ".kept-2": 16}),
+        (".kept-2", "", {".kept-1": 3, ".kept-2": 25, ".last": 16}),
+    ],
+)
+def test_no_plan_is_lost_through_a_link(three_results, choosing, name, target, expected):
+    link(f"numbers.result{name}.json", f"numbers.result{target}.json")
+    new_run().save(choosing(4))
+    assert values() == expected | {"": 25}
+
+
+def test_a_link_to_another_file_is_followed(choosing):
+    link(RESULT, "deployed.json")
+    for count in (1, 2):
+        new_run().save(choosing(count))
+    assert pl.Result.load("deployed.json").value == 8
+    assert values() == {"": 8, ".kept-1": 3}
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("copy", ["kept-1", "last"])
+@pytest.mark.parametrize("suffixes", [["json"], ["json", "npz"]])
+def test_the_long_arrays_of_a_copy_survive_a_rollback(dummy_problem, copy, suffixes):
+    many = {"problem": "dummy", "numbers": list(range(13_000))}
+    for count in (12_000, 12_001, 12_002):
+        new_run().save(pl.solve(many | {"choose": count}))
+    for suffix in suffixes:
+        link(f"numbers.result.{suffix}", f"numbers.result.{copy}.{suffix}")
+    before = {file: file.read_bytes() for file in Path().glob(f"*.{copy}.*")}
+
+    new_run().save(pl.solve(many | {"choose": 12_003}))
+    assert {file: file.read_bytes() for file in before} == before
+    assert len(values()) == 3
+
+
+@pytest.mark.parametrize("suffix", ["json", "npz"])
+def test_a_read_only_copy_stays(three_results, choosing, monkeypatch, suffix):
+    protected = Path(f"numbers.result.last.{suffix}")
+    protected.touch()
+    # Permissions do not bind root.
+    monkeypatch.setattr(os, "access", lambda path, mode: Path(path).name != protected.name)
+    new_run().save(choosing(4))
+    assert values() == {".kept-1": 3, ".last": 8, ".kept-2": 16, "": 25}
+
+
+def test_a_copy_is_as_private_as_its_source(choosing):
+    new_run().save(choosing(1))
+    RESULT.chmod(0o600)
+    new_run().save(choosing(2))
+    assert stat.S_IMODE(Path("numbers.result.kept-1.json").stat().st_mode) == 0o600
+
+
+def test_simultaneous_runs_keep_each_others_plans_and_the_one_before(choosing):
+    choosing(5).save("numbers.result.kept-1.json")
+    new_run().save(choosing(1))
+
+    runs = {count: new_run() for count in (2, 3, 4)}
+    for count, run in runs.items():
+        run.save(choosing(count))
+    assert values() == {".kept-1": None, ".last": 3, ".kept-2": 8, ".kept-3": 16, "": 25}
+
+
+def test_a_second_save_keeps_what_another_run_saved_in_between(choosing, capsys):
+    new_run().save(choosing(1))
+    first, second = new_run(), new_run()
+    first.save(choosing(2))
+    second.save(choosing(3))
+    first.save(choosing(2))
+    assert values() == {".kept-1": 3, ".kept-2": 8, ".kept-3": 16, "": 8}
+
+    first.report_earlier()
+    assert re.findall(r"kept-\d", capsys.readouterr().err) == ["kept-1", "kept-3"]
+
+
+def test_a_run_does_not_keep_its_own_earlier_save(choosing):
+    run = new_run()
+    for count in (1, 2):
+        run.save(choosing(count))
+    assert values() == {"": 8}
+
+
+@pytest.fixture
+def try_lock(folder):
+    """Return whether the folder can be locked; only an exclusive lock prevents a shared one."""
+    descriptor = os.open(folder, os.O_RDONLY)
+
+    def attempt():
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return False
+        return True
+
+    yield attempt
+    os.close(descriptor)
+
+
+def test_the_lock_covers_keeping_and_saving_and_leaves_no_file(choosing, try_lock, monkeypatch):
+    new_run().save(choosing(1))
+    result, was_free = choosing(2), []
+    replace = Path.replace
+
+    def observed_replace(draft, target):
+        was_free.append(try_lock())
+        return replace(draft, target)
+
+    monkeypatch.setattr(Path, "replace", observed_replace)
+    new_run().save(result)
+    assert was_free == [False, False]
+    assert try_lock()
+    assert len(list(Path().iterdir())) == 3  # The instance, the result and its copy.
+
+
+def test_a_run_waits_for_the_lock_but_not_for_ever(choosing, try_lock, monkeypatch):
+    result, waits = choosing(1), []
+    assert try_lock()
+    clock = SimpleNamespace(monotonic=lambda: len(waits), sleep=waits.append)
+    monkeypatch.setattr(result_file, "time", clock)
+    new_run().save(result)
+    assert len(waits) == 30
+    assert values() == {"": 3}
+
+
+def test_a_file_system_without_locks_still_saves(choosing, monkeypatch):
+    def unsupported(descriptor, operation):
+        raise OSError(errno.ENOLCK, "No locks available")
+
+    monkeypatch.setattr(fcntl, "flock", unsupported)
+    for count in (1, 2):
+        new_run().save(choosing(count))
+    assert values() == {"": 8, ".kept-1": 3}
