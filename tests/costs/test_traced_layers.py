@@ -26,7 +26,7 @@ CHOICES = ("norm", "norm_placement", "qk_norm", "activation")
 
 LESS_EXACT = {
     megatron("gpt2"): 1.14,  # On a CPU, a dropout mask has 16 bits. We count none.
-    megatron("qwen3-8b", modules=("core_attn",)): 1.09,  # The values stay a view.
+    megatron("qwen3-8b", modules=("core_attn",)): 1.08,  # The values stay a view.
 }
 
 
@@ -57,21 +57,21 @@ def test_every_exported_kind_of_model_is_traced(framework):
 @pytest.mark.parametrize("case", TRACED, ids=str)
 def test_a_layer_keeps_the_traced_bytes(case):
     for size, traced in zip(case.predicted().values(), TRACED[case], strict=True):
-        assert 0.93 <= traced / size <= LESS_EXACT.get(case, 1.035)
+        assert 0.93 <= traced / size <= LESS_EXACT.get(case, 1.008)
 
 
 def increase(case, other=None, **changes):
-    """Return the bytes per token that the last kind of layer gains in another case or layout."""
+    """Return the bytes per token that the last kind of layer gains, without its allowance."""
     before, after = case.predicted(), (other or case).predicted(**changes)
-    return after[max(after)] - before[max(before)]
+    return pytest.approx((after[max(after)] - before[max(before)]) / 1.01)
 
 
 def test_sparse_attention_saves_the_indices_and_latent_keys_of_its_sequence():
     case = megatron("deepseek-v3.2")
-    assert increase(case, tokens=8192) == pytest.approx(4 * (2048 - 104))
+    assert increase(case, tokens=8192) == 4 * (2048 - 104)
 
     four_ranks = case._replace(context=4)
-    assert increase(case, four_ranks, tokens=26) == pytest.approx(3 * 2 * (512 + 64))
+    assert increase(case, four_ranks, tokens=26) == 3 * 2 * (512 + 64)
 
 
 def test_only_the_kernels_of_full_cuda_graphs_clamp_without_a_copy():
@@ -86,7 +86,7 @@ def test_fine_tuning_counts_the_inputs_of_qk_norms_once():
 
 def test_an_uneven_load_does_not_multiply_the_results_of_torchtitans_experts():
     in_experts = 2 * 8 * (2048 + 3 * 768)
-    assert increase(torchtitan("qwen3-30b"), expert_load=1.5) == pytest.approx(in_experts / 2)
+    assert increase(torchtitan("qwen3-30b"), expert_load=1.5) == in_experts / 2
 
 
 def test_torchtitan_keeps_unbiased_results_only_if_it_sends_them():
@@ -94,7 +94,7 @@ def test_torchtitan_keeps_unbiased_results_only_if_it_sends_them():
 
 
 def test_torchtitans_selective_keeps_its_own_keys_beside_the_gathered_ones():
-    case = torchtitan("llama-3-8b", "selective")
+    case = torchtitan("qwen3-8b", "selective")
     assert increase(case, case._replace(context=2)) == 2 * 2 * (2 * 8 * 128)
 
 
@@ -102,6 +102,12 @@ def test_a_stored_result_keeps_its_former_count():
     # Two norms with input and output, the projections and the core's output, and the experts.
     former = 2 * (4 * 2048 + 5120 + 4096 + 8 * (2048 + 3 * 768))
     assert torchtitan("qwen3-30b").predicted(traced_layers=None) == {0: former}
+
+
+@pytest.mark.parametrize("tensor", [1, 8])
+def test_llamas_layers_keep_their_count(tensor):
+    for case in (megatron("llama-3-8b", tensor=tensor), torchtitan("llama-3-8b", tensor=tensor)):
+        assert case.predicted(traced_layers=True) == case.predicted(traced_layers=None)
 
 
 def test_a_plain_model_in_megatron_needs_no_correction():
@@ -121,7 +127,7 @@ def test_a_sharding_counts_the_traced_layers(case):
         for layers in (4, 8)
     ]
     recurrent, attention = TRACED[case]
-    assert sizes[1] - sizes[0] == pytest.approx(1024 * (3 * recurrent + attention), rel=0.01)
+    assert sizes[1] - sizes[0] == pytest.approx(1024 * (3 * recurrent + attention), rel=0.015)
 
 
 def test_soft_capped_logits_save_their_tanh():

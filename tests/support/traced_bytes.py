@@ -31,9 +31,10 @@ TRACED = {
     megatron("gpt2"): [27_712],
     megatron("pythia-1b"): [61_488],
     megatron("gpt-neox-20b"): [184_592],
-    # With tensor and context parallelism.
+    # With tensor and context parallelism, and several sequences.
     megatron("qwen3.5-9b", tensor=8): [25_170, 39_446],
     megatron("qwen3.5-35b", tensor=2, micro_batch=2): [179_278, 138_838],
+    megatron("nemotron-3-nano", micro_batch=4): [245_264, 113_160, 418_944],
     megatron("qwen3-30b", tensor=4, expert_tensor=4): [53_600],
     megatron("qwen3-30b", tensor=8): [14_862],
     megatron("glm-5", tensor=8): [102_310, 119_647],

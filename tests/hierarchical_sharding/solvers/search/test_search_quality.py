@@ -107,12 +107,12 @@ def outcome(instance: pl.Instance, method: str) -> tuple[str, float, float, floa
 
 
 PINNED = [
-    (job, 0, "exhaustive", ("optimal", 1.3578391, 1.3578391, 45.172527)),
+    (job, 0, "exhaustive", ("optimal", 1.3578391, 1.3578391, 45.182429)),
     (job, 1, "exhaustive", ("optimal", 1.4166558, 1.4166558, 69.087859)),
     (job, 2, "exhaustive", ("optimal", 0.40716984, 0.40716984, 44.359399)),
     (five_levels, 0, "exhaustive", ("optimal", 9.5246697, 9.5246697, 64.333333)),
     (five_levels, 1, "blocks", ("optimal", 9.5782834, 9.5782834, 78.916667)),
-    (mixed_job, 0, "mixed", ("optimal", 2.1339505, 2.1339505, 45.172527)),
+    (mixed_job, 0, "mixed", ("optimal", 2.1339505, 2.1339505, 45.182429)),
     (mixed_job, 5, "mixed", ("feasible", 2.2745536, 2.2230948, 43.614405)),
     (mixed_job, 7, "mixed", ("feasible", 2.0559778, 2.0006618, 68.130456)),
     (mixed_job, 8, "mixed", ("optimal", 0.5404297, 0.5404297, 44.449576)),
