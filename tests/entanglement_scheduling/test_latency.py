@@ -119,3 +119,15 @@ def test_another_timing_beats_only_a_bound_that_names_its_own(seed):
     better = [other for other in others if other.value and other.value < result.bound]
     assert better or not result.bound_scope.endswith("0.85")  # Shorter generations beat these.
     assert all(other.bound_scope != result.bound_scope for other in better)
+
+
+def test_given_periods_count_the_common_slot_even_on_fast_hardware():
+    fast = repeater("1 kHz", "20 kHz", swap="50 us")
+    assert pl.load(fast).hardware.slot == 1e-5
+    assert pl.load(fast | {"limits": {"periods": [8]}}).hardware.slot == 1e-4
+
+
+@pytest.mark.exhaustive
+def test_fitted_generations_keep_the_common_slot_on_slow_hardware():
+    result = pl.solve(repeater("2 Hz", "20 Hz", link_success="fitted"))
+    assert result.bound_scope.endswith("slots of 100 us and fitted generations")
