@@ -206,3 +206,12 @@ def test_the_steps_of_a_ring_on_more_nics_than_gpus(nics, options, workload, ste
 def test_most_published_times_are_predicted_within_30_percent():
     runs = list(csv.DictReader(collective_accuracy.TIMES.read_text().splitlines()))
     assert np.mean(abs(collective_accuracy.ratios(runs, Startup()) - 1) <= 0.3) >= 0.7
+
+
+@pytest.mark.exhaustive
+def test_two_ports_equal_one_on_a_single_server():
+    collective = {"operation": "all_reduce", "size": "8 MB"}
+    one, two = (with_nics(count, collective=collective) for count in (8, 16))
+    for data in (one, two):
+        data["cluster"]["pools"][0]["nodes"] = 1
+    assert times(two) == pytest.approx(times(one))

@@ -104,9 +104,9 @@ def _add_gpus_per_nic(
     if gpus_per_nic == 1 or given_at(given, "workload.gpus_per_nic"):
         return
 
-    # In version 1 a NIC stays one rank, and on a single node no traffic runs between nodes. In
+    # In version 1 a NIC stays one rank, as it does for the GPUs of a single node that share it. In
     # these cases the field is only suggested.
-    if is_version_1(given) or len(fabric.servers) == 1:
+    if is_version_1(given) or (len(fabric.servers) == 1 and gpus_per_nic > 1):
         expansion.notes.append(
             f"A host is a NIC, not a GPU: a node has {nics}, and each sends the `size` of one "
             f"rank. To count every GPU between nodes, add `gpus_per_nic: {gpus_per_nic:g}` to "
