@@ -322,6 +322,14 @@ def test_the_allgather_dispatcher_gets_a_remark_only_with_experts(read):
     ]
 
 
+def test_unfused_squared_relu_in_experts_may_need_more_memory(read):
+    dense = f"{RUN.replace('--swiglu', '')} --squared-relu"
+    assert read(dense).remarks == []
+    assert read(f"{dense} --num-experts 8 --use-fused-weighted-squared-relu").remarks == []
+    (remark,) = read(f"{dense} --num-experts 8").remarks
+    assert remark.affects == ("memory",)
+
+
 def test_the_tokenizer_of_any_model_of_the_catalog_gives_its_vocabulary(read):
     script = RUN.replace("--vocab-size 32000", "--tokenizer-type Llama2Tokenizer")
     # The entry of Llama 3.1 inherits its sizes, and another entry describes only experts.
@@ -380,3 +388,8 @@ def test_a_layout_that_a_second_shell_cuts_off_is_blamed_on_its_quotes(read):
     flags = f"{PP} 2 --pipeline-model-parallel-layout 'Et*5|t*3,L'"
     with pytest.raises(pl.InputError, match="second shell"):
         read(f'A=({flags}); bash -c "R=\\$HOME {RUN} ${{A[@]}}"')
+
+
+def test_a_router_that_weights_the_inputs_is_read(read):
+    model = read(f"{RUN} --num-experts 8 --moe-apply-probs-on-input").model
+    assert model.settings.router.weights_input

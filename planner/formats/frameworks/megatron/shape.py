@@ -65,7 +65,7 @@ def read_model(arguments: Arguments) -> Transformer:
     if "experts" in components and not blocks:
         fields["dense_layers"] = _dense_layers(arguments, layers)
     fields |= _attention_pattern(arguments, layers, has_linear_attention="gdn" in components)
-    fields |= _positions_and_settings(arguments)
+    fields |= _positions_and_settings(arguments, is_latent="latent" in components)
 
     # A field that is 0, false or empty keeps the default of `Transformer`.
     given = {name: value for name, value in fields.items() if value}
@@ -141,8 +141,8 @@ def _attention_pattern(
     return fields
 
 
-def _positions_and_settings(arguments: Arguments) -> dict[str, Any]:
-    """Return the fields for learned positions, biases and the other weights beside the matrices."""
+def _positions_and_settings(arguments: Arguments, *, is_latent: bool) -> dict[str, Any]:
+    """Return the fields for learned positions, biases and the other settings that take memory."""
     fields: dict[str, Any] = {}
     # These two switches override `--position-embedding-type`, whose default is learned positions.
     is_overridden = arguments.has("use_rotary_position_embeddings", "no_position_embedding")
@@ -152,13 +152,23 @@ def _positions_and_settings(arguments: Arguments) -> dict[str, Any]:
     # The field `biases` means that the norms have them too, which RMSNorm does not.
     has_linear_biases = not arguments.has("disable_bias_linear")
     fields["biases"] = has_linear_biases and arguments.text("normalization") != "RMSNorm"
+
+    # Under latent attention, this argument normalises the latents instead.
+    has_qk_norms = arguments.has("qk_layernorm") and not is_latent
     fields["settings"] = {
-        "qk_norm": "head" if arguments.has("qk_layernorm") else "none",
+        "qk_norm": "head" if has_qk_norms else "none",
         "attention_sinks": arguments.text("softmax_type") == "learnable",
         "feed_forward_bias": has_linear_biases,
+        "router": {
+            "shared_gate": arguments.has("moe_shared_expert_gate"),
+            "weights_input": arguments.has("moe_apply_probs_on_input"),
+        },
         # The other settings are not read. This entry makes exports refuse the incomplete model.
         "unsupported": [NOT_IMPORTED],
     }
+    if arguments.has("quick_geglu"):
+        clamp = arguments.text("activation_func_clamp_value")
+        fields["settings"] |= {"activation": "quick_gelu", "activation_clamp": clamp}
     return fields
 
 
