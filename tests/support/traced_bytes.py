@@ -76,6 +76,7 @@ TRACED = {
     torchtitan("qwen3-30b", tensor=4): [40_985],
     torchtitan("qwen3-30b", "selective", tensor=4): [27_376],
     torchtitan("deepseek-v3", tensor=8): [79_433, 110_066],
+    torchtitan("glm-4.5-air", tensor=2, context=2): [86_788, 162_026],
     torchtitan("qwen3.5-9b", tensor=4): [56_466, 53_286],
     # With context parallelism.
     torchtitan("llama-3-8b", context=4): [152_456],
