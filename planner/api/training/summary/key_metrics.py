@@ -195,8 +195,8 @@ def _memory(result: Result, iteration: Iteration) -> KeyMetric:
         details.append(host_memory(result))
     if tightest.free < 0 and not result.violations:
         details.append(
-            "The allocation fits, but PyTorch's cache would reserve more than the GPU has. If it "
-            "runs out, plan with --set limits.reserved=true."
+            "PyTorch would reserve more than the GPU has. If it runs out, plan with "
+            "--set limits.reserved=true."
         )
     return KeyMetric("memory", allocated, details)
 
