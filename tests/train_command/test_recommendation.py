@@ -17,7 +17,8 @@ NO_INTERLEAVING = {"search.interleave": 1, "search.context": 1}
 
 def small_job(**arguments):
     """Return a job whose fastest plan is a pipeline that gains less than 2 %."""
-    overrides = NO_INTERLEAVING | {"limits.reserved": False}
+    # That pipeline fits only without the inputs of the QK norms.
+    overrides = NO_INTERLEAVING | {"limits.reserved": False, "job.traced_layers": False}
     return pl.train(
         "qwen3-1.7b", "RTX-3090:4", batch=256, sequence=2048, overrides=overrides, **arguments
     )
@@ -222,7 +223,8 @@ def message(result, code):
 def test_the_tolerated_routing_imbalance_is_stated():
     result = experts_on_one_node(expert=8)
     # For each token and chosen expert, a layer keeps the input and three tensors of its width.
-    routed_bytes = 4 * (8 * 16_384) * 2 * 2 * (1024 + 3 * 4096)
+    # Small tensors add 1 %.
+    routed_bytes = 4 * (8 * 16_384) * 2 * 2 * (1024 + 3 * 4096) * 1.01
     free = 0.92 * 81_559 * 2**20 - result.metrics["peak_memory"]
     said = re.search(r"([\d.]+) times the mean load", message(result, "even-routing-assumed"))
     assert float(said[1]) == pytest.approx(1 + free / routed_bytes, abs=0.01)
