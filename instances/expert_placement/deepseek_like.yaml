@@ -10,7 +10,6 @@ cluster:
     - {name: gpus, nodes: 4, gpu: H800, nics: [{fabric: ib, profile: NDR, count: 8}]}
 workload:
   tokens_per_pass: 65536
-  placed_by_time: true
   loads: {file: deepseek_loads.npz}
 limits: {redundant_experts: 32}
 objective: load

@@ -83,7 +83,7 @@ METHODS = (
         opening=_INITIAL_SOLUTION,
         refuses=_supports(LOAD_OBJECTIVES),
         fits=lambda instance: "the objective is load balance, and an exact search would take long",
-        wins_on="deepseek_on_dgx",
+        wins_on="deepseek_like",
         options={
             "effort": _EFFORT,
             "steady": "For `load`: whether to lower `step_load` as well, raising `load` by up to "
