@@ -261,6 +261,10 @@ class Instance(Record):
 
     def data(self) -> dict[str, Any]:
         """Return the canonical JSON values; defaults are left out, quantities keep a unit."""
+        return self._digested_data()
+
+    def _digested_data(self) -> dict[str, Any]:
+        """Return the part of `data` that digests cover, which no release may change."""
         context = {"normalised": self.is_normalised}
         data = self.model_dump(mode="json", by_alias=True, exclude_defaults=True, context=context)
         if self.schema_version <= 1:
@@ -282,7 +286,7 @@ class Instance(Record):
 
     def expanded_data(self) -> dict[str, Any]:
         """Return `data` with all catalog names expanded, as a result stores it."""
-        return self.model_copy(update=self._named_figures()).data()
+        return self.model_copy(update=self._named_figures())._digested_data()
 
     def _named_figures(self) -> dict[str, Any]:
         """Return the fields that name catalog entries, such as GPUs, with the values instead."""

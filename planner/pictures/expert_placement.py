@@ -31,7 +31,8 @@ from planner.pictures.style import ORANGE, SKY, canvas, text
 from planner.pictures.ticks import name_axis
 from planner.results.instance import instance_of
 from planner.results.result import Result
-from planner.solvers.expert_placement.reporting.rivals import baseline_placement, scored_placement
+from planner.solvers.expert_placement.common.scores import scored_placement
+from planner.solvers.expert_placement.reporting.rivals import baseline_placement
 
 MAX_GPUS = 32
 """The most GPUs whose slots are drawn."""

@@ -210,6 +210,19 @@ def test_a_copy_is_as_private_as_its_source(choosing):
     assert stat.S_IMODE(Path("numbers.result.kept-1.json").stat().st_mode) == 0o600
 
 
+def test_a_rollback_to_a_private_copy_stays_private(three_results, choosing):
+    Path("numbers.result.kept-1.json").chmod(0o600)
+    link(RESULT, "numbers.result.kept-1.json")
+    new_run().save(choosing(4))
+    assert stat.S_IMODE(RESULT.stat().st_mode) == 0o600
+
+
+def test_a_dangling_link_to_a_copy_is_replaced(choosing):
+    link(RESULT, "numbers.result.kept-1.json")
+    new_run().save(choosing(1))
+    assert values() == {"": 3}
+
+
 def test_simultaneous_runs_keep_each_others_plans_and_the_one_before(choosing):
     choosing(5).save("numbers.result.kept-1.json")
     new_run().save(choosing(1))

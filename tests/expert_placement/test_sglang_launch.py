@@ -234,6 +234,15 @@ def test_other_gpus_get_deepep_only_as_a_declared_port(generation, port, tmp_pat
     assert ("--moe-a2a-backend deepep" in exported(data, tmp_path, caplog)) == bool(port)
 
 
+@pytest.mark.parametrize("port", [{}, {"runs_deepep": True}])
+def test_the_data_of_an_instance_keeps_a_port_but_not_in_its_digest(port, tmp_path, caplog):
+    topology = {"gpus": 8, "gpu_generation": "ampere"}
+    instance = pl.load(small(topology=topology | port, split="nearest"))
+    text = exported(instance.data(), tmp_path, caplog)
+    assert ("--moe-a2a-backend deepep" in text) == bool(port)
+    assert instance.sha256() == pl.load(small(topology=topology, split="nearest")).sha256()
+
+
 @pytest.mark.parametrize(
     ("cluster", "is_unequal"),
     [

@@ -110,7 +110,7 @@ def _identifying_data(instance: Instance, base: Base) -> dict[str, Any]:
         return with_values
 
     # Load the instance again as it was written, with the same data files but the frozen catalogs.
-    with_names = instance.data()
+    with_names = instance._digested_data()
     context = {"normalised": instance.is_normalised, "sidecars": base.read}
     try:
         with reading("frozen"):

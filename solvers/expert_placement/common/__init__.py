@@ -2,5 +2,6 @@
 
 `answers` wraps every method. `greedy` is EPLB's heuristic, `shares` divides tokens among replicas,
 `pins` repairs placements, and `symmetry` relabels interchangeable GPUs. `applicability` says
-which instances each method supports, and `margins` which differences between plans count.
+which instances each method supports, `scores` how plans compare, and `margins` which differences
+count.
 """

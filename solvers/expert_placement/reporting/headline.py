@@ -21,8 +21,8 @@ from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.reporting.engine_advice import sglang_refusal
 from planner.models.expert_placement.view import View
+from planner.solvers.expert_placement.common.scores import score, scored_placement
 from planner.solvers.expert_placement.reporting.balance import balance_headline, uncompared_headline
-from planner.solvers.expert_placement.reporting.rivals import score, scored_placement
 from planner.solvers.expert_placement.reporting.traffic import traffic_headline
 from planner.solvers.expert_placement.reporting.wording import LEVEL_TOLERANCE
 from planner.solvers.headline import Headline, Outcome

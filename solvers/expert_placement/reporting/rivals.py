@@ -1,4 +1,4 @@
-"""The baseline placements that a plan is compared with, and their scores on held-out steps.
+"""The baseline placements that a plan is compared with.
 
 The baselines are the current placement, the *contiguous* one (experts in index order), and EPLB,
 DeepSeek's Expert Parallelism Load Balancer. Hierarchical EPLB keeps each group of experts on one
@@ -18,10 +18,9 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.base.performance import Practice
-from planner.models.expert_placement.costs.layer_time import is_placed_by_time, layer_times
-from planner.models.expert_placement.costs.loads import max_to_mean, peaks_by_step, shares_of
-from planner.models.expert_placement.costs.objectives import layer_costs
-from planner.models.expert_placement.evaluate import scored_pair
+from planner.models.expert_placement.costs.layer_time import layer_times
+from planner.models.expert_placement.costs.loads import shares_of
+from planner.models.expert_placement.costs.placed_by_time import is_placed_by_time
 from planner.models.expert_placement.evaluation.violations import constraint_violations
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement, contiguous
@@ -45,14 +44,6 @@ class Rival(NamedTuple):
     """The expert in each slot, as [L, G, c] for L layers, G GPUs and c slots per GPU."""
     shares: FloatArray | None
     """Each slot's share of its expert's tokens; `None` means that replicas split them evenly."""
-
-
-class ScoredPlacement(NamedTuple):
-    """The placement that stands for a plan in comparisons, with its test view and token shares."""
-
-    view: View
-    placed: IntArray
-    shares: FloatArray | None
 
 
 def rivals(view: View, test_view: View, method: str) -> Iterator[Rival]:
@@ -148,38 +139,6 @@ def baseline_placement(
     # The other objectives minimise traffic, and are not compared with EPLB.
     placed = contiguous(view) if view.current is None else view.current
     return placed, shares_of(view, placed)
-
-
-def scored_placement(view: View, plan: Placement) -> ScoredPlacement:
-    """Return the test view, with a placement that was made without its held-out steps.
-
-    Under the objective `step_load`, the plan itself is made from all steps. It therefore carries a
-    second placement, made from the earlier steps only, which `scored_pair` returns with the test
-    view. If no steps are held out, the plan's own placement is returned.
-    """
-    test_view, test_plan = scored_pair(view, plan) or (view, plan)
-
-    # Both views have the same GPUs and slots, so either can decode the placement.
-    placed = test_plan.by_gpu(view)
-    return ScoredPlacement(test_view, placed, shares_of(view, placed, test_plan.shares))
-
-
-def score(name: str, view: View, placed: IntArray, shares: FloatArray | None) -> float:
-    """Return a metric of a placement, on the view's held-out steps if it has any.
-
-    `name` is `layer_time` (seconds), `peak_activation` (active experts on the busiest GPU, summed
-    over the layers), or `max_to_mean` (peak over mean load, both summed over layers and steps).
-    """
-    routing = view.evaluation or view.profile
-    if name == "layer_time":
-        return layer_times(view, routing, placed, shares).mean
-    if name == "peak_activation":
-        # `layer_costs` is each layer's value of the view's own objective.
-        return float(layer_costs(view, routing, placed, shares).sum())
-
-    # A GPU's load is its tokens divided by its relative `speed`.
-    peak_load = peaks_by_step(view, routing, placed, shares).sum()
-    return max_to_mean(view, routing, peak_load)
 
 
 def replaces_previous(instance: ExpertPlacement, new: Placement, previous: Placement) -> bool:

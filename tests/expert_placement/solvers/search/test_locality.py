@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import planner as pl
-from planner.models.expert_placement.costs.layer_time import is_placed_by_time
+from planner.models.expert_placement.costs.placed_by_time import is_placed_by_time
 from planner.models.expert_placement.reporting.question import question
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.reporting.rivals import replaces_previous
@@ -122,6 +122,7 @@ def test_no_exact_method_follows_to_undo_the_trade():
         ({"workload.placed_by_time": True, "objective": "load"}, True),
         ({"workload.tokens_per_pass": 256 * 16}, False),
         ({"model.groups": 1}, False),
+        ({"model.bytes_per_weight": 0.5}, False),  # DeepEP has no FP4 on Hopper.
         ({"limits.groups_on_nodes": True}, False),
         ({"limits.extra_slots": 15}, False),
         ({"pin": {"expert_0": "node_1"}}, False),

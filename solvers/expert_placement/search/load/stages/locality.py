@@ -13,12 +13,12 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.readable import counted
 from planner.models.expert_placement.costs.layer_time import layer_times
 from planner.models.expert_placement.costs.loads import shares_of
-from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.expert_placement.common.greedy import eplb_placement
 from planner.solvers.expert_placement.common.margins import min_saving
+from planner.solvers.expert_placement.common.scores import score, scored_placement
 from planner.solvers.expert_placement.search.load.stages.finishing import with_few_moves
 from planner.solvers.expert_placement.search.load.stages.quick_start import quick_placement
 from planner.solvers.expert_placement.search.load.step_search import minimise_step_load
@@ -59,14 +59,12 @@ def with_faster_layers(view: View, answer: Answer, run: Run) -> Answer:
 
 def _loses_to_hierarchical_eplb(view: View, plan: Placement) -> bool:
     """Return whether EPLB is faster as the answer compares it: on held-out steps, if any."""
-    test_view, test_plan = scored_pair(view, plan) or (view, plan)
-    routing = test_view.evaluation or test_view.profile
-    placed = test_plan.by_gpu(view)
-    plan_time = layer_times(test_view, routing, placed, shares_of(view, placed)).mean
+    test_view, placed, shares = scored_placement(view, plan)
+    plan_time = score("layer_time", test_view, placed, shares)
 
     # Engines split tokens evenly among the replicas that their own EPLB places.
     eplb = eplb_placement(_with_groups_on_nodes(view), test_view.profile.loads)
-    eplb_time = layer_times(test_view, routing, eplb, shares=None).mean
+    eplb_time = score("layer_time", test_view, eplb, shares=None)
     return 1 - eplb_time / plan_time > min_saving(view)
 
 
