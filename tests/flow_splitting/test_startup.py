@@ -215,3 +215,29 @@ def test_two_ports_equal_one_on_a_single_server():
     for data in (one, two):
         data["cluster"]["pools"][0]["nodes"] = 1
     assert times(two) == pytest.approx(times(one))
+
+
+def on_32_nics(nodes, **workload):
+    data = with_nics(32, **workload)
+    data["cluster"]["pools"][0]["nodes"] = nodes
+    return data
+
+
+@pytest.mark.parametrize("ranks", [2, 4, 6])
+def test_nics_that_form_no_gpus_have_a_whole_nvlink_each(ranks):
+    collective = {"operation": "all_reduce", "size": "1 GB", "ranks": ranks}
+    result = pl.solve(on_32_nics(1, collective=collective), "spraying")
+    assert result.value == pytest.approx(2 * (ranks - 1) / ranks / 450)  # NVLink has 450 GB/s.
+
+
+def test_a_job_keeps_its_nvlink_beside_one_whose_nics_share_theirs():
+    ring = {"operation": "all_reduce", "algorithm": "ring"}
+    one_nic_per_gpu = ring | {"size": "1 GB", "ranks": 8, "stride": 4, "per_nic": True}
+    on_other_node = ring | {"size": "1 kB", "ranks": 32, "offset": 32}
+    jobs = [
+        {"name": "a", "collective": one_nic_per_gpu},
+        {"name": "b", "collective": on_other_node},
+    ]
+    result = pl.solve(on_32_nics(2, jobs=jobs))
+    assert result.value == pytest.approx(2 * 7 / 8 / 450)
+    assert max(result.metrics["job_times"]) == pytest.approx(result.value)

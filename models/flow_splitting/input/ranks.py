@@ -12,15 +12,15 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by
 from planner.models.base.readable import counted
-from planner.models.flow_splitting.input.workload import Collective
+from planner.models.flow_splitting.input.workload import Collective, Workload
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.leaf_spine_arrays import host_leaves
-from planner.models.topologies.fabrics.servers import domain_ports
+from planner.models.topologies.fabrics.servers import domain_ports, scale_up_rate
 
 ONCE_PER_NIC = ("ring", "double_binary_tree")
 """The algorithms of which NCCL runs one copy (channel) per NIC."""
@@ -82,6 +82,15 @@ def gpu_ports(collective: Collective, topology: LeafSpine | Graph, nics_per_gpu:
     rank_of_host = {host: rank for rank, host in enumerate(hosts.tolist())}
     first_ranks = [rank_of_host[host] for host in gpus[:, 0].tolist()]
     return gpus[np.argsort(first_ranks)]
+
+
+def scale_up_rates(workload: Workload, topology: LeafSpine | Graph) -> FloatArray:
+    """Return bytes per second [host] within a server; the NICs of one GPU share its rate."""
+    rates = np.full(len(topology.host_names()), scale_up_rate(topology))
+    for collective in filter(workload.shares_gpus, workload.collectives):
+        gpus = gpu_ports(collective, topology, int(1 / workload.gpus_per_nic))
+        rates[gpus] = scale_up_rate(topology) / gpus.shape[1]
+    return rates
 
 
 def channel_ports(servers: list[IntArray], topology: LeafSpine | Graph) -> IntArray:

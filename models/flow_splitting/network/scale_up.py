@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Step
 from planner.models.topologies.fabrics.rails import RailMap
 
@@ -21,8 +21,8 @@ MANY_PAIRS = 1_000_000
 flows within such a server (under 1 % with 8 NICs, 7 % with 72) then count as load on the fabric."""
 
 
-def map_to_rails(step: Step, rails: RailMap, rate: float) -> Step:
-    """Return the step with every flow starting at its relay's leaf; `rate` is the scale-up rate.
+def map_to_rails(step: Step, rails: RailMap, rates: FloatArray) -> Step:
+    """Return the step with every flow starting at its relay's leaf, given scale-up `rates`.
 
     A flow's relay is the host of the sending server to which it is first handed over the scale-up
     links, or else the sender itself. It is -1 for a flow that starts at a leaf.
@@ -35,13 +35,13 @@ def map_to_rails(step: Step, rails: RailMap, rate: float) -> Step:
     # A flow that is handed directly to its target never enters the fabric.
     is_inside = has_relay & (relay == flows.target_host)
     source = np.where(is_inside, flows.target, source)
-    return _with_scale_up(step, replace(flows, source=source, relay=relay), rate)
+    return _with_scale_up(step, replace(flows, source=source, relay=relay), rates)
 
 
-def separate_intra_server(step: Step, server: IntArray, rate: float) -> Step:
+def separate_intra_server(step: Step, server: IntArray, rates: FloatArray) -> Step:
     """Return the step with the flows within a server taken off the NICs and the fabric.
 
-    `server` is server[host], and `rate` is the scale-up rate.
+    `server` is server[host], and `rates` is the scale-up rate[host].
     """
     # All-pairs traffic can stay implicit if each server lies below a single leaf, because its
     # internal flows then load no fabric link anyway.
@@ -54,6 +54,7 @@ def separate_intra_server(step: Step, server: IntArray, rate: float) -> Step:
         if not spans_leaves or len(traffic) > MANY_PAIRS:
             # A rank of the fullest server sends one flow to each other rank of that server.
             bytes_inside = (traffic.ranks_in_server().max() - 1) * traffic.size
+            rate = rates[traffic.host].min()
             return replace(step, traffic=traffic, scale_up_time=float(bytes_inside / rate))
 
     flows = step.flows
@@ -65,14 +66,16 @@ def separate_intra_server(step: Step, server: IntArray, rate: float) -> Step:
     # An internal flow is handed directly to its receiver, and so starts at its target switch.
     source = np.where(is_inside, flows.target, flows.source)
     relay = np.where(is_inside, receiver, sender)
-    return _with_scale_up(step, replace(flows, source=source, relay=relay), rate)
+    return _with_scale_up(step, replace(flows, source=source, relay=relay), rates)
 
 
-def _with_scale_up(step: Step, flows: Flows, rate: float) -> Step:
+def _with_scale_up(step: Step, flows: Flows, rates: FloatArray) -> Step:
     """Return the step with these flows, and the time of their busiest scale-up link."""
     # `scale_up` gives the sending and the receiving host[flow] of the transfer within a server, or
     # -1 for a flow without one. Adding 1 collects those flows in bin 0, which is dropped.
-    sent, received = (np.bincount(host + 1, flows.size)[1:] for host in flows.scale_up())
-    max_load = max(sent.max(initial=0), received.max(initial=0))
-    scale_up_time = max(step.scale_up_time, float(max_load / rate))
-    return replace(step, traffic=flows, scale_up_time=scale_up_time)
+    bins = len(rates) + 1
+    sent, received = (np.bincount(host + 1, flows.size, bins)[1:] for host in flows.scale_up())
+    seconds = np.maximum(sent, received) / rates
+    return replace(
+        step, traffic=flows, scale_up_time=float(seconds.max(initial=step.scale_up_time))
+    )

@@ -16,12 +16,12 @@ from planner.models.flow_splitting.evaluation.simulation.event_loop import (
     FluidSimulation,
     Precision,
 )
+from planner.models.flow_splitting.input.ranks import scale_up_rates
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.plans.graph_plans import plan_of_step
 from planner.models.flow_splitting.view import View
-from planner.models.topologies.fabrics.servers import scale_up_rate
 
 
 def simulation_on_fabric(
@@ -48,15 +48,17 @@ def simulation_on_fabric(
         for host in flows.nics:
             links, rate = _with_host_hop(links, rate, host[flow], nic_rates)
 
-    server_rate = scale_up_rate(instance.topology) * instance.workload.scale_up_share
-    if np.isfinite(server_rate):
-        nic_count = len(instance.topology.host_names()) or 1
+    server_rates = scale_up_rates(instance.workload, instance.topology)
+    if np.isfinite(server_rates).any():
+        nic_count = len(server_rates)
         # Likewise, these are the two hosts between which a flow moves within a server, or -1.
         for host in flows.scale_up():
             # A fabric of several parallel planes may model port p of NIC n as a host of its own,
             # numbered p * nic_count + n. All these ports share the scale-up link of GPU n.
             gpu = np.where(host < 0, -1, host % nic_count)
-            links, rate = _with_host_hop(links, rate, gpu[flow], np.full(host_count, server_rate))
+            links, rate = _with_host_hop(
+                links, rate, gpu[flow], np.resize(server_rates, host_count)
+            )
     return FluidSimulation(flow, size, links, rate, precision)
 
 
