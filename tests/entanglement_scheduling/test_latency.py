@@ -121,6 +121,16 @@ def test_another_timing_beats_only_a_bound_that_names_its_own(seed):
     assert all(other.bound_scope != result.bound_scope for other in better)
 
 
+def test_a_result_is_evaluated_in_its_own_slot_unless_the_user_gives_one():
+    """Release 0.8.0 always chose slots of 100 us; a generation and a swap take one each."""
+    fast = repeater("100 Hz", "20 kHz", swap="10 us") | {"protocols": {"fidelity": "ideal"}}
+    earlier = pl.solve(fast, overrides={"hardware.slot": "100 us"})
+    assert pl.evaluate(fast, earlier).value == earlier.value == 2
+
+    with pytest.raises(pl.InputError, match="other periods or slots"):
+        pl.evaluate(pl.load(fast, overrides={"hardware.slot": "5 us"}), earlier)
+
+
 def test_given_periods_count_the_common_slot_even_on_fast_hardware():
     fast = repeater("1 kHz", "20 kHz", swap="50 us")
     assert pl.load(fast).hardware.slot == 1e-5
