@@ -330,6 +330,14 @@ def test_unfused_squared_relu_in_experts_may_need_more_memory(read):
     assert remark.affects == ("memory",)
 
 
+@pytest.mark.parametrize("value", ["$UNSET", "0"])
+def test_a_clamp_that_is_no_positive_number_is_named(read, value):
+    script = f"{RUN} --quick-geglu --activation-func-clamp-value"
+    assert read(f"{script} 7").model.settings.activation_clamp == 7
+    with pytest.raises(pl.InputError, match=r"--activation-func-clamp-value.*--define"):
+        read(f"{script} {value}")
+
+
 def test_the_tokenizer_of_any_model_of_the_catalog_gives_its_vocabulary(read):
     script = RUN.replace("--vocab-size 32000", "--tokenizer-type Llama2Tokenizer")
     # The entry of Llama 3.1 inherits its sizes, and another entry describes only experts.

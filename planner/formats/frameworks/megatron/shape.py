@@ -8,6 +8,7 @@ chunk is a run of consecutive layers on one stage; with interleaving, a stage ha
 """
 
 import re
+from contextlib import suppress
 from typing import Any
 
 from pydantic import ValidationError
@@ -167,9 +168,21 @@ def _positions_and_settings(arguments: Arguments, *, is_latent: bool) -> dict[st
         "unsupported": [NOT_IMPORTED],
     }
     if arguments.has("quick_geglu"):
-        clamp = arguments.text("activation_func_clamp_value")
-        fields["settings"] |= {"activation": "quick_gelu", "activation_clamp": clamp}
+        fields["settings"] |= {"activation": "quick_gelu", "activation_clamp": _clamp(arguments)}
     return fields
+
+
+def _clamp(arguments: Arguments) -> float | None:
+    """Return the limit on the inputs of the activation function, if the run has one."""
+    name = "activation_func_clamp_value"
+    text = arguments.text(name)
+    if text is None:
+        return None
+
+    with suppress(ValueError):
+        if float(text) > 0:
+            return float(text)
+    arguments.stop(name, "is no positive number")
 
 
 def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
