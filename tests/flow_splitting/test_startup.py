@@ -241,3 +241,14 @@ def test_a_job_keeps_its_nvlink_beside_one_whose_nics_share_theirs():
     result = pl.solve(on_32_nics(2, jobs=jobs))
     assert result.value == pytest.approx(2 * 7 / 8 / 450)
     assert max(result.metrics["job_times"]) == pytest.approx(result.value)
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_job_on_part_of_a_gpu_gives_no_other_job_more_nvlink(order):
+    ring = {"operation": "all_reduce", "algorithm": "ring", "per_nic": True}
+    jobs = [
+        {"name": "node", "collective": ring | {"size": "1 GB", "ranks": 32}},
+        {"name": "more", "collective": ring | {"size": "1 kB", "ranks": 33}},
+    ]
+    result = pl.solve(on_32_nics(2, jobs=jobs[::order]), "spraying")
+    assert result.value == pytest.approx(2 * 7 / 8 / 450, rel=1e-4)

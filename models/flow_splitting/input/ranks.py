@@ -89,7 +89,8 @@ def scale_up_rates(workload: Workload, topology: LeafSpine | Graph) -> FloatArra
     rates = np.full(len(topology.host_names()), scale_up_rate(topology))
     for collective in filter(workload.shares_gpus, workload.collectives):
         gpus = gpu_ports(collective, topology, int(1 / workload.gpus_per_nic))
-        rates[gpus] = scale_up_rate(topology) / gpus.shape[1]
+        shared_rate = scale_up_rate(topology) / gpus.shape[1]
+        rates[gpus] = np.minimum(rates[gpus], shared_rate)  # Jobs may have NICs in common.
     return rates
 
 
