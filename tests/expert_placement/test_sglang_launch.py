@@ -1,6 +1,7 @@
 """SGLang's flags suit the planned GPUs, weights and pass. `tests/peers` gives them to SGLang."""
 
 import re
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,6 +10,7 @@ from planner.formats.expert_placement.sglang_launch import launch_of
 from planner.models.expert_placement.costs.sglang_kernels import deepep_obstacle
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.input.model_sizes import named_sizes
+from planner.studies.definition.identity import _content_digest
 
 
 def question(model, weight_bytes, gpu, gpus, tokens=512, *, nic="NDR", **fields):
@@ -240,7 +242,12 @@ def test_the_data_of_an_instance_keeps_a_port_but_not_in_its_digest(port, tmp_pa
     instance = pl.load(small(topology=topology | port, split="nearest"))
     text = exported(instance.data(), tmp_path, caplog)
     assert ("--moe-a2a-backend deepep" in text) == bool(port)
-    assert instance.sha256() == pl.load(small(topology=topology, split="nearest")).sha256()
+
+    # Stored results and studies are found by these digests.
+    plain = pl.load(small(topology=topology, split="nearest"))
+    assert instance.sha256() == plain.sha256()
+    base = SimpleNamespace(read=None)
+    assert _content_digest(instance, base) == _content_digest(plain, base)
 
 
 @pytest.mark.parametrize(
