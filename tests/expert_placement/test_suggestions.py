@@ -100,7 +100,7 @@ RULES = {
     r"`objective: step_load` counts that": balanced_steps,
     r"`workload.held_back: 0` plans on the whole recording": whole_recording,
     r"Use \w* ?EPLB instead|use the `method` `eplb`": lambda q, _: q.improved(method="eplb"),
-    r"but may be out of reach|^lower bound ": no_advice,
+    r"but may be out of reach|^lower bound |`balance` may trade load": no_advice,
 }
 
 
