@@ -322,12 +322,21 @@ def test_the_allgather_dispatcher_gets_a_remark_only_with_experts(read):
     ]
 
 
-def test_unfused_squared_relu_in_experts_may_need_more_memory(read):
-    dense = f"{RUN.replace('--swiglu', '')} --squared-relu"
-    assert read(dense).remarks == []
-    assert read(f"{dense} --num-experts 8 --use-fused-weighted-squared-relu").remarks == []
-    (remark,) = read(f"{dense} --num-experts 8").remarks
-    assert remark.affects == ("memory",)
+@pytest.mark.exhaustive
+def test_experts_with_squared_relu_are_told_to_fuse_it(read, tmp_path):
+    read(f"{RUN} --squared-relu --num-experts 8")
+    found = pl.diagnose(tmp_path / "run.sh", "H100:8")
+    assert "add --use-fused-weighted-squared-relu" in map(str, found.assumed_settings)
+    assert not any(remark.affects for remark in found.remarks)
+
+
+@pytest.mark.parametrize("depth", ["", "--mtp-num-layers 1"])
+def test_a_hybrid_pattern_gives_its_prediction_layers(read, depth):
+    pattern = "--hybrid-layer-pattern 'M*E|ME/*E/*E' --pipeline-model-parallel-size 2"
+    found = read(f"{RUN} {pattern} --num-experts 8 {depth}")
+    assert (found.model.blocks, found.model.prediction_layers) == ("M*EME", 2)
+    assert found.chunks == [3, 2]
+    assert "a prediction layer is priced as the last layer, `E`" in map(str, found.remarks)
 
 
 @pytest.mark.parametrize("value", ["$UNSET", "0"])

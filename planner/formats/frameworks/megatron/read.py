@@ -57,10 +57,6 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         arguments.remark("assumed", "it has no effect with latent attention", "tp_comm_overlap")
     if model.moe_layers and arguments.text("moe_token_dispatcher_type") == "allgather":
         arguments.remark("unpriced", "priced as alltoall", "moe_token_dispatcher_type")
-    has_squared_relu_experts = model.moe_layers and arguments.has("squared_relu")
-    if has_squared_relu_experts and not arguments.has("use_fused_weighted_squared_relu"):
-        text = "experts need more memory without --use-fused-weighted-squared-relu"
-        arguments.remark("unpriced", text, "squared_relu", affects=("memory",))
 
     job["sequence"] = supplied.sequence or arguments.positive_integer("seq_length")
     if batch:

@@ -18,6 +18,7 @@ from planner.formats.frameworks.megatron.arguments import Arguments
 from planner.formats.frameworks.megatron.flags import FLAGS
 from planner.formats.frameworks.shell.values import UNKNOWN_PART
 from planner.formats.source import whole
+from planner.loading.words import quote
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import has_only_experts, model_catalog, model_fields_of
 from planner.models.descriptions.transformer import Transformer
@@ -33,7 +34,8 @@ _MOST_PADDING = 1024
 def read_model(arguments: Arguments) -> Transformer:
     """Return the shape of the model; raises `InputError`."""
     # A hybrid model has a letter for the type of each layer, such as `M` for Mamba.
-    blocks = _hybrid_pattern(arguments).replace("|", "")
+    main_pattern, *prediction_patterns = _hybrid_patterns(arguments)
+    blocks = main_pattern.replace("|", "")
     layers = (
         len(blocks)
         or arguments.integer_or_zero("encoder_num_layers")
@@ -55,6 +57,12 @@ def read_model(arguments: Arguments) -> Transformer:
         for field, argument in FLAGS["model"][component].items():
             fields[field] = arguments.integer_or_zero(argument)
     fields |= _query_groups(arguments, fields["heads"], is_latent="latent" in components)
+
+    if prediction_patterns:  # Their number overrides `--mtp-num-layers`.
+        fields["prediction_layers"] = len(prediction_patterns)
+        if prediction_patterns[0] != blocks[-1:]:
+            text = f"a prediction layer is priced as the last layer, {quote(blocks[-1:])}"
+            arguments.remark("unpriced", text)
 
     # Megatron-LM derives these two sizes if they are not given.
     if arguments.has("swiglu") and not fields["feed_forward"]:
@@ -169,6 +177,8 @@ def _positions_and_settings(arguments: Arguments, *, is_latent: bool) -> dict[st
     }
     if arguments.has("quick_geglu"):
         fields["settings"] |= {"activation": "quick_gelu", "activation_clamp": _clamp(arguments)}
+    elif arguments.has("squared_relu"):
+        fields["settings"]["activation"] = "squared_relu"
     return fields
 
 
@@ -269,14 +279,17 @@ def _vocabulary_guesses(arguments: Arguments, fields: dict[str, Any]) -> dict[in
     return guesses
 
 
-def _hybrid_pattern(arguments: Arguments) -> str:
-    """Return a hybrid model's letter per layer, with `|` between chunks; empty for other models."""
+def _hybrid_patterns(arguments: Arguments) -> list[str]:
+    """Return a hybrid model's letter per layer, and then the letters of each prediction layer.
+
+    `M*|ME/*E` gives `M*|ME` and `*E`, where `|` separates chunks. Other models give one empty text.
+    """
     pattern = arguments.text("hybrid_layer_pattern") or arguments.text("hybrid_override_pattern")
     # `--spec` names Python code that builds the layers, which cannot be read from the arguments.
     if arguments.text("spec") not in (None, "local") and not pattern:
         fix = "If the other arguments describe the layers, give `--define spec=false`."
         arguments.stop("spec", "defines the layers in code", fix, "import-unsupported")
-    return pattern or ""
+    return (pattern or "").split("/")
 
 
 def _expanded_pattern(arguments: Arguments, name: str) -> str:
@@ -314,7 +327,7 @@ def _dense_layers(arguments: Arguments, layers: int) -> list[int]:
 
 def read_chunks(arguments: Arguments, layers: int, stages: int) -> list[int]:
     """Return the number of layers in each pipeline chunk, in the order of the model."""
-    hybrid_pattern = _hybrid_pattern(arguments)
+    hybrid_pattern, *_ = _hybrid_patterns(arguments)
     if "|" in hybrid_pattern:
         argument = "hybrid_layer_pattern"
         chunks = [len(letters) for letters in hybrid_pattern.split("|")]
