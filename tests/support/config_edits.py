@@ -15,6 +15,9 @@ _VALUES = (
 def apply_changes(path, changes):
     for change in changes:
         file = Path(change.file or path)
+        if change.name == "launcher":
+            file.write_text(file.read_text().replace(f"{change.old} ", f"{change.new} ", 1))
+            continue
         is_argument = change.name.startswith("--") or change.name.endswith("=")
         edit = _edited_script if is_argument or change.name.isupper() else _edited_mapping
         file.write_text(edit(file.read_text(), change))

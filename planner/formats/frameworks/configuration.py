@@ -13,7 +13,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
@@ -34,6 +34,9 @@ NO_LAUNCHER = (
     "or `ddp`, `zero3` or `fsdp2`"
 )
 SAMPLE_LIMIT = "the data may have fewer samples; give `--samples`"
+SPREAD = (
+    "the command spreads a process over several GPUs, but is priced with one process for each GPU"
+)
 UNKNOWN = "unknown setting"
 
 _BY_IMPORTANCE = (
@@ -54,7 +57,7 @@ _TRAINING_FIELDS = (
     "precision",
 )
 """The fields of a job that change the trained model, and not only time or memory."""
-_TRAINING_SETTINGS = re.compile("_len|dtype|adapter|^optim|[48]bit|accumulation_steps")
+_TRAINING_SETTINGS = re.compile("_len|dtype|adapter|^optim|[48]bit")
 """Matches those `Configuration.required` settings that change the trained model, such as
 `max_length` or `load_in_4bit`."""
 
@@ -96,6 +99,8 @@ class Change(Record):
     """Whether the trained model differs, beyond the order of rounding."""
     quotes: str | None = None
     """The quotation marks that open a flag's value, if the script needs others than usual."""
+    note: str | None = None
+    """What else the user must do for the change to work."""
 
     @property
     def setting(self) -> str:
@@ -112,6 +117,8 @@ class Change(Record):
 
     def __str__(self) -> str:
         text = self._instruction()
+        if self.note:
+            text += f"; {self.note}"
         if self.changes_training:
             text += " (changes the training result)"
         return text
@@ -188,6 +195,7 @@ class Supplied:
     data: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `Job` that describe the data, not yet validated."""
     gpus: int | None = None
+    gpus_per_node: int | None = None
     root: str | Path | None = None
     """If set, no file outside this folder is read, and nothing is downloaded."""
 
@@ -250,7 +258,9 @@ class Configuration:
     required: Sequence[str] = ()
     """Settings of `spell` that the prediction assumes, whatever the file says."""
     harmful: Sequence[str] = ()
-    """Settings that slow the file's layout down. The prediction assumes that they are removed."""
+    """Settings that slow the file's layout down or contradict it, unless `spell` keeps them."""
+    relaunch: Callable[[Setup], Sequence[Change]] = lambda _: ()
+    """Returns the edits that start one process for each GPU of a setup."""
 
     # What the search for a better plan may change.
     improvements: Mapping[str, Any] = field(default_factory=dict)
@@ -272,6 +282,8 @@ class Configuration:
     """In the order of their ranks."""
     gpus: int | None = None
     gpus_per_node: int | None = None
+    batch_gpus: int | None = None
+    """The GPUs that the file's own batch is computed from: usually its processes."""
     step_time: float | None = None
     """Logged seconds per step, after the warm-up; infinite if a GPU ran out of memory."""
     peak_memory: float | None = None
@@ -300,6 +312,8 @@ class Configuration:
         # A setting on which both setups agree can only be judged by its name.
         only_required = set(required) - set(differing)
         changing_training.update(filter(_TRAINING_SETTINGS.search, only_required))
+        if wanted.layout.global_batch != self.own_batch(current.layout.data):
+            changing_training.update(name for name in candidates if "accumulation_steps" in name)
 
         # Several settings may share one argument of a script, so keep one change per text.
         changes_by_text = {}
@@ -308,7 +322,14 @@ class Configuration:
             if change.old != change.new:
                 restyled = self.restyle(name, change, after)
                 changes_by_text[str(restyled)] = restyled
-        return tuple(changes_by_text.values())
+        return (*self.relaunch(wanted), *changes_by_text.values())
+
+    def own_batch(self, data: int) -> int:
+        """Return the batch of the file's layout; `data` replicas run it unless the file says."""
+        layout = self.layout
+        if self.batch_gpus:
+            data = max(self.batch_gpus // (layout.tensor * layout.context * layout.pipeline), 1)
+        return replace(layout, data=data).global_batch
 
     def _change(self, name: str, new: str | None, *, changes_training: bool) -> Change:
         """Return the change of a setting to `new`, at the place where it stands or belongs."""

@@ -7,6 +7,7 @@
    is a `PipelinePlan` that can be evaluated like any other.
 """
 
+import math
 import re
 from collections.abc import Mapping
 from dataclasses import replace
@@ -104,15 +105,17 @@ def _completed_job(configuration: Configuration, supplied: Supplied) -> dict[str
     return job
 
 
-def for_gpus(found: Configuration, path: Path, supplied: Supplied, gpus: int) -> Configuration:
-    """Return the configuration `found`, read again from its file if it depends on the GPU count."""
-    # Trainer ignores FSDP on one GPU. And a program with a `least_batch`, such as ms-swift, chooses
-    # its default gradient accumulation so that all GPUs together reach that batch.
-    has_least_batch = "least_batch" in KEYS["programs"].get(found.program, {})
-    if gpus == 1 or has_least_batch:
-        configuration, _ = read_configuration(path, replace(supplied, gpus=gpus))
-        return configuration
-    return found
+def for_gpus(
+    found: Configuration, path: Path, supplied: Supplied, gpus: int, gpus_per_node: int
+) -> Configuration:
+    """Return the configuration `found`, read again from its file if it depends on the GPUs."""
+    # Trainer ignores FSDP on one GPU, and a process may use all GPUs of its node. ms-swift also
+    # chooses its default gradient accumulation by the number of processes.
+    if found.program not in KEYS["programs"]:
+        return found
+    on_gpus = replace(supplied, gpus=gpus, gpus_per_node=gpus_per_node)
+    configuration, _ = read_configuration(path, on_gpus)
+    return configuration
 
 
 def _parent_model(checkpoint: str) -> str | None:
@@ -200,12 +203,28 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
     if configuration.state_copies > 1:
         shard_group = max(data * layout.context // configuration.state_copies, 1)
 
+    # The file keeps its batch on other GPUs, with a smaller micro-batch if that is needed.
+    job = dict(configuration.job)
+    remarks = list(configuration.remarks)
+    micro_batch = layout.micro_batch
+    if "global_batch" not in job:
+        own_batch = configuration.own_batch(data)
+        replica_batch = math.ceil(own_batch / data)
+        micro_batch = math.gcd(micro_batch, replica_batch)
+        job["global_batch"] = replica_batch * data
+        if own_batch % data:
+            text = (
+                f"the file's batch of {own_batch} cannot be divided among {gpus} GPUs, "
+                f"so it is raised to {job['global_batch']}"
+            )
+            remarks.append(Remark(kind="assumed", text=text, is_premise=True))
+
     plan = PipelinePlan(
         stages=stages,
         data=data,
         shard_group=shard_group,
         spread=spread_pools(configuration.nodes, stages),
-        micro_batch=layout.micro_batch,
+        micro_batch=micro_batch,
         interleave=layout.interleave,
         context=layout.context,
         expert=layout.expert,
@@ -221,8 +240,5 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
     used_pools = list(dict.fromkeys(rank_pools))
     if len(used_pools) > 1:
         assumptions.append(f"ranks fill the pools in the order {', '.join(used_pools)}")
-    remarks = (*configuration.remarks, *(Remark(kind="assumed", text=text) for text in assumptions))
-
-    # The file's own global batch, if it has one, replaces that of the layout.
-    job = {"global_batch": replace(layout, data=data).global_batch, **configuration.job}
-    return Placed(job, plan, remarks)
+    remarks += [Remark(kind="assumed", text=text) for text in assumptions]
+    return Placed(job, plan, tuple(remarks))

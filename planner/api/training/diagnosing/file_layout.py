@@ -97,7 +97,10 @@ def evaluate_file(
     with without_notes():
         default_instance = without_file_job.instance()
     pool_gpus = {pool.name: pool.gpus for pool in default_instance.clusters}
-    configuration = reading.for_gpus(configuration, path, supplied, sum(pool_gpus.values()))
+    per_node = default_instance.clusters[0].gpus_per_node
+    configuration = reading.for_gpus(
+        configuration, path, supplied, sum(pool_gpus.values()), per_node
+    )
 
     # 1. The bare prediction.
     placed, predicted = _best_placement(configuration, model, pool_gpus, without_file_job)

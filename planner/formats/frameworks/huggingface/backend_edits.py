@@ -135,6 +135,8 @@ def _new_fsdp(settings: Settings, layout: Layout) -> Edits:
     if layout.recipe.offload_weights:
         key = "offload_params" if settings.program == "Axolotl" else "cpu_offload"
         config[key] = True
+    if settings.enabled_matching("save_only_model"):  # A sharded checkpoint cannot omit the state.
+        config["state_dict_type"] = "FULL_STATE_DICT"
     edits: Edits = {**_fsdp_switches(settings), "fsdp_config": json.dumps(config)}
 
     # HSDP also needs the size and the number of its shard groups.

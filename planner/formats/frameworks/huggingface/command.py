@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.huggingface.signature import COMMAND
+from planner.formats.frameworks.launcher import UNKNOWN_OPTIONS
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Shell
 from planner.formats.frameworks.shell.script import NO_COMMAND, TRACE, follow_script
@@ -62,6 +63,10 @@ class Command(NamedValues):
         count, since it can take settings from a default file that the command does not name.
     is_one_process
         Whether nothing starts a process for each GPU.
+    start
+        The launcher and the entry.
+    has_unknown_counts
+        Whether the number of processes may depend on a value that is unknown.
     """
 
     def __init__(self, shell: Shell, command: Written) -> None:
@@ -86,8 +91,8 @@ class Command(NamedValues):
         if self.is_one_process and self._is_swift and "NPROC_PER_NODE" in shell.places:
             self.premise("`NPROC_PER_NODE` has no effect without `export`")
 
-        self._count_visible_devices()
-        self._drop_counts_if_unknown()
+        self.start = command._replace(value=launcher + self.entry)
+        self.has_unknown_counts = self._drop_unknown_counts(launcher)
 
     def shown(self, name: str) -> str:
         """Return a setting for a message."""
@@ -154,23 +159,21 @@ class Command(NamedValues):
             return "nproc_per_node" not in self.written and "nnodes" not in self.written
         return bool(_PLAIN_PYTHON.fullmatch(launcher))
 
-    def _count_visible_devices(self) -> None:
-        """Set `nproc_per_node` from the visible devices, unless something else gives a count."""
+    def _drop_unknown_counts(self, launcher: str) -> bool:
+        """Drop what decides the processes if it is unknown; return whether something may be."""
         # The setting `include` is CUDA_VISIBLE_DEVICES, such as `0,1`, or DeepSpeed's `--include`,
-        # such as `host1:0,1@host2:0,1`.
-        device_list = self.written.pop("include", Written("")).value
-        hosts, _, devices = device_list.rpartition(":")
-        lists_one_node = re.fullmatch(r"\d+(,\d+)*", devices) and "@" not in hosts
-        has_count = self.written.keys() & {"nproc_per_node", "num_processes", "config_file"}
-        if lists_one_node and not has_count:
-            self.written["nproc_per_node"] = Written(str(devices.count(",") + 1))
+        # such as `host1:0,1@host2:0,1`. Only a list for one node is kept.
+        devices = self.written.get("include")
+        lists_one_node = devices and re.fullmatch(r"([^@]*:)?\d+(,\d+)*", devices.value)
+        if not lists_one_node:
+            self.written.pop("include", None)
 
-    def _drop_counts_if_unknown(self) -> None:
-        """Drop both factors of the number of GPUs if one of them is unknown."""
-        counts = self.written.keys() & {"nproc_per_node", "nnodes"}
-        if not all(self.written[name].value.isdecimal() for name in counts):
-            for name in counts:
-                del self.written[name]
+        counts = self.written.keys() & {"nproc_per_node", "nnodes", "num_processes"}
+        if all(self.written[name].value.isdecimal() for name in counts):
+            return bool(UNKNOWN_OPTIONS.search(launcher))
+        for name in counts:
+            del self.written[name]
+        return True
 
     def _store_setting(self, name: str, flag: str, value: str) -> None:
         """Record a setting at the line that last wrote its flag, or else at the command."""

@@ -21,6 +21,7 @@ from planner.formats.frameworks.huggingface.own_defaults import (
     declared_defaults,
     has_only_own_flags,
 )
+from planner.formats.frameworks.huggingface.processes import read_launcher
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
 from planner.formats.source import Source
 
@@ -51,6 +52,7 @@ def _read_users_program(settings: Settings, program: Path) -> None:
     # `settings.accepts` needs these flags if the program stops at any other.
     settings.own_flags = set(declared) if has_only_own_flags(source) else None
     settings.source_of_defaults = f"{program.name} and Trainer"
+    settings.uses_data_parallel = "Trainer(" in source and "device_map" not in source
     has_own_loop = ".backward(" in source and "Trainer(" not in source
     if has_own_loop:
         settings.premise(f"the training loop of {program.name} is priced as Trainer's")
@@ -107,6 +109,6 @@ def _add_accumulation(settings: Settings) -> None:
     """Add ms-swift's default, which is to accumulate until a step has `least_batch` samples."""
     least_batch = KEYS["programs"][settings.program].get("least_batch")
     if least_batch and not settings.value_for("accumulation"):
-        gpus_in_file = (settings.count("gpus_per_node") or 1) * (settings.count("nodes") or 1)
-        samples = (settings.count("micro_batch") or 1) * (settings.supplied.gpus or gpus_in_file)
+        processes = read_launcher(settings).processes or settings.supplied.gpus or 1
+        samples = (settings.count("micro_batch") or 1) * processes
         settings.defaults[settings.name_for("accumulation")] = str(math.ceil(least_batch / samples))

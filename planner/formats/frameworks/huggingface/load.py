@@ -7,9 +7,10 @@ The program is TRL, Axolotl, LLaMA-Factory, ms-swift, or "Trainer" for a user's 
 `name=value`. `KEYS` and `COMMANDS` hold tables of such expressions.
 """
 
+import re
 from pathlib import Path
 
-from planner.formats.frameworks.configuration import Supplied
+from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.huggingface.command import (
     COMMANDS,
     CONFIG,
@@ -60,6 +61,8 @@ def load_settings(path: Path, supplied: Supplied, *, is_script: bool = False) ->
     link_file(settings, role="launcher", prefix="accelerate.")
     link_file(settings, role="deepspeed", prefix="deepspeed.")
     link_file(settings, role="fsdp_file", prefix="fsdp_config.")
+    if settings.program == "ms-swift":
+        _unpack_fsdp(settings)
     add_defaults(settings)
     return settings
 
@@ -145,3 +148,15 @@ def _expand_presets(settings: Settings) -> None:
     for name, setting in list(settings.written.items()):
         if preset := settings.program_table("presets").get(f"{name}={setting.value}"):
             add_mapping(settings, Document(data=preset), preset, prefix="")
+
+
+def _unpack_fsdp(settings: Settings) -> None:
+    """Split the JSON of ms-swift's `fsdp`, which holds both `fsdp` and `fsdp_config` of Trainer."""
+    settings.files.pop("fsdp_config", None)  # An edit replaces a linked file by inline JSON.
+    for name in list(settings.written):
+        if packed := re.fullmatch(r"fsdp(?:_config)?\.(fsdp|fsdp_config(?:\..*)?)", name):
+            setting = settings.written.pop(name)
+            if packed[1] != "fsdp":  # FSDP2 takes its options from `fsdp_config`.
+                settings.written[packed[1]] = setting
+    if settings.enabled_matching("fsdp"):
+        settings.written.setdefault("fsdp_config.fsdp_version", Written("2"))

@@ -26,6 +26,7 @@ from planner.formats.frameworks.huggingface.adapter import read_adapter
 from planner.formats.frameworks.huggingface.data import data_fields
 from planner.formats.frameworks.huggingface.flags import restyled
 from planner.formats.frameworks.huggingface.load import load_settings
+from planner.formats.frameworks.huggingface.processes import process_fields
 from planner.formats.frameworks.huggingface.read_sharding import (
     deepspeed_fields,
     has_master_weights,
@@ -37,7 +38,7 @@ from planner.formats.frameworks.huggingface.read_sharding import (
 from planner.formats.frameworks.huggingface.remarks import (
     refuse_narrow_state_on_host,
     remark_on_keys,
-    remark_on_program,
+    remark_on_users_program,
     remark_on_wide_tensors,
 )
 from planner.formats.frameworks.huggingface.settings import Settings
@@ -69,18 +70,20 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     recipe = Job.model_validate(job)
     remark_on_wide_tensors(settings, recipe)
     refuse_narrow_state_on_host(settings, recipe)
-    remark_on_program(settings, job, sharding)
+    if settings.program == "Trainer":
+        remark_on_users_program(settings, job, sharding)
     layout = _layout(settings, recipe, sharding)
+    processes = process_fields(settings, layout)
     improvements = _improvements(settings, job)
 
     # The search keeps the file's sharding if another one would change the width of the weights.
     loses_masters = would_lose_master_weights(settings, job, layout)
     gains_masters = would_gain_master_weights(settings, job)
 
-    gpus_per_node = settings.count("gpus_per_node")
-
     # The prediction assumes our values of these settings, whatever the file says.
-    required = [settings.name_for(role) for role in ("sync", "sequence", "accumulation")]
+    roles = ("sync", "sequence", "micro_batch", "accumulation")
+    required = [settings.name_for(role) for role in roles]
+    required += settings.enabled_for("deepspeed_batch")
     required += priced_settings(settings, layout).keys()
     return Configuration(
         program=settings.program,
@@ -92,13 +95,13 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         written=settings.written,
         files=settings.files,
         required=required,
+        harmful=settings.enabled_for("replica_batch"),
         improvements=improvements,
         search={"sharding": [sharding]} if loses_masters or gains_masters else {},
         sharded_job={"master_weights": True} if gains_masters else {},
         is_fp16=settings.precision == "fp16",
-        gpus=_gpu_count(settings, gpus_per_node),
-        gpus_per_node=gpus_per_node,
         remarks=list(dict.fromkeys(settings.remarks)),
+        **processes,
     )
 
 
@@ -157,12 +160,6 @@ def _layout(settings: Settings, recipe: Job, sharding: Sharding) -> Layout:
         recompute="full" if settings.is_on("checkpointing") or recomputes_by_default else "none",
         recipe=recipe,
     )
-
-
-def _gpu_count(settings: Settings, gpus_per_node: int | None) -> int | None:
-    if gpus_per_node:
-        return gpus_per_node * (settings.count("nodes") or 1)
-    return settings.count("gpus")
 
 
 def _improvements(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:

@@ -126,18 +126,7 @@ def _with_place(settings: Settings, name: str) -> str:
     )
 
 
-def remark_on_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
-    """Name what a command line leaves to the code that it starts."""
-    is_users_program = settings.program == "Trainer"
-    if is_users_program:
-        _remark_on_users_program(settings, job, sharding)
-
-    if settings.command and settings.command.is_one_process and not settings.supplied.has_one_gpu:
-        text = "the command starts one process, but is priced with one for each GPU"
-        settings.remark("unpriced", text, settings.command.expanded, affects=("memory", "time"))
-
-
-def _remark_on_users_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
+def remark_on_users_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
     """Name what is assumed about a user's own program, whose code may set anything."""
     text = "your program passes its arguments to Trainer; for TRL's, add `--define program=TRL`"
     settings.remark("assumed", text)

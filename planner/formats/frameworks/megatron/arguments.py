@@ -19,6 +19,7 @@ from typing import NoReturn
 
 from planner.formats.frameworks import logs
 from planner.formats.frameworks.configuration import Supplied, Written
+from planner.formats.frameworks.launcher import Launcher
 from planner.formats.frameworks.megatron.command import ScriptReader, refuse_other_job
 from planner.formats.frameworks.megatron.flags import FLAGS, HARMLESS, canonical_name, dashed
 from planner.formats.frameworks.named_values import NamedValues
@@ -51,6 +52,7 @@ class Arguments(NamedValues):
         """The names in the table of a log, which tell what its version supports."""
         self.gpus: int | None = None
         self.gpus_per_node: int | None = None
+        self.launcher: Launcher | None = None
         self.user_defined: set[str] = set()
         """The arguments that the user has given beside the file, with `--define`."""
         self._run_text = re.sub(r"(?m)^[ \t]*#.*", "", source.text)
@@ -70,6 +72,7 @@ class Arguments(NamedValues):
             self.variables = script.variables
             self._script_names = script.variable_names
             self.gpus, self.gpus_per_node = script.gpus, script.gpus_per_node
+            self.launcher = script.launcher
 
         for name, value in supplied.values.items():
             self._define(name, value)

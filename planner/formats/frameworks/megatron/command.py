@@ -13,6 +13,15 @@ from pathlib import Path
 from typing import NoReturn
 
 from planner.formats.frameworks.configuration import Supplied, Written
+from planner.formats.frameworks.launcher import (
+    DEVICES,
+    PYTHON,
+    TORCHRUN,
+    UNKNOWN_OPTIONS,
+    Launcher,
+    count_at,
+    recognised,
+)
 from planner.formats.frameworks.megatron.flags import FLAGS, canonical_name
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Invocation, Shell
@@ -48,6 +57,7 @@ class ScriptReader:
         """The words of the script that may be shell variables."""
         self.gpus: int | None = None
         self.gpus_per_node: int | None = None
+        self.launcher: Launcher | None = None
         self._code = code
         """The script without its comment lines."""
 
@@ -123,6 +133,7 @@ class ScriptReader:
         for option in re.split(r" (?=--)", " " + " ".join(program_arguments)):
             self._read_option(option, command, shell)
         self._count_gpus(text, words, shell)
+        self.launcher = _launcher(command._replace(value=" ".join(words[:program_index])), shell)
 
     def _refuse_other_program(self, program: str, line: int | None) -> None:
         folder_and_file = "/".join(program.split("/")[-2:])
@@ -198,6 +209,30 @@ def refuse_other_job(source: Source, message: str, line: int | None) -> NoReturn
     """Raise `InputError` for a file that runs something else than the training of an LLM."""
     fix = "Only the supervised training of decoder-only language models can be planned."
     source.stop("import-unsupported", message, fix, line=line)
+
+
+def _launcher(start: Written, shell: Shell) -> Launcher | None:
+    """Return the launcher in the words before the program, if it is torchrun or plain Python."""
+    kind, words = recognised(start)
+    if kind not in (TORCHRUN, PYTHON):
+        return None
+
+    counts = {}
+    for count, option in (("per_node", "nproc.per.node"), ("nodes", "nnodes")):
+        if given := re.search(rf"(--{option})[= ](\S+)", start.value):
+            flag, value = given.groups()
+            if not value.isdecimal():
+                return None
+            place = shell.places.get(flag.replace("-", "_"), start)
+            counts[count] = count_at(flag, place._replace(value=value))
+
+    # The variable is set in front of the command, or earlier in the script.
+    in_front = re.search(rf"{DEVICES}=(\S+)", start.value)
+    devices = in_front[1] if in_front else shell.variables[DEVICES]
+    if re.fullmatch(r"[\d,]+", devices):
+        place = shell.places.get(DEVICES, start)
+        counts["devices"] = count_at(f"{DEVICES}=", place._replace(value=devices))
+    return Launcher(kind, words, counts, bool(UNKNOWN_OPTIONS.search(f"{start.value} ")))
 
 
 def _program_index(words: list[str]) -> int | None:

@@ -77,6 +77,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     improvements = _free_improvements(arguments)
     _remark_on_unpriced(arguments)
 
+    launcher = arguments.launcher
     flags = {as_flag(name): place for name, place in arguments.written.items()}
     return Configuration(
         program="Megatron-LM",
@@ -94,6 +95,8 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         harmful=[OVERLAPPED_GATHER] if serialises_gathers(layout) else [],
         improvements=improvements,
         search=_supported_search(arguments, layout),
+        relaunch=launcher.changes if launcher else lambda _: (),
+        batch_gpus=launcher.processes if launcher else None,
         gpus=arguments.gpus,
         gpus_per_node=arguments.gpus_per_node,
         nodes=exported_nodes(arguments.source.text),

@@ -1,0 +1,65 @@
+"""Reads the processes that a Trainer configuration starts, and the GPUs that each of them uses."""
+
+from typing import Any
+
+from planner.formats.frameworks.configuration import SPREAD, Change, Written
+from planner.formats.frameworks.huggingface.settings import Settings
+from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at, recognised
+from planner.models.costs.layout import Layout
+
+_ROLES = {"per_node": "gpus_per_node", "total": "gpus", "nodes": "nodes", "devices": "devices"}
+"""The role of the setting that holds each count of a `Launcher`."""
+
+
+def read_launcher(settings: Settings) -> Launcher:
+    """Return how the file starts its processes; raises `InputError` for an invalid count."""
+    for role in ("gpus_per_node", "gpus", "nodes"):
+        settings.count(role)
+    counts = {
+        count: _count(settings, settings.name_for(role))
+        for count, role in _ROLES.items()
+        if settings.value_for(role)
+    }
+
+    command = settings.command
+    if command is None:
+        return Launcher(None, Written(""), counts)
+    kind, words = recognised(command.start)
+    # A file of Accelerate that gives no count here may be a stock file, which is not at hand.
+    has_unknown_counts = command.has_unknown_counts or bool(settings.enabled_for("launcher"))
+    return Launcher(kind, words, counts, has_unknown_counts)
+
+
+def _count(settings: Settings, name: str) -> Change:
+    """Return a count under the name that it has in its script or file."""
+    flag = settings.command.flag_of.get(name, "") if settings.command else ""
+    if flag.isupper():  # A variable may stand in front of the command, where `export` may not.
+        flag += "="
+    return count_at(flag or name.removeprefix("accelerate."), settings.written[name])
+
+
+def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
+    """Return the fields of `Configuration` that describe the processes and their GPUs."""
+    launcher = read_launcher(settings)
+    replicas = launcher.processes
+    per_node = launcher.per_node
+    if not launcher.counts.keys() & {"per_node", "total"}:
+        per_node = len(launcher.devices) or None  # A default count says nothing about the GPUs.
+
+    # Without sharding, these programs give the further GPUs of a node to its processes.
+    visible = len(launcher.devices) or settings.supplied.gpus_per_node or 0
+    is_unsharded = layout.sharding == "none" and layout.framework != "deepspeed"
+    takes_all_gpus = launcher.kind in (PYTHON, SWIFT) and settings.program != "LLaMA-Factory"
+    if takes_all_gpus and is_unsharded and launcher.per_node and visible >= 2 * launcher.per_node:
+        per_node = len(launcher.devices) or per_node
+        if settings.uses_data_parallel:
+            replicas = visible
+        elif not settings.supplied.has_one_gpu:
+            settings.remark("unpriced", SPREAD, launcher.words, affects=("memory", "time"))
+
+    return {
+        "relaunch": launcher.changes,
+        "batch_gpus": replicas,
+        "gpus": per_node * launcher.nodes if per_node else settings.count("gpus"),
+        "gpus_per_node": per_node,
+    }

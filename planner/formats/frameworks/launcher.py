@@ -1,0 +1,181 @@
+"""The processes that a training script starts, and the edits that start one for each GPU of a plan.
+
+    CUDA_VISIBLE_DEVICES=0,1 torchrun --nnodes 1 --nproc_per_node 2 train.py
+
+A *count* is a setting that decides the processes: `per_node`, `total`, `nodes`, or the list of
+visible `devices`. Each is held as a `Change` without a new value, which says where it stands.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from planner.formats.frameworks.configuration import Change, Setup, Written
+from planner.formats.frameworks.shell.values import UNKNOWN_PART
+from planner.formats.source import whole_cell
+from planner.models.heterogeneous_training.input.machines import Cluster
+
+LAUNCHER = "launcher"
+"""The name of a change that replaces the launcher's own words, such as `python`."""
+DEVICES = "CUDA_VISIBLE_DEVICES"
+UNKNOWN_OPTIONS = re.compile(rf"(^|\s)(?!--)\S+ {UNKNOWN_PART.pattern}\s")
+"""Matches an unknown word that is not the value of a flag, as in `torchrun $OPTIONS `."""
+
+
+class Kind(NamedTuple):
+    """A way to start processes."""
+
+    pattern: str
+    """Matches its words in a command."""
+    counts: Mapping[str, str]
+    """The flags or variables that it needs, by count. Without one for `per_node`, it starts a
+    process for each visible GPU; otherwise it starts a single process by default."""
+    rendezvous: str
+    """What each of several nodes needs besides."""
+
+
+_TORCHRUN_COUNTS = {"per_node": "--nproc_per_node", "nodes": "--nnodes"}
+_VARIABLES = "NODE_RANK and MASTER_ADDR"
+
+SWIFT = Kind(r"\bswift(?= )", {"per_node": "NPROC_PER_NODE", "nodes": "NNODES"}, _VARIABLES)
+TORCHRUN = Kind(
+    r"torchrun|torch\.distributed\.\w+", _TORCHRUN_COUNTS, "--node_rank and --master_addr"
+)
+PYTHON = TORCHRUN._replace(pattern=r"^(?:\w+=\S* |nohup )*\S*?(python[^/\s]*(?: -[^m])*) ")
+_KINDS = (
+    TORCHRUN,
+    Kind(r"(?<![\w-])deepspeed(?= )", {"nodes": "--num_nodes"}, "a line in --hostfile"),
+    Kind(
+        r"accelerate launch|\btrl \w+",
+        {"total": "--num_processes", "nodes": "--num_machines"},
+        "--machine_rank, --main_process_ip and --main_process_port",
+    ),
+    Kind(r"llamafactory-cli|\blmf(?= )|llamafactory\.cli", {"nodes": "NNODES"}, _VARIABLES),
+    Kind(r"\baxolotl(?= )", {"nodes": "the number of nodes"}, "the options of its launcher"),
+    SWIFT,
+    PYTHON,
+)
+
+
+def recognised(start: Written) -> tuple[Kind | None, Written]:
+    """Return the kind of launcher in a command's words up to its program, and its own words."""
+    for kind in _KINDS:
+        if match := re.search(kind.pattern, f"{start.value} "):
+            return kind, start._replace(value=match[match.lastindex or 0])
+    return None, start
+
+
+def count_at(name: str, place: Written) -> Change:
+    """Return a count that a file has."""
+    return Change(name=name, old=place.value, new=None, file=place.file, line=place.line)
+
+
+@dataclass(frozen=True)
+class Launcher:
+    """How a file starts its processes."""
+
+    kind: Kind | None
+    """`None` if the file has no command, or starts it in a way that is not known."""
+    words: Written
+    counts: Mapping[str, Change]
+    has_unknown_counts: bool = False
+    """Whether a variable or a file that is not at hand may give further counts."""
+
+    @property
+    def devices(self) -> list[str]:
+        """The visible GPUs of a node; empty if the file does not list them."""
+        listed = self.counts["devices"].old if "devices" in self.counts else ""
+        return re.findall(r"\d+", str(listed).rpartition(":")[2])
+
+    @property
+    def nodes(self) -> int:
+        """The number of nodes."""
+        return self._number("nodes") or 1
+
+    @property
+    def per_node(self) -> int | None:
+        """The processes on a node; `None` if they are unknown, or given as a total."""
+        if "per_node" in self.counts or "total" in self.counts or self.has_unknown_counts:
+            return self._number("per_node")
+        if self.kind and "per_node" in self.kind.counts:
+            return 1
+        return len(self.devices) or None
+
+    @property
+    def processes(self) -> int | None:
+        """The processes on all nodes; `None` if they are unknown."""
+        return self.per_node * self.nodes if self.per_node else self._number("total")
+
+    def changes(self, setup: Setup) -> list[Change]:
+        """Return the edits that start one process for each GPU of a setup."""
+        gpus = setup.layout.stage_gpus * setup.layout.pipeline
+        per_node = _gpus_per_node(gpus, setup.pools)
+        if per_node is None:
+            return []
+
+        changes = self._device_changes(per_node, setup.pools[0].gpus_per_node)
+        # Even on one GPU, DeepSpeed needs the variables that a launcher sets.
+        lacks_launcher = self.kind in (PYTHON, SWIFT) and not self.counts.keys() - {"devices"}
+        needs_launcher = lacks_launcher and setup.layout.framework == "deepspeed"
+        if self.processes not in (None, gpus) or needs_launcher:
+            changes += self._count_changes(nodes=gpus // per_node, per_node=per_node)
+        return changes
+
+    def _number(self, count: str) -> int | None:
+        return whole_cell(self.counts[count].old or "") if count in self.counts else None
+
+    def _device_changes(self, per_node: int, node_gpus: int) -> list[Change]:
+        """Show each node enough GPUs, and hide further ones from a program that would use them."""
+        visible = len(self.devices) or node_gpus
+        has_count = self.has_unknown_counts or self.counts.keys() & {"per_node", "total"}
+        uses_all_visible = self.kind is SWIFT or (self.kind and not has_count)
+        if visible == per_node or (visible > per_node and not uses_all_visible):
+            return []
+
+        devices = self.devices if len(self.devices) > per_node else map(str, range(per_node))
+        new = ",".join(list(devices)[:per_node])
+        if listed := self.counts.get("devices"):
+            host, colon, _ = str(listed.old).rpartition(":")  # DeepSpeed's `localhost:0,1`.
+            return [listed.model_copy(update={"new": host + colon + new})]
+        return [Change(name=DEVICES, old=None, new=new)]
+
+    def _count_changes(self, *, nodes: int, per_node: int) -> list[Change]:
+        """Edit the counts that the file has, and add those that its launcher needs."""
+        wanted = {"per_node": per_node, "total": nodes * per_node, "nodes": nodes}
+        missing = dict(self.kind.counts) if self.kind else {}
+        if nodes == 1:
+            missing.pop("nodes", None)
+            missing.pop("total", None)  # By default, it is the number of visible GPUs.
+
+        changes = []
+        new_flags = []
+        for count, number in wanted.items():
+            if count in self.counts:
+                if self._number(count) != number:
+                    changes.append(self.counts[count].model_copy(update={"new": str(number)}))
+            elif missing.get(count, "").startswith("--"):
+                new_flags.append(f"{missing[count]} {number}")
+            elif count in missing:
+                changes.append(Change(name=missing[count], old=None, new=str(number)))
+
+        # A launcher's flag has no effect among the program's, so the edit shows its place.
+        if new_flags:
+            words = "torchrun" if self.kind is PYTHON else self.words.value
+            new = " ".join([words, *new_flags])
+            changes.append(count_at(LAUNCHER, self.words).model_copy(update={"new": new}))
+
+        if nodes > self.nodes and changes:
+            rendezvous = (self.kind or TORCHRUN).rendezvous
+            note = f"each of the {nodes} nodes also needs {rendezvous}"
+            changes[-1] = changes[-1].model_copy(update={"note": note})
+        return changes
+
+
+def _gpus_per_node(gpus: int, pools: Sequence[Cluster]) -> int | None:
+    """Return the processes on each node; `None` if they differ, which no count expresses."""
+    sizes = {min(pool.gpus_per_node, gpus) for pool in pools}
+    if len(sizes) != 1:
+        return None
+    (per_node,) = sizes
+    return None if gpus % per_node else per_node
