@@ -25,10 +25,13 @@ def apply_changes(path, changes):
 
 def _edited_script(text, change):
     setting = "" if change.new is None else change.setting
-    if change.name.isupper():
+    if change.name.isupper() and not change.name.endswith("="):
         return f"{setting}\n{text}"
     if change.old is None:
-        return re.sub(r"(?=--(model|model_name_or_path)[ =])", lambda _: f"{setting} ", text)
+        first_option = r"(?=--(model|model_name_or_path|num-layers)[ =])"
+        return re.sub(first_option, lambda _: f"{setting} ", text)
+    if change.name.isupper():  # A variable's value is a single word.
+        return re.sub(rf"\b{change.name}\S*", lambda _: setting, text)
     return re.sub(rf"{change.name.rstrip('=')}\b{_VALUES}", lambda _: setting, text)
 
 

@@ -30,38 +30,41 @@ class Kind(NamedTuple):
     """Matches its words in a command."""
     counts: Mapping[str, str]
     """The flags or variables that it needs, by count. Without one for `per_node`, it starts a
-    process for each visible GPU; otherwise it starts a single process by default."""
+    process for each visible GPU; otherwise it starts a single process by default. The count
+    `forced` makes it use torchrun even for a single process."""
     rendezvous: str
     """What each of several nodes needs besides."""
 
 
 _TORCHRUN_COUNTS = {"per_node": "--nproc_per_node", "nodes": "--nnodes"}
+_FACTORY_COUNTS = {"nodes": "NNODES", "forced": "FORCE_TORCHRUN"}
+_FLAGS = "--node_rank and --master_addr"
 _VARIABLES = "NODE_RANK and MASTER_ADDR"
 
 SWIFT = Kind(r"\bswift(?= )", {"per_node": "NPROC_PER_NODE", "nodes": "NNODES"}, _VARIABLES)
-TORCHRUN = Kind(
-    r"torchrun|torch\.distributed\.\w+", _TORCHRUN_COUNTS, "--node_rank and --master_addr"
-)
+TORCHRUN = Kind(r"torchrun|torch\.distributed\.\w+", _TORCHRUN_COUNTS, _FLAGS)
 PYTHON = TORCHRUN._replace(pattern=r"^(?:\w+=\S* |nohup )*\S*?(python[^/\s]*(?: -[^m])*) ")
 _KINDS = (
     TORCHRUN,
     Kind(r"(?<![\w-])deepspeed(?= )", {"nodes": "--num_nodes"}, "a line in --hostfile"),
     Kind(
-        r"accelerate launch|\btrl \w+",
+        r"accelerate launch|\btrl \w+(?=.*--(num.processes|accelerate.config))",
         {"total": "--num_processes", "nodes": "--num_machines"},
         "--machine_rank, --main_process_ip and --main_process_port",
     ),
-    Kind(r"llamafactory-cli|\blmf(?= )|llamafactory\.cli", {"nodes": "NNODES"}, _VARIABLES),
+    Kind(r"\btrl \w+", {"nodes": "--nnodes", "forced": "--nproc_per_node"}, _FLAGS),
+    Kind(r"llamafactory[-.]cli|\blmf(?= )", _FACTORY_COUNTS, _VARIABLES),
     Kind(r"\baxolotl(?= )", {"nodes": "the number of nodes"}, "the options of its launcher"),
     SWIFT,
     PYTHON,
 )
 
 
-def recognised(start: Written) -> tuple[Kind | None, Written]:
-    """Return the kind of launcher in a command's words up to its program, and its own words."""
+def recognised(start: Written, arguments: str = "") -> tuple[Kind | None, Written]:
+    """Return the kind of a command's launcher and its words; `start` precedes the `arguments`."""
     for kind in _KINDS:
-        if match := re.search(kind.pattern, f"{start.value} "):
+        match = re.search(kind.pattern, f"{start.value} {arguments}")
+        if match and match.start() < len(start.value):
             return kind, start._replace(value=match[match.lastindex or 0])
     return None, start
 
@@ -96,7 +99,7 @@ class Launcher:
     @property
     def per_node(self) -> int | None:
         """The processes on a node; `None` if they are unknown, or given as a total."""
-        if "per_node" in self.counts or "total" in self.counts or self.has_unknown_counts:
+        if self._has_count:
             return self._number("per_node")
         if self.kind and "per_node" in self.kind.counts:
             return 1
@@ -116,11 +119,19 @@ class Launcher:
 
         changes = self._device_changes(per_node, setup.pools[0].gpus_per_node)
         # Even on one GPU, DeepSpeed needs the variables that a launcher sets.
-        lacks_launcher = self.kind in (PYTHON, SWIFT) and not self.counts.keys() - {"devices"}
-        needs_launcher = lacks_launcher and setup.layout.framework == "deepspeed"
-        if self.processes not in (None, gpus) or needs_launcher:
-            changes += self._count_changes(nodes=gpus // per_node, per_node=per_node)
+        is_alone = per_node == 1 and not self._has_count
+        needs_launcher = is_alone and setup.layout.framework == "deepspeed"
+        wanted = {"per_node": per_node, "total": gpus, "nodes": gpus // per_node}
+        if needs_launcher and self.kind is not TORCHRUN:
+            changes += self._count_changes(wanted | {"forced": 1})
+        elif self.processes not in (None, gpus):
+            changes += self._count_changes(wanted)
         return changes
+
+    @property
+    def _has_count(self) -> bool:
+        """Whether the number of processes on a node is, or may be, given."""
+        return self.has_unknown_counts or "per_node" in self.counts or "total" in self.counts
 
     def _number(self, count: str) -> int | None:
         return whole_cell(self.counts[count].old or "") if count in self.counts else None
@@ -128,8 +139,7 @@ class Launcher:
     def _device_changes(self, per_node: int, node_gpus: int) -> list[Change]:
         """Show each node enough GPUs, and hide further ones from a program that would use them."""
         visible = len(self.devices) or node_gpus
-        has_count = self.has_unknown_counts or self.counts.keys() & {"per_node", "total"}
-        uses_all_visible = self.kind is SWIFT or (self.kind and not has_count)
+        uses_all_visible = self.kind is SWIFT or (self.kind and not self._has_count)
         if visible == per_node or (visible > per_node and not uses_all_visible):
             return []
 
@@ -140,9 +150,9 @@ class Launcher:
             return [listed.model_copy(update={"new": host + colon + new})]
         return [Change(name=DEVICES, old=None, new=new)]
 
-    def _count_changes(self, *, nodes: int, per_node: int) -> list[Change]:
+    def _count_changes(self, wanted: Mapping[str, int]) -> list[Change]:
         """Edit the counts that the file has, and add those that its launcher needs."""
-        wanted = {"per_node": per_node, "total": nodes * per_node, "nodes": nodes}
+        nodes = wanted["nodes"]
         missing = dict(self.kind.counts) if self.kind else {}
         if nodes == 1:
             missing.pop("nodes", None)

@@ -171,8 +171,8 @@ def test_one_error_says_what_is_wrong(read, script, words):
         (f"{OWN} \\\n # --seed 1 \\\n --use_lora", "ends before --use_lora"),
         (OWN, "32-bit weights"),
         (f"{OWN} --lora_r 8", "chooses the adapter's modules"),
-        (SWIFT, "starts one process"),
-        (f"NPROC_PER_NODE=2\n{SWIFT}", "starts one process"),
+        (f"CUDA_VISIBLE_DEVICES=0,1 {SWIFT}", "spreads a process"),
+        (f"NPROC_PER_NODE=2\nCUDA_VISIBLE_DEVICES=0,1 {SWIFT}", "spreads a process"),
     ],
 )
 def test_an_unresolved_script_setting_gets_a_remark_that_memory_may_differ(read, script, words):

@@ -63,8 +63,8 @@ class Command(NamedValues):
         count, since it can take settings from a default file that the command does not name.
     is_one_process
         Whether nothing starts a process for each GPU.
-    start
-        The launcher and the entry.
+    start, arguments
+        The launcher with the entry, and what follows them.
     has_unknown_counts
         Whether the number of processes may depend on a value that is unknown.
     """
@@ -75,14 +75,14 @@ class Command(NamedValues):
         self.expanded = command
         self.flag_of: dict[str, str] = {}
 
-        launcher, self.entry, arguments = _split_command(command.value)
+        launcher, self.entry, self.arguments = _split_command(command.value)
         self.name = Path(UNKNOWN_PART.sub("", self.entry)).name
         self.folder = _known_end(shell.variables_at[command].get(WORKING_DIRECTORY, ""))
 
         # A later source replaces the settings of an earlier one.
         self._read_variables(launcher)
         self._read_launcher_options(launcher)
-        self._read_arguments(arguments)
+        self._read_arguments(self.arguments)
 
         self.has_launcher = bool(re.search(COMMANDS["launcher"], launcher + self.entry))
         self.is_one_process = self._starts_one_process(launcher)

@@ -7,7 +7,13 @@ from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at, recognised
 from planner.models.costs.layout import Layout
 
-_ROLES = {"per_node": "gpus_per_node", "total": "gpus", "nodes": "nodes", "devices": "devices"}
+_ROLES = {
+    "per_node": "gpus_per_node",
+    "total": "gpus",
+    "nodes": "nodes",
+    "devices": "devices",
+    "forced": "forced_launcher",
+}
 """The role of the setting that holds each count of a `Launcher`."""
 
 
@@ -24,7 +30,7 @@ def read_launcher(settings: Settings) -> Launcher:
     command = settings.command
     if command is None:
         return Launcher(None, Written(""), counts)
-    kind, words = recognised(command.start)
+    kind, words = recognised(command.start, command.arguments)
     # A file of Accelerate that gives no count here may be a stock file, which is not at hand.
     has_unknown_counts = command.has_unknown_counts or bool(settings.enabled_for("launcher"))
     return Launcher(kind, words, counts, has_unknown_counts)

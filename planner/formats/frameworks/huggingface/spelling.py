@@ -64,6 +64,7 @@ class Speller:
         edits = priced_settings(settings, self.file_layout)
         edits |= self._batch(layout)
         edits |= self._sequence(setup.sequence)
+        edits |= self._distributed_type(layout)
         edits |= backend_edits(settings, self.file_layout, layout)
         edits |= feature_edits(settings, self.file_layout, setup)
         edits |= adapter_edits(settings, self.file_layout, setup)
@@ -91,6 +92,17 @@ class Speller:
         if layout.framework == "deepspeed":
             edits |= set_all(self.settings, "deepspeed_batch", "auto")
         return edits
+
+    def _distributed_type(self, layout: Layout) -> Edits:
+        """Make Accelerate start several processes if the layout has them, and only then."""
+        settings = self.settings
+        name = settings.name_for("backend")
+        if layout.data > 1 and settings.value(name).lower() in ("no", "false"):
+            return {name: "MULTI_GPU"}
+
+        # The flag `--multi_gpu`, unlike the key in a file, rejects a single process.
+        flag = settings.command.flag_of.get(name, "") if settings.command else ""
+        return {name: None} if layout.data == 1 and "multi" in flag else {}
 
     def _sequence(self, sequence: int) -> Edits:
         """Set the file's limit on the length of a sample to `sequence`, if that is needed."""
