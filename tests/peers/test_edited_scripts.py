@@ -16,7 +16,7 @@ BATCH = "--per_device_train_batch_size 1 --gradient_accumulation_steps 8"
 SWIFT = f"swift sft --model {MODEL} --dataset a.jsonl --max_length 2048 --torch_dtype bfloat16"
 ARGUMENTS = f"--model_name_or_path {MODEL} {BATCH} --bf16 true --output_dir out"
 TRL = f"{ARGUMENTS} --dataset_name a --use_peft --dtype bfloat16"
-OWN = f"train.py {ARGUMENTS} --model_max_length 2048 --lora_r 8 --target_modules q_proj"
+OWN = f"train.py {ARGUMENTS} --model_max_length 2048 --lora_r 8 --torch_dtype bfloat16"
 FILES = {
     "factory.yaml": f"""
         model_name_or_path: {MODEL}

@@ -10,6 +10,7 @@ _VALUES = (
     r"""(?:(?:=|[ \t]+)(?:\$\((?:[^()]|\([^()]*\))*\)"""
     r"""|'[^']*'|"[^"\n]*"|(?!-|\d?>)[^\s\\"|&]+))*"""
 )
+_COUNT = re.compile(r"--(nproc.per.node|nnodes|num.(processes|machines|gpus|nodes)|include)")
 
 
 def apply_changes(path, changes):
@@ -30,8 +31,8 @@ def _edited_script(text, change):
     if change.old is None:
         first_option = r"(?=--(model|model_name_or_path|num-layers)[ =])"
         return re.sub(first_option, lambda _: f"{setting} ", text)
-    if change.name.isupper():  # A variable's value is a single word.
-        return re.sub(rf"\b{change.name}\S*", lambda _: setting, text)
+    if change.name.isupper() or _COUNT.fullmatch(change.name):  # The program's name may follow.
+        return re.sub(rf"(?<![\w-]){change.name.rstrip('=')}[= ]\S+", lambda _: setting, text)
     return re.sub(rf"{change.name.rstrip('=')}\b{_VALUES}", lambda _: setting, text)
 
 

@@ -18,7 +18,7 @@ from typing import NamedTuple, cast
 
 from planner.api.training.diagnosis_record import Diagnosis, Proposal
 from planner.api.training.diagnosis_text import error_of, training_instance
-from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, Remark
+from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, SPREAD, Remark
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.descriptions.job import Recipe
@@ -67,6 +67,7 @@ class Caution:
         self.file_plan = cast("PipelinePlan", current.plan)
         self.doubts = {quantity for remark in remarks for quantity in remark.affects}
         self._lacks_mean = any(remark.text == FULL_LENGTH for remark in remarks)
+        self._is_spread = any(remark.text == SPREAD for remark in remarks)
 
         # The file's value in each scenario; there are none if its layout has no step time.
         self._file_values: dict[str, float] = {}
@@ -81,6 +82,8 @@ class Caution:
 
     def slowdown(self, result: Result) -> str:
         """Return the largest loss of time against the file, and the samples that cause it."""
+        if self._is_spread:  # The time of the file as it stands is unknown.
+            return ""
         times = _step_times(self._scenarios(result), cast("PipelinePlan", result.plan))
         losses = [
             (seconds / self._file_values[samples] - 1, samples)

@@ -114,7 +114,9 @@ class Launcher:
         """Return the edits that start one process for each GPU of a setup."""
         gpus = setup.layout.stage_gpus * setup.layout.pipeline
         per_node = _gpus_per_node(gpus, setup.pools)
-        if per_node is None:
+        if self.processes == gpus:  # The script's own nodes suffice.
+            per_node = gpus // self.nodes
+        if not per_node or not setup.pools:
             return []
 
         changes = self._device_changes(per_node, setup.pools[0].gpus_per_node)
@@ -138,9 +140,8 @@ class Launcher:
 
     def _device_changes(self, per_node: int, node_gpus: int) -> list[Change]:
         """Show each node enough GPUs, and hide further ones from a program that would use them."""
-        visible = len(self.devices) or node_gpus
-        uses_all_visible = self.kind is SWIFT or (self.kind and not self._has_count)
-        if visible == per_node or (visible > per_node and not uses_all_visible):
+        visible = len(self.devices) or max(node_gpus, per_node)
+        if visible == per_node or (visible > per_node and not self._uses_all_visible(per_node)):
             return []
 
         devices = self.devices if len(self.devices) > per_node else map(str, range(per_node))
@@ -149,6 +150,14 @@ class Launcher:
             host, colon, _ = str(listed.old).rpartition(":")  # DeepSpeed's `localhost:0,1`.
             return [listed.model_copy(update={"new": host + colon + new})]
         return [Change(name=DEVICES, old=None, new=new)]
+
+    def _uses_all_visible(self, per_node: int) -> bool:
+        """Return whether the edited script would use more GPUs than its processes on a node."""
+        if self.kind in (None, TORCHRUN) or self.has_unknown_counts:
+            return False
+        if self.kind is PYTHON:  # Several processes get torchrun instead.
+            return per_node == 1
+        return self.kind is SWIFT or not self._has_count
 
     def _count_changes(self, wanted: Mapping[str, int]) -> list[Change]:
         """Edit the counts that the file has, and add those that its launcher needs."""

@@ -4,7 +4,7 @@ import json
 
 from megatron_setup import validated
 from reports import report_each
-from torch.distributed.run import parse_args
+from torch.distributed.run import parse_args, parse_min_max_nnodes
 
 
 def start(path):
@@ -12,7 +12,7 @@ def start(path):
     launcher, *words = command["words"]
     assert launcher == "torchrun"
     options = parse_args(words)
-    processes = int(options.nproc_per_node) * int(options.nnodes)
+    processes = int(options.nproc_per_node) * parse_min_max_nnodes(options.nnodes)[0]
 
     words = [options.training_script, *options.training_script_args]
     args, _ = validated(command | {"words": words, "gpus": processes})

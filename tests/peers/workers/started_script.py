@@ -41,7 +41,7 @@ PRELOADED = {
     "ms-swift": ("swift.arguments.rlhf_args", "swift.cli.main", "swift.trainers.arguments"),
     "LLaMA-Factory": ("llamafactory.hparams", "llamafactory.launcher"),
     "TRL": ("trl.cli", "trl.scripts.sft", "trl.trainer.sft_config", "trl.trainer.dpo_config"),
-    "Axolotl": ("axolotl.cli.main", "axolotl.cli.config"),
+    "Axolotl": ("axolotl.cli.main", "axolotl.utils.config"),
 }
 """Modules that are imported once, before the process forks for each command."""
 
@@ -62,7 +62,7 @@ def start_process(words, env=None, **_):
 def start_ranks(options):
     per_node = torchrun.determine_local_world_size(str(options.nproc_per_node))
     words = ["python", options.training_script, *options.training_script_args]
-    raise Started(words, per_node, int(options.nnodes))
+    raise Started(words, per_node, torchrun.parse_min_max_nnodes(str(options.nnodes))[0])
 
 
 def launched(words, visible):
@@ -81,12 +81,15 @@ def launched(words, visible):
         "subprocess.Popen": start_process,
         "os.execvpe": lambda _, words, env: start_process(words, env),
         "torch.distributed.run.run": start_ranks,
-        "torch.cuda.is_available": lambda: True,
         "torch.accelerator.device_count": lambda: visible,
         "accelerate.commands.launch.check_cuda_p2p_ib_support": lambda: True,
         "accelerate.commands.launch.is_bf16_available": lambda *_: True,
         "accelerate.utils.launch.is_port_in_use": lambda *_: False,
     }
+    if name == "accelerate":
+        prefix = "accelerate.commands.launch"
+        stand_ins[f"{prefix}.get_torch_accelerator_backend"] = lambda: ("cuda", torch.cuda)
+        stand_ins[f"{prefix}.get_distributed_backend"] = lambda _: "nccl"
     if name == "llamafactory-cli":
         stand_ins["llamafactory.extras.misc.get_device_count"] = lambda: visible
         stand_ins["llamafactory.extras.misc.find_available_port"] = lambda: 29500
@@ -102,9 +105,7 @@ def launched(words, visible):
 
 
 def pass_for_gpus(started):
-    training_args.is_torch_bf16_gpu_available = lambda: True
-    training_args.is_torch_tf32_available = lambda: True
-    os.environ["ACCELERATE_TORCH_DEVICE"] = "cpu"
+    PartialState._reset_state()  # A launcher may have parsed the arguments already.
     if not started.per_node:
         return
     processes = started.per_node * started.nodes
@@ -121,8 +122,7 @@ def trainer_report(arguments):
     arguments.push_to_hub = False
     arguments.use_liger_kernel = False  # Its kernels need a GPU.
     model = transformers.Qwen2ForCausalLM(TINY)
-    with patch("accelerate.state.is_cuda_available", lambda: True):
-        trainer = Trainer(model, arguments)
+    trainer = Trainer(model, arguments)
 
     backend = "fsdp" if trainer.is_fsdp_enabled else "ddp"
     if trainer.is_deepspeed_enabled:
@@ -143,6 +143,7 @@ def check_swift(entry, words, visible):
     with (
         patch("swift.model.model_meta.safe_snapshot_download", lambda *_, **__: folder),
         patch("swift.utils.get_device_count", lambda: visible),
+        patch("swift.trainers.arguments.TrainArgumentsMixin._init_liger"),
     ):
         arguments, rest = parse_args(RLHFArguments if "rlhf" in entry else SftArguments, words)
     assert not rest, rest
@@ -205,6 +206,9 @@ def start(path):
     listed = os.environ.get("CUDA_VISIBLE_DEVICES")
     visible = len(listed.split(",")) if listed else command["gpus"]
     torch.cuda.device_count = lambda: visible
+    training_args.is_torch_bf16_gpu_available = lambda: True
+    training_args.is_torch_tf32_available = lambda: True
+    os.environ["ACCELERATE_TORCH_DEVICE"] = "cpu"
 
     started = launched(command["words"], visible)
     assert started.per_node <= min(visible, command["gpus"]), "more processes than GPUs"

@@ -92,6 +92,11 @@ def _new_backend(settings: Settings, layout: Layout) -> Edits:
         edits |= {f"deepspeed.{name}": "auto" for name in KEYS["automatic"]}
     elif backend_of(layout) == "fsdp":
         edits |= _new_fsdp(settings, layout)
+
+    # FSDP and DeepSpeed can load the best model only from a whole checkpoint.
+    switches = settings.enabled_matching("save_only_model load_best_model_at_end")
+    if backend_of(layout) != "ddp" and len(switches) == 2:
+        edits["save_only_model"] = False
     return edits
 
 
@@ -135,9 +140,15 @@ def _new_fsdp(settings: Settings, layout: Layout) -> Edits:
     if layout.recipe.offload_weights:
         key = "offload_params" if settings.program == "Axolotl" else "cpu_offload"
         config[key] = True
-    if settings.enabled_matching("save_only_model"):  # A sharded checkpoint cannot omit the state.
+    edits: Edits = dict(_fsdp_switches(settings))
+
+    # Trainer saves the weights alone only if it gathers them. Older versions, such as the 5.6 that
+    # LLaMA-Factory needs, take that from the variable; Axolotl sets it itself.
+    if settings.enabled_matching("save_only_model"):
         config["state_dict_type"] = "FULL_STATE_DICT"
-    edits: Edits = {**_fsdp_switches(settings), "fsdp_config": json.dumps(config)}
+        if settings.program not in ("Axolotl", "TRL"):
+            edits["FSDP_STATE_DICT_TYPE"] = "FULL_STATE_DICT"
+    edits["fsdp_config"] = json.dumps(config)
 
     # HSDP also needs the size and the number of its shard groups.
     if layout.shards < layout.data:

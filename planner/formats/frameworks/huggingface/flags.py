@@ -23,6 +23,8 @@ from planner.formats.frameworks.configuration import Change
 from planner.formats.frameworks.huggingface.command import COMMANDS, Command
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 
+_FSDP_OPTIONS = "full_shard auto_wrap"
+
 
 def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str, str]) -> Change:
     """Return the change of the setting `name`; `wanted` holds all settings after the edits."""
@@ -62,8 +64,12 @@ def _as_argument(
 
     # ms-swift has one argument for both `fsdp` and `fsdp_config`.
     if settings.program == "ms-swift" and root.startswith("fsdp"):
-        both = {"fsdp": "full_shard auto_wrap", "fsdp_config": _nested("fsdp_config", wanted)}
+        both = {"fsdp": _FSDP_OPTIONS, "fsdp_config": _nested("fsdp_config", wanted)}
         return "fsdp", json.dumps(both) if "fsdp" in wanted else None
+
+    # Unlike the key of a YAML file, Trainer's flag takes no truth value.
+    if name == "fsdp" and value == "true":
+        return name, _FSDP_OPTIONS
 
     # A nested setting is part of its root's argument. Only Accelerate has a flag for each key.
     if root != name and root != "accelerate":

@@ -109,7 +109,8 @@ class Settings(NamedValues):
         if self.program == "ms-swift":  # It starts torchrun itself.
             return True
         if self.command:
-            return self.command.has_launcher or self.command.is_one_process
+            is_torchrun = self.command.flag_of.get("nproc_per_node", "").startswith("--nproc")
+            return self.command.has_launcher or self.command.is_one_process or is_torchrun
         return bool(self.enabled_for("gpus_per_node"))  # This is an option of torchrun.
 
     def accepts(self, name: str) -> bool:

@@ -1,0 +1,179 @@
+"""The edits of a script start one process for each GPU, and keep the script's batch."""
+
+from dataclasses import replace
+
+import pytest
+from config_edits import apply_changes
+
+import planner as pl
+from planner.formats.frameworks.configuration import SPREAD, UNKNOWN, Setup, Supplied
+from planner.formats.frameworks.reading import for_gpus, place, read_configuration
+from planner.models.heterogeneous_training.input.machines import Cluster
+
+BATCH = "--per_device_train_batch_size 2 --gradient_accumulation_steps 4"
+SWIFT = f"swift sft --model Qwen/Qwen3-32B --max_length 512 {BATCH}"
+ARGUMENTS = f"--model_name_or_path Qwen/Qwen3-32B --bf16 true {BATCH}"
+TRL = f"sft.py {ARGUMENTS} --use_peft --dtype bfloat16"
+FACTORY = f"llamafactory-cli train {ARGUMENTS} --finetuning_type lora"
+MEGATRON = (
+    "pretrain_gpt.py --num-layers 8 --hidden-size 1024 --num-attention-heads 16 --bf16 "
+    "--vocab-size 32000 --seq-length 2048 --micro-batch-size 1"
+)
+VISIBLE = "CUDA_VISIBLE_DEVICES"
+NODE_GPUS = 4
+
+
+@pytest.fixture
+def script(tmp_path):
+    return tmp_path / "job.sh"
+
+
+def read(script, gpus):
+    supplied = Supplied(root=script.parent)
+    found, model = read_configuration(script, supplied)
+    return for_gpus(found, script, supplied, gpus, NODE_GPUS), model
+
+
+def setup_on(found, model, gpus, **fields):
+    pool = Cluster.model_construct(name="a", nodes=2, gpus_per_node=NODE_GPUS)
+    layout = replace(found.layout, data=gpus, **fields)
+    return Setup(model, found.job["sequence"], layout, [model.layers], [pool])
+
+
+@pytest.mark.parametrize(
+    ("text", "gpus", "expected"),
+    [
+        (SWIFT, 4, ["export NPROC_PER_NODE=4"]),
+        (SWIFT, 1, [f"export {VISIBLE}=0"]),
+        (f"{VISIBLE}=3 {SWIFT}", 2, [f"{VISIBLE}=0,1", "export NPROC_PER_NODE=2"]),
+        (f"{VISIBLE}=4,5,6,7 NPROC_PER_NODE=2 {SWIFT}", 2, [f"{VISIBLE}=4,5"]),
+        (f"NPROC_PER_NODE=4 {SWIFT}", 8, ["export NNODES=2"]),
+        (f"{VISIBLE}=0,1 NNODES=2 NPROC_PER_NODE=2 {SWIFT}", 4, []),
+        (f"{VISIBLE}=0 {SWIFT} --deepspeed zero2", 1, ["export NPROC_PER_NODE=1"]),
+        (f"{VISIBLE}=0 {FACTORY}", 4, [f"{VISIBLE}=0,1,2,3"]),
+        (f"{VISIBLE}=0 {FACTORY} --deepspeed z2.json", 1, ["export FORCE_TORCHRUN=1"]),
+        (f"{VISIBLE}=0 FORCE_TORCHRUN=1 {FACTORY} --deepspeed z2.json", 1, []),
+        (FACTORY, 4, []),
+        (f"python3 -u {TRL}", 4, ["launcher: torchrun --nproc_per_node 4"]),
+        (f"torchrun --nproc-per-node 8 {TRL}", 4, ["--nproc-per-node 4"]),
+        (f"torchrun --nproc_per_node 4 {TRL}", 8, ["launcher: torchrun --nnodes 2"]),
+        (f"torchrun --nproc_per_node $N {TRL}", 8, []),
+        (f"torchrun $OPTIONS {TRL}", 4, []),
+        (f"deepspeed --include a:6,7 {TRL}", 4, ["--include a:0,1,2,3"]),
+        (
+            f"accelerate launch --num_processes 2 {TRL}",
+            8,
+            ["--num_processes 8", "launcher: accelerate launch --num_machines 2"],
+        ),
+        (f"python {MEGATRON}", 2, ["launcher: torchrun --nproc_per_node 2"]),
+        (f"torchrun --nnodes 4 --nproc_per_node 4 {MEGATRON}", 8, ["--nnodes 2"]),
+        (f"torchrun $OPTIONS {MEGATRON}", 4, []),
+        (f"srun python {MEGATRON}", 4, []),
+    ],
+)
+def test_the_launcher_starts_a_process_for_each_gpu(script, text, gpus, expected):
+    script.write_text(text)
+    found, model = read(script, gpus)
+    setup = setup_on(found, model, gpus)
+    changes = found.relaunch(setup)
+    assert [change.setting for change in changes] == expected
+
+    apply_changes(script, changes)
+    assert not read(script, gpus)[0].relaunch(setup)
+
+
+def test_further_nodes_are_told_how_to_meet(script):
+    script.write_text(f"NPROC_PER_NODE=4 {SWIFT}")
+    found, model = read(script, 8)
+    (change,) = found.relaunch(setup_on(found, model, 8))
+    assert str(change).endswith("each of the 2 nodes also needs NODE_RANK and MASTER_ADDR")
+
+
+@pytest.mark.parametrize(
+    ("text", "gpus", "batch", "micro_batch"),
+    [
+        (SWIFT, 4, 8, 2),
+        (SWIFT, 8, 8, 1),
+        (f"NPROC_PER_NODE=8 {SWIFT}", 2, 64, 2),
+        (FACTORY, 4, 32, 2),
+        (f"torchrun --nproc_per_node 4 {MEGATRON}", 2, 4, 1),
+    ],
+)
+def test_a_script_keeps_its_batch_on_other_gpus(script, text, gpus, batch, micro_batch):
+    script.write_text(text)
+    placed = place(*read(script, gpus), {"a": gpus})
+    assert (placed.job["global_batch"], placed.plan.micro_batch) == (batch, micro_batch)
+    assert "raised" not in str(placed.remarks)
+
+
+def test_a_batch_that_the_gpus_cannot_divide_is_raised_with_a_premise(script):
+    script.write_text(SWIFT)
+    placed = place(*read(script, 3), {"a": 3})
+    assert placed.job["global_batch"] == 9
+    assert any(each.is_premise and "raised to 9" in each.text for each in placed.remarks)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_spread"),
+    [
+        (SWIFT, True),
+        (f"NPROC_PER_NODE=2 {SWIFT}", True),
+        (f"NPROC_PER_NODE=4 {SWIFT}", False),
+        (f"{VISIBLE}=0 {SWIFT}", False),
+        (f"{SWIFT} --deepspeed zero2", False),
+        (f"python {TRL}", True),
+        (f"torchrun --nproc_per_node 2 {TRL}", False),
+    ],
+)
+def test_a_process_with_several_gpus_is_recognised(script, text, is_spread):
+    script.write_text(text)
+    assert (SPREAD in [each.text for each in read(script, 4)[0].remarks]) == is_spread
+
+
+@pytest.mark.parametrize(("source", "batch"), [("Trainer()", 32), ("Trainer(device_map=1)", 8)])
+def test_without_a_device_map_one_process_has_a_micro_batch_on_each_gpu(script, source, batch):
+    (script.parent / "own.py").write_text(source)
+    script.write_text(f"python own.py {ARGUMENTS} --model_max_length 512")
+    assert place(*read(script, 4), {"a": 4}).job["global_batch"] == batch
+
+
+def edits_for_fsdp(script, text):
+    script.write_text(text)
+    found, model = read(script, 4)
+    wanted = setup_on(found, model, 4, sharding="parameters", micro_batches=1)
+    return found.changes(setup_on(found, model, 4, micro_batches=1), wanted)
+
+
+def test_the_advised_fsdp_of_swift_saves_weights_alone_and_is_read_back(script):
+    changes = edits_for_fsdp(script, f"{SWIFT} --save_only_model true")
+    assert not any(change.changes_training for change in changes)
+    apply_changes(script, changes)
+    assert '"state_dict_type": "FULL_STATE_DICT"' in script.read_text()
+    assert "export FSDP_STATE_DICT_TYPE=FULL_STATE_DICT" in script.read_text()
+
+    found, _ = read(script, 4)
+    assert (found.layout.sharding, found.own_batch(4)) == ("parameters", 8)
+    assert UNKNOWN not in str(found.remarks)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (f"python {TRL}", "--fsdp 'full_shard auto_wrap'"),
+        (f"{SWIFT} --save_only_model true --load_best_model_at_end", "--save_only_model false"),
+        (f"accelerate launch --config_file one.yaml {TRL}", "distributed_type: MULTI_GPU"),
+    ],
+)
+def test_sharding_brings_the_settings_that_the_program_demands(script, text, expected):
+    (script.parent / "one.yaml").write_text("distributed_type: 'NO'\nnum_processes: 1")
+    assert expected in [change.setting for change in edits_for_fsdp(script, text)]
+
+
+@pytest.mark.exhaustive
+def test_a_script_that_spreads_its_model_is_not_told_that_it_does_not_fit(script):
+    script.write_text(f"{VISIBLE}=0,1,2,3 NPROC_PER_NODE=2 {SWIFT}")
+    found = pl.diagnose(script, "L40S")
+    assert "job.sh may fit as it is. With the changes below, it fits." in found.verdict
+    assert "not fit" not in found.verdict
+    assert "batch 16 x 512" in str(found)
+    assert "set NPROC_PER_NODE=4 instead of 2 (line 1)" in map(str, found.recommended.changes)
