@@ -7,7 +7,7 @@ visible `devices`. Each is held as a `Change` without a new value, which says wh
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -19,7 +19,7 @@ from planner.models.heterogeneous_training.input.machines import Cluster
 LAUNCHER = "launcher"
 """The name of a change that replaces the launcher's own words, such as `python`."""
 DEVICES = "CUDA_VISIBLE_DEVICES"
-UNKNOWN_OPTIONS = re.compile(rf"(^|\s)(?!--)\S+ {UNKNOWN_PART.pattern}\s")
+_UNKNOWN_OPTIONS = re.compile(rf"(^|\s)(?!--)\S+ {UNKNOWN_PART.pattern}\s")
 """Matches an unknown word that is not the value of a flag, as in `torchrun $OPTIONS `."""
 
 
@@ -67,6 +67,13 @@ def recognised(start: Written, arguments: str = "") -> tuple[Kind | None, Writte
         if match and match.start() < len(start.value):
             return kind, start._replace(value=match[match.lastindex or 0])
     return None, start
+
+
+def may_hide_counts(start: str, variables: Iterable[str]) -> bool:
+    """Return whether a command with these words and shell variables may get counts elsewhere."""
+    # A script that sets its own rank is started once for each process, as by srun.
+    sets_rank = re.search(r"\b(LOCAL_)?RANK\b", " ".join([start, *variables]))
+    return bool(sets_rank or _UNKNOWN_OPTIONS.search(f"{start} "))
 
 
 def count_at(name: str, place: Written) -> Change:

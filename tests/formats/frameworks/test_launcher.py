@@ -68,6 +68,7 @@ def setup_on(found, model, gpus, **fields):
         (f"python {MEGATRON}", 2, ["launcher: torchrun --nproc_per_node 2"]),
         (f"torchrun --nnodes 4 --nproc_per_node 4 {MEGATRON}", 8, ["--nnodes 2"]),
         (f"torchrun $OPTIONS {MEGATRON}", 4, []),
+        (f"export RANK=$SLURM_PROCID\npython {MEGATRON}", 4, []),
         (f"srun python {MEGATRON}", 4, []),
     ],
 )

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.huggingface.signature import COMMAND
-from planner.formats.frameworks.launcher import UNKNOWN_OPTIONS
+from planner.formats.frameworks.launcher import may_hide_counts
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Shell
 from planner.formats.frameworks.shell.script import NO_COMMAND, TRACE, follow_script
@@ -170,7 +170,7 @@ class Command(NamedValues):
 
         counts = self.written.keys() & {"nproc_per_node", "nnodes", "num_processes"}
         if all(self.written[name].value.isdecimal() for name in counts):
-            return bool(UNKNOWN_OPTIONS.search(launcher))
+            return may_hide_counts(launcher, self.shell.places)
         for name in counts:
             del self.written[name]
         return True

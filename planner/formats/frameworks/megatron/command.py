@@ -17,9 +17,9 @@ from planner.formats.frameworks.launcher import (
     DEVICES,
     PYTHON,
     TORCHRUN,
-    UNKNOWN_OPTIONS,
     Launcher,
     count_at,
+    may_hide_counts,
     recognised,
 )
 from planner.formats.frameworks.megatron.flags import FLAGS, canonical_name
@@ -232,7 +232,7 @@ def _launcher(start: Written, shell: Shell) -> Launcher | None:
     if re.fullmatch(r"[\d,]+", devices):
         place = shell.places.get(DEVICES, start)
         counts["devices"] = count_at(f"{DEVICES}=", place._replace(value=devices))
-    return Launcher(kind, words, counts, bool(UNKNOWN_OPTIONS.search(f"{start.value} ")))
+    return Launcher(kind, words, counts, may_hide_counts(start.value, shell.places))
 
 
 def _program_index(words: list[str]) -> int | None:
