@@ -21,6 +21,11 @@ from planner.cli import show
 # These two tables document the codes of entries for the reference manual, as (meaning, example,
 # suggested fix). `ENDS` has those that stand for a whole kind of exception, with their exit code.
 INPUT_ERRORS = {
+    "out-of-memory": (
+        "The command needed more memory than the system allows (exit code 1).",
+        "16,384 leaves under `ulimit -v 2000000`",
+        "Allow more memory, or use a smaller instance.",
+    ),
     "output": (
         "stdout is full or closed (exit code 1).",
         "`planner problems > /dev/full`",
@@ -65,6 +70,7 @@ class Exit(enum.IntEnum):
     INFEASIBLE = 3
     STOPPED = 4  # The search ended without a plan.
     REFUTED = 5  # A plan or a result failed verification.
+    HUNG_UP = 129
     INTERRUPTED = 130
     TERMINATED = 143
 
@@ -121,6 +127,9 @@ def describe(error: BaseException) -> tuple[Exit, list[dict[str, Any]]]:
         _silence_stdout()
         message = f"the output cannot be written: {error.strerror}."
         return Exit.INTERNAL, [_entry("output", message)]
+    if isinstance(error, MemoryError) or getattr(error, "errno", None) == errno.ENOMEM:
+        _, _, fix = INPUT_ERRORS["out-of-memory"]
+        return Exit.INTERNAL, [_entry("out-of-memory", f"the planner ran out of memory. {fix}")]
     if _is_process_limit(error):
         message = "the limit on processes and threads (`ulimit -u`) is reached."
         _, _, fix = INPUT_ERRORS["process-limit"]

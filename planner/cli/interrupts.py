@@ -1,4 +1,4 @@
-"""Makes SIGTERM end a run as Ctrl-C does, so that the best plan found so far is saved."""
+"""Makes SIGTERM and SIGHUP end a run as Ctrl-C does, so that its best plan is saved."""
 
 import signal
 import sys
@@ -9,35 +9,43 @@ from types import FrameType
 
 from planner.cli.failures import Exit
 
+_EXITS: dict[int, Exit] = {signal.SIGTERM: Exit.TERMINATED, signal.SIGHUP: Exit.HUNG_UP}
+
 
 @contextmanager
 def termination() -> Iterator[None]:
-    """Turn SIGTERM into Ctrl-C while the block runs.
+    """Turn SIGTERM and SIGHUP into Ctrl-C while the block runs.
 
-    If the block then exits as interrupted (130), the exit code becomes 143, that of SIGTERM.
+    If the block then exits as interrupted (130), the exit code becomes that of the signal.
     """
-    # Only the main thread may set a handler, and an existing handler is left in charge.
-    is_main = threading.current_thread() is threading.main_thread()
-    if not is_main or signal.getsignal(signal.SIGTERM) is not signal.SIG_DFL:
+    if threading.current_thread() is not threading.main_thread():  # It may not set a handler.
         yield
         return
 
-    is_terminated = False
+    exit_code = Exit.INTERRUPTED
 
     def interrupt(number: int, frame: FrameType | None) -> None:
-        nonlocal is_terminated
-        is_terminated = True
+        nonlocal exit_code
+        # A closed terminal may send SIGHUP twice, and a second interrupt would abandon the save.
+        if number == signal.SIGHUP and exit_code != Exit.INTERRUPTED:
+            return
+        exit_code = _EXITS[number]
+
         # A command that a shell starts with `&` ignores SIGINT, so that signal would be lost.
         if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
             raise KeyboardInterrupt
         signal.raise_signal(signal.SIGINT)
 
-    signal.signal(signal.SIGTERM, interrupt)
+    # An existing handler is left in charge, and a signal that `nohup` ignores stays ignored.
+    handled = [number for number in _EXITS if signal.getsignal(number) is signal.SIG_DFL]
+    for number in handled:
+        signal.signal(number, interrupt)
     try:
         yield
     except SystemExit as end:
-        if is_terminated and end.code == Exit.INTERRUPTED:
-            sys.exit(int(Exit.TERMINATED))
+        if end.code == Exit.INTERRUPTED:
+            sys.exit(int(exit_code))
         raise
     finally:
-        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        for number in handled:
+            signal.signal(number, signal.SIG_DFL)

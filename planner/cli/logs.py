@@ -3,7 +3,7 @@
 import logging
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from planner.cli import show
 
@@ -12,7 +12,7 @@ class _Stderr(logging.Handler):
     """Looks up `sys.stderr` for each record, since the live progress line replaces that stream."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        sys.stderr.write(self.format(record) + "\n")
+        _write(self.format(record))
 
 
 class _Notes(logging.Handler):
@@ -33,7 +33,12 @@ class _Notes(logging.Handler):
             text = f"note: {text}"
 
         for line in text.splitlines():
-            sys.stderr.write(show.fitted(line, sys.stderr, indent=2) + "\n")
+            _write(show.fitted(line, sys.stderr, indent=2))
+
+
+def _write(line: str) -> None:
+    with suppress(OSError):  # A closed terminal must not keep the result from being saved.
+        sys.stderr.write(line + "\n")
 
 
 @contextmanager

@@ -58,8 +58,8 @@ VERBS = {verb: entry for section in SECTIONS.values() for verb, entry in section
 
 EPILOG = (
     "Exit codes: 0 success; 1 internal error; 2 invalid input or usage; "
-    "3 proved infeasible; 4 stopped without a plan; 5 verification failed; 130 interrupted, "
-    "143 terminated."
+    "3 proved infeasible; 4 stopped without a plan; 5 verification failed; 129 hung up, "
+    "130 interrupted, 143 terminated."
 )
 
 
@@ -117,7 +117,7 @@ class VerbGroup(click.Group):
         # These flags are read before parsing, so that they also apply to usage errors.
         as_json = "--json" in words
         debug = "--debug" in words
-        # `termination` treats SIGTERM like Ctrl-C. `reported` turns errors into exit codes.
+        # `termination` treats SIGTERM and SIGHUP like Ctrl-C. `reported` gives the exit code.
         with termination(), failures.reported(as_json=as_json, debug=debug):
             if sys.stdout is None:
                 raise OSError(errno.EBADF, "stdout is closed")
@@ -136,7 +136,7 @@ def _tune_process(words: list[str]) -> None:
 
     # Imports make many objects and no garbage, so collect rarely, and not at all at exit. The
     # threshold counts allocations between collections.
-    gc.set_threshold(500_000 if verb == "train" else 50_000)
+    gc.set_threshold(500_000 if verb in ("solve", "train") else 50_000)
     atexit.register(gc.freeze)
 
     # Let idle threads of OpenBLAS spin for 2**20 cycles instead of 2**28.

@@ -73,7 +73,8 @@ class Display:
 
     def close(self) -> None:
         """Erase the live line."""
-        self._open_display.close()
+        with suppress(OSError):  # The terminal may be closed.
+            self._open_display.close()
 
 
 def _write_json(state: "Progress", answer: "Answer | None") -> None:
@@ -84,7 +85,8 @@ def _write_json(state: "Progress", answer: "Answer | None") -> None:
         "bound": state.bound,
         "gap": state.gap,
     }
-    click.echo(json.dumps(fields, allow_nan=False), err=True)
+    with suppress(OSError):  # A closed terminal must not end the search without its plan.
+        click.echo(json.dumps(fields, allow_nan=False), err=True)
 
 
 class _Line:

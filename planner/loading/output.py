@@ -40,22 +40,25 @@ def skipping_generated() -> Iterator[None]:
         _SKIPS_GENERATED.reset(token)
 
 
-def write_files(files: Mapping[Path, Content]) -> list[Path]:
+def write_files(
+    files: Mapping[Path, Content], *, staged: Mapping[Path, Path] | None = None
+) -> list[Path]:
     """Write files that belong together, the main one first; return their paths.
 
     All are written under temporary names before any is renamed into place. A replaced file keeps
     its permissions, a symbolic link keeps pointing at it, and devices and pipes are written to
     directly. Raises `OSError`, whose `filename` is the path that failed.
+
+    A file in `staged` waits under the given second path until the main file is replaced. If readers
+    of the new main file look there too, a kill at any moment leaves the old or the new files.
     """
     if _SKIPS_GENERATED.get() and any(map(callable, files.values())):
         return list(files)
 
+    staged = staged or {}
     streams = [path for path in files if is_stream(path)]
     targets = {path: Path(os.path.realpath(path)) for path in files if path not in streams}
-    # The target's name is not part of the draft's: it may already have the maximum length.
-    drafts = {
-        path: target.parent / f".planner-{secrets.token_hex(8)}" for path, target in targets.items()
-    }
+    drafts = {path: _draft_in(target.parent) for path, target in targets.items()}
 
     try:
         for path, draft in drafts.items():
@@ -68,7 +71,10 @@ def write_files(files: Mapping[Path, Content]) -> list[Path]:
         # The main file appears last, so that its readers find the files that it refers to.
         for path in reversed(drafts):
             with _reported_as(path):
-                drafts[path].replace(targets[path])
+                drafts[path].replace(staged.get(path, targets[path]))
+        for path, waiting in staged.items():
+            with _reported_as(path):
+                waiting.replace(targets[path])
     finally:
         for draft in drafts.values():
             with suppress(OSError):
@@ -79,6 +85,19 @@ def write_files(files: Mapping[Path, Content]) -> list[Path]:
 def write_file(path: Path, content: Content) -> list[Path]:
     """Call `write_files` for a single file."""
     return write_files({path: content})
+
+
+def replace_link(link: Path) -> None:
+    """Replace a symbolic link by a copy of its target, in one rename; raises `OSError`."""
+    target = Path(os.path.realpath(link))
+    draft = _draft_in(link.parent)
+    try:
+        write_file(draft, target.read_bytes())
+        with suppress(OSError):  # Some file systems have no permissions.
+            draft.chmod(stat.S_IMODE(target.stat().st_mode))
+        draft.replace(link)
+    finally:
+        draft.unlink(missing_ok=True)
 
 
 def is_stream(path: Path) -> bool:
@@ -96,6 +115,11 @@ def unwritable(path: Path, error: OSError, code: str = "file-unwritable") -> Inp
     if error.errno in NO_SPACE:
         return refuse("disk-full", message, "Free disk space, or choose another location.")
     return refuse(code, message, "Choose another location.")
+
+
+def _draft_in(folder: Path) -> Path:
+    # The target's name is not part of the draft's: it may already have the maximum length.
+    return folder / f".planner-{secrets.token_hex(8)}"
 
 
 def _write_draft(draft: Path, target: Path, content: Content) -> None:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 STOPS = {
     "time": "the time limit",
     "gap": "the requested gap",
-    "interrupt": "an interrupt (Ctrl-C or SIGTERM)",
+    "interrupt": "an interrupt (Ctrl-C, SIGTERM or SIGHUP)",
     "memory": "a lack of memory",
     "crash": "a solver crash",
 }
