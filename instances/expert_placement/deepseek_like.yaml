@@ -12,4 +12,3 @@ workload:
   tokens_per_pass: 65536
   loads: {file: deepseek_loads.npz}
 limits: {redundant_experts: 32}
-objective: load

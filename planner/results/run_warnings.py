@@ -75,6 +75,8 @@ WARNINGS = {
         "Check the installation with `pip check`, or choose another method.",
     ),
 }
+ALSO_FROM_BASELINES = ("expert-groups-ignored",)
+"""The evaluators' codes that a comparison with baselines can raise too."""
 
 
 def failure_warnings(answer: Answer) -> tuple[PlanWarning, ...]:

@@ -163,8 +163,9 @@ def _warnings_differ(result: Result, recomputed: tuple[PlanWarning, ...]) -> boo
         return False
 
     # Warnings about the run, such as a solver crash, do not come from the evaluator.
-    stored = (warning for warning in result.warnings if warning.code not in run_warnings.WARNINGS)
-    return tuple(stored) != recomputed
+    ignored = {*run_warnings.WARNINGS, *run_warnings.ALSO_FROM_BASELINES}
+    stored = [warning for warning in result.warnings if warning.code not in ignored]
+    return stored != [warning for warning in recomputed if warning.code not in ignored]
 
 
 def _recompute(

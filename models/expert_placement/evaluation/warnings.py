@@ -10,6 +10,7 @@ them in index order, and a step is one batch of tokens.
 from collections.abc import Iterator, Mapping
 
 from planner.models.base.evaluation import Metric, PlanWarning
+from planner.models.expert_placement.costs.placed_by_time import is_placed_by_time
 from planner.models.expert_placement.evaluation.input_warnings import (
     assumed_values,
     cumulative_loads,
@@ -95,5 +96,6 @@ def find_warnings(
     yield from irregular_topology(view)
     yield from assumed_values(view, metrics)
     yield from partial_recording(view)
-    yield from spread_groups(view, plan)
+    if not is_placed_by_time(view):  # Otherwise the answer warns only if the plan loses time.
+        yield from spread_groups(view, plan)
     yield from activated_replicas(view, plan)

@@ -24,7 +24,12 @@ PROBLEM = Problem(
     },
     instances="instances/expert_placement",
     failure_fields=("failed_gpus",),
-    main_exports={"sglang": "placement.json", "eplb": "eplb.json", "exflow": "exflow.csv"},
+    main_exports={
+        "sglang": "placement.json",
+        "vllm-ascend": "expert_map.json",
+        "eplb": "eplb.json",
+        "exflow": "exflow.csv",
+    },
     scenarios={
         name: f"planner.models.expert_placement.variants.scenarios:{name}" for name in _SCENARIOS
     },

@@ -84,6 +84,8 @@ def _completed(
     # ExFlow, whose format holds each expert only once.
     if instance.runtime_model == "context_coherent" and not view.may_replicate:
         return replace(parts, exports=["exflow"])
+    if instance.split == "by_rank":  # Only vLLM-Ascend chooses replicas by this rule.
+        return replace(parts, exports=["vllm-ascend", "eplb"])
 
     refusal = sglang_refusal(view)  # Why SGLang could not run the plan, if there is a reason.
     if refusal:

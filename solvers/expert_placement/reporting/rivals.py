@@ -18,7 +18,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.base.performance import Practice
-from planner.models.expert_placement.costs.layer_time import layer_times
+from planner.models.expert_placement.costs.layer_time import has_layer_time
 from planner.models.expert_placement.costs.loads import shares_of
 from planner.models.expert_placement.costs.placed_by_time import is_placed_by_time
 from planner.models.expert_placement.evaluation.violations import constraint_violations
@@ -27,6 +27,7 @@ from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View
 from planner.solvers.expert_placement.common.greedy import eplb_placement
 from planner.solvers.expert_placement.common.margins import TIE, min_saving
+from planner.solvers.expert_placement.common.scores import score
 from planner.solvers.headline import Baseline
 
 MANY_SAMPLES = 30
@@ -34,6 +35,7 @@ MANY_SAMPLES = 30
 
 CONTIGUOUS = Baseline(name="linear placement", method="contiguous")
 CURRENT = Baseline(name="the current placement", method="in_force")
+HIERARCHICAL = Baseline(name="hierarchical EPLB", short="EPLB", method="eplb")
 
 
 class Rival(NamedTuple):
@@ -108,8 +110,7 @@ def _hierarchical_eplb(view: View) -> Rival:
     """Return EPLB's placement with every group of experts on one node, and evenly split tokens."""
     with_groups_on_nodes = replace(view, confined_groups=view.node_groups)
     placed = eplb_placement(with_groups_on_nodes, view.profile.loads)
-    baseline = Baseline(name="hierarchical EPLB", short="EPLB", method="eplb")
-    return Rival(baseline, placed, shares=None)
+    return Rival(HIERARCHICAL, placed, shares=None)
 
 
 def _engine_is_hierarchical(view: View) -> bool:
@@ -141,17 +142,27 @@ def baseline_placement(
     return placed, shares_of(view, placed)
 
 
-def replaces_previous(instance: ExpertPlacement, new: Placement, previous: Placement) -> bool:
-    """Return whether a plan that is placed by time is notably faster than the previous one."""
+def replaces_previous(
+    instance: ExpertPlacement, new: Placement, previous: Placement
+) -> bool | None:
+    """Return whether a new plan wins or loses by its time; `None` if the objective decides."""
     view = instance.view
-    if not is_placed_by_time(view):
-        return False
+    if not (instance.balances and has_layer_time(view)):
+        return None
 
     def time_of(plan: Placement) -> float:
         placed = plan.by_gpu(view)
-        return layer_times(view, view.profile, placed, shares_of(view, placed)).mean
+        return score("layer_time", view, placed, shares_of(view, placed, plan.shares))
 
-    return 1 - time_of(new) / time_of(previous) > min_saving(view)
+    new_time, previous_time = time_of(new), time_of(previous)
+    if is_placed_by_time(view) and new_time < (1 - min_saving(view)) * previous_time:
+        return True
+
+    # Where moves have a price, saving them may be worth a little time.
+    tolerated_loss = min_saving(view) if view.move_price else 0
+    if previous_time < (1 - tolerated_loss) * new_time:
+        return False
+    return None
 
 
 def is_within_noise(plan_peaks: FloatArray, rival_peaks: FloatArray) -> bool:
