@@ -10,7 +10,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Metric
 from planner.models.expert_placement.costs.chain import chain_traffic
 from planner.models.expert_placement.costs.exchanges import link_traffic
-from planner.models.expert_placement.evaluation.time_metrics import time_metrics
+from planner.models.expert_placement.evaluation.time_metrics import port_peaks, time_metrics
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import MAX_ENTRIES, View
@@ -50,13 +50,17 @@ def layer_to_layer_metrics(view: View, routing: Routing, placed: IntArray) -> di
 
 def traffic_metrics(view: View, plan: Placement, load: FloatArray) -> dict[str, Metric]:
     """Return the tokens on the links between GPUs, and the time estimates that follow."""
-    exchanges = list(link_traffic(view, plan.by_gpu(view), plan.shares))
-    if not exchanges:
+    # All exchanges together would take 95 MB for 58 layers on 320 GPUs, so each is reduced at once.
+    link_tokens = np.zeros((view.gpus, view.gpus))
+    peaks = []
+    for exchange in link_traffic(view, plan.by_gpu(view), plan.shares):
+        traffic = np.array(exchange, dtype=float, order="C")
+        np.fill_diagonal(traffic, 0)  # Tokens that stay on their GPU are not traffic.
+        link_tokens += traffic
+        peaks.append(port_peaks(view, traffic))
+    if not peaks:
         return {}
 
-    # Tokens that stay on their GPU are not traffic.
-    traffic = np.where(np.eye(view.gpus, dtype=bool), 0.0, np.array(exchanges))
-    link_tokens = traffic.sum(axis=0)
     same_node = view.node_of_gpu[:, None] == view.node_of_gpu
 
     # Of the links that tie up to rounding, name the first.
@@ -67,5 +71,5 @@ def traffic_metrics(view: View, plan: Placement, load: FloatArray) -> dict[str, 
         "inter_node_traffic": float(link_tokens[~same_node].sum()),
         "busiest_link": f"GPU {source} to GPU {target}" if link_tokens.any() else None,
         "busiest_link_traffic": float(link_tokens.max()),
-        **time_metrics(view, plan, traffic, load),
+        **time_metrics(view, plan, peaks, load),
     }

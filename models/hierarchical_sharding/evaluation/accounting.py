@@ -17,12 +17,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.hierarchical_sharding.evaluation.collectives import Traffic, count_traffic
-from planner.models.hierarchical_sharding.evaluation.groups import (
-    RankCoordinates,
-    by_first_device,
-    group_labels,
-    rank_coordinates,
-)
+from planner.models.hierarchical_sharding.evaluation.groups import RankPartition, rank_partition
 from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
 from planner.models.hierarchical_sharding.hierarchy.divisors import Vector
 from planner.models.hierarchical_sharding.plan import Sharding
@@ -94,8 +89,6 @@ class CostAccumulator:
     def __init__(self, view: View) -> None:
         self.view = view
         self.total = PlanCosts(len(view.machine.fanout))
-        self._coordinates: dict[tuple[int, ...], RankCoordinates] = {}
-        self._labels: dict[tuple[object, ...], IntArray] = {}
 
     def add(self, layer: Layers, count: int, sharding: Sharding) -> None:
         """Add `count` layers of a class under a well-formed sharding."""
@@ -143,10 +136,9 @@ class CostAccumulator:
         fine: Vector,
     ) -> None:
         """Add a collective between two degree vectors; its buffer is one shard of `coarse`."""
-        group_of_device = self._group_of_device(layer, coarse, fine)
-        group_count = int(group_of_device.max()) + 1
-        if group_count == len(group_of_device):
-            return  # Every group is a single device.
+        partition = self._partition(layer, coarse, fine)
+        if partition.largest_group == 1:
+            return
 
         view = self._view_for(sharding)
         bits = int(getattr(sharding.bits, collective))
@@ -155,7 +147,7 @@ class CostAccumulator:
         sent = view.wire_share(bits) * payload  # Bytes after quantisation, with its scales.
         # A layer's collective is split into `layer.buckets` calls, each of which pays the latency.
         machine = view.machine_for(operation)
-        traffic = count_traffic(machine, group_of_device, sent, layer.buckets, operation)
+        traffic = count_traffic(machine, partition.labels, sent, layer.buckets, operation)
 
         # Data is quantised each time that it is sent, which is twice in an all-reduce.
         seconds_per_byte = getattr(view.precision.kernel, collective) if bits < 16 else 0.0
@@ -165,7 +157,7 @@ class CostAccumulator:
         self.total.seconds[collective] += count * seconds
         self.total.received[collective] += count * traffic.received
         self.total.egress[collective] += count * traffic.egress
-        self.total.groups.add(by_first_device(group_of_device).astype("<i8").tobytes())
+        self.total.groups.add(partition.digest)
         self.total.calls.append(
             CollectiveCall(
                 layer,
@@ -174,7 +166,7 @@ class CostAccumulator:
                 operation,
                 bits,
                 payload,
-                group_of_device,
+                partition.labels,
                 traffic,
                 seconds,
             )
@@ -218,15 +210,8 @@ class CostAccumulator:
 
     def _shard_count(self, layer: Layers, vector: Vector) -> int:
         """Return the size of a vector's shard groups."""
-        group_of_device = self._group_of_device(layer, (1,) * len(vector), vector)
-        return int(np.bincount(group_of_device).max())
+        return self._partition(layer, (1,) * len(vector), vector).largest_group
 
-    def _group_of_device(self, layer: Layers, coarse: Vector, fine: Vector) -> IntArray:
-        """Return each device's group in a collective between two degree vectors, cached."""
-        # The groups depend on a layer only through `experts`, its expert-parallel degree by level.
-        if layer.experts not in self._coordinates:
-            self._coordinates[layer.experts] = rank_coordinates(self.view.machine, layer)
-        key = (layer.experts, coarse, fine)
-        if key not in self._labels:
-            self._labels[key] = group_labels(self._coordinates[layer.experts], coarse, fine)
-        return self._labels[key]
+    def _partition(self, layer: Layers, coarse: Vector, fine: Vector) -> RankPartition:
+        """Return the groups of a collective between two degree vectors."""
+        return rank_partition(self.view.machine.fanout, layer.experts, coarse, fine)

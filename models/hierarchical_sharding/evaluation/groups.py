@@ -9,14 +9,15 @@ With expert parallelism, only ranks that hold the same experts share a group.
 N is the number of devices and L the number of levels.
 """
 
+import functools
+import hashlib
+import math
 from dataclasses import dataclass
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.hierarchical_sharding.hierarchy.divisors import Vector
-from planner.models.hierarchical_sharding.hierarchy.machine import MachineArrays
-from planner.models.hierarchical_sharding.view import Layers
 
 _MAX_KEY = 2**40
 """Keys stay below this, so that products of columns never overflow."""
@@ -37,13 +38,33 @@ class RankCoordinates:
     """Index among the children that hold different experts, shape (N, L)."""
 
 
-def rank_coordinates(machine: MachineArrays, layer: Layers) -> RankCoordinates:
-    """Return the coordinates of all ranks for a class of identical layers."""
-    # Three vectors have an entry per level: the number of children (`fanout`), the devices in one
-    # child (`unit_devices`), and the expert-parallel degree (`experts`).
-    rank = np.arange(machine.devices)
-    digits = rank[:, None] // machine.unit_devices % np.array(machine.fanout)  # (N, L)
-    experts = np.array(layer.experts)
+@dataclass(frozen=True, slots=True)
+class RankPartition:
+    """The process groups of one collective."""
+
+    labels: IntArray
+    """The group of each rank, shape (N,); read-only."""
+    largest_group: int
+    digest: bytes
+    """Equal for partitions with the same groups."""
+
+
+# An answer evaluates many plans, which have most of their groups in common.
+@functools.lru_cache(maxsize=32)
+def rank_partition(fanout: Vector, experts: Vector, lower: Vector, upper: Vector) -> RankPartition:
+    """Return the groups of `group_labels`, for the ranks of `rank_coordinates`."""
+    labels = group_labels(rank_coordinates(fanout, experts), lower, upper)
+    labels.flags.writeable = False
+    digest = hashlib.sha256(by_first_device(labels).data).digest()
+    return RankPartition(labels, largest_group=int(np.bincount(labels).max()), digest=digest)
+
+
+@functools.lru_cache(maxsize=2)
+def rank_coordinates(fanout: Vector, experts: Vector) -> RankCoordinates:
+    """Return the coordinates of all ranks, given each level's children and expert degree."""
+    rank = np.arange(math.prod(fanout))
+    devices_per_child = np.cumprod((1, *fanout[:-1]))
+    digits = rank[:, None] // devices_per_child % fanout  # (N, L)
     return RankCoordinates(data=digits // experts, expert=digits % experts)
 
 

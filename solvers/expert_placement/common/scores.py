@@ -1,14 +1,18 @@
 """The figures by which placements are compared, on held-out steps if there are any."""
 
 from typing import NamedTuple
+from weakref import WeakKeyDictionary
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.layer_time import layer_times
+from planner.models.expert_placement.costs.layer_time import LayerTimes, layer_times
 from planner.models.expert_placement.costs.loads import max_to_mean, peaks_by_step, shares_of
 from planner.models.expert_placement.costs.objectives import layer_costs
 from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
+
+_TIMES: WeakKeyDictionary[View, dict[tuple[bytes, bytes], LayerTimes]] = WeakKeyDictionary()
+"""The times by view, placement and shares; several parts of an answer quote each of them."""
 
 
 class ScoredPlacement(NamedTuple):
@@ -33,6 +37,15 @@ def scored_placement(view: View, plan: Placement) -> ScoredPlacement:
     return ScoredPlacement(test_view, placed, shares_of(view, placed, test_plan.shares))
 
 
+def scored_times(view: View, placed: IntArray, shares: FloatArray | None) -> LayerTimes:
+    """Return the times of a placement, on the view's held-out steps if it has any."""
+    known = _TIMES.setdefault(view, {})
+    key = (placed.tobytes(), b"" if shares is None else shares.tobytes())
+    if key not in known:
+        known[key] = layer_times(view, view.evaluation or view.profile, placed, shares)
+    return known[key]
+
+
 def score(name: str, view: View, placed: IntArray, shares: FloatArray | None) -> float:
     """Return a metric of a placement, on the view's held-out steps if it has any.
 
@@ -41,7 +54,7 @@ def score(name: str, view: View, placed: IntArray, shares: FloatArray | None) ->
     """
     routing = view.evaluation or view.profile
     if name == "layer_time":
-        return layer_times(view, routing, placed, shares).mean
+        return scored_times(view, placed, shares).mean
     if name == "peak_activation":
         # `layer_costs` is each layer's value of the view's own objective.
         return float(layer_costs(view, routing, placed, shares).sum())

@@ -148,7 +148,7 @@ def test_mesh_rows_are_the_process_groups_of_the_evaluator(export, machine, unif
     script, calls = run(export("fsdp2", instance, uniform(*[vector] * 4)))
     script.shard("model", {})
     view = instance.view
-    where = rank_coordinates(view.machine, view.layers[0])
+    where = rank_coordinates(view.machine.fanout, view.layers[0].experts)
     expected = rank_lists(group_labels(where, (1, 1, 1), vector))
     ranks = calls[0][1].ranks
     found = sorted(map(sorted, ranks.tolist() if ranks.ndim == 2 else [ranks.tolist()]))
@@ -165,7 +165,7 @@ def test_secondary_copies_are_on_consecutive_ranks_of_the_shard_dimension(
     script, calls = run(export("fsdp2", instance, uniform(vector, copy, vector, vector)))
     script.shard("model", {})
     _, mesh, size = calls[0]
-    where = rank_coordinates(instance.view.machine, instance.view.layers[0])
+    where = rank_coordinates(instance.view.machine.fanout, instance.view.layers[0].experts)
     expected = rank_lists(group_labels(where, (1, 1, 1), copy))
     assert sorted(map(sorted, mesh.ranks.reshape(-1, size).tolist())) == sorted(
         map(sorted, expected.tolist())
@@ -296,7 +296,7 @@ def test_experts_have_meshes_of_their_own(export, machine, uniform, run, experts
     (_, mesh, _) = calls[1]
     layer = instance.view.layers[1]
     expected = rank_lists(
-        group_labels(rank_coordinates(instance.view.machine, layer), (1, 1), vector)
+        group_labels(rank_coordinates(instance.view.machine.fanout, layer.experts), (1, 1), vector)
     )
     assert mesh.names == ("replicate", "shard")
     found = sorted(map(sorted, mesh.ranks.reshape(-1, mesh.ranks.shape[-1]).tolist()))

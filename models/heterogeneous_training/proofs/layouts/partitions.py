@@ -49,25 +49,32 @@ def partitions_below(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     if earliest_starts[0] > 0:  # The stages cannot cover all layers.
         return no_partitions
 
-    # Each row of `cuts` is a partial partition: 0, followed by the end of each stage so far.
-    cuts = np.zeros((1, 1), np.int64)
-    ends = np.arange(layer_count + 1)
+    # A partial partition is stored as its last end, and the index of the partition that it extends.
+    starts = np.zeros(1, np.int64)
+    extensions = []
     for stage in range(pipeline.stages):
-        # `starts` is a column, so the conditions broadcast to `[partial partition, end]`.
-        starts = cuts[:, -1:]
-        has_enough_layers = ends >= starts + pipeline.min_layers[stage]
-        is_within_limits = ends <= latest_ends[stage, starts]
-
         # The later stages must be able to hold the remaining layers, and each needs some.
         max_end = layer_count - pipeline.min_layers[stage + 1 :].sum()
-        suits_later_stages = (ends >= earliest_starts[stage + 1]) & (ends <= max_end)
+        first_ends = np.maximum(starts + pipeline.min_layers[stage], earliest_starts[stage + 1])
+        last_ends = np.minimum(latest_ends[stage, starts], max_end)
 
-        parents, new_ends = np.nonzero(has_enough_layers & is_within_limits & suits_later_stages)
-        if len(parents) > MAX_PARTITIONS:
+        end_counts = np.maximum(last_ends - first_ends + 1, 0)
+        if end_counts.sum() > MAX_PARTITIONS:
             raise SpentError
-        cuts = np.column_stack([cuts[parents], new_ends])
 
-    return np.diff(cuts, axis=1)
+        parents = np.repeat(np.arange(len(starts)), end_counts)
+        first_children = end_counts.cumsum() - end_counts
+        ends = (first_ends - first_children)[parents] + np.arange(len(parents))
+        extensions.append((parents, ends - starts[parents]))
+        starts = ends
+
+    # Follow each complete partition back to its first stage.
+    partitions = np.zeros((len(starts), pipeline.stages), np.int64)
+    rows = np.arange(len(starts))
+    for stage, (parents, layers) in reversed(list(enumerate(extensions))):
+        partitions[:, stage] = layers[rows]
+        rows = parents[rows]
+    return partitions
 
 
 def _sending_bound(pipeline: PlacedPipeline) -> float:

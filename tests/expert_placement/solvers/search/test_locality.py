@@ -4,8 +4,11 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.formats.applicable import main_export
 from planner.models.expert_placement.costs.placed_by_time import is_placed_by_time
+from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.reporting.question import question
+from planner.results.performance import with_performance
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.reporting.rivals import replaces_previous
 from planner.solvers.expert_placement.search.load import balance
@@ -81,10 +84,58 @@ def test_a_chosen_objective_keeps_its_optimum_and_is_replaced_as_a_previous_plan
     assert default.value > chosen.value
     assert default.performance.gain > 1.05
     assert solved(data, previous=default).metrics["changed_parts"] == 0
-    assert solved(data | {"objective": "load"}, previous=default).value == chosen.value
+
+    # A lower peak load does not replace a faster plan, whatever the objective.
+    kept = solved(data | {"objective": "load"}, previous=default)
+    assert kept.metrics["changed_parts"] == 0
+    assert any("the new plan is slower" in note for note in kept.provenance.notes)
 
     # Under the user's objective, a plan that is only faster replaces nothing.
     assert not replaces_previous(pl.load(data | {"objective": "load"}), default.plan, chosen.plan)
+
+
+def test_a_quick_plan_that_loses_to_eplb_names_the_remedy_and_replaces_no_faster_plan(tmp_path):
+    data = prefill([EVEN, EVEN])
+    data["workload"]["loads"][0][0][:16] = [1300 * load for load in EVEN[:16]]
+    quick = pl.solve(data, "quick")
+    assert quick.performance.gain < 0.9
+
+    with_performance(quick).save(tmp_path / "quick.json")
+    saved = pl.Result.load(tmp_path / "quick.json")
+    fields = {each.code: each.field for each in saved.warnings}
+    assert fields["expert-groups-ignored"] == "limits.groups_on_nodes"
+    assert not pl.verify(saved).warnings_differ
+
+    grouped = pl.solve(pl.load(data, overrides={"limits.groups_on_nodes": True}), "quick")
+    assert grouped.performance.gain >= 1
+    assert grouped.value > quick.value
+    assert pl.solve(data, "quick", previous=grouped.plan).metrics["changed_parts"] == 0
+
+
+def test_a_plan_that_beats_eplb_gets_no_warning_of_its_spread_groups():
+    result = pl.solve(prefill([LOPSIDED], nics=[NICS[0] | {"count": 8}]), "quick")
+    assert result.performance.gain > 1
+    codes = [each.code for each in with_performance(result).warnings]
+    assert "expert-groups-ignored" not in codes
+
+
+@pytest.mark.parametrize(
+    ("price", "verdict"), [({"relative_price": 0}, False), ({"price": 1}, None)]
+)
+def test_only_a_chosen_price_of_moves_may_cost_time(price, verdict):
+    grouped = Placement(experts=np.arange(32)[None])
+    spread = Placement(experts=np.arange(32).reshape(2, 16).T.reshape(1, 32))
+    migration = {"placement": spread.experts.tolist()} | price
+    instance = pl.load(prefill([EVEN], migration=migration, limits={})).corrected()
+    assert replaces_previous(instance, spread, grouped) is verdict
+
+
+@pytest.mark.parametrize(("split", "name"), [("by_rank", "vllm-ascend"), ("nearest", "sglang")])
+def test_the_offered_export_suits_the_replica_rule(split, name):
+    data = prefill(
+        [LOPSIDED], split=split, tokens=256, limits={"extra_slots": 1, "distinct_gpus": True}
+    )
+    assert main_export(pl.solve(data, "quick")).format == name
 
 
 @pytest.mark.exhaustive
