@@ -2,7 +2,8 @@
 
 A prefill sends a token once to each node that it reaches, so hierarchical EPLB can be faster than
 a better balanced plan. Only such a plan is changed, because decoding gains nothing from the groups
-and pays for their imbalance.
+and pays for their imbalance. EPLB must save `min_saving` of the time. The held-out steps decide
+whether it does, but not which layers change.
 """
 
 from dataclasses import replace
