@@ -42,10 +42,12 @@ nav:
       - docs/guides/writing_input.md
       - docs/guides/reading_results.md
       - docs/guides/studies.md
+      - docs/guides/studies_on_clusters.md
       - docs/guides/plots_and_reports.md
       - docs/guides/python.md
       - docs/guides/formulations.md
       - docs/guides/planning_training.md
+      - docs/guides/training_on_fabrics.md
       - docs/guides/training_costs.md
       - docs/guides/importing_fabrics.md
       - docs/guides/path_pinning.md

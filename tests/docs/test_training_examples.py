@@ -1,4 +1,4 @@
-"""Sequences of commands that the training guide describes but does not show in full."""
+"""Sequences of commands that the training guides describe but do not show in full."""
 
 import shlex
 from pathlib import Path
@@ -30,7 +30,7 @@ def planner(command):
 
 
 def test_ordered_nodes_need_half_the_spines_and_get_routes_and_a_launch_script():
-    guide = (ROOT / "docs/guides/planning_training.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/guides/training_on_fabrics.md").read_text(encoding="utf-8")
     [text] = (x["body"] for x in BLOCK.finditer(guide) if x["body"].startswith("# job.yaml"))
     Path("job.yaml").write_text(text, encoding="utf-8")
     Path("spines.yaml").write_text(SPINES, encoding="utf-8")
