@@ -39,7 +39,8 @@ def test_eplb_reproduces_its_published_example(shipped):
     "change", ["split=even", "limits.groups_on_nodes=true", "cluster.nodes=18"], quick=1, in_ci=ALL
 )
 def test_quick_is_no_worse_than_eplb_in_any_layer(shipped, change):
-    ours, theirs = (pl.solve(shipped("deepseek_like", change), name) for name in ("quick", "eplb"))
+    instance = pl.replace(shipped("deepseek_like", change), "objective", "load")
+    ours, theirs = (pl.solve(instance, name) for name in ("quick", "eplb"))
     assert np.divide(ours.metrics["peak_load"], theirs.metrics["peak_load"]).max() <= 1 + 1e-12
 
 
