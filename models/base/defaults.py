@@ -68,7 +68,8 @@ class Default:
 
 def steps_of(path: str) -> list[str]:
     """Return the field names and list positions of a path such as `jobs[0].name`."""
-    return re.findall(r"[\w*]+", path)
+    # A key may be a user's name, as in `fabrics.ib-1` or `fabrics["hall.a"]`.
+    return re.findall(r'(?<=\[")[^"]+|[\w*-]+', path)
 
 
 def value_at(parent: Any, steps: Sequence[str]) -> Any:

@@ -113,6 +113,10 @@ class ModelPlacement(Instance):
         """Everything as arrays."""
         return compile_view(self)
 
+    def _unused(self) -> Iterator[tuple[str, str]]:
+        if all(model.load_time is not None for model in self.models):
+            yield "nodes[*].load_bandwidth", "every model has its own `load_time`"
+
     def summary(self) -> str:
         """Return one line: models, nodes and load."""
         view = self.view

@@ -27,6 +27,7 @@ from planner.models.topologies.fabrics.cabling import check_cabling, compile_cab
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 from planner.models.topologies.fabrics.servers import job_notes
+from planner.models.topologies.fabrics.unused import overridden_defaults
 from planner.models.topologies.fabrics.validation import check_topology
 from planner.models.topologies.fabrics.validation.training import check_training
 from planner.models.topologies.naming import Naming, unknown_node
@@ -182,6 +183,10 @@ class RankPlacement(Instance):
         leaves = counted(len(set(job.leaves)), *nouns)
         stages = counted(job.nodes // job.width, "stage") if self.has_stages else "listed flows"
         return f"{nodes} on {leaves}, {stages}"
+
+    def _unused(self) -> Iterator[tuple[str, str]]:
+        if not isinstance(self.topology, Groups):
+            yield from overridden_defaults(self.topology)
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
         """Yield which servers are not candidates, if the user has not listed the candidates."""

@@ -43,6 +43,12 @@ class Rcpsp(Fields):
         lags = tuple(lag for lag in self.time_lags if {lag.source, lag.target} <= names)
         return Project(self.model_copy(update={"activities": tuple(activities), "time_lags": lags}))
 
+    def _unused(self) -> Iterator[tuple[str, str]]:
+        for index, activity in enumerate(self.activities):
+            for name in activity.demand:
+                if activity.modes and all(name in mode.demand for mode in activity.modes):
+                    yield f'activities[{index}].demand["{name}"]', "every mode has its own"
+
     def summary(self) -> str:
         """Return one line that counts activities, resources and lags."""
         successors = sum(len(activity.successors) for activity in self.activities)

@@ -8,6 +8,8 @@ the meaning, an example and the fix for each code; some of the codes are raised 
 import re
 from collections.abc import Iterator
 
+from planner.loading.documents.paths import Path, format_path, parse_path
+from planner.loading.documents.tree import at
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.instance import Instance
 from planner.results.wording import STOPS
@@ -98,7 +100,7 @@ def input_warnings(instance: Instance) -> tuple[PlanWarning, ...]:
     return (
         *instance._input_warnings(),
         *_replaced_defaults(instance),
-        *_unused_fields(instance),
+        *_unused_field_warnings(instance),
         *_overruled_sizes(instance),
     )
 
@@ -110,6 +112,36 @@ def selection_warnings(instance: Instance, plan: object) -> tuple[PlanWarning, .
     from planner.results.rack_warnings import rack_warnings
 
     return tuple(rack_warnings(instance, plan))
+
+
+def unused_fields(instance: Instance) -> Iterator[tuple[str, str]]:
+    """Yield the path of each field without effect and the reason, also within the `cluster`."""
+    # A topology that comes from a fabric of the cluster has the same fields as that fabric.
+    sources = instance._derivation.sources if instance._derivation else {}
+    fabric, _ = parse_path(sources.get("topology", ""))
+    for text, reason in instance._unused():
+        path, _ = parse_path(text)
+        yield format_path(path), reason
+        if fabric[:2] == ("cluster", "fabrics") and path[0] == "topology":
+            yield format_path((*fabric, *path[1:])), reason
+
+    for path in _overridden_profiles(instance._written):
+        yield format_path(path), "the NIC has its own `protocol` and `bandwidth`"
+
+
+def _overridden_profiles(written: object) -> Iterator[Path]:
+    """Yield the `profile` of each NIC that also states both values that a profile gives."""
+    for pools in (("cluster", "pools"), ("clusters",)):
+        for pool in _entries(written, pools):
+            for nic in _entries(written, (*pool, "nics")):
+                if all(at(written, (*nic, key)) for key in ("profile", "protocol", "bandwidth")):
+                    yield *nic, "profile"
+
+
+def _entries(data: object, path: Path) -> list[Path]:
+    """Return the paths of the entries of the list at `path`, if there is a list."""
+    entries = at(data, path)
+    return [(*path, index) for index in range(len(entries))] if isinstance(entries, list) else []
 
 
 def _replaced_defaults(instance: Instance) -> Iterator[PlanWarning]:
@@ -162,10 +194,10 @@ def _overruled_sizes(instance: Instance) -> Iterator[PlanWarning]:
             yield PlanWarning(code="size-overruled", field=field, message=message)
 
 
-def _unused_fields(instance: Instance) -> Iterator[PlanWarning]:
+def _unused_field_warnings(instance: Instance) -> Iterator[PlanWarning]:
     """Warn of fields that the user wrote and that have no effect, once for each reason."""
     paths_by_reason: dict[str, list[str]] = {}
-    for path, reason in instance._unused():
+    for path, reason in unused_fields(instance):
         # A section written as `{}` sets nothing, so it gets no warning.
         is_empty_section = instance._written and instance._written.get(path) == {}
         if instance._is_written(path) and not is_empty_section:

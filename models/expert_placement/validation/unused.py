@@ -23,3 +23,10 @@ def unused(fields: Fields) -> Iterator[tuple[str, str]]:
     if fields.balances:
         for name in ("intra_node_cost", "inter_node_cost", "distance"):
             yield f"topology.{name}", f"`{fields.objective}` counts load, not traffic"
+        return
+
+    # A hierarchical `fan_out` weights the GPUs and nodes that a token reaches by the two costs.
+    weights_levels = fields.objective == "fan_out" and fields.counts_distance
+    if fields.topology.distance is not None and not weights_levels:
+        for name in ("intra_node_cost", "inter_node_cost"):
+            yield f"topology.{name}", "`topology.distance` gives the cost of every pair of GPUs"

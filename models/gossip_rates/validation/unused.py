@@ -31,6 +31,8 @@ def unused(fields: Fields, view: NetworkView) -> Iterator[tuple[str, str]]:
             if all(getattr(edge, name) is not None for edge in edges):
                 yield f"topology.{name}", f"every edge has its own `{name}`"
 
+    yield from _overridden_budgets(fields, view)
+
     if fields.objective in SYNCHRONOUS:
         budgets = [f"budget.{name}" for name in Budget.model_fields]
         used = () if view.round_concurrency is None else _ROUND_CONCURRENCY
@@ -50,6 +52,29 @@ def unused(fields: Fields, view: NetworkView) -> Iterator[tuple[str, str]]:
         yield _CONCURRENCY, "`budget.node` is not given"
     if view.total is None:
         yield _COSTS, "`budget.total` is not given"
+
+
+def _overridden_budgets(fields: Fields, view: NetworkView) -> Iterator[tuple[str, str]]:
+    """Yield the limits on workers that are in force, but whose value no worker takes."""
+    if fields.objective not in SYNCHRONOUS:
+        for name, own in (("node", "concurrency"), ("clock", "clock")):
+            if getattr(fields.budget, name) and _values_of_all_workers(fields, view, own):
+                reason = f"every worker has its own `{own}`, and the field only enables that limit"
+                yield f"budget.{name}", reason
+        return
+
+    # Synchronous rounds use the workers' values once any limit is above 1. If only `budget.node` is
+    # that high, it thereby slows the workers whose own value is below 1.
+    values = _values_of_all_workers(fields, view, "concurrency")
+    if values and view.round_concurrency is not None and (max(values) > 1 or min(values) == 1):
+        yield "budget.node", "every worker has its own `concurrency`"
+
+
+def _values_of_all_workers(fields: Fields, view: NetworkView, name: str) -> list[float]:
+    """Return each worker's own value of a field; nothing if any worker takes the default."""
+    workers = getattr(fields.topology, "workers", ())
+    by_node = {worker.node: getattr(worker, name) for worker in workers if getattr(worker, name)}
+    return list(by_node.values()) if len(by_node) == view.nodes else []
 
 
 def _why_durations_are_unused(fields: Fields) -> str:

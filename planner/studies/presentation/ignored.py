@@ -6,9 +6,12 @@ instance declares unused. Equal results along such an axis are no finding, so th
 A *sweep* is a group of cases that differ only in the axis.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
+from planner.loading.changes.entries import NoEntryError, selected_paths
 from planner.loading.documents.paths import Path, parse_path
+from planner.models.base.instance import Instance
+from planner.results.run_warnings import unused_fields
 from planner.studies.definition.definition import Definition
 from planner.studies.presentation.entries import Entry
 
@@ -45,12 +48,23 @@ def _why_unused(study: Definition, axis: str, sweep: Sequence[Entry]) -> str | N
     reason = None
     for entry in sweep:
         instance = study._instance_of(entry.variant)
-        unused_fields = list(instance._unused()) if instance else []
-        for path in changed_paths:
-            reason = next((why for field, why in unused_fields if _is_inside(path, field)), None)
+        if instance is None:
+            return None
+        unused = list(unused_fields(instance))
+        for path in _with_positions(instance, changed_paths):
+            reason = next((why for field, why in unused if _is_inside(path, field)), None)
             if reason is None:
                 return None
     return reason
+
+
+def _with_positions(instance: Instance, paths: Iterable[Path]) -> Iterator[Path]:
+    """Yield the paths with positions in place of names and `[*]`, where the input has them."""
+    for path in paths:
+        try:
+            yield from list(selected_paths(instance._written, path))
+        except NoEntryError:  # The written form omits bulky lists.
+            yield path
 
 
 def _is_inside(path: Path, field: str) -> bool:

@@ -25,6 +25,7 @@ from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.models.flow_splitting.plans.hashing import MIN_SAMPLES, SAMPLING_WORK, sample_count
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import FailedLink, LeafSpine
+from planner.models.topologies.fabrics.unused import link_groups
 from planner.solvers.contract import Run, Spread
 from planner.solvers.flow_splitting.baselines import ecmp, ecmp_sampling
 from planner.solvers.flow_splitting.common.answer import is_infeasible
@@ -124,7 +125,9 @@ def without_slow_links(instance: FlowSplitting) -> FlowSplitting | None:
     if not isinstance(topology, LeafSpine) or not topology.link_overrides:
         return None
 
-    usual = topology.link_rate or min(group.link_rate for group in topology.spine_groups)
+    # A default that every link overrides says nothing of which links are slow.
+    defaults = [group.link_rate for group in link_groups(topology) if not group.has_own_rates]
+    usual = min(defaults, default=max(link.up_rate or 0.0 for link in topology.link_overrides))
     slow = [
         FailedLink(leaf=link.leaf, spine=link.spine)
         for link in topology.link_overrides
