@@ -181,3 +181,30 @@ def test_far_too_many_values_are_refused_unparsed(monkeypatch: pytest.MonkeyPatc
     with pytest.raises(InputError) as caught:
         read_yaml(text)
     assert [found.code for found in caught.value.findings] == ["too-many-values"]
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("{é: x, a: 90,5 Gbit/s, b: 1}", {"é": "x", "a": "90,5 Gbit/s", "b": 1}),
+        ("{a: 2,000,000 B }", {"a": "2,000,000 B"}),
+        ("{a: 1.230,5ms}", {"a": "1.230,5ms"}),
+        ("{a: 0,5 %}", {"a": "0,5 %"}),
+        ("{a: 1,2b: 3}", {"a": 1, "2b": 3}),
+        ("{a: 1,2b : 3}", {"a": 1, "2b": 3}),
+        ("[a: 1,5 ms, b]", [{"a": 1}, "5 ms", "b"]),
+    ],
+)
+def test_a_quantity_in_braces_is_not_split_at_its_comma(text: str, value: Any) -> None:
+    reading = read_yaml(text)
+    assert (reading.data, reading.findings) == (value, ())
+
+
+@pytest.mark.parametrize(
+    ("text", "is_noted"), [("[0,5 ms]", True), ("[0, 5 ms]", False), ("[0,5ms]", False)]
+)
+def test_a_possible_decimal_comma_in_a_list_separates_entries_with_a_note(
+    text: str, is_noted: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    assert len(read_yaml(text).data) == 2
+    assert ("For one, write `0.5 ms`." in caplog.text) == is_noted

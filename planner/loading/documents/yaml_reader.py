@@ -11,6 +11,7 @@ of a collection's entries, by index or key.
 """
 
 import functools
+import logging
 import re
 from dataclasses import dataclass
 from typing import Any
@@ -46,6 +47,8 @@ INPUT_ERRORS = {
     ),
 }
 
+log = logging.getLogger(__name__)
+
 _Parser: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _TOO_MANY_MESSAGE = f"the file contains more than {VALUES:,} values after expanding aliases"
 _TOO_MANY_FIX = (
@@ -55,6 +58,10 @@ _COMMENT = re.compile(r"(?:^| )#[^\n]*", re.MULTILINE)
 """The comment in `size: 2  # bytes`."""
 _DASH = re.compile(r"^ *- ", re.MULTILINE)
 """The start of a list entry, as in `  - leaf0`."""
+_SPLIT_QUANTITY = re.compile(
+    r"[-+]?[\d.]+(?:,[\d.]+){1,6}(?P<space> *)(?:%|[^\W\d_])[^,:#\[\]{}\n]{0,40}?(?=\s*[,}\]])"
+)
+"""A number with commas and a unit, such as `90,5 Gbit/s`, which YAML splits within brackets."""
 _START = Place(1, 1)
 _NO_CHILDREN: dict[str | int, Spot] = {}  # Shared by all scalars, which have nothing inside.
 
@@ -190,13 +197,25 @@ class _Composer:
         return value
 
     def _read_list(self, values: list[Any], spot: Spot) -> None:
+        previous_event = None
         while type(event := self._parser.get_event()) is not yaml.SequenceEndEvent:
             self._path.append(len(values))
             value, value_spot = self._node(event)
             self._path.pop()
             if self._builds_spots:
                 spot.inside[len(values)] = value_spot
+            if type(value) is str and values and type(values[-1]) in (int, float):
+                self._note_split_entry(previous_event)
             values.append(value)
+            previous_event = event
+
+    def _note_split_entry(self, event: Any) -> None:
+        """Log a note if `event` is the `0` of `[0,5 ms]`, which remains a list of two entries."""
+        match = _SPLIT_QUANTITY.match(self._text, event.start_mark.index)
+        # Without a space before the unit, as in `[0,5ms]`, the list is probably just compact.
+        if match and match["space"] and not self._builds_spots:
+            message = "The comma in `%s` separates two entries of a list. For one, write `%s`."
+            log.warning(message, match[0], match[0].replace(",", "."))
 
     def _read_mapping(self, values: dict[str, Any], spot: Spot) -> None:
         while type(event := self._parser.get_event()) is not yaml.MappingEndEvent:
@@ -208,13 +227,31 @@ class _Composer:
                 key = None
 
             # The value of a skipped pair is read too, to get past its events.
-            value, value_spot = self._node(self._parser.get_event())
+            value_event = self._parser.get_event()
+            value, value_spot = self._node(value_event)
+            if type(value) in (int, float):
+                value = self._rejoined_quantity(value_event) or value
             self._path.pop()
             if key is not None:
                 values[key] = value
                 if self._builds_spots:
                     value_spot.key = _place(event)
                     spot.inside[key] = value_spot
+
+    def _rejoined_quantity(self, event: Any) -> str | None:
+        """Return the whole text if a comma has cut a quantity short, and skip its other pieces.
+
+        YAML reads `{rate: 90,5 Gbit/s}` as `rate: 90` and a key `5 Gbit/s` without a value. Given
+        the whole text, the parser of quantities can say what is wrong with it.
+        """
+        match = _SPLIT_QUANTITY.match(self._text, event.start_mark.index)
+        if match is None or not self._parser.check_event(yaml.ScalarEvent):
+            return None
+
+        for _ in range(match[0].count(",")):
+            self._parser.get_event()  # The key.
+            self._parser.get_event()  # Its empty value.
+        return match[0]
 
     def _key(self, event: Any) -> str | None:
         """Return the key that the event stands for, or `None` where the pair has to be skipped."""
