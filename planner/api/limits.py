@@ -1,5 +1,6 @@
 """Limits of a run as people write them: `10 s`, `2m`, `1 %`, and plain numbers."""
 
+import logging
 from typing import Annotated
 
 from pydantic import TypeAdapter, ValidationError
@@ -8,6 +9,8 @@ from pydantic_core import PydanticCustomError
 from planner.models.base.errors import refuse
 from planner.models.base.numbers import NUMBER, SHARE
 from planner.models.base.quantities import DURATION, parse
+
+log = logging.getLogger(__name__)
 
 _NUMBER: TypeAdapter[float] = TypeAdapter(Annotated[float, NUMBER])
 _SHARE: TypeAdapter[float] = TypeAdapter(Annotated[float, SHARE])
@@ -46,3 +49,14 @@ def read_gap(text: str) -> float:
     except ValidationError:
         fix = "Give a fraction such as `0.01` or `1 %`."
         raise refuse("budget", f"`{text}` is not a valid gap", fix, path="gap") from None
+
+
+def warn_of_large_gap(gap: float, written: object) -> None:
+    """Warn if a gap of 100 % or more was `written` as a plain number, and so may mean per cent."""
+    if gap < 1:
+        return
+    try:
+        _NUMBER.validate_python(written)
+    except ValidationError:
+        return  # It has a per cent sign, or was not given.
+    log.warning("The gap %g means %g %%. For %g %%, write `%g%%`.", gap, 100 * gap, gap, gap)

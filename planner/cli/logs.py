@@ -7,6 +7,13 @@ from contextlib import contextmanager
 
 from planner.cli import show
 
+_PREFIXES = {
+    "planner.loading": "note",
+    "planner.api.limits": "warning",
+    "planner.results.suffixes": "warning",
+}
+"""The loggers whose messages are written only once, each with its prefix."""
+
 
 class _Stderr(logging.Handler):
     """Looks up `sys.stderr` for each record, since the live progress line replaces that stream."""
@@ -24,13 +31,14 @@ class _Notes(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         text = self.format(record)
-        if record.name.startswith("planner.loading"):
-            # A comparison or a study loads variants of one file, each with the same notes.
+        prefix = next((_PREFIXES[name] for name in _PREFIXES if record.name.startswith(name)), None)
+        if prefix:
+            # A study loads variants of one file, and a solve may save its result several times.
             if text in self._emitted:
                 return
             self._emitted.add(text)
             # The prefix keeps a note from being read as the first sentence of the answer.
-            text = f"note: {text}"
+            text = f"{prefix}: {text}"
 
         for line in text.splitlines():
             sys.stderr.write(show.fitted(line, sys.stderr, indent=2) + "\n")

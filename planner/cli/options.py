@@ -32,14 +32,16 @@ class Limit(click.FloatRange):
         super().__init__(min=0, min_open=what == "time")
         self._is_time = what == "time"
 
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> float:
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Read the limit; `nan` and `inf` are usage errors."""
         try:
             float(value)
         except ValueError:
-            value = self._parse_with_unit(value, param, ctx)
+            parsed = self._parse_with_unit(value, param, ctx)
+            # The gap `100%` is passed on as written, since a plain `1` gets a warning.
+            if not self._is_time and parsed == 1:
+                return value
+            value = parsed
 
         number = float(super().convert(value, param, ctx))
         if not math.isfinite(number):

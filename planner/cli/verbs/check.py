@@ -28,7 +28,7 @@ def command(*, file: Path, overrides: tuple[str, ...], expanded: bool, as_json: 
 
     FILE may also describe a cluster or a model, or be a Hugging Face config.json. All errors are
     listed at once, each with its code, location and a suggested fix. Quantities are shown as they
-    were parsed. Nothing is solved.
+    were parsed, and warnings about the input go to stderr. Nothing is solved.
     """
     from planner.api.check import checked
     from planner.models.base.instance import Instance
@@ -42,6 +42,19 @@ def command(*, file: Path, overrides: tuple[str, ...], expanded: bool, as_json: 
         _print_instance(loaded, as_json=as_json)
     else:
         _print_description(loaded, as_json=as_json)
+
+    if isinstance(loaded, Instance):
+        _print_warnings(loaded)
+
+
+def _print_warnings(instance: "Instance") -> None:
+    from planner.results.run_warnings import input_warnings
+
+    if warnings := input_warnings(instance):
+        from planner.results.field_names import names_in  # Slow to import, and seldom needed.
+
+        for warning in names_in(instance).messages(warnings):
+            show.note(f"warning: {warning}")
 
 
 def _print_expanded(loaded: "Instance | Cluster | Transformer", *, as_json: bool) -> None:

@@ -16,9 +16,11 @@ package call some of the private methods, which are hidden only from users.
 from contextlib import suppress
 from pathlib import Path
 
+from planner.api.limits import warn_of_large_gap
 from planner.api.schemes import contender_of, scheme_of
 from planner.catalog import get
 from planner.loading.documents.document import Document
+from planner.loading.documents.tree import at
 from planner.loading.validation.notes import without_notes
 from planner.loading.validation.records import validate_record
 from planner.models.base.errors import CapabilityError, InputError
@@ -71,6 +73,7 @@ class Definition:
             )
             raise document.error("study-none", (), "this is not a study", fix)
         self._document, self.fields = validate_record(document, Fields)
+        warn_of_large_gap(self.fields.limits.gap, written=at(document.data, ("limits", "gap")))
         self.path = path
         """The study file, if there is one."""
         errors = ErrorCollector(self._document)

@@ -60,7 +60,7 @@ def identify(
             canonical_key, _ = canonical(instance)
         identities += [(digest([content, setting(case)]), canonical_key) for case in its_cases]
 
-    check_variants(document, cases, invalid)
+    check_variants(document, bases, cases, invalid)
     return Identified(identities, invalid)
 
 

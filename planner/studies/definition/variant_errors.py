@@ -13,13 +13,17 @@ combination is then wrong. A study is refused if:
 - a later axis undoes an earlier one.
 """
 
+import functools
 from collections.abc import Iterable, Mapping, Sequence
 
+from planner.loading.changes.overrides import Override
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path
+from planner.loading.documents.tree import at
+from planner.loading.validation.notes import without_notes
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, refuse
-from planner.studies.definition.cases import Case, Variant, labels_by_axis
+from planner.studies.definition.cases import Base, Case, Variant, labels_by_axis
 
 INPUT_ERRORS = {
     "axis-overwritten": (
@@ -31,7 +35,10 @@ INPUT_ERRORS = {
 
 
 def check_variants(
-    document: Document, cases: Sequence[Case], invalid: Mapping[Variant, InputError]
+    document: Document,
+    bases: Sequence[Base],
+    cases: Sequence[Case],
+    invalid: Mapping[Variant, InputError],
 ) -> None:
     """Raise `InputError` with all errors that stop the study.
 
@@ -43,8 +50,9 @@ def check_variants(
         return
 
     varied_axes = [axis for axis, labels in labels_by_axis(cases).items() if len(labels) > 1]
+    causes_in = functools.cache(lambda variant: _causing_axes(bases[variant.base], variant))
     located = (
-        _located(document, finding, variants, varied_axes)
+        _located(document, finding, variants, varied_axes, causes_in(variants[0]).get(finding))
         for finding, variants in variants_by_finding.items()
     )
     raise InputError(document.report(located))
@@ -123,10 +131,35 @@ def _enclosing_path(path: Path, candidates: Iterable[Path]) -> Path:
     return next((other for other in candidates if path[: len(other)] == other), ())
 
 
+def _causing_axes(base: Base, variant: Variant) -> dict[Finding, str]:
+    """Apply the axes one by one, and return the axis with which each error first occurs.
+
+    Comparing paths would not do: `links[a,b].capacity` may set the field `links[3].rate`.
+    """
+    axis_of: dict[Finding, str] = {}
+    changes: list[Override] = []
+    for axis, level in variant.levels.items():
+        changes += level.changes
+        try:
+            with without_notes():
+                base.changed(changes)
+        except InputError as error:
+            for finding in error.findings:
+                axis_of.setdefault(finding, axis)
+    return axis_of
+
+
 def _located(
-    document: Document, finding: Finding, variants: Sequence[Variant], varied_axes: Sequence[str]
+    document: Document,
+    finding: Finding,
+    variants: Sequence[Variant],
+    varied_axes: Sequence[str],
+    causing_axis: str | None,
 ) -> Finding:
-    """Return an error that some variants have, located at the axis or level that causes it."""
+    """Return an error that some variants have, located at the axis or level that causes it.
+
+    `causing_axis` is `None` for an error that loading does not raise, such as a conflict of axes.
+    """
     levels = variants[0].levels
     common_axes = []  # All these variants have the same level on them.
     setting_axes = []  # They set the field that has the error, or a section that contains it.
@@ -138,9 +171,9 @@ def _located(
     # The message names the levels that help to tell these variants from the others.
     named_axes = [axis for axis in common_axes if axis in varied_axes or axis in setting_axes]
 
-    # Later axes override earlier ones, so the last of the likeliest axes is blamed.
+    # Later axes override earlier ones, so without a known cause the last likely axis is blamed.
     likeliest_axes = setting_axes or named_axes or list(levels)
-    blamed_axis = likeliest_axes[-1]
+    blamed_axis = causing_axis or likeliest_axes[-1]
     place = levels[blamed_axis].place  # The path of that level in the study file.
     if blamed_axis not in common_axes:
         place = place[:2]  # The whole axis, `("axes", name)`, instead of one of its levels.
@@ -151,4 +184,16 @@ def _located(
     if named_axes:
         values = ", ".join(f"{axis} = {quote(levels[axis].label)}" for axis in named_axes)
         message += f" (with {values})"
-    return document.finding(finding.code, place, message, finding.fix)
+    fix = _with_brackets(finding.fix, written=at(document.data, place[:2]))
+    return document.finding(finding.code, place, message, fix)
+
+
+def _with_brackets(fix: str, written: object) -> str:
+    """Suggest a list if an axis was `written` as one text with commas, such as `100G, 200G`."""
+    if not isinstance(written, str) or "," not in written:
+        return fix
+
+    values = ", ".join(value.strip() for value in written.split(","))
+    suggestion = f"For several values, write `[{values}]`."
+    # Without a space after it, the comma may also be a decimal mark.
+    return suggestion if ", " in written else f"{fix} {suggestion}"
