@@ -8,6 +8,7 @@ import yaml
 import planner as pl
 from planner.api.answer import answer_of
 from planner.results.run_warnings import input_warnings
+from planner.solvers.flow_splitting.baselines.queue_pairs import without_slow_links
 
 ENTRIES = yaml.safe_load(Path(__file__).with_name("overridden_defaults.yaml").read_bytes())
 DEFAULTS = [(name, path) for name, entry in ENTRIES.items() for path in entry["defaults"]]
@@ -26,6 +27,13 @@ def test_the_warning_ends_when_one_item_takes_the_default(name, path):
     for changes in entry["restored_by"]:
         restored = pl.load(entry["instance"], overrides=stated | changes)
         assert not names_as_unused(input_warnings(restored), path), changes
+
+
+@pytest.mark.parametrize("rate", ["5G", "400G"])
+def test_an_overridden_rate_does_not_decide_which_links_are_called_slow(rate):
+    instance = pl.load(ENTRIES["fabric"]["instance"], overrides={"topology.link_rate": rate})
+    shut_down = without_slow_links(instance).topology.failed_links
+    assert [(link.leaf, link.spine) for link in shut_down] == [("leaf0", "spine1")]
 
 
 def test_a_default_that_is_not_stated_gets_no_warning():
