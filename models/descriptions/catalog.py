@@ -7,6 +7,7 @@ entries have only `moe`, the sizes of the experts, which is enough for `expert_p
 
 import copy
 from collections import Counter
+from collections.abc import Container
 from typing import Any
 
 from planner.models.base.field_errors import field_error
@@ -30,6 +31,16 @@ INPUT_ERRORS = {
 
 _NOT_FIELDS = ("aliases", "any_suffix", "base", "moe", "repository")
 """The keys of an entry that are not fields of `Transformer`."""
+
+_DERIVED = (
+    (r"rea[pm]\d*|prun\w+", "a pruned model", "experts"),
+    (r"p?eagle\d*|draft\w*|nextn|dflash\d*|medusa|speculator", "a draft model", "experts"),
+    # DeepSeek-V4's own DSpark checkpoints hold the whole model beside the draft.
+    (r"^(?!deepseek-v4).*dspark", "a draft model", "experts"),
+    (r"\d+-?layers?", "a truncated model", "layers"),
+)
+"""Words for a checkpoint that is named after a model of another shape. Each pattern is followed by
+what it marks, and by the field with which a user takes charge of the shape."""
 
 
 def model_catalog(edition: Edition | None = None) -> names.Catalog:
@@ -88,8 +99,35 @@ def _entry(catalog: names.Catalog, key: str) -> dict[str, Any]:
     return {**base, **entry}
 
 
-def model_fields_of(name: object, edition: Edition | None = None) -> dict[str, Any]:
-    """Return the fields of `Transformer` for a name; an unknown name is a validation error."""
+def lacks_shape(name: object, given: Container[str] = ()) -> tuple[str, str] | None:
+    """Return what a pruned or draft model is and which field it needs, unless that is `given`."""
+    for pattern, kind, field in _DERIVED:
+        if field not in given and names.has_word(name, pattern):
+            return kind, field
+    return None
+
+
+def refuse_other_shape(name: object, given: Container[str] = ()) -> None:
+    """Raise a validation error if a name would get the shape of the model that it derives from."""
+    lacking = lacks_shape(name, given)
+    # Stored results, which read other editions, keep the meaning that their names had.
+    if lacking is None or active() != "current":
+        return
+
+    kind, field = lacking
+    message = f"`{str(name)[:80]}` names {kind}, whose shape the catalog does not have"
+    fix = f"Give its `config.json`, or set `model.{field}` and any other size that differs."
+    raise field_error("architecture-unknown", message, fix)
+
+
+def model_fields_of(
+    name: object, edition: Edition | None = None, *, given: Container[str] = ()
+) -> dict[str, Any]:
+    """Return the fields of `Transformer` for a name; an unknown name is a validation error.
+
+    `given` has the names of the fields that the user overrides.
+    """
+    refuse_other_shape(name, given)
     catalog = model_catalog(edition)
     key = names.find(
         name, catalog, code="architecture-unknown", what="model", otherwise="give its dimensions"

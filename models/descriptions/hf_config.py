@@ -29,6 +29,7 @@ from planner.models.descriptions.hf_parts.experts import read_experts
 from planner.models.descriptions.hf_parts.gemma4 import read_gemma4
 from planner.models.descriptions.hf_parts.mamba import read_blocks
 from planner.models.descriptions.hf_settings.read import read_settings
+from planner.models.descriptions.number_formats import WeightFormat, format_in_config
 from planner.models.descriptions.variants import MAX_LAYERS
 
 __all__ = ["is_hf_config", "longest_sequence", "model_types", "read_hf_config", "unread_keys"]
@@ -86,8 +87,18 @@ def _fields(config: Config) -> Fields:
     for part in config.traits.get("parts", ()):
         fields |= _PART_READERS[part](config, fields)
     fields["settings"] = read_settings(config, fields)
-    _note_omissions(config)
+    fields["weight_format"] = _weight_format(config)
+    _note_omissions(config, fields["weight_format"])
     return fields
+
+
+def _weight_format(config: Config) -> WeightFormat | None:
+    """Return the number format of a quantised checkpoint; `None` for any other."""
+    key = "quantization_config"
+    quantization = config.outer.get(key) or config.values.get(key)
+    if not quantization:
+        return None
+    return format_in_config(quantization) if isinstance(quantization, Mapping) else "other"
 
 
 def longest_sequence(data: Mapping[str, Any]) -> int | None:
@@ -157,7 +168,7 @@ _PART_READERS: Mapping[str, Callable[[Config, Fields], Fields]] = {
 """The reader of each name that `parts` in `hf_types.toml` can list."""
 
 
-def _note_omissions(config: Config) -> None:
+def _note_omissions(config: Config, weight_format: WeightFormat | None) -> None:
     """Add a note for each thing that the file describes and that is not read."""
     for part in ("vision", "audio"):
         if config.outer.get(f"{part}_config"):
@@ -169,9 +180,10 @@ def _note_omissions(config: Config) -> None:
             f"Multi-token prediction is left out; to train it, set `prediction_layers: {depth}`."
         )
 
-    if config.outer.get("quantization_config") or config.values.get("quantization_config"):
+    if weight_format:
         config.notes.append(
-            "`quantization_config` describes the checkpoint; it sets neither precision nor bytes."
+            f"`quantization_config` gives `weight_format: {weight_format}`, which counts only in "
+            "`expert_placement`."
         )
 
     architectures = config.outer.get("architectures")

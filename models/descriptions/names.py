@@ -41,6 +41,12 @@ def normalised(name: object) -> str:
     return re.sub(r"[^a-z0-9]", "", _bare(name))
 
 
+def has_word(name: object, pattern: str) -> bool:
+    """Return whether whole words of a name, in lower case and joined by `-`, match a pattern."""
+    words = re.sub(r"[_\s]", "-", _bare(name)[:_LONGEST_NAME])
+    return re.search(rf"(?<![a-z\d])({pattern})(?![a-z\d])", words) is not None
+
+
 def matches(name: object, catalog: Catalog) -> list[str]:
     """Return the entries that a name may stand for: one if it is clear, none if it is unknown."""
     if isinstance(name, str) and name in catalog:

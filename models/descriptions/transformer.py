@@ -17,6 +17,7 @@ from pydantic import model_validator
 from planner.models.base.field_errors import field_error
 from planner.models.base.record import Count, Record, Text
 from planner.models.descriptions.catalog import model_fields_of
+from planner.models.descriptions.number_formats import WeightFormat
 from planner.models.descriptions.tensors import Tensor, tensors_of
 from planner.models.descriptions.variants import (
     FEATURES,
@@ -27,7 +28,7 @@ from planner.models.descriptions.variants import (
     check_variants,
 )
 
-__all__ = ["Feature", "Tensor", "Transformer", "model_fields_of"]
+__all__ = ["SHAPE_FIELDS", "Feature", "Tensor", "Transformer", "model_fields_of"]
 
 _WITH_BIASES = {
     "norm": "layer",
@@ -69,6 +70,9 @@ class _Dense(Record):
     """Whether all matrices and norms of the layers have biases, as in GPT-2."""
     positions: Count | None = None
     """Number of learned position embeddings."""
+    weight_format: WeightFormat | None = None
+    """Number format of the checkpoint's weights, such as `NVFP4`; only `expert_placement` uses it.
+    A `config.json` gives it by its `quantization_config`."""
 
 
 class Transformer(Variants, _Dense):
@@ -136,6 +140,17 @@ class Transformer(Variants, _Dense):
     def effective_expert_latent(self) -> int:
         """`expert_latent` or its default: the width of a token that is sent to an expert."""
         return self.expert_latent or self.hidden
+
+    def is_reshaped_by(self, fields: Mapping[str, Any]) -> bool:
+        """Return whether any of the `fields`, as a user writes them, changes the model's shape."""
+        for field in SHAPE_FIELDS.intersection(fields):
+            own = getattr(self, f"effective_{field}", getattr(self, field))
+            written = fields[field]
+            if isinstance(written, list):
+                written = tuple(written)
+            if (written or None) not in (own or None, getattr(self, field)):
+                return True
+        return False
 
     def with_full_heads(self) -> Self:
         """Return a copy in which every layer has the heads of the full-attention layers.
@@ -243,3 +258,8 @@ class Transformer(Variants, _Dense):
         # Latent attention (`key_value_rank`) has its own head size, which is no separate feature.
         present["head_size"] = has_unusual_heads and not self.key_value_rank
         return {name: feature for name, feature in FEATURES.items() if present[name]}
+
+
+_NOT_SHAPE = ("kind", "schema_version", "name", "source", "settings", "weight_format")
+SHAPE_FIELDS = frozenset(Transformer.model_fields).difference(_NOT_SHAPE)
+"""The fields that a checkpoint fixes, so that a model with other values is not that checkpoint."""

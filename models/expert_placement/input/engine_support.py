@@ -13,11 +13,10 @@ from dataclasses import dataclass
 from importlib.resources import files
 from typing import Literal
 
-from planner.models.expert_placement.input.fields import Model
+from planner.models.descriptions.number_formats import WEIGHT_BYTES, WeightFormat
 
 TP_SIZES = (1, 2, 4, 8)
 """Tensor-parallel sizes over which the heads and dense layers of every supported model divide."""
-_WEIGHT_BYTES = {"BF16": 2.0, "FP8": 1.0, "FP4": 0.5, "MXFP4": 0.5, "INT4": 0.5}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,7 +25,7 @@ class Family:
 
     models: Sequence[str]
     """Names in the catalog."""
-    precision: str
+    precision: WeightFormat
     """The number format of the routed experts in the publisher's checkpoint."""
     sglang: Literal["replicas", "permutations"] | None = None
     """The maps that SGLang's loader follows: all, only those without replicas, or none."""
@@ -62,7 +61,7 @@ class Family:
     @property
     def bytes_per_weight(self) -> float:
         """The bytes of one weight in the published precision, without quantisation scales."""
-        return _WEIGHT_BYTES[self.precision]
+        return WEIGHT_BYTES[self.precision]
 
 
 _FILE = files(__package__) / "engine_support.toml"
@@ -78,24 +77,3 @@ UNKNOWN = Family(models=(), precision="BF16", sglang="replicas", allows_more_gpu
 def family_of(model: str | None) -> Family | None:
     """Return the family of a name of the catalog; `None` if the model is unknown."""
     return next((family for family in FAMILIES.values() if model in family.models), None)
-
-
-def served_precision(model: Model, family: Family) -> str:
-    """Return the number format of the routed experts in the checkpoint that will be served."""
-    if model.bytes_per_weight == 1:
-        return "FP8"
-    if model.bytes_per_weight < family.bytes_per_weight:
-        return f"{8 * model.bytes_per_weight:g}-bit"
-
-    # Two bytes are the default, and so no evidence of another checkpoint than the published one.
-    return family.precision
-
-
-def shared_expert_divides(model: Model, family: Family, gpus: int) -> bool:
-    """Return whether SGLang can shard the model's shared expert over `gpus` GPUs."""
-    width = (model.shared_experts or 0) * (model.intermediate or 0)
-
-    # A checkpoint with FP4 routed experts has an FP8 shared expert.
-    is_fp8 = family.precision in ("FP8", "FP4") or model.bytes_per_weight == 1
-    block = family.fp8_block if is_fp8 else 1
-    return width % (gpus * block) == 0

@@ -1,18 +1,22 @@
-"""The sizes of a mixture-of-experts model, from the catalog or from a whole transformer.
+"""The sizes and weight format of a mixture-of-experts model, from its name or description.
 
 The functions return values for the fields of `fields.Model`, such as `layers` and `experts`.
 """
 
+from collections.abc import Mapping
 from typing import Any
 
 from planner.models.base.field_errors import field_error
+from planner.models.descriptions import names
 from planner.models.descriptions.catalog import model_catalog, model_fields_of
-from planner.models.descriptions.tables import Edition
+from planner.models.descriptions.number_formats import WEIGHT_BYTES, WeightFormat, format_in_name
+from planner.models.descriptions.tables import Edition, active
 from planner.models.descriptions.transformer import Transformer
+from planner.models.expert_placement.input.engine_support import UNKNOWN, Family, family_of
 
 INPUT_ERRORS = {
     "moe-model-unknown": (
-        "No mixture-of-experts model has this name.",
+        "No mixture-of-experts model has this name, or the width of its weights is unknown.",
         "`model: {name: qwen3}`",
         "Use one of the names in the message, or give the sizes.",
     ),
@@ -34,10 +38,53 @@ def named_sizes(name: str | None, edition: Edition | None = None) -> dict[str, A
     }
 
 
-def named_precision(name: object) -> dict[str, float]:
-    """Return the width of the weights if a name, as the user wrote it, ends in `FP8`."""
-    is_fp8 = isinstance(name, str) and name.lower().rstrip("/ ").endswith("fp8")
-    return {"bytes_per_weight": 1.0} if is_fp8 else {}
+def named_family(name: object) -> Family | None:
+    """Return the family of a name as the user wrote it; `None` if it is unknown."""
+    keys = names.matches(name, model_catalog())
+    return family_of(keys[0]) if len(keys) == 1 else None
+
+
+def named_format(name: object) -> WeightFormat | None:
+    """Return the format that a name states, or else for a repository id the publisher's."""
+    # Stored results, which read other editions of the catalog, hold their own width.
+    if not isinstance(name, str) or active() != "current":
+        return None
+    if stated := format_in_name(name):
+        return stated
+
+    family = named_family(name)
+    is_repository = "/" in name.rstrip("/ ")
+    if family is None or not is_repository:
+        return None
+
+    # Models are quantised to 4 bits in post-training, so that their base models are still in FP8.
+    if family.bytes_per_weight < 1 and names.has_word(name, "base"):
+        return "FP8"
+    return family.precision
+
+
+def precision_fields(name: object, given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the defaults of `bytes_per_weight` and `weight_format` for a name as it was written.
+
+    `given` has the model's other fields. Raises a validation error if the width stays unknown.
+    """
+    weight_format = given.get("weight_format") or named_format(name)
+    if weight_format == "other":
+        if "bytes_per_weight" not in given:
+            message = "the checkpoint is quantised, but the width of its weights is unknown"
+            raise field_error("moe-model-unknown", message, "Set `model.bytes_per_weight`.")
+        return {"weight_format": weight_format}
+
+    width = WEIGHT_BYTES.get(str(weight_format))
+    if width is None:
+        return {}
+
+    # A width alone means BF16 or FP8, unless the model is published in a narrower format. The
+    # format is left out there, so that such instances keep their digests.
+    published_width = (named_family(name) or UNKNOWN).bytes_per_weight
+    if weight_format in ("BF16", "FP8") and width <= published_width:
+        return {"bytes_per_weight": width} if weight_format == "FP8" else {}
+    return {"bytes_per_weight": width, "weight_format": weight_format}
 
 
 def moe_sizes(model: Transformer) -> dict[str, Any]:

@@ -34,7 +34,7 @@ from planner.models.costs.layout import Sharding
 from planner.models.descriptions.attention_kernels import has_head_limit, has_wide_heads
 from planner.models.descriptions.job import Dispatcher, Recipe, RunLength, Tokens
 from planner.models.descriptions.settings import merged
-from planner.models.descriptions.transformer import Transformer
+from planner.models.descriptions.transformer import Transformer, model_fields_of
 from planner.models.descriptions.variants import Variants
 from planner.models.heterogeneous_training.input.graph_fields import LayerGraph
 from planner.models.heterogeneous_training.input.machines import (
@@ -102,7 +102,8 @@ class _DenseModel(Preset):
         if values.get("architecture") is None:
             return {}
 
-        catalog_model = Transformer.named(values["architecture"])
+        catalog_fields = model_fields_of(values["architecture"], given=values)
+        catalog_model = Transformer.model_validate(catalog_fields)
         fields = set(cls.model_fields)
         if not catalog_model.settings:
             # A stored result identifies its input by a hash. Those of catalog models without

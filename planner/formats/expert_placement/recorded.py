@@ -32,7 +32,6 @@ from planner.models.expert_placement.input.fields import (
     Split,
     Workload,
 )
-from planner.models.expert_placement.input.model_sizes import named_precision
 
 OPTIONS = {
     "model": "model name, such as `deepseek-v3` (default: take the sizes from the recording)",
@@ -60,8 +59,14 @@ MAX_INLINE_SIZE = 500
 
 def named_model(options: Options) -> Model:
     """Return the model that the option `model` names; without the option, its sizes are `None`."""
+    if "model" not in options:
+        return Model()
+
+    fields: dict[str, Any] = {"name": options.text("model", "")}
+    if "experts" in options:  # A pruned model needs them.
+        fields["experts"] = options.whole("experts", 0, least=1, most=MAX_SIZE)
     try:
-        return Model(name=options.text("model", "") if "model" in options else None).completed()
+        return Model.model_validate(fields).completed()
     except ValidationError as error:
         first = error.errors()[0]
         fix = first.get("ctx", {}).get("fix", "Write the name of a model.")
@@ -237,7 +242,9 @@ def _model(
     default_experts = named.experts or recorded_experts
     experts = options.whole("experts", default_experts, least=1, most=MAX_SIZE)
     if named.name is not None:
-        precision = named_precision(options.text("model", ""))
+        precision = named.model_dump(
+            include={"bytes_per_weight", "weight_format"}, exclude_unset=True
+        )
         return {"name": named.name, "experts": experts, **precision}, ""
 
     model: dict[str, Any] = {"experts": experts}

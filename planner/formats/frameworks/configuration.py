@@ -12,7 +12,7 @@ differences, such as "set --micro-batch-size 2 instead of 1 (train.sh, line 7)".
 import os
 import re
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
@@ -183,6 +183,8 @@ class Supplied:
     """Variables and settings by name; they replace those of the file."""
     model: Transformer | None = None
     """Replaces the file's model, which then need not be readable."""
+    model_changes: Container[str] = ()
+    """The fields of the model that the user overrides."""
     batch: int | None = None
     sequence: int | None = None
     data: Mapping[str, Any] = field(default_factory=dict)

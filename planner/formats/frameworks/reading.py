@@ -23,7 +23,7 @@ from planner.loading.shared.sources import catalog_entry
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.descriptions import names
-from planner.models.descriptions.catalog import model_catalog, model_fields_of
+from planner.models.descriptions.catalog import lacks_shape, model_catalog, model_fields_of
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.plan import chunk_layers
@@ -61,7 +61,7 @@ def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, T
         # The checkpoint is out of reach, but its name may tell from which model it was fine-tuned.
         checkpoint = str(configuration.model)
         parent = _parent_model(checkpoint)
-        if not parent:
+        if not parent or lacks_shape(checkpoint, supplied.model_changes):
             raise refuse(cause.code, cause.message, _NAME_MODEL) from None
         model = with_checkpoint(find_model(parent, path.parent, supplied), checkpoint)
         text = f"{quote(checkpoint)} has the shape of {parent}; if not, give its config.json"
@@ -135,7 +135,8 @@ def find_model(model: Transformer | str | Path, folder: Path, supplied: Supplied
 
     local_file = _local_config(model, folder, supplied)
     catalog_names = names.matches(Path(model).name, model_catalog())
-    if local_file is None and len(catalog_names) == 1:
+    is_in_catalog = len(catalog_names) == 1 and not lacks_shape(model, supplied.model_changes)
+    if local_file is None and is_in_catalog:
         shape = Transformer.model_validate(catalog_entry(model_fields_of, catalog_names[0]))
         # A name such as `Qwen/Qwen3-8B` also says which checkpoint an export should load.
         return with_checkpoint(shape, model) if "/" in str(model) else shape

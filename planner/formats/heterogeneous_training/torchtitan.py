@@ -141,7 +141,8 @@ def _flags(launch: Launch, job: TorchTitanJob, notes: list[str]) -> tuple[str, s
 
 def _base_recipe_note(model: "Transformer") -> str:
     """Return what the recipe that the flags override must build."""
-    fields = model.model_dump(mode="json", exclude_defaults=True, exclude={"name", "source"})
+    labels = {"name", "source", "weight_format"}
+    fields = model.model_dump(mode="json", exclude_defaults=True, exclude=labels)
     note = f"The flags hold no model. The recipe must build this one: {json.dumps(fields)}."
     if model.settings:  # RoPE, norms, biases, activation and router, where these are known.
         note += " Settings that are not listed are those of Llama 2."

@@ -67,9 +67,10 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     # quantised format that TRL cannot train, or cannot convert to QLoRA's NF4 (`is_quantised`).
     model = options.text("model", job.checkpoint)
     dataset = options.text("dataset", "")
-    if "model" not in options and not is_trainable(model, in_nf4=job.is_quantised):
+    can_train = is_trainable(model, has_adapter=bool(job.recipe.adapter), in_nf4=job.is_quantised)
+    if "model" not in options and not can_train:
         fix = "export with `--option model=NAME` for a 16-bit copy"
-        if is_trainable(model, in_nf4=False):
+        if is_trainable(model, has_adapter=True, in_nf4=False):
             fix += ", or plan with `--lora`"
         raise launch.refusal(f"this plan for {model}, which is already quantised", fix)
 

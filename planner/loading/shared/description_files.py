@@ -25,7 +25,7 @@ from planner.loading.shared.fabrics import (
     with_fabrics_respelled,
     with_forwarding_folder,
 )
-from planner.loading.shared.sources import input_error, overridden
+from planner.loading.shared.sources import input_error, overridden, without_stale_source
 from planner.loading.validation.records import log, validate_record
 from planner.loading.validation.spelling import respelled
 from planner.loading.validation.versions import description_kind
@@ -156,7 +156,8 @@ def with_file_inlined(document: Document, path: Path, sidecars: SidecarReader | 
         inlined = tuple(((*path, key), included) for key in included.data if key not in overrides)
         document = dataclasses.replace(document, inlined=document.inlined + inlined)
 
-    fields = overridden(included.data, overrides)
+    base = included.data if path == ("cluster",) else without_stale_source(included.data, overrides)
+    fields = overridden(base, overrides)
     return document.changed(put(document.data, path, fields), notes=included.notes)
 
 

@@ -36,6 +36,33 @@ def packed(format, kind):
     }
 
 
+def per_row(format, kind):
+    """Return the `quantization_config` of 8-bit weights and activations, with a scale per row."""
+    numbers = {"num_bits": 8, "type": kind, "symmetric": True}
+    group = {
+        "targets": ["Linear"],
+        "weights": numbers | {"strategy": "channel"},
+        "input_activations": numbers | {"strategy": "token", "dynamic": True},
+    }
+    return packed(format, kind) | {"config_groups": {"group_0": group}}
+
+
+CONVERSIONS = {
+    "NVFP4": {
+        "quant_method": "modelopt",
+        "quant_algo": "NVFP4",
+        "group_size": 16,
+        "ignore": ["lm_head", "*self_attn*"],
+    },
+    "AWQ": {"quant_method": "awq", "bits": 4, "group_size": 128, "zero_point": True},
+    "GPTQ": {"quant_method": "gptq", "bits": 4, "group_size": 128, "sym": True, "desc_act": False},
+    "INT4": packed("pack-quantized", "int"),
+    "INT8": per_row("int-quantized", "int"),
+    "FP8-dynamic": per_row("float-quantized", "float"),
+    "W4A8": {"quant_method": "w4afp8"},
+}
+"""The `quantization_config` of checkpoints that were quantised after their release."""
+
 PRECISIONS = {
     "BF16": {"weight": (1, 1, torch.bfloat16)},
     "FP8": {"weight": (1, 1, torch.float8_e4m3fn), "weight_scale_inv": (128, 128, torch.float32)},
@@ -127,13 +154,16 @@ def run_cases(path: Path, run) -> None:
     """Replace each case of a JSON file by the result of `run`, or by the `error` that it raises.
 
     A case has a `family`, its number of `experts`, and further arguments of `run`. With `in_fp8`,
-    a BF16 checkpoint is quantised in blocks.
+    a BF16 checkpoint is quantised in blocks. A `conversion` names another of the `CONVERSIONS`.
     """
     outcomes = {}
     for name, case in json.loads(path.read_text()).items():
         checkpoint = CHECKPOINTS[case.pop("family")]
         if case.pop("in_fp8", False):
             checkpoint = replace(checkpoint, precision="FP8")
+        if conversion := case.pop("conversion", None):
+            text = checkpoint.text | {"quantization_config": CONVERSIONS[conversion]}
+            checkpoint = replace(checkpoint, precision=conversion, text=text)
         with tempfile.TemporaryDirectory() as folder:
             checkpoint.save_config(Path(folder), case["experts"])
             try:

@@ -34,7 +34,7 @@ def checkpoint(model: "Transformer", written: object) -> str | None:
     except ValueError:  # The catalog lacks the name.
         return _cited_checkpoint(fields.get("source"))
 
-    if catalog_model.parameters != model.parameters:
+    if catalog_model.parameters != model.parameters or catalog_model.is_reshaped_by(fields):
         return None  # The user has changed the shape, so the published weights do not fit.
     if "/" in name:  # It is already a repository, such as `Qwen/Qwen3-8B`.
         return name
@@ -73,13 +73,19 @@ def _words(name: str) -> set[str]:
     return set(re.findall(r"[a-z]{2,}|\d{4}", name.lower()))
 
 
-def is_trainable(repository: str, *, in_nf4: bool) -> bool:
+def is_trainable(repository: str, *, has_adapter: bool, in_nf4: bool) -> bool:
     """Return whether TRL can train a checkpoint, as far as its name tells its number format.
 
     `in_nf4` says that the weights are to be quantised to 4 bits on loading, as in QLoRA.
     """
+    from planner.models.descriptions.names import has_word
+
     # Names such as `Qwen2-7B-AWQ` and `Qwen2-7B-GPTQ-Int4` mark weights that cannot be trained.
-    if re.search(r"(?i)-(awq|gptq|gguf|nvfp4)(-int\d)?$", repository):
+    if has_word(repository, "awq|gptq|gguf|nvfp4"):
+        return False
+
+    # Integers and the formats of bitsandbytes stay frozen, so that only an adapter can learn.
+    if has_word(repository, r"bnb|nf4|int[48]|[48]bit|w[48]a\d+") and not has_adapter:
         return False
 
     # TRL expands FP8 and MXFP4 to 16 bits, but cannot then quantise them again. Such weights have

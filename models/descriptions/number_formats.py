@@ -1,0 +1,91 @@
+"""The number format of a checkpoint's weights, from its name or its `quantization_config`.
+
+Both are reduced to words, such as `gptq` and `int4`, which one table maps to a format. If a
+checkpoint mixes formats, the narrowest counts, because it is that of the routed experts.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Literal
+
+from planner.models.descriptions.names import has_word
+
+WeightFormat = Literal[
+    "BF16", "FP8", "FP8-dynamic", "INT8", "NVFP4", "MXFP4", "FP4", "INT4", "W4A8", "NF4", "other"
+]
+"""`FP8-dynamic` has a scale per row instead of per block, `FP4` is DeepSeek-V4's format, `W4A8` has
+8-bit activations, and `NF4` is that of bitsandbytes. `other` has no fixed width, as in GGUF."""
+
+WEIGHT_BYTES: Mapping[str, float] = {
+    "BF16": 2.0,
+    **dict.fromkeys(("FP8", "FP8-dynamic", "INT8"), 1.0),
+    **dict.fromkeys(("NVFP4", "MXFP4", "FP4", "INT4", "W4A8", "NF4"), 0.5),
+}
+"""The bytes of one weight, without quantisation scales."""
+
+_WORDS: tuple[tuple[str, WeightFormat], ...] = (
+    (r"gguf|exl\d|[\d.]+bpw|i?q\d|int[12356]|w[12356]a\w+|[12356]-?bits?|(mx)?fp6", "other"),
+    (r"nf4|bnb-4bit", "NF4"),
+    (r"w4a(fp)?8\w*", "W4A8"),
+    (r"mxfp4\w*", "MXFP4"),
+    (r"(nv)?fp4\w*", "NVFP4"),
+    (r"int4\w*|w4a\d+\w*|4-?bits?", "INT4"),
+    (r"fp8-(dynamic|channel)|(channel|ptpc)-fp8", "FP8-dynamic"),
+    (r"(mx)?fp8", "FP8"),
+    (r"int8|w8a\d+\w*|8-?bits?", "INT8"),
+    (r"awq|gptq|autoround", "INT4"),  # These methods use 4 bits unless a width is stated.
+    (r"bnb|mlx|quanti[sz]ed", "other"),
+    (r"bf16|fp16", "BF16"),
+)
+"""The patterns for the words of each format. The first that occurs decides."""
+
+
+def format_in_name(name: str) -> WeightFormat | None:
+    """Return the format that a name states, as `Qwen/Qwen3-30B-A3B-GPTQ-Int4` does, or `None`."""
+    return next((each for pattern, each in _WORDS if has_word(name, pattern)), None)
+
+
+def format_in_config(quantization: Mapping[str, Any]) -> WeightFormat:
+    """Return the format that the `quantization_config` of a Hugging Face model describes."""
+    return format_in_name("-".join(_config_words(quantization))) or "other"
+
+
+def _config_words(quantization: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the words that would describe a `quantization_config` in a name."""
+    # Most methods state their name, and AWQ and GPTQ also their bits.
+    for key in ("quant_method", "quant_algo", "moe_quant_algo"):
+        yield str(quantization.get(key))
+    yield f"{quantization.get('bits')}bit"
+
+    if quantization.get("load_in_4bit"):  # bitsandbytes
+        yield "nf4"
+    if quantization.get("load_in_8bit"):
+        yield "int8"
+
+    # Quark calls MXFP4 `fp4`.
+    quark_weights = _section(_section(quantization, "global_quant_config"), "weight")
+    yield str(quark_weights.get("dtype")).replace("fp4", "mxfp4").replace("uint", "int")
+
+    # ModelOpt lists the modules of a mixed checkpoint, and compressed-tensors its groups of them.
+    modules = _section(quantization, "quantized_layers")
+    yield from sorted({str(_section(modules, name).get("quant_algo")) for name in modules})
+    groups = _section(quantization, "config_groups")
+    for name in groups:
+        yield _group_word(_section(groups, name))
+
+
+def _group_word(group: Mapping[str, Any]) -> str:
+    """Return the word for one of the `config_groups` of compressed-tensors."""
+    weights = _section(group, "weights")
+    bits = weights.get("num_bits")
+    if weights.get("type") != "float":
+        activation_bits = _section(group, "input_activations").get("num_bits", 16)
+        return f"w{bits}a{activation_bits}"
+
+    if bits == 4:
+        return "mxfp4" if weights.get("group_size") == 32 else "nvfp4"
+    return f"fp{bits}-dynamic" if weights.get("strategy") == "channel" else f"fp{bits}"
+
+
+def _section(data: Mapping[str, Any], key: str) -> Mapping[str, Any]:
+    section = data.get(key)
+    return section if isinstance(section, Mapping) else {}
