@@ -10,14 +10,16 @@ from typing import Any, Literal
 from planner.models.descriptions.names import has_word
 
 WeightFormat = Literal[
-    "BF16", "FP8", "FP8-dynamic", "INT8", "NVFP4", "MXFP4", "FP4", "INT4", "W4A8", "NF4", "other"
-]
-"""`FP8-dynamic` has a scale per row instead of per block, `FP4` is DeepSeek-V4's format, `W4A8` has
-8-bit activations, and `NF4` is that of bitsandbytes. `other` has no fixed width, as in GGUF."""
+    "BF16", "FP8", "FP8-dynamic", "INT8", "W8A8", "NVFP4", "MXFP4", "FP4", "INT4", "W4A8", "NF4",
+    "other",
+]  # fmt: skip
+"""`FP8-dynamic` has a scale per row instead of per block. `W8A8` and `W4A8` are integers with 8-bit
+activations. `FP4` is DeepSeek-V4's format, and `NF4` that of bitsandbytes. `other` has no fixed
+width, as in GGUF."""
 
 WEIGHT_BYTES: Mapping[str, float] = {
     "BF16": 2.0,
-    **dict.fromkeys(("FP8", "FP8-dynamic", "INT8"), 1.0),
+    **dict.fromkeys(("FP8", "FP8-dynamic", "INT8", "W8A8"), 1.0),
     **dict.fromkeys(("NVFP4", "MXFP4", "FP4", "INT4", "W4A8", "NF4"), 0.5),
 }
 """The bytes of one weight, without quantisation scales."""
@@ -31,6 +33,7 @@ _WORDS: tuple[tuple[str, WeightFormat], ...] = (
     (r"int4\w*|w4a\d+\w*|4-?bits?", "INT4"),
     (r"fp8-(dynamic|channel)|(channel|ptpc)-fp8", "FP8-dynamic"),
     (r"(mx)?fp8", "FP8"),
+    (r"w8a8|channel-int8", "W8A8"),
     (r"int8|w8a\d+\w*|8-?bits?", "INT8"),
     (r"awq|gptq|autoround", "INT4"),  # These methods use 4 bits unless a width is stated.
     (r"bnb|mlx|quanti[sz]ed", "other"),

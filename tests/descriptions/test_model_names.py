@@ -162,3 +162,21 @@ def test_operator_sharding_notes_that_it_ignores_tied_embeddings_and_sliding_win
 def test_what_a_problem_cannot_express_is_refused(make, words):
     with pytest.raises(ValidationError, match=words):
         make()
+
+
+@pytest.mark.parametrize(
+    ("written", "field"),
+    [
+        ("cerebras/MiniMax-M2.5-REAP-139B-A10B", "experts"),
+        ("me/DeepSeek-V3-0324-Pruned-Coder-411B", "experts"),
+        ("nvidia/gpt-oss-120b-Eagle3", "experts"),
+        ("lmsys/DeepSeek-R1-NextN", "experts"),
+        ("me/Kimi-K2.5-DSpark", "experts"),
+        ("me/DeepSeek-V3-5layer", "layers"),
+    ],
+)
+def test_a_derived_model_is_not_read_as_its_parent(written, field):
+    with pytest.raises(pl.InputError, match=rf"config\.json`, or set `model\.{field}`"):
+        pl.Transformer.named(written)
+    model = heterogeneous.Model(architecture=written, sequence=1, **{field: 64})
+    assert getattr(model, field) == 64

@@ -377,6 +377,66 @@ def test_sglang_starts_on_other_gpus_and_needs_each_setting(untimed):
     assert untimed["132 slots"]["runner"] == "flashinfer_trtllm"
 
 
+CONVERTED = [
+    # Repository id, the worker's name for its format, and the GPU.
+    ("nvidia/Qwen3-30B-A3B-NVFP4", "NVFP4", "B200"),
+    ("nvidia/Qwen3-30B-A3B-NVFP4", "NVFP4", "H100"),
+    ("QuixiAI/Qwen3-30B-A3B-AWQ", "AWQ", "A100-80G"),
+    ("QuixiAI/Qwen3-30B-A3B-AWQ", "AWQ", "B200"),
+    ("Qwen/Qwen3-30B-A3B-GPTQ-Int4", "GPTQ", "H100"),
+    ("RedHatAI/Qwen3-30B-A3B-quantized.w4a16", "INT4", "B200"),
+    ("RedHatAI/Qwen3-30B-A3B-quantized.w8a8", "W8A8", "A100-80G"),
+    ("RedHatAI/Qwen3-30B-A3B-quantized.w8a8", "W8A8", "H100"),
+    ("RedHatAI/Qwen3-30B-A3B-FP8-dynamic", "FP8-dynamic", "H100"),
+    ("owner/Qwen3-30B-A3B-W4AFP8", "W4A8", "H100"),
+]
+
+
+@pytest.fixture(scope="module")
+def converted(run_worker, tmp_path_factory):
+    """Return what SGLang makes of the exports for quantised ids, and a small map that it loads."""
+    cases = {}
+    for name, conversion, gpu in CONVERTED:
+        question = timed_plan(name, None, gpu, GPUS, 512) | {"model": name}
+        case, _ = planned_case(tmp_path_factory.mktemp("plan"), question, gpu)
+        cases[f"{conversion} {gpu}"] = case | {"conversion": conversion, "in_fp8": False}
+
+    # The marks allow only a few experts, so these cases keep the flags but get another map.
+    slots = np.arange(EXPERTS + REPLICAS) % EXPERTS
+    rows = [np.random.default_rng(layer).permutation(slots).tolist() for layer in range(2)]
+    path = tmp_path_factory.mktemp("map") / "map.json"
+    path.write_text(json.dumps({"physical_to_logical_map": rows}))
+    flags = ["--ep-num-redundant-experts", str(REPLICAS), "--init-expert-location", str(path)]
+    for name in ("NVFP4 B200", "AWQ A100-80G", "W8A8 H100"):
+        changes = {"experts": EXPERTS, "flags": cases[name]["flags"] + flags, "loads": True}
+        cases[f"loads {name}"] = cases[name] | changes
+
+    cases["only for NPU"] = without(cases["W8A8 H100"], "--quantization")
+    cases["rejects the map"] = without(cases["NVFP4 B200"], "--moe-runner-backend")
+    triton = [*cases["AWQ B200"]["flags"], "--moe-runner-backend", "triton"]
+    cases["is_auto"] = cases["AWQ B200"] | {"flags": triton}
+    return outcomes(run_worker, "sglang_loader.py", cases, tmp_path_factory.mktemp("cases")), rows
+
+
+@pytest.mark.parametrize("name", [f"{conversion} {gpu}" for _, conversion, gpu in CONVERTED])
+def test_sglang_starts_the_export_for_a_quantised_id(converted, name):
+    found, _ = converted
+    assert "error" not in found[name], found[name]["error"]
+    assert found[name]["backend"] == "none"
+
+
+@pytest.mark.parametrize("name", ["NVFP4 B200", "AWQ A100-80G", "W8A8 H100"])
+def test_sglang_loads_quantised_experts_into_their_slots(converted, name):
+    found, rows = converted
+    assert list(found[f"loads {name}"].values()) == [rows] * 4
+
+
+@pytest.mark.parametrize("error", ["only for NPU", "rejects the map", "is_auto"])
+def test_sglang_does_not_start_a_quantised_id_with_other_kernels(converted, error):
+    found, _ = converted
+    assert error in found[error]["error"]
+
+
 def test_vllm_starts_the_tutorial_and_reaches_the_overlap_threshold(run_worker, tmp_path):
     parallelism = "--enable-expert-parallel --data-parallel-size 8"
     decode, _, variables = overlap_case(tmp_path, 512, parallelism, phase="decode")

@@ -63,6 +63,13 @@ def named_format(name: object) -> WeightFormat | None:
     return family.precision
 
 
+def name_in_version(name: object, schema_version: object) -> object:
+    """Return a name without its owner in schema version 1, where an id means no more than that."""
+    if schema_version != 1 or not isinstance(name, str):
+        return name
+    return name.rstrip("/ ").rpartition("/")[2]
+
+
 def precision_fields(name: object, given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the defaults of `bytes_per_weight` and `weight_format` for a name as it was written.
 

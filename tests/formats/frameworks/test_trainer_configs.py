@@ -402,3 +402,14 @@ def test_edits_of_the_sharding_can_be_copied(read, text, group, line):
     current = Setup(Transformer.named(found.model), 2048, replace(found.layout, data=4), [36])
     wanted = replace(current.layout, sharding="parameters", shard_group=group)
     assert line in " ".join(map(str, found.changes(current, current._replace(layout=wanted))))
+
+
+@pytest.mark.parametrize("name", ["me/Qwen3-30B-A3B-REAP-20B", "me/Qwen3-8B-pruned"])
+def test_a_pruned_checkpoint_gets_its_parents_shape_only_with_its_experts(tmp_path, name):
+    path = tmp_path / "job.yaml"
+    path.write_text(TRL.replace("Qwen/Qwen3-8B", name))
+    with pytest.raises(InputError, match=r"config\.json"):
+        read_configuration(path, Supplied(root=tmp_path))
+
+    _, model = read_configuration(path, Supplied(root=tmp_path, model_changes={"experts"}))
+    assert model.name.startswith("qwen3")

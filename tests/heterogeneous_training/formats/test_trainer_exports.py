@@ -12,6 +12,7 @@ import planner as pl
 from planner.formats.frameworks.huggingface.model import (
     attention_kernel,
     checkpoint,
+    is_trainable,
     target_modules,
 )
 from planner.models.descriptions.job import Adapter
@@ -161,6 +162,36 @@ def test_adapters_avoid_routed_experts_and_vision_encoders(name, modules):
 )
 def test_a_model_variant_never_maps_to_the_checkpoint_of_another_variant(name, expected):
     assert checkpoint(Transformer.named(name), name) == expected
+
+
+@pytest.mark.parametrize(
+    ("change", "is_kept"),
+    [
+        ({"window": 1024}, False),
+        ({"biases": True}, False),
+        ({"fused_projections": True}, False),
+        ({"layers": 28, "fused_projections": False, "settings": {"rope_base": 5e6}}, True),
+    ],
+)
+def test_a_changed_shape_has_no_checkpoint(change, is_kept):
+    model = Transformer.named("qwen3-1.7b")
+    assert bool(checkpoint(model, {"base": "Qwen/Qwen3-1.7B", **change})) == is_kept
+
+    # A model that was read from a folder has all its fields written out, and cites the folder.
+    fields = model.model_dump(mode="json", exclude_unset=True) | {"source": "mine, config.json"}
+    question = {"problem": "heterogeneous_training", "cluster": "dgx_h100:1"}
+    question |= {"model": {"kind": "transformer", **fields}}
+    question |= {"job": {"global_batch": 8, "sequence": 2048}}
+    overrides = [(f"model.{field}", value) for field, value in change.items()]
+    written = pl.load(question, overrides=overrides)._written["model"]
+    assert (checkpoint(model, written) == "mine") == is_kept
+
+
+def test_a_bitsandbytes_checkpoint_needs_an_adapter():
+    name = "unsloth/Qwen3-30B-A3B-bnb-4bit"
+    assert not is_trainable(name, has_adapter=False, in_nf4=False)
+    assert is_trainable(name, has_adapter=True, in_nf4=True)
+    assert not is_trainable("me/Qwen3-30B-A3B-AWQ-4bit", has_adapter=True, in_nf4=False)
 
 
 def trained(model, gpus="H100:1", **job):

@@ -57,7 +57,7 @@ CONVERSIONS = {
     "AWQ": {"quant_method": "awq", "bits": 4, "group_size": 128, "zero_point": True},
     "GPTQ": {"quant_method": "gptq", "bits": 4, "group_size": 128, "sym": True, "desc_act": False},
     "INT4": packed("pack-quantized", "int"),
-    "INT8": per_row("int-quantized", "int"),
+    "W8A8": per_row("int-quantized", "int"),
     "FP8-dynamic": per_row("float-quantized", "float"),
     "W4A8": {"quant_method": "w4afp8"},
 }
@@ -69,6 +69,9 @@ PRECISIONS = {
     "FP4": {"weight": (1, 2, torch.int8), "scale": (1, 32, torch.float8_e8m0fnu)},
     "INT4": {"weight_packed": (1, 8, torch.int32), "weight_scale": (1, 32, torch.bfloat16)},
     "MXFP4": {"weight_packed": (1, 2, torch.uint8), "weight_scale": (1, 32, torch.uint8)},
+    "NVFP4": {"weight": (1, 2, torch.uint8), "weight_scale": (1, 16, torch.float8_e4m3fn)},
+    "AWQ": {"qweight": (8, 1, torch.int32), "scales": (1, 128, torch.bfloat16)},
+    "W8A8": {"weight": (1, 1, torch.int8), "weight_scale": (1, 2**20, torch.float32)},
 }
 """The tensors of one matrix: the rows and columns that an element stands for, and its type."""
 
@@ -118,7 +121,9 @@ class Checkpoint:
         shapes = [(width, HIDDEN), (width, HIDDEN), (HIDDEN, width)]
         for matrix, (rows, columns) in zip(self.matrices, shapes, strict=True):
             for suffix, (row_step, column_step, dtype) in PRECISIONS[self.precision].items():
-                shape = rows // row_step, columns // column_step
+                shape = rows // row_step, max(1, columns // column_step)
+                if self.precision == "AWQ":  # It stores the transposed matrices.
+                    shape = shape[::-1]
                 for expert, tensor in enumerate(marked(experts, shape, dtype)):
                     yield f"{expert}.{matrix}.{suffix}", tensor
 

@@ -68,6 +68,10 @@ def reported(gpu):
     with (
         runtime_context.override_platform(**platform),
         mock.patch("torch.cuda.get_device_capability", return_value=(major, minor)),
+        mock.patch(
+            "sglang.srt.layers.quantization.marlin_utils.get_device_capability",
+            return_value=(major, minor),
+        ),
         mock.patch("sglang.srt.layers.deep_gemm_wrapper.ENABLE_JIT_DEEPGEMM", major >= 9),
         mock.patch.object(memory_hook, "get_device_memory_capacity", return_value=MEMORY_MIB[gpu]),
     ):
@@ -80,6 +84,8 @@ def replace_kernels():
         sys.modules[kernels] = mock.MagicMock()
 
     layers = "sglang.srt.layers"
+    for module in ("awq.awq", "marlin_utils"):  # They offer Marlin only if imported with a GPU.
+        mock.patch(f"{layers}.quantization.{module}._is_cuda", True).start()
     answers = {
         "torch.cuda.current_device": 0,
         "torch.cuda.Stream": None,
