@@ -28,7 +28,7 @@ from planner.models.descriptions.variants import (
     check_variants,
 )
 
-__all__ = ["SHAPE_FIELDS", "Feature", "Tensor", "Transformer", "model_fields_of"]
+__all__ = ["Feature", "Tensor", "Transformer", "changes_shape", "model_fields_of"]
 
 _WITH_BIASES = {
     "norm": "layer",
@@ -141,17 +141,6 @@ class Transformer(Variants, _Dense):
         """`expert_latent` or its default: the width of a token that is sent to an expert."""
         return self.expert_latent or self.hidden
 
-    def is_reshaped_by(self, fields: Mapping[str, Any]) -> bool:
-        """Return whether any of the `fields`, as a user writes them, changes the model's shape."""
-        for field in SHAPE_FIELDS.intersection(fields):
-            own = getattr(self, f"effective_{field}", getattr(self, field))
-            written = fields[field]
-            if isinstance(written, list):
-                written = tuple(written)
-            if (written or None) not in (own or None, getattr(self, field)):
-                return True
-        return False
-
     def with_full_heads(self) -> Self:
         """Return a copy in which every layer has the heads of the full-attention layers.
 
@@ -261,5 +250,15 @@ class Transformer(Variants, _Dense):
 
 
 _NOT_SHAPE = ("kind", "schema_version", "name", "source", "settings", "weight_format")
-SHAPE_FIELDS = frozenset(Transformer.model_fields).difference(_NOT_SHAPE)
-"""The fields that a checkpoint fixes, so that a model with other values is not that checkpoint."""
+"""The fields in which a model may differ from its checkpoint, whose weights then still fit."""
+
+
+def changes_shape(model: Transformer, changes: Mapping[str, Any]) -> bool:
+    """Return whether any of the `changes`, as a user writes them, gives a model another shape."""
+    shape = model.model_dump(mode="json", exclude=set(_NOT_SHAPE))
+    for field in shape.keys() & changes.keys():
+        # Writing out a default changes nothing, nor does `false` in place of an unset field.
+        same_values = (shape[field] or None, getattr(model, f"effective_{field}", shape[field]))
+        if (changes[field] or None) not in same_values:
+            return True
+    return False

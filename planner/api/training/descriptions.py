@@ -19,7 +19,7 @@ from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.sidecar import is_document
 from planner.models.descriptions import names
-from planner.models.descriptions.catalog import model_catalog, model_fields_of
+from planner.models.descriptions.catalog import lacks_shape, model_catalog, model_fields_of
 from planner.models.descriptions.cluster import Cluster, cluster_fields_of
 from planner.models.descriptions.transformer import Transformer
 
@@ -33,7 +33,8 @@ def model_field(model: Transformer | str | Path) -> str | dict[str, Any]:
 
     if name := catalog_name(model):
         # A date or another suffix that the catalog does not know may mean a different release.
-        if names.has_unknown_release(str(model), name, model_catalog()):
+        # A pruned or draft model is refused on loading, unless the user gives its sizes.
+        if names.has_unknown_release(str(model), name, model_catalog()) and not lacks_shape(model):
             log.warning(
                 "%s is read as `%s`. Releases may differ in RoPE and other settings: for a launch "
                 "file, give the model's config.json.",

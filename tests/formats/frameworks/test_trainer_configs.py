@@ -413,3 +413,12 @@ def test_a_pruned_checkpoint_gets_its_parents_shape_only_with_its_experts(tmp_pa
 
     _, model = read_configuration(path, Supplied(root=tmp_path, model_changes={"experts"}))
     assert model.name.startswith("qwen3")
+
+
+@pytest.mark.exhaustive
+def test_a_pruned_checkpoint_is_diagnosed_with_the_given_experts(tmp_path):
+    path = tmp_path / "job.yaml"
+    text = HALF_TRL.replace("Qwen/Qwen3-8B", "me/gpt-oss-20b-REAP-10B")
+    path.write_text(text + "use_peft: true\nlora_target_modules: [q_proj]\n")
+    diagnosis = pl.diagnose(path, "H200:1", root=tmp_path, overrides=["model.experts=16"])
+    assert diagnosis.result.instance.data["model"]["experts"] == 16

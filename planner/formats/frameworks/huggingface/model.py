@@ -26,6 +26,7 @@ def checkpoint(model: "Transformer", written: object) -> str | None:
     may name a model of the planner's catalog.
     """
     from planner.models.descriptions.catalog import model_catalog
+    from planner.models.descriptions.transformer import changes_shape
 
     fields = written if isinstance(written, Mapping) else {"base": written}
     name = str(fields.get("architecture") or fields.get("base"))
@@ -34,7 +35,7 @@ def checkpoint(model: "Transformer", written: object) -> str | None:
     except ValueError:  # The catalog lacks the name.
         return _cited_checkpoint(fields.get("source"))
 
-    if catalog_model.parameters != model.parameters or catalog_model.is_reshaped_by(fields):
+    if catalog_model.parameters != model.parameters or changes_shape(catalog_model, fields):
         return None  # The user has changed the shape, so the published weights do not fit.
     if "/" in name:  # It is already a repository, such as `Qwen/Qwen3-8B`.
         return name

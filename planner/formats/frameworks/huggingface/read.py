@@ -44,7 +44,7 @@ from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.frameworks.huggingface.spelling import Speller, priced_settings
 from planner.models.costs.layout import Layout, Sharding
 from planner.models.descriptions.job import Job
-from planner.models.descriptions.transformer import Transformer
+from planner.models.descriptions.transformer import Transformer, model_fields_of
 
 _PREQUANTISED = re.compile(r"(-unsloth)?-bnb-(4bit|nf4)(-bf16)?$", re.IGNORECASE)
 """The suffix of a checkpoint that is stored in 4 bits, as in `Qwen2.5-7B-unsloth-bnb-4bit`."""
@@ -60,7 +60,8 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     checkpoint = settings.value_for("model") or ""
     model_name = _PREQUANTISED.sub("", checkpoint)
     try:
-        catalog_model = Transformer.named(model_name)
+        catalog_fields = model_fields_of(model_name, given=supplied.model_changes)
+        catalog_model = Transformer.model_validate(catalog_fields)
     except ValueError:  # The caller looks for its `config.json`.
         catalog_model = None
 
