@@ -3,7 +3,7 @@
 - {set: {model.base: deepseek-v3, cluster.nodes: 4}, objective: falls, slow: true}
 - {set: {model.layers: 1}, objective: falls}
 - {set: {model.base: deepseek-v3, model.layers: 2}, objective: refused, says: Remove `model.layers`}
-- {set: {model.weight_format: NVFP4}, objective: same, slow: true}
+- {set: {model.weight_format: NVFP4}, objective: falls, metric: layer_time, slow: true}
 - {set: {cluster.nodes: 3}, objective: falls, slow: true}
 - {set: {cluster.base: dgx_a100}, objective: rises, metric: compute_time, slow: true}
 - {set: {workload.tokens_per_pass: 512}, objective: falls, metric: layer_time, slow: true}
