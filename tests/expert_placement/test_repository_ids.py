@@ -50,9 +50,15 @@ def test_the_format_survives_saving_and_yields_to_another_width(key):
     model = {key: "nvidia/Qwen3-30B-A3B-NVFP4"}
     instance = loaded(model)
     assert instance.view.expert_bytes == 3 * 2048 * 768 / 2
-    assert pl.load(instance.data()).model.stated_format == "NVFP4"
-    assert loaded(model | {"bytes_per_weight": 0.5625}).model.stated_format == "NVFP4"
-    assert loaded(model, job={"parameter_bytes": 1}).model.stated_format is None
+    assert pl.load(instance.data()).model.weight_format == "NVFP4"
+    assert loaded(model | {"bytes_per_weight": 0.5625}).model.weight_format == "NVFP4"
+    assert loaded(model, job={"parameter_bytes": 1}).model.weight_format is None
+
+
+@pytest.mark.parametrize("suffix", ["NVFP4", "GGUF"])
+def test_a_stated_width_of_16_bits_survives_saving(suffix):
+    instance = loaded({"base": f"me/Qwen3-30B-A3B-{suffix}", "bytes_per_weight": 2})
+    assert pl.load(instance.data()).model.bytes_per_weight == 2
 
 
 def test_ids_whose_width_was_right_keep_their_data():
