@@ -9,6 +9,7 @@ import planner as pl
 from planner.formats.expert_placement.sglang_launch import launch_of
 from planner.models.descriptions import tables
 from planner.models.expert_placement.costs.memory import other_weights
+from planner.models.expert_placement.costs.sglang_kernels import shared_expert_divides
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.input.fields import Model
 
@@ -175,3 +176,11 @@ def test_the_flags_select_kernels_for_the_format(suffix, gpu, expected):
 @pytest.mark.parametrize(("suffix", "gpu"), [("bnb-4bit", "H200"), ("W8A8", "B200")])
 def test_there_are_no_flags_without_known_kernels(suffix, gpu):
     assert "no kernels are known" in launch(f"me/Qwen3-30B-A3B-{suffix}", gpu).obstacle
+
+
+def test_an_integer_shared_expert_divides_only_into_whole_groups():
+    family = family_of("qwen3.5-397b")  # Its shared expert has 1,024 rows.
+    for suffix, most_gpus in (("AWQ", 8), ("FP8-dynamic", 1024)):
+        model = Model(name=f"me/Qwen3.5-397B-A17B-{suffix}").completed()
+        assert shared_expert_divides(model, family, most_gpus)
+        assert not shared_expert_divides(model, family, 2 * most_gpus)

@@ -316,3 +316,14 @@ def test_train_keeps_the_variant_and_plans_old_gpus_without_flash_attention(expo
     config, _ = export(trained("llama-3.2-1b-instruct", "T4:1", **LORA))
     assert config["model_name_or_path"] == "meta-llama/Llama-3.2-1B-Instruct"
     assert config["fp16"]
+
+
+def test_a_file_that_is_given_another_shape_loses_its_checkpoint(tmp_path):
+    model = Transformer.named("qwen3-1.7b").model_dump(mode="json", exclude_unset=True)
+    (tmp_path / "model.json").write_text(json.dumps(model))
+    question = {"problem": "heterogeneous_training", "cluster": "dgx_h100:1"}
+    question |= {"job": {"global_batch": 8, "sequence": 2048}}
+    for layers, has_source in ((28, True), (4, False)):
+        fields = {"model": {"file": "model.json", "layers": layers}}
+        written = pl.load(question | fields, folder=tmp_path)._written["model"]
+        assert ("source" in written) == has_source
