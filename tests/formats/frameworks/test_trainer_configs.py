@@ -402,3 +402,23 @@ def test_edits_of_the_sharding_can_be_copied(read, text, group, line):
     current = Setup(Transformer.named(found.model), 2048, replace(found.layout, data=4), [36])
     wanted = replace(current.layout, sharding="parameters", shard_group=group)
     assert line in " ".join(map(str, found.changes(current, current._replace(layout=wanted))))
+
+
+@pytest.mark.parametrize("name", ["me/Qwen3-30B-A3B-REAP-20B", "me/Qwen3-8B-pruned"])
+def test_a_pruned_checkpoint_gets_its_parents_shape_only_with_its_experts(tmp_path, name):
+    path = tmp_path / "job.yaml"
+    path.write_text(TRL.replace("Qwen/Qwen3-8B", name))
+    with pytest.raises(InputError, match=r"config\.json"):
+        read_configuration(path, Supplied(root=tmp_path))
+
+    _, model = read_configuration(path, Supplied(root=tmp_path, model_changes={"experts"}))
+    assert model.name.startswith("qwen3")
+
+
+@pytest.mark.exhaustive
+def test_a_pruned_checkpoint_is_diagnosed_with_the_given_experts(tmp_path):
+    path = tmp_path / "job.yaml"
+    text = HALF_TRL.replace("Qwen/Qwen3-8B", "me/gpt-oss-20b-REAP-10B")
+    path.write_text(text + "use_peft: true\nlora_target_modules: [q_proj]\n")
+    diagnosis = pl.diagnose(path, "H200:1", root=tmp_path, overrides=["model.experts=16"])
+    assert diagnosis.result.instance.data["model"]["experts"] == 16
