@@ -318,6 +318,13 @@ class HeterogeneousTraining(Fields):
             for section in sections:
                 yield f"{section}.expert_load", "no experts are spread over GPUs"
 
+        # `tokens` overrides `steps`, and either overrides `samples` and `epochs`.
+        if (job := self.training) is not None and (job.tokens or job.steps):
+            decisive = "tokens" if job.tokens else "steps"
+            for section, name in product(sections, ("steps", "samples", "epochs")):
+                if name != decisive:
+                    yield f"{section}.{name}", f"`{section}.{decisive}` gives the length of the run"
+
     def summary(self) -> str:
         """Return one line: the hardware and the size of the job."""
         if (grid := self.scattered) is not None:

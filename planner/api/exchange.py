@@ -17,6 +17,7 @@ from planner.models.base.errors import refuse
 from planner.models.base.instance import Instance
 from planner.results.instance import reload_instance
 from planner.results.messages import warnings_of
+from planner.results.outdated_memory import memory_warnings
 from planner.results.performance import ADVISED, advised_exports
 from planner.results.records import InstanceRecord
 from planner.results.result import Result
@@ -171,6 +172,8 @@ def export(
             release,
             VERSION,
         )
+    for warning in memory_warnings(loaded, instance):
+        log.warning("warning: %s", warning.message)
 
     # Early releases neither showed nor stored warnings. For their results, `warnings_of` evaluates
     # the plan again, so that the user sees the warnings before deploying it.

@@ -26,6 +26,11 @@ from planner.solvers.contract import Answer
 
 # For each warning code: its meaning, an example, and the fix.
 WARNINGS = {
+    "memory-outdated": (
+        "A stored plan verifies, but exceeds its memory limit by today's formulas.",
+        "a training plan from before further activations were counted",
+        "Solve the instance again.",
+    ),
     "result-outdated": (
         "A plan of an earlier version fails verification, because its evaluation was corrected.",
         "a schedule that misses its rate",

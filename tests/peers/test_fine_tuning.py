@@ -121,13 +121,18 @@ def write_texts(folder, texts):
     (folder / "train.jsonl").write_text("".join(json.dumps({"text": x}) + "\n" for x in texts))
 
 
-def evaluated(checkpoint, case):
+def shape_in(checkpoint):
     shape = read_model(checkpoint)[0]
     model = shape.model_dump(mode="json", include=set(Model.model_fields), exclude_defaults=True)
+    return model | {"sequence": SEQUENCE}
+
+
+def evaluated(checkpoint, case):
+    model = shape_in(checkpoint)
     training = {"framework": "transformers", "overlap_gradients": True} | case.training
     batch = case.ranks * MICRO_BATCH * MICRO_BATCHES
-    instance = job(model | {"sequence": SEQUENCE}, nodes=1, global_batch=batch, **training)
-    plan = pipeline([shape.layers], 1, case.recompute, data=case.ranks, micro_batch=MICRO_BATCH)
+    instance = job(model, nodes=1, global_batch=batch, **training)
+    plan = pipeline([model["layers"]], 1, case.recompute, data=case.ranks, micro_batch=MICRO_BATCH)
     result = pl.evaluate(
         instance, plan | {"sharding": case.sharding, "shard_group": case.shard_group}
     )
@@ -234,6 +239,41 @@ def run_trl(folder, path, *options):
     state = json.loads((output / f"checkpoint-{STEPS}" / "trainer_state.json").read_text())
     assert all(0 < step["grad_norm"] < math.inf for step in state["log_history"])
     return saved_parameters(output), [step["num_tokens"] for step in state["log_history"]]
+
+
+# The data has 200 samples of 16 tokens on average, which pack into 100 sequences of 32 tokens.
+RUNS = {
+    "samples": {"samples": 200} | UNPACKED,
+    "packed-epochs": {"samples": 200, "epochs": 2, "packing": True} | UNPACKED,
+    "half-epoch": {"samples": 200, "epochs": 0.5} | UNPACKED,
+    "tokens": {"tokens": 4000},
+    "steps": {"steps": 7},
+}
+
+
+@pytest.mark.parametrize(("name", "steps"), zip(RUNS, [10, 10, 5, 7, 7], strict=True))
+def test_trl_takes_the_planned_steps_and_saves_as_priced(folder, tmp_path, name, steps):
+    def evaluate(mtbf):
+        training = {"framework": "transformers", "global_batch": 20} | RUNS[name]
+        instance = job(shape_in(folder / "model"), nodes=1, **training)
+        instance["clusters"][0]["mtbf"] = f"{mtbf} s"
+        instance["storage_bandwidth"] = "1000 TB/s"
+        return pl.evaluate(instance, pipeline([2], micro_batch=10, sharding="none"))
+
+    # The interval grows with the root of the MTBF, which is chosen so that it lasts three steps.
+    probe = evaluate(1e6)
+    result = evaluate(1e6 * (3 * probe.value / probe.metrics["checkpoint_interval"]) ** 2)
+    productive = result.metrics["duration"] * (1 - result.metrics["checkpoint_overhead"])
+    assert math.ceil(round(productive / result.value, 6)) == steps
+
+    inputs = {"model": str(folder / "model"), "dataset": str(folder / "data")}
+    pl.export(result, "trl", tmp_path / "sft.yaml", options=inputs)
+    on_cpu = "--use_cpu", "--attn_implementation", "sdpa"
+    run("trl", "sft", "--config", "sft.yaml", *on_cpu, folder=tmp_path)
+
+    # Trainer also saves after its last step.
+    saved = {int(each.name.split("-")[1]) for each in tmp_path.glob("sft_output/checkpoint-*")}
+    assert saved == {*range(3, steps, 3), steps}
 
 
 def test_trl_starts_the_planned_processes(folder):

@@ -32,6 +32,7 @@ from planner.solvers.heterogeneous_training.reporting.decision import trainer_se
 if TYPE_CHECKING:
     from planner.api.training.diagnosis_record import Diagnosis, Proposal
     from planner.formats.frameworks.configuration import Change, Remark
+    from planner.models.heterogeneous_training.input.fields import Training
     from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining
     from planner.results.result import Result
@@ -188,6 +189,11 @@ def _duration_and_cost(diagnosis: Diagnosis) -> list[KeyMetric]:
         return []
 
     metrics = list(run_metrics(result))
+    view = training_instance(result).view
+    if view.run_tokens is None:
+        lacking = " and ".join(_options_for_duration(view.training))
+        return [KeyMetric("duration", "unknown", [f"without {lacking}"]), *metrics]
+
     caveats = [str(remark) for remark in diagnosis.remarks if _warns_of_fewer_samples(remark)]
     if "duration" not in result.metrics or not caveats:
         return metrics
@@ -196,6 +202,17 @@ def _duration_and_cost(diagnosis: Diagnosis) -> list[KeyMetric]:
     duration, *others = metrics
     at_most = KeyMetric(duration.label, f"up to {duration.value}", [*duration.details, *caveats])
     return [at_most, *others]
+
+
+def _options_for_duration(job: Training) -> Iterator[str]:
+    """Yield the options that give the length of a run, where its file does not."""
+    if not job.uses_trainer:
+        yield "`--tokens`"
+        return
+    if not job.samples:
+        yield "`--samples`"
+    if not job.mean_sequence:
+        yield "`--mean-sequence`"
 
 
 def _warns_of_fewer_samples(remark: Remark) -> bool:

@@ -81,6 +81,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         f", {launch.sequence} tokens" if launch.sequence else "",
         "has" if layout.recipe.sequence_parallel else "has no",
     )
+    for note in launch.run.notes():
+        log.warning("%s", note)
     return written
 
 

@@ -124,7 +124,7 @@ def command_of(launch: Launch, options: Options) -> Command:
     launch.allow_only(*_FEATURES, obstacles=obstacles)
 
     # Each patch is Python source that runs before Megatron-LM, and is empty if it is not needed.
-    notes = [*_notes(job), *launch.framework_notes("megatron")]
+    notes = [*_notes(job), *launch.run.notes(), *launch.framework_notes("megatron")]
     group_patch = transports.group_patch(launch, options, notes)  # It may add to the notes.
     send_patch = transports.send_patch(launch)
     patches = [patch for patch in (launch.renumbering(), group_patch, send_patch) if patch]

@@ -111,7 +111,9 @@ def command_of(launch: Launch, options: Options) -> Command:
         )
     else:
         return megatron.command_of(launch, options)
-    return command._replace(notes=[*command.notes, *nic_notes(launch)])
+
+    run_notes = launch.run.notes("which that file must set")
+    return command._replace(notes=[*command.notes, *run_notes, *nic_notes(launch)])
 
 
 def write_job(launch: Launch, command: Command, path: Path, options: Options) -> list[Path]:

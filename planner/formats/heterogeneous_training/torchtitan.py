@@ -136,6 +136,7 @@ def _flags(launch: Launch, job: TorchTitanJob, notes: list[str]) -> tuple[str, s
             "TorchTitan 0.3 reduces gradients in 4 bytes, which takes longer than the planned 2; "
             f"{VERSION} can use 2."
         )
+    notes.extend(launch.run.notes())
     return job.flags(launch.sequence), usage
 
 
@@ -173,9 +174,11 @@ def _recipe(launch: Launch, job: TorchTitanJob, path: Path, notes: list[str]) ->
         notes.append("Rename the file to `recipe.py`: TorchTitan imports it as a Python module.")
 
     gpus = job.layout.stage_gpus * job.layout.pipeline
+    run = launch.run
+    to_set = "data and learning rate" if run.steps else "data, learning rate and steps"
     usage = (
-        f"A recipe for {VERSION} and a world size of {gpus}. Set its tokenizer, data, learning "
-        "rate and steps. Then, in its folder on host I of the export `hostfile`, counted from 0: "
+        f"A recipe for {VERSION} and a world size of {gpus}. Set its tokenizer, {to_set}. "
+        "Then, in its folder on host I of the export `hostfile`, counted from 0: "
         "PYTORCH_ALLOC_CONF=expandable_segments:True "
         "torchrun --nnodes NODES --nproc-per-node GPUS --node-rank I --master-addr FIRST_HOST "
         f"-m torchtitan.train --module {module} --config plan (not with --rdzv-backend c10d, "
@@ -183,4 +186,8 @@ def _recipe(launch: Launch, job: TorchTitanJob, path: Path, notes: list[str]) ->
     )
     notes.insert(0, install_note(torchtitan_packages(job, model)))
     notes.extend(model_notes(model, sequence))
-    return recipe(job, model, sequence, [usage, *notes]), usage
+
+    # The recipe holds the steps, but writes no checkpoints.
+    left_to_user = run._replace(steps=None, epochs=None) if run.steps else run
+    notes.extend(left_to_user.notes())
+    return recipe(job, model, sequence, [usage, *notes], run.steps), usage

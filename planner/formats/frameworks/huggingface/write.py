@@ -62,6 +62,7 @@ class TrainerJob:
 
         self.model = launch.model
         self.sequence = launch.sequence
+        self.run = launch.run
         self.nodes = launch.ranks_by_node()
         self.checkpoint = checkpoint(self.model, launch.written_model) or ""
         self.checkpoint_names = f"{self.checkpoint} {options.text('model', '')}"
@@ -184,6 +185,7 @@ class TrainerJob:
             # FSDP has its own switch, in `fsdp`.
             "gradient_checkpointing": layout.recompute == "full" and not self.uses_fsdp,
             "optim": rules.optimizer_name(layout),
+            **self._run_arguments(),
         }
         if self.uses_fsdp:
             # Otherwise each GPU accumulates the gradients of the whole model.
@@ -201,6 +203,20 @@ class TrainerJob:
             arguments |= {"load_in_4bit": True, "use_bnb_nested_quant": True}
         if self.is_quantised and self.uses_fsdp:
             arguments["bnb_4bit_quant_storage"] = arguments["dtype"]  # FSDP shards no integers.
+        return arguments
+
+    def _run_arguments(self) -> dict[str, float]:
+        """Return the length of the run and the checkpoint interval, where the plan has them."""
+        arguments: dict[str, float] = {}
+
+        # Shorter samples than planned pack into fewer steps, so `max_steps` would repeat them.
+        if self.run.epochs:
+            arguments["num_train_epochs"] = self.run.epochs
+        elif self.run.steps:
+            arguments["max_steps"] = self.run.steps
+
+        if self.run.checkpoint_steps:
+            arguments["save_steps"] = self.run.checkpoint_steps
         return arguments
 
     def fsdp(self) -> dict[str, Any]:

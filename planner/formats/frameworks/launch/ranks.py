@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from planner.formats.frameworks.gpu_support import missing_on
 from planner.formats.frameworks.launch.features import Feature, FeatureName, features_of
 from planner.formats.frameworks.launch.names import check_word, host_name, with_hosts
+from planner.formats.frameworks.launch.run_length import planned_run
 from planner.formats.frameworks.launch.stored_model import complete_transformer
 from planner.formats.frameworks.megatron.layout import megatron_settings
 from planner.formats.frameworks.megatron.model import model_notes
@@ -95,6 +96,8 @@ class Launch:
         holds if it has a model, and either lists a single layout or uses cost model 1.
     costs
         The priced iteration, with the layout and the GPUs of each stage.
+    run
+        The length of the run and the steps between its checkpoints.
     used_clusters, used_pools
         The clusters that the pipeline uses, as indices and as records, in the order of entry.
     """
@@ -129,6 +132,7 @@ class Launch:
         self.first_stage = self.plan.stages[0]
         self.stage_count = len(self.plan.stages)
         self.batch = self.costs.layouts[0].global_batch
+        self.run = planned_run(result, instance)
         self.used_clusters = self.costs.transports.members
         self.used_pools = [self.view.clusters[index] for index in self.used_clusters]
 
@@ -397,7 +401,7 @@ class Launch:
     def log_notes(self, *usage: str) -> None:
         """Say what the model's arguments assume, and how to start a fork of Megatron-LM."""
         notes = model_notes(self.model) if self.model else ["Add the model that was profiled."]
-        for note in (*notes, *self.framework_notes("megatron"), *usage):
+        for note in (*notes, *self.framework_notes("megatron"), *self.run.notes(), *usage):
             log.warning("%s", note)
 
     def megatron_settings(self, layers: int, layout: "Layout | None" = None) -> dict[str, object]:

@@ -56,7 +56,9 @@ Decoder._parallelize = parallelize_and_tie
 """
 
 
-def recipe(job: TorchTitanJob, model: "Transformer", sequence: int, notes: Sequence[str]) -> str:
+def recipe(
+    job: TorchTitanJob, model: "Transformer", sequence: int, notes: Sequence[str], steps: int | None
+) -> str:
     """Return the module for a job without obstacles; `notes` become its first comment."""
     layout = job.layout
     model_definition = model_source(model, sequence, job.attention_backend(model))
@@ -92,7 +94,7 @@ def recipe(job: TorchTitanJob, model: "Transformer", sequence: int, notes: Seque
 TOKENIZER = "./assets/hf/model"  # A folder with the tokenizer's files from Hugging Face.
 DATASET = DATASETS["c4"]
 LEARNING_RATE = 3e-4
-STEPS = 1000
+STEPS = {steps or 1000}
 
 # The predicted time and memory rest on the rest.
 SEQUENCE = {sequence}
