@@ -243,37 +243,43 @@ def run_trl(folder, path, *options):
 
 # The data has 200 samples of 16 tokens on average, which pack into 100 sequences of 32 tokens.
 RUNS = {
-    "samples": {"samples": 200} | UNPACKED,
-    "packed-epochs": {"samples": 200, "epochs": 2, "packing": True} | UNPACKED,
-    "half-epoch": {"samples": 200, "epochs": 0.5} | UNPACKED,
-    "tokens": {"tokens": 4000},
-    "steps": {"steps": 7},
+    "samples": ({"samples": 200} | UNPACKED, 10),
+    "packed-epochs": ({"samples": 200, "epochs": 2, "packing": True} | UNPACKED, 10),
+    "half-epoch": ({"samples": 200, "epochs": 0.5} | UNPACKED, 5),
+    "tokens": ({"tokens": 5000}, 8),
+    "steps": ({"steps": 7}, 7),
 }
+"""The length of each run, and its steps at a batch of 20."""
 
 
-@pytest.mark.parametrize(("name", "steps"), zip(RUNS, [10, 10, 5, 7, 7], strict=True))
-def test_trl_takes_the_planned_steps_and_saves_as_priced(folder, tmp_path, name, steps):
+def with_checkpoints(checkpoint, length, every):
+    """Return a result whose optimal checkpoint interval lasts `every` steps."""
+
     def evaluate(mtbf):
-        training = {"framework": "transformers", "global_batch": 20} | RUNS[name]
-        instance = job(shape_in(folder / "model"), nodes=1, **training)
+        training = {"framework": "transformers", "global_batch": 20} | length
+        instance = job(shape_in(checkpoint), nodes=1, **training)
         instance["clusters"][0]["mtbf"] = f"{mtbf} s"
-        instance["storage_bandwidth"] = "1000 TB/s"
-        return pl.evaluate(instance, pipeline([2], micro_batch=10, sharding="none"))
+        instance["storage_bandwidth"] = "100 GB/s"
+        return pl.evaluate(instance, pipeline([2], data=1, micro_batch=10, sharding="none"))
 
-    # The interval grows with the root of the MTBF, which is chosen so that it lasts three steps.
-    probe = evaluate(1e6)
-    result = evaluate(1e6 * (3 * probe.value / probe.metrics["checkpoint_interval"]) ** 2)
-    productive = result.metrics["duration"] * (1 - result.metrics["checkpoint_overhead"])
-    assert math.ceil(round(productive / result.value, 6)) == steps
+    # The interval grows with the square root of the MTBF.
+    probe = evaluate(1000)
+    return evaluate(1000 * (every * probe.value / probe.metrics["checkpoint_interval"]) ** 2)
 
-    inputs = {"model": str(folder / "model"), "dataset": str(folder / "data")}
-    pl.export(result, "trl", tmp_path / "sft.yaml", options=inputs)
-    on_cpu = "--use_cpu", "--attn_implementation", "sdpa"
-    run("trl", "sft", "--config", "sft.yaml", *on_cpu, folder=tmp_path)
 
-    # Trainer also saves after its last step.
-    saved = {int(each.name.split("-")[1]) for each in tmp_path.glob("sft_output/checkpoint-*")}
-    assert saved == {*range(3, steps, 3), steps}
+def test_trl_takes_the_planned_steps_and_saves_as_priced(folder):
+    paths = {name: folder / f"run-{name}.yaml" for name in RUNS}
+    for name, (length, steps) in RUNS.items():
+        result = with_checkpoints(folder / "model", length, every=3)
+        productive = result.metrics["duration"] * (1 - result.metrics["checkpoint_overhead"])
+        assert math.ceil(round(productive / result.value, 6)) == steps
+        pl.export(result, "trl", paths[name], options={"model": "model", "dataset": "data"})
+    run("python", WORKER.with_name("trl_runs.py"), *paths.values(), folder=folder)
+
+    for name, (_, steps) in RUNS.items():
+        checkpoints = Path(f"{paths[name]}.out").glob("checkpoint-*")
+        saved = {int(each.name.removeprefix("checkpoint-")) for each in checkpoints}
+        assert saved == {*range(3, steps, 3), steps}, name  # Trainer also saves at the end.
 
 
 def test_trl_starts_the_planned_processes(folder):

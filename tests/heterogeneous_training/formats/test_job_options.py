@@ -1,16 +1,21 @@
-"""Every option of a job reaches each launch file, is refused by it, or is listed with a reason."""
+"""Each launch format writes, refuses or notes every setting, or it is listed here with a reason."""
 
 import functools
 import json
 import re
+from typing import NamedTuple
 
 import pytest
 from fork_plans import FOR_DEEPSPEED
 from launch_plans import job, pipeline
 
 import planner as pl
+from planner.formats import formats
 from planner.models.base.errors import CapabilityError, InputError
-from planner.models.descriptions.job import Recipe
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.input.fields import Fields, Limits, Model, Training
+from planner.models.heterogeneous_training.input.machines import Cluster
 
 OTHER_VALUES = {
     "mean_sequence": 100,
@@ -62,6 +67,30 @@ OTHER_VALUES = {
     "fused_deltanet": False,
     "efficient_attention": True,
 }
+RUN_VALUES = {"global_batch": 128, "tokens": 1e9, "samples": 5e4, "epochs": 2, "steps": 700}
+FAILURE_VALUES = {"mtbf": "100 h", "storage_bandwidth": "20 GB/s"}
+"""Together they give a checkpoint interval."""
+
+NO_SETTING = {
+    "corrects the prices of the network": (
+        "embedding_exchange shared_nics shared_ring_nics uneven_domains"
+    ),
+    "restricts the search, and the plan shows its effect": (
+        "search limits memory_share reserved stock_deepep deepep_groups head_limit "
+        "attention_by_gpu chosen_expert_load"
+    ),
+    "describes the hardware, or corrects its prediction": (
+        "clusters links nodes gpus_per_node nodes_per_domain gpu nics switches calibration speed "
+        "hosts price sailor_network measurements cost_model"
+    ),
+    "stands for a model that the user's own arguments describe": "profiles",
+    "has no effect on a training plan, and gets a warning": "step_time prompt output",
+    "asks a question that has no launch file": "scattered graph",
+    "names or holds other fields": (
+        "problem schema_version name description source units training model architecture"
+    ),
+}
+"""The other fields of an instance, by the reason why no training program has a setting for them."""
 
 EVERYWHERE = {
     "wide_adapters": "the export says that TRL casts them, which needs less memory",
@@ -106,11 +135,20 @@ TRAINER = EVERYWHERE | {
     "as_exported": NOT_TORCHTITAN["as_exported"],
     "outer_sharding": TORCHTITAN["outer_sharding"],
 }
+TRAINER_FORMATS = ("trl", "accelerate", "deepspeed")
 FOR_TRAINER = {"gradient_bytes": 4, "kernels": "fused"}
 """Its defaults are the other values of the other frameworks."""
+NOT_LAUNCH_FORMATS = (
+    "chrome-trace gantt-csv gantt-svg settings-csv lp mps flow-splitting rank-placement "
+    "hostfile slurm-hostfile rank-table nccl-groups"
+)
+"""Tables, plots, models and lists of ranks, which configure no training program."""
 WITHOUT_SETTING = {
     ("trl", "sft.yaml"): TRAINER,
+    ("accelerate", "launch.yaml"): TRAINER,
+    ("deepspeed", "zero.json"): TRAINER,
     ("megatron", "start.sh"): NOT_TORCHTITAN,
+    ("sbatch", "job.sbatch"): NOT_TORCHTITAN,
     ("torchtitan", "recipe.py"): TORCHTITAN | {"framework": NOT_TORCHTITAN["framework"]},
     ("torchtitan", "flags.txt"): TORCHTITAN
     | dict.fromkeys(("as_exported", "loss_chunks"), "those of the user's base recipe apply"),
@@ -124,6 +162,84 @@ WITHOUT_SETTING = {
     ),
 }
 
+RUN_SETTINGS = {"tokens", "samples", "epochs", "steps", *FAILURE_VALUES}
+IN_SCRIPT = {"adapter", "frozen_precision", "fused_optimizer", "mean_sequence"}
+IN_SCRIPT |= {"flash_attention", "kernels", "loss", *RUN_SETTINGS}
+ONLY_NOTED = {
+    "sft.yaml": set(),
+    "launch.yaml": IN_SCRIPT,
+    "zero.json": IN_SCRIPT,
+    "recipe.py": {"epochs", *FAILURE_VALUES},
+}
+"""The settings that an export must name in a note; for other files, `RUN_SETTINGS`."""
+
+MODEL_VALUES = {
+    "llama-2-7b": {
+        "layers": 16,
+        "hidden": 2048,
+        "heads": 16,
+        "sequence": 2048,
+        "vocabulary": 64000,
+        "key_value_heads": 8,
+        "feed_forward": 8192,
+        "gated": False,
+        "tied": True,
+        "positions": 4096,
+        "head_size": 64,
+        "window": 1024,
+        "prediction_layers": 1,
+        "attention_gate": True,
+        "fused_projections": True,
+        "model_type": "gemma2",
+        "settings": {"qk_norm": "head"},
+    },
+    "gemma-3-4b": {
+        "chunked": True,
+        "full_attention_every": 2,
+        "full_head_size": 128,
+        "full_key_value_heads": 2,
+        "full_keys_as_values": True,
+    },
+    "deepseek-v3.2": {
+        "experts": 128,
+        "experts_per_token": 4,
+        "expert_feed_forward": 1024,
+        "shared_feed_forward": 4096,
+        "expert_groups": 4,
+        "expert_latent": 1024,
+        "dense_layers": [0],
+        "query_rank": 768,
+        "key_value_rank": 256,
+        "rope_size": 32,
+        "value_size": 64,
+        "index_heads": 32,
+        "index_head_size": 256,
+        "index_tokens": 1024,
+    },
+    "qwen3-next-80b": {
+        "linear_key_heads": 8,
+        "linear_key_size": 64,
+        "linear_value_heads": 16,
+        "linear_value_size": 64,
+    },
+    "nemotron-3-nano": {
+        "blocks": "ME*E" * 13,
+        "mamba_heads": 32,
+        "mamba_head_size": 32,
+        "mamba_groups": 4,
+        "mamba_state_size": 64,
+    },
+}
+"""Another value for each field of `model`, by a model in which it has an effect."""
+WITHOUT_MODEL = {"launch.yaml", "zero.json", "flags.txt", "strategy.json"}
+"""The files that leave the model to the user's own script or recipe."""
+
+
+class Export(NamedTuple):
+    files: list[str] | None
+    """Without their comments; `None` if the job is refused."""
+    notes: list[str]
+
 
 @functools.cache
 def evaluated(instance, plan):
@@ -134,47 +250,112 @@ def evaluated(instance, plan):
         return None
 
 
-def exported(format, path, option, **options):
-    """Return the files without their comments, or `None` if the export refuses the job."""
+def question(format, option, settings):
+    """Return an instance with these settings, and a plan on which `option` can have an effect."""
     framework = "torchtitan" if format == "torchtitan" else "megatron"
     model, plan = "llama-2-7b", pipeline([16, 16], 2, data=2, sharding="optimizer")
-    if format in ("megatron", "torchtitan") and option in ("dispatcher", "overlap_experts"):
+    runs_megatron = format in ("megatron", "sbatch")
+    if (runs_megatron or format == "torchtitan") and option in ("dispatcher", "overlap_experts"):
         model, plan = "qwen3-30b", pipeline([48], data=2, expert=2, sharding="gradients")
-    elif format == "megatron" and option == "outer_sharding":
+    elif runs_megatron and option == "outer_sharding":
         plan = pipeline([32], 2, data=4, sharding="parameters", shard_group=2)
     elif format == "torchtitan":
         plan |= {"sharding": "gradients"}
-    elif format == "trl":
+    elif format in TRAINER_FORMATS:
         sharding = "parameters" if option == "offload_weights" else "gradients"
         framework, plan = "deepspeed", pipeline([32], data=2, sharding=sharding)
-    instance = job(model, **{"framework": framework} | options)
-    result = evaluated(json.dumps(instance), json.dumps(plan))
+
+    training = {name: value for name, value in settings.items() if name not in FAILURE_VALUES}
+    instance = job(model, **{"framework": framework} | training)
+    if option in FAILURE_VALUES:
+        instance["clusters"][0]["mtbf"] = settings.get("mtbf", "1000 h")
+        instance["storage_bandwidth"] = settings.get("storage_bandwidth", "2 GB/s")
+    return instance, plan
+
+
+def exported(result, format, path, caplog):
     if result is None:
-        return None
+        return Export(None, [])
     assert not result.violations
+
+    caplog.clear()
     try:
         paths = pl.export(result, format, path)
     except CapabilityError:
-        return None
-    return [re.sub(r"(?m)^#.*\n", "", each.read_text()) for each in paths]
+        return Export(None, [])
+    return Export([re.sub(r"(?m)^#.*\n", "", each.read_text()) for each in paths], caplog.messages)
 
 
-def test_the_table_of_test_values_covers_every_recipe_option():
-    assert OTHER_VALUES.keys() == Recipe.model_fields.keys()
+def test_every_field_has_a_test_value_or_a_reason():
+    fields = set()
+    for record in (Fields, Training, Job, Limits, Cluster, Model):
+        fields |= record.model_fields.keys()
+    tested = OTHER_VALUES | RUN_VALUES | FAILURE_VALUES
+    for values in MODEL_VALUES.values():
+        tested |= values
+    assert sorted(fields) == sorted([*tested, *" ".join(NO_SETTING.values()).split()])
+
+
+def test_every_format_that_starts_a_job_is_tested():
+    exports = [each for each in formats() if each.write]
+    names = {each.name for each in exports if "heterogeneous_training" in each.problems}
+    assert names - set(NOT_LAUNCH_FORMATS.split()) == {format for format, _ in WITHOUT_SETTING}
 
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(("format", "name"), WITHOUT_SETTING)
-def test_an_option_changes_the_file_or_is_refused(format, name, tmp_path):
-    ignored = set()
+def test_a_setting_is_written_refused_or_noted(format, name, tmp_path, caplog):
+    values = OTHER_VALUES | RUN_VALUES | FAILURE_VALUES
+    if format in TRAINER_FORMATS:
+        values |= FOR_TRAINER
     # DeepSpeed's pipeline refuses two defaults, and takes their other values.
     needed = FOR_DEEPSPEED if format == "deepspeed-pipeline" else {}
-    for option, value in (OTHER_VALUES | (FOR_TRAINER if format == "trl" else {})).items():
+
+    @functools.cache
+    def export_of(instance, plan):
+        return exported(evaluated(instance, plan), format, tmp_path / name, caplog)
+
+    unwritten, unmentioned = set(), set()
+    for option, value in values.items():
         usual = {name: each for name, each in needed.items() if name != option}
-        if (format, option) == ("trl", "frozen_precision"):
+        if format in TRAINER_FORMATS and option == "frozen_precision":
             usual["adapter"] = OTHER_VALUES["adapter"]
-        before = exported(format, tmp_path / name, option, **usual)
-        assert (before is None) == (option in needed)
-        if exported(format, tmp_path / name, option, **usual | {option: value}) == before:
-            ignored.add(option)
-    assert ignored == WITHOUT_SETTING[format, name].keys()
+        before = export_of(*map(json.dumps, question(format, option, usual)))
+        after = export_of(*map(json.dumps, question(format, option, usual | {option: value})))
+        assert (before.files is None) == (option in needed)
+        if after.files == before.files:
+            unwritten.add(option)
+        if after == before:
+            unmentioned.add(option)
+
+    noted = ONLY_NOTED.get(name, RUN_SETTINGS)
+    assert unwritten == WITHOUT_SETTING[format, name].keys() | noted
+    assert not noted & unmentioned
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("format", "name"), [each for each in WITHOUT_SETTING if each[1] not in WITHOUT_MODEL]
+)
+def test_a_priced_field_of_the_model_is_written_refused_or_noted(format, name, tmp_path, caplog):
+    def priced_and_exported(model):
+        instance, plan = question(format, None, FOR_DEEPSPEED if "pipeline" in format else {})
+        instance["model"] = {"sequence": 4096} | model
+        layers = model.get("layers") or Transformer.named(model["architecture"]).layers
+        plan["stages"] = [plan["stages"][0] | {"layers": layers, "tensor": 1}]
+        result = evaluated(json.dumps(instance), json.dumps(plan))
+        assert result is not None or format == "trl"  # Some models are invalid for Trainer.
+        prices = None if result is None else (result.value, result.metrics["peak_memory"])
+        return prices, exported(result, format, tmp_path / name, caplog)
+
+    dropped = set()
+    for architecture, values in MODEL_VALUES.items():
+        usual_prices, usual_export = priced_and_exported({"architecture": architecture})
+        if usual_export.files is None:
+            assert architecture != "llama-2-7b"
+            continue
+        for field, value in values.items():
+            prices, export = priced_and_exported({"architecture": architecture, field: value})
+            if prices != usual_prices and export == usual_export:
+                dropped.add(field)
+    assert not dropped
