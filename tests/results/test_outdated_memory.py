@@ -57,6 +57,17 @@ def test_an_old_plan_that_fits_gets_no_warning(peak):
 
 
 @pytest.mark.exhaustive
+def test_the_excess_is_that_at_the_expert_load_which_the_search_chose():
+    plan = PLAN | {"expert": 8}
+    written = training(pl.evaluate(training(1e13), plan).metrics["peak_memory"] + 1)
+    assert not pl.evaluate(written, plan).violations  # It fits with even loads.
+
+    data = before_a_correction(written).expanded_data()
+    data["training"]["chosen_expert_load"] = 1.5
+    assert memory_messages(pl.evaluate(as_stored(data, written), plan))
+
+
+@pytest.mark.exhaustive
 def test_a_plan_that_never_fitted_gets_only_its_violation():
     old = pl.evaluate(before_a_correction(training(GIB)), PLAN)
     assert old.violations
