@@ -121,13 +121,18 @@ def write_texts(folder, texts):
     (folder / "train.jsonl").write_text("".join(json.dumps({"text": x}) + "\n" for x in texts))
 
 
-def evaluated(checkpoint, case):
+def shape_in(checkpoint):
     shape = read_model(checkpoint)[0]
     model = shape.model_dump(mode="json", include=set(Model.model_fields), exclude_defaults=True)
+    return model | {"sequence": SEQUENCE}
+
+
+def evaluated(checkpoint, case):
+    model = shape_in(checkpoint)
     training = {"framework": "transformers", "overlap_gradients": True} | case.training
     batch = case.ranks * MICRO_BATCH * MICRO_BATCHES
-    instance = job(model | {"sequence": SEQUENCE}, nodes=1, global_batch=batch, **training)
-    plan = pipeline([shape.layers], 1, case.recompute, data=case.ranks, micro_batch=MICRO_BATCH)
+    instance = job(model, nodes=1, global_batch=batch, **training)
+    plan = pipeline([model["layers"]], 1, case.recompute, data=case.ranks, micro_batch=MICRO_BATCH)
     result = pl.evaluate(
         instance, plan | {"sharding": case.sharding, "shard_group": case.shard_group}
     )
@@ -234,6 +239,47 @@ def run_trl(folder, path, *options):
     state = json.loads((output / f"checkpoint-{STEPS}" / "trainer_state.json").read_text())
     assert all(0 < step["grad_norm"] < math.inf for step in state["log_history"])
     return saved_parameters(output), [step["num_tokens"] for step in state["log_history"]]
+
+
+# The data has 200 samples of 16 tokens on average, which pack into 100 sequences of 32 tokens.
+RUNS = {
+    "samples": ({"samples": 200} | UNPACKED, 10),
+    "packed-epochs": ({"samples": 200, "epochs": 2, "packing": True} | UNPACKED, 10),
+    "half-epoch": ({"samples": 200, "epochs": 0.5} | UNPACKED, 5),
+    "tokens": ({"tokens": 5000}, 8),
+    "steps": ({"steps": 7}, 7),
+}
+"""The length of each run, and its steps at a batch of 20."""
+
+
+def with_checkpoints(checkpoint, length, every):
+    """Return a result whose optimal checkpoint interval lasts `every` steps."""
+
+    def evaluate(mtbf):
+        training = {"framework": "transformers", "global_batch": 20} | length
+        instance = job(shape_in(checkpoint), nodes=1, **training)
+        instance["clusters"][0]["mtbf"] = f"{mtbf} s"
+        instance["storage_bandwidth"] = "100 GB/s"
+        return pl.evaluate(instance, pipeline([2], data=1, micro_batch=10, sharding="none"))
+
+    # The interval grows with the square root of the MTBF.
+    probe = evaluate(1000)
+    return evaluate(1000 * (every * probe.value / probe.metrics["checkpoint_interval"]) ** 2)
+
+
+def test_trl_takes_the_planned_steps_and_saves_as_priced(folder):
+    paths = {name: folder / f"run-{name}.yaml" for name in RUNS}
+    for name, (length, steps) in RUNS.items():
+        result = with_checkpoints(folder / "model", length, every=3)
+        productive = result.metrics["duration"] * (1 - result.metrics["checkpoint_overhead"])
+        assert math.ceil(round(productive / result.value, 6)) == steps
+        pl.export(result, "trl", paths[name], options={"model": "model", "dataset": "data"})
+    run("python", WORKER.with_name("trl_runs.py"), *paths.values(), folder=folder)
+
+    for name, (_, steps) in RUNS.items():
+        checkpoints = Path(f"{paths[name]}.out").glob("checkpoint-*")
+        saved = {int(each.name.removeprefix("checkpoint-")) for each in checkpoints}
+        assert saved == {*range(3, steps, 3), steps}, name  # Trainer also saves at the end.
 
 
 def test_trl_starts_the_planned_processes(folder):

@@ -36,12 +36,42 @@ def packed(format, kind):
     }
 
 
+def per_row(format, kind):
+    """Return the `quantization_config` of 8-bit weights and activations, with a scale per row."""
+    numbers = {"num_bits": 8, "type": kind, "symmetric": True}
+    group = {
+        "targets": ["Linear"],
+        "weights": numbers | {"strategy": "channel"},
+        "input_activations": numbers | {"strategy": "token", "dynamic": True},
+    }
+    return packed(format, kind) | {"config_groups": {"group_0": group}}
+
+
+CONVERSIONS = {
+    "NVFP4": {
+        "quant_method": "modelopt",
+        "quant_algo": "NVFP4",
+        "group_size": 16,
+        "ignore": ["lm_head", "*self_attn*"],
+    },
+    "AWQ": {"quant_method": "awq", "bits": 4, "group_size": 128, "zero_point": True},
+    "GPTQ": {"quant_method": "gptq", "bits": 4, "group_size": 128, "sym": True, "desc_act": False},
+    "INT4": packed("pack-quantized", "int"),
+    "W8A8": per_row("int-quantized", "int"),
+    "FP8-dynamic": per_row("float-quantized", "float"),
+    "W4A8": {"quant_method": "w4afp8"},
+}
+"""The `quantization_config` of checkpoints that were quantised after their release."""
+
 PRECISIONS = {
     "BF16": {"weight": (1, 1, torch.bfloat16)},
     "FP8": {"weight": (1, 1, torch.float8_e4m3fn), "weight_scale_inv": (128, 128, torch.float32)},
     "FP4": {"weight": (1, 2, torch.int8), "scale": (1, 32, torch.float8_e8m0fnu)},
     "INT4": {"weight_packed": (1, 8, torch.int32), "weight_scale": (1, 32, torch.bfloat16)},
     "MXFP4": {"weight_packed": (1, 2, torch.uint8), "weight_scale": (1, 32, torch.uint8)},
+    "NVFP4": {"weight": (1, 2, torch.uint8), "weight_scale": (1, 16, torch.float8_e4m3fn)},
+    "AWQ": {"qweight": (8, 1, torch.int32), "scales": (1, 128, torch.bfloat16)},
+    "W8A8": {"weight": (1, 1, torch.int8), "weight_scale": (1, 2**20, torch.float32)},
 }
 """The tensors of one matrix: the rows and columns that an element stands for, and its type."""
 
@@ -91,7 +121,9 @@ class Checkpoint:
         shapes = [(width, HIDDEN), (width, HIDDEN), (HIDDEN, width)]
         for matrix, (rows, columns) in zip(self.matrices, shapes, strict=True):
             for suffix, (row_step, column_step, dtype) in PRECISIONS[self.precision].items():
-                shape = rows // row_step, columns // column_step
+                shape = rows // row_step, max(1, columns // column_step)
+                if self.precision == "AWQ":  # It stores the transposed matrices.
+                    shape = shape[::-1]
                 for expert, tensor in enumerate(marked(experts, shape, dtype)):
                     yield f"{expert}.{matrix}.{suffix}", tensor
 
@@ -127,13 +159,16 @@ def run_cases(path: Path, run) -> None:
     """Replace each case of a JSON file by the result of `run`, or by the `error` that it raises.
 
     A case has a `family`, its number of `experts`, and further arguments of `run`. With `in_fp8`,
-    a BF16 checkpoint is quantised in blocks.
+    a BF16 checkpoint is quantised in blocks. A `conversion` names another of the `CONVERSIONS`.
     """
     outcomes = {}
     for name, case in json.loads(path.read_text()).items():
         checkpoint = CHECKPOINTS[case.pop("family")]
         if case.pop("in_fp8", False):
             checkpoint = replace(checkpoint, precision="FP8")
+        if conversion := case.pop("conversion", None):
+            text = checkpoint.text | {"quantization_config": CONVERSIONS[conversion]}
+            checkpoint = replace(checkpoint, precision=conversion, text=text)
         with tempfile.TemporaryDirectory() as folder:
             checkpoint.save_config(Path(folder), case["experts"])
             try:
