@@ -265,6 +265,8 @@ class Configuration:
     """Returns the edits that start one process for each GPU of a setup."""
 
     # What the search for a better plan may change.
+    is_refused: Callable[[Layout], bool] = lambda _: False
+    """Whether the program would stop if the file were edited to have a layout."""
     improvements: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `Job` for the recommended plan: switches that leave the training result alone."""
     search: Mapping[str, Any] = field(default_factory=dict)

@@ -109,9 +109,10 @@ def for_gpus(
     found: Configuration, path: Path, supplied: Supplied, gpus: int, gpus_per_node: int
 ) -> Configuration:
     """Return the configuration `found`, read again from its file if it depends on the GPUs."""
-    # Trainer ignores FSDP on one GPU, and a process may use all GPUs of its node. ms-swift also
-    # chooses its default gradient accumulation by the number of processes.
-    if found.program not in KEYS["programs"]:
+    # Trainer ignores FSDP on one GPU, and a single process may use all GPUs of its node. So may
+    # the processes of ms-swift, whose default accumulation must also reach its `least_batch`.
+    has_least_batch = "least_batch" in KEYS["programs"].get(found.program, {})
+    if gpus > 1 and found.batch_gpus != 1 and not has_least_batch:
         return found
     on_gpus = replace(supplied, gpus=gpus, gpus_per_node=gpus_per_node)
     configuration, _ = read_configuration(path, on_gpus)

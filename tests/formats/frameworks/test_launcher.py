@@ -178,3 +178,21 @@ def test_a_script_that_spreads_its_model_is_not_told_that_it_does_not_fit(script
     assert "not fit" not in found.verdict
     assert "batch 16 x 512" in str(found)
     assert "set NPROC_PER_NODE=4 instead of 2 (line 1)" in map(str, found.recommended.changes)
+
+
+def test_a_back_end_that_the_program_refuses_is_not_searched(script):
+    script.write_text(f"{FACTORY} --deepspeed z2.json --pissa_init true")
+    found, _ = read(script, 4)
+    assert found.search == {"sharding": ["gradients"]}
+    assert found.is_refused(replace(found.layout, sharding="parameters"))
+    assert not found.is_refused(replace(found.layout, sharding="optimizer"))
+
+
+@pytest.mark.exhaustive
+def test_axolotl_gets_no_fsdp_for_quantised_dpo(tmp_path):
+    path = tmp_path / "job.yaml"
+    adapter = "adapter: qlora\nload_in_4bit: true\nlora_r: 8\nlora_target_linear: true"
+    path.write_text(f"base_model: Qwen/Qwen3-32B\nrl: dpo\n{adapter}")
+    found = pl.diagnose(path, "RTX-4090:4")
+    assert found.recommended is None
+    assert not any("fsdp" in str(each.changes) for each in found.remedies)

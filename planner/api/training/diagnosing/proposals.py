@@ -61,6 +61,8 @@ def _edits(
     after = setup_of(wanted)
     if not _can_edit(before.layout.recipe, after.layout.recipe):
         return None
+    if configuration.is_refused(after.layout):
+        return None
 
     changes = configuration.changes(before, after)
     for name, describe in (

@@ -41,6 +41,23 @@ def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Ed
     return _edited_fsdp(settings, file_layout, layout)
 
 
+def is_refused(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
+    """Return whether the program would stop at the back end of a layout, but not at the file's."""
+    return _conflicts(settings, layout) and not _conflicts(settings, file_layout)
+
+
+def _conflicts(settings: Settings, layout: Layout) -> bool:
+    patterns = settings.program_table("conflicts")
+    conflicting = []
+    if backend_of(layout) == "deepspeed" and layout.sharding == "parameters":
+        conflicting.append(patterns.get("zero3", ""))
+    if backend_of(layout) == "fsdp":
+        conflicting.append(patterns.get("fsdp", ""))
+        if layout.recipe.is_quantised:
+            conflicting.append(patterns.get("quantised_fsdp", ""))
+    return bool(settings.enabled_matching(" ".join(conflicting)))
+
+
 def _edited_deepspeed(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
     before = _deepspeed_edits(file_layout)
     after = _deepspeed_edits(layout)

@@ -13,6 +13,7 @@ job and the layout, with a remark for each assumption and each setting that the 
 """
 
 import re
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,7 @@ from planner.formats.frameworks.configuration import (
     Supplied,
 )
 from planner.formats.frameworks.huggingface.adapter import read_adapter
+from planner.formats.frameworks.huggingface.backend_edits import is_refused
 from planner.formats.frameworks.huggingface.data import data_fields
 from planner.formats.frameworks.huggingface.flags import restyled
 from planner.formats.frameworks.huggingface.load import load_settings
@@ -77,9 +79,12 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     processes = process_fields(settings, layout)
     improvements = _improvements(settings, job)
 
-    # The search keeps the file's sharding if another one would change the width of the weights.
+    # The search keeps the file's sharding if another one would change the width of the weights,
+    # or would stop the program.
     loses_masters = would_lose_master_weights(settings, job, layout)
     gains_masters = would_gain_master_weights(settings, job)
+    refuses_sharding = is_refused(settings, layout, replace(layout, sharding="parameters"))
+    keeps_sharding = loses_masters or gains_masters or refuses_sharding
 
     # The prediction assumes our values of these settings, whatever the file says.
     roles = ("sync", "sequence", "micro_batch", "accumulation")
@@ -98,8 +103,9 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         required=required,
         harmful=[*settings.enabled_for("replica_batch"), settings.name_for("backend")],
         improvements=improvements,
-        search={"sharding": [sharding]} if loses_masters or gains_masters else {},
+        search={"sharding": [sharding]} if keeps_sharding else {},
         sharded_job={"master_weights": True} if gains_masters else {},
+        is_refused=partial(is_refused, settings, layout),
         is_fp16=settings.precision == "fp16",
         remarks=list(dict.fromkeys(settings.remarks)),
         **processes,
