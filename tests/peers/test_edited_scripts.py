@@ -141,7 +141,7 @@ def test_axolotl(run_worker, tmp_path):
 
 
 def test_megatron(run_worker, tmp_path):
-    pytest.importorskip("megatron.core")
+    pytest.importorskip("megatron")
     launchers = ("python", "torchrun --nproc-per-node 2", "torchrun --nproc_per_node=8")
     cases = [Case(f"{launcher} {MEGATRON}", 16) for launcher in launchers]
     check_cases("Megatron-LM", cases, "started_megatron.py", run_worker, tmp_path)

@@ -196,3 +196,11 @@ def test_axolotl_gets_no_fsdp_for_quantised_dpo(tmp_path):
     found = pl.diagnose(path, "RTX-4090:4")
     assert found.recommended is None
     assert not any("fsdp" in str(each.changes) for each in found.remedies)
+
+
+def test_axolotl_keeps_a_loss_of_its_own(tmp_path):
+    path = tmp_path / "job.yaml"
+    path.write_text("base_model: Qwen/Qwen3-8B\nuse_eaft: true")
+    found, _ = read(path, 4)
+    assert "loss" not in found.improvements
+    assert found.is_refused(found.layout.with_recipe(loss="fused"))

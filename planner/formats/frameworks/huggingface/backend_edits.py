@@ -42,13 +42,15 @@ def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Ed
 
 
 def is_refused(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
-    """Return whether the program would stop at the back end of a layout, but not at the file's."""
+    """Return whether the program would stop at a layout's settings, but not at the file's."""
     return _conflicts(settings, layout) and not _conflicts(settings, file_layout)
 
 
 def _conflicts(settings: Settings, layout: Layout) -> bool:
     patterns = settings.program_table("conflicts")
     conflicting = []
+    if layout.recipe.effective_loss == "fused":
+        conflicting.append(patterns.get("fused_loss", ""))
     if backend_of(layout) == "deepspeed" and layout.sharding == "parameters":
         conflicting.append(patterns.get("zero3", ""))
     if backend_of(layout) == "fsdp":

@@ -177,7 +177,11 @@ def _improvements(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
 
     # Liger's loss reads the weight of the output layer, and would bypass an adapter on it.
     adapts_output = "lm_head" in (settings.value_for("targets") or "")
-    if job["loss"] == "full" and settings.accepts("use_liger_kernel") and not adapts_output:
+    own_losses = settings.enabled_matching(
+        settings.program_table("conflicts").get("fused_loss", "")
+    )
+    needs_logits = adapts_output or own_losses
+    if job["loss"] == "full" and settings.accepts("use_liger_kernel") and not needs_logits:
         improvements["loss"] = "full" if "preference" in job else "fused"  # Pairs need the logits.
         improvements["kernels"] = "fused"
     return improvements
