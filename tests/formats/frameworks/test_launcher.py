@@ -204,3 +204,18 @@ def test_axolotl_keeps_a_loss_of_its_own(tmp_path):
     found, _ = read(path, 4)
     assert "loss" not in found.improvements
     assert found.is_refused(found.layout.with_recipe(loss="fused"))
+
+
+def test_only_another_batch_changes_the_training(script):
+    script.write_text(SWIFT)
+    found, model = read(script, 4)
+    setup = setup_on(found, model, 4, micro_batches=2)
+    marked = [change.name for change in found.changes(setup, setup) if change.changes_training]
+    assert marked == ["--gradient_accumulation_steps"]
+
+
+def test_one_process_of_accelerate_loses_its_flag_for_several(script):
+    script.write_text(f"accelerate launch --multi_gpu --num_processes 4 {TRL}")
+    found, model = read(script, 1)
+    setup = setup_on(found, model, 1, micro_batches=16)
+    assert "remove --multi_gpu (line 1)" in map(str, found.changes(setup, setup))
