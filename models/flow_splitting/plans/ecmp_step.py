@@ -2,7 +2,7 @@
 
 A plan may pin the next hop of a switch for a target, which is the NIC or leaf at which a flow ends.
 On a two-tier fabric, a switch takes this pinned hop if it works. Otherwise it hashes each queue
-pair (RDMA connection) uniformly over its working shortest paths.
+pair (RDMA connection) uniformly over its next hops on working shortest paths.
 
 A hashed flow is divided equally among its queue pairs, which are its subflows. One sample draws a
 path for every such subflow of a step. The time of the sample is the largest load / rate of a link.
@@ -28,6 +28,7 @@ STREAM_LENGTH = 2**40
 """Counters of each step, so that the steps are sampled independently."""
 HOP_BITS = 31
 """Random bits that choose one next hop."""
+HOP_MASK = 2**HOP_BITS - 1
 
 # A path has one link in each tier. Only a fabric with planes (parallel copies) has tiers 2 and 3,
 # which are the ports of the sending and the receiving NIC.
@@ -53,8 +54,9 @@ class Forwarding:
     Notes
     -----
     A *group* is the hashed traffic from one leaf (with planes: from one NIC) to one target. Its
-    leaf chooses an uplink, and the spine then chooses one of its parallel downlinks. A *path* is a
-    triple (group, uplink, downlink), and is numbered by its flat index in an array of that shape.
+    NIC chooses a port (the only one, without planes), the leaf an uplink, and the spine one of its
+    parallel downlinks. A *path* is a tuple (group, port, uplink, downlink), and is numbered by its
+    flat index in an array of that shape.
     """
 
     def __init__(
@@ -77,30 +79,38 @@ class Forwarding:
         self._group = group_of_flow[self.hashed]
 
         # All flows of a group have the same paths, so list those of its representative flow.
-        uplinks_per_leaf = routes.fabric.up[0].size
+        has_ports = routes.fabric.port is not None
+        self._ports = routes.fabric.lanes if has_ports else 1
+        uplinks = routes.fabric.up[0].size // self._ports
         *_, self._parallel_downlinks = routes.shape
-        shape = (len(routes.tiers), len(representative), uplinks_per_leaf, self._parallel_downlinks)
-        links = routes.every(representative).reshape(shape)  # [tier, group, uplink, downlink]
+        shape = (len(representative), self._ports, uplinks, self._parallel_downlinks)
+        links = routes.every(representative).reshape(len(routes.tiers), *shape)
         self._links = links.reshape(len(links), -1)  # [tier, path]
 
+        # Each hop prefers a pinned link (rank 1) to another (0), and that to a failed path (-1).
         is_pinned = _is_pinned_hop(links, target[representative], hops, len(routes.rate))
-        works = routes.rate[links].min(axis=0) > 0  # [group, uplink, downlink]
-        self._takes_up = _eligible_uplinks(is_pinned, works)
-        """[group, uplink]: whether the leaf hashes the group over this uplink."""
-        self._takes_down = _eligible_downlinks(is_pinned, works)
-        """[group, uplink, downlink]: whether the spine then hashes it over this downlink."""
+        works = routes.rate[links].min(axis=0) > 0  # [group, port, uplink, downlink]
+        port_rank = np.where(works, is_pinned[SENDING_PORT_TIER] if has_ports else 0, -1)
+        uplink_rank = np.where(works, is_pinned[UPLINK_TIER], -1)
+        downlink_rank = np.where(works, is_pinned[DOWNLINK_TIER], -1)
+
+        self._takes_port = _is_highest(port_rank.max(axis=(2, 3)))
+        """[group, port]: whether the NIC hashes the group over this port."""
+        self._takes_up = _is_highest(uplink_rank.max(axis=3))
+        """[group, port, uplink]: whether the leaf then hashes it over this uplink."""
+        self._takes_down = _is_highest(downlink_rank)
+        """[group, port, uplink, downlink]: whether the spine then hashes it over this downlink."""
 
     def mean_loads(self) -> FloatArray:
         """Return the expected load[link]."""
-        # A group is spread evenly over its eligible uplinks, and from each over its downlinks.
-        up_share = self._takes_up / self._takes_up.sum(axis=-1, keepdims=True)
-        down_share = self._takes_down / self._takes_down.sum(axis=-1, keepdims=True)
-        group_size = sum_by(self._group, self.routes.flows.size[self.hashed], len(up_share))
-        path_load = (group_size[:, None, None] * up_share[:, :, None] * down_share).ravel()
+        # Each hop spreads what it receives evenly over its eligible links, which adds an axis.
+        path_load = sum_by(self._group, self.routes.flows.size[self.hashed], len(self._takes_port))
+        for takes in self._takes_port, self._takes_up, self._takes_down:
+            path_load = path_load[..., None] * (takes / takes.sum(axis=-1, keepdims=True))
 
         load = self.routes.loads(self.pinned)
         for links in self._links:  # One tier at a time.
-            load += sum_by(links, path_load, len(load))
+            load += sum_by(links, path_load.ravel(), len(load))
         return load
 
     def times(self, samples: int, first: int = 0) -> FloatArray:
@@ -129,7 +139,7 @@ class Forwarding:
         """
         route_count = self.routes.count
         (path,) = next(self._draw_paths(1, number))
-        route = path % route_count  # A route is a path without its group: (uplink, downlink).
+        route = path % route_count  # A route is a path without its group.
         flow = self.hashed.repeat(self.subflows)
         size = self._subflow_sizes()
 
@@ -151,16 +161,7 @@ class Forwarding:
         """Yield path[sample, hashed subflow] in batches of samples, from the sample `first` on."""
         group = self._group.repeat(self.subflows)
 
-        # List the eligible pairs (group, uplink). Each subflow chooses within its group's slice.
-        eligible_uplinks = np.flatnonzero(self._takes_up)
-        uplinks_per_group = self._takes_up.sum(axis=1)
-        up_start = _slice_starts(uplinks_per_group)[group]
-        up_count = uplinks_per_group[group]
-
-        # Likewise, list the eligible paths, which have one slice for each pair (group, uplink).
-        eligible_paths = np.flatnonzero(self._takes_down)
-        down_count = self._takes_down.sum(axis=2).ravel()
-        down_start = _slice_starts(down_count)
+        ports, uplinks, downlinks = map(_Hop, (self._takes_port, self._takes_up, self._takes_down))
 
         batch = 1 + BATCH_WORK // (len(group) + len(self.routes.rate))
         for start in range(first, first + samples, batch):
@@ -169,57 +170,47 @@ class Forwarding:
             counter = self._first_counter + start * len(group)
             bits = random_bits(counter, count * len(group)).reshape(count, -1)
 
-            # The high half of the bits chooses the uplink. A half x stands for the fraction
-            # x / 2**HOP_BITS in [0, 1), so (x * n) >> HOP_BITS is uniform over 0, ..., n - 1.
+            # The high half of the bits chooses the port and the uplink, the low half the downlink.
+            path = group
             high_bits = bits >> HOP_BITS
-            up_choice = (high_bits * up_count) >> HOP_BITS
-            uplink = eligible_uplinks[up_start + up_choice]
-            if self._parallel_downlinks == 1:
-                yield uplink  # The pair (group, uplink) then has the same number as its only path.
-                continue
-
-            # The low half chooses the downlink.
-            low_bits = bits & (2**HOP_BITS - 1)
-            down_choice = (low_bits * down_count[uplink]) >> HOP_BITS
-            yield eligible_paths[down_start[uplink] + down_choice]
+            if self._ports > 1:
+                path = ports.choose(group, high_bits)
+                # The fractional part of that choice is uniform again, and independent of it.
+                high_bits = (high_bits * ports.count[group]) & HOP_MASK
+            path = uplinks.choose(path, high_bits)
+            if self._parallel_downlinks > 1:
+                path = downlinks.choose(path, bits & HOP_MASK)
+            yield path
 
 
-def _slice_starts(lengths: IntArray) -> IntArray:
-    """Return where consecutive slices start; the lengths [3, 2, 4] give [0, 3, 5]."""
-    return np.asarray(np.cumsum(lengths) - lengths)
+class _Hop:
+    """A uniform choice of the next link, among those that `takes[..., link]` marks.
+
+    A partial path is a flat index into the leading axes. With its next link, it is one into all.
+    """
+
+    def __init__(self, takes: BoolArray) -> None:
+        self.count = takes.sum(axis=-1).ravel()
+        """The number of eligible links of each partial path."""
+        self._first = np.cumsum(self.count) - self.count
+        self._eligible = np.flatnonzero(takes)
+
+    def choose(self, path: IntArray, bits: IntArray) -> IntArray:
+        """Return each partial path extended by the link that its random bits select."""
+        # The bits x stand for the fraction x / 2**HOP_BITS in [0, 1), so (x * n) >> HOP_BITS is
+        # uniform over 0, ..., n - 1.
+        choice = (bits * self.count[path]) >> HOP_BITS
+        return self._eligible[self._first[path] + choice]
 
 
 def _is_pinned_hop(
     links: IntArray, target_of_group: IntArray, hops: NextHops, link_count: int
 ) -> BoolArray:
-    """Return which `links[tier, group, uplink, downlink]` are pinned for their group's target."""
+    """Return which `links[tier, group, ...]` are pinned for their group's target."""
     # Each pair (target, link) is encoded as one integer.
-    pairs = target_of_group[:, None, None] * link_count + links
+    pairs = target_of_group[:, None, None, None] * link_count + links
     pinned_pairs = hops.target * link_count + hops.link
     return np.isin(pairs, pinned_pairs)
-
-
-def _eligible_uplinks(is_pinned: BoolArray, works: BoolArray) -> BoolArray:
-    """Return [group, uplink]: whether the uplink begins a path of the group's highest rank.
-
-    A failed path has the rank -1. A working one has 0, plus 1 for a pinned uplink, plus 2 for a
-    pinned sending port. The port weighs more because the NIC chooses before the leaf does.
-    """
-    preference = is_pinned[UPLINK_TIER].astype(np.int64)
-    has_ports = len(is_pinned) > SENDING_PORT_TIER
-    if has_ports:
-        preference += 2 * is_pinned[SENDING_PORT_TIER]
-
-    path_rank = np.where(works, preference, -1)  # [group, uplink, downlink]
-    return _is_highest(path_rank.max(axis=2))
-
-
-def _eligible_downlinks(is_pinned: BoolArray, works: BoolArray) -> BoolArray:
-    """Return [group, uplink, downlink]: whether the downlink has the highest rank after its uplink.
-
-    The rank is -1 on a failed path, and otherwise 1 if the downlink is pinned, and 0 if not.
-    """
-    return _is_highest(np.where(works, is_pinned[DOWNLINK_TIER], -1))
 
 
 def _is_highest(rank: IntArray) -> BoolArray:

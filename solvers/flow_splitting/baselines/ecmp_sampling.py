@@ -23,6 +23,7 @@ from planner.solvers.flow_splitting.baselines.leaf_spine_hash import (
     draw_times,
     hash_of,
 )
+from planner.solvers.flow_splitting.baselines.tiered_hash import hashed_routes
 from planner.solvers.flow_splitting.common.heuristics import construction
 from planner.solvers.flow_splitting.common.subflows import explicit_plan, max_link_time, on_paths
 
@@ -67,9 +68,7 @@ class Sampler:
             return draw_times(replace(hashed, subflows=subflows), draws, rng)
         if isinstance(hashed, HashedHops):
             return np.array([hashed.draw_time(subflows, rng) for _ in range(draws)])
-        return np.array(
-            [hashed.time(construction.random_routes(hashed, rng, subflows)) for _ in range(draws)]
-        )
+        return np.array([hashed.time(hashed_routes(hashed, rng, subflows)) for _ in range(draws)])
 
 
 def sample_plan(
@@ -91,7 +90,7 @@ def sample_plan(
             paths, time = hashed.draw_plan(subflows, rng, merge=merge)
             graph_steps.append(paths)
         elif isinstance(hashed, Routes):
-            sample = construction.random_routes(hashed, rng, subflows)
+            sample = hashed_routes(hashed, rng, subflows)
             if merge:
                 sample = construction.merge_subflows(sample)
             time = hashed.time(sample)

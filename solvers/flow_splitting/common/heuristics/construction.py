@@ -1,8 +1,7 @@
-"""Initial routes on a multi-tier fabric, by hierarchical edge colouring or by random hashing.
+"""Initial routes on a multi-tier fabric, by hierarchical edge colouring or at random.
 
 A route chooses a lane, a spine and a core switch. `colour_routes` balances all three choices but
-ignores failures; `rehash_broken` then moves subflows off the links that are down. `random_routes`
-places subflows as ECMP does.
+ignores failures; `rehash_broken` then moves subflows off the links that are down.
 
 The lower end of a link is a host, a leaf or a pod. `routes.ends[tier][flow]` is that end for a
 flow, or -1 if the flow can skip the tier.
@@ -14,7 +13,6 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.evaluation.outcome import DEMAND_TOLERANCE
 from planner.models.flow_splitting.network.routes import Routed, Routes
-from planner.models.flow_splitting.network.traffic import PerFlow, count_of
 from planner.solvers.flow_splitting.common.edge_colouring.equitable import Multigraph, colour
 from planner.solvers.flow_splitting.common.edge_colouring.euler_splits import halve
 
@@ -199,14 +197,11 @@ def _colour_edges(left: IntArray, right: IntArray, colours: int) -> IntArray:
     return edge_colour
 
 
-def random_routes(routes: Routes, rng: np.random.Generator, pieces: PerFlow = 1) -> Routed:
-    """Split each flow into equal subflows, and give them random working paths, as ECMP does.
-
-    `pieces` is the number of subflows: one count for all flows, or an array with one per flow.
-    """
-    flow = np.repeat(routes.flows_to_route, count_of(pieces, routes.flows_to_route))
-    subflows = Routed(flow, _draw_route(routes, flow, rng), (routes.flows.size / pieces)[flow])
-    return rehash_broken(routes, subflows, rng)
+def random_routes(routes: Routes, rng: np.random.Generator) -> Routed:
+    """Give each flow a random working path."""
+    flow = routes.flows_to_route
+    unsplit = Routed(flow, _draw_route(routes, flow, rng), routes.flows.size[flow])
+    return rehash_broken(routes, unsplit, rng)
 
 
 def rehash_broken(routes: Routes, subflows: Routed, rng: np.random.Generator) -> Routed:
@@ -225,7 +220,12 @@ def rehash_broken(routes: Routes, subflows: Routed, rng: np.random.Generator) ->
 
 def _draw_route(routes: Routes, flow: IntArray, rng: np.random.Generator) -> IntArray:
     """Return a random route for each flow, whether or not it works."""
-    up_lane, spine, core, down_lane = routes.choices(rng.integers(routes.count, size=len(flow)))
+    return without_detours(routes, flow, rng.integers(routes.count, size=len(flow)))
+
+
+def without_detours(routes: Routes, flow: IntArray, route: IntArray) -> IntArray:
+    """Return each route without the spine or the core switch, where its flow can skip that."""
+    up_lane, spine, core, down_lane = routes.choices(route)
 
     # A route has the number 0 for each switch that it skips.
     if routes.fabric.core is not None:
