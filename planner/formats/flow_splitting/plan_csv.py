@@ -37,7 +37,7 @@ FORMAT = Format(
 def write(result: "Result", instance: "FlowSplitting", path: Path, options: Options) -> list[Path]:
     """Write the subflows; sizes are exact, in bytes, bytes per second or the normalised unit.
 
-    Traffic that stays below its leaf takes no path and has no line.
+    Traffic that stays below its leaf has no line, unless the plan chooses its ports.
     """
     from planner.formats.flow_splitting.plans.rows import (
         PartRow,

@@ -103,7 +103,7 @@ def mean_transfer_time(plan: FlowPlan, outcome: Outcome) -> float:
 
 
 def _subflow_column(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> dict[str, int]:
-    """Count the separately routed subflows between leaves; sprayed packets form none."""
+    """Count the separately routed subflows; sprayed packets form none."""
     subflows = outcome.metrics.get("parts")
     if not instance.view.fabric or subflows is None or sprays_packets(outcome):
         return {}
