@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from fractions import Fraction
-from itertools import groupby
+from itertools import combinations_with_replacement, groupby
 from operator import attrgetter
 
 from planner.formats.accounting import note
@@ -33,8 +33,11 @@ def shape_of(
 
     graph = as_graph(wiring, name=name, notes=(why_graph,))
 
-    # Declared hosts never forward, which a device with several cables, as in a ring, may have to.
-    cable_counts = Counter(end for cable in wiring.cables for end in (cable.a, cable.b))
+    if not hosts_must_forward(wiring):  # Declared hosts never do.
+        fields = {"hosts": list(graph.hosts), **wiring.server_field()}
+        return replace(graph, topology={**graph.topology, **fields})
+
+    cable_counts = _cable_counts(wiring)
     hosts = zip(sorted(wiring.hosts), graph.hosts, strict=True)
     multi_homed = [host_name for host, host_name in hosts if cable_counts[host] > 1]
     if multi_homed:
@@ -42,10 +45,35 @@ def shape_of(
             f"Plans may forward traffic through hosts with several cables: {choices(multi_homed)}. "
             "If hosts do not forward, list them all in `topology.hosts`."
         )
-    if any(cable_counts[host] != 1 for host in wiring.hosts):
-        return graph
-    fields = {"hosts": list(graph.hosts), **wiring.server_field()}
-    return replace(graph, topology={**graph.topology, **fields})
+    return graph
+
+
+def hosts_must_forward(wiring: Wiring) -> bool:
+    """Return whether hosts are cabled to each other, or the switches alone do not join them all.
+
+    A host with a single cable cannot forward, so the answer is no if all hosts have just one.
+    """
+    cable_counts = _cable_counts(wiring)
+    if all(cable_counts[host] == 1 for host in wiring.hosts):
+        return False
+
+    import networkx as nx
+
+    hosts = set(wiring.hosts)
+    graph = nx.Graph([(cable.a, cable.b) for cable in wiring.cables])
+    graph.add_nodes_from(hosts)
+    if graph.subgraph(hosts).number_of_edges():
+        return True
+
+    # The switches may form separate planes. Any two hosts then need a plane in common.
+    planes = nx.connected_components(graph.subgraph(wiring.switches))
+    plane_of = {switch: number for number, plane in enumerate(planes) for switch in plane}
+    plane_sets = {frozenset(plane_of[switch] for switch in graph[host]) for host in hosts}
+    return any(one.isdisjoint(other) for one, other in combinations_with_replacement(plane_sets, 2))
+
+
+def _cable_counts(wiring: Wiring) -> Counter[int]:
+    return Counter(end for cable in wiring.cables for end in (cable.a, cable.b))
 
 
 def as_graph(

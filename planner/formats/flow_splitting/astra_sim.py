@@ -1,8 +1,11 @@
 """Topology files of the ns-3 back end of ASTRA-sim: devices, switches, cables.
 
-Line 1: devices, switches, links (further numbers describe tiers and are not needed). Line 2: the
-numbers of the switches. Then one line per link: `source target rate latency error-rate`, for
-example `0 256 400Gbps 0.0005ms 0`. Lines after the announced links are ignored.
+Line 1: devices, switches, links, and perhaps four numbers on the tiers, which are not needed.
+Line 2: the numbers of the switches. Then one line per link: `source target rate latency
+error-rate`, for example `0 256 400Gbps 0.0005ms 0`. Lines after the announced links are ignored.
+
+The fork SimAI has another line 1: devices, GPUs per server, NVSwitches, other switches, links, GPU
+type. Its line 2 begins with the NVSwitches (`gen_Topo_Template.py` in aliyun/SimAI).
 """
 
 # Two hosts (devices 0 and 1) below one switch (device 2):
@@ -13,10 +16,11 @@ example `0 256 400Gbps 0.0005ms 0`. Lines after the announced links are ignored.
 #     1 2 400Gbps 0.0005ms 0
 
 from pathlib import Path
+from typing import NamedTuple
 
 from planner.formats.accounting import note, note_unused_keys
 from planner.formats.fabrics.default_workload import OPTIONS, default_workload
-from planner.formats.fabrics.general import shape_of
+from planner.formats.fabrics.nvswitches import shape_with_servers
 from planner.formats.fabrics.units import read_rate, read_time
 from planner.formats.fabrics.wiring import Cable, Wiring
 from planner.formats.format import Format
@@ -28,7 +32,7 @@ from planner.models.base.readable import counted
 
 FORMAT = Format(
     name="astra-sim",
-    summary="A topology file of ASTRA-sim's ns-3 backend; leaf-spine fabrics are detected.",
+    summary="An ns-3 topology file of ASTRA-sim or SimAI; leaf-spine fabrics are detected.",
     problems=("flow_splitting",),
     suffixes=(".txt",),
     read="planner.formats.flow_splitting.astra_sim:read",
@@ -38,6 +42,19 @@ FORMAT = Format(
 
 MAX_DEVICES = 1_000_000
 _LINK_FIX = "Write `source target rate latency error-rate`, for example `0 256 400Gbps 0.0005ms 0`."
+_COUNTS_FIX = (
+    "Begin with the numbers of devices, switches and links, for example `272 16 512`, or with "
+    "SimAI's line, for example `90 8 2 72 544 A100`."
+)
+
+
+class _Counts(NamedTuple):
+    """What the first line announces. The `switches` include the `nvswitches`."""
+
+    devices: int
+    switches: int
+    links: int
+    nvswitches: int = 0
 
 
 def signature(sample: Sample) -> Match:
@@ -56,11 +73,12 @@ def read(source: Path, options: Options) -> InstanceData:
     `import-count` or `import-unsupported`.
     """
     file = Source(source)
-    wiring, lossy_links = _read_wiring(file)
+    wiring, nvswitches, lossy_links = _read_wiring(file)
     # `add_error` only collects errors in `file.findings`; they are raised together here.
     file.stop_if_faulty()
 
-    shape = shape_of(wiring)  # A leaf-spine fabric if the cables form one, and otherwise a graph.
+    # A leaf-spine fabric if the cables form one, and otherwise a graph.
+    shape = shape_with_servers(wiring, nvswitches)
     workload, comment = default_workload(shape, options)
     notes = list(shape.notes)
     if lossy_links:
@@ -77,17 +95,18 @@ def read(source: Path, options: Options) -> InstanceData:
     return InstanceData(values, header=notes, comments={"workload": comment})
 
 
-def _read_wiring(file: Source) -> tuple[Wiring, int]:
-    """Return the wiring and the number of links with an error rate above zero."""
+def _read_wiring(file: Source) -> tuple[Wiring, set[int], int]:
+    """Return the wiring, its NVSwitches, and the number of links with an error rate above zero."""
     lines = file.lines()
     if len(lines) < 2:
         file.stop("import-syntax", "the file has no topology", "Begin with the numbers of devices.")
 
     (counts_line, count_words), *link_lines = lines
-    device_count, switch_count, link_count = _read_counts(file, counts_line, count_words)
+    counts = _read_counts(file, counts_line, count_words)
+    device_count, switch_count, link_count, nvswitch_count = counts
 
     # A network without switches has no line that lists them.
-    switches: set[int] = set()
+    switches: list[int] = []
     if switch_count:
         line, words = link_lines.pop(0)
         switches = _read_switches(file, line, words, device_count, switch_count)
@@ -116,29 +135,36 @@ def _read_wiring(file: Source) -> tuple[Wiring, int]:
     if not cables and not file.findings:
         file.stop("import-syntax", "the file has no links", _LINK_FIX)
 
-    hosts = tuple(device for device in range(device_count) if device not in switches)
-    return Wiring(hosts=hosts, switches=tuple(sorted(switches)), cables=tuple(cables)), lossy_links
+    hosts = sorted(set(range(device_count)).difference(switches))
+    wiring = Wiring(hosts=tuple(hosts), switches=tuple(sorted(switches)), cables=tuple(cables))
+    return wiring, set(switches[:nvswitch_count]), lossy_links
 
 
-def _read_counts(file: Source, line: int, words: list[str]) -> tuple[int, int, int]:
-    """Return the numbers of devices, switches and links that the first line announces."""
-    counts = [count for count in map(whole, words[:3]) if count is not None]
-    if len(counts) < 3:
-        fix = "Begin with the numbers of devices, switches and links, for example `272 16 512`."
-        file.stop("import-syntax", "the first line is not three integers", fix, line=line)
-    note_unused_keys(words[3:], f"Further entries of line {line}", is_warning=False)
+def _read_counts(file: Source, line: int, words: list[str]) -> _Counts:
+    """Return what the first line announces. Other forks order it otherwise, and are refused."""
+    match [whole(word) for word in words]:
+        case [int(devices), int(switches), int(links)]:
+            counts = _Counts(devices, switches, links)
+        case [int(devices), int(switches), int(links), int(), int(), int(), int()]:
+            counts = _Counts(devices, switches, links)
+            note_unused_keys(words[3:], f"Further entries of line {line}", is_warning=False)
+        case [int(devices), int(), int(nvswitches), int(other_switches), int(links), None]:
+            counts = _Counts(devices, nvswitches + other_switches, links, nvswitches)
+            note_unused_keys(words[5:], f"Further entries of line {line}", is_warning=False)
+        case _:
+            message = "the first line is the header of neither ASTRA-sim nor SimAI"
+            file.stop("import-syntax", message, _COUNTS_FIX, line=line)
 
-    devices, switches, links = counts
-    if not 2 <= devices <= MAX_DEVICES or switches >= devices:
-        message = f"a network cannot have {switches} switches among {devices} devices"
-        file.stop("import-count", message, "Check the first two numbers.", line=line)
-    return devices, switches, links
+    if not 2 <= counts.devices <= MAX_DEVICES or counts.switches >= counts.devices:
+        message = f"a network cannot have {counts.switches} switches among {counts.devices} devices"
+        file.stop("import-count", message, "Check the numbers of devices and switches.", line=line)
+    return counts
 
 
 def _read_switches(
     file: Source, line: int, words: list[str], device_count: int, switch_count: int
-) -> set[int]:
-    """Return the devices that the second line lists as switches."""
+) -> list[int]:
+    """Return the devices that the second line lists as switches, in its order."""
     switches = []
     for word in words:
         switch = whole(word)
@@ -153,7 +179,7 @@ def _read_switches(
     if len(words) != switch_count or len(distinct) != len(switches):
         message = f"the file announces {switch_count} switches, this line names {len(distinct)}"
         file.add_error("import-count", message, "Name every switch once.", line=line)
-    return distinct
+    return switches
 
 
 def _read_link(

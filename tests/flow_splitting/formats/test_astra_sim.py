@@ -166,7 +166,7 @@ def test_other_topologies_become_graphs_with_a_reason(read, change, reason):
     assert values["topology"]["nodes"][:5] == ["host0", "host1", "host2", "host3", "switch4"]
     assert reason in " ".join(values.header)
     found = load_instance(dict(values)).topology
-    assert bool(found.hosts) == ((0, 5) not in change)  # With two cables, it may forward.
+    assert len(found.hosts) == 4
     links = sum(len(v) if isinstance(v, list) else 1 for v in (fabric_lines() | change).values())
     assert len(found.links) == links
 
@@ -328,15 +328,99 @@ def test_lines_after_the_announced_links_are_ignored_with_a_note(read, tail):
     assert "is ignored" not in " ".join(clean.header)
 
 
+LINK = "100Gbps 1us 0"
+
+
+def wired(*pairs):
+    return dict.fromkeys(pairs, LINK)
+
+
 @pytest.mark.exhaustive
-def test_a_host_that_may_forward_is_named_and_the_suggested_field_stops_it(read):
+def test_a_host_with_two_cables_forwards_only_if_the_hosts_are_not_listed(read):
     """Two leaves are joined by a spine at 1 GB/s, and by host 2 at 4 GB/s."""
     lines = dict.fromkeys([(0, 3), (1, 4), (2, 3), (2, 4)], "32Gbps 1us 0")
     lines |= dict.fromkeys([(3, 5), (4, 5)], "8Gbps 1us 0")
     data = read(text_of(lines, [3, 4, 5]))
-    assert "through hosts with several cables: `host2`." in " ".join(data.header)
+    assert "forward" not in " ".join(data.header)
 
     data = {**data, "workload": {"flows": [{"from": "host0", "to": "host1", "size": "4 GB"}]}}
-    assert pl.solve(data).value == pytest.approx(1)
-    data["topology"]["hosts"] = ["host0", "host1", "host2"]
     assert pl.solve(data).value == pytest.approx(4)
+    del data["topology"]["hosts"]
+    assert pl.solve(data).value == pytest.approx(1)
+
+
+@pytest.mark.parametrize(
+    ("lines", "must_forward"),
+    [
+        (wired(*product(range(3), (3, 4))), False),  # Two separate planes.
+        (wired((0, 3), (1, 4), (2, 3), (2, 4)), True),  # Only host 2 joins the switches.
+        (wired((0, 3), (1, 3), (2, 4), (3, 4), (1, 2)), True),  # Two hosts share a cable.
+        (wired((0, 3), (1, 3), (1, 4), (3, 4)), True),  # Host 2 has no cable.
+    ],
+)
+def test_hosts_are_declared_unless_they_must_forward(read, lines, must_forward):
+    data = read(text_of(lines, [3, 4]))
+    assert ("hosts" not in data["topology"]) == must_forward
+    assert ("through hosts with several cables" in " ".join(data.header)) == must_forward
+
+
+def test_ecmp_puts_a_whole_connection_on_one_cable_of_a_dual_homed_host(read):
+    data = read(text_of(wired(*product(range(2), (2, 3))), [2, 3]))
+    data = {**data, "workload": {"flows": [{"from": "host0", "to": "host1", "size": "25 GB"}]}}
+    assert pl.solve(data, "ecmp", options={"draws": 3}).value == pytest.approx(2)
+
+
+def simai_text(lines, nvswitches, switches):
+    """Return a file with SimAI's header, for two GPUs per server."""
+    _, *rest = text_of(lines, [*nvswitches, *switches]).splitlines()
+    devices = max([*nvswitches, *switches]) + 1
+    head = f"{devices} 2 {len(nvswitches)} {len(switches)} {len(lines)} H800"
+    return "\n".join([head, *rest]) + "\n"
+
+
+# Two servers with two GPUs and two NVSwitches (7 to 10) each, on two rails below one spine.
+RAILS = wired((0, 4), (1, 5), (2, 4), (3, 5), (4, 6), (5, 6))
+NVLINKS = dict.fromkeys([*product((0, 1), (7, 8)), *product((9, 10), (2, 3))], "800Gbps 25ns 0")
+
+
+def test_the_nvswitches_of_simai_become_servers(read):
+    data = read(simai_text(RAILS | NVLINKS, (7, 8, 9, 10), (4, 5, 6)), workload="ring")
+    assert data["topology"] == {
+        "kind": "leaf_spine",
+        "leaves": 2,
+        "spines": 1,
+        "link_rate": "100 Gbit/s",
+        "hosts": {"leaf0": ["host0", "host2"], "leaf1": ["host1", "host3"]},
+        "nic_rate": "100 Gbit/s",
+        "latency": "1 us",
+        "servers": {"server0": ["host0", "host1"], "server1": ["host2", "host3"]},
+        "scale_up_rate": "1600 Gbit/s",
+    }
+    # Each of a server's two NICs carries half of the ring's 2 * 3 / 4 * 16 MB.
+    assert pl.solve(dict(data)).value == pytest.approx(12e6 / 12.5e9)
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        NVLINKS,
+        RAILS | NVLINKS | {(0, 7): "400Gbps 25ns 0"},
+        RAILS | NVLINKS | {(8, 9): "1600Gbps 25ns 0"},
+        RAILS | {ends: NVLINKS[0, 7] for ends in [(0, 7), (0, 8), (1, 7), (1, 9)]},
+        RAILS | dict.fromkeys([*product(range(4), [7]), (0, 8), (1, 8), (2, 9), (3, 9)], LINK),
+    ],
+)
+def test_nvswitches_that_form_no_equal_servers_on_a_network_stay_switches(read, lines):
+    found = read(simai_text(lines, (7, 8, 9, 10), (4, 5, 6)))["topology"]
+    assert "servers" not in found
+    assert len(found["links"]) == len(lines)
+
+
+@pytest.mark.parametrize("head", ["8 4 2 8", "8 4 0 4 8", "8 4 0 4 8 100", "8 4 8 H100", "8 4"])
+def test_an_unknown_header_is_refused(read, head):
+    _, rest = text_of(fabric_lines(), range(4, 8)).split("\n", 1)
+    assert read(f"8 4 8\n{rest}")["topology"] == read(f"8 4 0 4 8 A100\n{rest}")["topology"]
+    with pytest.raises(InputError) as caught:
+        read(f"{head}\n{rest}")
+    (finding,) = caught.value.findings
+    assert (finding.line, finding.code) == (1, "import-syntax")
