@@ -54,7 +54,7 @@ def with_even_subflows(instance: FlowSplitting, answer: Answer, run: Run) -> Ans
         return answer
     lacks_time_for_second_replay = stopwatch.is_late()
     if lacks_time_for_second_replay:
-        return answer
+        return replace(answer, deterministic=False)
 
     paced_time = answer.objective or 0.0  # Fair sharing cannot beat this.
     if old_time <= MIN_GAIN * paced_time:

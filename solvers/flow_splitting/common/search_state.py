@@ -60,6 +60,7 @@ class StepState(Incumbent[SolutionT]):
         """The versions of the solver libraries that were used."""
         self.stopped_by: StopReason | None = None
         self.is_deterministic = True
+        self._time_slices: list[Run] = []
 
     @property
     def best(self) -> SolutionT:
@@ -117,6 +118,11 @@ class StepState(Incumbent[SolutionT]):
         self.backends |= outcome.backends
         self.stopped_by = self.stopped_by or outcome.stopped_by
 
+    def track(self, time_slice: Run) -> Run:
+        """Return a slice of the current stage's time; if it expires, the plan may not repeat."""
+        self._time_slices.append(time_slice)
+        return time_slice
+
     def apply(self, stage: Callable[[Self], None], on_improvement: Callable[[], None]) -> None:
         """Run a stage, calling `on_improvement` for each better solution or bound."""
         # `_report` is the callback that `Incumbent` and `submit` call after each improvement.
@@ -124,6 +130,11 @@ class StepState(Incumbent[SolutionT]):
         self._report = on_improvement
         stage(self)
         self._report = previous_callback
+
+        # What a stage has found when the clock stops it depends on the machine's speed.
+        if any(run.stopping() for run in (self.run, *self._time_slices)):
+            self.is_deterministic = False
+        self._time_slices.clear()
 
 
 def count_subflows(flow: IntArray) -> tuple[int, int, int]:

@@ -54,7 +54,8 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     """Report the initial plan to the run. If the flows are too many to list, report only a bound.
 
     Returns the answer if it meets the bound without splitting a flow, since no method can then
-    improve on it. `None` means that the method still has to run.
+    improve on it. `None` means that the method still has to run. That includes a plan from tabu
+    search, which a slower machine may not find in time.
     """
     view = instance.view
 
@@ -77,12 +78,17 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
         else:
             state.submit_subflows(split_round_robin(state.fabric, state.flows, state.proof.value))
 
-    states_with_gap = search.open_steps()
-    for state in states_with_gap:
+    for state in search.open_steps():
         if view.splitting == "free":
             _bisect_without_lp(state)
-        elif view.splitting == "whole" and count_path_choices(view) <= MAX_LOCAL_SEARCH_CHOICES:
-            _search_briefly(state, time_share=1 / len(states_with_gap))
+
+    tabu_states = []
+    if view.splitting == "whole" and count_path_choices(view) <= MAX_LOCAL_SEARCH_CHOICES:
+        for state in search.open_steps():
+            _colour_and_schedule(state)
+        tabu_states = search.open_steps()
+    for state in tabu_states:
+        _search_briefly(state, time_share=1 / len(tabu_states))
 
     note = "This is the initial plan: flows are assigned round-robin with little or no search."
     answer = replace(search.answer(is_final=False), notes=(note,))
@@ -92,7 +98,7 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     is_unsplit = all(
         len(state.best.flow) == len(state.flows.crossing_ids) for state in search.states
     )
-    if is_unsplit and not search.open_steps():
+    if is_unsplit and not tabu_states and not search.open_steps():
         return answer
     return None
 
@@ -105,13 +111,10 @@ def _bisect_without_lp(state: FabricState) -> None:
         state.submit_subflows(rounder.by_bisection_without_lp(state.proof.value, state.run))
 
 
-def _search_briefly(state: FabricState, time_share: float) -> None:
-    """Try edge colouring and LPT, then tabu search for `time_share` of its total time."""
+def _colour_and_schedule(state: FabricState) -> None:
+    """Route the unsplittable flows of a step by edge colouring, and by the LPT rule."""
     run = state.run
     flows = state.flows
-
-    # The total is the smaller of `TABU_SECONDS` and `TABU_TIME_SHARE` of the remaining time.
-    tabu_seconds = time_share * (run.part(TABU_TIME_SHARE, TABU_SECONDS).remaining() or 0.0)
 
     # Each flow stays one piece. Edge colouring ignores failures, so flows on failed links are then
     # moved to random paths.
@@ -124,7 +127,10 @@ def _search_briefly(state: FabricState, time_share: float) -> None:
         order = run.rng("haste").permutation(flows.crossing_ids)
         state.submit_subflows(longest_first(state.fabric, flows, order))
 
-    tabu_run = run.part(seconds=tabu_seconds)
+
+def _search_briefly(state: FabricState, time_share: float) -> None:
+    """Run tabu search for `time_share` of its total time."""
+    tabu_run = state.run.part(time_share * TABU_TIME_SHARE, time_share * TABU_SECONDS)
     for subflows in minimise_time(state.routes, state.best, state.bound, tabu_run):
         state.submit_subflows(subflows)
 

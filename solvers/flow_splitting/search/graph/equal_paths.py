@@ -175,7 +175,7 @@ def improve_single_paths(state: GraphState) -> None:
     if splits_have_helped or state.is_nearly_closed:
         return
 
-    exact_paths.improve_by_brief_milp(state, state.run.part(SINGLE_PATH_TIME_SHARE))
+    exact_paths.improve_by_brief_milp(state, state.track(state.run.part(SINGLE_PATH_TIME_SHARE)))
     split_single_paths(state)
 
 
@@ -186,7 +186,7 @@ def ruin_and_recreate(state: GraphState) -> None:
 
     # Without a time limit, the search ends after `PATIENCE` failed tries in a row.
     tries = PATIENCE if state.run.budget.time_limit is None else math.inf
-    run = state.run.part(RECREATE_TIME_SHARE)
+    run = state.track(state.run.part(RECREATE_TIME_SHARE))
     for _ in equal_heuristics.recreate(
         routing, state.sufficient_utilisation, run, run.rng("equal paths"), tries
     ):

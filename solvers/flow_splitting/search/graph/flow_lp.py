@@ -48,7 +48,7 @@ REPORT_SECONDS = 0.5
 
 def bound_by_column_generation(state: GraphState, time_share: float = 1.0) -> None:
     """Submit the bound of the LP relaxation, and keep its paths in `state.master`."""
-    for _ in _solve_stepwise(state, state.run.part(time_share), CLOSED_GAP):
+    for _ in _solve_stepwise(state, state.track(state.run.part(time_share)), CLOSED_GAP):
         pass
 
 

@@ -91,7 +91,8 @@ def route_quickly(state: GraphState) -> None:
     if clos_of(state.view) is not None:
         clos_routing = state.clos_routing
         if clos_routing is None:
-            clos_routing = state.route_as_clos(state.run.part(seconds=REROUTING_SECONDS))
+            clos_run = state.track(state.run.part(seconds=REROUTING_SECONDS))
+            clos_routing = state.route_as_clos(clos_run)
         assert clos_routing is not None
         state.submit_plan(clos_routing.unsplit_plan())
         return
@@ -104,7 +105,7 @@ def route_quickly(state: GraphState) -> None:
         # can move, or the time is up.
         routing = SinglePathRouting(state.network, state.flows)
         routing.place_longest_first(state.run)
-        routing.relieve(state.bound, state.run.part(seconds=REROUTING_SECONDS))
+        routing.relieve(state.bound, state.track(state.run.part(seconds=REROUTING_SECONDS)))
         state.submit_plan(routing.plan())
 
 

@@ -92,8 +92,9 @@ def with_balanced_jobs(
     """
     assert isinstance(best.plan, ExplicitPlan)
     plan = balance_jobs(search, best.plan, may_move)
-    if plan is best.plan or not _jobs_gain(instance, best.plan, plan, search.run):
-        return best
+    clock = search.run.part()
+    if plan is best.plan or not _jobs_gain(instance, best.plan, plan, clock):
+        return replace(best, deterministic=False) if clock.ended_by else best
 
     # Balancing never lengthens the busiest pinned link, but it may hinder the hashed flows.
     if uses_ecmp(plan):

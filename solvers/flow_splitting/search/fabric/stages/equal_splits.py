@@ -95,7 +95,7 @@ def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
         paths_of_flow = np.bincount(flow)
         subflows = Routed(flow, route, state.flows.size[flow] / paths_of_flow[flow])
 
-        tabu_run = run.part(TABU_TIME_SHARE)
+        tabu_run = state.track(run.part(TABU_TIME_SHARE))
         subflows = tabu_search(routes, subflows, state.bound, tabu_run, distinct_paths=True)
         state.submit_subflows(subflows)
 

@@ -27,7 +27,8 @@ def split_within(state: RoutingState, target: float) -> None:
     """Try to finish by `target` with few subflows: by greedy repair, then by the LP."""
     _repair_greedily(state, target)
     if state.objective > target * TARGET_FACTOR:
-        state.submit_subflows(solve_relaxation(state, target, state.run.part(LP_TIME_SHARE)))
+        lp_run = state.track(state.run.part(LP_TIME_SHARE))
+        state.submit_subflows(solve_relaxation(state, target, lp_run))
 
     # If the LP has shown the target to be out of reach, repair may meet the new bound.
     if state.bound > target:

@@ -34,7 +34,6 @@ def solve_flow_lp(state: RoutingState) -> None:
 
     # Only the LP's bounds are kept, since its subflows may break the rule of splitting.
     solve_relaxation(state, state.bound, lp_run)
-    state.is_deterministic &= lp_run.stopping() is None
 
     if not state.is_closed and state.view.splitting != "whole" and state.bound > old_bound:
         subflows = tabu_search(routes, state.best, state.bound, state.run, distinct_paths=True)

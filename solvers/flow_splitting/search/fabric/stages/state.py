@@ -114,4 +114,4 @@ def limited_run(run: Run, share: float, seconds: float) -> Run:
 
 def solver_run(state: RoutingState) -> Run:
     """Return a sub-run with one step's share of the time for LPs or MILPs."""
-    return limited_run(state.run, 1 / len(state.view.steps), SOLVER_SECONDS)
+    return state.track(limited_run(state.run, 1 / len(state.view.steps), SOLVER_SECONDS))
