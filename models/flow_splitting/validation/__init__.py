@@ -16,7 +16,7 @@ from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 from planner.models.topologies.fabrics.validation import check_topology
-from planner.models.topologies.fabrics.validation.size import size_issue
+from planner.models.topologies.fabrics.validation.size import TooLarge
 from planner.models.topologies.fabrics.validation.training import check_training
 
 BUNDLES_NEED_STRIPES = Issue(
@@ -44,7 +44,7 @@ def find_issues(
     """
     topology_issues = list(check_topology(topology))
     yield from topology_issues
-    if isinstance(topology, LeafSpine) and size_issue(topology):
+    if any(isinstance(issue, TooLarge) for issue in topology_issues):
         return  # Checking the workload would build the fabric's arrays.
 
     # Any other value of `routes` asks for one next hop per target, as in a forwarding table.

@@ -11,7 +11,11 @@ MOST_LINKS = 2**24
 """Limit on the links between switches, and on those of the hosts."""
 
 
-def size_issue(fabric: LeafSpine) -> Issue | None:
+class TooLarge(Issue):
+    """The error of a fabric above a limit, after which no check may build its arrays."""
+
+
+def size_issue(fabric: LeafSpine) -> TooLarge | None:
     """Return an error for the first count that is above its limit."""
     planes = fabric.planes.count if fabric.planes else 1
     for name, count_per_plane, limit in _counts(fabric):
@@ -23,9 +27,9 @@ def size_issue(fabric: LeafSpine) -> Issue | None:
         if fabric.planes:
             fix = "Count the `leaves` of one plane only, or plan a part of the fabric."
             loc, message = ("topology", "planes"), f"the planes have {excess}"
-            return Issue(code="out-of-range", loc=loc, message=message, fix=fix)
+            return TooLarge(code="out-of-range", loc=loc, message=message, fix=fix)
         message, fix = f"the fabric has {excess}", "Plan a part of the fabric."
-        return Issue(code="out-of-range", loc=("topology",), message=message, fix=fix)
+        return TooLarge(code="out-of-range", loc=("topology",), message=message, fix=fix)
     return None
 
 
