@@ -94,6 +94,12 @@ def scale_up_rates(workload: Workload, topology: LeafSpine | Graph) -> FloatArra
     return rates
 
 
+def uses_only_nvlink(collective: Collective, topology: LeafSpine | Graph) -> bool:
+    """Return whether all ranks are in one server, and their traffic bypasses the NICs."""
+    bypasses_nics = collective.per_nic or topology.rails or topology.domains
+    return bool(bypasses_nics) and len(rank_ports(collective, topology)) == 1
+
+
 def channel_ports(servers: list[IntArray], topology: LeafSpine | Graph) -> IntArray:
     """Return host[server, channel], given the hosts that each server uses.
 

@@ -9,6 +9,8 @@ A step also records the number of connections per flow, which ECMP hashes indepe
 time that it needs on the scale-up links (NVLink) within a server.
 """
 
+import math
+
 import numpy as np
 
 from planner.models.base.arrays import IntArray
@@ -25,6 +27,7 @@ from planner.models.flow_splitting.input.ranks import (
     rank_hosts,
     rank_ports,
     runs_per_nic,
+    uses_only_nvlink,
 )
 from planner.models.flow_splitting.input.workload import Collective
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Step
@@ -34,6 +37,8 @@ from planner.models.topologies.fabrics.servers import scale_up_rate
 
 RING_CONNECTIONS = 2
 """The connections of a flow in a ring, since NCCL 2.30.7 duplicates every ring."""
+GPU_COUNT_TOLERANCE = 0.01
+"""Relative error up to which a number of GPUs is an integer, as with `gpus_per_nic: 0.667`."""
 
 
 def collective_steps(
@@ -51,6 +56,10 @@ def collective_steps(
     hosts = rank_hosts(collective, topology)  # The collective's hosts, in the order of its ranks.
     leaf = host_switches(topology)  # The switch of every host of the topology.
     nics_per_gpu = int(1 / gpus_per_nic) if shares_gpus else 1
+    if collective.ignores_nics and uses_only_nvlink(collective, topology):
+        gpus = _gpu_count(collective, len(hosts), gpus_per_nic)
+        return _nvlink_steps(collective, topology, gpus, nics_per_gpu)
+
     ports, nics_per_member = _ports_by_channel(collective, topology, hosts, nics_per_gpu)
     members, channels = ports.shape
     connections = _collective_connections(collective, gpus_per_nic)
@@ -96,6 +105,46 @@ def collective_steps(
         all_pairs_step(phase) if phase.pattern == "all_pairs" else message_step(phase)
         for phase in distinct_phases(collective, ranks)
     )
+
+
+def _gpu_count(collective: Collective, nics: int, gpus_per_nic: float) -> int:
+    """Return the GPUs behind some NICs. NICs that form no whole GPUs have at least one each."""
+    gpus = round(nics * gpus_per_nic)
+    if gpus < 2 or not math.isclose(gpus, nics * gpus_per_nic, rel_tol=GPU_COUNT_TOLERANCE):
+        gpus = math.ceil(nics * max(gpus_per_nic, 1))
+
+    if collective.algorithm == "halving_doubling":  # It needs a power of two.
+        return 1 << (gpus - 1).bit_length()
+    return gpus
+
+
+def _nvlink_steps(
+    collective: Collective, topology: LeafSpine | Graph, gpus: int, nics_per_gpu: int
+) -> tuple[Step, ...]:
+    """Return the steps of a collective among the `gpus` of one server.
+
+    Flows join NICs, which need not match the GPUs. Only the busiest NVLink matters, so each NIC
+    passes the next one as many bytes as take that long.
+    """
+    source = rank_hosts(collective, topology)
+    target = np.roll(source, -1)
+    leaf = host_switches(topology)
+    # `scale_up_rates` divides the rate of an NVLink among this many NICs.
+    nics_per_nvlink = gpu_ports(collective, topology, nics_per_gpu).shape[1]
+
+    steps = []
+    for phase in distinct_phases(collective, gpus):
+        messages = 1  # The most that one GPU sends in this phase.
+        if phase.pattern == "all_pairs":
+            messages = gpus - 1
+        elif phase.pattern == "trees":
+            sender, _ = tree_messages(gpus)
+            messages = int(np.bincount(sender).max())
+
+        sizes = np.full(len(source), messages * phase.size / nics_per_nvlink)
+        flows = Flows(leaf[source], leaf[target], sizes, source, target)
+        steps.append(Step(phase.label, phase.times, flows))
+    return tuple(steps)
 
 
 def _ports_by_channel(
