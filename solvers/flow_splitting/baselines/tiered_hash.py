@@ -35,8 +35,9 @@ def _smallest_working_block(routes: Routes, flow: IntArray, route: IntArray) -> 
     """Return the size of the smallest block around each broken route that has a working one."""
     _, spines, cores, down_lanes = routes.shape
 
-    # The blocks of the spine above the target, and of the spine above the source.
-    sizes = {down_lanes, cores * down_lanes}
+    # All core switches of a spine lead to the same spine above the target. The choices of core and
+    # lane down are thus independent, and can be repeated together.
+    sizes = {cores * down_lanes}
     if routes.fabric.port is not None:  # A bond chooses the plane before the leaf chooses a spine.
         sizes.add(spines * cores * down_lanes)
 

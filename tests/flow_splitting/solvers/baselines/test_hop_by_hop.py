@@ -165,10 +165,11 @@ def shares(routes, subflows, choice):
     return np.bincount(options, minlength=routes.shape[choice]) / len(options)
 
 
-PORT, SPINE, CORE, LANE_DOWN = range(4)
+PORT, SPINE, CORE = range(3)
 ONE_CORE_LEFT = [{"pod": 1, "spine": "spine0", "core": core} for core in range(3)]
 ONE_SPINE_LEFT = [{"leaf": "leaf2", "spine": f"spine{spine}", "plane": 0} for spine in range(3)]
 ONE_LANE_LEFT = [{"leaf": "leaf2", "spine": "spine0", "links": 2}]
+BUNDLES = FAT_TREE | {"parallel_links": 3, "cores_per_spine": 1}
 NO_LANE_LEFT = [{"leaf": "leaf2", "spine": "spine0"}]
 
 
@@ -177,8 +178,8 @@ NO_LANE_LEFT = [{"leaf": "leaf2", "spine": "spine0"}]
     [
         (FAT_TREE | {"failed_core_links": ONE_CORE_LEFT}, SPINE, [1 / 2] * 2),
         (FAT_TREE | {"failed_core_links": ONE_CORE_LEFT}, CORE, [1 / 8] * 3 + [5 / 8]),
-        (FAT_TREE | {"parallel_links": 3, "failed_links": ONE_LANE_LEFT}, SPINE, [1 / 2] * 2),
-        (FAT_TREE | {"parallel_links": 3, "failed_links": NO_LANE_LEFT}, SPINE, [0, 1]),
+        (BUNDLES | {"failed_links": ONE_LANE_LEFT}, SPINE, [1 / 2] * 2),
+        (BUNDLES | {"failed_links": NO_LANE_LEFT}, SPINE, [0, 1]),
         (TWO_TIERS | {"planes": BOND, "failed_links": ONE_SPINE_LEFT}, PORT, [1 / 2] * 2),
     ],
 )
