@@ -17,6 +17,7 @@ from pydantic import model_validator
 from planner.models.base.field_errors import field_error
 from planner.models.base.record import Count, Record, Text
 from planner.models.descriptions.catalog import model_fields_of
+from planner.models.descriptions.number_formats import WeightFormat
 from planner.models.descriptions.tensors import Tensor, tensors_of
 from planner.models.descriptions.variants import (
     FEATURES,
@@ -27,7 +28,7 @@ from planner.models.descriptions.variants import (
     check_variants,
 )
 
-__all__ = ["Feature", "Tensor", "Transformer", "model_fields_of"]
+__all__ = ["Feature", "Tensor", "Transformer", "changes_shape", "model_fields_of"]
 
 _WITH_BIASES = {
     "norm": "layer",
@@ -69,6 +70,9 @@ class _Dense(Record):
     """Whether all matrices and norms of the layers have biases, as in GPT-2."""
     positions: Count | None = None
     """Number of learned position embeddings."""
+    weight_format: WeightFormat | None = None
+    """Number format of the checkpoint's weights, such as `NVFP4`; only `expert_placement` uses it.
+    A `config.json` gives it by its `quantization_config`."""
 
 
 class Transformer(Variants, _Dense):
@@ -243,3 +247,18 @@ class Transformer(Variants, _Dense):
         # Latent attention (`key_value_rank`) has its own head size, which is no separate feature.
         present["head_size"] = has_unusual_heads and not self.key_value_rank
         return {name: feature for name, feature in FEATURES.items() if present[name]}
+
+
+_NOT_SHAPE = ("kind", "schema_version", "name", "source", "settings", "weight_format")
+"""The fields in which a model may differ from its checkpoint, whose weights then still fit."""
+
+
+def changes_shape(model: Transformer, changes: Mapping[str, Any]) -> bool:
+    """Return whether any of the `changes`, as a user writes them, gives a model another shape."""
+    shape = model.model_dump(mode="json", exclude=set(_NOT_SHAPE))
+    for field in shape.keys() & changes.keys():
+        # Writing out a default changes nothing, nor does `false` in place of an unset field.
+        same_values = (shape[field] or None, getattr(model, f"effective_{field}", shape[field]))
+        if (changes[field] or None) not in same_values:
+            return True
+    return False
