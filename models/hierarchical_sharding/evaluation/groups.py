@@ -65,7 +65,8 @@ def rank_coordinates(fanout: Vector, experts: Vector) -> RankCoordinates:
     rank = np.arange(math.prod(fanout))
     devices_per_child = np.cumprod((1, *fanout[:-1]))
     digits = rank[:, None] // devices_per_child % fanout  # (N, L)
-    return RankCoordinates(data=digits // experts, expert=digits % experts)
+    data, expert = np.divmod(digits, np.array(experts))
+    return RankCoordinates(data, expert)
 
 
 def group_labels(coordinates: RankCoordinates, lower: Vector, upper: Vector) -> IntArray:

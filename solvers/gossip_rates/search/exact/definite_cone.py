@@ -148,7 +148,7 @@ class LaplacianLmi(Cone):
         # X is lifted in the same way as S in `set_point`.
         dual_lift = max(float(np.trace(self.dual)), 1e-300) / self.nodes
         try:
-            dual_cholesky: FloatArray = np.linalg.cholesky(self.dual + dual_lift * (1 / self.nodes))
+            dual_cholesky = np.asarray(np.linalg.cholesky(self.dual + dual_lift * (1 / self.nodes)))
         except np.linalg.LinAlgError:
             return primal_step, 0.0  # Rounding has put X on the boundary, so it cannot move.
         return primal_step, _step_to_boundary(dual_cholesky, self.ddual)
