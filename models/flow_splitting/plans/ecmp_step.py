@@ -200,7 +200,7 @@ class _Hop:
         # The bits x stand for the fraction x / 2**HOP_BITS in [0, 1), so (x * n) >> HOP_BITS is
         # uniform over 0, ..., n - 1.
         choice = (bits * self.count[path]) >> HOP_BITS
-        return self._eligible[self._first[path] + choice]
+        return np.asarray(self._eligible[self._first[path] + choice])
 
 
 def _is_pinned_hop(
