@@ -16,12 +16,11 @@ from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.base.errors import CapabilityError, refuse
 from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.evaluate import evaluate
-from planner.models.entanglement_scheduling.evaluation.allocation import peak_occupation
 from planner.models.entanglement_scheduling.evaluation.memory_forms import Memories, RouteMemories
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_violations
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
-from planner.models.entanglement_scheduling.evaluation.timetable import Reservations, Timetable
+from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import (
     EntanglementPlan,
@@ -98,9 +97,9 @@ class StartSlots(ArrayForm):
         # The range of an entry. If a timetable may wrap around, a demand's last period may reach
         # into the second hyperperiod.
         self.limits = (-1, 2 * view.hyperperiod - 1)
-        # The entries of the largest array that scoring needs for one plan. That is its table of
-        # pools by slots, or its list of the intervals in which a qubit is held.
-        self.work_size = max(len(view.pools) * view.hyperperiod, len(template.held.pool))
+        # The entries of the largest array that scoring needs for one plan. That has the peak of
+        # each pool, or both ends of each interval in which a qubit is held.
+        self.work_size = max(len(view.pools), 2 * len(template.held.pool))
 
     def _add_lightest_protocols(self) -> None:
         """Give each demand without a protocol its candidate of least load, if it has candidates."""
@@ -199,29 +198,37 @@ class StartSlots(ArrayForm):
         return np.asarray(np.minimum.reduceat(starts, self._first, axis=-1) >= 0)
 
     def _peaks(self, plans: IntArray, admitted: BoolArray) -> IntArray:
-        """Return the peak use of qubits [plan, pool] by the rows in `admitted[plan, row]`."""
+        """Return the peak use of qubits [plan, pool] by the rows in `admitted[plan, row]`.
+
+        A sweep over the sorted ends of the intervals costs the same for any hyperperiod.
+        """
         held = self._template.held
-        pools = len(self._view.pools)
+        hyperperiod = self._view.hyperperiod
 
         # `held` lists the intervals in which the template reserves a qubit, relative to the start
-        # of their repetition. Take each interval once for each plan that admits its row: entry i of
-        # the following arrays is the interval `index[i]` in the plan `plan[i]`.
-        plan, index = np.nonzero(admitted[:, held.row])
-        row = held.row[index]
-        repetition = held.repetition[index]
-        start = plans[plan, self._first[row] + repetition]
+        # of their repetition. Take them pool by pool, which gives arrays of (plans, intervals).
+        by_pool = np.argsort(held.pool)
+        pool, row = held.pool[by_pool], held.row[by_pool]
+        used_pools, first_interval = np.unique(pool, return_index=True)
+        start = plans[:, self._first[row] + held.repetition[by_pool]]
+        begin, end = start + held.begin[by_pool], start + held.end[by_pool]
+        is_held = admitted[:, row]
 
-        # Each plan gets its own copy of the pools, so that one timetable holds all plans.
-        stacked = Reservations(
-            pool=plan * pools + held.pool[index],
-            begin=start + held.begin[index],
-            end=start + held.end[index],
-            row=row,
-            repetition=repetition,
-            segment=held.segment[index],
-        )
-        timetable = replace(self._template, held=stacked)
-        return peak_occupation(self._view, timetable, len(plans) * pools).reshape(-1, pools)
+        # An interval that crosses the end of a hyperperiod holds its qubit when the sweep begins.
+        begin_cycle, end_cycle = begin // hyperperiod, end // hyperperiod
+        at_outset = np.add.reduceat((end_cycle - begin_cycle) * is_held, first_interval, axis=1)
+
+        # An event is one integer, which sorts by pool, slot and change in use. Its two lowest bits
+        # hold that change plus one, so a qubit is released before it is taken in the same slot.
+        takes = 4 * (begin + (pool - begin_cycle) * hyperperiod) + 1 + is_held
+        releases = 4 * (end + (pool - end_cycle) * hyperperiod) + 1 - is_held
+        events = np.sort(np.hstack((takes, releases)), axis=1)
+
+        # The changes of a pool cancel, so one running sum serves all pools.
+        in_use = np.cumsum((events & 3) - 1, axis=1)
+        peak = np.zeros((len(plans), len(self._view.pools)), dtype=np.int64)
+        peak[:, used_pools] = at_outset + np.maximum.reduceat(in_use, 2 * first_interval, axis=1)
+        return peak
 
     def _schedule(self, demand: IntArray, start: IntArray) -> SchedulePlan:
         """Return the plan that runs the fixed protocols of some demands at the given starts."""

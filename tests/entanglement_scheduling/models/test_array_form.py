@@ -8,6 +8,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
+from planner.models.entanglement_scheduling.evaluation.allocation import peak_occupation
 from planner.models.entanglement_scheduling.plan import SchedulePlan
 
 NOTHING = SchedulePlan(demand=[], start=[], protocol=[])
@@ -68,6 +69,16 @@ def test_a_batch_scores_as_its_single_plans(changes, code):
     assert feasible.tolist() == [not result.violations for result in results]
     assert feasible.any()
     assert code in {each.code for result in results for each in result.violations}
+
+
+def test_the_sweep_finds_the_peaks_of_a_table_of_all_slots():
+    instance = pl.load(LINE, overrides={"limits.wrap": True})
+    view, form = instance.view, pl.evaluator(instance, around=NOTHING)._form
+    stack = np.random.default_rng(0).integers(-1, 2 * view.hyperperiod, (40, 6))
+
+    timetables = [form._parse(form.plan(array))[0] for array in stack]
+    tabulated = [peak_occupation(view, timetable, len(view.pools)) for timetable in timetables]
+    assert np.array_equal(form._peaks(stack, form._admitted(stack)), tabulated)
 
 
 @repeated(("fidelity", "value"), [(0.8, 175), (0.95, 150), (1, 0)], quick=1, in_ci=ALL)
