@@ -22,6 +22,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.incumbent import (
     ScheduleIncumbent,
     is_better,
 )
+from planner.solvers.entanglement_scheduling.search.timetable.insertion import strictly_periodic
 from planner.solvers.entanglement_scheduling.search.timetable.patience import (
     Patience,
     is_quick_attempt,
@@ -80,6 +81,12 @@ def _solve_component(
         return _solve_single_job(component)
 
     current = incumbent.starts_in(component)
+
+    # CP-SAT does not know the certified bound, and might search for long to prove it again.
+    has_unwanted_jitter = strict and strictly_periodic(incumbent.view, current) != current
+    if incumbent.is_closed() and not has_unwanted_jitter:
+        return ComponentResult(current, bound=None)
+
     hint = current if _has_mandatory_jobs(component, current) else None
     if strict or component.is_periodic:  # The latter means that only strict schedules are feasible.
         return _run_model(component, incumbent, run, hint, strict=True, seconds=seconds)
@@ -88,7 +95,7 @@ def _solve_component(
     if not is_quick_attempt(incumbent.instance, run):
         limit = STRICT_SECONDS if seconds is None else min(STRICT_SECONDS, STRICT_SHARE * seconds)
         periodic = _run_model(component, incumbent, run, hint, strict=True, seconds=limit)
-        if run.stopping() is not None:
+        if run.stopping() is not None or incumbent.is_closed():
             # The bound and infeasibility of a restriction say nothing about the full model.
             return replace(periodic, bound=None, infeasible=False)
         hint = periodic.starts
@@ -134,9 +141,8 @@ def _run_model(
         new = cp.starts(outcome.values)
         if hint is None or is_better(component, incumbent.view, new, hint):
             starts = new
-    return ComponentResult(
-        starts, outcome.bound, stopped_by=outcome.stopped_by, backends=outcome.backends
-    )
+    stopped_by = None if patience.is_bound_met else outcome.stopped_by
+    return ComponentResult(starts, outcome.bound, stopped_by=stopped_by, backends=outcome.backends)
 
 
 def _listener(
@@ -156,6 +162,7 @@ def _listener(
             incumbent.set_starts(component, new)
             incumbent.report(phase)
             patience.renew()
+            patience.is_bound_met = incumbent.is_closed()
 
     return on_solution
 

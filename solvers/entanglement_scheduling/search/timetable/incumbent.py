@@ -14,7 +14,11 @@ from planner.models.entanglement_scheduling.instance import EntanglementScheduli
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import is_closed
-from planner.solvers.entanglement_scheduling.common.answers import answer_for, schedule_value
+from planner.solvers.entanglement_scheduling.common.answers import (
+    admits_mandatory,
+    answer_for,
+    schedule_value,
+)
 from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts
 from planner.solvers.entanglement_scheduling.common.root_bounds import CertifiedBound
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.search import lagrangian_search
@@ -38,8 +42,8 @@ class ScheduleIncumbent:
         self.report("insertion")
 
     def is_closed(self) -> bool:
-        """Return whether the certified gap is within the tolerance."""
-        if self.proof.bound is None:
+        """Return whether the schedule is feasible, and its certified gap within the tolerance."""
+        if self.proof.bound is None or not admits_mandatory(self.view, self.starts):
             return False
         value = schedule_value(self.view, self.starts)
         return is_closed(value, self.proof.bound, self.run.budget.gap)

@@ -35,6 +35,8 @@ class Patience(Part):
 
     def __init__(self, instance: EntanglementScheduling, whole: Run) -> None:
         super().__init__(whole, seconds=None)
+        self.is_bound_met = False
+        """Whether the timetable has reached the certified bound, which ends any search."""
         self._applies = is_quick_attempt(instance, whole)
         if self._applies:
             load_cp_model()  # The import would use up much of the time.
@@ -46,6 +48,9 @@ class Patience(Part):
 
     def stopping(self) -> StopReason | None:
         """Return why the search should stop now, or `None`."""
+        if self.is_bound_met:
+            return "gap"
+
         is_spent = self._applies and process_time() >= self._until
         reason = super().stopping()
         if reason is None and is_spent:

@@ -78,6 +78,7 @@ def test_a_stopped_solver_reports_only_its_bound(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(cpsat, "solve_cpsat", lambda *parts, **more: stopped)
     instance = one_qubit((5, 16), (2, 8), (5, 12), mandatory=False)
     monkeypatch.setattr(exact, "supports_sequence_bound", lambda view: False)
+    monkeypatch.setattr(exact, "_initial_schedule", lambda *_, **__: {})  # This leaves a gap.
     answer = exact.windows(instance, run_for())
     assert answer.solver_bound == 25.0
     said = "CP-SAT reports that no schedule of uninterrupted tasks exceeds 25."
