@@ -91,7 +91,7 @@ def test_serial_distillation_is_enabled_only_where_it_can_matter(overrides, is_o
     assert instance.protocols.serial_distillation is is_on
 
 
-@repeated("seed", [23, *range(23), *range(24, 30)], quick=0, in_ci=3)
+@repeated("seed", [23, 20, *range(20), 21, 22, *range(24, 30)], quick=0, in_ci=3)
 def test_one_more_qubit_keeps_a_demand_servable(seed):
     draw = random.Random(seed).choice
     storage = [draw((2, 3, 3)) for _ in range(draw((2, 3, 3)) + 1)]
@@ -103,7 +103,5 @@ def test_one_more_qubit_keeps_a_demand_servable(seed):
         fidelity -= 0.01
 
     for node, count in enumerate(storage):
-        for field in ("communication_qubits=2", f"storage_qubits={count + 1}"):
-            more = f"topology.nodes[{node}].{field}"
-            # Only a solve, which is slow, also tries a shorter slot.
-            assert is_servable(data, more) or pl.solve(data, overrides=[more]).metrics["admitted"]
+        assert is_servable(data, f"topology.nodes[{node}].communication_qubits=2")
+        assert is_servable(data, f"topology.nodes[{node}].storage_qubits={count + 1}")

@@ -22,6 +22,7 @@ from planner.models.entanglement_scheduling.input.slot import (
     has_free_slot,
 )
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD, Demand, Demands
+from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.view import View, compile_view
 
 
@@ -38,16 +39,21 @@ def requested_targets(demand: DemandSpec) -> Targets:
     return Targets(demand.requested_rate, fidelity)
 
 
-def is_served(view: View, demand: DemandSpec, instance: Fields, targets: Targets) -> bool:
+def is_served(
+    view: View, demand: DemandSpec, instance: Fields, targets: Targets, *, may_refine: bool = True
+) -> bool:
     """Return whether a demand is served alone, with `targets` in place of its own.
 
-    `instance` supplies the settings, which may differ from those of `view.instance`.
+    `instance` supplies the settings, which may differ from those of `view.instance`. A bisection
+    turns off `may_refine`, the last resort of a shorter slot: it would end so near the limit of
+    the hardware that a solve, with its own protocols and slot, often misses the advised value.
     """
+    raise_if_stopped()
     alone = instance._with_fields(workload=single_demand(view, demand, targets))
     uses_reservations = instance.mode == "reservations"
     has_free_period = not alone.limits.periods  # This field fixes each demand's period, in slots.
     if not uses_reservations and alone._is_fitted and has_free_period:
-        return _is_served_when_fitted(instance, alone)
+        return serves_alone(_with_fitted_timing(instance, alone), may_refine=may_refine)
 
     # A rate's period is 1 / (rate * slot) slots, and input beyond `MAX_PERIOD` would be refused.
     if targets.rate * alone.hardware.slot * MAX_PERIOD < 1:
@@ -81,14 +87,14 @@ def single_demand(view: View, demand: DemandSpec, targets: Targets) -> Demands:
     return Demands.model_construct(kind="demands", demands=(entry,))
 
 
-def _is_served_when_fitted(instance: Fields, alone: Fields) -> bool:
-    """Return whether a fitted timetable serves the one demand of `alone` in any period."""
+def _with_fitted_timing(instance: Fields, alone: Fields) -> Fields:
+    """Return `alone`, which has one demand of `instance`, as it is for a fitted timetable."""
     # `fine_slot` is the slot length of fitted timetables. If the user has left the slot to the
     # planner, it is a default that depends on the workload, so it is derived again for `alone`.
     fine_slot = instance.hardware.fine_slot
     if has_free_slot(instance):
         fine_slot = derived_slot(alone, FINE_RESOLUTION)
-    return serves_alone(alone._with_chosen("hardware", link_success="fitted", fine_slot=fine_slot))
+    return alone._with_chosen("hardware", link_success="fitted", fine_slot=fine_slot)
 
 
 def without_chosen_periods(view: View, demand: DemandSpec) -> Fields:

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 from planner.models.base.errors import StoppedError
-from planner.models.entanglement_scheduling.costs.menus import BASES, Menus
+from planner.models.entanglement_scheduling.costs.menus import BASES, REFINEMENT, Menus
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.instance import Timetable
 from planner.models.entanglement_scheduling.protocols.routes import search_order
@@ -35,8 +35,6 @@ FIRST_BATCH = 4
 """Demands of the first timetable, which no deadline interrupts."""
 BATCH_GROWTH = 2
 """Factor by which each later batch of demands grows."""
-REFINEMENT = 10
-"""Factor by which stage 3 shortens the slot."""
 MAX_REFINED = 12
 """Most demands for which stage 3 runs."""
 
