@@ -32,7 +32,7 @@ from planner.models.base.evaluation import (
 from planner.models.base.instance import Instance
 from planner.results.assessment import Assessment, assess
 from planner.results.audit import audit, is_unproved_infeasible
-from planner.results.recompute import Findings, check_answer
+from planner.results.recompute import Findings, check_answer, with_diagnosis
 from planner.results.records import Baseline, InstanceRecord, Point, Provenance, Timing
 from planner.results.result import Result
 from planner.results.run_warnings import failure_warnings, input_warnings, selection_warnings
@@ -80,13 +80,17 @@ class Circumstances:
 
 
 def judge(
-    instance: Instance, answer: Answer, about: Circumstances, findings: Findings | None = None
+    instance: Instance,
+    answer: Answer,
+    about: Circumstances,
+    findings: Findings | None = None,
+    run: Run | None = None,
 ) -> Result:
     """Return the result of a method's answer, with its digest.
 
     `findings` are the plan's evaluation and the certificate's check, and are computed here unless
     given. If they are incomplete, for example because of a time limit, the result keeps the plan
-    and the certificate, but is marked as unverified.
+    and the certificate, but is marked as unverified. `run` limits the diagnosis of a refusal.
 
     Raises `AuditError` if the claimed objective or the certificate is wrong, the plan is
     unexpectedly infeasible, or it is better than its own proven bound.
@@ -96,7 +100,9 @@ def judge(
     start = time.perf_counter()
     if findings is None:
         findings = check_answer(instance, answer, Run())
-    evaluation, checked = findings.evaluation, findings.checked
+    evaluation = findings.evaluation
+    checked = with_diagnosis(instance, answer, findings.checked, run or Run())
+    findings = replace(findings, checked=checked)
     check_seconds = time.perf_counter() - start
     is_check_complete = findings.stopped_by is None
 

@@ -5,15 +5,21 @@ each kind of proof, which `proofs.check` verifies. Demands are passed by index, 
 is the path of one in the input.
 """
 
+from collections.abc import Callable
+
 from planner.models.base.arrays import FloatArray
+from planner.models.base.artefacts import Certificate
+from planner.models.base.errors import StoppedError
 from planner.models.base.evaluation import Reason
 from planner.models.entanglement_scheduling.evaluation.pool_limits import first_names, pool_field
 from planner.models.entanglement_scheduling.evaluation.rates import period_notes
+from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.proofs.certificate import UnservedCertificate
 from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import (
     why_unserved,
 )
 from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of
+from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 from planner.models.entanglement_scheduling.view import View
 
 REASONS = {
@@ -46,16 +52,37 @@ def _period_hint(view: View) -> str:
 
 
 def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reason, ...]:
-    """Return the reason for a mandatory demand without a usable candidate protocol."""
-    demand = view.demands[certificate.demand]
+    """Return the reason for a mandatory demand without a usable protocol; see `diagnose`."""
+    field = view.demands[certificate.demand].field
+    where = view.described(certificate.demand)
+    message = "No candidate protocol serves this mandatory demand."
+    return (Reason(code="unserved", constraint=field, where=where, message=message),)
+
+
+def diagnose(
+    instance: EntanglementScheduling,
+    certificate: Certificate,
+    reasons: tuple[Reason, ...],
+    is_over: Callable[[], bool],
+) -> tuple[Reason, ...]:
+    """Return the reasons with what an unserved demand could get, which takes many searches."""
+    if not isinstance(certificate, UnservedCertificate):
+        return reasons
+
+    view = instance.view
+    (brief,) = unserved_reasons(view, certificate)
 
     # The message may suggest a rate, which is rounded down. A certificate without a period was
     # stored by a release that rounded to nearest. Verification rebuilds its message unchanged.
     is_current_format = certificate.period is not None
-    message = why_unserved(view, certificate.demand, round_down=is_current_format)
-    message += _period_hint(view)
-    where = view.described(certificate.demand)
-    return (Reason(code="unserved", constraint=demand.field, where=where, message=message),)
+    try:
+        with stop_when(is_over):
+            message = why_unserved(view, certificate.demand, round_down=is_current_format)
+    except StoppedError:
+        message = f"{brief.message} The search for targets that it can get was stopped early."
+
+    diagnosed = brief.model_copy(update={"message": message + _period_hint(view)})
+    return tuple(diagnosed if reason == brief else reason for reason in reasons)
 
 
 def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
