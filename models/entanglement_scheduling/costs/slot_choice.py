@@ -11,7 +11,7 @@ import numpy as np
 
 from planner.models.entanglement_scheduling.costs.period_range import PeriodRange
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.slot import round_slot
+from planner.models.entanglement_scheduling.input.slot import SEQUENCE_MIN_SLOT, round_slot
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
 
 PERIOD_SLOTS = 200
@@ -22,8 +22,6 @@ TYPICAL_PROTOCOL_SLOTS = 25
 """Fewest slots wanted in the median of those protocols."""
 PROTOCOLS_PER_HYPERPERIOD = 6
 """The limit on the hyperperiod must hold each demand's shortest protocol this many times."""
-SEQUENCE_MIN_SLOT = 1e-6
-"""The shortest slot that the simulator SeQUeNCe runs, in seconds."""
 
 
 def choose_slot(instance: Fields, ranges: list[PeriodRange], refinement: int) -> float:

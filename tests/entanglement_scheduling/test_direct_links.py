@@ -1,0 +1,100 @@
+"""The latency between neighbours: no pair precedes its herald, and no swap lengthens the slot."""
+
+import pytest
+
+import planner as pl
+from planner.models.entanglement_scheduling.reporting.question import question
+
+pytestmark = pytest.mark.usefixtures("in_process")
+
+DISTILS = {"workload.demands[0].min_fidelity": 0.94, "hardware.distillation": "20 us"}
+FAR = {"topology.links[0].length": "41 km"}  # Light takes 198.3 us.
+
+
+def neighbours(overrides):
+    """Return a link on which a generation succeeds with probability 0.85 after 3.8 us."""
+    data = {
+        "problem": "entanglement_scheduling",
+        "schema_version": 2,
+        "objective": "latency",
+        "topology": {
+            "communication_qubits": 2,
+            "links": [{"a": "a", "b": "b", "length": "2 m", "fidelity": 0.93, "rate": "500 kHz"}],
+        },
+        "workload": {"demands": [{"from": "b", "to": "a", "min_fidelity": 0.9, "rate": "2 kHz"}]},
+    }
+    return pl.load(data, overrides=overrides)
+
+
+def microseconds(result):
+    return 1e6 * result.value * pl.load(result.instance).hardware.slot
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("overrides", "latency"), [({}, 4), (DISTILS, 24), (FAR, 200)])
+def test_the_latency_is_that_of_the_hardware(overrides, latency):
+    result = pl.solve(neighbours(overrides))
+    assert microseconds(result) == pytest.approx(latency)
+    assert (result.status, result.warnings) == ("optimal", ())
+
+
+@pytest.mark.parametrize(
+    ("overrides", "slot"),
+    [
+        ({}, 1e-6),
+        (DISTILS, 2e-6),
+        (FAR, 1e-5),
+        ({"topology.links[1]": ["b", "c"], "workload.demands[0].from": "c"}, 5e-5),
+        ({"hardware.swap": "2 s"}, 2e-5),  # An unused swap still has at most a million slots.
+        ({"objective": "throughput"}, 5e-5),
+    ],
+)
+def test_the_slot_allows_for_the_operations_that_a_demand_needs(overrides, slot):
+    assert neighbours(overrides).hardware.slot == slot
+
+
+@pytest.mark.parametrize(
+    ("overrides", "slots"),
+    [
+        ({"hardware.link_success": 0.15}, 20),
+        ({"hardware.link_success": "fitted"}, 20),
+        ({"protocols.fidelity": "ideal"}, 20),
+        ({"protocols.fidelity": "ideal", "topology.links[0].delay": "70 us"}, 7),
+        ({"hardware.link_success": 0.15, "topology.links[0].rate": "2 kHz"}, 20),
+        ({"hardware.link_success": 0.01, "topology.links[0].rate": "200 Hz"}, 20),
+    ],
+)
+def test_a_generation_lasts_until_its_herald_in_every_timing(overrides, slots):
+    instance = neighbours(FAR | {"hardware.slot": "10 us"} | overrides)
+    (setting,) = instance.view.network.settings[0]
+    assert setting.slots == slots
+
+
+def test_the_floor_is_set_only_where_it_can_matter():
+    assert neighbours({}).hardware.herald_floor is None
+    assert neighbours(FAR | {"hardware.slot": "1 ms"}).hardware.herald_floor is None
+
+
+def test_the_answer_states_a_default_length_that_delays_the_herald():
+    instance = neighbours({"topology.links[0].length": None, "hardware.link_success": 0.5})
+    assert "heralds over 5 km" in dict(question(instance))["assumed"]
+
+
+@pytest.mark.exhaustive
+def test_a_result_of_an_earlier_release_holds_on_its_own_input():
+    former = {"slot": "50 us", "fine_slot": "50 us", "herald_floor": False}
+    overrides = {f"hardware.{name}": value for name, value in former.items()}
+    unset = neighbours(FAR | overrides)._with_chosen("hardware", herald_floor=None)
+    earlier = pl.solve(unset)
+    assert microseconds(earlier) == pytest.approx(50)
+    assert pl.verify(earlier).ok
+
+    evaluated = pl.evaluate(neighbours(FAR), earlier)
+    assert not evaluated.violations
+    assert [warning.code for warning in evaluated.warnings] == ["heralding-too-slow"]
+    outcome = pl.recertify(neighbours(FAR), earlier)
+    assert (outcome.is_same_instance, outcome.plan_holds, outcome.bound_holds) == (True,) * 3
+
+    for change in ({"hardware.herald_floor": True}, {"topology.links[0].length": "50 km"}):
+        outcome = pl.recertify(neighbours(FAR | change), earlier)
+        assert [violation.code for violation in outcome.violations] == ["protocol-too-short"]
