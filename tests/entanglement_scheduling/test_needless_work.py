@@ -1,11 +1,11 @@
 """A search ends at its bound, and only the refusal that is shown is diagnosed."""
 
+from importlib import import_module
+
 import pytest
 
 import planner as pl
 from planner.models.entanglement_scheduling.proofs.diagnosis import infeasible
-from planner.results.judge import Circumstances, judge
-from planner.solvers.contract import Answer, Run
 from planner.solvers.engines import cpsat
 from planner.solvers.entanglement_scheduling.search.timetable import exact
 
@@ -72,14 +72,11 @@ def test_a_refused_attempt_is_not_diagnosed(rate, diagnoses, monkeypatch):
     assert timings == ["fitted"] * diagnoses
 
 
-def test_a_diagnosis_ends_with_the_run_and_leaves_the_proof():
-    full = pl.solve(repeater("900 Hz"))
-    assert "it can get" in full.why[0].message
+def test_a_diagnosis_ends_at_the_time_limit_and_leaves_the_proof(monkeypatch, tmp_path):
+    monkeypatch.setattr(import_module("planner.api.solve"), "OVERTIME", 1e-9)
+    result = pl.solve(repeater("900 Hz"), time_limit=600)
+    assert (result.status, result.verified) == ("infeasible", True)
+    assert "stopped early" in result.why[0].message
 
-    ended = Run()
-    ended.stop()
-    answer = Answer(infeasible=True, certificate=full.certificate)
-    brief = judge(pl.load(full.instance), answer, Circumstances(method="windows"), run=ended)
-    assert "stopped early" in brief.why[0].message
-    assert brief.status == "infeasible"
-    assert pl.verify(brief).ok
+    result.save(tmp_path / "refusal.json")
+    assert "it can get" in pl.explain(tmp_path / "refusal.json").reasons[0].message
