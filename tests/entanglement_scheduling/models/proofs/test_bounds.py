@@ -11,6 +11,7 @@ from scipy.optimize import linprog
 from planner.models.entanglement_scheduling.proofs import certificate as proofs
 from planner.models.entanglement_scheduling.proofs.check import check_certificate
 from planner.models.entanglement_scheduling.proofs.conflicts import find_conflicts
+from planner.models.entanglement_scheduling.proofs.diagnosis.infeasible import diagnose
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
 from planner.models.entanglement_scheduling.proofs.knapsack import knapsack_bound
 from planner.models.entanglement_scheduling.proofs.node_use import chain_bound, node_use_bound
@@ -245,7 +246,8 @@ def test_a_mandatory_demand_without_a_protocol_proves_infeasibility(demands):
     found = check_certificate(instance, proofs.UnservedCertificate(demand=0))
     assert found.infeasible
     assert found.reasons[0].constraint == "workload.demands[0]"
-    assert "reaches a fidelity of 0.99" in found.reasons[0].message
+    (reason,) = diagnose(instance, proofs.UnservedCertificate(demand=0), found.reasons, bool)
+    assert "reaches a fidelity of 0.99" in reason.message
     assert check(instance, proofs.UnservedCertificate(demand=1))[1] == {"certificate-kind"}
     assert check(instance, proofs.UnservedCertificate(demand=2))[1] == {"certificate-shape"}
 
