@@ -12,7 +12,7 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, TextIO
 
 import click
 
@@ -82,7 +82,7 @@ def reported(*, as_json: bool, debug: bool) -> Iterator[None]:
         yield
     except BrokenPipeError:
         # The reader of stdout, such as `head`, has closed the pipe; that needs no message.
-        _silence_stdout()
+        silence(sys.stdout)
         sys.exit(int(Exit.INTERNAL))
     except (Exception, KeyboardInterrupt) as error:
         if debug:
@@ -124,7 +124,7 @@ def describe(error: BaseException) -> tuple[Exit, list[dict[str, Any]]]:
         return Exit.INTERRUPTED, [_entry("interrupted", message)]
 
     if isinstance(error, OSError) and error.errno in UNWRITABLE:
-        _silence_stdout()
+        silence(sys.stdout)
         message = f"the output cannot be written: {error.strerror}."
         return Exit.INTERNAL, [_entry("output", message)]
     if isinstance(error, MemoryError) or getattr(error, "errno", None) == errno.ENOMEM:
@@ -148,11 +148,11 @@ def _is_process_limit(error: BaseException) -> bool:
     return is_refused_fork or str(error) == "can't start new thread"
 
 
-def _silence_stdout() -> None:
-    """Redirect stdout to the null device, so that Python's flush at exit does not fail again."""
+def silence(stream: TextIO) -> None:
+    """Redirect a stream to the null device, so that Python's flush at exit does not fail again."""
     with contextlib.suppress(OSError, ValueError, AttributeError):
         null = os.open(os.devnull, os.O_WRONLY)
-        os.dup2(null, sys.stdout.fileno())
+        os.dup2(null, stream.fileno())
         os.close(null)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
 
-from planner.cli.failures import Exit
+from planner.cli.failures import Exit, silence
 
 _EXITS: dict[int, Exit] = {signal.SIGTERM: Exit.TERMINATED, signal.SIGHUP: Exit.HUNG_UP}
 
@@ -44,6 +44,12 @@ def termination() -> Iterator[None]:
         yield
     except SystemExit as end:
         if end.code == Exit.INTERRUPTED:
+            sys.exit(int(exit_code))
+        raise
+    except OSError:
+        # A closed terminal takes neither the answer nor the error message about that.
+        if exit_code == Exit.HUNG_UP:
+            silence(sys.stderr)
             sys.exit(int(exit_code))
         raise
     finally:
