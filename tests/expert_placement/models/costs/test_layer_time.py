@@ -9,8 +9,10 @@ import planner as pl
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.expert_placement.costs.layer_time import kernel_time, layer_times
+from planner.models.expert_placement.evaluation.time_metrics import port_peaks
 from planner.models.expert_placement.reporting.question import question
 from planner.results.comparison import comparison_table
+from planner.solvers.expert_placement.common.scores import scored_times
 
 MODEL = {"hidden": 1000, "intermediate": 1000, "experts_per_token": 1}
 RATES = {"gpu_compute": "6 TFLOP/s", "gpu_memory_bandwidth": "600 GB/s", "gpu_bandwidth": "4 GB/s"}
@@ -58,6 +60,24 @@ def test_all_to_all_time_between_nodes_matches_a_hand_calculation(timed, runtime
     network = {"nodes": 2, "node_bandwidth": "1 GB/s"}
     fields = {"topology": network, "model": {"experts_per_token": 2}, "runtime_model": runtime}
     assert timed([[8, 8, 8, 8]], 16, **fields)[1] == pytest.approx(49 + 4 * sent)
+
+
+def test_the_busiest_port_may_be_a_sender_or_a_receiver(make):
+    view = make({"gpus": 6, "nodes": 3}, {"loads": [[1] * 6]}).view
+    incast = np.zeros((6, 6))
+    incast[:, 0] = [0, 1, 2, 3, 4, 5]  # GPU 1 is in the node of GPU 0.
+    assert port_peaks(view, incast) == port_peaks(view, incast.T) == (1, 14)
+
+
+def test_a_placement_is_timed_again_for_other_shares(make):
+    workload = {"loads": [[600, 1, 1]], "tokens_per_pass": 602, "held_back": 0}
+    view = make({"gpus": 2} | RATES, workload, model=MODEL, limits={"slots_per_gpu": 2}).view
+    placed = np.array([[[0, 1], [0, 2]]])
+    on_one_replica = np.array([[[1.0, 1.0], [0.0, 1.0]]])
+
+    even = scored_times(view, placed, None)
+    assert scored_times(view, placed, on_one_replica).mean > 1.5 * even.mean
+    assert scored_times(view, placed.copy(), None) is even
 
 
 def test_short_steps_are_merged_into_a_pass(timed):
