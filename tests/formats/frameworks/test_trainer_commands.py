@@ -171,8 +171,8 @@ def test_one_error_says_what_is_wrong(read, script, words):
         (f"{OWN} \\\n # --seed 1 \\\n --use_lora", "ends before --use_lora"),
         (OWN, "32-bit weights"),
         (f"{OWN} --lora_r 8", "chooses the adapter's modules"),
-        (SWIFT, "starts one process"),
-        (f"NPROC_PER_NODE=2\n{SWIFT}", "starts one process"),
+        (f"CUDA_VISIBLE_DEVICES=0,1 {SWIFT}", "spreads a process"),
+        (f"NPROC_PER_NODE=2\nCUDA_VISIBLE_DEVICES=0,1 {SWIFT}", "spreads a process"),
     ],
 )
 def test_an_unresolved_script_setting_gets_a_remark_that_memory_may_differ(read, script, words):
@@ -228,7 +228,8 @@ def test_the_verdict_names_a_missing_export_and_holds_no_json(read, tmp_path):
     read(f"NPROC_PER_NODE=2\n{SWIFT} --fsdp fsdp2 --prediction_loss_only true")
     verdict = pl.diagnose(tmp_path / "job.sh", "H100:2").verdict
     assert verdict.startswith("`NPROC_PER_NODE` has no effect without `export`")
-    assert "with `--accelerator_config` fits" in verdict
+    assert "with `export NPROC_PER_NODE=2` and " in verdict
+    assert " and `--accelerator_config` fits" in verdict
 
 
 def test_files_are_found_after_cd(read, tmp_path):

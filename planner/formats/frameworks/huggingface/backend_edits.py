@@ -41,6 +41,25 @@ def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Ed
     return _edited_fsdp(settings, file_layout, layout)
 
 
+def is_refused(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
+    """Return whether the program would stop at a layout's settings, but not at the file's."""
+    return _conflicts(settings, layout) and not _conflicts(settings, file_layout)
+
+
+def _conflicts(settings: Settings, layout: Layout) -> bool:
+    patterns = settings.program_table("conflicts")
+    conflicting = []
+    if layout.recipe.effective_loss == "fused":
+        conflicting.append(patterns.get("fused_loss", ""))
+    if backend_of(layout) == "deepspeed" and layout.sharding == "parameters":
+        conflicting.append(patterns.get("zero3", ""))
+    if backend_of(layout) == "fsdp":
+        conflicting.append(patterns.get("fsdp", ""))
+        if layout.recipe.is_quantised:
+            conflicting.append(patterns.get("quantised_fsdp", ""))
+    return bool(settings.enabled_matching(" ".join(conflicting)))
+
+
 def _edited_deepspeed(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
     before = _deepspeed_edits(file_layout)
     after = _deepspeed_edits(layout)
@@ -92,6 +111,11 @@ def _new_backend(settings: Settings, layout: Layout) -> Edits:
         edits |= {f"deepspeed.{name}": "auto" for name in KEYS["automatic"]}
     elif backend_of(layout) == "fsdp":
         edits |= _new_fsdp(settings, layout)
+
+    # FSDP and DeepSpeed can load the best model only from a whole checkpoint.
+    switches = settings.enabled_matching("save_only_model load_best_model_at_end")
+    if backend_of(layout) != "ddp" and len(switches) == 2:
+        edits["save_only_model"] = False
     return edits
 
 
@@ -135,7 +159,15 @@ def _new_fsdp(settings: Settings, layout: Layout) -> Edits:
     if layout.recipe.offload_weights:
         key = "offload_params" if settings.program == "Axolotl" else "cpu_offload"
         config[key] = True
-    edits: Edits = {**_fsdp_switches(settings), "fsdp_config": json.dumps(config)}
+    edits: Edits = dict(_fsdp_switches(settings))
+
+    # Trainer saves the weights alone only if it gathers them. Older versions, such as the 5.6 that
+    # LLaMA-Factory needs, take that from the variable; Axolotl sets it itself.
+    if settings.enabled_matching("save_only_model"):
+        config["state_dict_type"] = "FULL_STATE_DICT"
+        if settings.program not in ("Axolotl", "TRL"):
+            edits["FSDP_STATE_DICT_TYPE"] = "FULL_STATE_DICT"
+    edits["fsdp_config"] = json.dumps(config)
 
     # HSDP also needs the size and the number of its shard groups.
     if layout.shards < layout.data:

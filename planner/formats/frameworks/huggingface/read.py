@@ -13,6 +13,7 @@ job and the layout, with a remark for each assumption and each setting that the 
 """
 
 import re
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -23,9 +24,11 @@ from planner.formats.frameworks.configuration import (
     Supplied,
 )
 from planner.formats.frameworks.huggingface.adapter import read_adapter
+from planner.formats.frameworks.huggingface.backend_edits import is_refused
 from planner.formats.frameworks.huggingface.data import data_fields
 from planner.formats.frameworks.huggingface.flags import restyled
 from planner.formats.frameworks.huggingface.load import load_settings
+from planner.formats.frameworks.huggingface.processes import process_fields
 from planner.formats.frameworks.huggingface.read_sharding import (
     deepspeed_fields,
     has_master_weights,
@@ -37,7 +40,7 @@ from planner.formats.frameworks.huggingface.read_sharding import (
 from planner.formats.frameworks.huggingface.remarks import (
     refuse_narrow_state_on_host,
     remark_on_keys,
-    remark_on_program,
+    remark_on_users_program,
     remark_on_wide_tensors,
 )
 from planner.formats.frameworks.huggingface.settings import Settings
@@ -70,18 +73,23 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     recipe = Job.model_validate(job)
     remark_on_wide_tensors(settings, recipe)
     refuse_narrow_state_on_host(settings, recipe)
-    remark_on_program(settings, job, sharding)
+    if settings.program == "Trainer":
+        remark_on_users_program(settings, job, sharding)
     layout = _layout(settings, recipe, sharding)
+    processes = process_fields(settings, layout)
     improvements = _improvements(settings, job)
 
-    # The search keeps the file's sharding if another one would change the width of the weights.
+    # The search keeps the file's sharding if another one would change the width of the weights,
+    # or would stop the program.
     loses_masters = would_lose_master_weights(settings, job, layout)
     gains_masters = would_gain_master_weights(settings, job)
-
-    gpus_per_node = settings.count("gpus_per_node")
+    refuses_sharding = is_refused(settings, layout, replace(layout, sharding="parameters"))
+    keeps_sharding = loses_masters or gains_masters or refuses_sharding
 
     # The prediction assumes our values of these settings, whatever the file says.
-    required = [settings.name_for(role) for role in ("sync", "sequence", "accumulation")]
+    roles = ("sync", "sequence", "micro_batch", "accumulation")
+    required = [settings.name_for(role) for role in roles]
+    required += settings.enabled_for("deepspeed_batch")
     required += priced_settings(settings, layout).keys()
     return Configuration(
         program=settings.program,
@@ -93,13 +101,14 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         written=settings.written,
         files=settings.files,
         required=required,
+        harmful=[*settings.enabled_for("replica_batch"), settings.name_for("backend")],
         improvements=improvements,
-        search={"sharding": [sharding]} if loses_masters or gains_masters else {},
+        search={"sharding": [sharding]} if keeps_sharding else {},
         sharded_job={"master_weights": True} if gains_masters else {},
+        is_refused=partial(is_refused, settings, layout),
         is_fp16=settings.precision == "fp16",
-        gpus=_gpu_count(settings, gpus_per_node),
-        gpus_per_node=gpus_per_node,
         remarks=list(dict.fromkeys(settings.remarks)),
+        **processes,
     )
 
 
@@ -160,12 +169,6 @@ def _layout(settings: Settings, recipe: Job, sharding: Sharding) -> Layout:
     )
 
 
-def _gpu_count(settings: Settings, gpus_per_node: int | None) -> int | None:
-    if gpus_per_node:
-        return gpus_per_node * (settings.count("nodes") or 1)
-    return settings.count("gpus")
-
-
 def _improvements(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of `Job` for the recommended plan, which leave the trained model alone."""
     improvements: dict[str, Any] = {"fused_optimizer": True, "flash_attention": True}
@@ -174,7 +177,11 @@ def _improvements(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
 
     # Liger's loss reads the weight of the output layer, and would bypass an adapter on it.
     adapts_output = "lm_head" in (settings.value_for("targets") or "")
-    if job["loss"] == "full" and settings.accepts("use_liger_kernel") and not adapts_output:
+    own_losses = settings.enabled_matching(
+        settings.program_table("conflicts").get("fused_loss", "")
+    )
+    needs_logits = adapts_output or own_losses
+    if job["loss"] == "full" and settings.accepts("use_liger_kernel") and not needs_logits:
         improvements["loss"] = "full" if "preference" in job else "fused"  # Pairs need the logits.
         improvements["kernels"] = "fused"
     return improvements

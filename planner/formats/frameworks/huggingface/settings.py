@@ -77,6 +77,8 @@ class Settings(NamedValues):
         Whose defaults these are, in words for a message.
     own_flags
         All arguments of a user's own program, if it is known to take no others.
+    uses_data_parallel
+        Whether a single process runs a micro-batch on each visible GPU, with `DataParallel`.
     """
 
     def __init__(self, path: Path, supplied: Supplied) -> None:
@@ -86,6 +88,7 @@ class Settings(NamedValues):
         self.files: dict[str, str | None] = {}
         self.defaults: dict[str, str] = {}
         self.own_flags: set[str] | None = None
+        self.uses_data_parallel = False
         self.config_file: str | None = None
 
         self.command: Command | None = None
@@ -106,7 +109,8 @@ class Settings(NamedValues):
         if self.program == "ms-swift":  # It starts torchrun itself.
             return True
         if self.command:
-            return self.command.has_launcher or self.command.is_one_process
+            is_torchrun = self.command.flag_of.get("nproc_per_node", "").startswith("--nproc")
+            return self.command.has_launcher or self.command.is_one_process or is_torchrun
         return bool(self.enabled_for("gpus_per_node"))  # This is an option of torchrun.
 
     def accepts(self, name: str) -> bool:

@@ -57,10 +57,6 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         arguments.remark("assumed", "it has no effect with latent attention", "tp_comm_overlap")
     if model.moe_layers and arguments.text("moe_token_dispatcher_type") == "allgather":
         arguments.remark("unpriced", "priced as alltoall", "moe_token_dispatcher_type")
-    has_squared_relu_experts = model.moe_layers and arguments.has("squared_relu")
-    if has_squared_relu_experts and not arguments.has("use_fused_weighted_squared_relu"):
-        text = "experts need more memory without --use-fused-weighted-squared-relu"
-        arguments.remark("unpriced", text, "squared_relu", affects=("memory",))
 
     job["sequence"] = supplied.sequence or arguments.positive_integer("seq_length")
     if batch:
@@ -81,6 +77,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     improvements = _free_improvements(arguments)
     _remark_on_unpriced(arguments)
 
+    launcher = arguments.launcher
     flags = {as_flag(name): place for name, place in arguments.written.items()}
     return Configuration(
         program="Megatron-LM",
@@ -98,6 +95,8 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         harmful=[OVERLAPPED_GATHER] if serialises_gathers(layout) else [],
         improvements=improvements,
         search=_supported_search(arguments, layout),
+        relaunch=launcher.changes if launcher else lambda _: (),
+        batch_gpus=launcher.processes if launcher else None,
         gpus=arguments.gpus,
         gpus_per_node=arguments.gpus_per_node,
         nodes=exported_nodes(arguments.source.text),
