@@ -134,6 +134,16 @@ class Layout:
         return self.framework == "deepspeed" and self.uses_fsdp and bool(self.recipe.zero3_buckets)
 
     @property
+    def gathers_quantised_weights(self) -> bool:
+        """Whether Megatron-LM stores and gathers the layers' weights only in their narrow format."""
+        precision = self.recipe.precision
+        if precision == "bf16" or (precision == "nvfp4" and self.uses_fsdp):
+            return False  # Megatron-FSDP 0.21 cannot gather 4-bit weights.
+
+        # It takes the distributed optimizer, which on a single replica shards nothing.
+        return (self.zero_stage > 0) | (self.replicas == 1)
+
+    @property
     def margin(self) -> float:
         """The safety margin on all predicted times, as a fraction; only Megatron-FSDP has one."""
         if self.framework == "megatron" and self.uses_fsdp:

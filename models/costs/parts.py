@@ -109,7 +109,7 @@ class PartCosts(NamedTuple):
     optimizer: Values = 0.0
     """The bytes of `state` that are optimizer state."""
     logits: Values = 0.0
-    """The bytes of `buffers` that are logits."""
+    """Bytes of the logits. They are in `buffers`, except for those that fit into the workspace."""
 
 
 class ModelCosts(NamedTuple):

@@ -12,6 +12,7 @@ import functools
 import numpy as np
 
 from planner.models.costs import groups
+from planner.models.costs.activations.dispatch import permutation_bytes, token_copy_bytes
 from planner.models.costs.activations.layer import whole_layer
 from planner.models.costs.activations.recomputation import kept_bytes
 from planner.models.costs.compute import Device
@@ -28,7 +29,7 @@ from planner.models.costs.setting import Setting, constants_of
 from planner.models.costs.state.buckets import gradient_buckets
 from planner.models.costs.state.unit import State, state_of
 from planner.models.costs.state.update import muon_seconds
-from planner.models.costs.state.weights import COMPUTED_BYTES
+from planner.models.costs.state.weights import COMPUTED_BYTES, cached_weight_bytes
 from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.costs.widths import Widths, widths_of
 from planner.models.descriptions.hardware import Calibration
@@ -130,7 +131,9 @@ def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
         state = _layer_state(setting, kind)
         activations = whole_layer(setting, kind)  # Bytes by component, without recomputation.
         kept = kept_bytes(setting, kind, activations)
-        layers.append(part_costs(setting, layer_passes(setting, kind), state, kept=kept))
+        permutation = permutation_bytes(setting, kind)
+        passes = layer_passes(setting, kind)
+        layers.append(part_costs(setting, passes, state, kept=kept, buffers=permutation))
         layer_states.append(state)
 
         # Only one layer at a time is recomputed or gathered, so the largest workspace counts.
@@ -155,7 +158,24 @@ def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
 
     if layout.has_moving_peak:
         return _with_moving_peak(costs, model, setting, layer_states, embedding_state, output_state)
-    return costs
+    return _with_token_copies(costs, model, setting)
+
+
+def _with_token_copies(costs: ModelCosts, model: Transformer, setting: Setting) -> ModelCosts:
+    """Return the costs with the dispatcher's temporary copies in the workspace."""
+    # All layers with experts route alike.
+    routed = next((kind for kind in widths_of(model).kinds if kind.experts), None)
+    if routed is None:
+        return costs
+
+    # No layer runs while the logits exist, so on the last stage both take the same memory. Only the
+    # copies of even routing share it, which keeps a stage's memory linear in the experts' load.
+    evenly_routed = setting._replace(layout=setting.layout.with_recipe(expert_load=1.0))
+    shared = np.minimum(token_copy_bytes(evenly_routed, routed), costs.output.logits)
+    return costs._replace(
+        workspace=costs.workspace + token_copy_bytes(setting, routed),
+        output=costs.output._replace(buffers=costs.output.buffers - shared),
+    )
 
 
 def _with_moving_peak(
@@ -193,8 +213,11 @@ def _layer_state(setting: Setting, widths: Widths) -> State:
     gathers = gathers_per_layer(widths) if setting.layout.uses_prefetch_buckets else 1.0
     state = state_of(setting, dense, routed, adapters=adapters, gathers=gathers)
 
+    cached = cached_weight_bytes(setting.layout) * (dense + setting.routed_parameters(widths))
+    memory = state.memory._replace(weights=state.memory.weights + cached)
+
     # The Muon optimizer also orthogonalises its updates; for any other, that time is 0.
-    return state._replace(update=state.update + muon_seconds(setting, widths))
+    return state._replace(memory=memory, update=state.update + muon_seconds(setting, widths))
 
 
 def _layer_buffer_bytes(

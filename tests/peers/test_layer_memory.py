@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from layer_traces import traced
-from traced_bytes import TRACED, megatron, torchtitan
+from traced_bytes import PEAKS, TRACED, megatron, torchtitan
 
 pytestmark = pytest.mark.skipif(
     not Path(sys.prefix, "off_path", "transformer_engine").exists(),
@@ -38,6 +38,24 @@ def assert_as_counted(cases, run_worker, folder):
 
 def test_a_few_layers(run_worker, tmp_path):
     assert_as_counted(IN_CI, run_worker, tmp_path)
+
+
+def assert_peaks_as_counted(cases, run_worker, folder):
+    inputs = {case: case.export(folder) for case in cases}
+    run_worker("megatron_saved.py", *inputs.values())
+
+    for case, path in inputs.items():
+        peak = sum(traced(path, "at_peak").values())
+        assert peak <= case.predicted_peak() <= 1.15 * peak, case
+        assert peak == pytest.approx(PEAKS[case], abs=1), case
+
+
+def test_the_peak_of_a_stage_with_expert_parallelism(run_worker, tmp_path):
+    assert_peaks_as_counted(list(PEAKS)[:1], run_worker, tmp_path)
+
+
+def test_all_further_peaks(run_worker, tmp_path):
+    assert_peaks_as_counted(list(PEAKS)[1:], run_worker, tmp_path)
 
 
 @pytest.mark.parametrize("first", range(0, len(FURTHER), CASES_PER_WORKER))

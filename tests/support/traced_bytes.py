@@ -86,3 +86,13 @@ TRACED = {
     torchtitan("qwen3.5-9b", context=4): [176_712, 174_744],
     torchtitan("gpt-oss-20b", context=4): [172_532, 172_532],
 }
+
+PEAKS = {
+    megatron("qwen3-30b", expert=8): 243_360,
+    megatron("qwen3-30b"): 210_560,
+    megatron("qwen3-30b", tensor=2, expert=4, expert_tensor=2): 269_184,
+    megatron("gpt-oss-20b", expert=8): 517_680,
+    megatron("mixtral-8x7b", expert=8): 282_944,
+    megatron("mixtral-8x7b", tensor=2, expert=8, expert_tensor=2): 207_016,
+}
+"""The bytes per token of all layers of a stage, at the peak of the forward pass."""

@@ -7,6 +7,8 @@ Frozen weights have no gradient.
 
 from typing import NamedTuple
 
+import numpy as np
+
 from planner.models.costs.layout import Layout, Values
 
 COMPUTED_BYTES = 2.0
@@ -17,6 +19,8 @@ NF4_BYTES = 0.516
 """Bytes of a 4-bit weight with its quantised scales (Dettmers et al. 2023, arXiv 2305.14314)."""
 FROZEN_BYTES = {"bf16": COMPUTED_BYTES, "nf4": NF4_BYTES, "int8": 1.0}
 """Bytes of a frozen weight, by its precision."""
+QUANTISED_BYTES = {"fp8": 2.0, "mxfp8": 2 * (1 + 1 / 32), "nvfp4": 2 * (0.5 + 1 / 16)}
+"""Bytes of a weight in Transformer Engine, by rows and by columns, with a scale for each block."""
 
 
 class Weights(NamedTuple):
@@ -53,3 +57,14 @@ def routed_weights(layout: Layout, parameters: Values) -> Weights:
     """Return the weights of routed experts, which `transformers` does not quantise by itself."""
     is_quantisable = layout.recipe.quantised_experts or not layout.recipe.uses_trainer
     return Weights.of(layout, parameters, is_quantisable=is_quantisable)
+
+
+def cached_weight_bytes(layout: Layout) -> Values:
+    """Return the bytes that Transformer Engine caches beside each 16-bit weight of a layer.
+
+    The cache belongs to the layer's modules, so FSDP does not shard it.
+    """
+    recipe = layout.recipe
+    if not recipe.held_buffers or layout.framework != "megatron" or recipe.precision == "bf16":
+        return 0.0
+    return np.where(layout.gathers_quantised_weights, 0.0, QUANTISED_BYTES[recipe.precision])

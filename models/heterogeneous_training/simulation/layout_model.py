@@ -99,7 +99,7 @@ def _stage_on_cluster(placed: PlacedPlan, index: int, costs: ModelCosts) -> Stag
         gradients=stage_total.gradients,
         optimizer=stage_total.optimizer,
         activations=activations,
-        logits=stage_total.logits,  # `stage_total.buffers` includes these.
+        logits=stage_total.logits,  # The buffers and the workspace include these.
         buffers=stage_total.buffers - stage_total.logits + costs.workspace,
     )
 

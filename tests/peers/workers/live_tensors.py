@@ -1,4 +1,4 @@
-"""Lists the tensors that a forward pass leaves alive, with the module that made each of them."""
+"""Lists the tensors that are alive after a forward pass and at its peak, with their modules."""
 
 import gc
 from functools import partial
@@ -49,6 +49,7 @@ class LiveTensors(TorchDispatchMode):
     def __init__(self, model):
         super().__init__()
         self.storages = []
+        self.at_peak = []  # The entries of `alive` when the layers' tensors were largest.
         self.modules = [""]  # The names of those that are running, innermost last.
         for name, module in model.named_modules():
             # The others can lie inside a compiled function, whose graph a wrapper would change.
@@ -81,9 +82,18 @@ class LiveTensors(TorchDispatchMode):
         for tensor in tree_leaves(output):
             if type(tensor) is torch.Tensor and tensor.untyped_storage()._cdata not in old:
                 origin = f"{name} {list(tensor.shape)} {tensor.dtype}"
-                entry = {"module": self.modules[-1], "origin": origin}
-                self.storages.append((StorageWeakRef(tensor.untyped_storage()), entry))
+                storage = tensor.untyped_storage()
+                entry = {"module": self.modules[-1], "origin": origin, "bytes": storage.nbytes()}
+                self.storages.append((StorageWeakRef(storage), entry))
+                self._note_peak()
         return output
+
+    def _note_peak(self):
+        self.storages = [(each, entry) for each, entry in self.storages if not each.expired()]
+        entries = {each.cdata: entry for each, entry in self.storages}
+        in_layers = [entry for entry in entries.values() if "layers." in entry["module"]]
+        if sum(x["bytes"] for x in in_layers) > sum(x["bytes"] for x in self.at_peak):
+            self.at_peak = in_layers
 
     def alive(self):
         """Return the `module`, `origin` and `bytes` of each storage that has not been freed."""

@@ -36,6 +36,7 @@ WEIGHTS_ONLY = {
     "fp8": None,
     "fp8_param_gather": False,
     "fp4": None,
+    "fp4_param_gather": False,
     "rope_type": "rope",
     "perform_initialization": False,
 }

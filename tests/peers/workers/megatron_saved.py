@@ -8,8 +8,10 @@ import inspect
 import json
 import sys
 from functools import partial, wraps
+from types import SimpleNamespace
 
 import engine_kernels
+import numpy as np
 import planned_gpu
 import torch
 from engine_import import GatedNorm, library, te
@@ -19,7 +21,7 @@ from megatron.core.ssm import mamba_mixer
 from megatron.core.ssm.gated_delta_net import common, gdn
 from megatron.core.transformer.attention import Attention
 from megatron.core.transformer.experimental_attention_variant import dsa_cudnn_kernels as sparse
-from megatron.core.transformer.moe import moe_utils
+from megatron.core.transformer.moe import moe_utils, token_dispatcher
 from megatron_setup import join, parsed
 from reports import report_each
 from transformer_engine.pytorch.attention.dot_product_attention import backends, context_parallel
@@ -158,6 +160,24 @@ def install_mixer_kernels():
     GatedNorm.forward = norm
 
 
+def route_evenly():
+    """Every rank sends equally many tokens to each rank of its expert group."""
+    dispatcher = token_dispatcher.MoEAlltoAllTokenDispatcher
+    count_tokens = dispatcher.preprocess
+
+    def evenly(self, routes):
+        tokens, experts = routes.shape
+        share, rest = divmod(tokens * self.config.moe_router_topk, experts)
+        counts = share + (torch.arange(experts) * rest % experts < rest)
+        return count_tokens(self, SimpleNamespace(sum=lambda dim: counts, size=routes.size))
+
+    def on_host(counts, as_numpy=False, **_):
+        return np.array(counts.tolist()) if as_numpy and torch.is_tensor(counts) else counts
+
+    dispatcher.preprocess = evenly
+    token_dispatcher.maybe_move_tensor_to_cpu = on_host
+
+
 def compile_fused_functions():
     torch.compiler.set_stance("default")
     for owner, name in (
@@ -196,11 +216,12 @@ def report(path):
         with LiveTensors(model) as live:
             loss = model(tokens, tokens, None, labels=tokens, loss_mask=torch.ones(tokens.shape))
     assert loss.requires_grad
-    return {"tensors": live.alive()}
+    return {"tensors": live.alive(), "at_peak": live.at_peak}
 
 
 install_engine_kernels()
 install_mixer_kernels()
+route_evenly()
 compile_fused_functions()
 warm_up_compiler()
 report_each(report)

@@ -300,9 +300,11 @@ class MegatronJob:
         """Return the settings for the number formats and the optimizer."""
         recipe = self.layout.recipe
         is_distributed = self._uses_distributed_optimizer
+        is_quantised = self.layout.gathers_quantised_weights
         settings = _PRECISIONS[recipe.precision] | {
             "bf16": True,
-            "fp8_param_gather": recipe.precision in ("fp8", "mxfp8") and is_distributed,
+            "fp8_param_gather": is_quantised and recipe.precision != "nvfp4",
+            "fp4_param_gather": is_quantised and recipe.precision == "nvfp4",
         }
         if self.in_fp16:  # Unlike `--bf16`, this keeps gradients in 16 bits by default.
             settings |= {"bf16": False, "grad_reduce_in_bf16": False, "fp16": True}
