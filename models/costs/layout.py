@@ -135,7 +135,7 @@ class Layout:
 
     @property
     def gathers_quantised_weights(self) -> bool:
-        """Whether Megatron-LM stores and gathers the layers' weights only in their narrow format."""
+        """Whether Megatron-LM stores and gathers the weights of layers only in quantised form."""
         precision = self.recipe.precision
         if precision == "bf16" or (precision == "nvfp4" and self.uses_fsdp):
             return False  # Megatron-FSDP 0.21 cannot gather 4-bit weights.

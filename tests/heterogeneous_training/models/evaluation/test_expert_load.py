@@ -22,9 +22,9 @@ PINNED |= {"expert_tensor": 1, "micro_batch": 8, "recompute": "none", "sharding"
 STAGE = {"hosts": [{"cluster": "a"}], "layers": 4}
 PLAN = {"kind": "pipeline", "data": 8, "micro_batch": 8, "expert": 8, "stages": [STAGE]}
 PLAN |= {"sharding": "optimizer"}
-ROUTED_BYTES = 4 * (8 * 16_384) * 2 * 2 * (1024 + 3 * 4096) * 1.01
+ROUTED_BYTES = (8 * 16_384) * 2 * 2 * (4 * (1024 + 3 * 4096) * 1.01 + 3 * 1024)
 """For each token and chosen expert, a layer keeps the input and three tensors of its width. Small
-tensors add 1 %."""
+tensors add 1 %. The dispatcher holds three further copies of the received tokens."""
 
 
 def question(memory, search=(), **job):

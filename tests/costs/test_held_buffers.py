@@ -1,0 +1,177 @@
+"""What a GPU holds beside its saved activations, against traces and values worked out by hand."""
+
+import numpy as np
+import pytest
+from gpu_jobs import on_gpu
+from launch_plans import job, pipeline
+from layer_traces import DEVICE, LINKS
+from pytest import approx  # noqa: PT013
+from traced_bytes import PEAKS, megatron, torchtitan
+
+import planner as pl
+from planner.api.training.trials import identity
+from planner.models.costs.pricing import model_costs
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.models.heterogeneous_training.variants.enumeration import optimum
+
+COPY = 2 * 8 * 2048
+"""Bytes per token of a copy of Qwen3-30B's routed tokens: 8 experts each, of hidden size 2048."""
+QWEN = megatron("qwen3-30b", expert=8)
+
+
+def held(case, **changes):
+    """Return the bytes per token that the correction adds to a stage without logits."""
+    return case.predicted_peak(**changes) - case.predicted_peak(held_buffers=None, **changes)
+
+
+@pytest.mark.parametrize("case", PEAKS, ids=str)
+def test_the_peak_of_a_stage_covers_its_trace(case):
+    # With one expert on a GPU, Megatron does not sort the tokens. We count that copy anyway.
+    excess = 0.11 if case.model == "mixtral-8x7b" else 0.025
+    assert PEAKS[case] <= case.predicted_peak() <= (1 + excess) * PEAKS[case]
+
+
+@pytest.mark.parametrize(
+    ("case", "changes", "copies"),
+    [
+        (QWEN, {}, 4),
+        (QWEN, {"precision": "fp8"}, 5),
+        (QWEN, {"expert_load": 1.5}, 1 + 3 * 1.5),  # A GPU sends its own tokens at any load.
+        (QWEN, {"expert": 1}, 3),
+        (QWEN, {"expert": 4, "expert_tensor": 2}, 2 + 2 * (1 + 1 + 2) + 2),
+        (QWEN, {"framework": "deepspeed"}, 0),
+        (torchtitan("qwen3-30b"), {}, 6),
+        (torchtitan("qwen3-30b", "full"), {"expert_load": 1.5}, 6),
+    ],
+)
+def test_the_copies_of_the_routed_tokens(case, changes, copies):
+    assert held(case, **changes) == approx(copies * COPY)
+
+
+def test_biased_experts_hold_their_results_in_32_bits_twice():
+    assert held(megatron("gpt-oss-20b", expert=8)) == approx((2 + 1 + 2 + 2) * 2 * 4 * 2880)
+
+
+def memories(layers, vocabulary, recompute="none", **training):
+    """Return the bytes per token that the correction adds to each stage of Qwen3-30B."""
+    model = {"architecture": "qwen3-30b", "layers": sum(layers), "vocabulary": vocabulary}
+    plan = pipeline(layers, recompute=recompute, data=8, expert=8)
+
+    def stages(**switch):
+        instance = pl.load(job(model, framework="megatron", **training, **switch))
+        return Iteration(instance.view, pl.evaluate(instance, plan).plan, simulate=False).stages
+
+    pairs = zip(stages(), stages(held_buffers=False), strict=True)
+    return [(now.memory - former.memory) / 4096 for now, former in pairs]
+
+
+def test_the_logits_of_the_last_stage_share_the_memory_of_the_copies():
+    assert memories([1, 1], 151_936) == approx([4 * COPY, 0], abs=1e-3)
+    assert memories([1, 1], 1024) == approx([4 * COPY, 4 * COPY - 6 * 1024])
+
+
+def test_a_recomputed_layer_keeps_one_permutation_for_all_micro_batches():
+    permutation = (1 + 2 * 4) * 128  # A mask and two 32-bit indices for each of the experts.
+    assert memories([3, 2], 151_936, "full") == approx(
+        [4 * COPY + 3 * permutation, 2 * permutation]
+    )
+
+
+def cached(case, **changes):
+    """Return the bytes that the correction adds to the state of a layer."""
+    instance = case.instance()
+
+    def state(switch):
+        layout = case.layout(instance, held_buffers=switch, **changes)
+        return model_costs(instance.view.transformer, 4096, layout, DEVICE, LINKS).layers[0].state
+
+    return state(True) - state(None)
+
+
+@pytest.mark.parametrize(
+    ("precision", "sharding", "data", "width"),
+    [
+        ("nvfp4", "parameters", 8, 1.125),
+        ("nvfp4", "gradients", 8, 1.125),
+        ("nvfp4", "none", 8, 1.125),
+        ("nvfp4", "none", 1, 0),
+        ("nvfp4", "optimizer", 8, 0),
+        ("fp8", "none", 8, 2),
+        ("mxfp8", "none", 8, 2.0625),
+        ("fp8", "parameters", 8, 0),
+        ("bf16", "none", 8, 0),
+    ],
+)
+def test_weights_are_cached_unless_the_export_gathers_them_quantised(
+    precision, sharding, data, width, tmp_path
+):
+    weights = 4096 * (2 * 4096 + 2 * 1024 + 3 * 14_336) / 2
+    case = megatron("llama-3-8b", tensor=2)
+    assert cached(case, precision=precision, sharding=sharding, data=data) == approx(
+        width * weights
+    )
+
+    result = on_gpu("B200", plan={"sharding": sharding, "data": data}, precision=precision)
+    script = pl.export(result, "megatron", tmp_path / "launch.sh")[0].read_text()
+    is_gathered = precision != "bf16" and not width
+    assert ("--fp4-param-gather" in script) == (is_gathered and precision == "nvfp4")
+    assert ("--fp8-param-gather" in script) == (is_gathered and precision != "nvfp4")
+
+
+def test_the_cache_has_a_gpus_own_experts():
+    dense = 2048 * (2 * 4096 + 2 * 512 + 128)
+    experts = 128 * 3 * 2048 * 768 / np.array([2, 8])
+    found = cached(QWEN, precision="nvfp4", sharding="parameters", expert=np.array([2, 8]))
+    assert found == approx(1.125 * (dense + experts))
+
+
+def test_only_transformer_engine_caches_weights():
+    assert cached(torchtitan("qwen3-30b"), precision="nvfp4") == 0
+
+
+@pytest.mark.parametrize(
+    ("model", "training", "switch"),
+    [
+        ("llama-3-8b", {}, None),
+        ("llama-3-8b", {"precision": "nvfp4"}, True),
+        ("llama-3-8b", {"precision": "nvfp4", "framework": "torchtitan"}, None),
+        ("qwen3-30b", {}, True),
+        ("qwen3-30b", {"framework": "torchtitan"}, True),
+        ("qwen3-30b", {"framework": "transformers"}, None),
+    ],
+)
+def test_the_correction_is_on_only_where_it_can_matter(model, training, switch):
+    assert pl.load(job(model, **training)).training.held_buffers is switch
+
+
+def test_the_correction_leaves_the_digest_of_a_trial_unchanged():
+    now, former = (on_gpu("B200", precision="fp8", held_buffers=on) for on in (True, False))
+    assert identity(now, now.plan) == identity(former, former.plan)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("share", [0.99, 0.8, 0.6, 0.5])
+def test_the_search_agrees_with_enumeration_where_the_buffers_bind(share):
+    model = {"kind": "transformer", "layers": 4, "hidden": 1024, "heads": 8, "vocabulary": 4096}
+    model |= {"gated": True, "experts": 64, "experts_per_token": 8, "feed_forward": 256}
+    search = {"tensor": 1, "context": 1, "interleave": 1, "expert": 2, "expert_tensor": 1}
+    search |= {"pipeline": [1, 2], "micro_batch": [1, 2], "recompute": ["none", "full"]}
+    search["sharding"] = ["optimizer", "parameters"]
+
+    def question(memory):
+        gpu = {"base": "B200", "memory": f"{memory!r} B"}
+        return {
+            "problem": "heterogeneous_training",
+            "cluster": {"pools": [{"name": "a", "nodes": 1, "gpus_per_node": 4, "gpu": gpu}]},
+            "model": model,
+            "job": {"sequence": 16_384, "global_batch": 16, "precision": "nvfp4", "expert_load": 1},
+            "search": search,
+            "limits": {"reserved": False, "memory_share": 1},
+        }
+
+    unlimited = pl.solve(question(1e12))
+    limited = question(share * unlimited.metrics["peak_memory"])
+    result = pl.solve(limited)
+    assert result.status == "optimal"
+    assert result.value == approx(optimum(pl.load(limited)))
+    assert pl.verify(result)
