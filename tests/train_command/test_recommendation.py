@@ -223,8 +223,8 @@ def message(result, code):
 def test_the_tolerated_routing_imbalance_is_stated():
     result = experts_on_one_node(expert=8)
     # For each token and chosen expert, a layer keeps the input and three tensors of its width.
-    # Small tensors add 1 %.
-    routed_bytes = 4 * (8 * 16_384) * 2 * 2 * (1024 + 3 * 4096) * 1.01
+    # Small tensors add 1 %. The dispatcher holds three further copies of the received tokens.
+    routed_bytes = (8 * 16_384) * 2 * 2 * (4 * (1024 + 3 * 4096) * 1.01 + 3 * 1024)
     free = 0.92 * 81_559 * 2**20 - result.metrics["peak_memory"]
     said = re.search(r"([\d.]+) times the mean load", message(result, "even-routing-assumed"))
     assert float(said[1]) == pytest.approx(1 + free / routed_bytes, abs=0.01)
