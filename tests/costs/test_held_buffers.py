@@ -38,6 +38,7 @@ def test_the_peak_of_a_stage_covers_its_trace(case):
         (QWEN, {"precision": "fp8"}, 5),
         (QWEN, {"expert_load": 1.5}, 1 + 3 * 1.5),  # A GPU sends its own tokens at any load.
         (QWEN, {"expert": 1}, 3),
+        (QWEN, {"recompute": "selective"}, 4),  # The permutation is among the saved tensors.
         (QWEN, {"expert": 4, "expert_tensor": 2}, 2 + 2 * (1 + 1 + 2) + 2),
         (QWEN, {"framework": "deepspeed"}, 0),
         (torchtitan("qwen3-30b"), {}, 6),
@@ -68,6 +69,15 @@ def memories(layers, vocabulary, recompute="none", **training):
 def test_the_logits_of_the_last_stage_share_the_memory_of_the_copies():
     assert memories([1, 1], 151_936) == approx([4 * COPY, 0], abs=1e-3)
     assert memories([1, 1], 1024) == approx([4 * COPY, 4 * COPY - 6 * 1024])
+
+
+def test_the_last_stage_grows_with_the_load_like_any_other():
+    # The tolerated load is extrapolated linearly, so the logits must not hide any of this growth.
+    model = {"architecture": "qwen3-30b", "layers": 2}
+    instance = pl.load(job(model, framework="megatron", expert_load=1.5))
+    plan = pl.evaluate(instance, pipeline([1, 1], recompute="full", data=8, expert=8)).plan
+    first, last = Iteration(instance.view, plan, simulate=False).stages
+    assert last.headroom == approx(first.headroom)
 
 
 def test_a_recomputed_layer_keeps_one_permutation_for_all_micro_batches():
