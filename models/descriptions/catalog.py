@@ -33,14 +33,20 @@ _NOT_FIELDS = ("aliases", "any_suffix", "base", "moe", "repository")
 """The keys of an entry that are not fields of `Transformer`."""
 
 _DERIVED = (
-    (r"rea[pm]\d*|prun\w+", "a pruned model", "experts"),
-    (r"p?eagle\d*|draft\w*|nextn|dflash\d*|medusa|speculator", "a draft model", "experts"),
+    (r"rea[pm]\d*|(?<!data-)prun(ed?|ing)(?!-data)", "a pruned model", "experts"),
+    (r"p?eagle\d+|peagle|draft-[\d.]+[mb]|nextn|dflash\d*|speculator", "a draft model", "experts"),
     # DeepSeek-V4's own DSpark checkpoints hold the whole model beside the draft.
     (r"^(?!deepseek-v4).*dspark", "a draft model", "experts"),
-    (r"\d+-?layers?", "a truncated model", "layers"),
 )
 """Words for a checkpoint that is named after a model of another shape. Each pattern is followed by
 what it marks, and by the field with which a user takes charge of the shape."""
+
+_DERIVED_BESIDE_PARENT = (
+    (r"eagle|medusa|draft(er|model)?", "a draft model", "experts"),
+    (r"\d+-?layers?", "a truncated model", "layers"),
+)
+"""Further such words, which fine-tunes use too. They count only as the first word, or directly
+after the parent's name: `Qwen3-8B-draft` is a draft model, but `Qwen3-8B-email-draft` is not."""
 
 
 def model_catalog(edition: Edition | None = None) -> names.Catalog:
@@ -103,6 +109,13 @@ def lacks_shape(name: object, given: Container[str] = ()) -> tuple[str, str] | N
     """Return what a pruned or draft model is and which field it needs, unless that is `given`."""
     for pattern, kind, field in _DERIVED:
         if field not in given and names.has_word(name, pattern):
+            return kind, field
+
+    for pattern, kind, field in _DERIVED_BESIDE_PARENT:
+        head = names.before_word(name, pattern)
+        if field in given or head is None:
+            continue
+        if not head or names.matches(head, model_catalog(), by_prefix=False):
             return kind, field
     return None
 

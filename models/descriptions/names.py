@@ -43,12 +43,21 @@ def normalised(name: object) -> str:
 
 def has_word(name: object, pattern: str) -> bool:
     """Return whether whole words of a name, in lower case and joined by `-`, match a pattern."""
+    return before_word(name, pattern) is not None
+
+
+def before_word(name: object, pattern: str) -> str | None:
+    """Return the part of a name before the words that `has_word` finds; `None` without them."""
     words = re.sub(r"[_\s]", "-", _bare(name)[:_LONGEST_NAME])
-    return re.search(rf"(?<![a-z\d])({pattern})(?![a-z\d])", words) is not None
+    found = re.search(rf"(?<![a-z\d])({pattern})(?![a-z\d])", words)
+    return words[: found.start()].rstrip("-") if found else None
 
 
-def matches(name: object, catalog: Catalog) -> list[str]:
-    """Return the entries that a name may stand for: one if it is clear, none if it is unknown."""
+def matches(name: object, catalog: Catalog, *, by_prefix: bool = True) -> list[str]:
+    """Return the entries that a name may stand for: one if it is clear, none if it is unknown.
+
+    Without `by_prefix`, no entry takes `any_suffix`.
+    """
     if isinstance(name, str) and name in catalog:
         return [name]
 
@@ -60,7 +69,7 @@ def matches(name: object, catalog: Catalog) -> list[str]:
                 keys.append(key)
         if keys:
             return keys
-    return _matches_by_prefix(words, catalog)
+    return _matches_by_prefix(words, catalog) if by_prefix else []
 
 
 def _spellings(name: object, words: list[str]) -> list[str]:

@@ -25,7 +25,8 @@ WEIGHT_BYTES: Mapping[str, float] = {
 """The bytes of one weight, without quantisation scales."""
 
 _WORDS: tuple[tuple[str, WeightFormat], ...] = (
-    (r"gguf|exl\d|[\d.]+bpw|i?q\d|int[12356]|w[12356]a\w+|[12356]-?bits?|(mx)?fp6", "other"),
+    (r"gguf|iq\d|q\d-[k01]|q[5-8]", "other"),  # A bare `Q1` to `Q4` may be a quarter of the year.
+    (r"exl\d|[\d.]+bpw|int[12356]|w[12356]a\w+|[12356]-?bits?|(mx)?fp6", "other"),
     (r"nf4|bnb-4bit", "NF4"),
     (r"w4a(fp)?8\w*", "W4A8"),
     (r"mxfp4\w*", "MXFP4"),
@@ -36,8 +37,9 @@ _WORDS: tuple[tuple[str, WeightFormat], ...] = (
     (r"w8a8|channel-int8", "W8A8"),
     (r"int8|w8a\d+\w*|8-?bits?", "INT8"),
     (r"awq|gptq|autoround", "INT4"),  # These methods use 4 bits unless a width is stated.
-    (r"bnb|mlx|quanti[sz]ed", "other"),
+    (r"bnb|quanti[sz]ed", "other"),
     (r"bf16|fp16", "BF16"),
+    (r"mlx", "other"),
 )
 """The patterns for the words of each format. The first that occurs decides."""
 

@@ -172,6 +172,8 @@ def test_what_a_problem_cannot_express_is_refused(make, words):
         ("nvidia/gpt-oss-120b-Eagle3", "experts"),
         ("lmsys/DeepSeek-R1-NextN", "experts"),
         ("me/Kimi-K2.5-DSpark", "experts"),
+        ("me/DeepSeek-V3-0324-Eagle", "experts"),
+        ("me/DeepSeek-R1-Coder-DRAFT-0.6B", "experts"),
         ("me/DeepSeek-V3-5layer", "layers"),
     ],
 )

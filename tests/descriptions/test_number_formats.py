@@ -51,3 +51,11 @@ def test_name_and_configuration_give_the_same_format(suffix, config, expected):
 @pytest.mark.parametrize("name", ["mlx-community/Model", "/fp8/Model/", "Model-Print4", "QwQ-32B"])
 def test_only_whole_words_of_the_last_part_count(name):
     assert format_in_name(name) is None
+
+
+@pytest.mark.parametrize(
+    ("suffix", "expected"),
+    [("2025-Q3", None), ("Q4_K_M", "other"), ("MLX-bf16", "BF16"), ("MLX", "other")],
+)
+def test_a_quarter_or_a_library_is_no_quantisation_by_itself(suffix, expected):
+    assert format_in_name(f"owner/Model-30B-A3B-{suffix}") == expected

@@ -61,8 +61,12 @@ def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, T
         # The checkpoint is out of reach, but its name may tell from which model it was fine-tuned.
         checkpoint = str(configuration.model)
         parent = _parent_model(checkpoint)
-        if not parent or lacks_shape(checkpoint, supplied.model_changes):
+        if not parent:
             raise refuse(cause.code, cause.message, _NAME_MODEL) from None
+        if lacking := lacks_shape(checkpoint, supplied.model_changes):
+            kind, _ = lacking
+            message = f"{quote(checkpoint)} names {kind}, whose shape the catalog does not have"
+            raise refuse(cause.code, message, _NAME_MODEL) from None
         model = with_checkpoint(find_model(parent, path.parent, supplied), checkpoint)
         text = f"{quote(checkpoint)} has the shape of {parent}; if not, give its config.json"
         remarks.append(Remark(kind="assumed", text=text))

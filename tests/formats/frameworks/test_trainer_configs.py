@@ -408,7 +408,7 @@ def test_edits_of_the_sharding_can_be_copied(read, text, group, line):
 def test_a_pruned_checkpoint_gets_its_parents_shape_only_with_its_experts(tmp_path, name):
     path = tmp_path / "job.yaml"
     path.write_text(TRL.replace("Qwen/Qwen3-8B", name))
-    with pytest.raises(InputError, match=r"config\.json"):
+    with pytest.raises(InputError, match=r"(?s)names a pruned model.*config\.json"):
         read_configuration(path, Supplied(root=tmp_path))
 
     _, model = read_configuration(path, Supplied(root=tmp_path, model_changes={"experts"}))
@@ -422,3 +422,28 @@ def test_a_pruned_checkpoint_is_diagnosed_with_the_given_experts(tmp_path):
     path.write_text(text + "use_peft: true\nlora_target_modules: [q_proj]\n")
     diagnosis = pl.diagnose(path, "H200:1", root=tmp_path, overrides=["model.experts=16"])
     assert diagnosis.result.instance.data["model"]["experts"] == 16
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "/runs/qwen3-8b-drafting",
+        "me/Qwen3-8B-email-draft",
+        "me/project-eagle-qwen3-8b",
+        "out/qwen3-8b-last-4-layers",
+        "out/qwen3-8b-pruned-data",
+        "me/Qwen3-30B-A3B-contract-drafter",
+    ],
+)
+def test_an_everyday_word_leaves_a_fine_tune_its_parents_shape(tmp_path, name):
+    path = tmp_path / "job.yaml"
+    path.write_text(TRL.replace("Qwen/Qwen3-8B", name))
+    _, model = read_configuration(path, Supplied(root=tmp_path))
+    assert model.name.startswith("qwen3")
+
+
+def test_a_draft_model_may_be_named_before_its_parent(tmp_path):
+    path = tmp_path / "job.yaml"
+    path.write_text(TRL.replace("Qwen/Qwen3-8B", "me/EAGLE-Qwen3-8B"))
+    with pytest.raises(InputError, match="names a draft model"):
+        read_configuration(path, Supplied(root=tmp_path))
