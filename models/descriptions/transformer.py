@@ -18,6 +18,7 @@ from planner.models.base.field_errors import field_error
 from planner.models.base.record import Count, Record, Text
 from planner.models.descriptions.catalog import model_fields_of
 from planner.models.descriptions.number_formats import WeightFormat
+from planner.models.descriptions.settings import ModelSettings
 from planner.models.descriptions.tensors import Tensor, tensors_of
 from planner.models.descriptions.variants import (
     FEATURES,
@@ -251,6 +252,12 @@ class Transformer(Variants, _Dense):
 
 _NOT_SHAPE = ("kind", "schema_version", "name", "source", "settings", "weight_format")
 """The fields in which a model may differ from its checkpoint, whose weights then still fit."""
+_BLOCK_SETTINGS = (
+    "norm norm_placement qk_norm qkv_bias attention_output_bias feed_forward_bias attention_sinks "
+    "activation activation_clamp attention_soft_cap logit_soft_cap rope_share "
+    "bias shared_gate weights_input"
+)
+"""The `settings` that count as shape, because they add weights or change the priced operations."""
 
 
 def changes_shape(model: Transformer, changes: Mapping[str, Any]) -> bool:
@@ -261,4 +268,17 @@ def changes_shape(model: Transformer, changes: Mapping[str, Any]) -> bool:
         same_values = (shape[field] or None, getattr(model, f"effective_{field}", shape[field]))
         if (changes[field] or None) not in same_values:
             return True
-    return False
+
+    settings = (model.settings or ModelSettings()).model_dump(mode="json")
+    return _changes_blocks(settings, changes.get("settings"))
+
+
+def _changes_blocks(settings: Mapping[str, Any], changes: object) -> bool:
+    """Return whether `changes` alter one of the `_BLOCK_SETTINGS`, also those of the router."""
+    if not isinstance(changes, Mapping):
+        return False
+    if "router" in settings and _changes_blocks(settings["router"], changes.get("router")):
+        return True
+
+    stated = settings.keys() & changes.keys() & set(_BLOCK_SETTINGS.split())
+    return any(changes[field] != settings[field] for field in stated)

@@ -359,7 +359,4 @@ def test_a_priced_field_of_the_model_is_written_refused_or_noted(format, name, t
             if prices != usual_prices and export == usual_export:
                 dropped.add(field)
 
-    # TRL reads the settings from the checkpoint, which a change of them does not rule out.
-    if format == "trl":
-        dropped.discard("settings")
     assert not dropped

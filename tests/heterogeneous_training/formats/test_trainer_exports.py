@@ -170,6 +170,9 @@ def test_a_model_variant_never_maps_to_the_checkpoint_of_another_variant(name, e
         ({"window": 1024}, False),
         ({"biases": True}, False),
         ({"fused_projections": True}, False),
+        ({"settings": {"qk_norm": "none"}}, False),
+        ({"settings": {"router": {"shared_gate": True}}}, False),
+        ({"settings": {"qk_norm": "head"}}, True),
         ({"layers": 28, "fused_projections": False, "settings": {"rope_base": 5e6}}, True),
     ],
 )
@@ -185,6 +188,16 @@ def test_a_changed_shape_has_no_checkpoint(change, is_kept):
     overrides = [(f"model.{field}", value) for field, value in change.items()]
     written = pl.load(question, overrides=overrides)._written["model"]
     assert (checkpoint(model, written) == "mine") == is_kept
+
+
+@pytest.mark.parametrize(("qk_norm", "has_source"), [("head", True), ("none", False)])
+def test_one_changed_setting_drops_the_source(qk_norm, has_source):
+    fields = Transformer.named("qwen3-1.7b").model_dump(mode="json", exclude_unset=True)
+    question = {"problem": "heterogeneous_training", "cluster": "dgx_h100:1"}
+    question |= {"model": {"kind": "transformer", **fields}}
+    question |= {"job": {"global_batch": 8, "sequence": 2048}}
+    instance = pl.load(question, overrides=[("model.settings.qk_norm", qk_norm)])
+    assert ("source" in instance._written["model"]) == has_source
 
 
 def test_a_bitsandbytes_checkpoint_needs_an_adapter():
