@@ -401,3 +401,19 @@ def test_a_layout_that_a_second_shell_cuts_off_is_blamed_on_its_quotes(read):
 def test_a_router_that_weights_the_inputs_is_read(read):
     model = read(f"{RUN} --num-experts 8 --moe-apply-probs-on-input").model
     assert model.settings.router.weights_input
+
+
+@pytest.mark.parametrize(
+    ("arguments", "given", "expected"),
+    [
+        ("--train-iters 500", {}, {"steps": 500}),
+        ("--train-samples 146484375", {}, {"samples": 146_484_375}),
+        ("--train-samples 9000 --train-tokens 70000", {}, {"tokens": 70_000}),
+        ("--train-iters $ITERATIONS", {}, {}),
+        ("--train-iters 500", {"samples": 100}, {"samples": 100}),
+    ],
+)
+def test_the_length_of_the_run_is_read_unless_it_is_given(arguments, given, expected, tmp_path):
+    (tmp_path / "run.sh").write_text(f"{RUN} {arguments}")
+    job = read_configuration(tmp_path / "run.sh", Supplied(data=given, root=tmp_path))[0].job
+    assert {name: job[name] for name in ("tokens", "steps", "samples") if name in job} == expected

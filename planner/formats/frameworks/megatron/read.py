@@ -31,10 +31,13 @@ from planner.formats.frameworks.megatron.job_fields import (
 from planner.formats.frameworks.megatron.layout import serialises_gathers
 from planner.formats.frameworks.megatron.shape import read_chunks, read_model, replace_model
 from planner.formats.frameworks.megatron.spelling import CONNECTIONS, quote_for_script, spell
+from planner.formats.source import whole
 from planner.models.costs.layout import FSDP, Layout
 
 OVERLAPPED_GATHER = "--overlap-param-gather"
 _VARIABLES = (CONNECTIONS, SKIP_MULTICAST)
+_RUN_LENGTHS = {"train_tokens": "tokens", "train_iters": "steps", "train_samples": "samples"}
+"""The job's field for each argument that ends a run; the first one that is given counts."""
 
 
 def read(path: Path, supplied: Supplied) -> Configuration:
@@ -65,6 +68,8 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     job["sequence"] = supplied.sequence or arguments.positive_integer("seq_length")
     if batch:
         job["global_batch"] = batch
+    if not supplied.data.keys() & _RUN_LENGTHS.values():
+        job |= _run_length(arguments)
 
     # With one optimizer instance there is no outer group, so the state is sharded over all ranks.
     state_copies = 1
@@ -106,6 +111,15 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         is_available=lambda name: name in _VARIABLES or arguments.version_has(name),
         remarks=arguments.remarks,
     )
+
+
+def _run_length(arguments: Arguments) -> dict[str, int]:
+    """Return the field for the length of the run, or nothing if the file leaves it unknown."""
+    for name, field in _RUN_LENGTHS.items():
+        if name in arguments.written:
+            count = whole(arguments.written[name].value)
+            return {field: count} if count else {}
+    return {}
 
 
 def _layout(
