@@ -20,6 +20,8 @@ from planner.solvers.contract import Answer
 
 _PROBLEMS = ("heterogeneous_training", "hierarchical_sharding")
 """The problems that predict the memory of a training job."""
+SPARE_MEMORY_CODES = ("even-routing-assumed", "expert-headroom-low")
+"""The warnings that say how much imbalance the spare memory tolerates; an excess refutes them."""
 
 
 def memory_warnings(result: ResultRecord, stored: Instance) -> tuple[PlanWarning, ...]:

@@ -23,7 +23,7 @@ from planner.results.document import UNREADABLE, document, read, seal
 from planner.results.field_names import names_of
 from planner.results.instance import reload_instance
 from planner.results.instance_digests import instance_mismatches
-from planner.results.outdated_memory import memory_warnings
+from planner.results.outdated_memory import SPARE_MEMORY_CODES, memory_warnings
 from planner.results.recompute import recompute
 from planner.results.result import Result
 from planner.results.trusted_claims import relies_on_solver, trusted_claims, unsupported_claims
@@ -140,8 +140,8 @@ def _verify_content(
     completed = _completed(result, evaluation, checked, assessment)
     violations += compare(completed, evaluation, checked, assessment, tolerance)
     violations += unsupported_claims(completed, checked)
-    if not violations:
-        warnings = (*memory_warnings(result, instance), *warnings)
+    if not violations and (outdated := memory_warnings(result, instance)):
+        warnings = (*outdated, *(each for each in warnings if each.code not in SPARE_MEMORY_CODES))
 
     return Verification(
         ok=not violations,

@@ -47,6 +47,8 @@ def test_an_old_plan_verifies_and_exports_with_its_excess(peak, tmp_path, caplog
     old = pl.evaluate(before_a_correction(training(peak - 1.5 * GIB)), PLAN)
     (message,) = memory_messages(old)
     assert "by 1.50 GiB" in message
+    assert any("suffices" in each.message for each in old.warnings)
+    assert not any("suffices" in each.message for each in pl.verify(old).warnings)
 
     assert pl.export(old, "torchtitan", tmp_path / "recipe.py")
     assert message in caplog.text
