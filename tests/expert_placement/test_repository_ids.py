@@ -56,6 +56,11 @@ def test_the_format_survives_saving_and_yields_to_another_width(key):
     assert loaded(model, job={"parameter_bytes": 1}).model.weight_format is None
 
 
+def test_an_id_with_its_published_width_keeps_the_digest_that_studies_have_stored():
+    with_id = loaded({"name": "openai/gpt-oss-20b", "bytes_per_weight": 0.5})
+    assert with_id == loaded({"name": "gpt-oss-20b", "bytes_per_weight": 0.5})
+
+
 @pytest.mark.parametrize("suffix", ["NVFP4", "GGUF"])
 def test_a_stated_width_of_16_bits_survives_saving(suffix):
     instance = loaded({"base": f"me/Qwen3-30B-A3B-{suffix}", "bytes_per_weight": 2})

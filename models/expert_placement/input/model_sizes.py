@@ -88,9 +88,11 @@ def precision_fields(name: object, given: Mapping[str, Any]) -> dict[str, Any]:
 
     # A width alone means BF16 or FP8, unless the model is published in a narrower format. The
     # format is left out there, so that such instances keep their digests.
-    published_width = (named_family(name) or UNKNOWN).bytes_per_weight
-    if weight_format in ("BF16", "FP8") and width <= published_width:
+    published = named_family(name) or UNKNOWN
+    if weight_format in ("BF16", "FP8") and width <= published.bytes_per_weight:
         return {"bytes_per_weight": width} if weight_format == "FP8" else {}
+    if weight_format == published.precision and "bytes_per_weight" in given:
+        return {}
     return {"bytes_per_weight": width, "weight_format": weight_format}
 
 
