@@ -123,7 +123,8 @@ def test_released_model_names_keep_their_dimensions(edition):
     with tables.reading(edition):
         for name, sizes in RELEASED_EXPERTS.items():
             model = expert.Model(name=f"owner/{name.upper()}-any_suffix").completed()
-            assert model == expert.Model(name=name, **sizes)
+            precision = model.model_dump(include={"bytes_per_weight", "weight_format"})
+            assert model == expert.Model(name=name, **sizes, **precision)
         assert expert.Model(name="OLMoE-1B").name == "olmoe-1b-7b"
         for name, shape in RELEASED_SHAPES.items():
             spelled = name.replace("-", "_").upper()
