@@ -125,6 +125,17 @@ def test_a_pruned_model_needs_its_experts(model):
 
 
 @pytest.mark.exhaustive
+def test_an_import_leaves_what_a_name_lacks_to_the_recording_and_to_overrides(tmp_path):
+    np.savez(tmp_path / "loads.npz", loads=np.ones((48, 96)))
+    options = {"model": "me/Qwen3-30B-A3B-REAP25-GGUF"}
+    data = pl.import_("expert-routing", tmp_path / "loads.npz", options=options)
+    with pytest.raises(pl.InputError, match="bytes_per_weight"):
+        pl.load(data)
+
+    model = pl.load(data, overrides=["model.bytes_per_weight=0.6"]).model
+    assert (model.experts, model.bytes_per_weight) == (96, 0.6)
+
+
 def test_an_import_takes_the_experts_and_format_of_a_pruned_model(tmp_path):
     np.savez(tmp_path / "loads.npz", loads=np.ones((48, 96)))
     options = {"model": "me/Qwen3-30B-A3B-REAP25-AWQ", "experts": 96}

@@ -24,6 +24,8 @@ from pydantic import ValidationError
 from planner.formats.expert_placement.maps import read_placement
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
+from planner.models.descriptions import names
+from planner.models.descriptions.catalog import lacks_shape, model_catalog
 from planner.models.expert_placement.input.array_checks import amounts_of, ids_of
 from planner.models.expert_placement.input.fields import (
     MAX_SIZE,
@@ -32,6 +34,7 @@ from planner.models.expert_placement.input.fields import (
     Split,
     Workload,
 )
+from planner.models.expert_placement.input.model_sizes import named_format, precision_fields
 
 OPTIONS = {
     "model": "model name, such as `deepseek-v3` (default: take the sizes from the recording)",
@@ -53,6 +56,7 @@ _SPLITS = (
     "`even`: SGLang without such a backend, vLLM, TensorRT-LLM. `by_rank`: vLLM-Ascend."
 )
 _HOPPER = "SGLang's flags will be for Hopper GPUs. For others, replace `topology` by a `cluster`."
+_GUESSED_EXPERTS = "`experts` follows from the highest id in the trace: check it."
 MAX_INLINE_SIZE = 500
 """The most entries of an array in the instance file; a larger array gets a file of its own."""
 
@@ -62,15 +66,18 @@ def named_model(options: Options) -> Model:
     if "model" not in options:
         return Model()
 
-    fields: dict[str, Any] = {"name": options.text("model", "")}
-    if "experts" in options:  # A pruned model needs them.
-        fields["experts"] = options.whole("experts", 0, least=1, most=MAX_SIZE)
+    # Only the sizes count here. What else the name says is judged once `--set` has been applied.
+    name = options.text("model", "")
+    keys = names.matches(name, model_catalog())
     try:
-        return Model.model_validate(fields).completed()
+        model = Model(name=keys[0] if len(keys) == 1 else name).completed()
     except ValidationError as error:
         first = error.errors()[0]
         fix = first.get("ctx", {}).get("fix", "Write the name of a model.")
         raise options.refuse("model", first["msg"], fix) from None
+
+    # A pruned model lacks some of its parent's experts, so the recording must tell their number.
+    return model.model_copy(update={"experts": None}) if lacks_shape(name) else model
 
 
 def only_kind(indicated: list[str], options: Options) -> str:
@@ -241,16 +248,21 @@ def _model(
     recorded_experts = _recorded_experts(kind, array, placement)
     default_experts = named.experts or recorded_experts
     experts = options.whole("experts", default_experts, least=1, most=MAX_SIZE)
+    has_stated_experts = named.experts or "experts" in options
+    is_guessed = kind == "trace" and placement is None and not has_stated_experts
+
     if named.name is not None:
-        precision = named.model_dump(
-            include={"bytes_per_weight", "weight_format"}, exclude_unset=True
-        )
-        return {"name": named.name, "experts": experts, **precision}, ""
+        name = options.text("model", "")
+        precision: dict[str, Any] = {"weight_format": "other"}  # The loader asks for its width.
+        if named_format(name) != "other":
+            precision = precision_fields(name, {})
+        comment = _GUESSED_EXPERTS if is_guessed else ""
+        return {"name": named.name, "experts": experts, **precision}, comment
 
     model: dict[str, Any] = {"experts": experts}
     guesses = []
-    if kind == "trace" and placement is None and "experts" not in options:
-        guesses.append("`experts` follows from the highest id in the trace: check it.")
+    if is_guessed:
+        guesses.append(_GUESSED_EXPERTS)
     if kind != "transitions" and (dense := _layers_without_tokens(kind, array)):
         model["dense_layers"] = dense
         guesses.append("Layers that received no tokens are assumed to be dense.")
