@@ -102,3 +102,15 @@ def test_a_sharding_is_checked_with_the_activations_of_today(is_same_schedule):
 
     old = pl.solve(as_stored(data, written))
     assert len(memory_messages(old)) == is_same_schedule
+
+
+@pytest.mark.exhaustive
+def test_the_stage_with_the_largest_excess_is_named():
+    plan = pipeline([23, 25], data=4, sharding="parameters")
+    fitting = pl.evaluate(before_a_correction(training(1e13)), plan)
+    written = training(fitting.metrics["peak_memory"] + 1)
+    today = pl.evaluate(written, plan).violations
+    assert len(today) == 2
+
+    (message,) = memory_messages(pl.evaluate(before_a_correction(written), plan))
+    assert max(today, key=lambda violation: violation.amount).where in message

@@ -124,3 +124,9 @@ def test_a_script_for_megatron_says_that_it_lacks_the_tokens(tmp_path):
     assert "unknown without `--tokens`" in str(pl.diagnose(path, "H100:1"))
     duration = pl.diagnose(path, "H100:1", tokens="1B").current.metrics["duration"]
     assert duration == pytest.approx(result.metrics["duration"])
+
+
+@pytest.mark.exhaustive
+def test_packed_samples_of_unknown_length_give_epochs_and_no_steps(tmp_path, caplog):
+    pl.export(planned(samples=6400, epochs=2, packing=True), "sbatch", tmp_path / "job.sbatch")
+    assert "The plan assumes 2 epochs" in caplog.text
