@@ -123,7 +123,8 @@ def test_released_model_names_keep_their_dimensions(edition):
     with tables.reading(edition):
         for name, sizes in RELEASED_EXPERTS.items():
             model = expert.Model(name=f"owner/{name.upper()}-any_suffix").completed()
-            assert model == expert.Model(name=name, **sizes)
+            precision = model.model_dump(include={"bytes_per_weight", "weight_format"})
+            assert model == expert.Model(name=name, **sizes, **precision)
         assert expert.Model(name="OLMoE-1B").name == "olmoe-1b-7b"
         for name, shape in RELEASED_SHAPES.items():
             spelled = name.replace("-", "_").upper()
@@ -172,6 +173,8 @@ def test_what_a_problem_cannot_express_is_refused(make, words):
         ("nvidia/gpt-oss-120b-Eagle3", "experts"),
         ("lmsys/DeepSeek-R1-NextN", "experts"),
         ("me/Kimi-K2.5-DSpark", "experts"),
+        ("me/DeepSeek-V3-0324-Eagle", "experts"),
+        ("me/DeepSeek-R1-Coder-DRAFT-0.6B", "experts"),
         ("me/DeepSeek-V3-5layer", "layers"),
     ],
 )

@@ -47,6 +47,8 @@ def test_an_old_plan_verifies_and_exports_with_its_excess(peak, tmp_path, caplog
     old = pl.evaluate(before_a_correction(training(peak - 1.5 * GIB)), PLAN)
     (message,) = memory_messages(old)
     assert "by 1.50 GiB" in message
+    assert any("suffices" in each.message for each in old.warnings)
+    assert not any("suffices" in each.message for each in pl.verify(old).warnings)
 
     assert pl.export(old, "torchtitan", tmp_path / "recipe.py")
     assert message in caplog.text
@@ -100,3 +102,15 @@ def test_a_sharding_is_checked_with_the_activations_of_today(is_same_schedule):
 
     old = pl.solve(as_stored(data, written))
     assert len(memory_messages(old)) == is_same_schedule
+
+
+@pytest.mark.exhaustive
+def test_the_stage_with_the_largest_excess_is_named():
+    plan = pipeline([23, 25], data=4, sharding="parameters")
+    fitting = pl.evaluate(before_a_correction(training(1e13)), plan)
+    written = training(fitting.metrics["peak_memory"] + 1)
+    today = pl.evaluate(written, plan).violations
+    assert len(today) == 2
+
+    (message,) = memory_messages(pl.evaluate(before_a_correction(written), plan))
+    assert max(today, key=lambda violation: violation.amount).where in message
