@@ -259,7 +259,7 @@ OPTIONS = {"repetita": {"uniform": 1}}
     [
         ("amd-smi-topo", '"XGMI"', '"XGMI", "owner": 1', "`owner`", False),
         ("amd-smi-topo", '"XGMI"', '"XGMI", "link_status": "DISABLED"', "`DISABLED`", True),
-        ("astra-sim", "3 1 2", "3 1 2 16", "line 1 not used: `16`", False),
+        ("astra-sim", "3 1 2", "3 1 2 16 1 1 0", "line 1 not used: `16`", False),
         ("dt-fm", ', "devices": 1', "", "one is assumed: `a`", True),
         ("edge-csv", "y,1", "y,n/a", "`cost` (`n/a`)", True),
         ("edge-csv", "y,1", "y,0", "`cost` (`0`)", True),
