@@ -4,11 +4,17 @@ import pytest
 
 import planner as pl
 from planner.models.entanglement_scheduling.reporting.question import question
+from planner.results.run_warnings import input_warnings
 
 pytestmark = pytest.mark.usefixtures("in_process")
 
 DISTILS = {"workload.demands[0].min_fidelity": 0.94, "hardware.distillation": "20 us"}
 FAR = {"topology.links[0].length": "41 km"}  # Light takes 198.3 us.
+FAR_BY_DEFAULT = {"topology.links[0].length": None, "topology.length": "41 km"}
+WITH_SLOW_NEIGHBOUR = {
+    "topology.links[1]": {"a": "b", "b": "c", "length": "2 m", "fidelity": 0.93, "rate": "2 kHz"},
+    "workload.demands[1]": {"from": "b", "to": "c", "min_fidelity": 0.9, "rate": "90 Hz"},
+}
 
 
 def neighbours(overrides):
@@ -45,6 +51,7 @@ def test_the_latency_is_that_of_the_hardware(overrides, latency):
         (DISTILS, 2e-6),
         (FAR, 1e-5),
         ({"topology.links[1]": ["b", "c"], "workload.demands[0].from": "c"}, 5e-5),
+        (WITH_SLOW_NEIGHBOUR, 2e-5),  # The sum of the latencies hardly depends on the fast link.
         ({"hardware.swap": "2 s"}, 2e-5),  # An unused swap still has at most a million slots.
         ({"objective": "throughput"}, 5e-5),
     ],
@@ -78,6 +85,13 @@ def test_the_floor_is_set_only_where_it_can_matter():
 def test_the_answer_states_a_default_length_that_delays_the_herald():
     instance = neighbours({"topology.links[0].length": None, "hardware.link_success": 0.5})
     assert "heralds over 5 km" in dict(question(instance))["assumed"]
+
+
+@pytest.mark.parametrize("lengths", [FAR, {}, FAR_BY_DEFAULT])
+def test_the_length_that_a_herald_crosses_is_not_called_unused(lengths):
+    published = {"protocols.fidelity": "ideal"} | lengths
+    assert not input_warnings(neighbours(published))
+    assert input_warnings(neighbours(published | {"objective": "demands", "mode": "timetable"}))
 
 
 @pytest.mark.exhaustive

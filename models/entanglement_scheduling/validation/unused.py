@@ -25,7 +25,9 @@ def unused(instance: Fields) -> Iterator[tuple[str, str]]:
         return
 
     # Except in the published model, a link with a given rate needs its length for its delay.
+    # A latency includes the herald's flight in that model too.
     has_delays = hardware.link_timing or instance._allows_reservations or instance._is_fitted
+    has_delays = has_delays or instance.objective == "latency"
     if reason := _why_length_is_unused(instance, graph, has_delays=bool(has_delays)):
         yield "topology.length", reason
 
