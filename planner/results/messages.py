@@ -19,10 +19,10 @@ from planner.models.base.rounding import CONTINUOUS
 from planner.results.assessment import matches
 from planner.results.field_names import Message, names_of
 from planner.results.instance import instance_of
-from planner.results.recompute import Findings, recompute
+from planner.results.recompute import Findings, recompute, with_diagnosis
 from planner.results.records import ResultRecord
 from planner.results.shown import judged, time_range
-from planner.solvers.contract import Answer
+from planner.solvers.contract import Answer, Run
 
 # For each warning code: its meaning, an example, and the fix.
 WARNINGS = {
@@ -161,6 +161,8 @@ def _findings(result: ResultRecord) -> Findings:
         certificate = result.certificate if result.why else None
         answer = Answer(plan=result.plan, certificate=certificate)
         with suppress(InputError, AuditError):
-            evaluation, checked = recompute(get(result.problem), instance_of(result), answer)
+            instance = instance_of(result)
+            evaluation, checked = recompute(get(result.problem), instance, answer)
+            checked = with_diagnosis(instance, answer, checked, Run())
             result._findings = Findings(evaluation=evaluation, checked=checked)
     return result._findings or Findings()

@@ -80,3 +80,7 @@ def test_a_diagnosis_ends_at_the_time_limit_and_leaves_the_proof(monkeypatch, tm
 
     result.save(tmp_path / "refusal.json")
     assert "it can get" in pl.explain(tmp_path / "refusal.json").reasons[0].message
+    assert "it can get" in pl.recertify(repeater("900 Hz"), result).why[0].message
+
+    monkeypatch.setattr(infeasible, "why_unserved", None)  # Verification shows no diagnosis.
+    assert pl.verify(tmp_path / "refusal.json").ok
