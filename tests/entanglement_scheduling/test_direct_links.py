@@ -112,3 +112,11 @@ def test_a_result_of_an_earlier_release_holds_on_its_own_input():
     for change in ({"hardware.herald_floor": True}, {"topology.links[0].length": "50 km"}):
         outcome = pl.recertify(neighbours(FAR | change), earlier)
         assert [violation.code for violation in outcome.violations] == ["protocol-too-short"]
+
+
+@pytest.mark.exhaustive
+def test_a_plan_for_another_objective_must_wait_for_its_heralds_as_a_latency():
+    timing = FAR | {"hardware.slot": "50 us", "hardware.link_success": 0.85, "mode": "timetable"}
+    earlier = pl.solve(neighbours(timing | {"objective": "throughput"}))
+    outcome = pl.recertify(neighbours(timing), earlier)
+    assert [violation.code for violation in outcome.violations] == ["protocol-too-short"]

@@ -1,11 +1,16 @@
 """A search ends at its bound, and only the refusal that is shown is diagnosed."""
 
+from dataclasses import replace
 from importlib import import_module
 
 import pytest
 
 import planner as pl
+from planner.api.request import Request
+from planner.api.running import run_method
+from planner.api.solve import solve_loaded
 from planner.models.entanglement_scheduling.proofs.diagnosis import infeasible
+from planner.solvers.contract import Answer
 from planner.solvers.engines import cpsat
 from planner.solvers.entanglement_scheduling.search.timetable import exact
 
@@ -70,6 +75,17 @@ def test_a_refused_attempt_is_not_diagnosed(rate, diagnoses, monkeypatch):
     assert ("It asks too much" in result.headline) == bool(diagnoses)
     assert result.instance.data["hardware"]["link_success"] == "fitted"
     assert timings == ["fitted"] * diagnoses
+
+
+@pytest.mark.parametrize(("rate", "is_fitted"), [("5 Hz", False), ("70 Hz", True)])
+def test_a_baseline_without_a_plan_stops_at_the_timing_of_auto(rate, is_fitted):
+    def without_baselines(method, *arguments, **options):
+        finished = run_method(method, *arguments, **options)
+        return replace(finished, answer=Answer()) if method.proves == "baseline" else finished
+
+    instance = pl.load(repeater(rate), overrides={"hardware.slot": "100 us"})
+    result = solve_loaded(instance, "arrival_order", Request(), runner=without_baselines)
+    assert (result.instance.data["hardware"]["link_success"] == "fitted") == is_fitted
 
 
 def test_a_diagnosis_ends_at_the_time_limit_and_leaves_the_proof(monkeypatch, tmp_path):
