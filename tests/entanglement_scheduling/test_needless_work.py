@@ -1,11 +1,16 @@
 """A search ends at its bound, and only the refusal that is shown is diagnosed."""
 
+from dataclasses import replace
 from importlib import import_module
 
 import pytest
 
 import planner as pl
+from planner.api.request import Request
+from planner.api.running import run_method
+from planner.api.solve import solve_loaded
 from planner.models.entanglement_scheduling.proofs.diagnosis import infeasible
+from planner.solvers.contract import Answer
 from planner.solvers.engines import cpsat
 from planner.solvers.entanglement_scheduling.search.timetable import exact
 
@@ -72,6 +77,17 @@ def test_a_refused_attempt_is_not_diagnosed(rate, diagnoses, monkeypatch):
     assert timings == ["fitted"] * diagnoses
 
 
+@pytest.mark.parametrize(("rate", "is_fitted"), [("5 Hz", False), ("70 Hz", True)])
+def test_a_baseline_without_a_plan_stops_at_the_timing_of_auto(rate, is_fitted):
+    def without_baselines(method, *arguments, **options):
+        finished = run_method(method, *arguments, **options)
+        return replace(finished, answer=Answer()) if method.proves == "baseline" else finished
+
+    instance = pl.load(repeater(rate), overrides={"hardware.slot": "100 us"})
+    result = solve_loaded(instance, "arrival_order", Request(), runner=without_baselines)
+    assert (result.instance.data["hardware"]["link_success"] == "fitted") == is_fitted
+
+
 def test_a_diagnosis_ends_at_the_time_limit_and_leaves_the_proof(monkeypatch, tmp_path):
     monkeypatch.setattr(import_module("planner.api.solve"), "OVERTIME", 1e-9)
     result = pl.solve(repeater("900 Hz"), time_limit=600)
@@ -80,3 +96,7 @@ def test_a_diagnosis_ends_at_the_time_limit_and_leaves_the_proof(monkeypatch, tm
 
     result.save(tmp_path / "refusal.json")
     assert "it can get" in pl.explain(tmp_path / "refusal.json").reasons[0].message
+    assert "it can get" in pl.recertify(repeater("900 Hz"), result).why[0].message
+
+    monkeypatch.setattr(infeasible, "why_unserved", None)  # Verification shows no diagnosis.
+    assert pl.verify(tmp_path / "refusal.json").ok
