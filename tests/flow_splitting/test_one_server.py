@@ -76,3 +76,10 @@ def test_the_correction_does_not_apply_across_servers():
 
     forced = on_servers(6, {"collective": collective | {"ignores_nics": True}}, nodes=2)
     assert times(forced) == times(data)
+
+
+def test_a_numbered_step_of_a_ring_keeps_its_nics_as_ranks():
+    """Six NICs have a fifth step, which four GPUs lack."""
+    collective = {"operation": "all_gather", "size": SIZE, "step": 4}
+    transfer, _ = times(on_servers(6, {"collective": collective}))
+    assert transfer == pytest.approx(NVLINK_TIME / 6)

@@ -76,6 +76,8 @@ def _with_exact_pinning(search: DestinationRoutingSearch, best: Answer) -> Answe
 
     # `close_gap` runs CP-SAT. Its bound is dropped, as it holds only for plans that pin everything.
     fully_pinned = replace(close_gap(search), solver_bound=None, solver=None)
+    if fully_pinned.stopped_by and not fully_pinned.deterministic:
+        best = replace(best, deterministic=False)  # With more time, CP-SAT might have won.
     return min(fully_pinned, best, key=time_of)
 
 
@@ -93,12 +95,15 @@ def with_balanced_jobs(
     assert isinstance(best.plan, ExplicitPlan)
     plan = balance_jobs(search, best.plan, may_move)
     clock = search.run.part()
+    if instance.workload.jobs and clock.stopping():  # Balancing may have been cut short.
+        return replace(best, deterministic=False)
+
     if plan is best.plan or not _jobs_gain(instance, best.plan, plan, clock):
         return replace(best, deterministic=False) if clock.ended_by else best
 
     # Balancing never lengthens the busiest pinned link, but it may hinder the hashed flows.
     if uses_ecmp(plan):
-        balanced = hashed_answer(instance, plan)
+        balanced = replace(hashed_answer(instance, plan), deterministic=best.deterministic)
         return balanced if time_of(balanced) <= NOISE_FACTOR * time_of(best) else best
 
     # Without ECMP, the new time is that of the busiest link. There is a single step (set of

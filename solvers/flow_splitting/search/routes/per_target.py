@@ -98,6 +98,9 @@ def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     search = DestinationRoutingSearch(view, run)
     search.rounds_left = min(QUICK_ROUNDS, QUICK_WORK // search.group_count)
     per_target = run_heuristics(search)
+    if run.stopping():  # A faster machine may have found other routes.
+        answer = replace(answer, deterministic=False)
+
     if search.total_time <= (answer.objective or 0.0) * TIME_SLACK:
         return replace(answer, plan=per_target.plan, objective=per_target.objective)
     return answer
