@@ -142,6 +142,7 @@ def _read_wiring(file: Source) -> tuple[Wiring, set[int], int]:
 
 def _read_counts(file: Source, line: int, words: list[str]) -> _Counts:
     """Return what the first line announces. Other forks order it otherwise, and are refused."""
+    words = " ".join(words).partition("//")[0].split()
     match [whole(word) for word in words]:
         case [int(devices), int(switches), int(links)]:
             counts = _Counts(devices, switches, links)

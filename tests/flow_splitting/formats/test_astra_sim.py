@@ -424,3 +424,8 @@ def test_an_unknown_header_is_refused(read, head):
         read(f"{head}\n{rest}")
     (finding,) = caught.value.findings
     assert (finding.line, finding.code) == (1, "import-syntax")
+
+
+def test_a_comment_may_follow_the_header(read):
+    rest = "\n2\n0 2 400Gbps 0.0005ms 0\n1 2 400Gbps 0.0005ms 0\n"
+    assert read(f"3 1 2 // devices, switches, links{rest}") == read(f"3 1 2{rest}")
