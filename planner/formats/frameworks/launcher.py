@@ -7,20 +7,22 @@ visible `devices`. Each is held as a `Change` without a new value, which says wh
 """
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from planner.formats.frameworks.configuration import Change, Setup, Written
-from planner.formats.frameworks.shell.values import UNKNOWN_PART
+from planner.formats.frameworks.shell.values import EXPORTED, UNKNOWN_PART
 from planner.formats.source import whole_cell
 from planner.models.heterogeneous_training.input.machines import Cluster
 
 LAUNCHER = "launcher"
 """The name of a change that replaces the launcher's own words, such as `python`."""
 DEVICES = "CUDA_VISIBLE_DEVICES"
-_UNKNOWN_OPTIONS = re.compile(rf"(^|\s)(?!--)\S+ {UNKNOWN_PART.pattern}\s")
-"""Matches an unknown word that is not the value of a flag, as in `torchrun $OPTIONS `."""
+_UNKNOWN_OPTIONS = re.compile(rf"(^|\s)(?!--)\S+ {UNKNOWN_PART.pattern}\s|\s(--hostfile|-H)\b")
+"""Matches a file of hosts, or an unknown word that is no flag's value: `torchrun $OPTIONS `."""
+_SET_ELSEWHERE = re.compile(r"\b((LOCAL_)?RANK|PET_\w+)=")
+"""Matches a rank that srun or mpirun has chosen, or an option of torchrun as a variable."""
 
 
 class Kind(NamedTuple):
@@ -43,7 +45,9 @@ _VARIABLES = "NODE_RANK and MASTER_ADDR"
 
 SWIFT = Kind(r"\bswift(?= )", {"per_node": "NPROC_PER_NODE", "nodes": "NNODES"}, _VARIABLES)
 TORCHRUN = Kind(r"torchrun|torch\.distributed\.\w+", _TORCHRUN_COUNTS, _FLAGS)
-PYTHON = TORCHRUN._replace(pattern=r"^(?:\w+=\S* |nohup )*\S*?(python[^/\s]*(?: -[^m])*) ")
+PYTHON = TORCHRUN._replace(
+    pattern=r"(?:\w+=\S* |nohup |time |uv run )*\S*?(python[^/\s]*(?: -[^m])*) (?:-m )?\S*"
+)
 _KINDS = (
     TORCHRUN,
     Kind(r"(?<![\w-])deepspeed(?= )", {"nodes": "--num_nodes"}, "a line in --hostfile"),
@@ -54,26 +58,33 @@ _KINDS = (
     ),
     Kind(r"\btrl \w+", {"nodes": "--nnodes", "forced": "--nproc_per_node"}, _FLAGS),
     Kind(r"llamafactory[-.]cli|\blmf(?= )", _FACTORY_COUNTS, _VARIABLES),
-    Kind(r"\baxolotl(?= )", {"nodes": "the number of nodes"}, "the options of its launcher"),
+    Kind(
+        r"\baxolotl(?= )",
+        {"nodes": "the number of nodes"},
+        f"`--launcher torchrun --` at the end, followed by --nnodes, --nproc_per_node, {_FLAGS}",
+    ),
     SWIFT,
-    PYTHON,
 )
 
 
 def recognised(start: Written, arguments: str = "") -> tuple[Kind | None, Written]:
-    """Return the kind of a command's launcher and its words; `start` precedes the `arguments`."""
+    """Return the kind of a command's launcher and its words; `start` ends with the program."""
     for kind in _KINDS:
         match = re.search(kind.pattern, f"{start.value} {arguments}")
         if match and match.start() < len(start.value):
-            return kind, start._replace(value=match[match.lastindex or 0])
+            return kind, start._replace(value=match[0])
+
+    # With further words, Python runs a launcher, as in `python -m accelerate.commands.launch`.
+    if match := re.fullmatch(PYTHON.pattern, start.value):
+        return PYTHON, start._replace(value=match[1])
     return None, start
 
 
-def may_hide_counts(start: str, variables: Iterable[str]) -> bool:
+def may_hide_counts(start: str, variables: Mapping[str, str]) -> bool:
     """Return whether a command with these words and shell variables may get counts elsewhere."""
-    # A script that sets its own rank is started once for each process, as by srun.
-    sets_rank = re.search(r"\b(LOCAL_)?RANK\b", " ".join([start, *variables]))
-    return bool(sets_rank or _UNKNOWN_OPTIONS.search(f"{start} "))
+    exports = [f"{name}=" for name in variables if variables.get(EXPORTED + name)]
+    is_set_elsewhere = _SET_ELSEWHERE.search(" ".join([start, *exports]))
+    return bool(is_set_elsewhere or _UNKNOWN_OPTIONS.search(f"{start} "))
 
 
 def count_at(name: str, place: Written) -> Change:
@@ -115,7 +126,10 @@ class Launcher:
     @property
     def processes(self) -> int | None:
         """The processes on all nodes; `None` if they are unknown."""
-        return self.per_node * self.nodes if self.per_node else self._number("total")
+        may_have_more_nodes = self.has_unknown_counts and "nodes" not in self.counts
+        if self.per_node and not may_have_more_nodes:
+            return self.per_node * self.nodes
+        return self._number("total")
 
     def changes(self, setup: Setup) -> list[Change]:
         """Return the edits that start one process for each GPU of a setup."""
@@ -127,6 +141,10 @@ class Launcher:
             return []
 
         changes = self._device_changes(per_node, setup.pools[0].gpus_per_node)
+        listed = self.counts.get("devices")
+        if listed and listed.name == "--include" and gpus > per_node:
+            changes = [listed]  # Remove it, since DeepSpeed refuses it beside `--num_nodes`.
+
         # Even on one GPU, DeepSpeed needs the variables that a launcher sets.
         is_alone = per_node == 1 and not self._has_count
         needs_launcher = is_alone and setup.layout.framework == "deepspeed"

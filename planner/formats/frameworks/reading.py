@@ -236,7 +236,10 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
 
     assumptions = []
     if configuration.gpus not in (None, gpus):
-        assumptions.append(f"{gpus} GPUs, although the file has {configuration.gpus}")
+        text = f"{gpus} GPUs, although the file has {configuration.gpus}"
+        if configuration.batch_gpus and "global_batch" not in configuration.job:
+            text += ", from which its batch is computed"
+        assumptions.append(text)
     if chunk_layers(plan) != chunks:
         assumptions.append("the layers of a stage are spread evenly over its chunks")
     used_pools = list(dict.fromkeys(rank_pools))

@@ -54,12 +54,22 @@ def setup_on(found, model, gpus, **fields):
         (f"{VISIBLE}=0 {FACTORY} --deepspeed z2.json", 1, ["export FORCE_TORCHRUN=1"]),
         (f"{VISIBLE}=0 FORCE_TORCHRUN=1 {FACTORY} --deepspeed z2.json", 1, []),
         (FACTORY, 4, []),
+        (f"torchrun --nproc_per_node 2 {TRL}", 6, []),  # No count gives nodes of 4 and 2.
         (f"python3 -u {TRL}", 4, ["launcher: torchrun --nproc_per_node 4"]),
         (f"torchrun --nproc-per-node 8 {TRL}", 4, ["--nproc-per-node 4"]),
         (f"torchrun --nproc_per_node 4 {TRL}", 8, ["launcher: torchrun --nnodes 2"]),
         (f"torchrun --nproc_per_node $N {TRL}", 8, []),
         (f"torchrun $OPTIONS {TRL}", 4, []),
         (f"deepspeed --include a:6,7 {TRL}", 4, ["--include a:0,1,2,3"]),
+        (f"uv run python {TRL}", 2, ["launcher: torchrun --nproc_per_node 2"]),
+        (f"RANK=16\npython {TRL} --lora_r $RANK", 2, ["launcher: torchrun --nproc_per_node 2"]),
+        (f"torchrun --nnodes 1 --nproc_per_node 2 $OPTIONS {TRL}", 4, ["--nproc_per_node 4"]),
+        (
+            f"{VISIBLE}=0,1 torchrun --nproc_per_node 2 {MEGATRON}",
+            4,
+            [f"{VISIBLE}=0,1,2,3", "--nproc_per_node 4"],
+        ),
+        (f"{VISIBLE}=0,1,2,3 torchrun --nproc_per_node 4 {TRL}", 2, ["--nproc_per_node 2"]),
         (
             f"accelerate launch --num_processes 2 {TRL}",
             8,
@@ -98,6 +108,7 @@ def test_further_nodes_are_told_how_to_meet(script):
         (f"NPROC_PER_NODE=8 {SWIFT}", 2, 64, 2),
         (FACTORY, 4, 32, 2),
         (f"torchrun --nproc_per_node 4 {MEGATRON}", 2, 4, 1),
+        (f"torchrun --nproc_per_node 8 {MEGATRON} --tensor-model-parallel-size 2", 4, 4, 1),
     ],
 )
 def test_a_script_keeps_its_batch_on_other_gpus(script, text, gpus, batch, micro_batch):
@@ -105,6 +116,55 @@ def test_a_script_keeps_its_batch_on_other_gpus(script, text, gpus, batch, micro
     placed = place(*read(script, gpus), {"a": gpus})
     assert (placed.job["global_batch"], placed.plan.micro_batch) == (batch, micro_batch)
     assert "raised" not in str(placed.remarks)
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        "accelerate launch --config_file two.yaml --num_processes $N",
+        "deepspeed --hostfile hosts --num_gpus 4",
+        "python -m accelerate.commands.launch",
+        "python launch.py --gpus 4",
+        "export PET_NPROC_PER_NODE=4\ntorchrun",
+        "torchrun --nproc_per_node 4 $OPTIONS",
+        f"export {VISIBLE}=0,1,2,3\nsrun python",
+    ],
+)
+def test_a_launcher_whose_counts_are_elsewhere_runs_on_all_gpus(script, start):
+    (script.parent / "two.yaml").write_text("distributed_type: MULTI_GPU\nnum_processes: 2")
+    script.write_text(f"{start} {TRL}")
+    found, model = read(script, 8)
+    assert place(found, model, {"a": 8}).job["global_batch"] == 64
+    assert not found.relaunch(setup_on(found, model, 8))
+
+
+def test_visible_gpus_do_not_count_the_gpus_of_unknown_nodes(script):
+    script.write_text(f"{VISIBLE}=0,1 torchrun --nnodes $N --nproc_per_node 2 {TRL}")
+    assert read(script, 8)[0].gpus is None
+
+
+def test_deepspeed_loses_its_list_of_gpus_on_several_nodes(script):
+    script.write_text(f"deepspeed --include localhost:0,1 {TRL}")
+    found, model = read(script, 8)
+    apply_changes(script, found.relaunch(setup_on(found, model, 8)))
+    assert script.read_text().split() == f"deepspeed --num_nodes 2 {TRL}".split()
+
+
+def test_the_smaller_micro_batch_of_megatron_is_among_the_edits(script):
+    script.write_text(f"torchrun --nproc_per_node 2 {MEGATRON}".replace("ch-size 1", "ch-size 2"))
+    found, model = read(script, 4)
+    setup = setup_on(found, model, 4, micro_batch=place(found, model, {"a": 4}).plan.micro_batch)
+    setup = setup._replace(pools=())
+    settings = {change.setting for change in found.changes(setup, setup)}
+    assert settings >= {"--micro-batch-size 1", "--global-batch-size 4"}
+
+
+@pytest.mark.parametrize(("given", "batch"), [(None, 16), (64, 64)])
+def test_a_kept_batch_is_named_and_a_given_one_wins(script, given, batch):
+    script.write_text(f"torchrun --nproc_per_node 2 {TRL}")
+    placed = place(*read_configuration(script, Supplied(batch=given)), {"a": 4})
+    assert placed.job["global_batch"] == batch
+    assert ("its batch is computed" in str(placed.remarks)) == (given is None)
 
 
 def test_a_batch_that_the_gpus_cannot_divide_is_raised_with_a_premise(script):

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.huggingface.signature import COMMAND
-from planner.formats.frameworks.launcher import may_hide_counts
+from planner.formats.frameworks.launcher import PYTHON, may_hide_counts, recognised
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Shell
 from planner.formats.frameworks.shell.script import NO_COMMAND, TRACE, follow_script
@@ -36,8 +36,6 @@ CONFIG = "config"
 """The setting that names the command's YAML or JSON file."""
 _CONFIG_FLAG = re.compile(r"--(\w+_)?(config|cfg|yaml)(.file|.path)?")
 """Matches the flags of that setting, such as `--config_file`."""
-_PLAIN_PYTHON = re.compile(r"(\w+=\S* |nohup )*\S*python\S* (-\w )*")
-"""Matches a launcher that is only the interpreter, such as `A=1 nohup python3 -u `."""
 _NOT_RUN = re.compile(r"\s*(--|\++ (echo|eval|\w+='))")
 """Matches a stray continuation line (`--lr 2`), and a line of a `set -x` trace that only quotes a
 command (`+ echo torchrun ...`)."""
@@ -63,10 +61,11 @@ class Command(NamedValues):
         count, since it can take settings from a default file that the command does not name.
     is_one_process
         Whether nothing starts a process for each GPU.
-    start, arguments
-        The launcher with the entry, and what follows them.
-    has_unknown_counts
-        Whether the number of processes may depend on a value that is unknown.
+    kind, words
+        The launcher, as in `Launcher`.
+    has_unknown_counts, may_hide_counts
+        Whether it gives a count of processes whose value is unknown, and whether it may get one
+        that it does not show.
     """
 
     def __init__(self, shell: Shell, command: Written) -> None:
@@ -75,24 +74,26 @@ class Command(NamedValues):
         self.expanded = command
         self.flag_of: dict[str, str] = {}
 
-        launcher, self.entry, self.arguments = _split_command(command.value)
+        launcher, self.entry, arguments = _split_command(command.value)
         self.name = Path(UNKNOWN_PART.sub("", self.entry)).name
         self.folder = _known_end(shell.variables_at[command].get(WORKING_DIRECTORY, ""))
 
         # A later source replaces the settings of an earlier one.
         self._read_variables(launcher)
         self._read_launcher_options(launcher)
-        self._read_arguments(self.arguments)
+        self._read_arguments(arguments)
 
+        start = command._replace(value=launcher + self.entry)
+        self.kind, self.words = recognised(start, arguments)
         self.has_launcher = bool(re.search(COMMANDS["launcher"], launcher + self.entry))
-        self.is_one_process = self._starts_one_process(launcher)
+        self.is_one_process = self._starts_one_process()
 
         # ms-swift sees this variable only if it is exported. `shell.places` lists all assignments.
         if self.is_one_process and self._is_swift and "NPROC_PER_NODE" in shell.places:
             self.premise("`NPROC_PER_NODE` has no effect without `export`")
 
-        self.start = command._replace(value=launcher + self.entry)
-        self.has_unknown_counts = self._drop_unknown_counts(launcher)
+        self.has_unknown_counts = self._drop_unknown_counts()
+        self.may_hide_counts = may_hide_counts(launcher, shell.variables_at[command])
 
     def shown(self, name: str) -> str:
         """Return a setting for a message."""
@@ -152,15 +153,15 @@ class Command(NamedValues):
         else:
             self._store_setting(CONFIG, "", value)
 
-    def _starts_one_process(self, launcher: str) -> bool:
+    def _starts_one_process(self) -> bool:
         if self.has_launcher:
             return False
         if self._is_swift:  # ms-swift starts torchrun itself, if it is given a count.
             return "nproc_per_node" not in self.written and "nnodes" not in self.written
-        return bool(_PLAIN_PYTHON.fullmatch(launcher))
+        return self.kind is PYTHON
 
-    def _drop_unknown_counts(self, launcher: str) -> bool:
-        """Drop what decides the processes if it is unknown; return whether something may be."""
+    def _drop_unknown_counts(self) -> bool:
+        """Drop what decides the processes if it is unknown; return whether a count is."""
         # The setting `include` is CUDA_VISIBLE_DEVICES, such as `0,1`, or DeepSpeed's `--include`,
         # such as `host1:0,1@host2:0,1`. Only a list for one node is kept.
         devices = self.written.get("include")
@@ -170,7 +171,7 @@ class Command(NamedValues):
 
         counts = self.written.keys() & {"nproc_per_node", "nnodes", "num_processes"}
         if all(self.written[name].value.isdecimal() for name in counts):
-            return may_hide_counts(launcher, self.shell.places)
+            return False
         for name in counts:
             del self.written[name]
         return True

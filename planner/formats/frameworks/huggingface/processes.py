@@ -4,7 +4,7 @@ from typing import Any
 
 from planner.formats.frameworks.configuration import SPREAD, Change, Written
 from planner.formats.frameworks.huggingface.settings import Settings
-from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at, recognised
+from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at
 from planner.models.costs.layout import Layout
 
 _ROLES = {
@@ -30,10 +30,13 @@ def read_launcher(settings: Settings) -> Launcher:
     command = settings.command
     if command is None:
         return Launcher(None, Written(""), counts)
-    kind, words = recognised(command.start, command.arguments)
+    if command.has_unknown_counts:  # They override the counts of a file and the visible GPUs.
+        counts = {}
+
     # A file of Accelerate that gives no count here may be a stock file, which is not at hand.
-    has_unknown_counts = command.has_unknown_counts or bool(settings.enabled_for("launcher"))
-    return Launcher(kind, words, counts, has_unknown_counts)
+    may_hide_counts = command.may_hide_counts or bool(settings.enabled_for("launcher"))
+    has_unknown_counts = command.has_unknown_counts or may_hide_counts or command.kind is None
+    return Launcher(command.kind, command.words, counts, has_unknown_counts)
 
 
 def _count(settings: Settings, name: str) -> Change:

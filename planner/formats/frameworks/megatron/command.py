@@ -9,6 +9,7 @@ The script is interpreted by a `Shell` but never run, so a value may be unknown.
 """
 
 import re
+from collections.abc import Mapping
 from pathlib import Path
 from typing import NoReturn
 
@@ -58,6 +59,8 @@ class ScriptReader:
         self.gpus: int | None = None
         self.gpus_per_node: int | None = None
         self.launcher: Launcher | None = None
+        self._state: Mapping[str, str] = {}
+        """All variables of the shell when the training command runs."""
         self._code = code
         """The script without its comment lines."""
 
@@ -102,7 +105,8 @@ class ScriptReader:
 
     def _store_variables(self, command: Written, shell: Shell) -> None:
         """Store the upper-case variables that the script has set, with `?` for unknown parts."""
-        for name, value in shell.variables_at[command].items():
+        self._state = shell.variables_at[command]
+        for name, value in self._state.items():
             if name.isupper() and name in shell.places:
                 self.variables[name] = shell.places[name]._replace(
                     value=UNKNOWN_PART.sub("?", value)
@@ -133,7 +137,8 @@ class ScriptReader:
         for option in re.split(r" (?=--)", " " + " ".join(program_arguments)):
             self._read_option(option, command, shell)
         self._count_gpus(text, words, shell)
-        self.launcher = _launcher(command._replace(value=" ".join(words[:program_index])), shell)
+        start = words if program_index is None else words[: program_index + 1]
+        self.launcher = _launcher(command, " ".join(start), shell, self._state)
 
     def _refuse_other_program(self, program: str, line: int | None) -> None:
         folder_and_file = "/".join(program.split("/")[-2:])
@@ -211,28 +216,30 @@ def refuse_other_job(source: Source, message: str, line: int | None) -> NoReturn
     source.stop("import-unsupported", message, fix, line=line)
 
 
-def _launcher(start: Written, shell: Shell) -> Launcher | None:
-    """Return the launcher in the words before the program, if it is torchrun or plain Python."""
-    kind, words = recognised(start)
+def _launcher(
+    command: Written, start: str, shell: Shell, state: Mapping[str, str]
+) -> Launcher | None:
+    """Return the launcher at the `start` of a command, if it is torchrun or plain Python."""
+    kind, words = recognised(command._replace(value=start))
     if kind not in (TORCHRUN, PYTHON):
         return None
 
     counts = {}
     for count, option in (("per_node", "nproc.per.node"), ("nodes", "nnodes")):
-        if given := re.search(rf"(--{option})[= ](\S+)", start.value):
+        if given := re.search(rf"(--{option})[= ](\S+)", start):
             flag, value = given.groups()
             if not value.isdecimal():
                 return None
-            place = shell.places.get(flag.replace("-", "_"), start)
+            place = shell.places.get(flag.replace("-", "_"), command)
             counts[count] = count_at(flag, place._replace(value=value))
 
-    # The variable is set in front of the command, or earlier in the script.
-    in_front = re.search(rf"{DEVICES}=(\S+)", start.value)
-    devices = in_front[1] if in_front else shell.variables[DEVICES]
+    # The variable is an argument of a program such as `env`, or else set by the shell.
+    in_front = re.search(rf"{DEVICES}=(\S+)", start)
+    devices = in_front[1] if in_front else state.get(DEVICES, "")
     if re.fullmatch(r"[\d,]+", devices):
-        place = shell.places.get(DEVICES, start)
+        place = shell.places.get(DEVICES, command)
         counts["devices"] = count_at(f"{DEVICES}=", place._replace(value=devices))
-    return Launcher(kind, words, counts, may_hide_counts(start.value, shell.places))
+    return Launcher(kind, words, counts, may_hide_counts(start, state))
 
 
 def _program_index(words: list[str]) -> int | None:

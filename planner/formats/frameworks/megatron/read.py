@@ -91,7 +91,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         restyle=partial(quote_for_script, arguments),
         written=flags | arguments.variables,
         groups=[[as_flag(name) for name in group.split()] for group in FLAGS["groups"]],
-        required=_required_settings(arguments, batch),
+        required=_required_settings(arguments),
         harmful=[OVERLAPPED_GATHER] if serialises_gathers(layout) else [],
         improvements=improvements,
         search=_supported_search(arguments, layout),
@@ -142,10 +142,12 @@ def _free_improvements(arguments: Arguments) -> dict[str, Any]:
     return improvements | {"outer_sharding": True, "recompute_modules": []}
 
 
-def _required_settings(arguments: Arguments, batch: int | None) -> list[str]:
+def _required_settings(arguments: Arguments) -> list[str]:
     """Return the settings that must have the exported value for the prediction to hold."""
     required = [as_flag(name) for name in FLAGS["required"]]
-    if not batch:  # Its default depends on the layout.
+    required.append("--micro-batch-size")  # More GPUs may need a smaller one for the same batch.
+    batch = arguments.written.get("global_batch_size")
+    if batch is None or batch.value.isdecimal():  # Otherwise, the user passes it to the script.
         required.append("--global-batch-size")
     if not arguments.is_from_log:  # A log does not show the environment, so it cannot be checked.
         required += _VARIABLES
