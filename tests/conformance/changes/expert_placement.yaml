@@ -4,6 +4,17 @@
 - {set: {model.layers: 1}, objective: falls}
 - {set: {model.base: deepseek-v3, model.layers: 2}, objective: refused, says: Remove `model.layers`}
 - {set: {model.weight_format: NVFP4}, objective: falls, metric: layer_time, slow: true}
+- {set: {model.weight_format: FP8}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: FP8-dynamic}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: INT8}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: W8A8}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: MXFP4}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: FP4}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: INT4}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: W4A8}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: NF4}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: BF16}, objective: unused, metric: memory_per_gpu, says: weights of 16 bits, slow: true}
+- {set: {model.weight_format: other}, objective: refused, says: bytes_per_weight}
 - {set: {cluster.nodes: 3}, objective: falls, slow: true}
 - {set: {cluster.base: dgx_a100}, objective: rises, metric: compute_time, slow: true}
 - {set: {workload.tokens_per_pass: 512}, objective: falls, metric: layer_time, slow: true}
