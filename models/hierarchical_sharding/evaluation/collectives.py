@@ -196,9 +196,12 @@ def _flat_ring(
     egress = np.zeros(levels)
     transfer_time = 0.0
     latency = 0.0
-    for level in np.unique(hop_level[hop_level >= 0]).tolist():
-        # All hops that leave a child unit share its links.
+    for level in range(levels):
         senders = np.flatnonzero(hop_level == level)
+        if not len(senders):
+            continue
+
+        # All hops that leave a child unit share its links.
         hops_per_unit = np.bincount(senders // machine.unit_devices[level])
         egress[level] = hops_per_unit.max() * sent
         received[level] = sent

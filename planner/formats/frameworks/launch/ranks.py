@@ -7,6 +7,7 @@ its framework has, which refuses any other plan, and then writes its file from t
 shape, or by *profiles*, which are measured times and sizes of its layers.
 """
 
+import functools
 import logging
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
@@ -306,6 +307,18 @@ class Launch:
         """Yield the GPUs in Megatron's order: by stage, replica, context and tensor rank."""
         plan = self.plan
         node_of_host: dict[str, tuple[int, int]] = {}
+
+        @functools.cache
+        def host_of(cluster_index: int, node: int) -> str:
+            pool = self.pools[self.view.clusters[cluster_index].name]
+            host = host_name(pool, cluster_index, node)
+            first_with_name = node_of_host.setdefault(host.lower(), (cluster_index, node))
+            if first_with_name != (cluster_index, node):
+                field = f"clusters[{cluster_index}].hosts"
+                fix = f"give each its own name in `{field}` or the option `hosts`"
+                raise self.refusal(f"two nodes called `{host}`", fix)
+            return host
+
         for stage, place in enumerate(self.costs.places):
             # A stage has one part in each of its clusters, whose GPUs are numbered node by node.
             tensor = place.tensor
@@ -317,19 +330,12 @@ class Launch:
             for stage_rank, (cluster_index, gpu) in enumerate(gpus):
                 cluster = self.view.clusters[cluster_index]
                 node, gpu_in_node = divmod(gpu, cluster.gpus_per_node)
-                host = host_name(self.pools[cluster.name], cluster_index, node)
-
-                first_with_name = node_of_host.setdefault(host.lower(), (cluster_index, node))
-                if first_with_name != (cluster_index, node):
-                    field = f"clusters[{cluster_index}].hosts"
-                    fix = f"give each its own name in `{field}` or the option `hosts`"
-                    raise self.refusal(f"two nodes called `{host}`", fix)
 
                 # With 2 tensor and 2 context ranks, a stage's rank 6 is replica 1, context rank 1
                 # and tensor rank 0. The experts divide the same GPUs in their own way.
                 yield Rank(
                     cluster=cluster.name,
-                    host=host,
+                    host=host_of(cluster_index, node),
                     gpu=gpu_in_node,
                     stage=stage,
                     replica=stage_rank // (tensor * plan.context),
