@@ -86,7 +86,8 @@ def read(source: Path, options: Options) -> InstanceData:
     }
 
     # Some defaults of a trainer depend on the GPU count, so the file may have to be read again.
-    gpus, per_node = sum(gpus_by_pool.values()), cluster["pools"][0]["gpus_per_node"]
+    gpus = sum(gpus_by_pool.values())
+    per_node = cluster["pools"][0]["gpus_per_node"]
     configuration = reading.for_gpus(configuration, source, supplied, gpus, per_node)
 
     placed = reading.place(configuration, model, gpus_by_pool)

@@ -154,7 +154,8 @@ def replaces_previous(
         placed = plan.by_gpu(view)
         return score("layer_time", view, placed, shares_of(view, placed, plan.shares))
 
-    new_time, previous_time = time_of(new), time_of(previous)
+    new_time = time_of(new)
+    previous_time = time_of(previous)
     if is_placed_by_time(view) and new_time < (1 - min_saving(view)) * previous_time:
         return True
 
