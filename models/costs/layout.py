@@ -137,7 +137,7 @@ class Layout:
     def gathers_quantised_weights(self) -> bool:
         """Whether Megatron-LM stores and gathers the weights of layers only in quantised form."""
         precision = self.recipe.precision
-        if precision == "bf16" or (precision == "nvfp4" and self.uses_fsdp):
+        if precision == "bf16" or (precision == "nvfp4" and self.sharding in FSDP):
             return False  # Megatron-FSDP 0.21 cannot gather 4-bit weights.
 
         # It takes the distributed optimizer, which on a single replica shards nothing.

@@ -128,6 +128,13 @@ def test_weights_are_cached_unless_the_export_gathers_them_quantised(
     assert ("--fp8-param-gather" in script) == (is_gathered and precision != "nvfp4")
 
 
+def test_the_flag_follows_the_sharding_of_the_export_whatever_framework_was_planned(tmp_path):
+    result = on_gpu("B200", plan={"data": 8}, precision="nvfp4", framework="torchtitan")
+    script = pl.export(result, "megatron", tmp_path / "launch.sh")[0].read_text()
+    assert "--use-megatron-fsdp" not in script
+    assert "--fp4-param-gather" in script
+
+
 def test_the_cache_has_a_gpus_own_experts():
     dense = 2048 * (2 * 4096 + 2 * 512 + 128)
     experts = 128 * 3 * 2048 * 768 / np.array([2, 8])
