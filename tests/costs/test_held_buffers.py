@@ -142,6 +142,16 @@ def test_the_cache_has_a_gpus_own_experts():
     assert found == approx(1.125 * (dense + experts))
 
 
+def test_the_cache_is_reported_among_the_weights():
+    plan = {"sharding": "none", "data": 8}
+    now, former = (
+        on_gpu("B200", plan=plan, precision="fp8", held_buffers=on).metrics for on in (True, False)
+    )
+    cache = now["peak_memory"] - former["peak_memory"]
+    assert cache > 0
+    assert now["memory_weights"] - former["memory_weights"] == approx(cache)
+
+
 def test_only_transformer_engine_caches_weights():
     assert cached(torchtitan("qwen3-30b"), precision="nvfp4") == 0
 

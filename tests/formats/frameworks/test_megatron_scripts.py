@@ -330,6 +330,13 @@ def test_experts_with_squared_relu_are_told_to_fuse_it(read, tmp_path):
     assert not any(remark.affects for remark in found.remarks)
 
 
+@pytest.mark.exhaustive
+def test_a_script_in_nvfp4_is_told_that_its_memory_assumes_4_bit_gathers(read, tmp_path):
+    read(f"{RUN} --fp4-format e2m1 --use-distributed-optimizer")
+    found = pl.diagnose(tmp_path / "run.sh", "B200:2")
+    assert "add --fp4-param-gather" in map(str, found.assumed_settings)
+
+
 @pytest.mark.parametrize("depth", ["", "--mtp-num-layers 1"])
 def test_a_hybrid_pattern_gives_its_prediction_layers(read, depth):
     pattern = "--hybrid-layer-pattern 'M*E|ME/*E/*E' --pipeline-model-parallel-size 2"
