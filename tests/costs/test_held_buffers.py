@@ -128,11 +128,28 @@ def test_weights_are_cached_unless_the_export_gathers_them_quantised(
     assert ("--fp8-param-gather" in script) == (is_gathered and precision != "nvfp4")
 
 
+def test_the_flag_follows_the_sharding_of_the_export_whatever_framework_was_planned(tmp_path):
+    result = on_gpu("B200", plan={"data": 8}, precision="nvfp4", framework="torchtitan")
+    script = pl.export(result, "megatron", tmp_path / "launch.sh")[0].read_text()
+    assert "--use-megatron-fsdp" not in script
+    assert "--fp4-param-gather" in script
+
+
 def test_the_cache_has_a_gpus_own_experts():
     dense = 2048 * (2 * 4096 + 2 * 512 + 128)
     experts = 128 * 3 * 2048 * 768 / np.array([2, 8])
     found = cached(QWEN, precision="nvfp4", sharding="parameters", expert=np.array([2, 8]))
     assert found == approx(1.125 * (dense + experts))
+
+
+def test_the_cache_is_reported_among_the_weights():
+    plan = {"sharding": "none", "data": 8}
+    now, former = (
+        on_gpu("B200", plan=plan, precision="fp8", held_buffers=on).metrics for on in (True, False)
+    )
+    cache = now["peak_memory"] - former["peak_memory"]
+    assert cache > 0
+    assert now["memory_weights"] - former["memory_weights"] == approx(cache)
 
 
 def test_only_transformer_engine_caches_weights():
