@@ -129,7 +129,7 @@ def pseudo_inverse(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
 
     For any s > 0, L^+ = (L + s 11^T / n)^-1 - 11^T / (s n).
     """
-    from scipy.linalg import cholesky
+    from scipy.linalg import cho_factor, cho_solve
 
     # `scale` is s, which becomes the eigenvalue of the constant vector. Taking the mean rate keeps
     # the matrix well scaled.
@@ -140,19 +140,10 @@ def pseudo_inverse(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
     if rate.ndim > 1:  # NumPy inverts a whole stack in one call.
         inverse = np.linalg.inv(matrix)
     else:
-        inverse = cholesky_inverse(cholesky(matrix, lower=True))
+        inverse = cho_solve(cho_factor(matrix), np.eye(nodes))
 
     inverse -= 1 / (scale * nodes)
     return inverse
-
-
-def cholesky_inverse(factor: FloatArray) -> FloatArray:
-    """Return the inverse of R R^T, for a regular lower triangular `factor` R."""
-    from scipy.linalg.lapack import dpotri
-
-    # LAPACK fills one triangle, and leaves the factor's zeros in the other.
-    lower, _ = dpotri(factor, lower=True)
-    return np.asarray(lower + np.tril(lower, -1).T)
 
 
 def edge_forms(matrix: FloatArray, ends: IntArray) -> FloatArray:

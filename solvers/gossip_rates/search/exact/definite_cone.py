@@ -15,7 +15,7 @@ before either is factorised, and S^-1 stands for the pseudo-inverse.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.laplacian.matrices import cholesky_inverse, dense_laplacian
+from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.solvers.gossip_rates.search.exact.cones import Cone
 
 BLOCK_ENTRIES = 30_000
@@ -148,7 +148,7 @@ class LaplacianLmi(Cone):
         # X is lifted in the same way as S in `set_point`.
         dual_lift = max(float(np.trace(self.dual)), 1e-300) / self.nodes
         try:
-            dual_cholesky = np.asarray(np.linalg.cholesky(self.dual + dual_lift * (1 / self.nodes)))
+            dual_cholesky: FloatArray = np.linalg.cholesky(self.dual + dual_lift * (1 / self.nodes))
         except np.linalg.LinAlgError:
             return primal_step, 0.0  # Rounding has put X on the boundary, so it cannot move.
         return primal_step, _step_to_boundary(dual_cholesky, self.ddual)
@@ -184,8 +184,11 @@ class LaplacianLmi(Cone):
 
     def _invert(self) -> None:
         """Compute S^-1 from the Cholesky factor, without the lifted eigenvalue."""
+        from scipy.linalg import cho_solve
+
+        full = cho_solve((self.cholesky, True), np.eye(self.nodes))
         # The lifted eigenvalue contributes 11^T / (lift n) to the inverse.
-        self.inverse = cholesky_inverse(self.cholesky) - 1 / (self.lift * self.nodes)
+        self.inverse = (full + full.T) / 2 - 1 / (self.lift * self.nodes)
 
 
 def _times_centred(matrix: FloatArray, centred: FloatArray) -> FloatArray:
