@@ -112,6 +112,25 @@ def test_the_search_reaches_its_recorded_plan_and_bound(name, monkeypatch):
     assert search.is_closed or status == "feasible"
 
 
+@pytest.mark.exhaustive
+def test_the_search_tries_to_interleave_its_best_plan():
+    """Interleaved configurations with full recomputation fill the top of this shortlist."""
+    nics = [{"fabric": "ib", "profile": "NDR", "count": 8}]
+    question = {
+        "problem": "heterogeneous_training",
+        "cluster": {"pools": [{"name": "h100", "gpu": "H100", "nodes": 16, "nics": nics}]},
+        "model": "nemotron-3-super",
+        "job": {"sequence": 8192, "global_batch": 1024, "precision": "fp8", "expert_load": 1.5},
+    }
+    answer = run_phases(LayoutSearch(pl.load(question), Run()))
+
+    degrees = {"tensor": 1, "pipeline": 4, "interleave": 3, "context": 1, "expert": 8}
+    pinned = pl.load(question | {"search": degrees})
+    reference = run_phases(LayoutSearch(pinned, Run()))
+    # The partitions are heuristic, and may differ. Without interleaving, a step takes 11 % longer.
+    assert answer.objective == pytest.approx(reference.objective, rel=0.01)
+
+
 def test_a_model_that_is_too_large_is_proved_infeasible():
     result = pl.solve(Job("llama-3-70b", {"L40S": 32}, 32, 32_768).instance())
     assert (result.status, result.verified) == ("infeasible", True)
