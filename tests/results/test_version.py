@@ -30,6 +30,12 @@ def test_the_changelog_leads_to_the_upgrade_guide_and_each_release_says_what_to_
         assert "| if you have | what was wrong | do |" in release, release.splitlines()[0]
 
 
+def test_builds_are_listed_by_the_numbers_of_their_releases():
+    builds = ["0.10.0+0a1b2c3d", "0.9.0+ffe12345", "0.1.0", "0.9.0+12345678", "0.1.0"]
+    in_order = ["0.1.0", "0.9.0+12345678", "0.9.0+ffe12345", "0.10.0+0a1b2c3d"]
+    assert version.in_release_order(builds) == in_order
+
+
 def test_a_result_and_its_report_name_the_build(solved, tmp_path):
     result = pl.Result.load(solved().save(tmp_path / "result.json")[0])
     assert result.provenance.planner == pl.__version__
