@@ -87,6 +87,27 @@ def test_the_answer_states_a_default_length_that_delays_the_herald():
     assert "heralds over 5 km" in dict(question(instance))["assumed"]
 
 
+@pytest.mark.exhaustive
+def test_a_refusal_names_a_default_length_that_delays_the_herald():
+    busy = {"workload.demands[0].rate": "100 kHz"}
+    assert pl.solve(neighbours(busy)).status == "optimal"
+
+    by_default = busy | {"topology.links[0].length": None}
+    (reason,) = pl.solve(neighbours(by_default)).why
+    assert "a-b (5 km) has the default length, so each pair waits 24.2 us" in reason.message
+
+    (reason,) = pl.solve(neighbours(by_default | {"topology.length": "5 km"})).why
+    assert "default length" not in reason.message
+
+
+@pytest.mark.exhaustive
+def test_a_herald_takes_the_given_delay_whatever_the_length():
+    short_delay = {"topology.links[0].length": None, "topology.links[0].delay": "10 ns"}
+    result = pl.solve(neighbours(short_delay))
+    assert microseconds(result) == pytest.approx(4)
+    assert not result.warnings
+
+
 @pytest.mark.parametrize("lengths", [FAR, {}, FAR_BY_DEFAULT])
 def test_the_length_that_a_herald_crosses_is_not_called_unused(lengths):
     published = {"protocols.fidelity": "ideal"} | lengths

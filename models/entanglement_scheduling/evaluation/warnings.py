@@ -18,7 +18,7 @@ from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.costs.reservation_physics import discard_age
 from planner.models.entanglement_scheduling.evaluation.rates import scheduled_rates
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
-from planner.models.entanglement_scheduling.input.link_settings import FIBRE_SPEED, TELECOM_LOSS
+from planner.models.entanglement_scheduling.input.link_settings import TELECOM_LOSS
 from planner.models.entanglement_scheduling.input.workload import Random
 from planner.models.entanglement_scheduling.plan import Link, Protocol, Swap
 from planner.models.entanglement_scheduling.protocols.physics import reaches
@@ -238,16 +238,16 @@ def _slow_heralding(view: View, generations: Sequence[Link]) -> Iterator[PlanWar
     if view.instance.hardware.herald_floor:
         return  # Such a generation is a violation.
 
-    # A photon travels to the midpoint and the herald returns: one link length in all.
-    delay = view.network.length / FIBRE_SPEED
+    # A photon travels to the midpoint and the herald returns: one link's delay in all.
+    delay = view.network.delay
 
     # A generation's `duration` is in time slots of `view.slot` seconds.
     worst = max(
         generations,
-        key=lambda generation: delay[generation.link] / generation.duration,
+        key=lambda generation: delay(generation.link) / generation.duration,
         default=None,
     )
-    if worst is None or delay[worst.link] <= worst.duration * view.slot:
+    if worst is None or delay(worst.link) <= worst.duration * view.slot:
         return
 
     yield PlanWarning(
@@ -255,7 +255,7 @@ def _slow_heralding(view: View, generations: Sequence[Link]) -> Iterator[PlanWar
         field="hardware.slot",
         message=f"A generation on link {link_name(view, worst.link)} lasts "
         f"{readable(worst.duration * view.slot, DURATION)}, but its heralding signal needs "
-        f"{readable(float(delay[worst.link]), DURATION)}.",
+        f"{readable(delay(worst.link), DURATION)}.",
     )
 
 

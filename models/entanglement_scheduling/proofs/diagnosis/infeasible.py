@@ -11,8 +11,11 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate
 from planner.models.base.errors import StoppedError
 from planner.models.base.evaluation import Reason
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
 from planner.models.entanglement_scheduling.evaluation.pool_limits import first_names, pool_field
 from planner.models.entanglement_scheduling.evaluation.rates import period_notes
+from planner.models.entanglement_scheduling.evaluation.warnings import link_name
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.proofs.certificate import UnservedCertificate
 from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import (
@@ -51,6 +54,24 @@ def _period_hint(view: View) -> str:
     return "".join(f" {note}" for note in period_notes(view))
 
 
+def _herald_hint(view: View) -> str:
+    """Return sentences on a link that is slowed by its herald over a length that nobody gave."""
+    instance = view.instance
+    if not instance.hardware.herald_floor or instance._is_written("topology.length"):
+        return ""
+
+    for index, link in enumerate(instance.topology.graph().links):
+        has_default_flight = link.length is None and link.delay is None
+        flight = view.network.delay(index)
+        rate = max(setting.rate for setting in view.network.settings[index])
+        if has_default_flight and flight > 1 / rate:
+            return (
+                f" The link {link_name(view, index)} has the default length, so each pair waits "
+                f"{readable(flight, DURATION)} for its herald. If it is shorter, give its `length`."
+            )
+    return ""
+
+
 def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reason, ...]:
     """Return the reason for a mandatory demand without a usable protocol; see `diagnose`."""
     field = view.demands[certificate.demand].field
@@ -65,11 +86,22 @@ def diagnose(
     reasons: tuple[Reason, ...],
     is_over: Callable[[], bool],
 ) -> tuple[Reason, ...]:
-    """Return the reasons with what an unserved demand could get, which takes many searches."""
-    if not isinstance(certificate, UnservedCertificate):
-        return reasons
-
+    """Return the reasons for a refusal with advice on the input."""
     view = instance.view
+    if isinstance(certificate, UnservedCertificate):
+        reasons = _with_attainable_targets(view, certificate, reasons, is_over)
+
+    hint = _herald_hint(view)
+    return tuple(reason.model_copy(update={"message": reason.message + hint}) for reason in reasons)
+
+
+def _with_attainable_targets(
+    view: View,
+    certificate: UnservedCertificate,
+    reasons: tuple[Reason, ...],
+    is_over: Callable[[], bool],
+) -> tuple[Reason, ...]:
+    """Return the reasons with what an unserved demand could get, which takes many searches."""
     (brief,) = unserved_reasons(view, certificate)
 
     # The message may suggest a rate, which is rounded down. A certificate without a period was
