@@ -208,3 +208,9 @@ def test_a_possible_decimal_comma_in_a_list_separates_entries_with_a_note(
 ) -> None:
     assert len(read_yaml(text).data) == 2
     assert ("For one, write `0.5 ms`." in caplog.text) == is_noted
+
+
+@pytest.mark.parametrize("text", ["[0,1,5 ms]", "[0,5 ms,9 ms]", "[[0,5 GB],[5 GB,0]]"])
+def test_a_compact_list_gets_no_note(text: str, caplog: pytest.LogCaptureFixture) -> None:
+    read_yaml(text)
+    assert not caplog.text

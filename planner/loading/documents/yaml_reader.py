@@ -212,8 +212,15 @@ class _Composer:
     def _note_split_entry(self, event: Any) -> None:
         """Log a note if `event` is the `0` of `[0,5 ms]`, which remains a list of two entries."""
         match = _SPLIT_QUANTITY.match(self._text, event.start_mark.index)
-        # Without a space before the unit, as in `[0,5ms]`, the list is probably just compact.
-        if match and match["space"] and not self._builds_spots:
+        if match is None or self._builds_spots:
+            return
+
+        # These lists are probably just compact: `[0,5ms]`, `[0,1,5 ms]`, `[0,5 ms,9 ms]`, and the
+        # rows of a matrix.
+        before, after = self._text[match.start() - 1], self._text[match.end() : match.end() + 2]
+        has_bare_comma = before == "," or re.match(r",\S", after) is not None
+        is_row = bool(self._path) and isinstance(self._path[-1], int)
+        if match["space"] and not has_bare_comma and not is_row:
             message = "The comma in `%s` separates two entries of a list. For one, write `%s`."
             log.warning(message, match[0], match[0].replace(",", "."))
 
