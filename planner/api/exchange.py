@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from planner.api.sources import InstanceSource, ResultSource, instance_of, result_of, stored_result
 from planner.models.base.errors import refuse
 from planner.models.base.instance import Instance
+from planner.results.array_store import has_reference
 from planner.results.instance import reload_instance
 from planner.results.messages import warnings_of
 from planner.results.outdated_memory import memory_warnings
@@ -283,7 +284,7 @@ def refers_to_npz(path: Path) -> bool:
         return False
 
     # An instance names the `.npz` file. A result does not, but has `{"npz": ...}` for each array.
-    return path.with_suffix(".npz").name.encode() in text or b'"npz":' in text
+    return path.with_suffix(".npz").name.encode() in text or has_reference(text)
 
 
 def _is_same_file(one: Path, other: Path) -> bool:

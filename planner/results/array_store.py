@@ -15,7 +15,7 @@ be renamed together.
 import functools
 import hashlib
 import zipfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any, Literal
 
@@ -146,6 +146,24 @@ def restore_arrays(value: Any, stored: ArrayFile, where: str) -> Any:
     if isinstance(value, list) and value and isinstance(value[0], dict | list):
         return [restore_arrays(item, stored, f"{where}.{n}") for n, item in enumerate(value)]
     return value
+
+
+def references(value: Any) -> Iterator[Mapping[str, Any]]:
+    """Yield the references that `restore_arrays` would replace in `value`."""
+    if isinstance(value, Mapping):
+        if _is_reference(value):
+            yield value
+            return
+        for item in value.values():
+            yield from references(item)
+    elif isinstance(value, list) and value and isinstance(value[0], dict | list):
+        for item in value:
+            yield from references(item)
+
+
+def has_reference(text: bytes) -> bool:
+    """Return whether the text of a result refers to an array in its `.npz`."""
+    return b'"npz":' in text
 
 
 def write(arrays: Mapping[str, NDArray[Any]], file: IO[bytes]) -> None:

@@ -8,6 +8,7 @@ import pytest
 
 import planner as pl
 from planner.cli.result_file import ResultFile
+from planner.results.document import Stored
 
 RESULT = Path("moe.result.json")
 LAST = Path("moe.result.last.json")
@@ -122,3 +123,24 @@ def test_a_damaged_copy_does_not_count_as_holding_its_plan(results):
 
     save(results[2])
     assert pl.Result.load("moe.result.kept-2.json").provenance.seed == 0
+
+
+@pytest.mark.exhaustive
+def test_the_first_intact_plan_gets_a_permanent_copy(results):
+    save(results[0])
+    RESULT.with_suffix(".npz").unlink()
+    save(results[1])
+
+    save(results[2])
+    assert pl.Result.load("moe.result.kept-2.json").provenance.seed == 1
+
+
+@pytest.mark.exhaustive
+def test_a_series_of_saves_checks_only_the_replaced_arrays(results, monkeypatch):
+    for result in results[:3]:
+        save(result)
+    checked = []
+    monkeypatch.setattr(Stored, "has_its_arrays", lambda self: checked.append(self.path) or True)
+
+    save(results[3])
+    assert checked == [RESULT]
