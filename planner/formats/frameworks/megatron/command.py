@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NoReturn
 
-from planner.formats.frameworks.configuration import Supplied, Written
+from planner.formats.frameworks.configuration import Change, Supplied, Written
 from planner.formats.frameworks.launcher import (
     DEVICES,
     PYTHON,
@@ -136,7 +136,7 @@ class ScriptReader:
         # Split before each `--`. The first piece holds any words before the first option.
         for option in re.split(r" (?=--)", " " + " ".join(program_arguments)):
             self._read_option(option, command, shell)
-        self._count_gpus(text, words, shell)
+        self._count_gpus(_torchrun_counts(command, " ".join(words), shell), shell)
         start = words if program_index is None else words[: program_index + 1]
         self.launcher = _launcher(command, " ".join(start), shell, self._state)
 
@@ -145,16 +145,16 @@ class ScriptReader:
         if _OTHER_PROGRAM.search(folder_and_file):
             refuse_other_job(self.source, f"the script runs {quote(Path(program).name)}", line)
 
-    def _count_gpus(self, text: str, words: list[str], shell: Shell) -> None:
+    def _count_gpus(self, counts: Mapping[str, Change], shell: Shell) -> None:
         """Store the GPU counts from the launcher's options, or else from Slurm's variables."""
 
-        def launcher_count(option: str, slurm_variable: str) -> int | None:
-            given = re.search(rf"--(?:{option})[= ](\S+)", " ".join(words))
-            return whole(given[1] if given else shell.variables[slurm_variable])
+        def number(count: str, slurm_variable: str) -> int | None:
+            given = counts[count].old if count in counts else None
+            return whole(given or shell.variables[slurm_variable])
 
-        self.gpus_per_node = launcher_count("nproc.per.node", "SLURM_GPUS_ON_NODE")
-        nodes = launcher_count("nnodes", "SLURM_NNODES")
-        if nodes is None and re.search("--nproc.per.node", text) and "--nnodes" not in text:
+        self.gpus_per_node = number("per_node", "SLURM_GPUS_ON_NODE")
+        nodes = number("nodes", "SLURM_NNODES")
+        if nodes is None and "per_node" in counts and "nodes" not in counts:
             nodes = 1  # The default of torchrun.
 
         if nodes == 0:
@@ -216,22 +216,26 @@ def refuse_other_job(source: Source, message: str, line: int | None) -> NoReturn
     source.stop("import-unsupported", message, fix, line=line)
 
 
+def _torchrun_counts(command: Written, text: str, shell: Shell) -> dict[str, Change]:
+    """Return the counts among torchrun's options in `text`; their values may be unknown."""
+    counts = {}
+    for count, option in (("per_node", "nproc.per.node"), ("nodes", "nnodes")):
+        if given := re.search(rf"(--{option})[= ](\S+)", text):
+            flag, value = given.groups()
+            place = shell.places.get(flag.replace("-", "_"), command)
+            counts[count] = count_at(flag, place._replace(value=value))
+    return counts
+
+
 def _launcher(
     command: Written, start: str, shell: Shell, state: Mapping[str, str]
 ) -> Launcher | None:
     """Return the launcher at the `start` of a command, if it is torchrun or plain Python."""
     kind, words = recognised(command._replace(value=start))
-    if kind not in (TORCHRUN, PYTHON):
+    counts = _torchrun_counts(command, start, shell)
+    has_known_counts = all(str(count.old).isdecimal() for count in counts.values())
+    if kind not in (TORCHRUN, PYTHON) or not has_known_counts:
         return None
-
-    counts = {}
-    for count, option in (("per_node", "nproc.per.node"), ("nodes", "nnodes")):
-        if given := re.search(rf"(--{option})[= ](\S+)", start):
-            flag, value = given.groups()
-            if not value.isdecimal():
-                return None
-            place = shell.places.get(flag.replace("-", "_"), command)
-            counts[count] = count_at(flag, place._replace(value=value))
 
     # The variable is an argument of a program such as `env`, or else set by the shell.
     in_front = re.search(rf"{DEVICES}=(\S+)", start)
