@@ -44,9 +44,13 @@ _FLAGS = "--node_rank and --master_addr"
 _VARIABLES = "NODE_RANK and MASTER_ADDR"
 
 SWIFT = Kind(r"\bswift(?= )", {"per_node": "NPROC_PER_NODE", "nodes": "NNODES"}, _VARIABLES)
-TORCHRUN = Kind(r"torchrun|torch\.distributed\.\w+", _TORCHRUN_COUNTS, _FLAGS)
-PYTHON = TORCHRUN._replace(
-    pattern=r"(?:\w+=\S* |nohup |time |uv run )*\S*?(python[^/\s]*(?: -[^m])*) (?:-m )?\S*"
+TORCHRUN = Kind(
+    r"torchrun|torch\.distributed\.\w+", _TORCHRUN_COUNTS, f"{_FLAGS}, and no --standalone"
+)
+PYTHON = Kind(
+    r"(?:\w+=\S* |nohup |time |uv run )*\S*?(python[^/\s]*(?: -[^m])*) (?:-m )?\S*",
+    _TORCHRUN_COUNTS,
+    _FLAGS,
 )
 _KINDS = (
     TORCHRUN,
@@ -210,7 +214,7 @@ class Launcher:
             changes.append(count_at(LAUNCHER, self.words).model_copy(update={"new": new}))
 
         if nodes > self.nodes and changes:
-            rendezvous = (self.kind or TORCHRUN).rendezvous
+            rendezvous = self.kind.rendezvous if self.kind else _FLAGS
             note = f"each of the {nodes} nodes also needs {rendezvous}"
             changes[-1] = changes[-1].model_copy(update={"note": note})
         return changes

@@ -143,6 +143,30 @@ def test_visible_gpus_do_not_count_the_gpus_of_unknown_nodes(script):
     assert read(script, 8)[0].gpus is None
 
 
+@pytest.mark.parametrize(
+    ("start", "gpus"),
+    [
+        ("accelerate launch --config_file template.yaml", 16),
+        ("export NNODES=$N\naccelerate launch --num_processes 16 --num_machines $NNODES", 16),
+        (f"{VISIBLE}=0,1 accelerate launch --gpu_ids all", 2),
+    ],
+)
+def test_a_count_that_is_left_open_does_not_hide_the_known_gpus(script, start, gpus):
+    template = "distributed_type: MULTI_GPU\nnum_processes: 16\nnum_machines: ${NNODES}"
+    (script.parent / "template.yaml").write_text(template)
+    script.write_text(f"{start} {TRL}")
+    found, model = read(script, gpus)
+    assert found.gpus == gpus
+    assert not found.relaunch(setup_on(found, model, gpus))
+
+
+def test_torchrun_on_further_nodes_cannot_stay_standalone(script):
+    script.write_text(f"torchrun --standalone --nproc_per_node 4 {TRL}")
+    found, model = read(script, 8)
+    (change,) = found.relaunch(setup_on(found, model, 8))
+    assert str(change).endswith("and no --standalone")
+
+
 def test_deepspeed_loses_its_list_of_gpus_on_several_nodes(script):
     script.write_text(f"deepspeed --include localhost:0,1 {TRL}")
     found, model = read(script, 8)

@@ -127,8 +127,9 @@ class Command(NamedValues):
             # The table gives a setting's name, or `name=value` for a switch such as `--use_fsdp`.
             translation = _setting_for(_name_of(flag), "launcher_arguments")
             setting, _, implied_value = translation.partition("=")
-            if setting:
-                first_word = value.partition(" ")[0]
+            first_word = value.partition(" ")[0]
+            keeps_visible_devices = setting == "include" and first_word == "all"
+            if setting and not keeps_visible_devices:
                 self._store_setting(setting, flag, implied_value or first_word)
 
     def _read_arguments(self, arguments: str) -> None:
@@ -170,9 +171,12 @@ class Command(NamedValues):
             self.written.pop("include", None)
 
         counts = self.written.keys() & {"nproc_per_node", "nnodes", "num_processes"}
-        if all(self.written[name].value.isdecimal() for name in counts):
+        unknown = {name for name in counts if not self.written[name].value.isdecimal()}
+        if not unknown:
             return False
-        for name in counts:
+
+        factors = counts - {"num_processes"}  # A known total still gives the number of GPUs.
+        for name in unknown | factors:
             del self.written[name]
         return True
 

@@ -19,8 +19,8 @@ _ROLES = {
 
 def read_launcher(settings: Settings) -> Launcher:
     """Return how the file starts its processes; raises `InputError` for an invalid count."""
-    for role in ("gpus_per_node", "gpus", "nodes"):
-        settings.count(role)
+    # Only the counts that give the GPUs must be valid; a template may leave the others open.
+    settings.count("nodes" if settings.count("gpus_per_node") else "gpus")
     counts = {
         count: _count(settings, settings.name_for(role))
         for count, role in _ROLES.items()
