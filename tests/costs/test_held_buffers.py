@@ -87,6 +87,19 @@ def test_a_recomputed_layer_keeps_one_permutation_for_all_micro_batches():
     )
 
 
+def test_the_dispatchers_buffers_are_those_of_the_longest_sample():
+    instance = QWEN.instance()
+
+    def costs(switch):
+        layout = QWEN.layout(instance, recompute="full", mean_sequence=512, held_buffers=switch)
+        return model_costs(instance.view.transformer, 4096, layout, DEVICE, LINKS)
+
+    now, former = costs(True), costs(None)
+    assert now.workspace - former.workspace == approx(4096 * 4 * COPY)
+    assert now.layers[0].buffers - former.layers[0].buffers == approx(4096 * (1 + 2 * 4) * 128)
+    assert former.output.buffers - now.output.buffers == approx(4096 * 6 * 1024)  # All the logits.
+
+
 def cached(case, **changes):
     """Return the bytes that the correction adds to the state of a layer."""
     instance = case.instance()
