@@ -45,8 +45,11 @@ _DERIVED_BESIDE_PARENT = (
     (r"eagle|medusa|draft(er|model)?", "a draft model", "experts"),
     (r"\d+-?layers?", "a truncated model", "layers"),
 )
-"""Further such words, which fine-tunes use too. They count only as the first word, or directly
-after the parent's name: `Qwen3-8B-draft` is a draft model, but `Qwen3-8B-email-draft` is not."""
+"""Further such words, which fine-tunes use too. They count only directly beside the parent's
+name: `Qwen3-8B-draft` and `EAGLE-Qwen3-8B` are draft models, but `draft-email-Qwen3-8B` is not."""
+
+_BEFORE_PARENT = (r"v?\d", "for", "heads?", "meta", "model", "vicuna")
+"""What may follow such a first word, besides a family of the catalog: `medusa-1.0-zephyr-7b`."""
 
 
 def model_catalog(edition: Edition | None = None) -> names.Catalog:
@@ -115,7 +118,11 @@ def lacks_shape(name: object, given: Container[str] = ()) -> tuple[str, str] | N
         head = names.before_word(name, pattern)
         if field in given or head is None:
             continue
-        if not head or names.matches(head, model_catalog(), by_prefix=False):
+
+        catalog = model_catalog()
+        parent_start = "|".join((*_BEFORE_PARENT, *sorted(names.families(catalog))))
+        precedes_parent = names.has_word(name, rf"^({pattern})-({parent_start})\d*")
+        if precedes_parent or names.matches(head, catalog, by_prefix=False):
             return kind, field
     return None
 

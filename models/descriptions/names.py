@@ -112,7 +112,7 @@ def _separator_positions(pattern: re.Pattern[str], name: str) -> set[int]:
 
 def _matches_by_prefix(words: list[str], catalog: Catalog) -> list[str]:
     """Return the entries with `any_suffix` whose name is the longest prefix of the words."""
-    families = {_family(key) for key in catalog} - {""}
+    known_families = families(catalog)
 
     key_of_prefix = {}
     for key, entry in catalog.items():
@@ -127,7 +127,7 @@ def _matches_by_prefix(words: list[str], catalog: Catalog) -> list[str]:
 
     # Move one word after another from the end of the prefix to the suffix.
     for length in range(len(words) - 1, 0, -1):
-        if _family(words[length]) in families:
+        if _family(words[length]) in known_families:
             break  # A suffix that names a family, as in a distilled model, means another shape.
         prefix = "-".join(words[:length])
         keys = [key for known, key in key_of_prefix.items() if _is_same_name(prefix, known)]
@@ -147,6 +147,11 @@ def has_unknown_release(name: str, key: str, catalog: Catalog) -> bool:
     # Of the words that leave the shape alone, only dates count; they consist of digits.
     significant = [word for word in words if word.isdigit() or not _SAME_SHAPE.fullmatch(word)]
     return any(normalised(word) not in known for word in significant)
+
+
+def families(catalog: Catalog) -> set[str]:
+    """Return the leading letters of the entries' names, such as `qwen` and `llama`."""
+    return {_family(key) for key in catalog} - {""}
 
 
 def _family(name: str) -> str:

@@ -430,6 +430,9 @@ def test_a_pruned_checkpoint_is_diagnosed_with_the_given_experts(tmp_path):
         "/runs/qwen3-8b-drafting",
         "me/Qwen3-8B-email-draft",
         "me/project-eagle-qwen3-8b",
+        "me/eagle-support-qwen3-8b",
+        "out/draft-email-qwen3-8b",
+        "out/4-layers-frozen-qwen3-8b",
         "out/qwen3-8b-last-4-layers",
         "out/qwen3-8b-pruned-data",
         "me/Qwen3-30B-A3B-contract-drafter",
@@ -442,8 +445,18 @@ def test_an_everyday_word_leaves_a_fine_tune_its_parents_shape(tmp_path, name):
     assert model.name.startswith("qwen3")
 
 
-def test_a_draft_model_may_be_named_before_its_parent(tmp_path):
+@pytest.mark.parametrize(
+    "name",
+    [
+        "me/EAGLE-Qwen3-8B",
+        "me/EAGLE-LLaMA3.1-Instruct-8B",
+        "me/EAGLE-Vicuna-7B-v1.3",
+        "me/medusa-1.0-zephyr-7b-beta",
+        "me/eagle-head-qwen3-8b",
+    ],
+)
+def test_a_draft_model_may_be_named_before_its_parent(tmp_path, name):
     path = tmp_path / "job.yaml"
-    path.write_text(TRL.replace("Qwen/Qwen3-8B", "me/EAGLE-Qwen3-8B"))
+    path.write_text(TRL.replace("Qwen/Qwen3-8B", name))
     with pytest.raises(InputError, match="names a draft model"):
         read_configuration(path, Supplied(root=tmp_path))
