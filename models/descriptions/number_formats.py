@@ -38,7 +38,7 @@ _WORDS: tuple[tuple[str, WeightFormat], ...] = (
     (r"int8|w8a\d+\w*|8-?bits?", "INT8"),
     (r"awq|gptq|autoround", "INT4"),  # These methods use 4 bits unless a width is stated.
     (r"bnb|quanti[sz]ed", "other"),
-    (r"bf16|fp16", "BF16"),
+    (r"bf16|fp?16|b?float16|(de|un)quanti[sz]ed", "BF16"),
     (r"mlx", "other"),
 )
 """The patterns for the words of each format. The first that occurs decides."""
