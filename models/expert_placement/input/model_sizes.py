@@ -8,7 +8,7 @@ from typing import Any
 
 from planner.models.base.field_errors import field_error
 from planner.models.descriptions import names
-from planner.models.descriptions.catalog import model_catalog, model_fields_of
+from planner.models.descriptions.catalog import lacks_shape, model_catalog, model_fields_of
 from planner.models.descriptions.number_formats import WEIGHT_BYTES, WeightFormat, format_in_name
 from planner.models.descriptions.tables import Edition, active
 from planner.models.descriptions.transformer import Transformer
@@ -21,6 +21,9 @@ INPUT_ERRORS = {
         "Use one of the names in the message, or give the sizes.",
     ),
 }
+
+_PUBLISHERS_IN_4_BITS = ("deepseek-ai", "moonshotai", "openai")
+"""The owners of the repositories of the families that are published in 4 bits."""
 
 
 def named_sizes(name: str | None, edition: Edition | None = None) -> dict[str, Any]:
@@ -60,7 +63,19 @@ def named_format(name: object) -> WeightFormat | None:
     # Models are quantised to 4 bits in post-training, so that their base models are still in FP8.
     if family.bytes_per_weight < 1 and names.has_word(name, "base"):
         return "FP8"
+
+    # Trainers convert 4-bit weights to 16 bits, and by default save them in that width.
+    if family.bytes_per_weight < 1 and _is_third_party_fine_tune(name):
+        return None
     return family.precision
+
+
+def _is_third_party_fine_tune(name: str) -> bool:
+    """Return whether another owner has added words to a model's name, and kept its shape."""
+    owner = name.rstrip("/ ").lower().split("/")[-2]
+    if owner in _PUBLISHERS_IN_4_BITS or lacks_shape(name):
+        return False
+    return not names.matches(name, model_catalog(), by_prefix=False)
 
 
 def name_in_version(name: object, schema_version: object) -> object:
