@@ -90,7 +90,8 @@ def read(source: Path, options: Options) -> InstanceData:
     per_node = cluster["pools"][0]["gpus_per_node"]
     configuration = reading.for_gpus(configuration, source, supplied, gpus, per_node)
 
-    placed = reading.place(configuration, model, gpus_by_pool)
+    # An import advises no edits, so the file's accumulation stays and its batch follows the GPUs.
+    placed = reading.place(replace(configuration, batch_gpus=None), model, gpus_by_pool)
     job, plan = placed.job, placed.plan
     for remark in placed.remarks:
         note(_as_options(f"{remark.kind.capitalize()}: {printable(str(remark))}."))

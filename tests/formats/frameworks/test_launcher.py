@@ -118,6 +118,12 @@ def test_a_script_keeps_its_batch_on_other_gpus(script, text, gpus, batch, micro
     assert "raised" not in str(placed.remarks)
 
 
+def test_an_import_keeps_the_accumulation_of_a_script_on_other_gpus(script):
+    script.write_text(f"torchrun --nproc_per_node 2 {TRL}")
+    imported = pl.import_("training-config", script, {"gpus": "H100:8"})
+    assert imported["job"]["global_batch"] == 2 * 4 * 8
+
+
 @pytest.mark.parametrize(
     "start",
     [
