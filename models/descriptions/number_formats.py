@@ -25,6 +25,7 @@ WEIGHT_BYTES: Mapping[str, float] = {
 """The bytes of one weight, without quantisation scales."""
 
 _WORDS: tuple[tuple[str, WeightFormat], ...] = (
+    (r"to-(bf16|fp?16)", "BF16"),  # A conversion also names its source: `FP8-to-BF16`.
     (r"gguf|iq\d|q\d-[k01]|q[5-8]", "other"),  # A bare `Q1` to `Q4` may be a quarter of the year.
     (r"exl\d|[\d.]+bpw|int[12356]|w[12356]a\w+|[12356]-?bits?|(mx)?fp6", "other"),
     (r"nf4|bnb-4bit", "NF4"),
@@ -39,6 +40,7 @@ _WORDS: tuple[tuple[str, WeightFormat], ...] = (
     (r"awq|gptq|autoround", "INT4"),  # These methods use 4 bits unless a width is stated.
     (r"bnb|quanti[sz]ed", "other"),
     (r"bf16|fp?16|b?float16|(de|un)quanti[sz]ed", "BF16"),
+    (r"fp32|float32", "BF16"),  # Engines serve these weights in 16 bits.
     (r"mlx", "other"),
 )
 """The patterns for the words of each format. The first that occurs decides."""

@@ -34,6 +34,8 @@ def loaded(model, gpu="H200", overrides=(), **fields):
         ("deepseek-ai/DeepSeek-R1", 1),
         ("unsloth/DeepSeek-R1-BF16", 2),
         ("me/DeepSeek-R1-bfloat16", 2),
+        ("me/DeepSeek-R1-FP8-to-BF16", 2),
+        ("me/DeepSeek-R1-fp32", 2),
         ("me/gpt-oss-20b-f16", 2),
         ("me/gpt-oss-20b-dequantized", 2),
         ("me/gpt-oss-20b-medical", 2),
