@@ -101,6 +101,17 @@ def test_a_refusal_names_a_default_length_that_delays_the_herald():
 
 
 @pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    "cause", [{"workload.demands[0].rate": "900 kHz"}, {"workload.demands[0].from": "c"}]
+)
+def test_a_refusal_names_no_default_length_outside_the_demands_routes(cause):
+    elsewhere = {"topology.links[1]": {"a": "c", "b": "d", "fidelity": 0.93, "rate": "500 kHz"}}
+    slow = {"topology.links[0].rate": "50 kHz"}
+    (reason,) = pl.solve(neighbours(elsewhere | slow | cause)).why
+    assert "default length" not in reason.message
+
+
+@pytest.mark.exhaustive
 def test_a_herald_takes_the_given_delay_whatever_the_length():
     short_delay = {"topology.links[0].length": None, "topology.links[0].delay": "10 ns"}
     result = pl.solve(neighbours(short_delay))

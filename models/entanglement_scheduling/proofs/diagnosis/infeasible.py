@@ -5,7 +5,7 @@ each kind of proof, which `proofs.check` verifies. Demands are passed by index, 
 is the path of one in the input.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate
@@ -22,6 +22,7 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import (
     why_unserved,
 )
 from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of
+from planner.models.entanglement_scheduling.protocols.routes import routes_of
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 from planner.models.entanglement_scheduling.view import View
 
@@ -54,13 +55,27 @@ def _period_hint(view: View) -> str:
     return "".join(f" {note}" for note in period_notes(view))
 
 
-def _herald_hint(view: View) -> str:
+def _links_concerned(view: View, certificate: Certificate) -> Sequence[int]:
+    """Return the links on the routes of an unserved demand; for another refusal, all links."""
+    if not isinstance(certificate, UnservedCertificate):
+        return range(len(view.network.ends))
+
+    demand = view.demands[certificate.demand]
+    if demand.source is None or demand.target is None:  # A rigid task has no route.
+        return ()
+    routes = routes_of(view.network, demand.source, demand.target, view.instance.protocols.routes)
+    return [link for route in routes for link in route]
+
+
+def _herald_hint(view: View, certificate: Certificate) -> str:
     """Return sentences on a link that is slowed by its herald over a length that nobody gave."""
     instance = view.instance
     if not instance.hardware.herald_floor or instance._is_written("topology.length"):
         return ""
 
-    for index, link in enumerate(instance.topology.graph().links):
+    links = instance.topology.graph().links
+    for index in _links_concerned(view, certificate):
+        link = links[index]
         has_default_flight = link.length is None and link.delay is None
         flight = view.network.delay(index)
         rate = max(setting.rate for setting in view.network.settings[index])
@@ -91,7 +106,7 @@ def diagnose(
     if isinstance(certificate, UnservedCertificate):
         reasons = _with_attainable_targets(view, certificate, reasons, is_over)
 
-    hint = _herald_hint(view)
+    hint = _herald_hint(view, certificate)
     return tuple(reason.model_copy(update={"message": reason.message + hint}) for reason in reasons)
 
 
