@@ -139,7 +139,8 @@ class Launcher:
         """Return the edits that start one process for each GPU of a setup."""
         gpus = setup.layout.stage_gpus * setup.layout.pipeline
         per_node = _gpus_per_node(gpus, setup.pools)
-        if self.processes == gpus:  # The script's own nodes suffice.
+        leaves_nodes_open = "nodes" in self.counts and self._number("nodes") is None
+        if self.processes == gpus and not leaves_nodes_open:  # The script's own nodes suffice.
             per_node = gpus // self.nodes
         if not per_node or not setup.pools:
             return []

@@ -153,6 +153,7 @@ def test_visible_gpus_do_not_count_the_gpus_of_unknown_nodes(script):
     ("start", "gpus"),
     [
         ("accelerate launch --config_file template.yaml", 16),
+        (f"{VISIBLE}=0,1,2,3 accelerate launch --config_file template.yaml", 16),
         ("export NNODES=$N\naccelerate launch --num_processes 16 --num_machines $NNODES", 16),
         (f"{VISIBLE}=0,1 accelerate launch --gpu_ids all", 2),
     ],
