@@ -217,7 +217,8 @@ class _Composer:
 
         # These lists are probably just compact: `[0,5ms]`, `[0,1,5 ms]`, `[0,5 ms,9 ms]`, and the
         # rows of a matrix.
-        before, after = self._text[match.start() - 1], self._text[match.end() : match.end() + 2]
+        before = self._text[match.start() - 1]
+        after = self._text[match.end() : match.end() + 2]
         has_bare_comma = before == "," or re.match(r",\S", after) is not None
         is_row = bool(self._path) and isinstance(self._path[-1], int)
         if match["space"] and not has_bare_comma and not is_row:

@@ -310,3 +310,8 @@ def test_one_process_of_accelerate_loses_its_flag_for_several(script):
     found, model = read(script, 1)
     setup = setup_on(found, model, 1, micro_batches=16)
     assert "remove --multi_gpu (line 1)" in map(str, found.changes(setup, setup))
+
+
+def test_an_empty_count_of_nodes_leaves_the_gpus_of_megatron_unknown(script):
+    script.write_text(f"torchrun --nnodes= --nproc_per_node 2 {MEGATRON}")
+    assert read(script, 8)[0].gpus is None

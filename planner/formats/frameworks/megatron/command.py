@@ -220,7 +220,7 @@ def _torchrun_counts(command: Written, text: str, shell: Shell) -> dict[str, Cha
     """Return the counts among torchrun's options in `text`; their values may be unknown."""
     counts = {}
     for count, option in (("per_node", "nproc.per.node"), ("nodes", "nnodes")):
-        if given := re.search(rf"(--{option})[= ](\S+)", text):
+        if given := re.search(rf"(--{option})[= ](\S*)", text):
             flag, value = given.groups()
             place = shell.places.get(flag.replace("-", "_"), command)
             counts[count] = count_at(flag, place._replace(value=value))
