@@ -22,7 +22,7 @@ STORED = [
     # Really exporting these takes 20 s each.
     and not path.stem.startswith(("five_levels", "direct_all_reduce_256"))
     # Every release stores these templates, whose programs take up to 45 s to write.
-    and (path.parts[-2:] not in LARGE_TEMPLATES or path.parts[-3] == "0.9.0")
+    and (path.parts[-2:] not in LARGE_TEMPLATES or path.parts[-3] == pl.__version__)
 ]
 CHAIN = {
     "problem": "flow_splitting",
