@@ -6,7 +6,7 @@ import pytest
 from narrow_search import NARROW
 
 import planner as pl
-from planner.api.training.diagnosis_text import training_instance
+from planner.api.training.diagnosing.result_values import training_instance
 from planner.results.comparison import comparison_table
 from planner.solvers.headline import Outcome
 from planner.solvers.heterogeneous_training.reporting.headline import headline

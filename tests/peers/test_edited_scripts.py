@@ -9,7 +9,7 @@ from config_edits import apply_changes
 from script_commands import command_of
 
 import planner as pl
-from planner.formats.frameworks.configuration import UNKNOWN
+from planner.formats.frameworks.configuration import PROCESSES, UNKNOWN
 
 MODEL = "Qwen/Qwen3-32B"
 BATCH = "--per_device_train_batch_size 1 --gradient_accumulation_steps 8"
@@ -17,6 +17,8 @@ SWIFT = f"swift sft --model {MODEL} --dataset a.jsonl --max_length 2048 --torch_
 ARGUMENTS = f"--model_name_or_path {MODEL} {BATCH} --bf16 true --output_dir out"
 TRL = f"{ARGUMENTS} --dataset_name a --use_peft --dtype bfloat16"
 OWN = f"train.py {ARGUMENTS} --model_max_length 2048 --lora_r 8 --torch_dtype bfloat16"
+FACTORY = f"{ARGUMENTS} --stage sft --do_train true --dataset a --template qwen3"
+NARROW_SWIFT = f"NPROC_PER_NODE=4 {SWIFT} {BATCH} --tuner_type full".replace("32B", "14B")
 FILES = {
     "factory.yaml": f"""
         model_name_or_path: {MODEL}
@@ -41,6 +43,19 @@ FILES = {
         gradient_accumulation_steps: 8""",
     "one_gpu.yaml": "distributed_type: 'NO'\nnum_processes: 1\ngpu_ids: '0'",
     "two_gpus.yaml": "distributed_type: MULTI_GPU\nnum_processes: 2",
+    "zero.yaml": """
+        distributed_type: DEEPSPEED
+        deepspeed_config: {zero_stage: 3, gradient_accumulation_steps: 8}
+        num_processes: 2""",
+    "zero3.json": """{"zero_optimization": {"stage": 3}, "bf16": {"enabled": "auto"},
+        "train_micro_batch_size_per_gpu": "auto", "gradient_accumulation_steps": "auto"}""",
+    "linked.yml": """
+        base_model: Qwen/Qwen3-14B
+        datasets: [{path: a, type: alpaca}]
+        learning_rate: 0.0001
+        gradient_checkpointing: true
+        deepspeed: zero3.json
+        gradient_accumulation_steps: 8""",
 }
 
 
@@ -50,6 +65,13 @@ class Case(NamedTuple):
     script: str
     batch: int
     nodes: int = 1
+    started: tuple[str, str] | None = None
+    """What a user replaces in the script to start the processes that the answer requires."""
+    remedy: str | None = None
+    """A part of the label of the remedy to apply, instead of the recommended plan."""
+    fits: bool = False
+    """Whether the script fits as written."""
+    gpu: str = "L40S"
 
 
 CASES = {
@@ -57,24 +79,34 @@ CASES = {
         Case(f"CUDA_VISIBLE_DEVICES=0 {SWIFT} {BATCH}", 8),
         Case(f"{SWIFT} --save_only_model true", 16),
         Case(f"CUDA_VISIBLE_DEVICES=0,1,2,3 NPROC_PER_NODE=2 {SWIFT} {BATCH}", 16),
-        Case(f"NPROC_PER_NODE=4 {SWIFT} {BATCH} --deepspeed zero2", 32, nodes=2),
+        Case(
+            f"NPROC_PER_NODE=4 {SWIFT} {BATCH} --deepspeed zero2",
+            32,
+            nodes=2,
+            started=("NPROC", "NNODES=2 NPROC"),
+        ),
+        Case(NARROW_SWIFT, 32, remedy="bf16 optimizer state"),
     ],
     "LLaMA-Factory": [
         Case("CUDA_VISIBLE_DEVICES=0 llamafactory-cli train factory.yaml", 8),
         Case("NPROC_PER_NODE=2 llamafactory-cli train factory.yaml", 16),
         Case("llamafactory-cli train factory.yaml", 32),
+        Case(f"llamafactory-cli train {FACTORY} --finetuning_type lora", 32),
     ],
     "TRL": [
         Case(f"python trl/scripts/sft.py {TRL}", 8),
-        Case(f"trl sft --nproc_per_node 2 {TRL}", 16, nodes=2),
+        Case(f"trl sft --nproc_per_node 2 {TRL}", 16),
+        Case(f"trl sft --nproc_per_node 2 {TRL}", 16, 2, ("per_node 2", "per_node 4 --nnodes 2")),
+        Case(f"accelerate launch --config_file zero.yaml trl/scripts/sft.py {TRL}", 16, fits=True),
         Case(f"accelerate launch --config_file one_gpu.yaml trl/scripts/sft.py {TRL}", 8),
         Case(f"accelerate launch --config_file two_gpus.yaml trl/scripts/sft.py {TRL}", 16),
     ],
-    "Trainer": [Case(f"python -u {OWN}", 8), Case(f"torchrun --nproc_per_node 8 {OWN}", 64)],
+    "Trainer": [Case(f"python -u {OWN}", 32), Case(f"torchrun --nproc_per_node 8 {OWN}", 64)],
     "Axolotl": [
         Case("python -m axolotl.cli.train axolotl.yml", 8),
         Case("CUDA_VISIBLE_DEVICES=0,1 axolotl train axolotl.yml", 16),
         Case("axolotl train axolotl.yml --num-processes 2", 16),
+        Case("axolotl train linked.yml", 32, remedy="bf16 optimizer state"),
     ],
 }
 MEGATRON = (
@@ -92,12 +124,22 @@ def edited_command(folder, case, program):
         (folder / name).write_text(text)
     script = folder / "job.sh"
     script.write_text(case.script)
-    gpus = f"L40S:{case.nodes}x4"
+    gpus = f"{case.gpu}:{case.nodes}x4"
 
     advised = pl.diagnose(script, gpus)
     assert advised.program == program
-    assert advised.current.violations
-    apply_changes(script, advised.recommended.changes)
+    assert bool(advised.current.violations) != case.fits
+    proposal = advised.recommended
+    if case.remedy:
+        proposal = next(remedy for remedy in advised.remedies if case.remedy in remedy.label)
+    apply_changes(script, proposal.changes)
+
+    required = [str(change) for change in proposal.changes if change.name == PROCESSES]
+    if case.started:
+        assert required == [f"start {4 * case.nodes} processes, 4 on each of {case.nodes} nodes"]
+        script.write_text(script.read_text().replace(*case.started))
+    else:
+        assert not required
 
     again = pl.diagnose(script, gpus)
     assert not again.current.violations
@@ -144,4 +186,19 @@ def test_megatron(run_worker, tmp_path):
     pytest.importorskip("megatron")
     launchers = ("python", "torchrun --nproc-per-node 2", "torchrun --nproc_per_node=8")
     cases = [Case(f"{launcher} {MEGATRON}", 16) for launcher in launchers]
+
+    # The edits end the interleaving of the first, and give the second DeepEP.
+    start = f"torchrun --nproc_per_node 4 {MEGATRON} --use-distributed-optimizer"
+    interleaved = (
+        "--pipeline-model-parallel-size 4 --num-layers-per-virtual-pipeline-stage 4 "
+        "--overlap-p2p-communication-warmup-flush --num-layers 16"
+    )
+    padded = (
+        "--num-experts 64 --moe-router-topk 8 --moe-ffn-hidden-size 512 --disable-bias-linear "
+        "--expert-model-parallel-size 4 --moe-token-dispatcher-type alltoall "
+        "--moe-expert-capacity-factor 1.0 --moe-pad-expert-input-to-capacity --num-layers 16"
+    )
+    small = start.replace("--num-layers 32 --hidden-size 4096", "--hidden-size 2048")
+    cases.append(Case(f"{small} {interleaved}", 16, fits=True))
+    cases.append(Case(f"{small} {padded}", 16, remedy="DeepEP", fits=True, gpu="H100"))
     check_cases("Megatron-LM", cases, "started_megatron.py", run_worker, tmp_path)

@@ -94,7 +94,7 @@ def test_the_recommended_layout_is_no_slower_on_short_samples(saved, mean):
     assert after.value <= before.value
     assert not (found.repair and found.repair.slowdown)
     assert "duration    up to" in str(found)
-    assert found.verdict.startswith("The mean sample length is unknown") == (mean is None)
+    assert ("The mean sample length is unknown" in found.verdict) == (mean is None)
     assert best.metrics["duration"] == pytest.approx(50_000 * (2 if mean else 3) / 64 * best.value)
 
 
@@ -110,7 +110,8 @@ def test_truncation_is_marked_or_not_proposed(saved, packing):
 def test_sharding_is_recommended_only_once_the_launcher_is_known_and_keeps_bf16(saved):
     path = saved(TRL | {"model_name_or_path": "Qwen/Qwen3-14B", "bf16": True, "packing": True})
     found = pl.diagnose(path, "H100:8")
-    assert found.verdict.startswith("The launcher is unknown")
+    assert found.verdict.startswith("With DDP, job.yaml does not fit")
+    assert "The launcher is unknown" in found.verdict
     assert (found.recommended, found.repair, found.remedies) == (None, None, ())
     changes = edits(pl.diagnose(path, "H100:8", define={"accelerate_config": "ddp"}).recommended)
     assert "bf16" not in changes
@@ -174,7 +175,7 @@ def test_diagnose_withholds_edits_that_an_unmodelled_setting_could_invalidate(sa
         pl.diagnose(saved(packed), "H100:1").recommended
     )
     found = pl.diagnose(saved(packed | {"adapter_name_or_path": "earlier"}), "H100:1")
-    assert found.verdict.startswith("Memory may differ: `adapter_name_or_path: earlier`")
+    assert "Memory may differ: `adapter_name_or_path: earlier`" in found.verdict
     assert list(edits(found.recommended)) == ["enable_liger_kernel"]
     found = pl.diagnose(saved(packed | {"torch_compile": True}), "H100:1")
     assert found.verdict.startswith("Time may differ")

@@ -9,7 +9,7 @@ from repeats import ALL, repeated
 
 import planner as pl
 from benchmarks.support.simulated_pools import NICS, case, drawn, losses_of
-from planner.api.training.diagnosis_text import training_instance
+from planner.api.training.diagnosing.result_values import training_instance
 from planner.api.training.trials import identity
 from planner.cli.main import main
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan

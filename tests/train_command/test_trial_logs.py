@@ -6,7 +6,7 @@ import pytest
 from narrow_search import NARROW_OVERRIDES
 
 import planner as pl
-from planner.api.training.diagnosis_text import training_instance
+from planner.api.training.diagnosing.result_values import training_instance
 from planner.formats.frameworks import logs
 
 TITAN_STEPS = "".join(f"step: {n}  loss: 7.0  tps: 2,000  tflops: 1.00\n" for n in range(1, 11))

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 import planner as pl
-from planner.api.training.diagnosis_text import training_instance
+from planner.api.training.diagnosing.result_values import training_instance
 from planner.cli.main import main
 from planner.formats import source
 from planner.formats.frameworks import logs

@@ -102,3 +102,57 @@ def test_diagnose_shows_the_current_and_recommended_layouts_in_one_table(tmp_pat
 
     assert "Bytes per parameter" not in str(found)
     assert "Bytes per parameter" in str(pl.explain(found.result))
+
+
+SWIFT = (
+    "NPROC_PER_NODE=4 swift sft --model Qwen/Qwen3-8B --tuner_type full --max_length 2048 "
+    "--per_device_train_batch_size 2 --gradient_accumulation_steps 2"
+)
+
+
+@pytest.mark.exhaustive
+def test_sharding_beats_leaving_gpus_idle(tmp_path):
+    saved = tmp_path / "instance.yaml"
+    found = diagnosed(tmp_path, SWIFT, "A100-80G:4", save_instance=saved)
+    assert found.current.violations
+    assert found.recommended.result.metrics["gpus"] == 4
+    assert found.recommended.changes_training  # FSDP adds master weights.
+    assert pl.solve(saved).metrics["gpus"] == 4
+
+
+@pytest.mark.exhaustive
+def test_slower_sharding_leaves_the_plan_and_its_saved_instance(tmp_path):
+    saved = tmp_path / "instance.yaml"
+    text = SWIFT.replace("8B", "0.6B")
+    options = {"save_instance": saved, "overrides": {"search.data": [1]}}
+    found = diagnosed(tmp_path, text, "A100-80G:4", **options)
+    assert not found.recommended.changes_training
+    assert not pl.load(saved).view.training.master_weights
+
+
+def test_the_verdict_precedes_the_table_and_the_caveats_follow_it(tmp_path):
+    text = SWIFT.replace("8B", "0.6B") + " --torch_dtype bfloat16"
+    found = diagnosed(tmp_path, text, "V100-32G:1", time_limit=0.001)
+    headline, table, caveats, *_ = (" ".join(part.split()) for part in str(found).split("\n\n"))
+    assert headline.startswith("In fp16 and without FlashAttention, run.sh with ")
+    assert table.startswith("tokens/s")
+    assert caveats.startswith("First switch the file to fp16")
+    assert "The mean sample length is unknown" in caveats
+    assert found.verdict == f"{headline} {caveats}"
+    assert "1 GPU, although the file has 4" in str(found.remarks)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("options", "may_withhold"),
+    [("--packing --fsdp full_shard", True), ("", True), ("--packing", False)],
+)
+def test_no_faster_layout_is_claimed_only_if_none_can_be_withheld(tmp_path, options, may_withhold):
+    text = (
+        "torchrun --nproc_per_node 2 sft.py --model_name_or_path Qwen/Qwen3-0.6B --use_peft "
+        "--dtype bfloat16 --per_device_train_batch_size 1 --gradient_checkpointing false "
+        f"--use_liger_kernel {options}"
+    )
+    found = diagnosed(tmp_path, text, "H100:2")
+    found = found.model_copy(update={"recommended": None})
+    assert ("faster layout was found" in found.verdict) != may_withhold

@@ -16,8 +16,8 @@ from collections.abc import Sequence
 from itertools import product
 from typing import NamedTuple, cast
 
+from planner.api.training.diagnosing.result_values import error_of, training_instance
 from planner.api.training.diagnosis_record import Diagnosis, Proposal
-from planner.api.training.diagnosis_text import error_of, training_instance
 from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, SPREAD, Remark
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
@@ -199,8 +199,7 @@ def unless_launcher_decides(diagnosis: Diagnosis) -> Diagnosis:
     if not (relies_on_launcher and lacks_launcher and file_fails):
         return diagnosis
 
-    # The user's verdict starts with the remarks that are marked as premises.
-    premise = Remark(kind="assumed", text=NO_LAUNCHER, is_premise=True)
+    premise = Remark(kind="assumed", text=NO_LAUNCHER, is_premise=True, condition="with DDP")
     others = [remark for remark in diagnosis.remarks if remark.text != NO_LAUNCHER]
     update: dict[str, object] = {"remarks": (premise, *others)}
     if not _edits_suit_any_launcher(diagnosis):

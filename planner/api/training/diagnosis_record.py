@@ -1,7 +1,7 @@
 """The records that `diagnose` returns: a `Diagnosis`, and the `Proposal`s in it."""
 
 from planner.api.training import diagnosis_text
-from planner.api.training.diagnosing.verdict import verdict
+from planner.api.training.diagnosing.verdict import caveats, conclusion
 from planner.api.training.summary.records import TrainingSummary
 from planner.formats.frameworks.configuration import Change, Remark
 from planner.models.base.record import Record
@@ -58,8 +58,8 @@ class Diagnosis(Record):
 
     @property
     def verdict(self) -> str:
-        """The answer in a few sentences, after what it depends on."""
-        return verdict(self)
+        """The answer in a few sentences, followed by what it depends on."""
+        return " ".join([conclusion(self), *caveats(self)])
 
     @property
     def result(self) -> Result:

@@ -1,8 +1,8 @@
 """The view of a diagnosis.
 
 A `Diagnosis` judges the parallel layout in a user's training configuration, called *the file*. The
-view has the verdict, the file's layout beside the recommended one, the job, the edits of the file,
-further changes of the job (*remedies*), and what the prediction omits.
+view has the verdict, the file's layout beside the recommended one, the caveats, the job, the edits
+of the file, further changes of the job (*remedies*), and what the prediction omits.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
+from planner.api.training.diagnosing.result_values import error_of, training_instance
+from planner.api.training.diagnosing.verdict import caveats, conclusion
 from planner.api.training.summary import words
 from planner.api.training.summary.assumptions import assumptions, expert_headroom
 from planner.api.training.summary.key_metrics import breakdown_words, run_metrics
@@ -23,7 +25,6 @@ from planner.formats.frameworks.megatron.job import VERSION as MEGATRON_VERSION
 from planner.models.base.readable import Aside
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results import shown
-from planner.results.instance import instance_of
 from planner.results.messages import range_remark, warnings_of
 from planner.results.outline import KeyMetric, Outline, Row, Section, under
 from planner.results.writing.writer import Writer
@@ -37,8 +38,6 @@ if TYPE_CHECKING:
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining
     from planner.results.result import Result
 
-USUAL_ERROR = 0.1
-"""The relative error of a step time that is assumed if a result states none."""
 _COLUMNS = ("tokens/s", "step time", "memory", "layout")
 _CALIBRATION = "To calibrate, collect such rows for `planner import training-runs`"
 _REMARK_LABELS = {"unresolved": "unresolved", "unpriced": "not priced", "assumed": "assumed"}
@@ -96,9 +95,10 @@ def _plan_outline(diagnosis: Diagnosis) -> Outline:
         facts.insert(0, ("yours", breakdown_words(iteration)))
     sections = [Section("Your layout", rows=facts)] if facts else []
 
+    note = " ".join(caveats(diagnosis))
     return Outline(
-        headline=diagnosis.verdict,
-        comparison=Section("", head=("", *_COLUMNS), rows=layouts),
+        headline=conclusion(diagnosis),
+        comparison=Section("", head=("", *_COLUMNS), rows=layouts, note=note),
         warnings=(),
         question=_job_lines(diagnosis),
         metrics=_duration_and_cost(diagnosis),
@@ -126,16 +126,6 @@ def _listings(edits: Iterable[tuple[str, list[str]]]) -> Iterator[Section]:
     for label, lines in edits:
         if lines:
             yield Section(label.capitalize(), listing="\n".join(lines))
-
-
-def training_instance(result: Result) -> HeterogeneousTraining:
-    """Return the instance that a result holds."""
-    return cast("HeterogeneousTraining", instance_of(result))
-
-
-def error_of(result: Result) -> float:
-    """Return the expected relative error of a step time."""
-    return shown.expected_error(result.metrics) or USUAL_ERROR
 
 
 def layout_words(instance: HeterogeneousTraining, given: object) -> str:
@@ -194,13 +184,13 @@ def _duration_and_cost(diagnosis: Diagnosis) -> list[KeyMetric]:
         lacking = " and ".join(_options_for_duration(view.training))
         return [KeyMetric("duration", "unknown", [f"without {lacking}"]), *metrics]
 
-    caveats = [str(remark) for remark in diagnosis.remarks if _warns_of_fewer_samples(remark)]
-    if "duration" not in result.metrics or not caveats:
+    limits = [str(remark) for remark in diagnosis.remarks if _warns_of_fewer_samples(remark)]
+    if "duration" not in result.metrics or not limits:
         return metrics
 
     # With fewer samples, the run would end sooner.
     duration, *others = metrics
-    at_most = KeyMetric(duration.label, f"up to {duration.value}", [*duration.details, *caveats])
+    at_most = KeyMetric(duration.label, f"up to {duration.value}", [*duration.details, *limits])
     return [at_most, *others]
 
 

@@ -18,7 +18,7 @@ from typing import Any
 
 from planner.api.solve import solve
 from planner.api.sources import ResultSource, result_of
-from planner.api.training.diagnosis_text import training_instance
+from planner.api.training.diagnosing.result_values import training_instance
 from planner.api.training.trials import identity, measurable_instance, stored_trials
 from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.frameworks.outcome import logged_time

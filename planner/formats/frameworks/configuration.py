@@ -39,6 +39,12 @@ SPREAD = (
 )
 UNKNOWN = "unknown setting"
 
+# Names of changes that are no settings.
+LAUNCHER = "launcher"
+"""Replaces the launcher's own words, such as `python`."""
+PROCESSES = "the processes"
+"""Requires processes without editing the file; its `old` value is their number, if known."""
+
 _BY_IMPORTANCE = (
     "adapter|lora_|peft|finetuning|[48]bit|quant|dtype",
     "parallel.size",
@@ -72,12 +78,14 @@ class Remark(Record):
     file: str | None = None
     line: int | None = None
     affects: tuple[Quantity, ...] = ()
-    """What may be wrong by more than the model's error; the verdict then starts with this remark.
+    """What may be wrong by more than the model's error; the verdict then quotes this remark.
     With `memory`, no edit spends memory. With `time`, none is proposed for speed."""
     memory_factors: tuple[tuple[str, float], ...] = ()
     """Known errors: the multiple of a metric, such as `peak_memory`, that a run may need."""
     is_premise: bool = False
-    """Whether it says which job is judged; the verdict starts with these too."""
+    """Whether it says which job is judged; the verdict quotes these too."""
+    condition: str = ""
+    """For a premise without which the verdict is false: the words that open its first sentence."""
 
     def __str__(self) -> str:
         return self.text + _location_suffix(self.file, self.line)
@@ -105,6 +113,8 @@ class Change(Record):
     @property
     def setting(self) -> str:
         """The new setting as the file would hold it: a flag, a variable or a key."""
+        if self.name in (LAUNCHER, PROCESSES):
+            return self.new or ""
         if self.quotes is not None:
             return f"{self.name} {self.quotes}{self.new}{self.quotes[::-1]}"
         if self.name.startswith("--"):
@@ -125,6 +135,10 @@ class Change(Record):
 
     def _instruction(self) -> str:
         place = _location_suffix(self.file, self.line)
+        if self.name == PROCESSES:
+            return f"start {self.new}"
+        if self.name == LAUNCHER:
+            return f"replace `{self.old}` by `{self.new}`{place}"
         if self.new is None:
             return f"remove {self.name}{place}"
         if self.old is not None:
@@ -198,6 +212,8 @@ class Supplied:
     """Fields of `Job` that describe the data, not yet validated."""
     gpus: int | None = None
     gpus_per_node: int | None = None
+    ignores_launcher: bool = False
+    """Whether the batch is that of one process for each of the `gpus`, whatever the file starts."""
     root: str | Path | None = None
     """If set, no file outside this folder is read, and nothing is downloaded."""
 
@@ -262,7 +278,7 @@ class Configuration:
     harmful: Sequence[str] = ()
     """Settings that slow the file's layout down or contradict it, unless `spell` keeps them."""
     relaunch: Callable[[Setup], Sequence[Change]] = lambda _: ()
-    """Returns the edits that start one process for each GPU of a setup."""
+    """Returns the changes that start one process for each GPU of a setup."""
 
     # What the search for a better plan may change.
     is_refused: Callable[[Layout], bool] = lambda _: False
@@ -288,6 +304,8 @@ class Configuration:
     gpus_per_node: int | None = None
     batch_gpus: int | None = None
     """The GPUs that the file's own batch is computed from: usually its processes."""
+    spread_gpus: int = 1
+    """The GPUs over which one process spreads its model."""
     step_time: float | None = None
     """Logged seconds per step, after the warm-up; infinite if a GPU ran out of memory."""
     peak_memory: float | None = None
@@ -319,14 +337,18 @@ class Configuration:
         if wanted.layout.global_batch != self.own_batch(current.layout.data):
             changing_training.update(name for name in candidates if "accumulation_steps" in name)
 
-        # Several settings may share one argument of a script, so keep one change per text.
-        changes_by_text = {}
+        # Several settings may share one argument of a script, which changes the training if any of
+        # them does.
+        is_marked: dict[Change, bool] = {}
         for name in sorted(candidates, key=_importance):
-            change = self._change(name, after.get(name), changes_training=name in changing_training)
+            change = self._change(name, after.get(name))
             if change.old != change.new:
-                restyled = self.restyle(name, change, after)
-                changes_by_text[str(restyled)] = restyled
-        return (*self.relaunch(wanted), *changes_by_text.values())
+                edit = self.restyle(name, change, after)
+                is_marked[edit] = is_marked.get(edit, False) or name in changing_training
+        edits = [
+            edit.model_copy(update={"changes_training": mark}) for edit, mark in is_marked.items()
+        ]
+        return (*self.relaunch(wanted), *edits)
 
     def own_batch(self, data: int) -> int:
         """Return the batch of the file's layout; `data` replicas run it unless the file says."""
@@ -335,7 +357,7 @@ class Configuration:
             data = max(self.batch_gpus // (layout.tensor * layout.context * layout.pipeline), 1)
         return replace(layout, data=data).global_batch
 
-    def _change(self, name: str, new: str | None, *, changes_training: bool) -> Change:
+    def _change(self, name: str, new: str | None) -> Change:
         """Return the change of a setting to `new`, at the place where it stands or belongs."""
         old: str | None = None
         line: int | None = None
@@ -355,7 +377,6 @@ class Configuration:
             file=file,
             line=line,
             needs_upgrade=old is None and not self.is_available(name),
-            changes_training=changes_training,
         )
 
 

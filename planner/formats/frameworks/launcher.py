@@ -1,9 +1,12 @@
-"""The processes that a training script starts, and the edits that start one for each GPU of a plan.
+"""The processes that a training script starts, and the changes that start one for each GPU.
 
     CUDA_VISIBLE_DEVICES=0,1 torchrun --nnodes 1 --nproc_per_node 2 train.py
 
 A *count* is a setting that decides the processes: `per_node`, `total`, `nodes`, or the list of
 visible `devices`. Each is held as a `Change` without a new value, which says where it stands.
+
+No file shows how a site starts its nodes. So a launcher is edited only within one node, and only if
+the file shows all its processes. Otherwise, the change is a requirement that names no flag.
 """
 
 import re
@@ -11,18 +14,23 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from planner.formats.frameworks.configuration import Change, Setup, Written
+from planner.formats.frameworks.configuration import LAUNCHER, PROCESSES, Change, Setup, Written
 from planner.formats.frameworks.shell.values import EXPORTED, UNKNOWN_PART
 from planner.formats.source import whole_cell
+from planner.models.base.readable import counted
 from planner.models.heterogeneous_training.input.machines import Cluster
 
-LAUNCHER = "launcher"
-"""The name of a change that replaces the launcher's own words, such as `python`."""
 DEVICES = "CUDA_VISIBLE_DEVICES"
 _UNKNOWN_OPTIONS = re.compile(rf"(^|\s)(?!--)\S+ {UNKNOWN_PART.pattern}\s|\s(--hostfile|-H)\b")
 """Matches a file of hosts, or an unknown word that is no flag's value: `torchrun $OPTIONS `."""
+_UNREAD_SELECTION = re.compile(r"\bdeepspeed (\S+ )*?(--exclude|-e|-i)[ =]")
+"""Matches those options of DeepSpeed that select GPUs, but are not read."""
 _SET_ELSEWHERE = re.compile(r"\b((LOCAL_)?RANK|PET_\w+)=")
 """Matches a rank that srun or mpirun has chosen, or an option of torchrun as a variable."""
+_SCHEDULER = re.compile(
+    r"(?m)^[ \t]*#(SBATCH|PBS|BSUB)\b|^[^#\n]*(\b(srun|mpirun|mpiexec)\b|\$\{?SLURM_)"
+)
+"""Matches a directive of a scheduler, or one of its commands or variables outside a comment."""
 
 
 class Kind(NamedTuple):
@@ -30,43 +38,26 @@ class Kind(NamedTuple):
 
     pattern: str
     """Matches its words in a command."""
-    counts: Mapping[str, str]
-    """The flags or variables that it needs, by count. Without one for `per_node`, it starts a
-    process for each visible GPU; otherwise it starts a single process by default. The count
-    `forced` makes it use torchrun even for a single process."""
-    rendezvous: str
-    """What each of several nodes needs besides."""
+    per_node: str = ""
+    """The flag or variable without which it starts a single process. If there is none, it starts
+    a process for each visible GPU."""
+    forced: str = ""
+    """The flag or variable that makes it use torchrun even for a single process."""
 
 
-_TORCHRUN_COUNTS = {"per_node": "--nproc_per_node", "nodes": "--nnodes"}
-_FACTORY_COUNTS = {"nodes": "NNODES", "forced": "FORCE_TORCHRUN"}
-_FLAGS = "--node_rank and --master_addr"
-_VARIABLES = "NODE_RANK and MASTER_ADDR"
-
-SWIFT = Kind(r"\bswift(?= )", {"per_node": "NPROC_PER_NODE", "nodes": "NNODES"}, _VARIABLES)
-TORCHRUN = Kind(
-    r"torchrun|torch\.distributed\.\w+", _TORCHRUN_COUNTS, f"{_FLAGS}, and no --standalone"
-)
+SWIFT = Kind(r"\bswift(?= )", per_node="NPROC_PER_NODE")
+TORCHRUN = Kind(r"torchrun|torch\.distributed\.\w+", per_node="--nproc_per_node")
 PYTHON = Kind(
     r"(?:\w+=\S* |nohup |time |uv run )*\S*?(python[^/\s]*(?: -[^m])*) (?:-m )?\S*",
-    _TORCHRUN_COUNTS,
-    _FLAGS,
+    per_node=TORCHRUN.per_node,
 )
 _KINDS = (
     TORCHRUN,
-    Kind(r"(?<![\w-])deepspeed(?= )", {"nodes": "--num_nodes"}, "a line in --hostfile"),
-    Kind(
-        r"accelerate launch|\btrl \w+(?=.*--(num.processes|accelerate.config))",
-        {"total": "--num_processes", "nodes": "--num_machines"},
-        "--machine_rank, --main_process_ip and --main_process_port",
-    ),
-    Kind(r"\btrl \w+", {"nodes": "--nnodes", "forced": "--nproc_per_node"}, _FLAGS),
-    Kind(r"llamafactory[-.]cli|\blmf(?= )", _FACTORY_COUNTS, _VARIABLES),
-    Kind(
-        r"\baxolotl(?= )",
-        {"nodes": "the number of nodes"},
-        f"`--launcher torchrun --` at the end, followed by --nnodes, --nproc_per_node, {_FLAGS}",
-    ),
+    Kind(r"(?<![\w-])deepspeed(?= )"),
+    Kind(r"accelerate launch|\btrl \w+(?=.*--(num.processes|accelerate.config))"),
+    Kind(r"\btrl \w+", forced="--nproc_per_node"),
+    Kind(r"llamafactory[-.]cli|\blmf(?= )", forced="FORCE_TORCHRUN"),
+    Kind(r"\baxolotl(?= )"),
     SWIFT,
 )
 
@@ -88,7 +79,13 @@ def may_hide_counts(start: str, variables: Mapping[str, str]) -> bool:
     """Return whether a command with these words and shell variables may get counts elsewhere."""
     exports = [f"{name}=" for name in variables if variables.get(EXPORTED + name)]
     is_set_elsewhere = _SET_ELSEWHERE.search(" ".join([start, *exports]))
-    return bool(is_set_elsewhere or _UNKNOWN_OPTIONS.search(f"{start} "))
+    has_unknown_options = _UNKNOWN_OPTIONS.search(f"{start} ") or _UNREAD_SELECTION.search(start)
+    return bool(is_set_elsewhere or has_unknown_options)
+
+
+def has_scheduler(script: str) -> bool:
+    """Return whether a scheduler or MPI gives the text of a script its nodes and GPUs."""
+    return bool(_SCHEDULER.search(script))
 
 
 def count_at(name: str, place: Written) -> Change:
@@ -103,9 +100,12 @@ class Launcher:
     kind: Kind | None
     """`None` if the file has no command, or starts it in a way that is not known."""
     words: Written
+    """Empty if the file has no command."""
     counts: Mapping[str, Change]
     has_unknown_counts: bool = False
     """Whether a variable or a file that is not at hand may give further counts."""
+    is_editable: bool = True
+    """Whether the file alone decides its GPUs, and not a scheduler or an unknown list, say."""
 
     @property
     def devices(self) -> list[str]:
@@ -123,7 +123,7 @@ class Launcher:
         """The processes on a node; `None` if they are unknown, or given as a total."""
         if self._has_count:
             return self._number("per_node")
-        if self.kind and "per_node" in self.kind.counts:
+        if self.kind and self.kind.per_node:
             return 1
         return len(self.devices) or None
 
@@ -136,40 +136,55 @@ class Launcher:
         return self._number("total")
 
     def changes(self, setup: Setup) -> list[Change]:
-        """Return the edits that start one process for each GPU of a setup."""
-        gpus = setup.layout.stage_gpus * setup.layout.pipeline
-        per_node = _gpus_per_node(gpus, setup.pools)
-        leaves_nodes_open = "nodes" in self.counts and self._number("nodes") is None
-        if self.processes == gpus and not leaves_nodes_open:  # The script's own nodes suffice.
-            per_node = gpus // self.nodes
-        if not per_node or not setup.pools:
+        """Return the edits, or else the requirement, that start a process for each GPU."""
+        has_launcher = self.words.value or self.counts
+        if not has_launcher or not setup.pools:
             return []
 
-        changes = self._device_changes(per_node, setup.pools[0].gpus_per_node)
-        listed = self.counts.get("devices")
-        if listed and listed.name == "--include" and gpus > per_node:
-            changes = [listed]  # Remove it, since DeepSpeed refuses it beside `--num_nodes`.
+        gpus = setup.layout.stage_gpus * setup.layout.pipeline
+        nodes = _equal_nodes(gpus, setup.pools)
+        node_gpus = setup.pools[0].gpus_per_node
+        started = self._started(node_gpus)
 
         # Even on one GPU, DeepSpeed needs the variables that a launcher sets.
-        is_alone = per_node == 1 and not self._has_count
-        needs_launcher = is_alone and setup.layout.framework == "deepspeed"
-        wanted = {"per_node": per_node, "total": gpus, "nodes": gpus // per_node}
-        if needs_launcher and self.kind is not TORCHRUN:
-            changes += self._count_changes(wanted | {"forced": 1})
-        elif self.processes not in (None, gpus):
-            changes += self._count_changes(wanted)
-        return changes
+        needs_launcher = gpus == 1 and setup.layout.framework == "deepspeed" and self._is_direct
+        if nodes == 1 and self.nodes == 1 and started and self.is_editable:
+            edits = self._device_edits(gpus, node_gpus)
+            if needs_launcher or self.processes not in (None, gpus):
+                edits += self._count_edits(gpus, needs_launcher=needs_launcher)
+            return edits
+
+        has_shape = started == gpus and self.nodes == nodes
+        has_devices = has_shape and not self._device_edits(gpus // self.nodes, node_gpus)
+        if has_devices and not needs_launcher:
+            return []
+        return [_requirement(gpus, nodes, old=started, needs_launcher=needs_launcher)]
 
     @property
     def _has_count(self) -> bool:
         """Whether the number of processes on a node is, or may be, given."""
         return self.has_unknown_counts or "per_node" in self.counts or "total" in self.counts
 
+    @property
+    def _is_direct(self) -> bool:
+        """Whether a single process would run without the variables that a launcher sets."""
+        if self.kind in (None, TORCHRUN) or self._has_count or "forced" in self.counts:
+            return False
+        return bool(self._option(needs_launcher=True))
+
     def _number(self, count: str) -> int | None:
         return whole_cell(self.counts[count].old or "") if count in self.counts else None
 
-    def _device_changes(self, per_node: int, node_gpus: int) -> list[Change]:
-        """Show each node enough GPUs, and hide further ones from a program that would use them."""
+    def _started(self, node_gpus: int) -> int | None:
+        """Return the processes on nodes of this size; `None` unless the file shows them all."""
+        if "nodes" in self.counts and self._number("nodes") is None:
+            return None
+        if self.processes or self._has_count or not self.is_editable:
+            return self.processes
+        return self.nodes * node_gpus  # It takes all visible GPUs.
+
+    def _device_edits(self, per_node: int, node_gpus: int) -> list[Change]:
+        """Show a node enough GPUs, and hide further ones from a program that would use them."""
         visible = len(self.devices) or max(node_gpus, per_node)
         if visible == per_node or (visible > per_node and not self._uses_all_visible(per_node)):
             return []
@@ -189,42 +204,53 @@ class Launcher:
             return per_node == 1
         return self.kind is SWIFT or not self._has_count
 
-    def _count_changes(self, wanted: Mapping[str, int]) -> list[Change]:
-        """Edit the counts that the file has, and add those that its launcher needs."""
-        nodes = wanted["nodes"]
-        missing = dict(self.kind.counts) if self.kind else {}
-        if nodes == 1:
-            missing.pop("nodes", None)
-            missing.pop("total", None)  # By default, it is the number of visible GPUs.
+    def _option(self, *, needs_launcher: bool) -> str:
+        """Return the flag or variable that the launcher needs for the count, if it has one."""
+        if self.kind is None:
+            return ""
+        if needs_launcher and self.kind.forced:
+            return self.kind.forced
+        return self.kind.per_node
 
-        changes = []
-        new_flags = []
-        for count, number in wanted.items():
-            if count in self.counts:
-                if self._number(count) != number:
-                    changes.append(self.counts[count].model_copy(update={"new": str(number)}))
-            elif missing.get(count, "").startswith("--"):
-                new_flags.append(f"{missing[count]} {number}")
-            elif count in missing:
-                changes.append(Change(name=missing[count], old=None, new=str(number)))
+    def _count_edits(self, processes: int, *, needs_launcher: bool) -> list[Change]:
+        """Edit the counts of one node that the file has, or add the one that its launcher needs."""
+        number = str(processes)
+        given = [count for count in ("per_node", "total") if count in self.counts]
+        if given:
+            wrong = [self.counts[count] for count in given if self._number(count) != processes]
+            return [count.model_copy(update={"new": number}) for count in wrong]
+
+        option = self._option(needs_launcher=needs_launcher)
+        if not option:
+            return []
+        if not option.startswith("--"):
+            return [Change(name=option, old=None, new=number)]
 
         # A launcher's flag has no effect among the program's, so the edit shows its place.
-        if new_flags:
-            words = "torchrun" if self.kind is PYTHON else self.words.value
-            new = " ".join([words, *new_flags])
-            changes.append(count_at(LAUNCHER, self.words).model_copy(update={"new": new}))
-
-        if nodes > self.nodes and changes:
-            rendezvous = self.kind.rendezvous if self.kind else _FLAGS
-            note = f"each of the {nodes} nodes also needs {rendezvous}"
-            changes[-1] = changes[-1].model_copy(update={"note": note})
-        return changes
+        words = "torchrun" if self.kind is PYTHON else self.words.value
+        new = f"{words} {option} {number}"
+        return [count_at(LAUNCHER, self.words).model_copy(update={"new": new})]
 
 
-def _gpus_per_node(gpus: int, pools: Sequence[Cluster]) -> int | None:
-    """Return the processes on each node; `None` if they differ, which no count expresses."""
+def _equal_nodes(gpus: int, pools: Sequence[Cluster]) -> int | None:
+    """Return the nodes of a plan; `None` unless each is known to run the same number of ranks."""
     sizes = {min(pool.gpus_per_node, gpus) for pool in pools}
-    if len(sizes) != 1:
+    fills_pools = gpus == sum(pool.gpus for pool in pools)
+    if len(sizes) > 1 or (len(pools) > 1 and not fills_pools):
         return None
-    (per_node,) = sizes
-    return None if gpus % per_node else per_node
+    nodes, spare_gpus = divmod(gpus, sizes.pop())
+    return None if spare_gpus else nodes
+
+
+def _requirement(gpus: int, nodes: int | None, *, old: int | None, needs_launcher: bool) -> Change:
+    """Return the processes to start, as in "32 processes, 8 on each of 4 nodes"."""
+    text = counted(gpus, "process", "processes")
+    if needs_launcher:
+        text += " with a launcher"
+    elif nodes is None:
+        text += ", one for each GPU of the plan"
+    elif nodes == 1:
+        text += f" on {counted(gpus, 'GPU')} of one node"
+    else:
+        text += f", {gpus // nodes} on each of {nodes:,} nodes"
+    return Change(name=PROCESSES, old=str(old) if old else None, new=text)

@@ -77,9 +77,9 @@ class NamedValues(ABC):
             )
         )
 
-    def premise(self, text: str) -> None:
-        """Add an assumption about which job the file describes; the answer begins with these."""
-        self.remarks.append(Remark(kind="assumed", text=text, is_premise=True))
+    def premise(self, text: str, condition: str = "") -> None:
+        """Add an assumption about which job the file describes, with its `Remark.condition`."""
+        self.remarks.append(Remark(kind="assumed", text=text, is_premise=True, condition=condition))
 
     def explained(self, message: str) -> str:
         """Return a message followed by its possible causes: all that stayed unresolved."""

@@ -23,6 +23,7 @@ from planner.formats.frameworks.reader_choice import read_file
 from planner.loading.shared.sources import catalog_entry
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, refuse
+from planner.models.base.readable import counted
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import lacks_shape, model_catalog, model_fields_of
 from planner.models.descriptions.transformer import Transformer
@@ -72,6 +73,8 @@ def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, T
         text = f"{quote(checkpoint)} has the shape of {parent}; if not, give its config.json"
         remarks.append(Remark(kind="assumed", text=text))
 
+    if supplied.ignores_launcher:
+        configuration = replace(configuration, batch_gpus=None)
     model = model.model_copy(update={"name": model.name or hf_config.name_of(Path(path.stem))})
     return replace(configuration, job=job, remarks=remarks), model
 
@@ -116,7 +119,8 @@ def for_gpus(
     # Trainer ignores FSDP on one GPU, and a single process may use all GPUs of its node. So may
     # the processes of ms-swift, whose default accumulation must also reach its `least_batch`.
     has_least_batch = "least_batch" in KEYS["programs"].get(found.program, {})
-    if gpus > 1 and found.batch_gpus != 1 and not has_least_batch:
+    depends_on_gpus = gpus == 1 or found.batch_gpus == 1 or has_least_batch
+    if not depends_on_gpus and not supplied.ignores_launcher:
         return found
     on_gpus = replace(supplied, gpus=gpus, gpus_per_node=gpus_per_node)
     configuration, _ = read_configuration(path, on_gpus)
@@ -197,7 +201,7 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
     replica_gpus = layout.tensor * layout.context * layout.pipeline
     data, spare_gpus = divmod(gpus, replica_gpus)
     if spare_gpus or not data:
-        message = f"TP x CP x PP is {replica_gpus}, and there are {gpus} GPUs"
+        message = f"TP x CP x PP is {replica_gpus}, and the job has {counted(gpus, 'GPU')}"
         raise refuse("gpus-invalid", message, "Give a multiple of that product.", "gpus")
 
     # These are the layers of each pipeline chunk. A file without a pipeline may give none.
@@ -240,7 +244,7 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
 
     assumptions = []
     if configuration.gpus not in (None, gpus):
-        text = f"{gpus} GPUs, although the file has {configuration.gpus}"
+        text = f"{counted(gpus, 'GPU')}, although the file has {configuration.gpus}"
         if configuration.batch_gpus and "global_batch" not in configuration.job:
             text += ", from which its batch is computed"
         assumptions.append(text)

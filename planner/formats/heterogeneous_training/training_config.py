@@ -85,13 +85,15 @@ def read(source: Path, options: Options) -> InstanceData:
         pool["name"]: pool["nodes"] * pool["gpus_per_node"] for pool in cluster["pools"]
     }
 
-    # Some defaults of a trainer depend on the GPU count, so the file may have to be read again.
+    # An import advises no edits, so on other GPUs the file's settings stay and its batch follows.
     gpus = sum(gpus_by_pool.values())
+    supplied = replace(supplied, ignores_launcher=gpus != configuration.gpus)
+
+    # Some defaults of a trainer depend on the GPU count, so the file may have to be read again.
     per_node = cluster["pools"][0]["gpus_per_node"]
     configuration = reading.for_gpus(configuration, source, supplied, gpus, per_node)
 
-    # An import advises no edits, so the file's accumulation stays and its batch follows the GPUs.
-    placed = reading.place(replace(configuration, batch_gpus=None), model, gpus_by_pool)
+    placed = reading.place(configuration, model, gpus_by_pool)
     job, plan = placed.job, placed.plan
     for remark in placed.remarks:
         note(_as_options(f"{remark.kind.capitalize()}: {printable(str(remark))}."))

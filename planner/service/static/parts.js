@@ -19,10 +19,11 @@ export const words = (text = "") =>
 
 /** Return a headline with its `lead`, or else its first sentence, set apart from the remarks. */
 export function headline(text, lead) {
+  const startsWithFile = /^\S+\.\w/.test(text);
   const [decision, remarks] =
     lead && text.startsWith(lead)
       ? [lead, text.slice(lead.length)]
-      : capital(text).split(/(?<=\.)( .*)/s);
+      : (startsWithFile ? text : capital(text)).split(/(?<=\.)( .*)/s);
   return html`${words(decision)}${remarks && html`<span class="line">${words(remarks)}</span>`}`;
 }
 

@@ -1,4 +1,4 @@
-"""The edits of a script start one process for each GPU, and keep the script's batch."""
+"""The changes of a script start one process for each GPU, and keep the script's batch."""
 
 from dataclasses import replace
 
@@ -6,7 +6,7 @@ import pytest
 from config_edits import apply_changes
 
 import planner as pl
-from planner.formats.frameworks.configuration import SPREAD, UNKNOWN, Setup, Supplied
+from planner.formats.frameworks.configuration import PROCESSES, SPREAD, UNKNOWN, Setup, Supplied
 from planner.formats.frameworks.reading import for_gpus, place, read_configuration
 from planner.models.heterogeneous_training.input.machines import Cluster
 
@@ -21,6 +21,10 @@ MEGATRON = (
 )
 VISIBLE = "CUDA_VISIBLE_DEVICES"
 NODE_GPUS = 4
+SLURM = "#SBATCH --nodes=2\n#SBATCH --gres=gpu:4\n"
+OWN = f"own.py {ARGUMENTS} --model_max_length 512"
+ON_ONE_NODE = "start 4 processes on 4 GPUs of one node"
+ON_TWO_NODES = "start 8 processes, 4 on each of 2 nodes"
 
 
 @pytest.fixture
@@ -28,8 +32,8 @@ def script(tmp_path):
     return tmp_path / "job.sh"
 
 
-def read(script, gpus):
-    supplied = Supplied(root=script.parent)
+def read(script, gpus, **values):
+    supplied = Supplied(root=script.parent, values=values)
     found, model = read_configuration(script, supplied)
     return for_gpus(found, script, supplied, gpus, NODE_GPUS), model
 
@@ -47,22 +51,22 @@ def setup_on(found, model, gpus, **fields):
         (SWIFT, 1, [f"export {VISIBLE}=0"]),
         (f"{VISIBLE}=3 {SWIFT}", 2, [f"{VISIBLE}=0,1", "export NPROC_PER_NODE=2"]),
         (f"{VISIBLE}=4,5,6,7 NPROC_PER_NODE=2 {SWIFT}", 2, [f"{VISIBLE}=4,5"]),
-        (f"NPROC_PER_NODE=4 {SWIFT}", 8, ["export NNODES=2"]),
-        (f"{VISIBLE}=0,1 NNODES=2 NPROC_PER_NODE=2 {SWIFT}", 4, []),
+        (f"{VISIBLE}=0,1,2,3 NNODES=2 NPROC_PER_NODE=4 {SWIFT}", 8, []),
         (f"{VISIBLE}=0 {SWIFT} --deepspeed zero2", 1, ["export NPROC_PER_NODE=1"]),
         (f"{VISIBLE}=0 {FACTORY}", 4, [f"{VISIBLE}=0,1,2,3"]),
         (f"{VISIBLE}=0 {FACTORY} --deepspeed z2.json", 1, ["export FORCE_TORCHRUN=1"]),
         (f"{VISIBLE}=0 FORCE_TORCHRUN=1 {FACTORY} --deepspeed z2.json", 1, []),
         (FACTORY, 4, []),
-        (f"torchrun --nproc_per_node 2 {TRL}", 6, []),  # No count gives nodes of 4 and 2.
-        (f"python3 -u {TRL}", 4, ["launcher: torchrun --nproc_per_node 4"]),
+        (FACTORY, 2, [f"export {VISIBLE}=0,1"]),
+        (f"NNODES=2 {FACTORY}", 8, []),
+        (f"python3 -u {TRL}", 4, ["torchrun --nproc_per_node 4"]),
         (f"torchrun --nproc-per-node 8 {TRL}", 4, ["--nproc-per-node 4"]),
-        (f"torchrun --nproc_per_node 4 {TRL}", 8, ["launcher: torchrun --nnodes 2"]),
-        (f"torchrun --nproc_per_node $N {TRL}", 8, []),
-        (f"torchrun $OPTIONS {TRL}", 4, []),
+        (f"{SLURM}srun torchrun --nnodes $SLURM_NNODES --nproc_per_node 4 {TRL}", 8, []),
+        (f"{VISIBLE}=$GPUS torchrun --nproc_per_node 4 {TRL}", 4, []),
+        (f"# Like srun.\ntorchrun --nproc_per_node 2 {TRL}", 4, ["--nproc_per_node 4"]),
         (f"deepspeed --include a:6,7 {TRL}", 4, ["--include a:0,1,2,3"]),
-        (f"uv run python {TRL}", 2, ["launcher: torchrun --nproc_per_node 2"]),
-        (f"RANK=16\npython {TRL} --lora_r $RANK", 2, ["launcher: torchrun --nproc_per_node 2"]),
+        (f"uv run python {TRL}", 2, ["torchrun --nproc_per_node 2"]),
+        (f"RANK=16\npython {TRL} --lora_r $RANK", 2, ["torchrun --nproc_per_node 2"]),
         (f"torchrun --nnodes 1 --nproc_per_node 2 $OPTIONS {TRL}", 4, ["--nproc_per_node 4"]),
         (
             f"{VISIBLE}=0,1 torchrun --nproc_per_node 2 {MEGATRON}",
@@ -70,16 +74,9 @@ def setup_on(found, model, gpus, **fields):
             [f"{VISIBLE}=0,1,2,3", "--nproc_per_node 4"],
         ),
         (f"{VISIBLE}=0,1,2,3 torchrun --nproc_per_node 4 {TRL}", 2, ["--nproc_per_node 2"]),
-        (
-            f"accelerate launch --num_processes 2 {TRL}",
-            8,
-            ["--num_processes 8", "launcher: accelerate launch --num_machines 2"],
-        ),
-        (f"python {MEGATRON}", 2, ["launcher: torchrun --nproc_per_node 2"]),
-        (f"torchrun --nnodes 4 --nproc_per_node 4 {MEGATRON}", 8, ["--nnodes 2"]),
-        (f"torchrun $OPTIONS {MEGATRON}", 4, []),
-        (f"export RANK=$SLURM_PROCID\npython {MEGATRON}", 4, []),
-        (f"srun python {MEGATRON}", 4, []),
+        (f"accelerate launch --num_processes 2 {TRL}", 4, ["--num_processes 4"]),
+        (f"python {MEGATRON}", 2, ["torchrun --nproc_per_node 2"]),
+        (MEGATRON.removeprefix("pretrain_gpt.py "), 8, []),
     ],
 )
 def test_the_launcher_starts_a_process_for_each_gpu(script, text, gpus, expected):
@@ -93,11 +90,69 @@ def test_the_launcher_starts_a_process_for_each_gpu(script, text, gpus, expected
     assert not read(script, gpus)[0].relaunch(setup)
 
 
-def test_further_nodes_are_told_how_to_meet(script):
-    script.write_text(f"NPROC_PER_NODE=4 {SWIFT}")
-    found, model = read(script, 8)
-    (change,) = found.relaunch(setup_on(found, model, 8))
-    assert str(change).endswith("each of the 2 nodes also needs NODE_RANK and MASTER_ADDR")
+@pytest.mark.parametrize(
+    ("text", "gpus", "expected"),
+    [
+        # Other nodes than the script's.
+        (f"NPROC_PER_NODE=4 {SWIFT}", 8, ON_TWO_NODES),
+        (f"NNODES=2 NPROC_PER_NODE=2 {SWIFT}", 4, ON_ONE_NODE),
+        (FACTORY, 8, ON_TWO_NODES),
+        (f"torchrun --standalone --nproc_per_node 4 {TRL}", 8, ON_TWO_NODES),
+        (f"torchrun --nproc_per_node 8 {TRL}", 8, ON_TWO_NODES),
+        (f"accelerate launch --num_processes 2 {TRL}", 8, ON_TWO_NODES),
+        (f"deepspeed --include localhost:0,1 {TRL}", 8, ON_TWO_NODES),
+        (f"torchrun --nnodes 4 --nproc_per_node 4 {MEGATRON}", 8, ON_TWO_NODES),
+        (
+            f"torchrun --nproc_per_node 2 {TRL}",
+            6,
+            "start 6 processes, one for each GPU of the plan",
+        ),
+        # Counts that the script does not show.
+        (f"torchrun --nproc_per_node $N {TRL}", 8, ON_TWO_NODES),
+        (f"torchrun $OPTIONS {TRL}", 4, ON_ONE_NODE),
+        (f"torchrun $OPTIONS {MEGATRON}", 4, ON_ONE_NODE),
+        (f"export RANK=$SLURM_PROCID\npython {MEGATRON}", 4, ON_ONE_NODE),
+        (f"srun python {MEGATRON}", 4, ON_ONE_NODE),
+        (
+            f"python {MEGATRON} --tensor-model-parallel-size 1 --context-parallel-size 2",
+            2,
+            ON_ONE_NODE,
+        ),
+        (f"deepspeed --exclude localhost:0,1 {TRL}", 4, ON_ONE_NODE),
+        (f"deepspeed -i localhost:0,1 {TRL}", 4, ON_ONE_NODE),
+        # GPUs that a scheduler or a variable decides.
+        (f"#SBATCH --gres=gpu:2\ntorchrun --nproc_per_node 2 {TRL}", 4, ON_ONE_NODE),
+        (f"#SBATCH --gres=gpu:2\ntorchrun --nproc_per_node 2 {MEGATRON}", 4, ON_ONE_NODE),
+        (f"#SBATCH --gres=gpu:2\n{FACTORY}", 4, ON_ONE_NODE),
+        (f"#SBATCH --gres=gpu:4\npython {OWN}", 1, "start 1 process on 1 GPU of one node"),
+        (f"{VISIBLE}=$GPUS torchrun --nproc_per_node 2 {TRL}", 4, ON_ONE_NODE),
+        (f"{VISIBLE}=$GPUS torchrun --nproc_per_node 2 {MEGATRON}", 4, ON_ONE_NODE),
+        (
+            f"#PBS -l ngpus=1\n{VISIBLE}=0 {SWIFT} --deepspeed zero2",
+            1,
+            "start 1 process with a launcher",
+        ),
+    ],
+)
+def test_a_launcher_that_cannot_be_edited_gets_one_requirement(script, text, gpus, expected):
+    script.write_text(text)
+    found, model = read(script, gpus)
+    assert list(map(str, found.relaunch(setup_on(found, model, gpus)))) == [expected]
+
+
+def test_a_plan_on_parts_of_two_pools_is_not_put_on_one_node(script):
+    script.write_text(f"torchrun --nproc_per_node 2 {TRL}")
+    found, model = read(script, 4)
+    setup = setup_on(found, model, 4)
+    (change,) = found.relaunch(setup._replace(pools=2 * setup.pools))
+    assert str(change) == "start 4 processes, one for each GPU of the plan"
+
+
+def test_plain_python_is_replaced_in_words(script):
+    script.write_text(f"python {TRL}")
+    found, model = read(script, 4)
+    (change,) = found.relaunch(setup_on(found, model, 4))
+    assert str(change) == "replace `python` by `torchrun --nproc_per_node 4` (line 1)"
 
 
 @pytest.mark.parametrize(
@@ -107,6 +162,8 @@ def test_further_nodes_are_told_how_to_meet(script):
         (SWIFT, 8, 8, 1),
         (f"NPROC_PER_NODE=8 {SWIFT}", 2, 64, 2),
         (FACTORY, 4, 32, 2),
+        (f"{SLURM}srun torchrun --nnodes $SLURM_NNODES --nproc_per_node 4 {TRL}", 4, 64, 2),
+        (f"{VISIBLE}=$GPUS torchrun --nproc_per_node 2 {TRL}", 4, 16, 2),
         (f"torchrun --nproc_per_node 4 {MEGATRON}", 2, 4, 1),
         (f"torchrun --nproc_per_node 8 {MEGATRON} --tensor-model-parallel-size 2", 4, 4, 1),
     ],
@@ -122,6 +179,21 @@ def test_an_import_keeps_the_accumulation_of_a_script_on_other_gpus(script):
     script.write_text(f"torchrun --nproc_per_node 2 {TRL}")
     imported = pl.import_("training-config", script, {"gpus": "H100:8"})
     assert imported["job"]["global_batch"] == 2 * 4 * 8
+
+
+@pytest.mark.parametrize(
+    ("text", "gpus", "batch"),
+    [
+        # By default, ms-swift accumulates 16 samples on any number of processes.
+        ("NPROC_PER_NODE=2 swift sft --model Qwen/Qwen3-8B --max_length 512", "H100:2", 16),
+        ("NPROC_PER_NODE=2 swift sft --model Qwen/Qwen3-8B --max_length 512", "H100:8", 16),
+        (f"{VISIBLE}=0,1 {SWIFT}", "H100", 8),  # One process spreads the model.
+        (f"{VISIBLE}=0,1 python {OWN}", "H100", 16),
+    ],
+)
+def test_an_import_has_the_batch_of_the_real_program(script, text, gpus, batch):
+    script.write_text(text)
+    assert pl.import_("training-config", script, {"gpus": gpus})["job"]["global_batch"] == batch
 
 
 @pytest.mark.parametrize(
@@ -141,7 +213,13 @@ def test_a_launcher_whose_counts_are_elsewhere_runs_on_all_gpus(script, start):
     script.write_text(f"{start} {TRL}")
     found, model = read(script, 8)
     assert place(found, model, {"a": 8}).job["global_batch"] == 64
-    assert not found.relaunch(setup_on(found, model, 8))
+    assert list(map(str, found.relaunch(setup_on(found, model, 8)))) == [ON_TWO_NODES]
+    assert "`--define num_processes=N`" in str(found.remarks)
+
+    found, _ = read(script, 8, num_processes="2")
+    assert place(found, model, {"a": 8}).job["global_batch"] == 16
+    assert list(map(str, found.relaunch(setup_on(found, model, 4)))) == [ON_ONE_NODE]
+    assert "num_processes=N" not in str(found.remarks)
 
 
 def test_visible_gpus_do_not_count_the_gpus_of_unknown_nodes(script):
@@ -164,21 +242,7 @@ def test_a_count_that_is_left_open_does_not_hide_the_known_gpus(script, start, g
     script.write_text(f"{start} {TRL}")
     found, model = read(script, gpus)
     assert found.gpus == gpus
-    assert not found.relaunch(setup_on(found, model, gpus))
-
-
-def test_torchrun_on_further_nodes_cannot_stay_standalone(script):
-    script.write_text(f"torchrun --standalone --nproc_per_node 4 {TRL}")
-    found, model = read(script, 8)
-    (change,) = found.relaunch(setup_on(found, model, 8))
-    assert str(change).endswith("and no --standalone")
-
-
-def test_deepspeed_loses_its_list_of_gpus_on_several_nodes(script):
-    script.write_text(f"deepspeed --include localhost:0,1 {TRL}")
-    found, model = read(script, 8)
-    apply_changes(script, found.relaunch(setup_on(found, model, 8)))
-    assert script.read_text().split() == f"deepspeed --num_nodes 2 {TRL}".split()
+    assert {change.name for change in found.relaunch(setup_on(found, model, gpus))} <= {PROCESSES}
 
 
 def test_the_smaller_micro_batch_of_megatron_is_among_the_edits(script):
@@ -222,11 +286,28 @@ def test_a_process_with_several_gpus_is_recognised(script, text, is_spread):
     assert (SPREAD in [each.text for each in read(script, 4)[0].remarks]) == is_spread
 
 
-@pytest.mark.parametrize(("source", "batch"), [("Trainer()", 32), ("Trainer(device_map=1)", 8)])
-def test_without_a_device_map_one_process_has_a_micro_batch_on_each_gpu(script, source, batch):
-    (script.parent / "own.py").write_text(source)
-    script.write_text(f"python own.py {ARGUMENTS} --model_max_length 512")
-    assert place(*read(script, 4), {"a": 4}).job["global_batch"] == batch
+@pytest.mark.parametrize(
+    ("source", "values", "batch"),
+    [
+        ("Trainer()", {}, 32),
+        ("Trainer(device_map=1)", {}, 8),
+        ("load(device_map='auto', token=None)\nTrainer()", {}, 8),
+        ("device_map = None\nload(device_map=device_map)\nTrainer()", {}, 32),
+        ("# load(device_map='auto')\nTrainer()", {}, 32),
+        ("loss.backward()", {}, 8),
+        (None, {}, 32),
+        (None, {"device_map": "auto"}, 8),
+    ],
+)
+def test_without_a_device_map_one_process_has_a_micro_batch_on_each_gpu(
+    script, source, values, batch
+):
+    if source:
+        (script.parent / "own.py").write_text(source)
+    script.write_text(f"python {OWN}")
+    placed = place(*read(script, 4, **values), {"a": 4})
+    assert placed.job["global_batch"] == batch
+    assert ("`--define device_map=auto`" in str(placed.remarks)) == (batch == 32)
 
 
 def edits_for_fsdp(script, text):
@@ -269,6 +350,22 @@ def test_a_script_that_spreads_its_model_is_not_told_that_it_does_not_fit(script
     assert "not fit" not in found.verdict
     assert "batch 16 x 512" in str(found)
     assert "set NPROC_PER_NODE=4 instead of 2 (line 1)" in map(str, found.recommended.changes)
+
+
+@pytest.mark.parametrize(
+    ("start", "gpus", "may_fit"),
+    [
+        (f"{VISIBLE}=0,1,2,3", "L40S:4", True),
+        (f"{VISIBLE}=0,1,2,3", "RTX-4090:2", False),
+        (f"{VISIBLE}=0,1,2,3 NPROC_PER_NODE=2", "RTX-4090:4", False),
+    ],
+)
+def test_nothing_may_fit_whose_state_exceeds_the_gpus_of_a_process(script, start, gpus, may_fit):
+    # The frozen weights alone take 61 GiB: 32.8 billion parameters of 2 bytes.
+    script.write_text(f"{start} {SWIFT}")
+    verdict = pl.diagnose(script, gpus, time_limit=0.001).verdict
+    assert ("may fit" in verdict) == may_fit
+    assert ("job.sh does not fit" in verdict) != may_fit
 
 
 def test_a_back_end_that_the_program_refuses_is_not_searched(script):

@@ -227,7 +227,7 @@ def test_the_default_accumulation_of_swift_follows_the_given_gpus(read, tmp_path
 def test_the_verdict_names_a_missing_export_and_holds_no_json(read, tmp_path):
     read(f"NPROC_PER_NODE=2\n{SWIFT} --fsdp fsdp2 --prediction_loss_only true")
     verdict = pl.diagnose(tmp_path / "job.sh", "H100:2").verdict
-    assert verdict.startswith("`NPROC_PER_NODE` has no effect without `export`")
+    assert ". `NPROC_PER_NODE` has no effect without `export`" in verdict
     assert "with `export NPROC_PER_NODE=2` and " in verdict
     assert " and `--accelerator_config` fits" in verdict
 
@@ -245,7 +245,7 @@ def test_argparse_gets_only_the_flags_that_it_declares(read, tmp_path):
     (tmp_path / "train.py").write_text(source)
     read(f"{OWN} --lora_r 8 --target_modules q_proj --gradient_accumulation_steps 4")
     text = str(pl.diagnose(tmp_path / "job.sh", "H100:1"))
-    assert text.startswith("The training loop of train.py")
+    assert "\n\nThe training loop of train.py" in text
     assert "the defaults of train.py" in text
     assert "liger" not in text
 

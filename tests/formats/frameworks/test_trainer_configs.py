@@ -320,7 +320,8 @@ def test_the_verdict_names_the_precision_that_was_priced(diagnose, text, setting
 @pytest.mark.parametrize("line", ["activation_offloading: true", "gradient_checkpointing: offload"])
 def test_activation_offloading_gives_a_caveat_and_no_recommended_edit(diagnose, line):
     found = diagnose(f"{LORA}sample_packing: true\n{line}", "H100:1")
-    assert found.verdict.startswith(f"Memory and time may differ: `{line}`")
+    assert found.verdict.startswith("As priced, job.yaml fits.")
+    assert f"Memory and time may differ: `{line}`" in found.verdict
     assert (found.recommended, found.assumed_settings) == (None, ())
 
 

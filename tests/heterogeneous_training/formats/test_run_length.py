@@ -130,3 +130,21 @@ def test_a_script_for_megatron_says_that_it_lacks_the_tokens(tmp_path):
 def test_packed_samples_of_unknown_length_give_epochs_and_no_steps(tmp_path, caplog):
     pl.export(planned(samples=6400, epochs=2, packing=True), "sbatch", tmp_path / "job.sbatch")
     assert "The plan assumes 2 epochs" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("flag", "tokens", "epochs"),
+    [
+        ("--num_train_epochs 5", None, 5),
+        ("--num_train_epochs 1", None, 1),
+        ("--num_train_epochs 5", "1M", None),
+        ("", None, None),
+    ],
+)
+def test_stated_epochs_reach_the_export_without_samples(tmp_path, caplog, flag, tokens, epochs):
+    script = tmp_path / "job.sh"
+    script.write_text(f"swift sft --model Qwen/Qwen3-0.6B --use_liger_kernel {flag}")
+    found = pl.diagnose(script, "H100:1", sequence=512, tokens=tokens, time_limit=0.001)
+    (path,) = pl.export(found.result, "trl", tmp_path / "sft.yaml")
+    assert yaml.safe_load(path.read_text()).get("num_train_epochs") == epochs
+    assert "epochs" not in str(found.result.warnings)

@@ -10,7 +10,7 @@ The layout is evaluated twice:
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import islice, permutations
 from pathlib import Path
@@ -23,17 +23,22 @@ from planner.api.training.diagnosing.overrides import (
     overrides_of,
     preferred_sharding,
 )
-from planner.api.training.diagnosis_text import training_instance
+from planner.api.training.diagnosing.result_values import (
+    stage_costs,
+    state_bytes,
+    training_instance,
+)
 from planner.api.training.question import (
     Question,
 )
 from planner.api.training.repair import evaluate_widened
 from planner.formats.accounting import note
 from planner.formats.frameworks import reading
-from planner.formats.frameworks.configuration import Configuration, Remark, Supplied
+from planner.formats.frameworks.configuration import SPREAD, Configuration, Remark, Supplied
 from planner.loading import load_instance
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError
+from planner.models.base.readable import counted
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.input.machines import needs_fp16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -120,11 +125,12 @@ def evaluate_file(
     editable_instance = _editable_instance(with_runs, configuration, placed.plan)
     corrected = evaluate_widened(editable_instance, placed.plan) if can_start else predicted
 
+    remarks = _with_spread_judged(placed.remarks, predicted, configuration.spread_gpus)
     return FileLayout(
         configuration=configuration,
         job=placed.job,
         plan=placed.plan,
-        remarks=(*_on_old_gpus(configuration, default_instance), *placed.remarks),
+        remarks=(*_on_old_gpus(configuration, default_instance), *remarks),
         predicted=predicted,
         corrected=corrected,
         editable_instance=editable_instance,
@@ -145,7 +151,22 @@ def _on_old_gpus(configuration: Configuration, instance: HeterogeneousTraining) 
         f"first switch the file to fp16 and turn FlashAttention off, since {old_names[0]} has "
         "neither bf16 nor FlashAttention 2"
     )
-    return [Remark(kind="assumed", text=text, is_premise=True)]
+    condition = "in fp16 and without FlashAttention"
+    return [Remark(kind="assumed", text=text, is_premise=True, condition=condition)]
+
+
+def _with_spread_judged(
+    remarks: Sequence[Remark], predicted: Result, spread_gpus: int
+) -> Sequence[Remark]:
+    """Remove the doubt that a spread model may fit, if its state exceeds the GPUs of a process."""
+    if spread_gpus == 1 or not predicted.value:
+        return remarks
+    if state_bytes(predicted) <= spread_gpus * stage_costs(predicted)[0].memory_limit:
+        return remarks
+    return [
+        remark.model_copy(update={"affects": ("time",)}) if remark.text == SPREAD else remark
+        for remark in remarks
+    ]
 
 
 def _applies_to_file(path: str) -> bool:
@@ -214,7 +235,8 @@ def _logged_seconds(configuration: Configuration, predicted: Result) -> float | 
         return configuration.step_time
 
     if configuration.step_time:
-        note(f"The logged run had {configuration.gpus} GPUs, so it corrects no prediction here.")
+        gpus = counted(configuration.gpus or 0, "GPU")
+        note(f"The logged run had {gpus}, so it corrects no prediction here.")
     return None
 
 

@@ -1,6 +1,6 @@
 """Choice of the plan to recommend for the job in a user's training configuration.
 
-The fastest plan is not always the best advice, so `recommend` solves up to three times:
+The fastest plan is not always the best advice, so `recommend` has three steps:
 
 1. Find the fastest plan that edits of the file can express.
 2. Another sharding takes many edits. Prefer a plan with the sharding that takes the fewest, if its
@@ -24,9 +24,9 @@ from planner.api.training.diagnosing.overrides import (
     preferred_sharding,
     sharding_fields,
 )
-from planner.api.training.diagnosis_text import error_of, training_instance
+from planner.api.training.diagnosing.result_values import error_of, training_instance
 from planner.api.training.repair import evaluate_widened
-from planner.api.training.train import Draft
+from planner.api.training.train import Draft, save_text
 from planner.formats.frameworks.configuration import Configuration
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError
@@ -84,16 +84,18 @@ def recommend(
     sharding = preferred_sharding(configuration, caution.file_plan)
     must_keep_sharding = sharding.is_required
 
-    # 1. The fastest plan. If nothing fits the file's sharding, allow any other, and accept its side
-    # effects: the changed fields of the job in `sharded_job`.
+    # 1. The fastest plan. If the file's sharding does not fit or leaves GPUs idle, allow any other,
+    # and accept its side effects: the changed fields of the job in `sharded_job`.
     draft = solve(overrides=file_overrides + user_overrides)
-    if draft.result.is_infeasible and configuration.sharded_job:
-        file_overrides = [
+    if configuration.sharded_job:
+        any_sharding = [
             (path, value) for path, value in file_overrides if path != "search.sharding"
         ]
-        file_overrides += overrides_of("job", configuration.sharded_job)
-        must_keep_sharding = False
-        draft = solve(overrides=file_overrides + user_overrides)
+        any_sharding += overrides_of("job", configuration.sharded_job)
+        if sharded := _better_if_sharded(solve, draft, any_sharding + user_overrides, run):
+            draft = sharded
+            file_overrides = any_sharding
+            must_keep_sharding = False
 
     fastest_seconds = draft.result.value
     if draft.result.stopped_by or not fastest_seconds:
@@ -120,6 +122,23 @@ def recommend(
             if safest := _solve_restricted(solve, overrides, run):
                 draft = _on_wider_instance(safest, draft)
     return draft
+
+
+def _better_if_sharded(
+    solve: partial[Draft], unsharded: Draft, overrides: OverrideList, run: Run
+) -> Draft | None:
+    """Return the draft under `overrides`, if `unsharded` is infeasible, or slower on fewer GPUs."""
+    if unsharded.result.is_infeasible:
+        return solve(overrides=overrides)
+
+    plan = cast("PipelinePlan", unsharded.result.plan)
+    seconds = unsharded.result.value
+    if unsharded.result.stopped_by or not seconds or plan.gpus == unsharded.instance.view.gpus:
+        return None
+    sharded = _solve_restricted(solve, overrides, run, seconds)
+    if sharded:
+        save_text(sharded.summary.instance_text, solve.keywords.get("save_instance"))
+    return sharded
 
 
 def _solve_restricted(

@@ -33,7 +33,7 @@ def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Ed
 
     # Axolotl drops its master weights by moving from FSDP1 to FSDP2.
     drops_masters = file_layout.recipe.master_weights and not layout.recipe.master_weights
-    if drops_masters and settings.program == "Axolotl":
+    if drops_masters and settings.program == "Axolotl" and backend_of(layout) == "fsdp":
         return _new_backend(settings, layout)
 
     if backend_of(file_layout) == "deepspeed":
@@ -42,15 +42,18 @@ def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Ed
 
 
 def is_refused(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
-    """Return whether the program would stop at a layout's settings, but not at the file's."""
+    """Return whether the program refuses or ignores a layout's settings, but not the file's."""
     return _conflicts(settings, layout) and not _conflicts(settings, file_layout)
 
 
 def _conflicts(settings: Settings, layout: Layout) -> bool:
+    if layout.recipe.effective_loss == "fused" and settings.obstacles_to("fused_loss"):
+        return True
+    if layout.recipe.effective_kernels == "fused" and settings.obstacles_to("fused_kernels"):
+        return True
+
     patterns = settings.program_table("conflicts")
     conflicting = []
-    if layout.recipe.effective_loss == "fused":
-        conflicting.append(patterns.get("fused_loss", ""))
     if backend_of(layout) == "deepspeed" and layout.sharding == "parameters":
         conflicting.append(patterns.get("zero3", ""))
     if backend_of(layout) == "fsdp":

@@ -66,6 +66,8 @@ class Command(NamedValues):
     has_unknown_counts, may_hide_counts
         Whether it gives a count of processes whose value is unknown, and whether it may get one
         that it does not show.
+    has_unknown_devices
+        Whether it has a list of visible GPUs that cannot be read.
     """
 
     def __init__(self, shell: Shell, command: Written) -> None:
@@ -92,6 +94,7 @@ class Command(NamedValues):
         if self.is_one_process and self._is_swift and "NPROC_PER_NODE" in shell.places:
             self.premise("`NPROC_PER_NODE` has no effect without `export`")
 
+        self.has_unknown_devices = self._drop_unknown_devices()
         self.has_unknown_counts = self._drop_unknown_counts()
         self.may_hide_counts = may_hide_counts(launcher, shell.variables_at[command])
 
@@ -161,15 +164,18 @@ class Command(NamedValues):
             return "nproc_per_node" not in self.written and "nnodes" not in self.written
         return self.kind is PYTHON
 
-    def _drop_unknown_counts(self) -> bool:
-        """Drop what decides the processes if it is unknown; return whether a count is."""
+    def _drop_unknown_devices(self) -> bool:
+        """Drop the list of visible GPUs if it cannot be read; return whether it was dropped."""
         # The setting `include` is CUDA_VISIBLE_DEVICES, such as `0,1`, or DeepSpeed's `--include`,
         # such as `host1:0,1@host2:0,1`. Only a list for one node is kept.
         devices = self.written.get("include")
-        lists_one_node = devices and re.fullmatch(r"([^@]*:)?\d+(,\d+)*", devices.value)
-        if not lists_one_node:
-            self.written.pop("include", None)
+        if devices is None or re.fullmatch(r"([^@]*:)?\d+(,\d+)*", devices.value):
+            return False
+        del self.written["include"]
+        return True
 
+    def _drop_unknown_counts(self) -> bool:
+        """Drop what decides the processes if it is unknown; return whether a count is."""
         counts = self.written.keys() & {"nproc_per_node", "nnodes", "num_processes"}
         unknown = {name for name in counts if not self.written[name].value.isdecimal()}
         if not unknown:
@@ -241,7 +247,7 @@ def training_command(source: Source, supplied: Supplied, reader: NamedValues) ->
 
     if count > 1 and "command" not in supplied.values:
         text = f"this is the first of {count} training commands; `--define command=2` is next"
-        reader.premise(text)
+        reader.premise(text, "in its first command")
         if conditions:
             _merge_alternatives(command, conditions, candidates[1:])
 

@@ -79,7 +79,7 @@ def _guessed_trainer(settings: Settings) -> str:
     fix = f"if not, give `--define trainer={alternative}`"
     text = f"the file names no trainer, and is read as {trainer.upper()}"
     if trainer in ("sft", "dpo", "orpo", "cpo", "simpo"):
-        settings.premise(f"{text}; {fix}")
+        settings.premise(f"{text}; {fix}", f"read as {trainer.upper()}")
     else:
         settings.remark("unsupported", f"{text}, which cannot be planned; {fix}")
     return trainer
@@ -118,7 +118,9 @@ def _lengths(settings: Settings, *, is_packed: bool) -> dict[str, Any]:
 
     # Otherwise the time depends on the lengths of the samples, which only the user knows.
     if supplied.sequence and (limit is None or supplied.sequence < limit):
-        settings.premise(f"no sample may exceed {supplied.sequence:,} tokens, as `--sequence` says")
+        tokens = f"{supplied.sequence:,} tokens"
+        text = f"no sample may exceed {tokens}, as `--sequence` says"
+        settings.premise(text, f"with samples of at most {tokens}")
     if "mean_sequence" not in supplied.data:
         settings.premise(FULL_LENGTH)  # Every sample is assumed to have the full length.
     if settings.is_on("unpadded"):
@@ -127,7 +129,7 @@ def _lengths(settings: Settings, *, is_packed: bool) -> dict[str, Any]:
 
 
 def _run_length(settings: Settings) -> dict[str, float]:
-    """Return the steps, or the samples and epochs, or nothing if the length is unknown."""
+    """Return the steps, or else what is known of the samples and epochs."""
     counts = _run_counts(settings)
     if "steps" in counts:
         settings.remark("assumed", "it decides the duration", settings.name_for("steps"))
@@ -139,8 +141,11 @@ def _run_length(settings: Settings) -> dict[str, float]:
             settings.stop(settings.name_for("epochs"), "is no positive number")
         return counts
 
-    if "samples" not in counts or "epochs" not in counts:
+    if "epochs" not in counts:
         return {}
+    if "samples" not in counts:  # The duration is unknown, but an export sets the stated epochs.
+        is_overridden = supplied_data.keys() & {"tokens", "steps"}
+        return counts if settings.value_for("epochs") and not is_overridden else {}
 
     # The file gives only an upper limit on the samples. LLaMA-Factory applies it to each dataset.
     datasets = 1

@@ -8,6 +8,7 @@ Settings are looked up by *role*, since their names differ between programs: `mi
 """
 
 import math
+import re
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -28,8 +29,11 @@ from planner.formats.source import Source
 
 def add_defaults(settings: Settings) -> None:
     """Fill `defaults`. Each step sees those of the steps before it as settings."""
+    settings.uses_data_parallel = settings.program == "Trainer"  # It is Trainer's default.
     if program := _users_program(settings):
         _read_users_program(settings, program)
+    if settings.program == "Trainer" and "device_map" in settings.written:
+        settings.uses_data_parallel = not settings.enabled_matching("device_map")
     _add_implied_switches(settings)
     _add_sequence_length(settings)
     _add_table_defaults(settings)
@@ -52,11 +56,17 @@ def _read_users_program(settings: Settings, program: Path) -> None:
     # `settings.accepts` needs these flags if the program stops at any other.
     settings.own_flags = set(declared) if has_only_own_flags(source) else None
     settings.source_of_defaults = f"{program.name} and Trainer"
-    settings.uses_data_parallel = "Trainer(" in source and "device_map" not in source
     has_own_loop = ".backward(" in source and "Trainer(" not in source
+    settings.uses_data_parallel = not has_own_loop and not _has_device_map(source)
     if has_own_loop:
         settings.premise(f"the training loop of {program.name} is priced as Trainer's")
     _add_declared_defaults(settings, declared)
+
+
+def _has_device_map(source: str) -> bool:
+    """Return whether a program gives its model a device map that is never `None`."""
+    lines = re.findall(r"(?m)^[^#\n]*\bdevice_map\b[^,\n]*", source)
+    return bool(lines) and not any(re.search(r"device_map\b.*\bNone\b", line) for line in lines)
 
 
 def _add_declared_defaults(settings: Settings, declared: Mapping[str, object]) -> None:
@@ -109,6 +119,7 @@ def _add_accumulation(settings: Settings) -> None:
     """Add ms-swift's default, which is to accumulate until a step has `least_batch` samples."""
     least_batch = KEYS["programs"][settings.program].get("least_batch")
     if least_batch and not settings.value_for("accumulation"):
-        processes = read_launcher(settings).processes or settings.supplied.gpus or 1
-        samples = (settings.count("micro_batch") or 1) * processes
+        supplied = settings.supplied
+        processes = None if supplied.ignores_launcher else read_launcher(settings).processes
+        samples = (settings.count("micro_batch") or 1) * (processes or supplied.gpus or 1)
         settings.defaults[settings.name_for("accumulation")] = str(math.ceil(least_batch / samples))

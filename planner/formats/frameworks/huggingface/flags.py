@@ -23,6 +23,8 @@ from planner.formats.frameworks.configuration import Change
 from planner.formats.frameworks.huggingface.command import COMMANDS, Command
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 
+NEW_YAML = "a new YAML file, which must replace all flags"
+"""The place of a setting that the command line cannot hold."""
 _FSDP_OPTIONS = "full_shard auto_wrap"
 
 
@@ -88,6 +90,11 @@ def _flag_change(
     # A user's own program may have no flag for the setting, so its code must be changed.
     if settings.program == "Trainer" and not has_flag:
         return change.model_copy(update={"file": command.name or "your program"})
+
+    # LLaMA-Factory's launcher splits arguments at spaces, and takes no flags beside a YAML file.
+    if command.entry.startswith(("llamafactory-cli", "lmf ")) and " " in (value or ""):
+        place = {"old": None, "line": None, "file": NEW_YAML}
+        return change.model_copy(update=place | {"name": name, "new": value})
 
     flag = command.flag_of.get(name, f"--{name.rpartition('.')[2]}")
     valueless_flags = "--no[-_]|--use.(fsdp|deepspeed)"  # Such as `--no_bf16` and `--use_fsdp`.

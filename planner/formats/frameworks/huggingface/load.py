@@ -7,7 +7,6 @@ The program is TRL, Axolotl, LLaMA-Factory, ms-swift, or "Trainer" for a user's 
 `name=value`. `KEYS` and `COMMANDS` hold tables of such expressions.
 """
 
-import re
 from pathlib import Path
 
 from planner.formats.frameworks.configuration import Supplied, Written
@@ -153,10 +152,14 @@ def _expand_presets(settings: Settings) -> None:
 def _unpack_fsdp(settings: Settings) -> None:
     """Split the JSON of ms-swift's `fsdp`, which holds both `fsdp` and `fsdp_config` of Trainer."""
     settings.files.pop("fsdp_config", None)  # An edit replaces a linked file by inline JSON.
-    for name in list(settings.written):
-        if packed := re.fullmatch(r"fsdp(?:_config)?\.(fsdp|fsdp_config(?:\..*)?)", name):
-            setting = settings.written.pop(name)
-            if packed[1] != "fsdp":  # FSDP2 takes its options from `fsdp_config`.
-                settings.written[packed[1]] = setting
+
+    # FSDP2 takes its options from `fsdp_config`, and ms-swift ignores all further keys.
+    prefix = "fsdp_config." if settings.enabled_matching(r"fsdp=.*\.json") else "fsdp."
+    packed_names = [name for name in settings.written if name.startswith(prefix)]
+    packed = {name.removeprefix(prefix): settings.written.pop(name) for name in packed_names}
+    for name, setting in packed.items():
+        if name.partition(".")[0] == "fsdp_config":
+            settings.written[name] = setting
+
     if settings.enabled_matching("fsdp"):
         settings.written.setdefault("fsdp_config.fsdp_version", Written("2"))

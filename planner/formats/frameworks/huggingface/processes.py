@@ -4,7 +4,8 @@ from typing import Any
 
 from planner.formats.frameworks.configuration import SPREAD, Change, Written
 from planner.formats.frameworks.huggingface.settings import Settings
-from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at
+from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at, has_scheduler
+from planner.formats.source import Source
 from planner.models.costs.layout import Layout
 
 _ROLES = {
@@ -15,6 +16,14 @@ _ROLES = {
     "forced": "forced_launcher",
 }
 """The role of the setting that holds each count of a `Launcher`."""
+_DATA_PARALLEL = (
+    "the batch counts each visible GPU, as Trainer's DataParallel does; if the program spreads its "
+    "model, give `--define device_map=auto`"
+)
+_UNKNOWN_PROCESSES = (
+    "the script does not show its processes, so the batch counts one for each GPU; otherwise, give "
+    "`--define num_processes=N`"
+)
 
 
 def read_launcher(settings: Settings) -> Launcher:
@@ -30,13 +39,17 @@ def read_launcher(settings: Settings) -> Launcher:
     command = settings.command
     if command is None:
         return Launcher(None, Written(""), counts)
+
+    has_defined_total = "num_processes" in settings.supplied.values.keys() - command.written.keys()
     if command.has_unknown_counts:  # They override the counts of a file and the visible GPUs.
-        counts = {}
+        counts = {"total": counts["total"]} if has_defined_total else {}
 
     # A file of Accelerate that gives no count here may be a stock file, which is not at hand.
     may_hide_counts = command.may_hide_counts or bool(settings.enabled_for("launcher"))
     has_unknown_counts = command.has_unknown_counts or may_hide_counts or command.kind is None
-    return Launcher(command.kind, command.words, counts, has_unknown_counts)
+    is_scheduled = has_scheduler(Source(settings.path).text)
+    is_editable = not (is_scheduled or command.has_unknown_devices or has_defined_total)
+    return Launcher(command.kind, command.words, counts, has_unknown_counts, is_editable)
 
 
 def _count(settings: Settings, name: str) -> Change:
@@ -55,20 +68,31 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
     if not launcher.counts.keys() & {"per_node", "total"}:
         per_node = len(launcher.devices) or None  # A default count says nothing about the GPUs.
 
+    counts_processes = not (settings.supplied.batch or settings.supplied.ignores_launcher)
+    if counts_processes and launcher.has_unknown_counts and not replicas:
+        settings.remark("assumed", _UNKNOWN_PROCESSES)
+
     # Without sharding, these programs give the further GPUs of a node to its processes.
-    visible = len(launcher.devices) or settings.supplied.gpus_per_node or 0
+    node_gpus = settings.supplied.gpus_per_node
+    visible = len(launcher.devices) or node_gpus or 0
     is_unsharded = layout.sharding == "none" and layout.framework != "deepspeed"
     takes_all_gpus = launcher.kind in (PYTHON, SWIFT) and settings.program != "LLaMA-Factory"
+    spread_gpus = 1
     if takes_all_gpus and is_unsharded and launcher.per_node and visible >= 2 * launcher.per_node:
         per_node = len(launcher.devices) or per_node
         if settings.uses_data_parallel:
             replicas = visible
-        elif not settings.supplied.has_one_gpu:
-            settings.remark("unpriced", SPREAD, launcher.words, affects=("memory", "time"))
+            if counts_processes and "device_map" not in settings.written:
+                settings.premise(_DATA_PARALLEL)
+        else:  # The user may ask about fewer GPUs than the file lists.
+            spread_gpus = max(min(visible, node_gpus or visible) // launcher.per_node, 1)
+    if spread_gpus > 1:
+        settings.remark("unpriced", SPREAD, launcher.words, affects=("memory", "time"))
 
     return {
         "relaunch": launcher.changes,
         "batch_gpus": replicas,
+        "spread_gpus": spread_gpus,
         "gpus": per_node * launcher.nodes if per_node else settings.count("gpus"),
         "gpus_per_node": per_node,
     }

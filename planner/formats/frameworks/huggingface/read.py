@@ -91,6 +91,8 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     required = [settings.name_for(role) for role in roles]
     required += settings.enabled_for("deepspeed_batch")
     required += priced_settings(settings, layout).keys()
+    harmful = [*settings.enabled_for("replica_batch"), settings.name_for("backend")]
+    harmful += settings.enabled_for("launcher_accumulation")
     return Configuration(
         program=settings.program,
         model=model_name if catalog_model else (checkpoint or None),
@@ -101,7 +103,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         written=settings.written,
         files=settings.files,
         required=required,
-        harmful=[*settings.enabled_for("replica_batch"), settings.name_for("backend")],
+        harmful=harmful,
         improvements=improvements,
         search={"sharding": [sharding]} if keeps_sharding else {},
         sharded_job={"master_weights": True} if gains_masters else {},
@@ -119,7 +121,8 @@ def _job_and_sharding(
     job: dict[str, Any] = {"framework": "transformers"}
     if settings.is_on("eager_attention"):  # Left unset, the field depends on the GPU.
         job |= {"flash_attention": False, "efficient_attention": False}
-    job["kernels"] = "fused" if settings.is_on("fused_kernels") else "eager"
+    has_kernels = settings.is_on("fused_kernels") and not settings.obstacles_to("fused_kernels")
+    job["kernels"] = "fused" if has_kernels else "eager"
     job["loss"] = _loss(settings)
     job |= data_fields(settings)
     job |= read_adapter(settings, model, is_quantised=is_quantised)
@@ -177,13 +180,12 @@ def _improvements(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
 
     # Liger's loss reads the weight of the output layer, and would bypass an adapter on it.
     adapts_output = "lm_head" in (settings.value_for("targets") or "")
-    own_losses = settings.enabled_matching(
-        settings.program_table("conflicts").get("fused_loss", "")
-    )
-    needs_logits = adapts_output or own_losses
-    if job["loss"] == "full" and settings.accepts("use_liger_kernel") and not needs_logits:
-        improvements["loss"] = "full" if "preference" in job else "fused"  # Pairs need the logits.
+    has_liger = settings.accepts("use_liger_kernel") and not settings.obstacles_to("fused_kernels")
+    if job["loss"] == "full" and has_liger and not adapts_output:
         improvements["kernels"] = "fused"
+        needs_logits = "preference" in job or settings.obstacles_to("fused_loss")
+        if not needs_logits:
+            improvements["loss"] = "fused"
     return improvements
 
 
@@ -205,10 +207,11 @@ def _loss(settings: Settings) -> str:
     # The plugin for Cut Cross Entropy switches it on, unless its own setting is false.
     if settings.is_on("cut_loss") and settings.value_for("cut_loss") != "false":
         return "fused"
-    for kind in ("chunked", "in_place", "fused"):
+    for kind in ("chunked", "in_place"):
         if settings.is_on(f"{kind}_loss"):
             return kind
-    return "full"
+    runs_liger = settings.is_on("fused_loss") and not settings.obstacles_to("fused_loss")
+    return "fused" if runs_liger else "full"
 
 
 def _optimizer(settings: Settings) -> dict[str, Any]:

@@ -112,7 +112,7 @@ def has_master_weights(settings: Settings, job: dict[str, Any], sharding: Shardi
         return not settings.is_on("half_state")
 
     loads_16_bits = settings.is_on("half_weights")
-    is_mixed_precision = settings.is_on("autocast")
+    is_mixed_precision = settings.has_autocast
     if not (loads_16_bits or is_mixed_precision):
         text = "training in 32 bits cannot be planned; set `bf16: true`"
         settings.remark("unsupported", settings.explained(text))

@@ -33,6 +33,9 @@ def remark_on_keys(settings: Settings) -> None:
         "plugins=.*Liger.*"
     ):
         settings.remark("assumed", "Liger's kernels run, which needs `LigerPlugin` in `plugins`")
+    if settings.enabled_for("fused_loss"):
+        for name in settings.obstacles_to("fused_loss"):
+            settings.remark("assumed", "Liger's loss has no effect with it", name)
     _remark_on_defaults(settings)
 
 
@@ -144,5 +147,4 @@ def _trains_loaded_type(settings: Settings, job: dict[str, Any], sharding: Shard
     is_ddp = job["framework"] == "transformers" and sharding == "none"
     if is_ddp and not job["master_weights"]:
         return True
-    is_mixed_precision = settings.is_on("autocast")
-    return not is_mixed_precision
+    return not settings.has_autocast

@@ -21,7 +21,7 @@ import re
 import tomllib
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.huggingface.command import (
@@ -104,6 +104,13 @@ class Settings(NamedValues):
         return "fp16" if self.is_on("fp16") else "bf16"
 
     @property
+    def has_autocast(self) -> bool:
+        """Whether mixed precision is on."""
+        if self.program == "ms-swift":  # Its `torch_dtype` turns it on, unless the file says no.
+            return self.value(self.precision) != "false" or not self.is_on("half_weights")
+        return self.is_on("autocast")
+
+    @property
     def knows_launcher(self) -> bool:
         """Whether it is certain that no default file of Accelerate adds sharding at launch."""
         if self.program == "ms-swift":  # It starts torchrun itself.
@@ -116,6 +123,14 @@ class Settings(NamedValues):
     def accepts(self, name: str) -> bool:
         """Return whether the program takes an argument of `TrainingArguments`."""
         return self.own_flags is None or name in self.own_flags
+
+    def obstacles_to(self, fusion: Literal["fused_kernels", "fused_loss"]) -> list[str]:
+        """Return the settings with which the program's switch for Liger does not give a fusion."""
+        conflicts = self.program_table("conflicts")
+        patterns = [conflicts.get(fusion, "")]
+        if not self.enabled_matching("use_liger_kernel"):  # Trainer's switch bypasses that list.
+            patterns.append(conflicts.get("liger", ""))
+        return self.enabled_matching(" ".join(patterns))
 
     def program_table(self, name: str, program: str | None = None) -> dict[str, Any]:
         """Return a table of the program, with the entries that it inherits."""

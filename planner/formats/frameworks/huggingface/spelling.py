@@ -91,6 +91,8 @@ class Speller:
         edits |= set_all(self.settings, "replica_batch", None)
         if layout.framework == "deepspeed":
             edits |= set_all(self.settings, "deepspeed_batch", "auto")
+            # In Accelerate's file, `auto` stops transformers 4.
+            edits |= set_all(self.settings, "launcher_accumulation", None)
         return edits
 
     def _distributed_type(self, layout: Layout) -> Edits:
@@ -173,11 +175,13 @@ class Speller:
         """Switch mixed precision (the role `autocast`) on if it is planned, or off if it harms."""
         settings = self.settings
         if is_mixed_precision(layout):
-            return {} if settings.is_on("autocast") else {"bf16": True}
+            return {} if settings.has_autocast else {settings.precision: True}
 
         # The plan trains 16-bit weights. Under FSDP, mixed precision would make them 32 bits wide.
         edits: Edits = {}
         if backend_of(layout) == "fsdp":
+            if settings.program == "ms-swift":  # The switch is on even if the file lacks it.
+                edits[settings.precision] = False
             for name in settings.enabled_for("autocast"):
                 is_for_accelerate = "." in name  # `accelerate.mixed_precision` takes a text.
                 edits[name] = "'no'" if is_for_accelerate else False

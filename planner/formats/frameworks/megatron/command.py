@@ -68,7 +68,7 @@ class ScriptReader:
         """Follow the script, and store what its training command says; raises `InputError`."""
         shell = follow_script(self.source, supplied, self.arguments)
         read_names = _READ_NAME.findall(self.source.text)
-        self.variable_names = {*read_names, *shell.places}
+        self.variable_names = {*read_names, *shell.variables.used, *shell.places}
         self._read_command(self._training_command(shell), shell)
 
     def _training_command(self, shell: Shell) -> Written:
@@ -138,7 +138,8 @@ class ScriptReader:
             self._read_option(option, command, shell)
         self._count_gpus(_torchrun_counts(command, " ".join(words), shell), shell)
         start = words if program_index is None else words[: program_index + 1]
-        self.launcher = _launcher(command, " ".join(start), shell, self._state)
+        if not start[0].startswith("--"):  # Otherwise, the file has only options.
+            self.launcher = _launcher(command, " ".join(start), shell, self._state)
 
     def _refuse_other_program(self, program: str, line: int | None) -> None:
         folder_and_file = "/".join(program.split("/")[-2:])
@@ -227,15 +228,13 @@ def _torchrun_counts(command: Written, text: str, shell: Shell) -> dict[str, Cha
     return counts
 
 
-def _launcher(
-    command: Written, start: str, shell: Shell, state: Mapping[str, str]
-) -> Launcher | None:
-    """Return the launcher at the `start` of a command, if it is torchrun or plain Python."""
+def _launcher(command: Written, start: str, shell: Shell, state: Mapping[str, str]) -> Launcher:
+    """Return the launcher at the `start` of a command; only torchrun and plain Python are read."""
     kind, words = recognised(command._replace(value=start))
     counts = _torchrun_counts(command, start, shell)
     has_known_counts = all(str(count.old).isdecimal() for count in counts.values())
     if kind not in (TORCHRUN, PYTHON) or not has_known_counts:
-        return None
+        return Launcher(None, words, {}, has_unknown_counts=True)
 
     # The variable is an argument of a program such as `env`, or else set by the shell.
     in_front = re.search(rf"{DEVICES}=(\S+)", start)
@@ -243,7 +242,9 @@ def _launcher(
     if re.fullmatch(r"[\d,]+", devices):
         place = shell.places.get(DEVICES, command)
         counts["devices"] = count_at(f"{DEVICES}=", place._replace(value=devices))
-    return Launcher(kind, words, counts, may_hide_counts(start, state))
+
+    has_unknown_devices = bool(devices) and "devices" not in counts
+    return Launcher(kind, words, counts, may_hide_counts(start, state), not has_unknown_devices)
 
 
 def _program_index(words: list[str]) -> int | None:

@@ -11,11 +11,13 @@ A *chunk* is a run of layers on one pipeline stage; with interleaving, a stage h
 """
 
 import re
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from planner.formats.frameworks.configuration import UNKNOWN, Configuration, Supplied
+from planner.formats.frameworks.launcher import PYTHON, Launcher, has_scheduler
 from planner.formats.frameworks.logs import Log
 from planner.formats.frameworks.megatron.arguments import Arguments
 from planner.formats.frameworks.megatron.exported_nodes import exported_nodes
@@ -82,7 +84,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     improvements = _free_improvements(arguments)
     _remark_on_unpriced(arguments)
 
-    launcher = arguments.launcher
+    launcher = _launcher(arguments, layout)
     flags = {as_flag(name): place for name, place in arguments.written.items()}
     return Configuration(
         program="Megatron-LM",
@@ -110,6 +112,21 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         is_available=lambda name: name in _VARIABLES or arguments.version_has(name),
         remarks=arguments.remarks,
     )
+
+
+def _launcher(arguments: Arguments, layout: Layout) -> Launcher | None:
+    """Return the launcher of a script, with what the rest of the file shows of its processes."""
+    launcher = arguments.launcher
+    if launcher is None:
+        return None
+
+    # If the layout cannot run in one process, something else starts the script for each rank.
+    needs_ranks = layout.tensor * layout.context * layout.pipeline * layout.expert > 1
+    if launcher.kind is PYTHON and needs_ranks:
+        return replace(launcher, has_unknown_counts=True)
+    if has_scheduler(arguments.source.text):
+        return replace(launcher, is_editable=False)
+    return launcher
 
 
 def _run_length(arguments: Arguments) -> dict[str, int]:
