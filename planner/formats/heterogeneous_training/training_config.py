@@ -85,9 +85,11 @@ def read(source: Path, options: Options) -> InstanceData:
         pool["name"]: pool["nodes"] * pool["gpus_per_node"] for pool in cluster["pools"]
     }
 
-    # An import advises no edits, so on other GPUs the file's settings stay and its batch follows.
+    # An import advises no edits. So the file keeps its batch only on its own GPUs, if they can
+    # divide it. Otherwise its settings stay, and its batch follows the GPUs.
     gpus = sum(gpus_by_pool.values())
-    supplied = replace(supplied, ignores_launcher=gpus != configuration.gpus)
+    keeps_batch = gpus == configuration.gpus and configuration.own_batch(gpus) % gpus == 0
+    supplied = replace(supplied, ignores_launcher=not keeps_batch)
 
     # Some defaults of a trainer depend on the GPU count, so the file may have to be read again.
     per_node = cluster["pools"][0]["gpus_per_node"]

@@ -188,6 +188,7 @@ def test_an_import_keeps_the_accumulation_of_a_script_on_other_gpus(script):
         ("NPROC_PER_NODE=2 swift sft --model Qwen/Qwen3-8B --max_length 512", "H100:2", 16),
         ("NPROC_PER_NODE=2 swift sft --model Qwen/Qwen3-8B --max_length 512", "H100:8", 16),
         (f"{VISIBLE}=0,1 {SWIFT}", "H100", 8),  # One process spreads the model.
+        (f"{VISIBLE}=0,1,2 {SWIFT}", "H100", 24),  # Three GPUs cannot divide its 8 samples.
         (f"{VISIBLE}=0,1 python {OWN}", "H100", 16),
     ],
 )

@@ -40,7 +40,13 @@ COMMANDS = {
 PRELOADED = {
     "ms-swift": ("swift.arguments.rlhf_args", "swift.cli.main", "swift.trainers.arguments"),
     "LLaMA-Factory": ("llamafactory.hparams", "llamafactory.launcher"),
-    "TRL": ("trl.cli", "trl.scripts.sft", "trl.trainer.sft_config", "trl.trainer.dpo_config"),
+    "TRL": (
+        "deepspeed",
+        "trl.cli",
+        "trl.scripts.sft",
+        "trl.trainer.sft_config",
+        "trl.trainer.dpo_config",
+    ),
     "Axolotl": ("axolotl.cli.main", "axolotl.utils.config"),
 }
 """Modules that are imported once, before the process forks for each command."""
