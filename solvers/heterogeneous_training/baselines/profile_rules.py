@@ -22,7 +22,7 @@ from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import Configuration, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.heterogeneous_training.baselines.answer import baseline_answer
-from planner.solvers.heterogeneous_training.baselines.even_bound import even_partition
+from planner.solvers.heterogeneous_training.search.layouts.even_bound import even_partition
 from planner.solvers.heterogeneous_training.search.profiles.state import (
     ProfileSearch,
     iteration_time,

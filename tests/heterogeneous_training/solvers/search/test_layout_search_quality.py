@@ -16,6 +16,7 @@ from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.proofs.layouts import table
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate
 from planner.solvers.contract import Budget, Run
+from planner.solvers.heterogeneous_training.baselines.layouts import Uniform
 from planner.solvers.heterogeneous_training.search.layouts import hill_climbing, parameters
 from planner.solvers.heterogeneous_training.search.layouts.method import quick_search, run_phases
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import on_clusters
@@ -129,6 +130,20 @@ def test_the_search_tries_to_interleave_its_best_plan():
     reference = run_phases(LayoutSearch(pinned, Run()))
     # The partitions are heuristic, and may differ. Without interleaving, a step takes 11 % longer.
     assert answer.objective == pytest.approx(reference.objective, rel=0.01)
+
+
+@pytest.mark.exhaustive
+def test_the_search_beats_the_even_split_although_deep_pipelines_have_lower_bounds():
+    nics = [{"fabric": "ib", "profile": "NDR", "count": 8}]
+    question = {
+        "problem": "heterogeneous_training",
+        "cluster": {"pools": [{"name": "b200", "gpu": "B200", "nodes": 64, "nics": nics}]},
+        "model": "nemotron-3-ultra",
+        "job": {"sequence": 8192, "global_batch": 2048},
+    }
+    instance = pl.load(question)
+    answer = run_phases(LayoutSearch(instance, Run()))
+    assert answer.objective <= Uniform(instance, Run()).solve().objective * (1 + 1e-9)
 
 
 def test_a_model_that_is_too_large_is_proved_infeasible():

@@ -18,13 +18,13 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
-from planner.models.heterogeneous_training.proofs.layouts.table import FamilyTable
+from planner.models.heterogeneous_training.proofs.layouts.table import FamilyTable, Tick
 from planner.models.heterogeneous_training.search_space.families import (
     Configurations,
 )
 from planner.models.heterogeneous_training.search_space.pipeline import chunk_sizes
 from planner.models.heterogeneous_training.view import View
-from planner.solvers.heterogeneous_training.baselines.even_costs import (
+from planner.solvers.heterogeneous_training.search.layouts.even_costs import (
     ClusterCosts,
     costs_by_variant,
 )
@@ -36,10 +36,12 @@ _LAYER_PARTS = slice(None, EMBEDDING)
 _END_PARTS = slice(EMBEDDING, None)
 
 
-def even_split_configurations(table: FamilyTable, cutoff: float) -> Configurations:
+def even_split_configurations(table: FamilyTable, cutoff: float, tick: Tick) -> Configurations:
     """Return the configurations whose even split may fit and beat `cutoff` seconds, best first."""
     survivors = []
     for family_rows in _batches_of_one_style(table, table.below(cutoff)):
+        tick()
+
         # The table gives each configuration a first bound, from its total work alone.
         configs = table.configurations(family_rows)
         configs = configs.take(configs.bound < cutoff)

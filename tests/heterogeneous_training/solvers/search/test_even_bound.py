@@ -9,8 +9,10 @@ from repeats import repeated
 import planner as pl
 from planner.models.heterogeneous_training import evaluate
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.baselines.even_bound import even_split_configurations
 from planner.solvers.heterogeneous_training.baselines.layouts import BoundedUniform
+from planner.solvers.heterogeneous_training.search.layouts.even_bound import (
+    even_split_configurations,
+)
 
 
 def three_pools(gpus=("A100-40G", "B200", "H100"), model="llama-2-7b", **search):
@@ -43,7 +45,7 @@ def times_and_bounds(instance):
             times[degrees] = min(feasible)
     assert search.objective == pytest.approx(min(times.values()))
 
-    configs = even_split_configurations(table, math.inf)
+    configs = even_split_configurations(table, math.inf, search.tick)
     return times, dict(zip(table.degrees(configs), configs.bound, strict=True))
 
 
