@@ -10,19 +10,31 @@ from typing import Any, Literal
 from planner.models.descriptions.names import has_word
 
 WeightFormat = Literal[
-    "BF16", "FP8", "FP8-dynamic", "INT8", "W8A8", "NVFP4", "MXFP4", "FP4", "INT4", "W4A8", "NF4",
-    "other",
+    "BF16", "FP8", "FP8-block", "FP8-dynamic", "INT8", "W8A8", "NVFP4", "MXFP4", "FP4", "INT4",
+    "W4A8", "NF4", "other",
 ]  # fmt: skip
-"""`FP8-dynamic` has a scale per row instead of per block. `W8A8` and `W4A8` are integers with 8-bit
-activations. `FP4` is DeepSeek-V4's format, and `NF4` that of bitsandbytes. `other` has no fixed
-width, as in GGUF."""
+"""`FP8` is the layout of `quant_method: fp8` or `mxfp8`. Other libraries, such as ModelOpt and
+compressed-tensors, write `FP8-block` with a scale per block, or `FP8-dynamic` with one per row or
+tensor. `W8A8` and `W4A8` are integers with 8-bit activations. `FP4` is DeepSeek-V4's format, and
+`NF4` that of bitsandbytes. `other` has no fixed width, as in GGUF."""
 
 WEIGHT_BYTES: Mapping[str, float] = {
     "BF16": 2.0,
-    **dict.fromkeys(("FP8", "FP8-dynamic", "INT8", "W8A8"), 1.0),
+    **dict.fromkeys(("FP8", "FP8-block", "FP8-dynamic", "INT8", "W8A8"), 1.0),
     **dict.fromkeys(("NVFP4", "MXFP4", "FP4", "INT4", "W4A8", "NF4"), 0.5),
 }
 """The bytes of one weight, without quantisation scales."""
+
+SCALED_WEIGHT_BYTES: Mapping[str, float] = {
+    **WEIGHT_BYTES,  # The scales of 8-bit formats are negligible.
+    "NVFP4": 0.5 + 1 / 16,
+    "MXFP4": 0.5 + 1 / 32,
+    "FP4": 0.5 + 1 / 32,
+    "INT4": 0.5 + 2 / 32,  # The smallest usual group, which Kimi K2 has. AWQ often has 128 weights.
+    "W4A8": 0.5 + 2 / 128,
+    "NF4": 0.5 + 1 / 64,
+}
+"""The bytes of one weight with its share of a scale: the scale's bytes over its group's weights."""
 
 _WORDS: tuple[tuple[str, WeightFormat], ...] = (
     (r"to-(bf16|fp?16)", "BF16"),  # A conversion also names its source: `FP8-to-BF16`.
@@ -33,6 +45,7 @@ _WORDS: tuple[tuple[str, WeightFormat], ...] = (
     (r"mxfp4\w*", "MXFP4"),
     (r"(nv)?fp4\w*", "NVFP4"),
     (r"int4\w*|w4a\d+\w*|4-?bits?", "INT4"),
+    (r"fp8-(block|pb)", "FP8-block"),
     (r"fp8-(dynamic|channel)|(channel|ptpc)-fp8", "FP8-dynamic"),
     (r"(mx)?fp8", "FP8"),
     (r"w8a8|channel-int8", "W8A8"),
@@ -53,7 +66,20 @@ def format_in_name(name: str) -> WeightFormat | None:
 
 def format_in_config(quantization: Mapping[str, Any]) -> WeightFormat:
     """Return the format that the `quantization_config` of a Hugging Face model describes."""
-    return format_in_name("-".join(_config_words(quantization))) or "other"
+    weight_format = format_in_name("-".join(_config_words(quantization))) or "other"
+
+    # Each reader of FP8 has its own kernels. SGLang reads ModelOpt's MXFP8 as the method `mxfp8`.
+    is_mxfp8 = quantization.get("quant_algo") == "MXFP8"
+    has_fp8_reader = is_mxfp8 or quantization.get("quant_method") in ("fp8", "mxfp8")
+    if weight_format == "FP8" and not has_fp8_reader:
+        return "FP8-dynamic"
+    return weight_format
+
+
+def has_width(weight_format: WeightFormat, bytes_per_weight: float) -> bool:
+    """Return whether a width is that of a format, with or without quantisation scales."""
+    bare_width = WEIGHT_BYTES[weight_format]
+    return bare_width <= bytes_per_weight < 1.5 * bare_width
 
 
 def _config_words(quantization: Mapping[str, Any]) -> Iterator[str]:
@@ -90,7 +116,7 @@ def _group_word(group: Mapping[str, Any]) -> str:
 
     if bits == 4:
         return "mxfp4" if weights.get("group_size") == 32 else "nvfp4"
-    return f"fp{bits}-dynamic" if weights.get("strategy") == "channel" else f"fp{bits}"
+    return f"fp{bits}-{weights.get('strategy')}"
 
 
 def _section(data: Mapping[str, Any], key: str) -> Mapping[str, Any]:

@@ -24,7 +24,9 @@ MIXED = {"attention": {"quant_algo": "MXFP8"}, "experts": {"quant_algo": "W4A16_
     [
         ("FP8", {"quant_method": "fp8", "weight_block_size": [128, 128]}, "FP8"),
         ("MXFP8", {"quant_method": "mxfp8"}, "FP8"),
-        ("FP8-block", compressed(group(8, "float", 8, strategy="block")), "FP8"),
+        ("MXFP8", {"quant_method": "modelopt", "quant_algo": "MXFP8"}, "FP8"),
+        ("FP8-PB-WO", {"quant_method": "modelopt", "quant_algo": "FP8_PB_WO"}, "FP8-block"),
+        ("FP8-block", compressed(group(8, "float", 8, strategy="block")), "FP8-block"),
         ("FP8-dynamic", compressed(group(8, "float", 8, strategy="channel")), "FP8-dynamic"),
         ("quantized.w8a8", compressed(group(8, "int", 8)), "W8A8"),
         ("GPTQ-Int8", {"quant_method": "gptq", "bits": 8}, "INT8"),
@@ -46,6 +48,20 @@ MIXED = {"attention": {"quant_algo": "MXFP8"}, "experts": {"quant_algo": "W4A16_
 def test_name_and_configuration_give_the_same_format(suffix, config, expected):
     assert format_in_name(f"owner/Model-30B-A3B-{suffix}") == expected
     assert format_in_config(config) == expected
+
+
+@pytest.mark.parametrize(
+    "config",
+    [
+        compressed(group(8, "float", 8, strategy="tensor")),
+        {"quant_method": "modelopt", "quant_algo": "FP8"},
+        {"quant_algo": "FP8"},
+        {"quant_method": "fbgemm_fp8"},
+        {"quant_method": "quark", "global_quant_config": {"weight": {"dtype": "fp8_e4m3"}}},
+    ],
+)
+def test_fp8_of_another_library_is_not_taken_for_the_method_fp8(config):
+    assert format_in_config(config) == "FP8-dynamic"
 
 
 @pytest.mark.parametrize("name", ["mlx-community/Model", "/fp8/Model/", "Model-Print4", "QwQ-32B"])

@@ -40,13 +40,15 @@ def loaded(model, gpu="H200", overrides=(), **fields):
         ("me/gpt-oss-20b-dequantized", 2),
         ("me/gpt-oss-20b-medical", 2),
         ("/runs/gpt-oss-20b-sft/", 2),
-        ("me/gpt-oss-20b-medical-MXFP4", 0.5),
-        ("unsloth/gpt-oss-20b", 0.5),
-        ("nvidia/DeepSeek-R1-FP4", 0.5),
+        ("me/gpt-oss-20b-medical-MXFP4", 0.53125),
+        ("unsloth/gpt-oss-20b", 0.53125),
+        ("nvidia/DeepSeek-R1-FP4", 0.5625),
         ("Qwen/Qwen3-30B-A3B-Base", 2),
-        ("qwen3-30b-awq", 0.5),
-        ("moonshotai/Kimi-K3", 0.5),
-        ("deepseek-ai/DeepSeek-V4-Flash-DSpark", 0.5),
+        ("qwen3-30b-awq", 0.5625),
+        ("me/DeepSeek-R1-W4AFP8", 0.515625),
+        ("me/Qwen3-30B-A3B-bnb-4bit", 0.515625),
+        ("moonshotai/Kimi-K3", 0.53125),
+        ("deepseek-ai/DeepSeek-V4-Flash-DSpark", 0.53125),
         ("deepseek-ai/DeepSeek-V4-Flash-Base", 1),
     ],
 )
@@ -59,9 +61,11 @@ def test_a_format_word_or_else_the_publisher_sets_the_width(name, width):
 def test_the_format_survives_saving_and_yields_to_another_width(key):
     model = {key: "nvidia/Qwen3-30B-A3B-NVFP4"}
     instance = loaded(model)
-    assert instance.view.expert_bytes == 3 * 2048 * 768 / 2
+    assert instance.view.expert_bytes == 3 * 2048 * 768 * (1 / 2 + 1 / 16)
     assert pl.load(instance.data()).model.weight_format == "NVFP4"
-    assert loaded(model | {"bytes_per_weight": 0.5625}).model.weight_format == "NVFP4"
+    for width in (0.5, 0.5625):
+        stated = loaded(model | {"bytes_per_weight": width}).model
+        assert (stated.bytes_per_weight, stated.weight_format) == (width, "NVFP4")
     assert loaded(model, job={"parameter_bytes": 1}).model.weight_format is None
 
 
@@ -119,7 +123,7 @@ def test_a_quantization_config_sets_the_width(tmp_path):
     (tmp_path / "config.json").write_text(json.dumps(config))
     question = {"problem": "expert_placement", "model": {"file": "config.json"}}
     question |= {"topology": {"gpus": 2}, "workload": {"loads": [[1] * 8] * 2}}
-    assert pl.load(question, folder=tmp_path).view.expert_bytes == 3 * 256 * 512 / 2
+    assert pl.load(question, folder=tmp_path).view.expert_bytes == 3 * 256 * 512 * 0.5625
 
     wider = pl.load(question, folder=tmp_path, overrides=["model.bytes_per_weight=2"])
     assert wider.view.expert_bytes == 3 * 256 * 512 * 2
@@ -151,7 +155,7 @@ def test_an_import_takes_the_experts_and_format_of_a_pruned_model(tmp_path):
     model = pl.import_("expert-routing", tmp_path / "loads.npz", options=options)["model"]
     assert (model["experts"], model["bytes_per_weight"], model["weight_format"]) == (
         96,
-        0.5,
+        0.5625,
         "INT4",
     )
 
@@ -188,7 +192,10 @@ def launch(name, gpu):
         ("NVFP4", "B200", ["--moe-runner-backend flashinfer_trtllm_routed"]),
         ("NVFP4", "H200", ["--moe-runner-backend marlin"]),
         ("AWQ", "B200", []),
+        ("FP8", "H200", ["--moe-a2a-backend deepep", "--moe-runner-backend deep_gemm"]),
+        ("FP8-block", "H200", []),
         ("FP8-dynamic", "H200", []),
+        ("FP8-dynamic", "B200", ["--moe-runner-backend triton"]),
         ("quantized.w8a8", "A100-80G", ["--quantization w8a8_int8"]),
     ],
 )
@@ -203,9 +210,9 @@ def test_there_are_no_flags_without_known_kernels(suffix, gpu):
     assert "no kernels are known" in launch(f"me/Qwen3-30B-A3B-{suffix}", gpu).obstacle
 
 
-def test_an_integer_shared_expert_divides_only_into_whole_groups():
+def test_a_quantised_shared_expert_divides_only_into_whole_groups():
     family = family_of("qwen3.5-397b")  # Its shared expert has 1,024 rows.
-    for suffix, most_gpus in (("AWQ", 8), ("FP8-dynamic", 1024)):
+    for suffix, most_gpus in (("AWQ", 8), ("FP8-block", 8), ("FP8-dynamic", 1024)):
         model = Model(name=f"me/Qwen3.5-397B-A17B-{suffix}").completed()
         assert shared_expert_divides(model, family, most_gpus)
         assert not shared_expert_divides(model, family, 2 * most_gpus)

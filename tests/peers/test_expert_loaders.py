@@ -10,6 +10,7 @@ import logging
 import re
 import shlex
 import sys
+from itertools import product
 from logging.handlers import BufferingHandler
 from pathlib import Path
 
@@ -17,6 +18,7 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.models.descriptions.number_formats import format_in_config
 from planner.models.expert_placement.costs.memory import other_weights
 from planner.models.expert_placement.input.engine_support import FAMILIES, SGLANG, VLLM
 
@@ -25,7 +27,7 @@ if not all(map(importlib.util.find_spec, ("sglang", "vllm", "compressed_tensors"
     pytest.skip("SGLang and vLLM are not both installed", allow_module_level=True)
 
 sys.path.append(str(Path(__file__).parent / "workers"))
-from marked_experts import CHECKPOINTS
+from marked_experts import CHECKPOINTS, CONVERSIONS
 
 EXPERTS, REPLICAS, GPUS = 8, 4, 2
 NICS = {"fabric": "ib", "profile": "NDR", "count": 8}
@@ -390,6 +392,9 @@ CONVERTED = [
     ("RedHatAI/Qwen3-30B-A3B-FP8-dynamic", "FP8-dynamic", "H100"),
     ("owner/Qwen3-30B-A3B-W4AFP8", "W4A8", "H100"),
 ]
+FP8_READERS = ("FP8-block", "FP8-tensor", "FP8-ModelOpt")
+"""The conversions whose format only their `quantization_config` tells."""
+FP8_SERVERS = [("qwen3-30b", "H100", 2), ("qwen3-30b", "B200", 2), ("deepseek-v3", "B200", 8)]
 
 
 @pytest.fixture(scope="module")
@@ -400,6 +405,11 @@ def converted(run_worker, tmp_path_factory):
         question = timed_plan(name, None, gpu, GPUS, 512) | {"model": name}
         case, _ = planned_case(tmp_path_factory.mktemp("plan"), question, gpu)
         cases[f"{conversion} {gpu}"] = case | {"conversion": conversion, "in_fp8": False}
+    for conversion, (name, gpu, gpus) in product(FP8_READERS, FP8_SERVERS):
+        model = {"name": name, "weight_format": format_in_config(CONVERSIONS[conversion])}
+        question = timed_plan(name, None, gpu, gpus, 512) | {"model": model}
+        case, _ = planned_case(tmp_path_factory.mktemp("plan"), question, gpu)
+        cases[f"{conversion} {name} {gpu}"] = case | {"conversion": conversion, "in_fp8": False}
 
     # The marks allow only a few experts, so these cases keep the flags but get another map.
     slots = np.arange(EXPERTS + REPLICAS) % EXPERTS
@@ -414,6 +424,9 @@ def converted(run_worker, tmp_path_factory):
     cases["only for NPU"] = without(cases["W8A8 H100"], "--quantization")
     cases["rejects the map"] = without(cases["NVFP4 B200"], "--moe-runner-backend")
     triton = [*cases["AWQ B200"]["flags"], "--moe-runner-backend", "triton"]
+    block = cases["FP8-block qwen3-30b H100"]
+    deepep = ["--moe-a2a-backend", "deepep", "--moe-runner-backend", "deep_gemm"]
+    cases["got deep_gemm"] = block | {"flags": block["flags"] + deepep}
     cases["is_auto"] = cases["AWQ B200"] | {"flags": triton}
     return outcomes(run_worker, "sglang_loader.py", cases, tmp_path_factory.mktemp("cases")), rows
 
@@ -425,13 +438,23 @@ def test_sglang_starts_the_export_for_a_quantised_id(converted, name):
     assert found[name]["backend"] == "none"
 
 
+@pytest.mark.parametrize("conversion", FP8_READERS)
+@pytest.mark.parametrize("server", [f"{name} {gpu}" for name, gpu, _ in FP8_SERVERS])
+def test_sglang_starts_the_export_for_fp8_of_another_library(converted, conversion, server):
+    found, _ = converted
+    outcome = found[f"{conversion} {server}"]
+    assert "error" not in outcome, outcome["error"]
+    assert outcome["backend"] == "none"
+    assert outcome["runner"] in ("auto", "triton")  # FlashInfer's kernel takes no map here.
+
+
 @pytest.mark.parametrize("name", ["NVFP4 B200", "AWQ A100-80G", "W8A8 H100"])
 def test_sglang_loads_quantised_experts_into_their_slots(converted, name):
     found, rows = converted
     assert list(found[f"loads {name}"].values()) == [rows] * 4
 
 
-@pytest.mark.parametrize("error", ["only for NPU", "rejects the map", "is_auto"])
+@pytest.mark.parametrize("error", ["only for NPU", "rejects the map", "is_auto", "got deep_gemm"])
 def test_sglang_does_not_start_a_quantised_id_with_other_kernels(converted, error):
     found, _ = converted
     assert error in found[error]["error"]

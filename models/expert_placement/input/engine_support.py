@@ -13,7 +13,11 @@ from dataclasses import dataclass
 from importlib.resources import files
 from typing import Literal
 
-from planner.models.descriptions.number_formats import WEIGHT_BYTES, WeightFormat
+from planner.models.descriptions.number_formats import (
+    SCALED_WEIGHT_BYTES,
+    WEIGHT_BYTES,
+    WeightFormat,
+)
 
 TP_SIZES = (1, 2, 4, 8)
 """Tensor-parallel sizes over which the heads and dense layers of every supported model divide."""
@@ -62,6 +66,11 @@ class Family:
     def bytes_per_weight(self) -> float:
         """The bytes of one weight in the published precision, without quantisation scales."""
         return WEIGHT_BYTES[self.precision]
+
+    @property
+    def scaled_bytes_per_weight(self) -> float:
+        """The same with the scales, which is the value to advise for `model.bytes_per_weight`."""
+        return SCALED_WEIGHT_BYTES[self.precision]
 
 
 _FILE = files(__package__) / "engine_support.toml"

@@ -9,7 +9,11 @@ from typing import Any
 from planner.models.base.field_errors import field_error
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import lacks_shape, model_catalog, model_fields_of
-from planner.models.descriptions.number_formats import WEIGHT_BYTES, WeightFormat, format_in_name
+from planner.models.descriptions.number_formats import (
+    SCALED_WEIGHT_BYTES,
+    WeightFormat,
+    format_in_name,
+)
 from planner.models.descriptions.tables import Edition, active
 from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.input.engine_support import UNKNOWN, Family, family_of
@@ -97,7 +101,7 @@ def precision_fields(name: object, given: Mapping[str, Any]) -> dict[str, Any]:
             raise field_error("moe-model-unknown", message, "Set `model.bytes_per_weight`.")
         return {"weight_format": weight_format}
 
-    width = WEIGHT_BYTES.get(str(weight_format))
+    width = SCALED_WEIGHT_BYTES.get(str(weight_format))
     if width is None:
         return {}
 

@@ -8,6 +8,7 @@ group. The reserve here counts what one GPU holds. It is an estimate, and was no
 import math
 from dataclasses import dataclass, replace
 
+from planner.models.descriptions.number_formats import WEIGHT_BYTES
 from planner.models.expert_placement.costs.memory import ADVISED_SHARE, other_weights
 from planner.models.expert_placement.input.fields import MAX_DECODE_TOKENS
 from planner.models.expert_placement.view import View
@@ -141,6 +142,8 @@ def _batch_memory(view: View, batches: Batches) -> float:
 def _weights(view: View) -> float:
     """Return a GPU's bytes of the weights whose sizes are known."""
     experts = view.layers * view.slots * (view.expert_bytes or 0.0)
-    if view.model.bytes_per_weight < 1:
+
+    # A width of exactly 4 bits, as in older results, omits scales that the server must still hold.
+    if view.model.bytes_per_weight == WEIGHT_BYTES["INT4"]:
         experts *= _SCALES_4BIT
     return experts + (other_weights(view, view.gpus) or 0.0)

@@ -5,6 +5,7 @@
 - {set: {model.base: deepseek-v3, model.layers: 2}, objective: refused, says: Remove `model.layers`}
 - {set: {model.weight_format: NVFP4}, objective: falls, metric: layer_time, slow: true}
 - {set: {model.weight_format: FP8}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: FP8-block}, objective: falls, metric: memory_per_gpu, slow: true}
 - {set: {model.weight_format: FP8-dynamic}, objective: falls, metric: memory_per_gpu, slow: true}
 - {set: {model.weight_format: INT8}, objective: falls, metric: memory_per_gpu, slow: true}
 - {set: {model.weight_format: W8A8}, objective: falls, metric: memory_per_gpu, slow: true}

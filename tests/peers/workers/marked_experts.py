@@ -36,15 +36,23 @@ def packed(format, kind):
     }
 
 
-def per_row(format, kind):
-    """Return the `quantization_config` of 8-bit weights and activations, with a scale per row."""
+def in_8_bits(kind, weights, activations):
+    """Return the `quantization_config` of 8-bit weights and activations with these scales."""
     numbers = {"num_bits": 8, "type": kind, "symmetric": True}
     group = {
         "targets": ["Linear"],
-        "weights": numbers | {"strategy": "channel"},
-        "input_activations": numbers | {"strategy": "token", "dynamic": True},
+        "weights": numbers | weights,
+        "input_activations": numbers | activations,
     }
-    return packed(format, kind) | {"config_groups": {"group_0": group}}
+    return packed(f"{kind}-quantized", kind) | {"config_groups": {"group_0": group}}
+
+
+PER_ROW = {"strategy": "channel"}, {"strategy": "token", "dynamic": True}
+PER_TENSOR = {"strategy": "tensor"}, {"strategy": "tensor", "dynamic": False}
+PER_BLOCK = (
+    {"strategy": "block", "block_structure": [128, 128]},
+    {"strategy": "group", "group_size": 128, "dynamic": True},
+)
 
 
 CONVERSIONS = {
@@ -57,8 +65,11 @@ CONVERSIONS = {
     "AWQ": {"quant_method": "awq", "bits": 4, "group_size": 128, "zero_point": True},
     "GPTQ": {"quant_method": "gptq", "bits": 4, "group_size": 128, "sym": True, "desc_act": False},
     "INT4": packed("pack-quantized", "int"),
-    "W8A8": per_row("int-quantized", "int"),
-    "FP8-dynamic": per_row("float-quantized", "float"),
+    "W8A8": in_8_bits("int", *PER_ROW),
+    "FP8-dynamic": in_8_bits("float", *PER_ROW),
+    "FP8-block": in_8_bits("float", *PER_BLOCK),
+    "FP8-tensor": in_8_bits("float", *PER_TENSOR),
+    "FP8-ModelOpt": {"quant_method": "modelopt", "quant_algo": "FP8", "ignore": ["lm_head"]},
     "W4A8": {"quant_method": "w4afp8"},
 }
 """The `quantization_config` of checkpoints that were quantised after their release."""

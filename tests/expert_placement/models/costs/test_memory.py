@@ -134,7 +134,12 @@ def test_experts_that_fit_only_without_the_other_weights_are_not_exported(make):
 @pytest.mark.parametrize(
     ("name", "gpus", "width", "fix"),
     [
-        ("deepseek-v4-pro", 16, 2, "0.5` (deepseek-v4-pro is published in FP4), or use 64 GPUs"),
+        (
+            "deepseek-v4-pro",
+            16,
+            2,
+            "0.53125` (deepseek-v4-pro is published in FP4), or use 64 GPUs",
+        ),
         ("deepseek-v3", 8, 2, "1` (deepseek-v3 is published in FP8) and use 16 GPUs"),
     ],
 )

@@ -1,0 +1,99 @@
+"""A quantised expert has one size, with its scales, in the answer, fit, advice and export."""
+
+import pytest
+
+import planner as pl
+from planner.formats.expert_placement.sglang_memory import _weights
+from planner.models.expert_placement.costs.memory import (
+    attention_width,
+    memory_fix,
+    missing_memory,
+    other_weights,
+)
+from planner.models.expert_placement.input.fields import Model
+
+
+def loaded(name, gpu="B200", gpus=2, **model):
+    pool = {"name": "a", "gpu": gpu, "nodes": max(1, gpus // 8), "gpus_per_node": min(gpus, 8)}
+    nics = [{"fabric": "ib", "profile": "NDR", "count": 1}]
+    return pl.load(
+        {
+            "problem": "expert_placement",
+            "model": {"base": name, **model},
+            "cluster": {"pools": [pool | {"nics": nics}]},
+            "limits": {"extra_slots": 0},
+            "workload": {"synthetic": {"skew": 0.7, "drift": 0}},
+        }
+    )
+
+
+def expert_memory(view):
+    return view.layers * view.slots * view.expert_bytes
+
+
+def test_nvfp4_experts_that_fit_only_without_their_scales_do_not_fit():
+    view = loaded("nvidia/DeepSeek-V3.1-NVFP4").view
+    weights = 58 * 128 * 3 * 7168 * 2048
+    assert expert_memory(view) == weights / 2 + weights / 16  # 184 GB
+    assert missing_memory(view, expert_memory(view))
+
+
+def test_awq_fits_with_its_quantised_attention():
+    view = loaded("cognitivecomputations/DeepSeek-R1-AWQ", "L40S", 16).view
+    # Of 17.12B other weights, 1.85B are the vocabulary, and 2.55B are sharded shared experts.
+    quantised = 17.12 - 1.85 - 2.55 * 15 / 16
+    assert other_weights(view, 16) == pytest.approx(
+        (2 * 1.85 + 0.5625 * quantised) * 1e9, rel=0.002
+    )
+    assert missing_memory(view, expert_memory(view)) is None
+
+
+@pytest.mark.parametrize(
+    ("name", "width"),
+    [
+        ("nvidia/DeepSeek-R1-NVFP4", 2),
+        ("amd/DeepSeek-R1-MXFP4", 2),
+        ("moonshotai/Kimi-K2-Thinking", 2),
+        ("me/DeepSeek-R1-W4AFP8", 1),
+        ("deepseek-ai/DeepSeek-R1", 1),
+        ("me/DeepSeek-R1-GPTQ-Int4", 0.5625),
+        ("me/DeepSeek-R1-bnb-4bit", 0.515625),
+    ],
+)
+def test_attention_is_wider_only_in_the_formats_that_keep_it_so(name, width):
+    assert attention_width(Model(name=name)) == width
+
+
+@pytest.mark.parametrize(
+    ("name", "phrase"),
+    [
+        ("me/OLMoE-1B-7B-NVFP4", "weights of 4.5 bits (NVFP4); attention in 16 bits"),
+        ("me/OLMoE-1B-7B-AWQ", "weights of 4.5 bits (INT4); attention in 4.5 bits"),
+        ("gpt-oss-20b", "published in MXFP4 (`model.bytes_per_weight: 0.53125`)"),
+    ],
+)
+def test_the_answer_states_the_widths(name, phrase):
+    result = pl.solve(loaded(name), "contiguous")
+    assert phrase in " ".join(str(result).split())
+
+
+def test_the_advised_width_and_gpus_are_those_of_the_published_checkpoint():
+    advice = memory_fix(loaded("kimi-k2.5", "H100", 8).view)
+    published = memory_fix(loaded("moonshotai/Kimi-K2.5", "H100", 8).view)
+    assert "`model.bytes_per_weight: 0.5625` (kimi-k2.5 is published in INT4)" in advice
+    assert advice.endswith(published.partition("free, ")[2])
+
+
+@pytest.mark.parametrize("name", ["moonshotai/Kimi-K2.5", "me/gpt-oss-120b-NVFP4"])
+def test_a_4_bit_checkpoint_is_not_advised_another_width(name):
+    assert "bytes_per_weight" not in memory_fix(loaded(name, "L40S", 1).view)
+
+
+def test_the_export_counts_scales_once():
+    view = loaded("nvidia/DeepSeek-V3.1-NVFP4").view
+    assert _weights(view) == expert_memory(view) + other_weights(view, 2)
+
+
+def test_the_export_still_adds_the_scales_to_exactly_4_bits():
+    bare = loaded("nvidia/DeepSeek-V3.1-NVFP4", bytes_per_weight=0.5).view
+    assert _weights(bare) == _weights(loaded("nvidia/DeepSeek-V3.1-NVFP4").view)
