@@ -3,6 +3,7 @@
 import pytest
 
 import planner as pl
+from planner.formats.expert_placement.sglang_launch import launch_of
 from planner.formats.expert_placement.sglang_memory import _weights
 from planner.models.expert_placement.costs.memory import (
     attention_width,
@@ -10,16 +11,17 @@ from planner.models.expert_placement.costs.memory import (
     missing_memory,
     other_weights,
 )
+from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.input.fields import Model
 
 
-def loaded(name, gpu="B200", gpus=2, **model):
+def loaded(name, gpu="B200", gpus=2, key="base", **model):
     pool = {"name": "a", "gpu": gpu, "nodes": max(1, gpus // 8), "gpus_per_node": min(gpus, 8)}
     nics = [{"fabric": "ib", "profile": "NDR", "count": 1}]
     return pl.load(
         {
             "problem": "expert_placement",
-            "model": {"base": name, **model},
+            "model": {key: name, **model},
             "cluster": {"pools": [pool | {"nics": nics}]},
             "limits": {"extra_slots": 0},
             "workload": {"synthetic": {"skew": 0.7, "drift": 0}},
@@ -89,11 +91,18 @@ def test_a_4_bit_checkpoint_is_not_advised_another_width(name):
     assert "bytes_per_weight" not in memory_fix(loaded(name, "L40S", 1).view)
 
 
-def test_the_export_counts_scales_once():
-    view = loaded("nvidia/DeepSeek-V3.1-NVFP4").view
+@pytest.mark.parametrize("suffix", ["NVFP4", "MXFP4"])
+def test_the_export_counts_scales_once(suffix):
+    view = loaded(f"me/Qwen3-30B-A3B-{suffix}").view
     assert _weights(view) == expert_memory(view) + other_weights(view, 2)
 
 
 def test_the_export_still_adds_the_scales_to_exactly_4_bits():
     bare = loaded("nvidia/DeepSeek-V3.1-NVFP4", bytes_per_weight=0.5).view
     assert _weights(bare) == _weights(loaded("nvidia/DeepSeek-V3.1-NVFP4").view)
+
+
+def test_the_export_keeps_a_margin_for_unknown_other_weights():
+    """Kimi K3's experts take 181 GB of each GPU's 199, and its other weights are not counted."""
+    view = loaded("moonshotai/Kimi-K3", "GB200", 8, key="name").view
+    assert "too little memory" in launch_of(view, family_of("kimi-k3"), uses_lp=False).obstacle

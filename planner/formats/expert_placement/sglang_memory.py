@@ -8,7 +8,7 @@ group. The reserve here counts what one GPU holds. It is an estimate, and was no
 import math
 from dataclasses import dataclass, replace
 
-from planner.models.descriptions.number_formats import WEIGHT_BYTES
+from planner.models.descriptions.number_formats import SCALED_WEIGHT_BYTES, WEIGHT_BYTES, has_width
 from planner.models.expert_placement.costs.memory import ADVISED_SHARE, other_weights
 from planner.models.expert_placement.input.fields import MAX_DECODE_TOKENS
 from planner.models.expert_placement.view import View
@@ -40,8 +40,6 @@ _BUFFER_COPIES = 7
 """Hidden states per slot and decoded token: four in DeepEP's buffers, three around the GEMMs."""
 _MIN_CACHE_SHARE = 0.04
 """For the CUDA context and the smallest useful KV cache."""
-_SCALES_4BIT = 1.125
-"""A 4-bit checkpoint adds up to two bytes of scale to every 32 weights."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -142,8 +140,11 @@ def _batch_memory(view: View, batches: Batches) -> float:
 def _weights(view: View) -> float:
     """Return a GPU's bytes of the weights whose sizes are known."""
     experts = view.layers * view.slots * (view.expert_bytes or 0.0)
+    others = other_weights(view, view.gpus)
 
-    # A width of exactly 4 bits, as in older results, omits scales that the server must still hold.
-    if view.model.bytes_per_weight == WEIGHT_BYTES["INT4"]:
-        experts *= _SCALES_4BIT
-    return experts + (other_weights(view, view.gpus) or 0.0)
+    # Exactly 4 bits, as in older results, omit scales that the server must still hold. If the other
+    # weights are unknown, as for Kimi K3, counting the largest scales leaves a margin for them.
+    width = view.model.bytes_per_weight
+    if has_width("INT4", width) and (width == WEIGHT_BYTES["INT4"] or others is None):
+        experts *= max(1.0, SCALED_WEIGHT_BYTES["INT4"] / width)
+    return experts + (others or 0.0)
