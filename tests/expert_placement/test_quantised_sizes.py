@@ -106,3 +106,13 @@ def test_the_export_keeps_a_margin_for_unknown_other_weights():
     """Kimi K3's experts take 181 GB of each GPU's 199, and its other weights are not counted."""
     view = loaded("moonshotai/Kimi-K3", "GB200", 8, key="name").view
     assert "too little memory" in launch_of(view, family_of("kimi-k3"), uses_lp=False).obstacle
+
+
+def test_the_export_never_lowers_a_stated_width():
+    view = loaded("gpt-oss-20b", layers=1, bytes_per_weight=0.7).view
+    assert _weights(view) == expert_memory(view)
+
+
+def test_the_answer_states_no_width_for_attention_that_is_not_counted():
+    result = pl.solve(loaded("me/OLMoE-1B-7B-AWQ", layers=1), "contiguous")
+    assert "attention in" not in " ".join(str(result).split())

@@ -7,9 +7,11 @@ import pytest
 from repeats import repeated
 
 import planner as pl
+from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training import evaluate
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.baselines.layouts import BoundedUniform
+from planner.solvers.heterogeneous_training.search.layouts.best_first import certify_work_bound
 from planner.solvers.heterogeneous_training.search.layouts.even_bound import (
     even_split_configurations,
 )
@@ -65,6 +67,14 @@ def test_a_run_that_was_faster_than_predicted_lowers_the_bounds():
     run = {"plan": search.solution.model_dump(), "step_time": f"{0.7 * search.objective} s"}
     times, bounds = times_and_bounds(pl.load(instance, overrides={"measurements": [run]}))
     assert all(bounds[degrees] <= seconds for degrees, seconds in times.items())
+
+
+def test_a_stopped_run_ends_the_bounding():
+    search = BoundedUniform(three_pools(data=2, interleave=1), Run())
+    certify_work_bound(search)
+    search.run.stop()
+    with pytest.raises(StoppedError):
+        even_split_configurations(search.table, math.inf, search.tick)
 
 
 VARIANTS = [
