@@ -38,8 +38,8 @@ class Limit(click.FloatRange):
             float(value)
         except ValueError:
             parsed = self._parse_with_unit(value, param, ctx)
-            # The gap `100%` is passed on as written, since a plain `1` gets a warning.
-            if not self._is_time and parsed == 1:
+            # A gap of `100%` or more is passed on as written, since a plain number gets a warning.
+            if not self._is_time and parsed >= 1:
                 return value
             value = parsed
 

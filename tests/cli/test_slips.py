@@ -34,7 +34,9 @@ def test_check_prints_the_input_warnings_on_stderr(planner, line, flags):
     assert "warning" not in done.stdout
 
 
-@pytest.mark.parametrize(("gap", "read", "is_warned"), [("5", 5, True), ("100%", 1, False)])
+@pytest.mark.parametrize(
+    ("gap", "read", "is_warned"), [("5", 5, True), ("100%", 1, False), ("150%", 1.5, False)]
+)
 def test_a_large_gap_keeps_its_meaning(planner, line, gap, read, is_warned, caplog):
     done = planner("solve", line, "--gap", gap, "--json")
     assert json.loads(done.stdout)["provenance"]["options"]["gap"] == read
