@@ -3,6 +3,11 @@
 import pytest
 
 import planner as pl
+from planner.models.entanglement_scheduling.proofs.certificate import UnservedCertificate
+from planner.models.entanglement_scheduling.proofs.diagnosis.infeasible import (
+    diagnose,
+    unserved_reasons,
+)
 from planner.models.entanglement_scheduling.reporting.question import question
 from planner.results.run_warnings import input_warnings
 
@@ -152,3 +157,53 @@ def test_a_plan_for_another_objective_must_wait_for_its_heralds_as_a_latency():
     earlier = pl.solve(neighbours(timing | {"objective": "throughput"}))
     outcome = pl.recertify(neighbours(timing), earlier)
     assert [violation.code for violation in outcome.violations] == ["protocol-too-short"]
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("link_rate", "count", "fidelity", "code", "is_cause"),
+    [
+        ("500 kHz", 1, 0.999, "unserved", False),
+        ("500 kHz", 3, 0.9, "pools-overloaded", True),
+        ("100 kHz", 8, 0.9, "pools-overloaded", False),
+    ],
+)
+def test_a_refusal_names_the_length_only_if_a_shorter_link_helps(
+    link_rate, count, fidelity, code, is_cause
+):
+    demand = {"from": "a", "to": "b", "min_fidelity": fidelity, "rate": "30 kHz"}
+    overrides = {
+        "topology.links[0].length": None,
+        "topology.links[0].rate": link_rate,
+        "hardware.link_success": 0.5,
+        "workload.demands": [demand | {"name": f"d{index}"} for index in range(count)],
+    }
+    (reason,) = pl.solve(neighbours(overrides)).why
+    assert (reason.code, "default length" in reason.message) == (code, is_cause)
+
+    shorter = pl.solve(neighbours(overrides | {"topology.length": "1 m"}))
+    assert shorter.is_infeasible != is_cause
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("link_rate", "is_cause"), [("1 MHz", True), ("50 kHz", False)])
+def test_a_conflict_names_the_length_only_if_a_shorter_link_helps(link_rate, is_cause):
+    demand = {"from": "a", "to": "b", "min_fidelity": 0.9, "rate": "25 kHz"}
+    overrides = {
+        "topology.communication_qubits": 1,
+        "topology.links[0].length": None,
+        "topology.links[0].rate": link_rate,
+        "hardware.link_success": 0.7,
+        "hardware.slot": "1 us",
+        "workload.demands": [demand | {"name": name} for name in "xy"],
+    }
+    (reason,) = pl.solve(neighbours(overrides)).why
+    assert (reason.code, "default length" in reason.message) == ("demands-conflict", is_cause)
+
+
+def test_a_diagnosis_that_is_out_of_time_names_no_length():
+    instance = neighbours({"workload.demands[0].rate": "100 kHz", "topology.links[0].length": None})
+    certificate = UnservedCertificate(kind="unserved", demand=0)
+    reasons = unserved_reasons(instance.view, certificate)
+    (reason,) = diagnose(instance, certificate, reasons, is_over=lambda: True)
+    assert reason.message.endswith("was stopped early.")

@@ -6,6 +6,7 @@ is the path of one in the input.
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate
@@ -16,15 +17,26 @@ from planner.models.base.readable import readable
 from planner.models.entanglement_scheduling.evaluation.pool_limits import first_names, pool_field
 from planner.models.entanglement_scheduling.evaluation.rates import period_notes
 from planner.models.entanglement_scheduling.evaluation.warnings import link_name
+from planner.models.entanglement_scheduling.input.topology import Graph
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.proofs.certificate import UnservedCertificate
+from planner.models.entanglement_scheduling.proofs.certificate import (
+    ConflictCertificate,
+    OverloadCertificate,
+    UnservedCertificate,
+)
+from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
+from planner.models.entanglement_scheduling.proofs.diagnosis.single_demand import (
+    is_served,
+    requested_targets,
+    without_chosen_periods,
+)
 from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import (
     why_unserved,
 )
-from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of
+from planner.models.entanglement_scheduling.proofs.utilisation import alternatives_of, overload
 from planner.models.entanglement_scheduling.protocols.routes import routes_of
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
-from planner.models.entanglement_scheduling.view import View
+from planner.models.entanglement_scheduling.view import View, compile_view
 
 REASONS = {
     "unserved": (
@@ -68,23 +80,46 @@ def _links_concerned(view: View, certificate: Certificate) -> Sequence[int]:
 
 
 def _herald_hint(view: View, certificate: Certificate) -> str:
-    """Return sentences on a link that is slowed by its herald over a length that nobody gave."""
+    """Return sentences on a length that nobody gave, if its herald is the cause of a refusal."""
     instance = view.instance
     if not instance.hardware.herald_floor or instance._is_written("topology.length"):
         return ""
 
-    links = instance.topology.graph().links
+    graph = instance.topology.graph()
+    links = list(graph.links)
+    slowed = []
     for index in _links_concerned(view, certificate):
         link = links[index]
         has_default_flight = link.length is None and link.delay is None
-        flight = view.network.delay(index)
         rate = max(setting.rate for setting in view.network.settings[index])
-        if has_default_flight and flight > 1 / rate:
-            return (
-                f" The link {link_name(view, index)} has the default length, so each pair waits "
-                f"{readable(flight, DURATION)} for its herald. If it is shorter, give its `length`."
-            )
-    return ""
+        if has_default_flight and view.network.delay(index) > 1 / rate:
+            slowed.append(index)
+            links[index] = link.model_copy(update={"delay": 0.0})
+
+    without_wait = graph.model_copy(update={"links": tuple(links)})
+    if not slowed or not _lifts_refusal(view, certificate, without_wait):
+        return ""
+
+    flight = readable(view.network.delay(slowed[0]), DURATION)
+    return (
+        f" The link {link_name(view, slowed[0])} has the default length, so each pair waits "
+        f"{flight} for its herald. If it is shorter, give its `length`."
+    )
+
+
+def _lifts_refusal(view: View, certificate: Certificate, topology: Graph) -> bool:
+    """Return whether another topology is found to remove the obstacle that a certificate shows."""
+    if isinstance(certificate, UnservedCertificate):
+        demand = view.demands[certificate.demand]
+        instance = without_chosen_periods(view, demand)._with_fields(topology=topology)
+        return is_served(view, demand, instance, requested_targets(demand))
+
+    changed = compile_view(view.instance._with_fields(topology=topology))
+    if isinstance(certificate, ConflictCertificate):
+        return not ConflictOracle(changed).conflict(certificate.first, certificate.second)
+    if isinstance(certificate, OverloadCertificate):
+        return overload(changed, certificate.price) is None
+    return False  # An enumeration would take too long to repeat.
 
 
 def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reason, ...]:
@@ -106,7 +141,9 @@ def diagnose(
     if isinstance(certificate, UnservedCertificate):
         reasons = _with_attainable_targets(view, certificate, reasons, is_over)
 
-    hint = _herald_hint(view, certificate)
+    hint = ""
+    with suppress(StoppedError), stop_when(is_over):
+        hint = _herald_hint(view, certificate)
     return tuple(reason.model_copy(update={"message": reason.message + hint}) for reason in reasons)
 
 
