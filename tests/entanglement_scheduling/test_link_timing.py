@@ -163,7 +163,7 @@ def test_no_timetable_is_suggested_to_evade_a_cutoff(coherence):
 def test_no_rate_is_suggested_if_no_pair_survives_the_cutoff():
     reasons = rejection_under_cutoff("workload.demands[0].min_fidelity=0.99")
     assert "no entangled pairs" in reasons
-    assert "It fits at" not in reasons
+    assert "fits at" not in reasons
 
 
 def script_plan(result, folder):

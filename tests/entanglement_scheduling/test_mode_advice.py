@@ -209,3 +209,15 @@ def test_generation_lengths_are_described_only_for_a_timetable():
     assert "RequestApp" in reserved
     assert "A link tries" not in reserved
     assert "A link tries" in str(pl.explain(pl.solve(data | {"mode": "timetable"})))
+
+
+@pytest.mark.exhaustive
+def test_each_suggested_fidelity_says_what_it_is_for():
+    too_pure = ("ab", 10, 0.999)
+    (alone,) = messages(pl.solve(network("ab cd", 1, too_pure)))
+    assert re.search(r"alone, it can get 10 Hz at fidelity 0\.9\d+ in a timetable", alone)
+    assert re.search(r"By reservations, it fits with `min_fidelity` 0\.9", alone)
+    assert "other demands unchanged" not in alone
+
+    beside = messages(pl.solve(network("ab cd", 1, too_pure, ("cd", 10, 0.9)), "windows"))
+    assert "With the other demands unchanged, it fits with `min_fidelity` 0.9" in str(beside)

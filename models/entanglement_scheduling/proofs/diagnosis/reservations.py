@@ -116,9 +116,9 @@ def _split_rate(view: View, demand: int, held: IntArray, routes: list[Route]) ->
 
 
 def lower_targets(view: View, demand: int, held: IntArray) -> str:
-    """Return sentences on the rate and on the fidelity at which a demand fits the free qubits.
+    """Return a sentence on the rate or the fidelity at which a demand fits the free qubits.
 
-    Each sentence begins with a space. The text is empty if lowering neither alone helps.
+    The sentence begins with a space. The text is empty if lowering neither alone helps.
     """
     # The largest reservation that fits on each route.
     routes = routes_for(view, demand)
@@ -128,13 +128,13 @@ def lower_targets(view: View, demand: int, held: IntArray) -> str:
         if memories:
             largest.append((route, memories))
 
-    text = ""
+    fixes = []
     rate_on_one_route = max((route.rate(memories) for route, memories in largest), default=0)
     if rate_on_one_route > MIN_RATE_SHARE * view.demands[demand].requested_rate:
         disjoint = [route for route in routes if route.is_disjoint]
         split_rates = [_split_rate(view, demand, held, group) for group in (routes, disjoint)]
         rate = max(rounded_down(rate_on_one_route), *split_rates)
-        text += f" It fits at {rate:g} pairs per second."
+        fixes.append(f"at {rate:g} pairs per second")
 
     # Find the highest fidelity at the demand's rate. The variants of a route differ in their link
     # settings and direction. A promise is the predicted rate and fidelity, less safety margins.
@@ -145,8 +145,8 @@ def lower_targets(view: View, demand: int, held: IntArray) -> str:
             if promise.rate >= view.demands[demand].rate:
                 fidelity = max(fidelity, promise.fidelity)
     if fidelity > SEPARABLE_FIDELITY:  # Otherwise the pairs would not be entangled.
-        text += f" It fits with `min_fidelity` {rounded_down(fidelity):g}."
-    return text
+        fixes.append(f"with `min_fidelity` {rounded_down(fidelity):g}")
+    return f" By reservations, it fits {' or '.join(fixes)}." if fixes else ""
 
 
 def missing_qubits(view: View, demand: int, held: IntArray) -> IntArray | None:

@@ -169,7 +169,11 @@ def _analyse_rejection(
         fidelity = probe.lower_fidelity()
         rejection = replace(rejection, period=period, rate=rate, min_fidelity=fidelity)
     if not shapes:
-        message = why_unserved(view, demand) + describe_fixes(view, spec, rejection)
+        message = why_unserved(view, demand)
+        # For delivered pairs, that gives the best targets alone, which hold in an empty schedule.
+        is_schedule_empty = (free == view.pool_qubits[:, None]).all()
+        if not (view.counts_pairs and is_schedule_empty):
+            message += describe_fixes(view, spec, rejection)
         return replace(rejection, message=message)
 
     pool, needed_qubits = _bottleneck(view, free, shapes, spec.period)
