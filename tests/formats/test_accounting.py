@@ -412,6 +412,25 @@ def test_an_unknown_attribute_of_an_edge_is_named(imported, caplog):
     assert named(imported("gml", text), caplog, "Edge attributes not used: `status`.")
 
 
+@pytest.mark.parametrize(
+    ("problem", "further", "unused"),
+    [
+        ("flow_splitting", "", "`weight`, `delay`"),
+        ("flow_splitting", 'LinkSpeed 1 LinkSpeedUnits "G"', "`weight`, `delay`"),
+        ("entanglement_scheduling", "", "`capacity`, `delay`"),
+        ("entanglement_scheduling", "length 2", "`capacity`, `weight`, `delay`"),
+        ("gossip_rates", "colour 1", "`colour`"),
+    ],
+)
+def test_a_quantity_that_the_problem_does_not_read_is_named(
+    imported, caplog, problem, further, unused
+):
+    edge = f"edge [ source 0 target 1 capacity 1e10 weight 10 delay 3 {further} ]"
+    data = imported("gml", f"graph [ node [ id 0 ] node [ id 1 ] {edge} ]", problem=problem)
+    assert named(data, caplog, f"Edge attributes not used: {unused}.")
+    assert ("`delay` of links has no unit" in " ".join(data.header)) == ("delay" not in unused)
+
+
 def test_the_command_names_a_column_in_a_warning_and_in_the_file(tmp_path, caplog):
     (tmp_path / "a.csv").write_text("a,b,Status\nx,y,up\ny,z,down\n")
     run = CliRunner().invoke(main, ["import", str(tmp_path / "a.csv")])

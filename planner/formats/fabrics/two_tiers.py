@@ -58,7 +58,7 @@ def find_tiers(wiring: Wiring) -> Tiers:
     if is_real_fabric:
         leaves = _with_idle_leaves(wiring.switches, hosts_by_leaf.keys(), switch_cables)
     spines = tuple(sorted(set(wiring.switches) - set(leaves)))
-    bundles = _bundles(switch_cables, set(leaves), wiring.names)
+    bundles = _bundles(switch_cables, set(leaves), hosts_by_leaf.keys(), wiring.names)
 
     # In a rail-only fabric, port k of every server goes to leaf k, and no cables join the switches.
     is_rail_only = is_real_fabric and not switch_cables and len(leaves) > 1
@@ -119,7 +119,10 @@ def _with_idle_leaves(
 
 
 def _bundles(
-    switch_cables: Sequence[Cable], leaves: set[int], names: Sequence[str]
+    switch_cables: Sequence[Cable],
+    leaves: set[int],
+    with_hosts: Collection[int],
+    names: Sequence[str],
 ) -> dict[tuple[int, int], Bundle]:
     """Return the bundle of each linked pair (leaf, spine); raise `NotLeafSpine` for other links."""
 
@@ -130,7 +133,7 @@ def _bundles(
     for cable in switch_cables:
         if (cable.a in leaves) == (cable.b in leaves):
             tier = "switches without hosts"
-            if cable.a in leaves:
+            if cable.a in with_hosts:
                 tier = "switches with hosts" if names else "leaves"
             raise NotLeafSpine(f"{name(cable.a)} and {name(cable.b)}, both {tier}, are linked")
         leaf, spine = (cable.a, cable.b) if cable.a in leaves else (cable.b, cable.a)

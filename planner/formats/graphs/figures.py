@@ -284,7 +284,7 @@ def is_in_bytes(text: str) -> bool:
 
 def writes_bytes(row: Mapping[str, object]) -> bool:
     """Return whether the rate of a link is written in bytes, in its value or in its name."""
-    rates = _rate_attributes(row)
+    rates = rate_attributes(row)
     return any(is_in_bytes(f"{row[name]} {attribute.unit}") for name, attribute in rates.items())
 
 
@@ -293,7 +293,7 @@ def bare_rate(row: Mapping[str, object]) -> float | None:
 
     Unlike in `figure`, zero is a known rate. Raises `FigureError` if the rate has a unit.
     """
-    rates = _rate_attributes(row)
+    rates = rate_attributes(row)
     for name in sorted(rates, key=lambda name: rates[name].rank):
         number = _number(str(row[name]))
         is_known = number == 0 or figure(name, row[name]) is not None
@@ -309,7 +309,8 @@ def bare_rate(row: Mapping[str, object]) -> float | None:
     return None
 
 
-def _rate_attributes(row: Mapping[str, object]) -> dict[str, Meaning]:
+def rate_attributes(row: Mapping[str, object]) -> dict[str, Meaning]:
+    """Return those attributes of a link whose names say that they are rates."""
     rates = {}
     for name in row:
         attribute = meaning(name)

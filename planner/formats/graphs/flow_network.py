@@ -14,14 +14,14 @@ OPTIONS = {
 
 def flow_network(graph: GraphFile, options: Options) -> InstanceData:
     """Return the links with their rates, and uniform demands; loops are left out."""
-    from planner.formats.graphs.figures import figures, note_assumptions
+    from planner.formats.graphs.figures import figures, note_assumptions, rate_attributes
     from planner.formats.graphs.node_names import changed, usable_names
     from planner.models.base.quantities import LINK_RATE, SIZE
 
     names = usable_names(graph.labels)
     notes = [*changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges])]
     edges = [(a, b, first_values(row)) for a, b, row in graph.edges if a != b]
-    note_assumptions([attributes for _, _, attributes in edges])
+    note_assumptions([{name: row[name] for name in rate_attributes(row)} for _, _, row in edges])
 
     first_key, second_key = ("from", "to") if graph.is_directed else ("a", "b")
     links = []

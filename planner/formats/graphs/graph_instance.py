@@ -11,10 +11,10 @@ attributes). An attribute has a list of values, since a file may repeat it; only
 from planner.formats.accounting import note_unused_keys, unknown_keys
 from planner.formats.entanglement_scheduling.quantum.options import OPTIONS as QUANTUM_OPTIONS
 from planner.formats.gossip_rates.gossip.links import OPTIONS as WORKER_OPTIONS
-from planner.formats.graphs.figures import meaning
+from planner.formats.graphs.figures import meaning, rate_attributes
 from planner.formats.graphs.flow_network import OPTIONS as FLOW_OPTIONS
 from planner.formats.graphs.flow_network import flow_network
-from planner.formats.graphs.graph_file import GraphFile, first_values
+from planner.formats.graphs.graph_file import GraphFile, Row, first_values
 from planner.formats.graphs.one_way import note_one_way
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
@@ -39,7 +39,7 @@ OPTIONS = {
 }
 """Options of every format that reads a graph for any of these problems."""
 
-_OTHER_EDGE_KEYS = ("source", "target", "id", "key", "LinkSpeed", "LinkSpeedUnits")
+_STRUCTURAL_EDGE_KEYS = ("source", "target", "id", "key")
 """Edge attributes that are read besides the lengths, rates, latencies and costs."""
 QUBITS = ("comm_qs", "communication_qubits")
 """Node attributes that make a network a quantum network."""
@@ -61,7 +61,7 @@ def instance_data(graph: GraphFile, options: Options) -> InstanceData:
     problem = options.choice("problem", PROBLEMS, default_problem)
     _refuse_options_of_other_problems(options, problem)
 
-    _note_unused_edge_attributes(graph)
+    _note_unused_edge_attributes(graph, problem)
     node_keys = (*_NAME_KEYS, *_NODE_KEYS_OF.get(problem, ()))
     # Unused node attributes give a warning in a quantum network, and otherwise a plain note.
     note_unused_keys(unknown_keys(graph.nodes, node_keys), "Node attributes", is_warning=has_qubits)
@@ -88,20 +88,26 @@ def _refuse_options_of_other_problems(options: Options, problem: str) -> None:
                 raise options.refuse(name, f"it does not apply to `{problem}`", fix)
 
 
-def _note_unused_edge_attributes(graph: GraphFile) -> None:
-    """Name the unknown attributes, and the known ones that an edge repeats."""
-    unknown = []
-    repeated = []
-    for _, _, attributes in graph.edges:
-        for name, values in attributes.items():
-            is_quantity = meaning(name) is not None  # A length, rate, latency or cost.
-            if is_quantity and len(values) > 1:
-                repeated.append(name)
-            elif not is_quantity and name not in _OTHER_EDGE_KEYS:
-                unknown.append(name)
+def _note_unused_edge_attributes(graph: GraphFile, problem: str) -> None:
+    """Name the attributes that a problem does not read, and the others that an edge repeats."""
+    rows = [attributes for _, _, attributes in graph.edges]
+    read = {name for row in rows for name in _quantities_read(row, problem)}
+    note_unused_keys(unknown_keys(rows, {*read, *_STRUCTURAL_EDGE_KEYS}), "Edge attributes")
 
-    note_unused_keys(unknown, "Edge attributes")
+    repeated = (name for row in rows for name in row if name in read and len(row[name]) > 1)
     note_unused_keys(repeated, "Second values of edge attributes")
+
+
+def _quantities_read(row: Row, problem: str) -> list[str]:
+    """Return the names of the lengths, rates, latencies and costs that a problem reads."""
+    if problem == "entanglement_scheduling":
+        from planner.formats.entanglement_scheduling.quantum.network_data import length_key
+
+        key = length_key(row)
+        return [key] if key else []
+
+    names = rate_attributes(row) if problem == "flow_splitting" else filter(meaning, row)
+    return [*names, "LinkSpeed", "LinkSpeedUnits"]  # The Topology Zoo divides a rate into these.
 
 
 def _worker_network(graph: GraphFile, options: Options) -> InstanceData:

@@ -267,3 +267,31 @@ def test_a_network_whose_links_are_all_too_slow_is_refused(imported):
 
     # At 0.05 Hz the probability is 1 - exp(-5), which is enough.
     assert len(imported({"link_rate": "0.05 Hz"}, **parts)["topology"]["links"]) == 2
+
+
+@pytest.mark.parametrize(
+    ("names", "formalism", "is_noted"),
+    [("abcd", "ket_vector", True), ("abcd", "bell_diagonal", False), ("abc", "ket_vector", False)],
+)
+def test_the_header_says_that_the_swap_error_fits_only_one_swap(
+    imported, names, formalism, is_noted
+):
+    nodes = [{"name": name, "type": "QuantumRouter", "memo_size": 2} for name in names]
+    links = [LINK | {"node1": a, "node2": b} for a, b in pairwise(names)]
+    data = imported(nodes=nodes, qconnections=links, formalism=formalism)
+    assert ("`swap_error` is fitted to one swap" in " ".join(data.header)) == is_noted
+
+
+@pytest.mark.parametrize(
+    ("template", "needed"),
+    [
+        ({"SingleHeraldedBSM": {}}, ["single_heralded"]),
+        ({"SingleHeraldedBSM": {}, "encoding_type": "single_heralded"}, []),
+        ({"SingleAtomBSM": {}, "encoding_type": "single_heralded"}, ["single_atom"]),
+        ({"SingleAtomBSM": {}}, []),
+    ],
+)
+def test_a_measurement_that_the_encoding_does_not_select_is_named(imported, template, needed):
+    data = imported(templates={"mid": template}, qconnections=[LINK | {"template": "mid"}])
+    pattern = r"`templates\.mid\.Single\w+BSM` is not used without `encoding_type: (\w+)`"
+    assert re.findall(pattern, " ".join(data.header)) == needed

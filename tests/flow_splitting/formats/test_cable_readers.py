@@ -181,3 +181,14 @@ def test_a_cluster_lists_its_hosts_by_pod_and_leaf(tmp_path):
     (file := tmp_path / "cables.csv").write_text(sheet(cables))
     assert pl.import_(file)["pools"][0]["hosts"] == "gpu[0,4,2,6,1,5,3,7]"
     assert pl.import_(file, options={"hosts": "gpu[0-7]"})["pools"][0]["hosts"] == "gpu[0-7]"
+
+
+@pytest.mark.parametrize(
+    ("ends", "words"), [(("card9", "core"), "without hosts"), (("leaf1", "leaf2"), "with hosts")]
+)
+def test_linked_switches_of_one_tier_are_described_by_their_hosts(read, ends, words):
+    pairs = [("gpu1", "leaf1"), ("gpu2", "leaf2"), ("leaf1", "card1"), ("leaf2", "card2")]
+    pairs += [("card1", "core"), ("card2", "core"), ends]
+    cables = [(a, f"p{port}", b, f"p{port}") for port, (a, b) in enumerate(pairs)]
+    data = read(sheet(cables), switches="leaf*,card*,core", workload="ring")
+    assert f"both switches {words}, are linked" in " ".join(data.header)

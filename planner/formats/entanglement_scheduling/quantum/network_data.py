@@ -103,13 +103,13 @@ def _qubit_count(values: tuple[str, ...]) -> int:
 
 def _length_field(row: "Row") -> dict[str, str]:
     """Return the field `length` of an edge, if it has one; `_check_lengths` has validated it."""
-    key = _length_key(row)
+    key = length_key(row)
     if key is None:
         return {}
     return {"length": f"{_kilometres(key, row[key][0]):g} km"}
 
 
-def _length_key(row: "Row") -> str | None:
+def length_key(row: "Row") -> str | None:
     """Return the attribute that gives the length of an edge; `weight` is the last resort."""
     from planner.formats.graphs.figures import meaning
 
@@ -146,7 +146,7 @@ def _check_lengths(graph: "GraphFile") -> None:
     """Raise `InputError` (`import-syntax`) with every edge whose length is invalid."""
     errors = []
     for index, (_, _, row) in enumerate(graph.edges):
-        key = _length_key(row)
+        key = length_key(row)
         if key is None or _kilometres(key, row[key][0]) is not None:
             continue
         errors.append(

@@ -14,7 +14,9 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
+from planner.formats.accounting import note
 from planner.formats.source import Source
+from planner.loading.words import printable
 
 Probability = Annotated[float, Field(gt=0, le=1)]
 Distance = Annotated[float, Field(ge=0, le=1e8)]
@@ -207,4 +209,15 @@ def parse(file: Source) -> TopologyFile:
 
     if isinstance(values, dict) and "nodes" not in values:
         values = values.get("topology", values)
-    return file.record(TopologyFile, values, _FIX)
+    topology = file.record(TopologyFile, values, _FIX)
+    _note_unselected_measurements(topology)
+    return topology
+
+
+def _note_unselected_measurements(topology: TopologyFile) -> None:
+    """Name each measurement that its template's `encoding_type` does not select."""
+    for name, template in topology.templates.items():
+        for encoding in ("single_atom", "single_heralded"):
+            if encoding in template.model_fields_set and encoding != template.encoding_type:
+                key = f"templates.{name}.{Template.model_fields[encoding].alias}"
+                note(printable(f"`{key}` is not used without `encoding_type: {encoding}`."))

@@ -217,6 +217,8 @@ def _assumptions(
 
     if topology.is_bell_diagonal:
         yield "Bell-diagonal states have no degradation, and depolarise in 3/4 of `coherence_time`."
+    elif len(routers) > 3:  # Fewer routers have no route with two swaps.
+        yield "`swap_error` is fitted to one swap: after more, SeQUeNCe's fidelity can be lower."
     if any(min(router.gate_fidelity, router.measurement_fidelity) < 1 for router in routers):
         yield "Gate noise counts for Bell-diagonal states only. `RouterNetTopo` does not apply it."
 
