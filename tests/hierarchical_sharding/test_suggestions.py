@@ -73,7 +73,7 @@ PROSE_RULES = {
     rf"With custom code \(.*\), a step takes {TIME}": custom_code,
     r"within 1 %: `--method (\w+)`": standard_plan,
     rf"Twice the usable memory saves the best plan {TIME}": more_memory,
-    rf"Twice the bandwidth (.*) saves at least {TIME}": more_bandwidth,
+    rf"Twice the achieved rate (.*) saves at least {TIME}": more_bandwidth,
     r"[Ss]et `[\w.]+: [^`]+`": quoted_settings,
     r"A plan .*: --set '(limits.memory=.*)'": other_limit,
 }

@@ -64,6 +64,7 @@ def expand(
     expansion = Expansion()
     if cluster is not None:
         _add_clusters(expansion, cluster)
+        _add_storage(expansion, cluster, given)
 
     if model is not None:
         _add_model(expansion, model, job)
@@ -91,7 +92,7 @@ def _add_model(expansion: Expansion, model: Transformer, job: Job | None) -> Non
 
 
 def _add_clusters(expansion: Expansion, cluster: Cluster) -> None:
-    """Add the pools that are selected for the job, the links between them, and the storage."""
+    """Add the pools that are selected for the job, and the links between them."""
     expansion.fields["clusters"] = [
         _cluster_entry(expansion, cluster, pool) for pool in cluster.selected
     ]
@@ -106,7 +107,6 @@ def _add_clusters(expansion: Expansion, cluster: Cluster) -> None:
 
     _add_sources(expansion, cluster, links)
     expansion.uses.add("cluster")
-    _add_storage(expansion, cluster)
 
 
 def _add_sources(expansion: Expansion, cluster: Cluster, links: list[Link]) -> None:
@@ -207,14 +207,15 @@ def _is_undescribed_connection(a: Pool, b: Pool, links: list[Link], rate: float)
     return not has_general_link
 
 
-def _add_storage(expansion: Expansion, cluster: Cluster) -> None:
+def _add_storage(expansion: Expansion, cluster: Cluster, given: Mapping[str, Any]) -> None:
     """Add the rate of checkpoints if failures are to be counted, or say what is missing."""
     # Failures need each pool's mean time between failures (MTBF).
     has_mtbf = [pool.mtbf is not None for pool in cluster.selected]
+    is_counted_as_given = all(has_mtbf) and given.get("storage_bandwidth") is not None
     if all(has_mtbf) and cluster.storage is not None:
         expansion.fields["storage_bandwidth"] = cluster.storage.model_dump(mode="json")["bandwidth"]
         expansion.sources["storage_bandwidth"] = "cluster.storage.bandwidth"
-    elif any(has_mtbf):
+    elif any(has_mtbf) and not is_counted_as_given:
         expansion.notes.append(
             "Checkpoints and failures are not counted: they need `cluster.storage.bandwidth`, and "
             "an `mtbf` in every pool."

@@ -179,7 +179,7 @@ def _time_bottlenecks(
 
     if upgrade:
         sentences.append(
-            f"Twice the bandwidth {upgrade.links} saves at least {readable(saving, DURATION)}."
+            f"Twice the achieved rate {upgrade.links} saves at least {readable(saving, DURATION)}."
         )
     yield Reason(
         code="collective-binds",

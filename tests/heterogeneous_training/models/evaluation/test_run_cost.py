@@ -8,7 +8,7 @@ NICS = [{"fabric": "ib", "profile": "NDR", "count": 8}]
 PARAMETERS = 1_235_814_400  # Llama 3.2 1B, from its model card.
 
 
-def evaluated(*pools, replicas=(12,), storage=None, tokens="2B"):
+def evaluated(*pools, replicas=(12,), storage=None, tokens="2B", **fields):
     """Evaluate data parallelism on 12 GPUs, with a step of 12 x 1,000 tokens."""
     pools = [
         {"name": name, "gpu": "H100", "nodes": 3, "nics": NICS} | pool
@@ -20,6 +20,7 @@ def evaluated(*pools, replicas=(12,), storage=None, tokens="2B"):
         "cluster": {"pools": pools, "storage": storage},
         "model": "llama-3.2-1b",
         "job": {"sequence": 1000, "global_batch": 12, "tokens": tokens},
+        **fields,
     }
     hosts = [
         {"cluster": pool["name"], "replicas": count}
@@ -89,3 +90,13 @@ def test_a_run_that_fails_before_a_checkpoint_is_written_has_no_duration():
 def test_an_mtbf_without_storage_is_reported():
     result = evaluated({"mtbf": "6 h"})
     assert any("failures are not counted" in note for note in result.provenance.notes)
+
+
+@pytest.mark.parametrize(("other_mtbf", "is_counted"), [("6 h", True), (None, False)])
+def test_the_note_on_failures_follows_a_storage_bandwidth_beside_the_cluster(
+    other_mtbf, is_counted
+):
+    pools = {"mtbf": "6 h"}, {"mtbf": other_mtbf}
+    result = evaluated(*pools, replicas=(6, 6), storage_bandwidth="2 GB/s")
+    assert ("checkpoint_overhead" in result.metrics) == is_counted
+    assert any("failures are not counted" in note for note in result.provenance.notes) != is_counted
