@@ -26,6 +26,11 @@ SKIPPED: dict[Skipped, str] = {
 }
 """Why a comparison was skipped, as a clause."""
 
+LATENCY, LATENCY_TIME = "latency", "latency_time"
+"""The figures that give a latency in time slots, and in seconds."""
+SLOT = "slot"
+"""The `Condition` of such a latency; its value is the length of a slot in seconds."""
+
 
 class Figure(Objective):
     """A quantity of a plan, in a base unit such as `s`, `B/s` or `tokens/s`."""

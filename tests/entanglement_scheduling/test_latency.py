@@ -88,13 +88,13 @@ def test_fitted_generations_keep_the_users_input():
 @pytest.mark.parametrize(
     ("axis", "values", "reason"),
     [
-        ("workload.demands[0].rate", ["0.01 Hz", "10 Hz"], "slots, whose lengths differ"),
+        ("workload.demands[0].rate", ["0.01 Hz", "10 Hz"], ""),
         ("hardware.communication_time", ["100 ms", "2 s"], "their chance of success"),
         ("workload.demands[0].rate", ["65 Hz", "70 Hz"], "their chance of success"),
         ("hardware.swap", ["1 ms", "2 ms"], ""),
     ],
 )
-def test_a_study_ranks_only_cases_of_the_same_timing(axis, values, reason):
+def test_a_study_ranks_only_cases_of_the_same_chance_of_success(axis, values, reason):
     run = pl.study(pl.load(repeater()), axes={axis: values}).run(workers=1)
     text = " ".join(str(run).split())
     assert ("not comparable" in text) == bool(reason)

@@ -41,7 +41,7 @@ class Choices:
 
     def pooled(self, metric: str | Series) -> Series:
         """Return a series with the value of each choice at its number, and `None` elsewhere."""
-        series = self.table.series(metric) if isinstance(metric, str) else metric
+        series = self.table.compared_series(metric) if isinstance(metric, str) else metric
         values: list[float | None] = [None] * len(self.table)
 
         # A series has this name only if it mixes different objectives, which cannot be compared.

@@ -18,6 +18,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import takewhile
 
+from planner.models.base.performance import LATENCY
 from planner.solvers.headline import joined
 from planner.studies.definition.fields import Choose
 from planner.studies.definition.figures import FIGURE, RUNNING
@@ -169,7 +170,7 @@ class Decision:
     def deciding_case(self, choice: int) -> int:
         """Return the worst case of a choice, by the metric with the tightest limit."""
         tightest_first = sorted(self.limits, key=lambda limit: -limit.excess(choice))
-        objective = self.cases.series()
+        objective = self.cases.compared_series()
         candidates = [*(limit.series for limit in tightest_first), self.goal, objective]
 
         # A goal or limit may be on an axis, which has the same value in all cases of the choice.
@@ -235,6 +236,10 @@ class Decision:
         display = replace(sheet, title="", facts=facts)
         if self.choices.adverse_axes:  # A row has the values of its worst case, not of its first.
             display = replace(display, columns=display.columns[1:])
+
+        if table.performances.unequal_slots:  # Programs also get the latency as it is stored.
+            in_slots = self.choices.pooled(table.series(LATENCY))
+            sheet = replace(sheet, columns=[*sheet.columns, in_slots.column()])
         return replace(sheet, display=display)
 
     def _verdicts(self) -> list[str]:

@@ -9,6 +9,7 @@ limit, and the low end for a lower limit.
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from planner.models.base.performance import LATENCY_TIME
 from planner.models.base.quantities import PERCENT
 from planner.models.costs.uncertainty import RANGE_COVERAGE
 from planner.results import shown
@@ -136,11 +137,12 @@ def read_limits(choose: Choose, choices: Choices) -> Iterator[Limit]:
 
 def _absolute_limit(choices: Choices, side: str, name: str, written: object) -> Limit:
     """Return a limit `at_most` or `at_least`, which is `written` as a number or like `30 d`."""
-    series = choices.pooled(f"min:{name}" if side == "at_most" else f"max:{name}")
+    as_named = choices.table.series(f"min:{name}" if side == "at_most" else f"max:{name}")
+    series = choices.pooled(choices.table.performances.in_common_unit(as_named))
 
     # If no case has a value, nothing is compared with the limit, so it is not converted.
     has_values = any(value is not None for value in series.values)
-    limit_value = choices.table.study.threshold(side, name, series.unit) if has_values else 0.0
+    limit_value = choices.table.study.threshold(side, name, as_named.unit) if has_values else 0.0
     # A ratio has the unit "1". It is shown in percent if the user wrote the limit so.
     if series.unit == "1" and str(written).endswith("%"):
         series = replace(series, unit=PERCENT)
@@ -148,6 +150,11 @@ def _absolute_limit(choices: Choices, side: str, name: str, written: object) -> 
     amount = str(written)
     if has_values and not isinstance(written, str):
         amount = shown.quantity(limit_value, series.unit)
+    if series.name != as_named.name:  # The limit counts slots, of which the longest are taken.
+        slot = choices.table.performances.unequal_slots[-1]
+        amount = f"{shown.quantity(limit_value, as_named.unit)} of {series.text(slot)}"
+        limit_value *= slot
+
     action = "finish" if series.name == "duration" else f"keep the {series.label}"
     relation = "within" if side == "at_most" else "at or above"
     return Limit(series, limit_value, f"{action} {relation} {spelt_out(amount)}")
@@ -155,7 +162,7 @@ def _absolute_limit(choices: Choices, side: str, name: str, written: object) -> 
 
 def _is_optimised(table: CaseTable, name: str) -> bool:
     """Return whether the best plan of every case also has the best value of a series."""
-    if name in (FIGURE, GAIN):
+    if name in (FIGURE, GAIN, LATENCY_TIME):
         name = table.performances.figure_name or name
         if name not in table.measures:
             return True  # It is the objective in the field's unit, such as a bus bandwidth.

@@ -20,11 +20,11 @@ import numpy as np
 
 from planner.models.base.errors import CapabilityError
 from planner.results import shown
-from planner.studies.definition.figures import RUNNING
+from planner.studies.definition.figures import FIGURE, RUNNING
 from planner.studies.definition.labels import case_name
 from planner.studies.presentation.columns import axis_column
 from planner.studies.presentation.entries import Entry, grouped
-from planner.studies.presentation.proofs import is_proved, method_changes
+from planner.studies.presentation.proofs import UNPROVED, method_changes
 from planner.studies.presentation.qualifications import qualifications
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import WARNED, Column, Sheet
@@ -44,7 +44,7 @@ def grid(
 
     The default `metric` is the one by which practitioners compare plans, such as bus bandwidth.
     """
-    series = table.series(metric) if metric else table.performances.main_figure
+    series = table.compared_series(metric or FIGURE)
     baseline = table.performances.baseline_if_few(series)
     sheet = pivot_sheet(
         table, series, row_axis=row_axis, column_axis=column_axis, baseline=baseline
@@ -93,8 +93,7 @@ def pivot_sheet(
     first_cases = [entries[0].number for entries in cases_by_row]
     columns = [axis_column(table, axis).picked(first_cases) for axis in side_axes]
 
-    proved = [is_proved(entry) for entry in table if entry.is_feasible]
-    marks_unproved = any(proved) and not all(proved)
+    marks_unproved = {"optimal", "feasible"} <= table.statuses.keys()
     cell_of = partial(_cell, table, series=series, baseline=baseline, marks_unproved=marks_unproved)
 
     all_cells: list[_Cell] = []
@@ -125,7 +124,7 @@ def pivot_sheet(
     if any(cell.has_range for cell in all_cells):
         title += " (5th to 95th percentile)"
     if marks_unproved:
-        title += "; * optimality not independently verified"
+        title += f"; * {UNPROVED}"
     return Sheet(title + method_changes(table), columns, rows=range(len(cases_by_row)))
 
 
@@ -179,7 +178,7 @@ def _cell(
         if len(usable) < len(seeds):
             text += f", only {len(usable):,} of {len(seeds):,} runs"
 
-    if marks_unproved and not all(map(is_proved, usable)):
+    if marks_unproved and any(entry.status == "feasible" for entry in usable):
         text += "*"
     cases = [entry.number for entry in usable]
     running_caveat = table.running_caveat(cases) if series.name == RUNNING else ""

@@ -16,6 +16,9 @@ from planner.studies.presentation.table import CaseTable
 VERIFIED = "re-checked"
 SOLVER_REPORTED = "solver's word"
 
+UNPROVED = "not proved optimal"
+"""What tables and plots call a case with the status `feasible`."""
+
 
 def proof(entry: Entry) -> str | None:
     """Return how the bound or the infeasibility of a case is known; `None` if it has neither."""

@@ -326,6 +326,10 @@ class CaseTable:
         )
         raise refuse("case-unknown", f"there is no metric {quote(name)}", fix)
 
+    def compared_series(self, name: str | None = None) -> Series:
+        """Return a `series` as cases are compared by it: slots of unequal length become a time."""
+        return self.performances.in_common_unit(self.series(name))
+
     def _row_series(self, name: str) -> Series:
         """Return `objective`, `bound`, `gap` or `seconds`, which every stored row has."""
         values = [getattr(entry.row, name) if entry.row else None for entry in self]

@@ -16,6 +16,7 @@ from planner.models.base.performance import Figure, Performance, Practice
 from planner.results.writing.text import as_text
 from planner.studies.presentation.headline import headline, notes
 from planner.studies.presentation.layout import facts, write_study
+from planner.studies.presentation.plots.metric import caveats
 
 SEEDS = repeated("seed", range(400), quick=8, in_ci=60)
 
@@ -289,6 +290,18 @@ def test_a_pivot_promises_the_baseline_only_if_a_cell_has_it(seeds):
     answer = answer_of({"racks": [2, 3]}, [row_of(500, usual=400)] * 2 * seeds, seeds=seeds)
     sheet = answer.pivot("racks", None).for_people()
     assert ("in brackets: habit" in sheet.title) == ("(400)" in str(sheet.text())) == (seeds == 1)
+
+
+def test_a_pivot_marks_the_cases_that_the_plot_calls_not_proved_optimal():
+    rows = [row_of(500), row_of(400, bound_source="solver"), row_of(300, status="feasible")]
+    answer = sweep(*rows)
+    sheet = answer.pivot("racks", None)
+    assert cells(sheet, "score") == ["500", "400", "300*"]
+    assert sheet.for_people().title.endswith("; * not proved optimal")
+    assert "1 not proved optimal" in caveats(answer.table)
+
+    for unmarked in (rows[:2], [rows[2], rows[2]]):
+        assert "*" not in sweep(*unmarked).pivot("racks", None).title
 
 
 def test_a_missed_requirement_counts_whichever_seed_has_it():

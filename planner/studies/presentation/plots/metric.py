@@ -19,7 +19,7 @@ from planner.pictures import charts
 from planner.pictures.style import RED, short, text
 from planner.results.shown import measures_of
 from planner.studies.presentation.entries import Entry
-from planner.studies.presentation.proofs import is_proved, method_changes
+from planner.studies.presentation.proofs import UNPROVED, is_proved, method_changes
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
@@ -51,7 +51,7 @@ class PlottedMetric:
     @classmethod
     def of(cls, table: CaseTable, name: str | None) -> "PlottedMetric":
         """Return the metric of a name, by default the objective."""
-        series = table.series(name)
+        series = table.compared_series(name)
         values = [
             value if entry.is_feasible and isinstance(value, int | float) else None
             for entry, value in zip(table, series.values, strict=True)
@@ -127,7 +127,7 @@ class PlottedMetric:
 def caveats(table: CaseTable) -> str:
     """Return how many cases are unproved, without a plan or warned of, as the end of a sentence."""
     # `is_proved` means optimal by a verified proof. Any other optimal case rests on the solver.
-    words = {"optimal": "optimal by a solver-reported bound", "feasible": "not proved optimal"}
+    words = {"optimal": "optimal by a solver-reported bound", "feasible": UNPROVED}
     counts = Counter(
         words[entry.status] if entry.is_feasible else entry.status.replace("_", " ")
         for entry in table
