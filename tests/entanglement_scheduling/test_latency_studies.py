@@ -98,3 +98,9 @@ def test_cases_of_another_objective_do_not_prevent_the_comparison(study):
 def test_unequal_chances_of_success_stay_incomparable(study):
     run = study(RATES | {"hardware.link_success": [0.5, 0.85]})
     assert list(run.performances.incomparable) == ["hardware.link_success"]
+
+
+def test_two_slots_suffice_and_the_time_also_stands_beside_another_metric(study):
+    run = study({RATE: ["1 kHz", "2 kHz"]}, show={"value": "goodput"})
+    head, _, _ = run.answer.sheet().for_people().text()
+    assert [title for title in head if "latency" in title] == ["latency (ms)"]

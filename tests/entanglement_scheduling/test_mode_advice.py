@@ -221,3 +221,10 @@ def test_each_suggested_fidelity_says_what_it_is_for():
 
     beside = messages(pl.solve(network("ab cd", 1, too_pure, ("cd", 10, 0.9)), "windows"))
     assert "With the other demands unchanged, it fits with `min_fidelity` 0.9" in str(beside)
+
+
+@pytest.mark.exhaustive
+def test_a_lower_fidelity_is_still_suggested_where_rates_count_attempts():
+    data = network("ab", 1, ("ab", 10, 0.999)) | {"schema_version": 1}
+    result = pl.solve(data, overrides={"protocols.fidelity": "ideal"})
+    assert "it fits with `min_fidelity` 0.9" in str(messages(result))

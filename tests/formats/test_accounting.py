@@ -431,6 +431,14 @@ def test_a_quantity_that_the_problem_does_not_read_is_named(
     assert ("`delay` of links has no unit" in " ".join(data.header)) == ("delay" not in unused)
 
 
+def test_a_second_value_is_named_only_of_an_attribute_that_is_read(imported, caplog):
+    edge = "edge [ source 0 target 1 capacity 1e9 capacity 2e9 weight 1 weight 2 ]"
+    data = imported(
+        "gml", f"graph [ node [ id 0 ] node [ id 1 ] {edge} ]", problem="flow_splitting"
+    )
+    assert named(data, caplog, "Second values of edge attributes not used: `capacity`.")
+
+
 def test_the_command_names_a_column_in_a_warning_and_in_the_file(tmp_path, caplog):
     (tmp_path / "a.csv").write_text("a,b,Status\nx,y,up\ny,z,down\n")
     run = CliRunner().invoke(main, ["import", str(tmp_path / "a.csv")])

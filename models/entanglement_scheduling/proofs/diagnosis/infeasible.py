@@ -14,6 +14,7 @@ from planner.models.base.errors import StoppedError
 from planner.models.base.evaluation import Reason
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
+from planner.models.entanglement_scheduling.costs.lane_periods import choose_periods, reference_for
 from planner.models.entanglement_scheduling.evaluation.pool_limits import first_names, pool_field
 from planner.models.entanglement_scheduling.evaluation.rates import period_notes
 from planner.models.entanglement_scheduling.evaluation.warnings import link_name
@@ -114,7 +115,14 @@ def _lifts_refusal(view: View, certificate: Certificate, topology: Graph) -> boo
         instance = without_chosen_periods(view, demand)._with_fields(topology=topology)
         return is_served(view, demand, instance, requested_targets(demand))
 
-    changed = compile_view(view.instance._with_fields(topology=topology))
+    instance = view.instance._with_fields(topology=topology)
+    changed = compile_view(instance)
+    if view.counts_pairs and not view.is_fitted and not instance._is_written("limits.periods"):
+        # Shorter generations succeed less often, and so need other periods.
+        references = [reference_for(changed, each, instance.protocols) for each in changed.demands]
+        periods = choose_periods(references, instance.limits.hyperperiod)
+        changed = compile_view(instance._with_periods(periods))
+
     if isinstance(certificate, ConflictCertificate):
         return not ConflictOracle(changed).conflict(certificate.first, certificate.second)
     if isinstance(certificate, OverloadCertificate):
@@ -138,12 +146,12 @@ def diagnose(
 ) -> tuple[Reason, ...]:
     """Return the reasons for a refusal with advice on the input."""
     view = instance.view
-    if isinstance(certificate, UnservedCertificate):
-        reasons = _with_attainable_targets(view, certificate, reasons, is_over)
-
     hint = ""
     with suppress(StoppedError), stop_when(is_over):
         hint = _herald_hint(view, certificate)
+
+    if isinstance(certificate, UnservedCertificate):
+        reasons = _with_attainable_targets(view, certificate, reasons, is_over)
     return tuple(reason.model_copy(update={"message": reason.message + hint}) for reason in reasons)
 
 
