@@ -163,6 +163,8 @@ def test_a_diagnosis_asks_for_variables_and_accepts_linked_files(page, tab):
     see(page, ".chip:text('launch.yaml')")
     click(page, "Diagnose")
     assert re.search("2 H100-80G.*ZeRO-3", see(page, ".answer"))
+    assert see(page, ".answer h2").startswith("Read as SFT, sft.yaml ")
+    assert see(page, ".answer").count("names no trainer") == 1
     page.click("text=Open the result")
     see(page, "text=Download the TRL launch file")
 

@@ -68,7 +68,7 @@ export function Diagnose({ path }) {
     ${
       found &&
       html`<section class="panel answer" role="status">
-      <${Lead} outline=${found.outline} note=${found.outline.comparison.note} />
+      <${Lead} outline=${found.outline} />
       <${Sections} list=${[...found.outline.answer, ...found.outline.basis]} />
       <div class="buttons"><button aria-busy=${!!isBusy} onClick=${() => run(open)}>Open the result, with report and exports</button></div>
     </section>`

@@ -13,10 +13,9 @@ const lines = (texts) => texts.map((text) => html`<span class="line">${words(tex
 export const Compared = ({ table }) =>
   table.rows.length > 0 && html`<div class=${table.head.length > 4 ? "ranking" : "compared"}><${Table} table=${table} label="Comparison" /></div>`;
 
-export const Lead = ({ outline, note }) => html`${outline.question.length > 0 && html`<p class="faint">${lines(outline.question)}</p>`}
+export const Lead = ({ outline }) => html`${outline.question.length > 0 && html`<p class="faint">${lines(outline.question)}</p>`}
   <h2>${headline(outline.headline)}</h2>
   <${Compared} table=${outline.comparison} />
-  ${note && html`<p>${words(note)}</p>`}
   ${outline.warnings.map((text) => html`<p class="warning">${words(text)}</p>`)}
   <${Tiles} tiles=${outline.metrics.map(({ label, value, details }) => [label, value, lines(details)])} />`;
 
