@@ -156,3 +156,14 @@ def test_no_faster_layout_is_claimed_only_if_none_can_be_withheld(tmp_path, opti
     found = diagnosed(tmp_path, text, "H100:2")
     found = found.model_copy(update={"recommended": None})
     assert ("faster layout was found" in found.verdict) != may_withhold
+
+
+@pytest.mark.parametrize(("count", "subject"), [("$N", "run.sh"), ("4", "run.sh with 2 processes")])
+def test_the_verdict_names_the_processes_only_if_the_file_starts_others(tmp_path, count, subject):
+    text = (
+        f"srun torchrun --nproc_per_node {count} sft.py --model_name_or_path Qwen/Qwen3-0.6B "
+        "--packing --per_device_train_batch_size 1 --gradient_accumulation_steps 1"
+    )
+    found = diagnosed(tmp_path, text, "H100:2", batch=2, time_limit=0.001)
+    assert found.verdict.startswith(f"{subject} ")
+    assert found.verdict.removeprefix(subject).startswith((" fits", " on 2 GPUs of one node fits"))

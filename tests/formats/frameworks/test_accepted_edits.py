@@ -83,6 +83,15 @@ def test_the_fsdp_of_swift_is_one_marked_edit(script):
     assert fsdp.changes_training
 
 
+def test_an_argument_is_marked_if_any_of_its_settings_changes_the_training(script):
+    text = f"{SWIFT} --tuner_type full --deepspeed zero2"
+    changes = changes_to(
+        script, text, {"master_weights": False}, micro_batch=2, sharding="optimizer"
+    )
+    (deepspeed,) = [change for change in changes if change.name == "--deepspeed"]
+    assert deepspeed.changes_training
+
+
 @pytest.mark.parametrize(("dtype", "switch"), [("bfloat16", "--bf16"), ("float16", "--fp16")])
 def test_swift_switches_mixed_precision_off_and_keeps_its_type(script, dtype, switch):
     text = f"{SWIFT} --tuner_type full --torch_dtype {dtype}"

@@ -118,6 +118,7 @@ def test_the_launcher_starts_a_process_for_each_gpu(script, text, gpus, expected
             2,
             ON_ONE_NODE,
         ),
+        (f"python {MEGATRON} --num-experts 8 --expert-model-parallel-size 2", 4, ON_ONE_NODE),
         (f"deepspeed --exclude localhost:0,1 {TRL}", 4, ON_ONE_NODE),
         (f"deepspeed -i localhost:0,1 {TRL}", 4, ON_ONE_NODE),
         # GPUs that a scheduler or a variable decides.
