@@ -165,5 +165,4 @@ def test_the_verdict_names_the_processes_only_if_the_file_starts_others(tmp_path
         "--packing --per_device_train_batch_size 1 --gradient_accumulation_steps 1"
     )
     found = diagnosed(tmp_path, text, "H100:2", batch=2, time_limit=0.001)
-    assert found.verdict.startswith(f"{subject} ")
-    assert found.verdict.removeprefix(subject).startswith((" fits", " on 2 GPUs of one node fits"))
+    assert found.verdict.startswith(f"{subject} fits")

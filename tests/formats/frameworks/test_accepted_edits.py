@@ -84,10 +84,9 @@ def test_the_fsdp_of_swift_is_one_marked_edit(script):
 
 
 def test_an_argument_is_marked_if_any_of_its_settings_changes_the_training(script):
-    text = f"{SWIFT} --tuner_type full --deepspeed zero2"
-    changes = changes_to(
-        script, text, {"master_weights": False}, micro_batch=2, sharding="optimizer"
-    )
+    zero = '{"gradient_accumulation_steps": 4, "zero_optimization": {"stage": 2}}'
+    text = f"{SWIFT} --deepspeed '{zero}'"
+    changes = changes_to(script, text, micro_batches=8, sharding="optimizer")
     (deepspeed,) = [change for change in changes if change.name == "--deepspeed"]
     assert deepspeed.changes_training
 
