@@ -318,7 +318,8 @@ class Search(Record):
     """With a `model`, whether the stages of a cluster may be spread over all its nodes, to use
     their NICs towards other clusters. In schema version 2, they may by default where those NICs
     of one node are slower than both the cluster's own fabric and the `trunk`, but not with
-    `consecutive_ranks`, Hugging Face's Trainer or GPUs of several vendors."""
+    `consecutive_ranks`, Hugging Face's Trainer or GPUs of several vendors. A spread plan has a
+    weaker bound, so it must gain 1 % over the best consecutive plan found."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
     untried_margin: Share = 0.12
