@@ -73,6 +73,12 @@ def test_the_plot_gives_the_time(study):
     assert picture.figure.axes[0].lines[0].get_ydata() == pytest.approx(SECONDS)
 
 
+@pytest.mark.parametrize("name", ["baseline", "bound"])
+def test_the_baseline_and_the_bound_are_times_too(study, name):
+    run = study(show={"value": name})
+    assert "falls from 1.9 ms (links[a,b].rate = 1 kHz) to 0.19" in run.headline
+
+
 def test_programs_keep_the_columns_in_slots(study):
     run = study(choose={"minimise": "latency"})
     assert run.to_frame()["figure [slots]"].tolist() == [19] * 3

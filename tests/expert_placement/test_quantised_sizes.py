@@ -59,6 +59,8 @@ def test_awq_fits_with_its_quantised_attention():
         ("me/DeepSeek-R1-W4AFP8", 1),
         ("deepseek-ai/DeepSeek-R1", 1),
         ("me/DeepSeek-R1-GPTQ-Int4", 0.5625),
+        ("Qwen/Qwen3.5-122B-A10B-GPTQ-Int4", 2),
+        ("Qwen/Qwen3.5-122B-A10B-FP8", 1),
         ("me/DeepSeek-R1-bnb-4bit", 0.515625),
     ],
 )

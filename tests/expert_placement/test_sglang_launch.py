@@ -82,6 +82,7 @@ def test_deepep_has_kernels_only_for_some_shapes(make, sizes, cause):
         (("qwen3-next-80b", 2, "B200", 2), "triton"),
         (("qwen3-next-80b", 1, "B200", 2), None),
         (("deepseek-v3", 0.5, "B200", 8), "flashinfer_trtllm_routed"),
+        (("deepseek-v3", 0.5625, "B200", 8), "flashinfer_trtllm_routed"),
         (("qwen3-30b", 0.5, "RTX-PRO-6000", 2), None),
         (("qwen3-30b", 1, "RTX-6000-Ada", 2), None),
     ],

@@ -139,6 +139,7 @@ def _absolute_limit(choices: Choices, side: str, name: str, written: object) -> 
     """Return a limit `at_most` or `at_least`, which is `written` as a number or like `30 d`."""
     as_named = choices.table.series(f"min:{name}" if side == "at_most" else f"max:{name}")
     series = choices.pooled(choices.table.performances.in_common_unit(as_named))
+    counts_slots = series.unit != as_named.unit
 
     # If no case has a value, nothing is compared with the limit, so it is not converted.
     has_values = any(value is not None for value in series.values)
@@ -150,7 +151,7 @@ def _absolute_limit(choices: Choices, side: str, name: str, written: object) -> 
     amount = str(written)
     if has_values and not isinstance(written, str):
         amount = shown.quantity(limit_value, series.unit)
-    if series.name != as_named.name:  # The limit counts slots, of which the longest are taken.
+    if counts_slots:  # The slots differ between the cases, so the longest are taken.
         slot = choices.table.performances.unequal_slots[-1]
         amount = f"{shown.quantity(limit_value, as_named.unit)} of {series.text(slot)}"
         limit_value *= slot
