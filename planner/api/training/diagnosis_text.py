@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from planner.api.training.diagnosing.result_values import error_of, training_instance
-from planner.api.training.diagnosing.verdict import caveats, conclusion
+from planner.api.training.diagnosing.verdict import assumed_edits, caveats, conclusion
 from planner.api.training.summary import words
 from planner.api.training.summary.assumptions import assumptions, expert_headroom
 from planner.api.training.summary.key_metrics import breakdown_words, run_metrics
@@ -356,7 +356,7 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
 def _software_assumptions(diagnosis: Diagnosis) -> Iterator[str]:
     """Yield what the predictions assume about the file's settings and its program's version."""
     # A change whose `new` value is `None` removes a setting.
-    added = [change.setting for change in diagnosis.assumed_settings if change.new is not None]
+    added = [change.setting for change in assumed_edits(diagnosis) if change.new is not None]
     if added:
         yield f"Yours is priced as if it had {', '.join(added)}."
     is_for_megatron = MEGATRON_VERSION.startswith(diagnosis.program)  # `Megatron-LM` and a number.

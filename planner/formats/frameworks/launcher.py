@@ -28,9 +28,10 @@ _UNREAD_SELECTION = re.compile(r"\bdeepspeed (\S+ )*?(--exclude|-e|-i)[ =]")
 _SET_ELSEWHERE = re.compile(r"\b((LOCAL_)?RANK|PET_\w+)=")
 """Matches a rank that srun or mpirun has chosen, or an option of torchrun as a variable."""
 _SCHEDULER = re.compile(
-    r"(?m)^[ \t]*#(SBATCH|PBS|BSUB)\b|^[^#\n]*(\b(srun|mpirun|mpiexec)\b|\$\{?SLURM_)"
+    r"(?m)^[ \t]*#(SBATCH|PBS|BSUB)\b"
+    r"|^[^#\n]*(\b(srun|mpirun|mpiexec)\b|\$\{?SLURM_\w*(NODE|GPU|TASKS|PROC|LOCALID))"
 )
-"""Matches a directive of a scheduler, or one of its commands or variables outside a comment."""
+"""Matches a scheduler's directive, or outside a comment its command or a variable for its ranks."""
 
 
 class Kind(NamedTuple):
@@ -155,8 +156,8 @@ class Launcher:
             return edits
 
         has_shape = started == gpus and self.nodes == nodes
-        has_devices = has_shape and not self._device_edits(gpus // self.nodes, node_gpus)
-        if has_devices and not needs_launcher:
+        runs_plan = has_shape and not self._device_edits(gpus // self.nodes, node_gpus)
+        if runs_plan and not needs_launcher:
             return []
         return [_requirement(gpus, nodes, old=started, needs_launcher=needs_launcher)]
 

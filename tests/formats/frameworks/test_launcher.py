@@ -23,6 +23,7 @@ VISIBLE = "CUDA_VISIBLE_DEVICES"
 NODE_GPUS = 4
 SLURM = "#SBATCH --nodes=2\n#SBATCH --gres=gpu:4\n"
 OWN = f"own.py {ARGUMENTS} --model_max_length 512"
+QLORA = {"load_in_4bit": "true", "use_lora": "true", "lora_r": "8"}
 ON_ONE_NODE = "start 4 processes on 4 GPUs of one node"
 ON_TWO_NODES = "start 8 processes, 4 on each of 2 nodes"
 
@@ -57,6 +58,7 @@ def setup_on(found, model, gpus, **fields):
         (f"{VISIBLE}=0 {FACTORY} --deepspeed z2.json", 1, ["export FORCE_TORCHRUN=1"]),
         (f"{VISIBLE}=0 FORCE_TORCHRUN=1 {FACTORY} --deepspeed z2.json", 1, []),
         (FACTORY, 4, []),
+        (f"{FACTORY} --output_dir run$SLURM_JOB_ID", 2, [f"export {VISIBLE}=0,1"]),
         (FACTORY, 2, [f"export {VISIBLE}=0,1"]),
         (f"NNODES=2 {FACTORY}", 8, []),
         (f"python3 -u {TRL}", 4, ["torchrun --nproc_per_node 4"]),
@@ -126,6 +128,7 @@ def test_the_launcher_starts_a_process_for_each_gpu(script, text, gpus, expected
         (f"#SBATCH --gres=gpu:2\ntorchrun --nproc_per_node 2 {MEGATRON}", 4, ON_ONE_NODE),
         (f"#SBATCH --gres=gpu:2\n{FACTORY}", 4, ON_ONE_NODE),
         (f"#SBATCH --gres=gpu:4\npython {OWN}", 1, "start 1 process on 1 GPU of one node"),
+        (f"MASTER_ADDR=$SLURM_NODELIST torchrun --nproc_per_node 2 {TRL}", 4, ON_ONE_NODE),
         (f"{VISIBLE}=$GPUS torchrun --nproc_per_node 2 {TRL}", 4, ON_ONE_NODE),
         (f"{VISIBLE}=$GPUS torchrun --nproc_per_node 2 {MEGATRON}", 4, ON_ONE_NODE),
         (
@@ -296,6 +299,12 @@ def test_a_process_with_several_gpus_is_recognised(script, text, is_spread):
         ("load(device_map='auto', token=None)\nTrainer()", {}, 8),
         ("device_map = None\nload(device_map=device_map)\nTrainer()", {}, 32),
         ("# load(device_map='auto')\nTrainer()", {}, 32),
+        ("load(device_map='auto')  # or device_map=None\nTrainer()", {}, 8),
+        ("load(device_map=None if ddp else 'auto')\nTrainer()", {}, 8),
+        ("device_map = None\nif world == 1:\n    device_map = 'auto'\nTrainer()", {}, 8),
+        ("device_map = None\nif args.q_lora:\n    device_map = 'auto'\nTrainer()", {}, 32),
+        ("load(device_map='auto' if quantised else None)\nTrainer()", {}, 32),
+        ("load(device_map='auto' if quantised else None)\nTrainer()", QLORA, 8),
         ("loss.backward()", {}, 8),
         (None, {}, 32),
         (None, {"device_map": "auto"}, 8),
@@ -310,6 +319,33 @@ def test_without_a_device_map_one_process_has_a_micro_batch_on_each_gpu(
     placed = place(*read(script, 4, **values), {"a": 4})
     assert placed.job["global_batch"] == batch
     assert ("`--define device_map=auto`" in str(placed.remarks)) == (batch == 32)
+
+
+@pytest.mark.parametrize(
+    ("start", "visible"),
+    [
+        ("#SBATCH --gres=gpu:1\n", 1),
+        ("#SBATCH --gres=gpu:a100:2\n", 2),
+        ("#SBATCH --gpus=2\n", 2),
+        ("#SBATCH -G 1\n", 1),
+        ("#SBATCH --gpus-per-task=2\n", 2),
+        (f"#SBATCH --gres=gpu:4\n{VISIBLE}=0,1 ", 2),
+    ],
+)
+def test_data_parallel_counts_the_gpus_that_slurm_grants(script, start, visible):
+    script.write_text(f"{start}python {OWN}")
+    found, _ = read(script, 4)
+    assert found.own_batch(4) == 2 * 4 * visible
+    assert f"--define {VISIBLE}" not in str(found.remarks)
+
+
+@pytest.mark.parametrize("start", [f"{VISIBLE}=$GPU ", "#PBS -l select=1\n"])
+def test_data_parallel_on_unknown_gpus_names_the_option_for_one(script, start):
+    script.write_text(f"{start}python {OWN}")
+    found, _ = read(script, 4)
+    assert found.own_batch(4) == 32
+    assert f"`--define {VISIBLE}=0`" in str(found.remarks)
+    assert read(script, 4, **{VISIBLE: "0"})[0].own_batch(4) == 8
 
 
 def edits_for_fsdp(script, text):

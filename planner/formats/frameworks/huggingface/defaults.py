@@ -26,6 +26,9 @@ from planner.formats.frameworks.huggingface.processes import read_launcher
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
 from planner.formats.source import Source
 
+_MAP_IF_QUANTISED = re.compile(r"(?m)^(?=.*\bif .*(quant|q_?lora|[48]_?bit))(.*:\n)?.*device_map")
+"""Matches a device map in or below a line with a condition on quantisation."""
+
 
 def add_defaults(settings: Settings) -> None:
     """Fill `defaults`. Each step sees those of the steps before it as settings."""
@@ -57,16 +60,23 @@ def _read_users_program(settings: Settings, program: Path) -> None:
     settings.own_flags = set(declared) if has_only_own_flags(source) else None
     settings.source_of_defaults = f"{program.name} and Trainer"
     has_own_loop = ".backward(" in source and "Trainer(" not in source
-    settings.uses_data_parallel = not has_own_loop and not _has_device_map(source)
     if has_own_loop:
         settings.premise(f"the training loop of {program.name} is priced as Trainer's")
     _add_declared_defaults(settings, declared)
+    settings.uses_data_parallel = not has_own_loop and not _has_device_map(settings, source)
 
 
-def _has_device_map(source: str) -> bool:
-    """Return whether a program gives its model a device map that is never `None`."""
-    lines = re.findall(r"(?m)^[^#\n]*\bdevice_map\b[^,\n]*", source)
-    return bool(lines) and not any(re.search(r"device_map\b.*\bNone\b", line) for line in lines)
+def _has_device_map(settings: Settings, source: str) -> bool:
+    """Return whether a program gives its model a device map when a single process runs it."""
+    code = re.sub(r"#.*", "", source)
+    values = " ".join(re.findall(r"\bdevice_map\b[^,\n]*", code))
+    if "None" not in values:
+        return bool(values)
+
+    # An optional map is usually left out without quantisation, or else for several processes.
+    if _MAP_IF_QUANTISED.search(code):
+        return settings.is_on("nf4") or settings.is_on("int8")
+    return bool(re.search("auto|balanced", values))
 
 
 def _add_declared_defaults(settings: Settings, declared: Mapping[str, object]) -> None:

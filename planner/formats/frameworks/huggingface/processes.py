@@ -5,7 +5,7 @@ from typing import Any
 from planner.formats.frameworks.configuration import SPREAD, Change, Written
 from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at, has_scheduler
-from planner.formats.source import Source
+from planner.formats.source import Source, whole
 from planner.models.costs.layout import Layout
 
 _ROLES = {
@@ -20,6 +20,7 @@ _DATA_PARALLEL = (
     "the batch counts each visible GPU, as Trainer's DataParallel does; if the program spreads its "
     "model, give `--define device_map=auto`"
 )
+_UNKNOWN_DEVICES = "; if it sees only one GPU, give `--define CUDA_VISIBLE_DEVICES=0`"
 _UNKNOWN_PROCESSES = (
     "the script does not show its processes, so the batch counts one for each GPU; otherwise, give "
     "`--define num_processes=N`"
@@ -60,6 +61,15 @@ def _count(settings: Settings, name: str) -> Change:
     return count_at(flag or name.removeprefix("accelerate."), settings.written[name])
 
 
+def _gpus_from_slurm(settings: Settings, nodes: int) -> int:
+    """Return the GPUs of a node that the `#SBATCH` lines request; 0 if there are none."""
+    if settings.command is None:
+        return 0
+    variables = settings.command.shell.variables
+    per_node = whole(variables["SLURM_GPUS_ON_NODE"]) or whole(variables["SLURM_GPUS_PER_TASK"])
+    return per_node or (whole(variables["SLURM_GPUS"]) or 0) // nodes
+
+
 def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
     """Return the fields of `Configuration` that describe the processes and their GPUs."""
     launcher = read_launcher(settings)
@@ -74,16 +84,18 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
 
     # Without sharding, these programs give the further GPUs of a node to its processes.
     node_gpus = settings.supplied.gpus_per_node
-    visible = len(launcher.devices) or node_gpus or 0
+    own_gpus = len(launcher.devices) or _gpus_from_slurm(settings, launcher.nodes)
+    visible = own_gpus or node_gpus or 0
     is_unsharded = layout.sharding == "none" and layout.framework != "deepspeed"
     takes_all_gpus = launcher.kind in (PYTHON, SWIFT) and settings.program != "LLaMA-Factory"
     spread_gpus = 1
     if takes_all_gpus and is_unsharded and launcher.per_node and visible >= 2 * launcher.per_node:
-        per_node = len(launcher.devices) or per_node
+        per_node = own_gpus or per_node
         if settings.uses_data_parallel:
             replicas = visible
             if counts_processes and "device_map" not in settings.written:
-                settings.premise(_DATA_PARALLEL)
+                may_see_fewer = not (own_gpus or launcher.is_editable)
+                settings.premise(_DATA_PARALLEL + (_UNKNOWN_DEVICES if may_see_fewer else ""))
         else:  # The user may ask about fewer GPUs than the file lists.
             spread_gpus = max(min(visible, node_gpus or visible) // launcher.per_node, 1)
     if spread_gpus > 1:

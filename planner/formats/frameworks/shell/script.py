@@ -24,6 +24,8 @@ TRACE = "or the command as `set -x` prints it"
 _SBATCH = {
     "SLURM_NNODES SLURM_JOB_NUM_NODES": r"--nodes[= ]+|-N *",
     "SLURM_GPUS_ON_NODE SLURM_GPUS_PER_NODE": r"(?:--gres[= ]+gpu:|--gpus-per-node[= ]+)(?:\S+:)?",
+    "SLURM_GPUS_PER_TASK": r"--gpus-per-task[= ]+(?:\S+:)?",
+    "SLURM_GPUS": r"(?:--gpus[= ]+|-G *)(?:\S+:)?",
 }
 """Variables that Slurm sets, with the pattern of the `#SBATCH` option that precedes their value."""
 
