@@ -25,7 +25,7 @@ NOT_CODES = {
     *("deepseek-v3", "gpt-oss-20b", "gpt-oss-120b", "llama-3-8b", "mgmt-net", "what-if"),
     *("in-place", "out-of-place", "deepseek-r1", "deepseek-v4", "glm-5", "minimax-m"),
     *("causal-conv1d", "emerging-optimizers", "fast-hadamard-transform", "flash-attn"),
-    *("flash-linear-attention", "mamba-ssm", "deepseek-ai"),
+    *("flash-linear-attention", "mamba-ssm", "deepseek-ai", "llamafactory-cli"),
 }
 """Words with a hyphen that stand alone in the sources and are no codes."""
 NOT_CODES_OF = {"name", "encoding"}

@@ -68,7 +68,7 @@ def test_the_named_links_are_those_whose_doubling_saves_most(seed, links):
     states = dict.fromkeys(("parameters", "secondary", "gradients", "optimizer"), (2, 8))
     (reason,) = explain(tree(rates), UniformPlan(sharding=Sharding(**states)), None)
     saved = readable(seconds / 2, DURATION)
-    assert reason.message.endswith(f"bandwidth {links} saves at least {saved}.")
+    assert reason.message.endswith(f"achieved rate {links} saves at least {saved}.")
     assert reason.constraint.endswith("switches") == links.endswith("uplinks")
 
 
