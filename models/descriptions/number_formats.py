@@ -4,6 +4,7 @@ Both are reduced to words, such as `gptq` and `int4`, which one table maps to a 
 checkpoint mixes formats, the narrowest counts, because it is that of the routed experts.
 """
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Literal
 
@@ -11,17 +12,18 @@ from planner.models.descriptions.names import has_word
 
 WeightFormat = Literal[
     "BF16", "FP8", "FP8-block", "FP8-dynamic", "INT8", "W8A8", "NVFP4", "MXFP4", "FP4", "INT4",
-    "W4A8", "NF4", "other",
+    "INT4-experts", "W4A8", "NF4", "other",
 ]  # fmt: skip
 """`FP8` is the layout of `quant_method: fp8` or `mxfp8`. Other libraries, such as ModelOpt and
 compressed-tensors, write `FP8-block` with a scale per block, or `FP8-dynamic` with one per row or
-tensor. `W8A8` and `W4A8` are integers with 8-bit activations. `FP4` is DeepSeek-V4's format, and
-`NF4` that of bitsandbytes. `other` has no fixed width, as in GGUF."""
+tensor. `W8A8` and `W4A8` are integers with 8-bit activations. `INT4-experts` leaves attention in 16
+bits. `FP4` is DeepSeek-V4's format, and `NF4` that of bitsandbytes. `other` has no fixed width, as
+in GGUF."""
 
 WEIGHT_BYTES: Mapping[str, float] = {
     "BF16": 2.0,
     **dict.fromkeys(("FP8", "FP8-block", "FP8-dynamic", "INT8", "W8A8"), 1.0),
-    **dict.fromkeys(("NVFP4", "MXFP4", "FP4", "INT4", "W4A8", "NF4"), 0.5),
+    **dict.fromkeys(("NVFP4", "MXFP4", "FP4", "INT4", "INT4-experts", "W4A8", "NF4"), 0.5),
 }
 """The bytes of one weight, without quantisation scales."""
 
@@ -31,6 +33,7 @@ SCALED_WEIGHT_BYTES: Mapping[str, float] = {
     "MXFP4": 0.5 + 1 / 32,
     "FP4": 0.5 + 1 / 32,
     "INT4": 0.5 + 2 / 32,  # The smallest usual group, which Kimi K2 has. AWQ often has 128 weights.
+    "INT4-experts": 0.5 + 2 / 32,
     "W4A8": 0.5 + 2 / 128,
     "NF4": 0.5 + 1 / 64,
 }
@@ -73,13 +76,27 @@ def format_in_config(quantization: Mapping[str, Any]) -> WeightFormat:
     has_fp8_reader = is_mxfp8 or quantization.get("quant_method") in ("fp8", "mxfp8")
     if weight_format == "FP8" and not has_fp8_reader:
         return "FP8-dynamic"
+    if weight_format == "INT4" and _excludes_attention(quantization):
+        return "INT4-experts"
     return weight_format
+
+
+def kernel_format(weight_format: WeightFormat | None) -> WeightFormat | None:
+    """Return the format of the experts alone, which selects their kernels."""
+    return "INT4" if weight_format == "INT4-experts" else weight_format
 
 
 def has_width(weight_format: WeightFormat, bytes_per_weight: float) -> bool:
     """Return whether a width is that of a format, with or without quantisation scales."""
     bare_width = WEIGHT_BYTES[weight_format]
     return bare_width <= bytes_per_weight < 1.5 * bare_width
+
+
+def _excludes_attention(quantization: Mapping[str, Any]) -> bool:
+    """Return whether the modules that stay unquantised include attention, or its output matrix."""
+    keys = ("ignore", "modules_to_not_convert", "exclude", "dynamic")
+    modules = str([quantization.get(key) for key in keys])
+    return bool(re.search(r"attn[\\.*]*('|o_proj)", modules))
 
 
 def _config_words(quantization: Mapping[str, Any]) -> Iterator[str]:

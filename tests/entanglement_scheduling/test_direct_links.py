@@ -201,6 +201,24 @@ def test_a_conflict_names_the_length_only_if_a_shorter_link_helps(link_rate, is_
     assert (reason.code, "default length" in reason.message) == ("demands-conflict", is_cause)
 
 
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("count", "rate", "is_cause"), [(2, "18 kHz", True), (3, "12 kHz", True), (2, "28 kHz", False)]
+)
+def test_a_refusal_with_the_default_timing_names_a_length_that_helps(count, rate, is_cause):
+    demand = {"from": "a", "to": "b", "min_fidelity": 0.9, "rate": rate}
+    data = {
+        "problem": "entanglement_scheduling",
+        "schema_version": 2,
+        "objective": "latency",
+        "topology": {"links": [{"a": "a", "b": "b", "rate": "60 kHz", "fidelity": 0.95}]},
+        "workload": {"demands": [demand | {"name": f"d{index}"} for index in range(count)]},
+    }
+    (reason,) = pl.solve(data).why
+    assert ("default length" in reason.message) == is_cause
+    assert pl.solve(data, overrides={"topology.length": "1 m"}).is_infeasible != is_cause
+
+
 def test_a_diagnosis_that_is_out_of_time_names_no_length():
     instance = neighbours({"workload.demands[0].rate": "100 kHz", "topology.links[0].length": None})
     certificate = UnservedCertificate(kind="unserved", demand=0)

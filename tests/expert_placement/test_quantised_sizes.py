@@ -5,12 +5,14 @@ import pytest
 import planner as pl
 from planner.formats.expert_placement.sglang_launch import launch_of
 from planner.formats.expert_placement.sglang_memory import _weights
+from planner.models.descriptions.number_formats import format_in_config
 from planner.models.expert_placement.costs.memory import (
     attention_width,
     memory_fix,
     missing_memory,
     other_weights,
 )
+from planner.models.expert_placement.costs.sglang_kernels import missing_kernels, served_precision
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.input.fields import Model
 
@@ -61,6 +63,7 @@ def test_awq_fits_with_its_quantised_attention():
         ("me/DeepSeek-R1-GPTQ-Int4", 0.5625),
         ("Qwen/Qwen3.5-122B-A10B-GPTQ-Int4", 2),
         ("Qwen/Qwen3.5-122B-A10B-FP8", 1),
+        ("QuantTrio/GLM-5-AWQ", 2),
         ("me/DeepSeek-R1-bnb-4bit", 0.515625),
     ],
 )
@@ -79,6 +82,38 @@ def test_attention_is_wider_only_in_the_formats_that_keep_it_so(name, width):
 def test_the_answer_states_the_widths(name, phrase):
     result = pl.solve(loaded(name), "contiguous")
     assert phrase in " ".join(str(result).split())
+
+
+@pytest.mark.parametrize(
+    ("exclusion", "weight_format"),
+    [
+        ({}, "INT4"),
+        ({"ignore": ["lm_head", "visual.blocks.0.attn.qkv", "re:.*mlp.gate$"]}, "INT4"),
+        ({"ignore": ["lm_head", "re:.*self_attn.*"]}, "INT4-experts"),
+        ({"ignore": ["model.layers.0.self_attn.o_proj"]}, "INT4-experts"),
+        ({"modules_to_not_convert": ["self_attn"]}, "INT4-experts"),
+        ({"dynamic": {r"-:.*attn\..*": {}}}, "INT4-experts"),
+    ],
+)
+def test_a_config_tells_whether_int4_leaves_out_attention(exclusion, weight_format):
+    assert format_in_config({"quant_method": "gptq", "bits": 4, **exclusion}) == weight_format
+
+
+@pytest.mark.parametrize(("name", "gpu"), [("deepseek-v3", "B200"), ("kimi-k2.5", "H200")])
+def test_int4_in_the_experts_alone_has_the_kernels_of_int4(name, gpu):
+    whole = loaded(name, gpu, 8, key="name", weight_format="INT4").view
+    experts = loaded(name, gpu, 8, key="name", weight_format="INT4-experts").view
+    assert attention_width(experts.model) == 2
+    assert experts.expert_bytes == whole.expert_bytes
+    assert experts.fields.topology == whole.fields.topology
+    assert served_precision(experts.model, family_of(name)) == "INT4"
+    assert missing_kernels(experts) is None
+
+
+@pytest.mark.parametrize(("width", "is_nvfp4"), [(0.5, True), (0.5625, True), (0.52, False)])
+def test_only_the_widths_of_nvfp4_select_its_kernels(width, is_nvfp4):
+    model = Model(name="deepseek-v3", bytes_per_weight=width)
+    assert (served_precision(model, family_of(model.name)) == "4-bit") == is_nvfp4
 
 
 def test_the_advised_width_and_gpus_are_those_of_the_published_checkpoint():

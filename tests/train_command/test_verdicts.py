@@ -166,3 +166,25 @@ def test_the_verdict_names_the_processes_only_if_the_file_starts_others(tmp_path
     )
     found = diagnosed(tmp_path, text, "H100:2", batch=2, time_limit=0.001)
     assert found.verdict.startswith(f"{subject} fits")
+
+
+OWN = (
+    "own.py --model_name_or_path Qwen/Qwen2.5-1.5B --bf16 True --torch_dtype bfloat16 "
+    "--per_device_train_batch_size 2 --gradient_accumulation_steps 8 --model_max_length 2048"
+)
+
+
+@pytest.mark.exhaustive
+def test_sharding_that_uses_no_further_gpu_does_not_replace_the_advice(tmp_path):
+    found = diagnosed(tmp_path, f"torchrun --nproc_per_node 4 {OWN}", "A100-80G:4,RTX-4090:4")
+    assert found.recommended.result.metrics["gpus"] == 4
+    assert not found.recommended.changes_training
+
+
+@pytest.mark.parametrize(("flags", "may_fit"), [("", True), ("--use_lora false", False)])
+@pytest.mark.exhaustive
+def test_a_spread_model_may_fit_if_only_its_program_shows_the_adapter(tmp_path, flags, may_fit):
+    (tmp_path / "own.py").write_text("Trainer(load(device_map='auto'), LoraConfig(r=8))")
+    text = f"python {OWN} {flags}".replace("1.5B", "7B")
+    found = diagnosed(tmp_path, text, "RTX-4090:2", time_limit=0.001)
+    assert ("may fit as it is" in found.verdict) == may_fit

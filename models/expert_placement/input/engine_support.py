@@ -47,7 +47,7 @@ class Family:
     fp8_block: int = 128
     """Rows of an FP8 weight matrix that share one scale, and so cannot be split over GPUs."""
     int4_keeps_attention: bool = False
-    """Whether the publisher's GPTQ checkpoints leave attention and shared experts in 16 bits."""
+    """Whether its usual INT4 checkpoints leave attention and shared experts in 16 bits."""
     needs_hopper: bool = False
     """Whether SGLang lacks kernels for the attention or the experts on older NVIDIA GPUs."""
     tp_sizes: Sequence[int] = TP_SIZES

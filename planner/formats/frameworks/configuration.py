@@ -304,8 +304,8 @@ class Configuration:
     gpus_per_node: int | None = None
     batch_gpus: int | None = None
     """The GPUs that the file's own batch is computed from: usually its processes."""
-    spread_gpus: int = 1
-    """The GPUs over which one process spreads its model."""
+    spread_gpus: int | None = None
+    """The GPUs that must hold the priced state of one process, if that is known."""
     step_time: float | None = None
     """Logged seconds per step, after the warm-up; infinite if a GPU ran out of memory."""
     peak_memory: float | None = None

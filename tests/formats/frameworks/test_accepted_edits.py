@@ -10,7 +10,7 @@ from config_edits import apply_changes
 import planner as pl
 from planner.formats.frameworks.configuration import UNKNOWN, Setup, Supplied
 from planner.formats.frameworks.huggingface.flags import NEW_YAML
-from planner.formats.frameworks.reading import read_configuration
+from planner.formats.frameworks.reading import read_configuration, read_file
 
 BATCH = "--per_device_train_batch_size 1 --gradient_accumulation_steps 4"
 SWIFT = f"NPROC_PER_NODE=2 swift sft --model Qwen/Qwen3-8B --max_length 512 {BATCH}"
@@ -135,6 +135,7 @@ def test_swift_reads_all_keys_of_an_fsdp_config_file(script):
         (SWIFT, True, True),
         (f"{SWIFT} --loss_scale last_round+ignore_empty_think", True, True),
         (f"{SWIFT} --loss_scale hermes+ignore_empty_think", False, True),
+        (f"{SWIFT} --loss_scale last_round_with_ignore_empty_think", True, True),
         (f"{SWIFT} --enable_dft_loss true", False, True),
         (f"{SWIFT} --enable_channel_loss true", False, True),
         (f"{SWIFT} --label_smoothing_factor 0.0", True, True),
@@ -160,6 +161,20 @@ def test_liger_counts_only_where_it_takes_effect(script, text, loss, kernels):
     found, _ = read(script, f"{text} {switch} true")
     assert (found.job["loss"] == "fused", found.job["kernels"] == "fused") == (loss, kernels)
     assert ("Liger's loss has no effect" in str(found.remarks)) != loss
+
+
+@pytest.mark.parametrize(
+    ("name", "loss"),
+    [
+        ("medgemma-4b-it", "fused"),
+        ("Kimi-Dev-72B", "fused"),
+        ("deepseek-r1-7b", "fused"),
+        ("deepseek-r1-671b", "full"),
+    ],
+)
+def test_a_patched_model_is_not_taken_for_its_namesake(script, name, loss):
+    script.write_text(f"{FACTORY} --model_name_or_path /models/{name} --enable_liger_kernel true")
+    assert read_file(script, Supplied()).job["loss"] == loss
 
 
 def test_the_switch_of_trainer_bypasses_the_models_of_llama_factory(script):

@@ -305,6 +305,11 @@ def test_a_process_with_several_gpus_is_recognised(script, text, is_spread):
         ("device_map = None\nif args.q_lora:\n    device_map = 'auto'\nTrainer()", {}, 32),
         ("load(device_map='auto' if quantised else None)\nTrainer()", {}, 32),
         ("load(device_map='auto' if quantised else None)\nTrainer()", QLORA, 8),
+        ("load(q=q if use_4bit else None, device_map='auto' if one else None)", {}, 8),
+        ("if use_4bit:\n    load(device_map='auto')\nelse:\n    load(device_map=split())", {}, 8),
+        ("p.add_argument('--device_map', default='auto')\nargs.device_map = None", {}, 8),
+        ("p.add_argument('--device_map')\nload(device_map=args.device_map)", {}, 32),
+        ("device_map = None\nif one:\n    device_map = infer_auto_device_map(model)", {}, 8),
         ("loss.backward()", {}, 8),
         (None, {}, 32),
         (None, {"device_map": "auto"}, 8),
@@ -339,7 +344,9 @@ def test_data_parallel_counts_the_gpus_that_slurm_grants(script, start, visible)
     assert f"--define {VISIBLE}" not in str(found.remarks)
 
 
-@pytest.mark.parametrize("start", [f"{VISIBLE}=$GPU ", "#PBS -l select=1\n"])
+@pytest.mark.parametrize(
+    "start", [f"{VISIBLE}=$GPU ", f"#SBATCH -G 2\n{VISIBLE}=$GPU ", "#PBS -l select=1\n"]
+)
 def test_data_parallel_on_unknown_gpus_names_the_option_for_one(script, start):
     script.write_text(f"{start}python {OWN}")
     found, _ = read(script, 4)

@@ -18,6 +18,7 @@ from planner.models.entanglement_scheduling.costs.lane_periods import choose_per
 from planner.models.entanglement_scheduling.evaluation.pool_limits import first_names, pool_field
 from planner.models.entanglement_scheduling.evaluation.rates import period_notes
 from planner.models.entanglement_scheduling.evaluation.warnings import link_name
+from planner.models.entanglement_scheduling.input.slot import FINE_RESOLUTION, derived_slot
 from planner.models.entanglement_scheduling.input.topology import Graph
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.proofs.certificate import (
@@ -61,6 +62,8 @@ REASONS = {
 
 _SHOWN = 8
 """Most demands or qubit pools that a message lists."""
+_PROBED_SUCCESS = 0.5
+"""The `link_success` with which a shorter link is tried."""
 
 
 def _period_hint(view: View) -> str:
@@ -116,13 +119,29 @@ def _lifts_refusal(view: View, certificate: Certificate, topology: Graph) -> boo
         return is_served(view, demand, instance, requested_targets(demand))
 
     instance = view.instance._with_fields(topology=topology)
-    changed = compile_view(instance)
-    if view.counts_pairs and not view.is_fitted and not instance._is_written("limits.periods"):
-        # Shorter generations succeed less often, and so need other periods.
-        references = [reference_for(changed, each, instance.protocols) for each in changed.demands]
-        periods = choose_periods(references, instance.limits.hyperperiod)
-        changed = compile_view(instance._with_periods(periods))
+    if not view.counts_pairs or instance._is_written("limits.periods"):
+        return _refutes(compile_view(instance), certificate)
 
+    if view.is_fitted:
+        if _refutes(compile_view(instance), certificate):
+            return True
+
+        # Fitting the generations again takes a search, so uniform ones stand in for them.
+        instance = instance._with_chosen("limits", periods=None)
+        instance = instance._with_chosen("hardware", link_success=_PROBED_SUCCESS)
+        if not instance._is_written("hardware.slot"):
+            fine_slot = derived_slot(instance, FINE_RESOLUTION)
+            instance = instance._with_chosen("hardware", slot=fine_slot)
+
+    # Shorter generations succeed less often, and so need other periods.
+    changed = compile_view(instance)
+    references = [reference_for(changed, each, instance.protocols) for each in changed.demands]
+    periods = choose_periods(references, instance.limits.hyperperiod)
+    return _refutes(compile_view(instance._with_periods(periods)), certificate)
+
+
+def _refutes(changed: View, certificate: Certificate) -> bool:
+    """Return whether a conflict or an overload is gone in a changed view."""
     if isinstance(certificate, ConflictCertificate):
         return not ConflictOracle(changed).conflict(certificate.first, certificate.second)
     if isinstance(certificate, OverloadCertificate):

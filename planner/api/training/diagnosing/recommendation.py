@@ -136,8 +136,9 @@ def _better_if_sharded(
     if unsharded.result.stopped_by or not seconds or plan.gpus == unsharded.instance.view.gpus:
         return None
     sharded = _solve_restricted(solve, overrides, run, seconds)
-    if sharded:
-        save_text(sharded.summary.instance_text, solve.keywords.get("save_instance"))
+    if sharded is None or cast("PipelinePlan", sharded.result.plan).gpus <= plan.gpus:
+        return None
+    save_text(sharded.summary.instance_text, solve.keywords.get("save_instance"))
     return sharded
 
 

@@ -26,8 +26,14 @@ from planner.formats.frameworks.huggingface.processes import read_launcher
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
 from planner.formats.source import Source
 
-_MAP_IF_QUANTISED = re.compile(r"(?m)^(?=.*\bif .*(quant|q_?lora|[48]_?bit))(.*:\n)?.*device_map")
-"""Matches a device map in or below a line with a condition on quantisation."""
+_NO_NEW_MAP = re.compile(r"#.*|device_map\W*= *(None(?! if)|(\w+\.)*device_map)\b")
+"""Matches a comment, or a device map that is `None` or merely passed on."""
+_QUANTISED = "(quant|q_?lora|[48]_?bit)"
+_MAP_IF_QUANTISED = re.compile(
+    rf"\bif .*{_QUANTISED}.*:\s+.*device_map.*|device_map[^,\n]* if [^,\n]*{_QUANTISED}.*"
+)
+_FLAGS_BY_CALL = {"LoraConfig(": "lora|peft", "BitsAndBytesConfig(": "bit|quant|q_?lora"}
+"""Calls that shrink a model's state, with the pattern of the flags that would decide them."""
 
 
 def add_defaults(settings: Settings) -> None:
@@ -63,20 +69,24 @@ def _read_users_program(settings: Settings, program: Path) -> None:
     if has_own_loop:
         settings.premise(f"the training loop of {program.name} is priced as Trainer's")
     _add_declared_defaults(settings, declared)
-    settings.uses_data_parallel = not has_own_loop and not _has_device_map(settings, source)
+
+    has_device_map = _has_device_map(settings, source, declared)
+    settings.uses_data_parallel = not has_own_loop and not has_device_map
+    flags = " ".join([*declared, *settings.written])
+    settings.may_have_smaller_state = any(
+        call in source and not re.search(pattern, flags) for call, pattern in _FLAGS_BY_CALL.items()
+    )
 
 
-def _has_device_map(settings: Settings, source: str) -> bool:
-    """Return whether a program gives its model a device map when a single process runs it."""
-    code = re.sub(r"#.*", "", source)
-    values = " ".join(re.findall(r"\bdevice_map\b[^,\n]*", code))
-    if "None" not in values:
-        return bool(values)
+def _has_device_map(settings: Settings, source: str, declared: Mapping[str, object]) -> bool:
+    """Return whether a program may give its model a device map when a single process runs it."""
+    if "device_map" in declared:
+        return declared["device_map"] is not None
 
-    # An optional map is usually left out without quantisation, or else for several processes.
-    if _MAP_IF_QUANTISED.search(code):
-        return settings.is_on("nf4") or settings.is_on("int8")
-    return bool(re.search("auto|balanced", values))
+    code = _NO_NEW_MAP.sub("", source)
+    if not (settings.is_on("nf4") or settings.is_on("int8")):
+        code = _MAP_IF_QUANTISED.sub("", code)
+    return bool(re.search(r"\bdevice_map\b", code))
 
 
 def _add_declared_defaults(settings: Settings, declared: Mapping[str, object]) -> None:

@@ -22,8 +22,8 @@ _DATA_PARALLEL = (
 )
 _UNKNOWN_DEVICES = "; if it sees only one GPU, give `--define CUDA_VISIBLE_DEVICES=0`"
 _UNKNOWN_PROCESSES = (
-    "the script does not show its processes, so the batch counts one for each GPU; otherwise, give "
-    "`--define num_processes=N`"
+    "the script does not show its processes, so the batch counts one for each GPU; to change "
+    "that, give `--define num_processes=N`"
 )
 
 
@@ -62,8 +62,8 @@ def _count(settings: Settings, name: str) -> Change:
 
 
 def _gpus_from_slurm(settings: Settings, nodes: int) -> int:
-    """Return the GPUs of a node that the `#SBATCH` lines request; 0 if there are none."""
-    if settings.command is None:
+    """Return the GPUs of a node that the `#SBATCH` lines request; 0 if they do not decide."""
+    if settings.command is None or settings.command.has_unknown_devices:
         return 0
     variables = settings.command.shell.variables
     per_node = whole(variables["SLURM_GPUS_ON_NODE"]) or whole(variables["SLURM_GPUS_PER_TASK"])
@@ -104,7 +104,7 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
     return {
         "relaunch": launcher.changes,
         "batch_gpus": replicas,
-        "spread_gpus": spread_gpus,
+        "spread_gpus": None if settings.may_have_smaller_state else spread_gpus,
         "gpus": per_node * launcher.nodes if per_node else settings.count("gpus"),
         "gpus_per_node": per_node,
     }
