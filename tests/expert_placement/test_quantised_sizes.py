@@ -12,7 +12,11 @@ from planner.models.expert_placement.costs.memory import (
     missing_memory,
     other_weights,
 )
-from planner.models.expert_placement.costs.sglang_kernels import missing_kernels, served_precision
+from planner.models.expert_placement.costs.sglang_kernels import (
+    missing_kernels,
+    served_precision,
+    shared_expert_divides,
+)
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.input.fields import Model
 
@@ -88,6 +92,7 @@ def test_the_answer_states_the_widths(name, phrase):
     ("exclusion", "weight_format"),
     [
         ({}, "INT4"),
+        ({"bits": 8, "ignore": ["re:.*self_attn.*"]}, "INT8"),
         ({"ignore": ["lm_head", "visual.blocks.0.attn.qkv", "re:.*mlp.gate$"]}, "INT4"),
         ({"ignore": ["lm_head", "re:.*self_attn.*"]}, "INT4-experts"),
         ({"ignore": ["model.layers.0.self_attn.o_proj"]}, "INT4-experts"),
@@ -99,7 +104,7 @@ def test_a_config_tells_whether_int4_leaves_out_attention(exclusion, weight_form
     assert format_in_config({"quant_method": "gptq", "bits": 4, **exclusion}) == weight_format
 
 
-@pytest.mark.parametrize(("name", "gpu"), [("deepseek-v3", "B200"), ("kimi-k2.5", "H200")])
+@pytest.mark.parametrize(("name", "gpu"), [("glm-4.5", "B200"), ("kimi-k2.5", "H200")])
 def test_int4_in_the_experts_alone_has_the_kernels_of_int4(name, gpu):
     whole = loaded(name, gpu, 8, key="name", weight_format="INT4").view
     experts = loaded(name, gpu, 8, key="name", weight_format="INT4-experts").view
@@ -108,6 +113,9 @@ def test_int4_in_the_experts_alone_has_the_kernels_of_int4(name, gpu):
     assert experts.fields.topology == whole.fields.topology
     assert served_precision(experts.model, family_of(name)) == "INT4"
     assert missing_kernels(experts) is None
+
+    divides = [shared_expert_divides(view.model, family_of(name), 8) for view in (whole, experts)]
+    assert divides == 2 * [name == "kimi-k2.5"]  # GLM-4.5 has 12 groups of 128 rows.
 
 
 @pytest.mark.parametrize(("width", "is_nvfp4"), [(0.5, True), (0.5625, True), (0.52, False)])

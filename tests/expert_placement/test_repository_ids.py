@@ -164,6 +164,7 @@ def test_an_import_takes_the_experts_and_format_of_a_pruned_model(tmp_path):
     ("model", "rate"),
     [
         ("Qwen/Qwen3-30B-A3B-GPTQ-Int4", "gpu_compute"),
+        ({"name": "qwen3-30b", "weight_format": "INT4-experts"}, "gpu_compute"),
         ({"base": "me/Qwen3-30B-A3B-W4AFP8"}, "gpu_compute_8bit"),
     ],
 )

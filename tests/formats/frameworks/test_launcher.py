@@ -24,6 +24,7 @@ NODE_GPUS = 4
 SLURM = "#SBATCH --nodes=2\n#SBATCH --gres=gpu:4\n"
 OWN = f"own.py {ARGUMENTS} --model_max_length 512"
 QLORA = {"load_in_4bit": "true", "use_lora": "true", "lora_r": "8"}
+INT8_LORA = {"load_in_8bit": "true", "use_lora": "true", "lora_r": "8"}
 ON_ONE_NODE = "start 4 processes on 4 GPUs of one node"
 ON_TWO_NODES = "start 8 processes, 4 on each of 2 nodes"
 
@@ -281,6 +282,7 @@ def test_a_batch_that_the_gpus_cannot_divide_is_raised_with_a_premise(script):
         (f"NPROC_PER_NODE=2 {SWIFT}", True),
         (f"NPROC_PER_NODE=4 {SWIFT}", False),
         (f"{VISIBLE}=0 {SWIFT}", False),
+        (f"#SBATCH -N 2 -G 4\nNNODES=2 NPROC_PER_NODE=2 {SWIFT}", False),
         (f"{SWIFT} --deepspeed zero2", False),
         (f"python {TRL}", True),
         (f"torchrun --nproc_per_node 2 {TRL}", False),
@@ -305,6 +307,7 @@ def test_a_process_with_several_gpus_is_recognised(script, text, is_spread):
         ("device_map = None\nif args.q_lora:\n    device_map = 'auto'\nTrainer()", {}, 32),
         ("load(device_map='auto' if quantised else None)\nTrainer()", {}, 32),
         ("load(device_map='auto' if quantised else None)\nTrainer()", QLORA, 8),
+        ("load(device_map='auto' if quantised else None)\nTrainer()", INT8_LORA, 8),
         ("load(q=q if use_4bit else None, device_map='auto' if one else None)", {}, 8),
         ("if use_4bit:\n    load(device_map='auto')\nelse:\n    load(device_map=split())", {}, 8),
         ("p.add_argument('--device_map', default='auto')\nargs.device_map = None", {}, 8),
