@@ -178,7 +178,8 @@ def test_diagnose_withholds_edits_that_an_unmodelled_setting_could_invalidate(sa
     assert "Memory may differ: `adapter_name_or_path: earlier`" in found.verdict
     assert list(edits(found.recommended)) == ["enable_liger_kernel"]
     found = pl.diagnose(saved(packed | {"torch_compile": True}), "H100:1")
-    assert found.verdict.startswith("Time may differ")
+    assert found.verdict.startswith("As priced, job.yaml fits. No change for speed is proposed.")
+    assert "Time may differ: `torch_compile: true`" in found.verdict
     assert found.recommended is None
 
 
