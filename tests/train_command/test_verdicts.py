@@ -181,10 +181,9 @@ def test_sharding_that_uses_no_further_gpu_does_not_replace_the_advice(tmp_path)
     assert not found.recommended.changes_training
 
 
-@pytest.mark.parametrize(("flags", "may_fit"), [("", True), ("--use_lora false", False)])
 @pytest.mark.exhaustive
-def test_a_spread_model_may_fit_if_only_its_program_shows_the_adapter(tmp_path, flags, may_fit):
+def test_the_verdict_on_a_spread_model_allows_for_an_adapter_that_only_its_program_shows(tmp_path):
     (tmp_path / "own.py").write_text("Trainer(load(device_map='auto'), LoraConfig(r=8))")
-    text = f"python {OWN} {flags}".replace("1.5B", "7B")
+    text = f"python {OWN}".replace("1.5B", "7B")
     found = diagnosed(tmp_path, text, "RTX-4090:2", time_limit=0.001)
-    assert ("may fit as it is" in found.verdict) == may_fit
+    assert "does not fit unless its Python code quantises or freezes the model" in found.verdict

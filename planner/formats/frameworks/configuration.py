@@ -305,7 +305,7 @@ class Configuration:
     batch_gpus: int | None = None
     """The GPUs that the file's own batch is computed from: usually its processes."""
     spread_gpus: int | None = None
-    """The GPUs that must hold the priced state of one process, if that is known."""
+    """The GPUs over which one process spreads the priced state, if it is known to have several."""
     step_time: float | None = None
     """Logged seconds per step, after the warm-up; infinite if a GPU ran out of memory."""
     peak_memory: float | None = None

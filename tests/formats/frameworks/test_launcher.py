@@ -313,6 +313,13 @@ def test_a_process_with_several_gpus_is_recognised(script, text, is_spread):
         ("p.add_argument('--device_map', default='auto')\nargs.device_map = None", {}, 8),
         ("p.add_argument('--device_map')\nload(device_map=args.device_map)", {}, 32),
         ("device_map = None\nif one:\n    device_map = infer_auto_device_map(model)", {}, 8),
+        ("if not args.use_4bit:\n    load(device_map='auto')", {}, 8),
+        ("if args.quantization is None:\n    load(device_map='auto')", {}, 8),
+        ("if a.in_8bit or a.quant is not None:\n    load(device_map='auto')", {}, 32),
+        ("load(device_map='auto' if not use_qlora else None)", {}, 8),
+        ("load(device_map={'': 0} if use_qlora else 'auto')", {}, 8),
+        ("load(device_map=args.device_map or 'auto')", {}, 8),
+        ("p.add_argument('--device_map')\nload(device_map=args.device_map or 'auto')", {}, 8),
         ("loss.backward()", {}, 8),
         (None, {}, 32),
         (None, {"device_map": "auto"}, 8),
@@ -337,6 +344,10 @@ def test_without_a_device_map_one_process_has_a_micro_batch_on_each_gpu(
         ("#SBATCH --gpus=2\n", 2),
         ("#SBATCH -G 1\n", 1),
         ("#SBATCH --gpus-per-task=2\n", 2),
+        ("#SBATCH --gpus-per-task=1 --ntasks=1\n", 1),
+        ("#SBATCH --gres=gpu:a100:1,lscratch:50\n", 1),
+        ("#SBATCH --gres=gpu:2,nvme:950\n", 2),
+        ("#SBATCH --nodes=2 --gpus=4\n", 2),
         (f"#SBATCH --gres=gpu:4\n{VISIBLE}=0,1 ", 2),
     ],
 )
@@ -348,7 +359,14 @@ def test_data_parallel_counts_the_gpus_that_slurm_grants(script, start, visible)
 
 
 @pytest.mark.parametrize(
-    "start", [f"{VISIBLE}=$GPU ", f"#SBATCH -G 2\n{VISIBLE}=$GPU ", "#PBS -l select=1\n"]
+    "start",
+    [
+        f"{VISIBLE}=$GPU ",
+        f"#SBATCH -G 2\n{VISIBLE}=$GPU ",
+        "#PBS -l select=1\n",
+        "#SBATCH --ntasks-per-node=4\n#SBATCH --gpus-per-task=1\n",
+        "#SBATCH -n 12 --gpus-per-task=1\n",
+    ],
 )
 def test_data_parallel_on_unknown_gpus_names_the_option_for_one(script, start):
     script.write_text(f"{start}python {OWN}")
@@ -413,7 +431,13 @@ def test_nothing_may_fit_whose_state_exceeds_the_gpus_of_a_process(script, start
     script.write_text(f"{start} {SWIFT}")
     verdict = pl.diagnose(script, gpus, time_limit=0.001).verdict
     assert ("may fit" in verdict) == may_fit
-    assert ("job.sh does not fit" in verdict) != may_fit
+    assert ("job.sh does not fit:" in verdict) != may_fit
+
+
+def test_a_quantised_checkpoint_may_fit_where_its_16_bits_would_not(script):
+    # In 4 bits, the 32.8 billion parameters take 18 GiB of the 48.
+    script.write_text(f"{VISIBLE}=0,1 {SWIFT}".replace("32B", "32B-AWQ"))
+    assert "may fit" in pl.diagnose(script, "RTX-4090:2", time_limit=0.001).verdict
 
 
 def test_a_back_end_that_the_program_refuses_is_not_searched(script):

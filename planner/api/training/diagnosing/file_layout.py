@@ -159,7 +159,7 @@ def _with_spread_judged(
     remarks: Sequence[Remark], predicted: Result, spread_gpus: int | None
 ) -> Sequence[Remark]:
     """Remove the doubt that a spread model may fit, if its state exceeds the GPUs of a process."""
-    if not spread_gpus or spread_gpus == 1 or not predicted.value:
+    if spread_gpus is None or not predicted.value:
         return remarks
     if state_bytes(predicted) <= spread_gpus * stage_costs(predicted)[0].memory_limit:
         return remarks

@@ -26,14 +26,13 @@ from planner.formats.frameworks.huggingface.processes import read_launcher
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
 from planner.formats.source import Source
 
-_NO_NEW_MAP = re.compile(r"#.*|device_map\W*= *(None(?! if)|(\w+\.)*device_map)\b")
+_NO_NEW_MAP = re.compile(r"#.*|device_map\W*= *(None|(\w+\.)*device_map)\b(?! (if|or) )")
 """Matches a comment, or a device map that is `None` or merely passed on."""
-_QUANTISED = "(quant|q_?lora|[48]_?bit)"
+_QUANTISED = r"[\w.]*(quant|q_?lora|[48]_?bit)\w*( is not None)?"
+_IF_QUANTISED = rf"\bif {_QUANTISED}( or {_QUANTISED})*"
 _MAP_IF_QUANTISED = re.compile(
-    rf"\bif .*{_QUANTISED}.*:\s+.*device_map.*|device_map[^,\n]* if [^,\n]*{_QUANTISED}.*"
+    rf"{_IF_QUANTISED}:\s+.*device_map.*|device_map[^,\n]*{_IF_QUANTISED} else None"
 )
-_FLAGS_BY_CALL = {"LoraConfig(": "lora|peft", "BitsAndBytesConfig(": "bit|quant|q_?lora"}
-"""Calls that shrink a model's state, with the pattern of the flags that would decide them."""
 
 
 def add_defaults(settings: Settings) -> None:
@@ -72,16 +71,12 @@ def _read_users_program(settings: Settings, program: Path) -> None:
 
     has_device_map = _has_device_map(settings, source, declared)
     settings.uses_data_parallel = not has_own_loop and not has_device_map
-    flags = " ".join([*declared, *settings.written])
-    settings.may_have_smaller_state = any(
-        call in source and not re.search(pattern, flags) for call, pattern in _FLAGS_BY_CALL.items()
-    )
 
 
 def _has_device_map(settings: Settings, source: str, declared: Mapping[str, object]) -> bool:
     """Return whether a program may give its model a device map when a single process runs it."""
     if "device_map" in declared:
-        return declared["device_map"] is not None
+        return declared["device_map"] is not None or "device_map or " in source
 
     code = _NO_NEW_MAP.sub("", source)
     if not (settings.is_on("nf4") or settings.is_on("int8")):

@@ -1,5 +1,6 @@
 """Reads the processes that a Trainer configuration starts, and the GPUs that each of them uses."""
 
+import re
 from typing import Any
 
 from planner.formats.frameworks.configuration import SPREAD, Change, Written
@@ -7,6 +8,7 @@ from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at, has_scheduler
 from planner.formats.source import Source, whole
 from planner.models.costs.layout import Layout
+from planner.models.descriptions.number_formats import format_in_name
 
 _ROLES = {
     "per_node": "gpus_per_node",
@@ -16,6 +18,7 @@ _ROLES = {
     "forced": "forced_launcher",
 }
 """The role of the setting that holds each count of a `Launcher`."""
+_SEVERAL_TASKS = re.compile(r"(?m)^\s*#SBATCH[^#\n]*\s(--n?tasks[\w-]*[= ]+|-n *)(?!1\b)\d")
 _DATA_PARALLEL = (
     "the batch counts each visible GPU, as Trainer's DataParallel does; if the program spreads its "
     "model, give `--define device_map=auto`"
@@ -61,13 +64,21 @@ def _count(settings: Settings, name: str) -> Change:
     return count_at(flag or name.removeprefix("accelerate."), settings.written[name])
 
 
-def _gpus_from_slurm(settings: Settings, nodes: int) -> int:
+def _gpus_from_slurm(settings: Settings) -> int:
     """Return the GPUs of a node that the `#SBATCH` lines request; 0 if they do not decide."""
     if settings.command is None or settings.command.has_unknown_devices:
         return 0
+
     variables = settings.command.shell.variables
-    per_node = whole(variables["SLURM_GPUS_ON_NODE"]) or whole(variables["SLURM_GPUS_PER_TASK"])
-    return per_node or (whole(variables["SLURM_GPUS"]) or 0) // nodes
+    if per_node := whole(variables["SLURM_GPUS_ON_NODE"]):
+        return per_node
+    if total := whole(variables["SLURM_GPUS"]):
+        return total // (whole(variables["SLURM_NNODES"]) or 1)
+
+    # The script itself sees the GPUs of all tasks on its node.
+    if _SEVERAL_TASKS.search(Source(settings.path).text):
+        return 0
+    return whole(variables["SLURM_GPUS_PER_TASK"]) or 0
 
 
 def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
@@ -84,7 +95,7 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
 
     # Without sharding, these programs give the further GPUs of a node to its processes.
     node_gpus = settings.supplied.gpus_per_node
-    own_gpus = len(launcher.devices) or _gpus_from_slurm(settings, launcher.nodes)
+    own_gpus = len(launcher.devices) or _gpus_from_slurm(settings)
     visible = own_gpus or node_gpus or 0
     is_unsharded = layout.sharding == "none" and layout.framework != "deepspeed"
     takes_all_gpus = launcher.kind in (PYTHON, SWIFT) and settings.program != "LLaMA-Factory"
@@ -101,10 +112,13 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
     if spread_gpus > 1:
         settings.remark("unpriced", SPREAD, launcher.words, affects=("memory", "time"))
 
+    # A checkpoint that is quantised already may be smaller than it is priced.
+    is_quantised = format_in_name(settings.value_for("model") or "") not in (None, "BF16")
+    spreads_priced_state = spread_gpus > 1 and not is_quantised
     return {
         "relaunch": launcher.changes,
         "batch_gpus": replicas,
-        "spread_gpus": None if settings.may_have_smaller_state else spread_gpus,
+        "spread_gpus": spread_gpus if spreads_priced_state else None,
         "gpus": per_node * launcher.nodes if per_node else settings.count("gpus"),
         "gpus_per_node": per_node,
     }

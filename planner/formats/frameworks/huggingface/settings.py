@@ -79,8 +79,6 @@ class Settings(NamedValues):
         All arguments of a user's own program, if it is known to take no others.
     uses_data_parallel
         Whether a single process runs a micro-batch on each visible GPU, with `DataParallel`.
-    may_have_smaller_state
-        Whether a user's program adds an adapter or quantises, although no flag shows it.
     """
 
     def __init__(self, path: Path, supplied: Supplied) -> None:
@@ -91,7 +89,6 @@ class Settings(NamedValues):
         self.defaults: dict[str, str] = {}
         self.own_flags: set[str] | None = None
         self.uses_data_parallel = False
-        self.may_have_smaller_state = False
         self.config_file: str | None = None
 
         self.command: Command | None = None

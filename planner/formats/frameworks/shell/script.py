@@ -21,11 +21,13 @@ NO_COMMAND = "no command has arguments of Megatron-LM or Trainer"
 TRACE = "or the command as `set -x` prints it"
 """The end of a suggested fix, for a script that cannot be followed."""
 
+_TYPE = r"(?:[^\s,]+:)?"
+"""Matches the type of a GPU. A comma starts another resource, as in `gpu:a100:1,nvme:100`."""
 _SBATCH = {
     "SLURM_NNODES SLURM_JOB_NUM_NODES": r"--nodes[= ]+|-N *",
-    "SLURM_GPUS_ON_NODE SLURM_GPUS_PER_NODE": r"(?:--gres[= ]+gpu:|--gpus-per-node[= ]+)(?:\S+:)?",
-    "SLURM_GPUS_PER_TASK": r"--gpus-per-task[= ]+(?:\S+:)?",
-    "SLURM_GPUS": r"(?:--gpus[= ]+|-G *)(?:\S+:)?",
+    "SLURM_GPUS_ON_NODE SLURM_GPUS_PER_NODE": rf"(?:--gres[= ]+gpu:|--gpus-per-node[= ]+){_TYPE}",
+    "SLURM_GPUS_PER_TASK": rf"--gpus-per-task[= ]+{_TYPE}",
+    "SLURM_GPUS": rf"(?:--gpus[= ]+|-G *){_TYPE}",
 }
 """Variables that Slurm sets, with the pattern of the `#SBATCH` option that precedes their value."""
 
@@ -61,7 +63,7 @@ def _slurm_environment(text: str) -> dict[str, str]:
     """Return the variables that Slurm would derive from the `#SBATCH` lines of a script."""
     environment = {}
     for names, option in _SBATCH.items():
-        for match in re.finditer(rf"(?m)^\s*#SBATCH[^#\n]*?\s(?:{option})(\d+)(?!\S)", text):
+        for match in re.finditer(rf"(?m)^\s*#SBATCH[^#\n]*?\s(?:{option})(\d+)(?![^\s,])", text):
             for name in names.split():
                 environment[name] = match[1]
     return environment
