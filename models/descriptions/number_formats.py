@@ -32,12 +32,17 @@ SCALED_WEIGHT_BYTES: Mapping[str, float] = {
     "NVFP4": 0.5 + 1 / 16,
     "MXFP4": 0.5 + 1 / 32,
     "FP4": 0.5 + 1 / 32,
-    "INT4": 0.5 + 2 / 32,  # The smallest usual group, which Kimi K2 has. AWQ often has 128 weights.
-    "INT4-experts": 0.5 + 2 / 32,
+    # The smallest usual group, which Kimi K2 has. AWQ often has 128 weights.
+    **dict.fromkeys(("INT4", "INT4-experts"), 0.5 + 2 / 32),
     "W4A8": 0.5 + 2 / 128,
     "NF4": 0.5 + 1 / 64,
 }
 """The bytes of one weight with its share of a scale: the scale's bytes over its group's weights."""
+
+_EXCEPTION_KEYS = ("ignore", "modules_to_not_convert", "exclude", "dynamic", "extra_config")
+"""The settings in which the quantisation libraries name the modules that keep more bits."""
+_ATTENTION = re.compile(r"attn(\W*$|.*\bo(\b|_proj))")
+"""Matches the name or pattern of a whole attention module, or of its output matrix."""
 
 _WORDS: tuple[tuple[str, WeightFormat], ...] = (
     (r"to-(bf16|fp?16)", "BF16"),  # A conversion also names its source: `FP8-to-BF16`.
@@ -93,10 +98,20 @@ def has_width(weight_format: WeightFormat, bytes_per_weight: float) -> bool:
 
 
 def _excludes_attention(quantization: Mapping[str, Any]) -> bool:
-    """Return whether the modules that stay unquantised include attention, or its output matrix."""
-    keys = ("ignore", "modules_to_not_convert", "exclude", "dynamic")
-    modules = str([quantization.get(key) for key in keys])
-    return bool(re.search(r"attn[\\.*]*('|o_proj)", modules))
+    """Return whether a config quantises only experts, or makes an exception for attention."""
+    groups = _section(quantization, "config_groups")
+    targets = [each for name in groups for each in _modules(_section(groups, name), "targets")]
+    if targets and all("experts" in target for target in targets):
+        return True
+
+    exceptions = [each for key in _EXCEPTION_KEYS for each in _modules(quantization, key)]
+    return any(map(_ATTENTION.search, exceptions))
+
+
+def _modules(data: Mapping[str, Any], key: str) -> list[str]:
+    """Return the names or patterns of modules that a setting lists, or has as its keys."""
+    modules = data.get(key)
+    return [str(each) for each in modules] if isinstance(modules, list | Mapping) else []
 
 
 def _config_words(quantization: Mapping[str, Any]) -> Iterator[str]:

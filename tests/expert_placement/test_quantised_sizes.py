@@ -97,6 +97,13 @@ def test_the_answer_states_the_widths(name, phrase):
         ({"ignore": ["lm_head", "re:.*self_attn.*"]}, "INT4-experts"),
         ({"ignore": ["model.layers.0.self_attn.o_proj"]}, "INT4-experts"),
         ({"modules_to_not_convert": ["self_attn"]}, "INT4-experts"),
+        ({"modules_to_not_convert": ["self_attn.kv_a_proj_with_mqa"]}, "INT4"),
+        ({"modules_to_not_convert": None}, "INT4"),
+        ({"ignore": ["re:.*self_attn.*$"]}, "INT4-experts"),
+        ({"ignore": [r"re:.*self_attn\.(q|k|v|o)_proj"]}, "INT4-experts"),
+        ({"extra_config": {"model.layers.0.self_attn.o_proj": {"bits": 16}}}, "INT4-experts"),
+        ({"config_groups": {"a": {"targets": [r"re:.*mlp\.experts\..*"]}}}, "INT4-experts"),
+        ({"config_groups": {"a": {"targets": ["re:.*experts.*", "Linear"]}}}, "INT4"),
         ({"dynamic": {r"-:.*attn\..*": {}}}, "INT4-experts"),
     ],
 )

@@ -394,7 +394,8 @@ CONVERTED = [
 ]
 FP8_READERS = ("FP8-block", "FP8-tensor", "FP8-ModelOpt")
 """The conversions whose format only their `quantization_config` tells."""
-FP8_SERVERS = [("qwen3-30b", "H100", 2), ("qwen3-30b", "B200", 2), ("deepseek-v3", "B200", 8)]
+SERVERS = [("qwen3-30b", "H100", 2), ("qwen3-30b", "B200", 2), ("deepseek-v3", "B200", 8)]
+TRITON = ["--moe-runner-backend", "triton"]
 
 
 @pytest.fixture(scope="module")
@@ -405,7 +406,7 @@ def converted(run_worker, tmp_path_factory):
         question = timed_plan(name, None, gpu, GPUS, 512) | {"model": name}
         case, _ = planned_case(tmp_path_factory.mktemp("plan"), question, gpu)
         cases[f"{conversion} {gpu}"] = case | {"conversion": conversion, "in_fp8": False}
-    for conversion, (name, gpu, gpus) in product(FP8_READERS, FP8_SERVERS):
+    for conversion, (name, gpu, gpus) in product([*FP8_READERS, "INT4"], SERVERS):
         model = {"name": name, "weight_format": format_in_config(CONVERSIONS[conversion])}
         question = timed_plan(name, None, gpu, gpus, 512) | {"model": model}
         case, _ = planned_case(tmp_path_factory.mktemp("plan"), question, gpu)
@@ -423,10 +424,14 @@ def converted(run_worker, tmp_path_factory):
 
     cases["only for NPU"] = without(cases["W8A8 H100"], "--quantization")
     cases["rejects the map"] = without(cases["NVFP4 B200"], "--moe-runner-backend")
-    triton = [*cases["AWQ B200"]["flags"], "--moe-runner-backend", "triton"]
+    triton = [*cases["AWQ B200"]["flags"], *TRITON]
     block = cases["FP8-block qwen3-30b H100"]
     deepep = ["--moe-a2a-backend", "deepep", "--moe-runner-backend", "deep_gemm"]
     cases["got deep_gemm"] = block | {"flags": block["flags"] + deepep}
+    # The manual's limits name this flag, which the export lacks.
+    deepseek = cases["INT4 deepseek-v3 B200"]
+    cases["in-kernel routing"] = deepseek
+    cases["INT4 deepseek-v3 B200"] = deepseek | {"flags": [*deepseek["flags"], *TRITON]}
     cases["is_auto"] = cases["AWQ B200"] | {"flags": triton}
     return outcomes(run_worker, "sglang_loader.py", cases, tmp_path_factory.mktemp("cases")), rows
 
@@ -439,7 +444,7 @@ def test_sglang_starts_the_export_for_a_quantised_id(converted, name):
 
 
 @pytest.mark.parametrize("conversion", FP8_READERS)
-@pytest.mark.parametrize("server", [f"{name} {gpu}" for name, gpu, _ in FP8_SERVERS])
+@pytest.mark.parametrize("server", [f"{name} {gpu}" for name, gpu, _ in SERVERS])
 def test_sglang_starts_the_export_for_fp8_of_another_library(converted, conversion, server):
     found, _ = converted
     outcome = found[f"{conversion} {server}"]
@@ -448,13 +453,24 @@ def test_sglang_starts_the_export_for_fp8_of_another_library(converted, conversi
     assert outcome["runner"] in ("auto", "triton")  # FlashInfer's kernel takes no map here.
 
 
+@pytest.mark.parametrize("server", [f"{name} {gpu}" for name, gpu, _ in SERVERS])
+def test_sglang_starts_the_export_for_int4_in_the_experts_alone(converted, server):
+    found, _ = converted
+    outcome = found[f"INT4 {server}"]
+    assert format_in_config(CONVERSIONS["INT4"]) == "INT4-experts"
+    assert "error" not in outcome, outcome["error"]
+    assert outcome["backend"] == "none"
+
+
 @pytest.mark.parametrize("name", ["NVFP4 B200", "AWQ A100-80G", "W8A8 H100"])
 def test_sglang_loads_quantised_experts_into_their_slots(converted, name):
     found, rows = converted
     assert list(found[f"loads {name}"].values()) == [rows] * 4
 
 
-@pytest.mark.parametrize("error", ["only for NPU", "rejects the map", "is_auto", "got deep_gemm"])
+@pytest.mark.parametrize(
+    "error", ["only for NPU", "rejects the map", "is_auto", "got deep_gemm", "in-kernel routing"]
+)
 def test_sglang_does_not_start_a_quantised_id_with_other_kernels(converted, error):
     found, _ = converted
     assert error in found[error]["error"]
