@@ -110,3 +110,10 @@ def test_two_slots_suffice_and_the_time_also_stands_beside_another_metric(study)
     run = study({RATE: ["1 kHz", "2 kHz"]}, show={"value": "goodput"})
     head, _, _ = run.answer.sheet().for_people().text()
     assert [title for title in head if "latency" in title] == ["latency (ms)"]
+
+
+@pytest.mark.exhaustive
+def test_slots_stay_incomparable_among_cases_of_several_objectives(study):
+    """Their objectives and bounds have no common unit, and so remain in slots."""
+    run = study(RATES | {"objective": ["latency", "throughput"]})
+    assert RATE in run.performances.incomparable
