@@ -187,3 +187,22 @@ def test_the_verdict_on_a_spread_model_allows_for_an_adapter_that_only_its_progr
     text = f"python {OWN}".replace("1.5B", "7B")
     found = diagnosed(tmp_path, text, "RTX-4090:2", time_limit=0.001)
     assert "does not fit unless its Python code quantises or freezes the model" in found.verdict
+
+
+@pytest.mark.parametrize(
+    ("start", "source", "gpus"),
+    [
+        ("python", "Trainer(load(device_map='auto'))", 1),
+        ("CUDA_VISIBLE_DEVICES=0 python", "Trainer(load(device_map='auto'))", 1),
+        ("python", "Trainer(load())", 2),
+        ("torchrun --nproc_per_node 2", "Trainer(load(device_map=None if ddp else 'auto'))", 2),
+    ],
+)
+@pytest.mark.exhaustive
+def test_a_model_with_a_device_map_is_not_sharded_while_it_fits_one_gpu(
+    tmp_path, start, source, gpus
+):
+    (tmp_path / "own.py").write_text(source)
+    text = f"{start} {OWN} --gradient_checkpointing True".replace("1.5B", "7B")
+    found = diagnosed(tmp_path, text, "A100-80G:2")
+    assert found.recommended.result.metrics["gpus"] == gpus

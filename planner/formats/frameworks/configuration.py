@@ -306,6 +306,8 @@ class Configuration:
     """The GPUs that the file's own batch is computed from: usually its processes."""
     spread_gpus: int | None = None
     """The GPUs over which one process spreads the priced state, if it is known to have several."""
+    places_own_model: bool = False
+    """Whether plain Python runs a user's program that has a device map or its own training loop."""
     step_time: float | None = None
     """Logged seconds per step, after the warm-up; infinite if a GPU ran out of memory."""
     peak_memory: float | None = None

@@ -320,6 +320,7 @@ def test_a_process_with_several_gpus_is_recognised(script, text, is_spread):
         ("load(device_map={'': 0} if use_qlora else 'auto')", {}, 8),
         ("load(device_map=args.device_map or 'auto')", {}, 8),
         ("p.add_argument('--device_map')\nload(device_map=args.device_map or 'auto')", {}, 8),
+        ("p.add_argument('--device_map')\nif not a.device_map:\n    a.device_map = 'auto'", {}, 8),
         ("loss.backward()", {}, 8),
         (None, {}, 32),
         (None, {"device_map": "auto"}, 8),
@@ -434,10 +435,11 @@ def test_nothing_may_fit_whose_state_exceeds_the_gpus_of_a_process(script, start
     assert ("job.sh does not fit:" in verdict) != may_fit
 
 
-def test_a_quantised_checkpoint_may_fit_where_its_16_bits_would_not(script):
+@pytest.mark.parametrize(("suffix", "may_fit"), [("AWQ", True), ("BF16", False)])
+def test_a_quantised_checkpoint_may_fit_where_its_16_bits_would_not(script, suffix, may_fit):
     # In 4 bits, the 32.8 billion parameters take 18 GiB of the 48.
-    script.write_text(f"{VISIBLE}=0,1 {SWIFT}".replace("32B", "32B-AWQ"))
-    assert "may fit" in pl.diagnose(script, "RTX-4090:2", time_limit=0.001).verdict
+    script.write_text(f"{VISIBLE}=0,1 {SWIFT}".replace("32B", f"32B-{suffix}"))
+    assert ("may fit" in pl.diagnose(script, "RTX-4090:2", time_limit=0.001).verdict) == may_fit
 
 
 def test_a_back_end_that_the_program_refuses_is_not_searched(script):

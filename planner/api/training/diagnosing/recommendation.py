@@ -87,7 +87,10 @@ def recommend(
     # 1. The fastest plan. If the file's sharding does not fit or leaves GPUs idle, allow any other,
     # and accept its side effects: the changed fields of the job in `sharded_job`.
     draft = solve(overrides=file_overrides + user_overrides)
-    if configuration.sharded_job:
+
+    # Accelerate refuses to distribute a model with a device map, so one GPU is the safer advice.
+    may_shard = draft.result.is_infeasible or not configuration.places_own_model
+    if configuration.sharded_job and may_shard:
         any_sharding = [
             (path, value) for path, value in file_overrides if path != "search.sharding"
         ]

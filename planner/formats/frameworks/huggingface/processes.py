@@ -115,10 +115,12 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
     # A checkpoint that is quantised already may be smaller than it is priced.
     is_quantised = format_in_name(settings.value_for("model") or "") not in (None, "BF16")
     spreads_priced_state = spread_gpus > 1 and not is_quantised
+    runs_own_program = launcher.kind is PYTHON and settings.program == "Trainer"
     return {
         "relaunch": launcher.changes,
         "batch_gpus": replicas,
         "spread_gpus": spread_gpus if spreads_priced_state else None,
+        "places_own_model": runs_own_program and not settings.uses_data_parallel,
         "gpus": per_node * launcher.nodes if per_node else settings.count("gpus"),
         "gpus_per_node": per_node,
     }
