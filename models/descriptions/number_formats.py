@@ -6,24 +6,25 @@ checkpoint mixes formats, the narrowest counts, because it is that of the routed
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
 from planner.models.descriptions.names import has_word
 
 WeightFormat = Literal[
     "BF16", "FP8", "FP8-block", "FP8-dynamic", "INT8", "W8A8", "NVFP4", "MXFP4", "FP4", "INT4",
-    "INT4-experts", "W4A8", "NF4", "other",
+    "INT4-experts", "W4A8", "W4A8-experts", "NF4", "other",
 ]  # fmt: skip
 """`FP8` is the layout of `quant_method: fp8` or `mxfp8`. Other libraries, such as ModelOpt and
 compressed-tensors, write `FP8-block` with a scale per block, or `FP8-dynamic` with one per row or
-tensor. `W8A8` and `W4A8` are integers with 8-bit activations. `INT4-experts` leaves attention in 16
-bits. `FP4` is DeepSeek-V4's format, and `NF4` that of bitsandbytes. `other` has no fixed width, as
-in GGUF."""
+tensor. `W8A8` and `W4A8` are integers with 8-bit activations. With `-experts`, attention stays in
+16 bits. `FP4` is DeepSeek-V4's format, and `NF4` that of bitsandbytes. `other` has no fixed width,
+as in GGUF."""
 
 WEIGHT_BYTES: Mapping[str, float] = {
     "BF16": 2.0,
     **dict.fromkeys(("FP8", "FP8-block", "FP8-dynamic", "INT8", "W8A8"), 1.0),
-    **dict.fromkeys(("NVFP4", "MXFP4", "FP4", "INT4", "INT4-experts", "W4A8", "NF4"), 0.5),
+    **dict.fromkeys(("NVFP4", "MXFP4", "FP4", "NF4"), 0.5),
+    **dict.fromkeys(("INT4", "INT4-experts", "W4A8", "W4A8-experts"), 0.5),
 }
 """The bytes of one weight, without quantisation scales."""
 
@@ -34,15 +35,16 @@ SCALED_WEIGHT_BYTES: Mapping[str, float] = {
     "FP4": 0.5 + 1 / 32,
     # The smallest usual group, which Kimi K2 has. AWQ often has 128 weights.
     **dict.fromkeys(("INT4", "INT4-experts"), 0.5 + 2 / 32),
-    "W4A8": 0.5 + 2 / 128,
+    **dict.fromkeys(("W4A8", "W4A8-experts"), 0.5 + 2 / 128),
     "NF4": 0.5 + 1 / 64,
 }
 """The bytes of one weight with its share of a scale: the scale's bytes over its group's weights."""
 
 _EXCEPTION_KEYS = ("ignore", "modules_to_not_convert", "exclude", "dynamic", "extra_config")
 """The settings in which the quantisation libraries name the modules that keep more bits."""
-_ATTENTION = re.compile(r"attn(\W*$|.*\bo(\b|_proj))")
-"""Matches the name or pattern of a whole attention module, or of its output matrix."""
+_ATTENTION = re.compile(r"attn|^o_proj")
+_MINOR_ATTENTION = re.compile(r"visual|vision|indexer|(kv_a_proj\w*|norm)\W*$")
+"""Matches those modules of attention that are small, or no part of the language model."""
 
 _WORDS: tuple[tuple[str, WeightFormat], ...] = (
     (r"to-(bf16|fp?16)", "BF16"),  # A conversion also names its source: `FP8-to-BF16`.
@@ -81,14 +83,14 @@ def format_in_config(quantization: Mapping[str, Any]) -> WeightFormat:
     has_fp8_reader = is_mxfp8 or quantization.get("quant_method") in ("fp8", "mxfp8")
     if weight_format == "FP8" and not has_fp8_reader:
         return "FP8-dynamic"
-    if weight_format == "INT4" and _excludes_attention(quantization):
-        return "INT4-experts"
+    if weight_format in ("INT4", "W4A8") and _excludes_attention(quantization):
+        return "INT4-experts" if weight_format == "INT4" else "W4A8-experts"
     return weight_format
 
 
 def kernel_format(weight_format: WeightFormat | None) -> WeightFormat | None:
     """Return the format of the experts alone, which selects their kernels."""
-    return "INT4" if weight_format == "INT4-experts" else weight_format
+    return weight_format and cast("WeightFormat", weight_format.removesuffix("-experts"))
 
 
 def has_width(weight_format: WeightFormat, bytes_per_weight: float) -> bool:
@@ -98,14 +100,15 @@ def has_width(weight_format: WeightFormat, bytes_per_weight: float) -> bool:
 
 
 def _excludes_attention(quantization: Mapping[str, Any]) -> bool:
-    """Return whether a config quantises only experts, or makes an exception for attention."""
+    """Return whether a config may spare attention, by its targets or by an exception."""
     groups = _section(quantization, "config_groups")
     targets = [each for name in groups for each in _modules(_section(groups, name), "targets")]
-    if targets and all("experts" in target for target in targets):
+    targets += _modules(quantization, "modules_in_block_to_quantize")
+    if targets and "Linear" not in targets and not any(map(_ATTENTION.search, targets)):
         return True
 
     exceptions = [each for key in _EXCEPTION_KEYS for each in _modules(quantization, key)]
-    return any(map(_ATTENTION.search, exceptions))
+    return any(_ATTENTION.search(each) and not _MINOR_ATTENTION.search(each) for each in exceptions)
 
 
 def _modules(data: Mapping[str, Any], key: str) -> list[str]:

@@ -98,6 +98,14 @@ def test_the_answer_states_the_widths(name, phrase):
         ({"ignore": ["model.layers.0.self_attn.o_proj"]}, "INT4-experts"),
         ({"modules_to_not_convert": ["self_attn"]}, "INT4-experts"),
         ({"modules_to_not_convert": ["self_attn.kv_a_proj_with_mqa"]}, "INT4"),
+        ({"ignore": ["re:.*self_attn.indexer.*", "re:.*self_attn.q_norm$"]}, "INT4"),
+        ({"ignore": [r"re:.*self_attn\.(kv_a_proj_with_mqa|o_proj)"]}, "INT4-experts"),
+        ({"ignore": [r"re:.*self_attn\.[qkvo]_proj$"]}, "INT4-experts"),
+        ({"modules_to_not_convert": ["q_proj", "o_proj"]}, "INT4-experts"),
+        ({"modules_in_block_to_quantize": [["mlp.experts.0.up_proj"]]}, "INT4-experts"),
+        ({"modules_in_block_to_quantize": [["self_attn.o_proj"], ["mlp.up_proj"]]}, "INT4"),
+        ({"quant_method": "w4afp8"}, "W4A8"),
+        ({"quant_method": "w4afp8", "ignore": ["re:.*self_attn.*"]}, "W4A8-experts"),
         ({"modules_to_not_convert": None}, "INT4"),
         ({"ignore": ["re:.*self_attn.*$"]}, "INT4-experts"),
         ({"ignore": [r"re:.*self_attn\.(q|k|v|o)_proj"]}, "INT4-experts"),
@@ -123,6 +131,18 @@ def test_int4_in_the_experts_alone_has_the_kernels_of_int4(name, gpu):
 
     divides = [shared_expert_divides(view.model, family_of(name), 8) for view in (whole, experts)]
     assert divides == 2 * [name == "kimi-k2.5"]  # GLM-4.5 has 12 groups of 128 rows.
+
+
+def test_w4a8_in_the_experts_alone_differs_only_in_its_attention():
+    whole, experts = (
+        loaded("deepseek-v3", "H200", 8, key="name", weight_format=each).view
+        for each in ("W4A8", "W4A8-experts")
+    )
+    assert (attention_width(whole.model), attention_width(experts.model)) == (1, 2)
+    assert experts.expert_bytes == whole.expert_bytes
+    assert experts.fields.topology == whole.fields.topology
+    assert served_precision(experts.model, family_of("deepseek-v3")) == "W4A8"
+    assert missing_kernels(experts) is None
 
 
 @pytest.mark.parametrize(("width", "is_nvfp4"), [(0.5, True), (0.5625, True), (0.52, False)])

@@ -13,6 +13,7 @@
 - {set: {model.weight_format: FP4}, objective: falls, metric: memory_per_gpu, slow: true}
 - {set: {model.weight_format: INT4}, objective: falls, metric: memory_per_gpu, slow: true}
 - {set: {model.weight_format: INT4-experts}, objective: falls, metric: memory_per_gpu, slow: true}
+- {set: {model.weight_format: W4A8-experts}, objective: falls, metric: memory_per_gpu, slow: true}
 - {set: {model.weight_format: W4A8}, objective: falls, metric: memory_per_gpu, slow: true}
 - {set: {model.weight_format: NF4}, objective: falls, metric: memory_per_gpu, slow: true}
 - {set: {model.weight_format: BF16}, objective: unused, metric: memory_per_gpu, says: weights of 16 bits, slow: true}
