@@ -42,9 +42,9 @@ SCALED_WEIGHT_BYTES: Mapping[str, float] = {
 
 _EXCEPTION_KEYS = ("ignore", "modules_to_not_convert", "exclude", "dynamic", "extra_config")
 """The settings in which the quantisation libraries name the modules that keep more bits."""
-_ATTENTION = re.compile(r"attn|^o_proj")
-_MINOR_ATTENTION = re.compile(r"visual|vision|indexer|(kv_a_proj\w*|norm)\W*$")
-"""Matches those modules of attention that are small, or no part of the language model."""
+_ATTENTION = re.compile(r"attn|\bo_proj")
+_MINOR_ATTENTION = re.compile(r"^[^|]*(visual|vision|indexer|kv_a_proj|norm)[^|]*$")
+"""Matches a single module of attention that is small, or no part of the language model."""
 
 _WORDS: tuple[tuple[str, WeightFormat], ...] = (
     (r"to-(bf16|fp?16)", "BF16"),  # A conversion also names its source: `FP8-to-BF16`.

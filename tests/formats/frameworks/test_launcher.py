@@ -321,6 +321,8 @@ def test_a_process_with_several_gpus_is_recognised(script, text, is_spread):
         ("load(device_map=args.device_map or 'auto')", {}, 8),
         ("p.add_argument('--device_map')\nload(device_map=args.device_map or 'auto')", {}, 8),
         ("p.add_argument('--device_map')\nif not a.device_map:\n    a.device_map = 'auto'", {}, 8),
+        ("p.add_argument('--device_map')\nload(device_map=a.device_map or MAP)", {}, 8),
+        ("p.add_argument('--device_map')\nif a.device_map is None:\n    split(a)", {}, 8),
         ("loss.backward()", {}, 8),
         (None, {}, 32),
         (None, {"device_map": "auto"}, 8),

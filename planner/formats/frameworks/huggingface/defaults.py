@@ -28,7 +28,8 @@ from planner.formats.source import Source
 
 _NO_NEW_MAP = re.compile(r"#.*|device_map\W*= *(None|(\w+\.)*device_map)\b(?! (if|or) )")
 """Matches a comment, or a device map that is `None` or merely passed on."""
-_SPREADING_MAP = re.compile(r"device_map.*['\"](auto|balanced|sequential)")
+_FALLBACK_MAP = re.compile(r"device_map( or | is None|.*['\"](auto|balanced|sequential))")
+"""Matches a sign that a program replaces a device map that is `None`."""
 _QUANTISED = r"[\w.]*(quant|q_?lora|[48]_?bit)\w*( is not None)?"
 _IF_QUANTISED = rf"\bif {_QUANTISED}( or {_QUANTISED})*"
 _MAP_IF_QUANTISED = re.compile(
@@ -77,7 +78,7 @@ def _read_users_program(settings: Settings, program: Path) -> None:
 def _has_device_map(settings: Settings, source: str, declared: Mapping[str, object]) -> bool:
     """Return whether a program may give its model a device map when a single process runs it."""
     if "device_map" in declared:
-        return declared["device_map"] is not None or bool(_SPREADING_MAP.search(source))
+        return declared["device_map"] is not None or bool(_FALLBACK_MAP.search(source))
 
     code = _NO_NEW_MAP.sub("", source)
     if not (settings.is_on("nf4") or settings.is_on("int8")):
