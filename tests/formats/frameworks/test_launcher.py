@@ -323,6 +323,9 @@ def test_a_process_with_several_gpus_is_recognised(script, text, is_spread):
         ("p.add_argument('--device_map')\nif not a.device_map:\n    a.device_map = 'auto'", {}, 8),
         ("p.add_argument('--device_map')\nload(device_map=a.device_map or MAP)", {}, 8),
         ("p.add_argument('--device_map')\nif a.device_map is None:\n    split(a)", {}, 8),
+        ("p.add_argument('--device_map')\nm = a.device_map if a.device_map else MAP", {}, 8),
+        ("p.add_argument('--device_map')\nm = a.device_map if a.device_map else None", {}, 32),
+        ("load(device_map=config.device_map)", {}, 8),
         ("loss.backward()", {}, 8),
         (None, {}, 32),
         (None, {"device_map": "auto"}, 8),
@@ -337,6 +340,32 @@ def test_without_a_device_map_one_process_has_a_micro_batch_on_each_gpu(
     placed = place(*read(script, 4, **values), {"a": 4})
     assert placed.job["global_batch"] == batch
     assert ("`--define device_map=auto`" in str(placed.remarks)) == (batch == 32)
+
+
+@pytest.mark.parametrize(("source", "batch"), [("load(device_map='auto')", 8), ("load()", 32)])
+def test_a_device_map_is_found_in_the_module_that_python_runs(script, source, batch):
+    (script.parent / "src").mkdir()
+    (script.parent / "src" / "own.py").write_text(source)
+    script.write_text(f"python -m src.{OWN.replace('.py', '')}")
+    assert read(script, 4)[0].own_batch(4) == batch
+
+
+@pytest.mark.parametrize(
+    ("source", "values", "places_own_model"),
+    [
+        (b"SFTTrainer(load(device_map='auto'))", {}, True),
+        (b"SFTTrainer(load())", {"device_map": "auto"}, True),
+        (b"SFTTrainer(load())", {"device_map": "null"}, False),
+        (b"SFTTrainer(load(device_map=kbit() if quantization_config else None))", {}, False),
+        (b"\0\xff\0\0\x81", {}, False),
+    ],
+)
+def test_a_device_map_is_found_in_a_program_on_trl(script, source, values, places_own_model):
+    (script.parent / "sft.py").write_bytes(source)
+    script.write_text(f"python {TRL}")
+    found, _ = read(script, 4, **values)
+    assert found.program.startswith("TRL")
+    assert (found.places_own_model, found.own_batch(4)) == (places_own_model, 8)
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,6 @@ Settings are looked up by *role*, since their names differ between programs: `mi
 """
 
 import math
-import re
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -22,28 +21,17 @@ from planner.formats.frameworks.huggingface.own_defaults import (
     declared_defaults,
     has_only_own_flags,
 )
+from planner.formats.frameworks.huggingface.own_placement import has_own_loop, places_own_model
 from planner.formats.frameworks.huggingface.processes import read_launcher
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
 from planner.formats.source import Source
 
-_NO_NEW_MAP = re.compile(r"#.*|device_map\W*= *(None|(\w+\.)*device_map)\b(?! (if|or) )")
-"""Matches a comment, or a device map that is `None` or merely passed on."""
-_FALLBACK_MAP = re.compile(r"device_map( or | is None|.*['\"](auto|balanced|sequential))")
-"""Matches a sign that a program replaces a device map that is `None`."""
-_QUANTISED = r"[\w.]*(quant|q_?lora|[48]_?bit)\w*( is not None)?"
-_IF_QUANTISED = rf"\bif {_QUANTISED}( or {_QUANTISED})*"
-_MAP_IF_QUANTISED = re.compile(
-    rf"{_IF_QUANTISED}:\s+.*device_map.*|device_map[^,\n]*{_IF_QUANTISED} else None"
-)
-
 
 def add_defaults(settings: Settings) -> None:
     """Fill `defaults`. Each step sees those of the steps before it as settings."""
-    settings.uses_data_parallel = settings.program == "Trainer"  # It is Trainer's default.
     if program := _users_program(settings):
         _read_users_program(settings, program)
-    if settings.program == "Trainer" and "device_map" in settings.written:
-        settings.uses_data_parallel = not settings.enabled_matching("device_map")
+    settings.places_own_model = places_own_model(settings)
     _add_implied_switches(settings)
     _add_sequence_length(settings)
     _add_table_defaults(settings)
@@ -66,24 +54,9 @@ def _read_users_program(settings: Settings, program: Path) -> None:
     # `settings.accepts` needs these flags if the program stops at any other.
     settings.own_flags = set(declared) if has_only_own_flags(source) else None
     settings.source_of_defaults = f"{program.name} and Trainer"
-    has_own_loop = ".backward(" in source and "Trainer(" not in source
-    if has_own_loop:
+    if has_own_loop(source):
         settings.premise(f"the training loop of {program.name} is priced as Trainer's")
     _add_declared_defaults(settings, declared)
-
-    has_device_map = _has_device_map(settings, source, declared)
-    settings.uses_data_parallel = not has_own_loop and not has_device_map
-
-
-def _has_device_map(settings: Settings, source: str, declared: Mapping[str, object]) -> bool:
-    """Return whether a program may give its model a device map when a single process runs it."""
-    if "device_map" in declared:
-        return declared["device_map"] is not None or bool(_FALLBACK_MAP.search(source))
-
-    code = _NO_NEW_MAP.sub("", source)
-    if not (settings.is_on("nf4") or settings.is_on("int8")):
-        code = _MAP_IF_QUANTISED.sub("", code)
-    return bool(re.search(r"\bdevice_map\b", code))
 
 
 def _add_declared_defaults(settings: Settings, declared: Mapping[str, object]) -> None:

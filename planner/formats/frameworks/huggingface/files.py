@@ -63,7 +63,12 @@ def locate_file(settings: Settings, name: str) -> Path | None:
     if is_generated and name not in settings.supplied.values:
         fix = f"Give the file as the script leaves it, with `--define {name}=PATH`."
         settings.stop(name, "names a file that the script writes", fix)
+    return locate_path(settings, settings.value(name))
 
+
+def locate_path(settings: Settings, written_path: str) -> Path | None:
+    """Return the file that a configuration means by a path, or `None` if it is not at hand."""
+    target = _known_end(written_path)
     candidates = [settings.command.folder / target] if settings.command else []
     candidates.append(target)
     if target.root:

@@ -102,7 +102,8 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
     spread_gpus = 1
     if takes_all_gpus and is_unsharded and launcher.per_node and visible >= 2 * launcher.per_node:
         per_node = own_gpus or per_node
-        if settings.uses_data_parallel:
+        uses_data_parallel = settings.program == "Trainer" and not settings.places_own_model
+        if uses_data_parallel:
             replicas = visible
             if counts_processes and "device_map" not in settings.written:
                 may_see_fewer = not (own_gpus or launcher.is_editable)
@@ -115,12 +116,11 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
     # A checkpoint that is quantised already may be smaller than it is priced.
     is_quantised = format_in_name(settings.value_for("model") or "") not in (None, "BF16")
     spreads_priced_state = spread_gpus > 1 and not is_quantised
-    runs_own_program = launcher.kind is PYTHON and settings.program == "Trainer"
     return {
         "relaunch": launcher.changes,
         "batch_gpus": replicas,
         "spread_gpus": spread_gpus if spreads_priced_state else None,
-        "places_own_model": runs_own_program and not settings.uses_data_parallel,
+        "places_own_model": launcher.kind is PYTHON and settings.places_own_model,
         "gpus": per_node * launcher.nodes if per_node else settings.count("gpus"),
         "gpus_per_node": per_node,
     }

@@ -77,8 +77,8 @@ class Settings(NamedValues):
         Whose defaults these are, in words for a message.
     own_flags
         All arguments of a user's own program, if it is known to take no others.
-    uses_data_parallel
-        Whether a single process runs a micro-batch on each visible GPU, with `DataParallel`.
+    places_own_model
+        Whether a user's program has a device map or its own training loop.
     """
 
     def __init__(self, path: Path, supplied: Supplied) -> None:
@@ -88,7 +88,7 @@ class Settings(NamedValues):
         self.files: dict[str, str | None] = {}
         self.defaults: dict[str, str] = {}
         self.own_flags: set[str] | None = None
-        self.uses_data_parallel = False
+        self.places_own_model = False
         self.config_file: str | None = None
 
         self.command: Command | None = None

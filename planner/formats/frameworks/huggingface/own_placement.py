@@ -1,0 +1,63 @@
+"""Finds out whether a user's program puts its model on the GPUs itself, instead of Trainer."""
+
+import re
+from contextlib import suppress
+
+from planner.formats.frameworks.huggingface.files import locate_path
+from planner.formats.frameworks.huggingface.own_defaults import declared_defaults
+from planner.formats.frameworks.huggingface.settings import Settings
+from planner.formats.source import Source
+from planner.models.base.errors import InputError
+
+_NO_NEW_MAP = re.compile(r"#.*|device_map\W*= *(None|device_map)\b(?! (if|or) )")
+"""Matches a comment, or a device map that is `None` or merely passed on."""
+_FALLBACK_MAP = re.compile(
+    r"device_map( or | is None| else (?!None)|.*['\"](auto|balanced|sequential))"
+)
+"""Matches a sign that a program replaces a device map that is `None`."""
+_QUANTISED = r"[\w.]*(quant|q_?lora|[48]_?bit)\w*( is not None)?"
+_IF_QUANTISED = rf"\bif {_QUANTISED}( or {_QUANTISED})*"
+_MAP_IF_QUANTISED = re.compile(
+    rf"{_IF_QUANTISED}:\s+.*device_map.*|device_map[^,\n]*{_IF_QUANTISED} else None"
+)
+
+
+def places_own_model(settings: Settings) -> bool:
+    """Return whether a program on Trainer or TRL has a device map or its own training loop."""
+    if not settings.program.startswith(("Trainer", "TRL")):
+        return False
+    if "device_map" in settings.written:
+        return bool(settings.enabled_matching("device_map"))
+
+    source = _program_source(settings)
+    return has_own_loop(source) or _has_device_map(settings, source)
+
+
+def has_own_loop(source: str) -> bool:
+    """Return whether a program trains without a Trainer."""
+    return ".backward(" in source and "Trainer(" not in source
+
+
+def _program_source(settings: Settings) -> str:
+    """Return the text of the Python file or module that the command runs; empty if unreadable."""
+    if not settings.enabled_matching("script"):
+        return ""
+
+    entry = settings.value("script")
+    file = entry if entry.endswith(".py") else entry.replace(".", "/") + ".py"
+    with suppress(InputError):
+        if program := locate_path(settings, file):
+            return Source(program).text
+    return ""
+
+
+def _has_device_map(settings: Settings, source: str) -> bool:
+    """Return whether a program may give its model a device map when a single process runs it."""
+    declared = declared_defaults(source)
+    if "device_map" in declared:
+        return declared["device_map"] is not None or bool(_FALLBACK_MAP.search(source))
+
+    code = _NO_NEW_MAP.sub("", source)
+    if not (settings.is_on("nf4") or settings.is_on("int8")):
+        code = _MAP_IF_QUANTISED.sub("", code)
+    return bool(re.search(r"\bdevice_map\b", code))
