@@ -45,6 +45,7 @@ _EXCEPTION_KEYS = ("ignore", "modules_to_not_convert", "exclude", "dynamic", "ex
 _ATTENTION = re.compile(r"attn|\bo_proj")
 _MINOR_ATTENTION = re.compile(r"^[^|]*(visual|vision|indexer|kv_a_proj|norm)[^|]*$")
 """Matches a single module of attention that is small, or no part of the language model."""
+_SHARED_EXPERTS = re.compile(r"shared_expert(?!_gate)")
 
 _WORDS: tuple[tuple[str, WeightFormat], ...] = (
     (r"to-(bf16|fp?16)", "BF16"),  # A conversion also names its source: `FP8-to-BF16`.
@@ -100,7 +101,7 @@ def has_width(weight_format: WeightFormat, bytes_per_weight: float) -> bool:
 
 
 def _excludes_attention(quantization: Mapping[str, Any]) -> bool:
-    """Return whether a config may spare attention, by its targets or by an exception."""
+    """Return whether a config may spare attention or shared experts, by targets or exceptions."""
     groups = _section(quantization, "config_groups")
     targets = [each for name in groups for each in _modules(_section(groups, name), "targets")]
     targets += _modules(quantization, "modules_in_block_to_quantize")
@@ -108,6 +109,8 @@ def _excludes_attention(quantization: Mapping[str, Any]) -> bool:
         return True
 
     exceptions = [each for key in _EXCEPTION_KEYS for each in _modules(quantization, key)]
+    if any(map(_SHARED_EXPERTS.search, exceptions)):  # They are counted at the width of attention.
+        return True
     return any(_ATTENTION.search(each) and not _MINOR_ATTENTION.search(each) for each in exceptions)
 
 

@@ -106,6 +106,8 @@ def test_the_answer_states_the_widths(name, phrase):
         ({"modules_in_block_to_quantize": [["self_attn.o_proj"], ["mlp.up_proj"]]}, "INT4"),
         ({"ignore": ["re:.*o_proj"]}, "INT4-experts"),
         ({"ignore": ["re:.*(self_attn|vision_tower).*"]}, "INT4-experts"),
+        ({"ignore": ["lm_head", "re:.*shared_experts.*"]}, "INT4-experts"),
+        ({"ignore": ["re:.*mlp.shared_expert_gate$"]}, "INT4"),
         ({"quant_method": "w4afp8"}, "W4A8"),
         ({"quant_method": "w4afp8", "ignore": ["re:.*self_attn.*"]}, "W4A8-experts"),
         ({"modules_to_not_convert": None}, "INT4"),
