@@ -307,7 +307,7 @@ class Configuration:
     spread_gpus: int | None = None
     """The GPUs over which one process spreads the priced state, if it is known to have several."""
     places_own_model: bool = False
-    """Whether plain Python runs a user's program that has a device map or its own training loop."""
+    """Whether plain Python or `swift` runs a job that has a device map or its own training loop."""
     step_time: float | None = None
     """Logged seconds per step, after the warm-up; infinite if a GPU ran out of memory."""
     peak_memory: float | None = None

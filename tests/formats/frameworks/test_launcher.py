@@ -343,11 +343,26 @@ def test_without_a_device_map_one_process_has_a_micro_batch_on_each_gpu(
 
 
 @pytest.mark.parametrize(("source", "batch"), [("load(device_map='auto')", 8), ("load()", 32)])
-def test_a_device_map_is_found_in_the_module_that_python_runs(script, source, batch):
-    (script.parent / "src").mkdir()
-    (script.parent / "src" / "own.py").write_text(source)
-    script.write_text(f"python -m src.{OWN.replace('.py', '')}")
+@pytest.mark.parametrize("file", ["app/own.py", "app/own/__main__.py", "src/app/own.py"])
+def test_a_device_map_is_found_in_the_module_that_python_runs(script, file, source, batch):
+    program = script.parent / file
+    program.parent.mkdir(parents=True)
+    program.write_text(source)
+    script.write_text(f"python -m app.{OWN.replace('.py', '')}")
     assert read(script, 4)[0].own_batch(4) == batch
+
+
+@pytest.mark.parametrize(
+    ("text", "places_own_model"),
+    [
+        (SWIFT, False),
+        (f"{SWIFT} --device_map auto", True),
+        (f"""python {TRL} --model_init_kwargs '{{"device_map": "auto"}}'""", True),
+    ],
+)
+def test_a_device_map_is_found_in_the_settings(script, text, places_own_model):
+    script.write_text(text)
+    assert read(script, 4)[0].places_own_model == places_own_model
 
 
 @pytest.mark.parametrize(
@@ -355,7 +370,7 @@ def test_a_device_map_is_found_in_the_module_that_python_runs(script, source, ba
     [
         (b"SFTTrainer(load(device_map='auto'))", {}, True),
         (b"SFTTrainer(load())", {"device_map": "auto"}, True),
-        (b"SFTTrainer(load())", {"device_map": "null"}, False),
+        (b"SFTTrainer(load(device_map=a.device_map))", {"device_map": "null"}, False),
         (b"SFTTrainer(load(device_map=kbit() if quantization_config else None))", {}, False),
         (b"\0\xff\0\0\x81", {}, False),
     ],

@@ -23,11 +23,11 @@ _MAP_IF_QUANTISED = re.compile(
 
 
 def places_own_model(settings: Settings) -> bool:
-    """Return whether a program on Trainer or TRL has a device map or its own training loop."""
-    if not settings.program.startswith(("Trainer", "TRL")):
+    """Return whether a setting or a program has a device map, or the program has its own loop."""
+    if settings.enabled_matching(r"(.*\.)?device_map"):
+        return True
+    if "device_map" in settings.written or not settings.program.startswith(("Trainer", "TRL")):
         return False
-    if "device_map" in settings.written:
-        return bool(settings.enabled_matching("device_map"))
 
     source = _program_source(settings)
     return has_own_loop(source) or _has_device_map(settings, source)
@@ -44,10 +44,12 @@ def _program_source(settings: Settings) -> str:
         return ""
 
     entry = settings.value("script")
-    file = entry if entry.endswith(".py") else entry.replace(".", "/") + ".py"
-    with suppress(InputError):
+    module = entry.replace(".", "/")
+    module_files = [f"{module}.py", f"{module}/__main__.py", f"src/{module}.py"]
+    for file in [entry] if entry.endswith(".py") else module_files:
         if program := locate_path(settings, file):
-            return Source(program).text
+            with suppress(InputError):
+                return Source(program).text
     return ""
 
 

@@ -120,7 +120,7 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
         "relaunch": launcher.changes,
         "batch_gpus": replicas,
         "spread_gpus": spread_gpus if spreads_priced_state else None,
-        "places_own_model": launcher.kind is PYTHON and settings.places_own_model,
+        "places_own_model": takes_all_gpus and settings.places_own_model,
         "gpus": per_node * launcher.nodes if per_node else settings.count("gpus"),
         "gpus_per_node": per_node,
     }

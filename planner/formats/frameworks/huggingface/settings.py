@@ -78,7 +78,7 @@ class Settings(NamedValues):
     own_flags
         All arguments of a user's own program, if it is known to take no others.
     places_own_model
-        Whether a user's program has a device map or its own training loop.
+        Whether the job has a device map, or a user's program has its own training loop.
     """
 
     def __init__(self, path: Path, supplied: Supplied) -> None:
