@@ -358,6 +358,7 @@ def test_a_device_map_is_found_in_the_module_that_python_runs(script, file, sour
         (SWIFT, False),
         (f"{SWIFT} --device_map auto", True),
         (f"""python {TRL} --model_init_kwargs '{{"device_map": "auto"}}'""", True),
+        (f"""python {OWN} --inference '{{"device_map": "auto"}}'""", False),
     ],
 )
 def test_a_device_map_is_found_in_the_settings(script, text, places_own_model):

@@ -24,7 +24,7 @@ _MAP_IF_QUANTISED = re.compile(
 
 def places_own_model(settings: Settings) -> bool:
     """Return whether a setting or a program has a device map, or the program has its own loop."""
-    if settings.enabled_matching(r"(.*\.)?device_map"):
+    if settings.enabled_matching(r"(model_init_kwargs\.)?device_map"):
         return True
     if "device_map" in settings.written or not settings.program.startswith(("Trainer", "TRL")):
         return False
@@ -45,7 +45,7 @@ def _program_source(settings: Settings) -> str:
 
     entry = settings.value("script")
     module = entry.replace(".", "/")
-    module_files = [f"{module}.py", f"{module}/__main__.py", f"src/{module}.py"]
+    module_files = [root + module + end for root in ("", "src/") for end in (".py", "/__main__.py")]
     for file in [entry] if entry.endswith(".py") else module_files:
         if program := locate_path(settings, file):
             with suppress(InputError):
