@@ -342,6 +342,18 @@ def test_without_a_device_map_one_process_has_a_micro_batch_on_each_gpu(
     assert ("`--define device_map=auto`" in str(placed.remarks)) == (batch == 32)
 
 
+@pytest.mark.parametrize(
+    ("name", "flags", "batch"),
+    [("qlora.py", "", 8), ("own.py", "--method qlora", 8), ("qlora.py", "--bits 16", 32)],
+)
+def test_implied_quantisation_turns_on_the_device_map_that_depends_on_it(
+    script, name, flags, batch
+):
+    (script.parent / name).write_text("load(device_map='auto' if quantised else None)\nTrainer()")
+    script.write_text(f"python {OWN.replace('own.py', name)} --lora_r 8 {flags}")
+    assert read(script, 4)[0].own_batch(4) == batch
+
+
 @pytest.mark.parametrize(("source", "batch"), [("load(device_map='auto')", 8), ("load()", 32)])
 @pytest.mark.parametrize("file", ["app/own.py", "app/own/__main__.py", "src/app/own.py"])
 def test_a_device_map_is_found_in_the_module_that_python_runs(script, file, source, batch):

@@ -21,7 +21,7 @@ from planner.formats.frameworks.huggingface.own_defaults import (
     declared_defaults,
     has_only_own_flags,
 )
-from planner.formats.frameworks.huggingface.own_placement import has_own_loop, places_own_model
+from planner.formats.frameworks.huggingface.own_placement import has_own_loop
 from planner.formats.frameworks.huggingface.processes import read_launcher
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
 from planner.formats.source import Source
@@ -31,7 +31,6 @@ def add_defaults(settings: Settings) -> None:
     """Fill `defaults`. Each step sees those of the steps before it as settings."""
     if program := _users_program(settings):
         _read_users_program(settings, program)
-    settings.places_own_model = places_own_model(settings)
     _add_implied_switches(settings)
     _add_sequence_length(settings)
     _add_table_defaults(settings)

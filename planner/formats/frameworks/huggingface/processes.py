@@ -4,6 +4,7 @@ import re
 from typing import Any
 
 from planner.formats.frameworks.configuration import SPREAD, Change, Written
+from planner.formats.frameworks.huggingface.own_placement import places_own_model
 from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at, has_scheduler
 from planner.formats.source import Source, whole
@@ -99,10 +100,11 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
     visible = own_gpus or node_gpus or 0
     is_unsharded = layout.sharding == "none" and layout.framework != "deepspeed"
     takes_all_gpus = launcher.kind in (PYTHON, SWIFT) and settings.program != "LLaMA-Factory"
+    has_own_placement = takes_all_gpus and places_own_model(settings)
     spread_gpus = 1
     if takes_all_gpus and is_unsharded and launcher.per_node and visible >= 2 * launcher.per_node:
         per_node = own_gpus or per_node
-        uses_data_parallel = settings.program == "Trainer" and not settings.places_own_model
+        uses_data_parallel = settings.program == "Trainer" and not has_own_placement
         if uses_data_parallel:
             replicas = visible
             if counts_processes and "device_map" not in settings.written:
@@ -120,7 +122,7 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
         "relaunch": launcher.changes,
         "batch_gpus": replicas,
         "spread_gpus": spread_gpus if spreads_priced_state else None,
-        "places_own_model": takes_all_gpus and settings.places_own_model,
+        "places_own_model": has_own_placement,
         "gpus": per_node * launcher.nodes if per_node else settings.count("gpus"),
         "gpus_per_node": per_node,
     }

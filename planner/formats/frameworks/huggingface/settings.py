@@ -77,8 +77,6 @@ class Settings(NamedValues):
         Whose defaults these are, in words for a message.
     own_flags
         All arguments of a user's own program, if it is known to take no others.
-    places_own_model
-        Whether the job has a device map, or a user's program has its own training loop.
     """
 
     def __init__(self, path: Path, supplied: Supplied) -> None:
@@ -88,7 +86,6 @@ class Settings(NamedValues):
         self.files: dict[str, str | None] = {}
         self.defaults: dict[str, str] = {}
         self.own_flags: set[str] | None = None
-        self.places_own_model = False
         self.config_file: str | None = None
 
         self.command: Command | None = None
