@@ -84,7 +84,7 @@ def format_in_config(quantization: Mapping[str, Any]) -> WeightFormat:
     has_fp8_reader = is_mxfp8 or quantization.get("quant_method") in ("fp8", "mxfp8")
     if weight_format == "FP8" and not has_fp8_reader:
         return "FP8-dynamic"
-    if weight_format in ("INT4", "W4A8") and _excludes_attention(quantization):
+    if weight_format in ("INT4", "W4A8") and _spares_attention_or_shared_experts(quantization):
         return "INT4-experts" if weight_format == "INT4" else "W4A8-experts"
     return weight_format
 
@@ -100,7 +100,7 @@ def has_width(weight_format: WeightFormat, bytes_per_weight: float) -> bool:
     return bare_width <= bytes_per_weight < 1.5 * bare_width
 
 
-def _excludes_attention(quantization: Mapping[str, Any]) -> bool:
+def _spares_attention_or_shared_experts(quantization: Mapping[str, Any]) -> bool:
     """Return whether a config may spare attention or shared experts, by targets or exceptions."""
     groups = _section(quantization, "config_groups")
     targets = [each for name in groups for each in _modules(_section(groups, name), "targets")]

@@ -22,11 +22,6 @@ MEGATRON = (
 )
 
 
-@pytest.fixture
-def script(tmp_path):
-    return tmp_path / "job.sh"
-
-
 def read(file, text=None, **values):
     if text:
         file.write_text(text)
