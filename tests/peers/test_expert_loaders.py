@@ -406,7 +406,8 @@ def converted(run_worker, tmp_path_factory):
         question = timed_plan(name, None, gpu, GPUS, 512) | {"model": name}
         case, _ = planned_case(tmp_path_factory.mktemp("plan"), question, gpu)
         cases[f"{conversion} {gpu}"] = case | {"conversion": conversion, "in_fp8": False}
-    for conversion, (name, gpu, gpus) in product([*FP8_READERS, "INT4"], SERVERS):
+    by_config = [*product([*FP8_READERS, "INT4"], SERVERS), ("W4A8-experts", SERVERS[0])]
+    for conversion, (name, gpu, gpus) in by_config:
         model = {"name": name, "weight_format": format_in_config(CONVERSIONS[conversion])}
         question = timed_plan(name, None, gpu, gpus, 512) | {"model": model}
         case, _ = planned_case(tmp_path_factory.mktemp("plan"), question, gpu)
@@ -458,6 +459,14 @@ def test_sglang_starts_the_export_for_int4_in_the_experts_alone(converted, serve
     found, _ = converted
     outcome = found[f"INT4 {server}"]
     assert format_in_config(CONVERSIONS["INT4"]) == "INT4-experts"
+    assert "error" not in outcome, outcome["error"]
+    assert outcome["backend"] == "none"
+
+
+def test_sglang_starts_the_export_for_w4a8_in_the_experts_alone(converted):
+    found, _ = converted
+    outcome = found["W4A8-experts qwen3-30b H100"]
+    assert format_in_config(CONVERSIONS["W4A8-experts"]) == "W4A8-experts"
     assert "error" not in outcome, outcome["error"]
     assert outcome["backend"] == "none"
 

@@ -71,6 +71,7 @@ CONVERSIONS = {
     "FP8-tensor": in_8_bits("float", *PER_TENSOR),
     "FP8-ModelOpt": {"quant_method": "modelopt", "quant_algo": "FP8", "ignore": ["lm_head"]},
     "W4A8": {"quant_method": "w4afp8"},
+    "W4A8-experts": {"quant_method": "w4afp8", "ignore": ["re:.*self_attn.*"]},
 }
 """The `quantization_config` of checkpoints that were quantised after their release."""
 
