@@ -90,6 +90,25 @@ def test_implied_quantisation_turns_on_the_device_map_that_depends_on_it(
     assert read(script, 4)[0].own_batch(4) == batch
 
 
+@pytest.mark.parametrize(
+    ("default", "flags", "batch"),
+    [
+        (False, "--use_quant True", 8),
+        (True, "", 8),
+        (True, "--use_quant False", 32),
+        (False, "--quant_type nf4", 32),
+    ],
+)
+def test_a_conditional_device_map_follows_the_flag_that_it_tests(script, default, flags, batch):
+    (script.parent / "own.py").write_text(
+        f"class Args:\n    use_quant: bool = {default}\n    quant_type: str = 'nf4'\n"
+        "    model: str = 'name'\n"
+        "load(q=1 if a.quant_type else 0, device_map='auto' if a.model.use_quant else None)"
+    )
+    script.write_text(f"python {OWN} {flags}")
+    assert read(script, 4)[0].own_batch(4) == batch
+
+
 @pytest.mark.parametrize(("source", "batch"), [("load(device_map='auto')", 8), ("load()", 32)])
 @pytest.mark.parametrize("file", ["app/own.py", "app/own/__main__.py", "src/app/own.py"])
 def test_a_device_map_is_found_in_the_module_that_python_runs(script, file, source, batch):
@@ -105,6 +124,7 @@ def test_a_device_map_is_found_in_the_module_that_python_runs(script, file, sour
     [
         (SWIFT, False),
         (f"{SWIFT} --device_map auto", True),
+        (f"torchrun --nproc_per_node 4 {OWN} --device_map auto", False),
         (f"""python {TRL} --model_init_kwargs '{{"device_map": "auto"}}'""", True),
         (f"""python {OWN} --inference '{{"device_map": "auto"}}'""", False),
     ],

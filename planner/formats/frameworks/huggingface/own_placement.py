@@ -1,6 +1,7 @@
 """Finds out whether a user's program puts its model on the GPUs itself, instead of Trainer."""
 
 import re
+from collections.abc import Mapping
 from contextlib import suppress
 
 from planner.formats.frameworks.huggingface.files import locate_path
@@ -60,6 +61,20 @@ def _has_device_map(settings: Settings, source: str) -> bool:
         return declared["device_map"] is not None or bool(_FALLBACK_MAP.search(source))
 
     code = _NO_NEW_MAP.sub("", source)
-    if not (settings.is_on("nf4") or settings.is_on("int8")):
+    if not _may_quantise(settings, code, declared):
         code = _MAP_IF_QUANTISED.sub("", code)
     return bool(re.search(r"\bdevice_map\b", code))
+
+
+def _may_quantise(settings: Settings, code: str, declared: Mapping[str, object]) -> bool:
+    """Return whether a job is quantised, or turns on a flag that its conditional map tests."""
+    if settings.is_on("nf4") or settings.is_on("int8"):
+        return True
+
+    maps = " ".join(each[0] for each in _MAP_IF_QUANTISED.finditer(code))
+    conditions = " ".join(each[0] for each in re.finditer(_IF_QUANTISED, maps))
+    flags = re.findall(r"\w+(?![\w.])", conditions)  # `args.quant` tests the flag `quant`.
+    return any(
+        settings.enabled_matching(flag) if flag in settings.written else declared.get(flag)
+        for flag in flags
+    )
