@@ -9,53 +9,31 @@ Settings are looked up by *role*, since their names differ between programs: `mi
 
 import math
 from collections.abc import Mapping
-from pathlib import Path
 
 from planner.formats.frameworks.huggingface.command import (
     COMMANDS,
 )
-from planner.formats.frameworks.huggingface.files import (
-    locate_file,
-)
-from planner.formats.frameworks.huggingface.own_defaults import (
-    declared_defaults,
-    has_only_own_flags,
-)
-from planner.formats.frameworks.huggingface.own_placement import has_own_loop
+from planner.formats.frameworks.huggingface.own_program import OwnProgram
 from planner.formats.frameworks.huggingface.processes import read_launcher
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
-from planner.formats.source import Source
 
 
 def add_defaults(settings: Settings) -> None:
     """Fill `defaults`. Each step sees those of the steps before it as settings."""
-    if program := _users_program(settings):
-        _read_users_program(settings, program)
+    if settings.own_program:
+        _add_own_program(settings, settings.own_program)
     _add_implied_switches(settings)
     _add_sequence_length(settings)
     _add_table_defaults(settings)
     _add_accumulation(settings)
 
 
-def _users_program(settings: Settings) -> Path | None:
-    """Return the user's own Python program, if the command runs one and it can be found."""
-    if settings.program != "Trainer":
-        return None
-    runs_python_file = bool(settings.enabled_matching(r"script=.*\.py"))
-    return locate_file(settings, "script") if runs_python_file else None
-
-
-def _read_users_program(settings: Settings, program: Path) -> None:
-    """Take from a user's program which flags it accepts, and their defaults."""
-    source = Source(program).text
-    declared = declared_defaults(source)
-
-    # `settings.accepts` needs these flags if the program stops at any other.
-    settings.own_flags = set(declared) if has_only_own_flags(source) else None
+def _add_own_program(settings: Settings, program: OwnProgram) -> None:
+    """Add the defaults of a user's program, and say if it has its own loop."""
     settings.source_of_defaults = f"{program.name} and Trainer"
-    if has_own_loop(source):
+    if program.has_own_loop:
         settings.premise(f"the training loop of {program.name} is priced as Trainer's")
-    _add_declared_defaults(settings, declared)
+    _add_declared_defaults(settings, program.defaults)
 
 
 def _add_declared_defaults(settings: Settings, declared: Mapping[str, object]) -> None:

@@ -63,10 +63,23 @@ def locate_file(settings: Settings, name: str) -> Path | None:
     if is_generated and name not in settings.supplied.values:
         fix = f"Give the file as the script leaves it, with `--define {name}=PATH`."
         settings.stop(name, "names a file that the script writes", fix)
-    return locate_path(settings, settings.value(name))
+    return _locate_path(settings, settings.value(name))
 
 
-def locate_path(settings: Settings, written_path: str) -> Path | None:
+def locate_program(settings: Settings) -> Path | None:
+    """Return the Python file or module that the command runs, or `None` if it is not at hand."""
+    if not settings.enabled_matching("script"):
+        return None
+
+    entry = settings.value("script")
+    if entry.endswith(".py"):
+        return _locate_path(settings, entry)
+    module = entry.replace(".", "/")
+    files = [root + module + end for root in ("", "src/") for end in (".py", "/__main__.py")]
+    return next(filter(None, (_locate_path(settings, file) for file in files)), None)
+
+
+def _locate_path(settings: Settings, written_path: str) -> Path | None:
     """Return the file that a configuration means by a path, or `None` if it is not at hand."""
     target = _known_end(written_path)
     candidates = [settings.command.folder / target] if settings.command else []

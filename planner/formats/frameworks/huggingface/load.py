@@ -7,6 +7,7 @@ The program is TRL, Axolotl, LLaMA-Factory, ms-swift, or "Trainer" for a user's 
 `name=value`. `KEYS` and `COMMANDS` hold tables of such expressions.
 """
 
+from contextlib import suppress
 from pathlib import Path
 
 from planner.formats.frameworks.configuration import Supplied, Written
@@ -22,8 +23,10 @@ from planner.formats.frameworks.huggingface.files import (
     link_file,
     load_file,
     locate_file,
+    locate_program,
     stop_missing,
 )
+from planner.formats.frameworks.huggingface.own_program import read_program
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 from planner.formats.frameworks.huggingface.unknown_values import settle_unknown
 from planner.formats.frameworks.shell.values import UNKNOWN_PART
@@ -62,6 +65,7 @@ def load_settings(path: Path, supplied: Supplied, *, is_script: bool = False) ->
     link_file(settings, role="fsdp_file", prefix="fsdp_config.")
     if settings.program == "ms-swift":
         _unpack_fsdp(settings)
+    _load_program(settings)
     add_defaults(settings)
     return settings
 
@@ -140,6 +144,16 @@ def _choose_program(settings: Settings, recognised: list[str]) -> str:
         fix = "Give the file with `model_name_or_path` or `base_model`."
         Source(settings.path).stop("import-syntax", message, fix)
     return recognised[0]
+
+
+def _load_program(settings: Settings) -> None:
+    """Read the Python program of a command for Trainer or TRL, if it is at hand."""
+    if settings.program == "Trainer" and settings.enabled_matching(r"script=.*\.py"):
+        if path := locate_file(settings, "script"):
+            settings.own_program = settings.python_file = read_program(path)
+    elif settings.program.startswith(("Trainer", "TRL")) and (path := locate_program(settings)):
+        with suppress(InputError):
+            settings.python_file = read_program(path)
 
 
 def _expand_presets(settings: Settings) -> None:

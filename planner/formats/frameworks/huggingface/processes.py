@@ -1,10 +1,9 @@
 """Reads the processes that a Trainer configuration starts, and the GPUs that each of them uses."""
 
 import re
-from typing import Any
+from typing import Any, NamedTuple
 
 from planner.formats.frameworks.configuration import SPREAD, Change, Written
-from planner.formats.frameworks.huggingface.own_placement import places_own_model
 from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at, has_scheduler
 from planner.formats.source import Source, whole
@@ -29,6 +28,17 @@ _UNKNOWN_PROCESSES = (
     "the script does not show its processes, so the batch counts one for each GPU; to change "
     "that, give `--define num_processes=N`"
 )
+
+
+class _GpuUsage(NamedTuple):
+    """How the processes of a file use its GPUs; `None` where the file does not say."""
+
+    replicas: int | None
+    """The GPUs that each train on a micro-batch."""
+    per_node: int | None
+    """The GPUs of a node."""
+    spread_gpus: int = 1
+    """The GPUs over which a process spreads its model."""
 
 
 def read_launcher(settings: Settings) -> Launcher:
@@ -85,44 +95,84 @@ def _gpus_from_slurm(settings: Settings) -> int:
 def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
     """Return the fields of `Configuration` that describe the processes and their GPUs."""
     launcher = read_launcher(settings)
-    replicas = launcher.processes
-    per_node = launcher.per_node
-    if not launcher.counts.keys() & {"per_node", "total"}:
-        per_node = len(launcher.devices) or None  # A default count says nothing about the GPUs.
-
-    counts_processes = not (settings.supplied.batch or settings.supplied.ignores_launcher)
-    if counts_processes and launcher.has_unknown_counts and not replicas:
+    if launcher.has_unknown_counts and not launcher.processes and _decides_batch(settings):
         settings.remark("assumed", _UNKNOWN_PROCESSES)
 
-    # Without sharding, these programs give the further GPUs of a node to its processes.
-    node_gpus = settings.supplied.gpus_per_node
-    own_gpus = len(launcher.devices) or _gpus_from_slurm(settings)
-    visible = own_gpus or node_gpus or 0
-    is_unsharded = layout.sharding == "none" and layout.framework != "deepspeed"
+    # These programs give the further GPUs of a node to its processes.
     takes_all_gpus = launcher.kind in (PYTHON, SWIFT) and settings.program != "LLaMA-Factory"
-    has_own_placement = takes_all_gpus and places_own_model(settings)
-    spread_gpus = 1
-    if takes_all_gpus and is_unsharded and launcher.per_node and visible >= 2 * launcher.per_node:
-        per_node = own_gpus or per_node
-        uses_data_parallel = settings.program == "Trainer" and not has_own_placement
-        if uses_data_parallel:
-            replicas = visible
-            if counts_processes and "device_map" not in settings.written:
-                may_see_fewer = not (own_gpus or launcher.is_editable)
-                settings.premise(_DATA_PARALLEL + (_UNKNOWN_DEVICES if may_see_fewer else ""))
-        else:  # The user may ask about fewer GPUs than the file lists.
-            spread_gpus = max(min(visible, node_gpus or visible) // launcher.per_node, 1)
-    if spread_gpus > 1:
-        settings.remark("unpriced", SPREAD, launcher.words, affects=("memory", "time"))
+    has_own_loop = settings.python_file is not None and settings.python_file.has_own_loop
+    has_own_placement = has_own_loop and "device_map" not in settings.written
+    places_own_model = takes_all_gpus and (has_own_placement or _has_device_map(settings))
+
+    usage = _one_gpu_each(launcher)
+    if takes_all_gpus and layout.sharding == "none" and layout.framework != "deepspeed":
+        usage = _with_further_gpus(settings, launcher, usage, places_own_model=places_own_model)
 
     # A checkpoint that is quantised already may be smaller than it is priced.
     is_quantised = format_in_name(settings.value_for("model") or "") not in (None, "BF16")
-    spreads_priced_state = spread_gpus > 1 and not is_quantised
+    spreads_priced_state = usage.spread_gpus > 1 and not is_quantised
     return {
         "relaunch": launcher.changes,
-        "batch_gpus": replicas,
-        "spread_gpus": spread_gpus if spreads_priced_state else None,
-        "places_own_model": has_own_placement,
-        "gpus": per_node * launcher.nodes if per_node else settings.count("gpus"),
-        "gpus_per_node": per_node,
+        "batch_gpus": usage.replicas,
+        "spread_gpus": usage.spread_gpus if spreads_priced_state else None,
+        "places_own_model": places_own_model,
+        "gpus": usage.per_node * launcher.nodes if usage.per_node else settings.count("gpus"),
+        "gpus_per_node": usage.per_node,
     }
+
+
+def _decides_batch(settings: Settings) -> bool:
+    """Return whether the batch follows from the file's processes."""
+    return not (settings.supplied.batch or settings.supplied.ignores_launcher)
+
+
+def _one_gpu_each(launcher: Launcher) -> _GpuUsage:
+    """Return the usage of processes that have one GPU each."""
+    if launcher.counts.keys() & {"per_node", "total"}:
+        return _GpuUsage(launcher.processes, launcher.per_node)
+
+    # A default count says nothing about the GPUs.
+    return _GpuUsage(launcher.processes, len(launcher.devices) or None)
+
+
+def _with_further_gpus(
+    settings: Settings, launcher: Launcher, usage: _GpuUsage, *, places_own_model: bool
+) -> _GpuUsage:
+    """Let a process that sees several GPUs use DataParallel, or spread its model over them."""
+    node_gpus = settings.supplied.gpus_per_node
+    own_gpus = len(launcher.devices) or _gpus_from_slurm(settings)
+    visible = own_gpus or node_gpus or 0
+    if not launcher.per_node or visible < 2 * launcher.per_node:
+        return usage
+    usage = usage._replace(per_node=own_gpus or usage.per_node)
+
+    if settings.program == "Trainer" and not places_own_model:
+        if _decides_batch(settings) and "device_map" not in settings.written:
+            may_see_fewer = not (own_gpus or launcher.is_editable)
+            settings.premise(_DATA_PARALLEL + (_UNKNOWN_DEVICES if may_see_fewer else ""))
+        return usage._replace(replicas=visible)
+
+    # The user may ask about fewer GPUs than the file lists.
+    spread_gpus = max(min(visible, node_gpus or visible) // launcher.per_node, 1)
+    if spread_gpus > 1:
+        settings.remark("unpriced", SPREAD, launcher.words, affects=("memory", "time"))
+    return usage._replace(spread_gpus=spread_gpus)
+
+
+def _has_device_map(settings: Settings) -> bool:
+    """Return whether a setting or the program gives the model a device map."""
+    if settings.enabled_matching(r"(model_init_kwargs\.)?device_map"):
+        return True
+    program = settings.python_file
+    if program is None or "device_map" in settings.written:
+        return False
+
+    device_map = program.device_map
+    if device_map.always or not device_map.if_quantised:
+        return device_map.always
+    if settings.is_on("nf4") or settings.is_on("int8"):
+        return True
+    return any(
+        settings.enabled_matching(flag) if flag in settings.written else program.defaults.get(flag)
+        for flag in device_map.tested_flags
+    )

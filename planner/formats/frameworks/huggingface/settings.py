@@ -27,6 +27,7 @@ from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.huggingface.command import (
     Command,
 )
+from planner.formats.frameworks.huggingface.own_program import OwnProgram
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.values import UNKNOWN_PART
 from planner.formats.source import whole_cell
@@ -75,8 +76,10 @@ class Settings(NamedValues):
         user's own program.
     source_of_defaults
         Whose defaults these are, in words for a message.
-    own_flags
-        All arguments of a user's own program, if it is known to take no others.
+    python_file
+        The Python program that a command for Trainer or TRL runs, if it is at hand.
+    own_program
+        The same, if its code decides what the settings leave open.
     """
 
     def __init__(self, path: Path, supplied: Supplied) -> None:
@@ -85,7 +88,8 @@ class Settings(NamedValues):
         self.written = {name: Written(value) for name, value in supplied.values.items()}
         self.files: dict[str, str | None] = {}
         self.defaults: dict[str, str] = {}
-        self.own_flags: set[str] | None = None
+        self.python_file: OwnProgram | None = None
+        self.own_program: OwnProgram | None = None
         self.config_file: str | None = None
 
         self.command: Command | None = None
@@ -119,7 +123,8 @@ class Settings(NamedValues):
 
     def accepts(self, name: str) -> bool:
         """Return whether the program takes an argument of `TrainingArguments`."""
-        return self.own_flags is None or name in self.own_flags
+        program = self.own_program
+        return program is None or not program.has_only_own_flags or name in program.defaults
 
     def obstacles_to(self, fusion: Literal["fused_kernels", "fused_loss"]) -> list[str]:
         """Return the settings with which the program's switch for Liger does not give a fusion."""

@@ -1,6 +1,6 @@
 """The arguments that a user's training program declares, and their defaults.
 
-The program is parsed, but never run. Both of these forms declare `max_length` with the default 512:
+Both of these forms declare `max_length` with the default 512:
 
     class TrainingArguments:
         max_length: int = field(default=512)
@@ -10,14 +10,12 @@ The program is parsed, but never run. Both of these forms declare `max_length` w
 
 import ast
 import re
-import warnings
 from contextlib import suppress
 
-_LONGEST = 300_000
-"""Characters of a program that are parsed."""
 _ARGUMENT_CLASSES = ("Arguments", "Args", "Config")
 """How the names of classes end whose fields are arguments."""
-_UNREADABLE = (SyntaxError, ValueError, TypeError, RecursionError, MemoryError)
+UNREADABLE = (SyntaxError, ValueError, TypeError, RecursionError, MemoryError)
+"""The errors of the module `ast` for invalid or too deeply nested code."""
 
 
 def has_only_own_flags(source: str) -> bool:
@@ -30,14 +28,10 @@ def has_only_own_flags(source: str) -> bool:
     return ".add_argument(" in source and ".parse_args(" in source and not may_take_others
 
 
-def declared_defaults(source: str) -> dict[str, object]:
+def declared_defaults(tree: ast.Module) -> dict[str, object]:
     """Return the fields of dataclasses and of `add_argument`, with a literal default or `None`."""
-    nodes: list[ast.AST] = []
-    with suppress(*_UNREADABLE), warnings.catch_warnings(action="ignore"):
-        nodes = list(ast.walk(ast.parse(source[:_LONGEST])))
-
     declarations: dict[str, ast.expr] = {}
-    for node in nodes:
+    for node in ast.walk(tree):
         match node:
             case ast.ClassDef(name=name, body=body) if name.endswith(_ARGUMENT_CLASSES):
                 for statement in body:
@@ -61,7 +55,7 @@ def _default(declaration: ast.expr) -> object:
 
     # If the expression is no literal, a switch is off, and any other default is unknown.
     default: object = None
-    with suppress(*_UNREADABLE):
+    with suppress(*UNREADABLE):
         if "store_true" in ast.unparse(declaration):
             default = False
         default = ast.literal_eval(expression)
