@@ -169,6 +169,60 @@ def test_trl_and_trainer(program, run_worker, tmp_path):
     check_cases(program, CASES[program], "started_script.py", run_worker, tmp_path)
 
 
+OWN_PROGRAMS = {
+    "argparse": """
+parser = argparse.ArgumentParser()
+parser.add_argument("--model_name_or_path")
+parser.add_argument("--max_length", type=int)
+parser.add_argument("--per_device_train_batch_size", type=int)
+parser.add_argument("--gradient-accumulation-steps", type=int, default=1)
+parser.add_argument("--gradient-checkpointing", action="store_true")
+parser.add_argument("--packing", action="store_true")
+own = parser.parse_args()
+arguments = transformers.TrainingArguments(
+    "out",
+    per_device_train_batch_size=own.per_device_train_batch_size,
+    gradient_accumulation_steps=own.gradient_accumulation_steps,
+    gradient_checkpointing=own.gradient_checkpointing,
+)""",
+    "HfArgumentParser": """
+@dataclasses.dataclass
+class ModelArguments:
+    model_name_or_path: str
+    max_length: int
+    packing: bool = False
+parser = transformers.HfArgumentParser((ModelArguments, transformers.TrainingArguments))
+own, arguments = parser.parse_args_into_dataclasses()""",
+}
+OWN_START = """import argparse, dataclasses, transformers
+def model():
+    loaded = transformers.AutoModelForCausalLM.from_pretrained(own.model_name_or_path, dtype="auto")
+    return peft.get_peft_model(loaded, peft.LoraConfig())"""
+
+
+@pytest.mark.parametrize("parser", OWN_PROGRAMS)
+def test_own_programs(parser, run_worker, tmp_path):
+    pytest.importorskip("trl")
+    (tmp_path / "own.py").write_text(OWN_START + OWN_PROGRAMS[parser])
+    script = tmp_path / "job.sh"
+    script.write_text(
+        "CUDA_VISIBLE_DEVICES=0 python own.py --model_name_or_path Qwen/Qwen3-14B "
+        "--max_length 8192 --per_device_train_batch_size 8 --packing"
+    )
+    in_code = {"use_lora": "true", "lora_r": 8, "lora_target_modules": "q_proj", "dtype": "auto"}
+
+    advised = pl.diagnose(script, "A100-80G:4", define=in_code).recommended
+    assert not any(change.file for change in advised.changes)
+    apply_changes(script, advised.changes)
+    assert "--gradient" in script.read_text()
+
+    path = tmp_path / "command.json"
+    path.write_text(json.dumps(command_of(script) | {"program": "own", "gpus": 4}))
+    run_worker("started_script.py", path)
+    report = json.loads(Path(f"{path}.report").read_text())
+    assert report == {"backend": "ddp", "batch": 8, "recomputes": True, "processes": 4}
+
+
 @pytest.mark.parametrize(
     ("program", "module"), [("ms-swift", "swift"), ("LLaMA-Factory", "llamafactory")]
 )

@@ -86,6 +86,12 @@ class Remark(Record):
     """Whether it says which job is judged; the verdict quotes these too."""
     condition: str = ""
     """For a premise without which the verdict is false: the words that open its first sentence."""
+    program: str = ""
+    """For a doubt about the code of a user's own program: the name of that program."""
+    savings: tuple[str, ...] = ()
+    """What that code may use to need less memory than predicted, such as `quantisation`."""
+    costs: tuple[str, ...] = ()
+    """What it may use that needs more."""
 
     def __str__(self) -> str:
         return self.text + _location_suffix(self.file, self.line)

@@ -163,6 +163,8 @@ def test_a_device_map_is_found_in_a_program_on_trl(script, source, values, place
         ("#SBATCH --gpus-per-task=1 --ntasks=1\n", 1),
         ("#SBATCH --gres=gpu:a100:1,lscratch:50\n", 1),
         ("#SBATCH --gres=gpu:2,nvme:950\n", 2),
+        ("#SBATCH --gres=lscratch:50,gpu:a100:1\n", 1),
+        ("#SBATCH --gres=tmp:9,nvme:950,gpu:2,ssd:3\n", 2),
         ("#SBATCH --nodes=2 --gpus=4\n", 2),
         (f"#SBATCH --gres=gpu:4\n{VISIBLE}=0,1 ", 2),
     ],
@@ -206,6 +208,7 @@ def test_a_script_that_spreads_its_model_is_not_told_that_it_does_not_fit(script
     ("start", "gpus", "may_fit"),
     [
         (f"{VISIBLE}=0,1,2,3", "L40S:4", True),
+        (f"{VISIBLE}=0,1,2,3", "RTX-4090:3", True),  # 72 GiB, although the safe limits are 59.
         (f"{VISIBLE}=0,1,2,3", "RTX-4090:2", False),
         (f"{VISIBLE}=0,1,2,3 NPROC_PER_NODE=2", "RTX-4090:4", False),
     ],

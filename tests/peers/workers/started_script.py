@@ -8,6 +8,7 @@ process group that does not communicate, and with a tiny model in place of the n
 import importlib
 import json
 import os
+import runpy
 import sys
 import tempfile
 from contextlib import ExitStack
@@ -196,7 +197,15 @@ def check_axolotl(entry, words, visible):
     }
 
 
+def check_own_program(entry, words, visible):
+    """Run a program that parses its flags, and leaves Trainer's `arguments`."""
+    sys.argv = [entry, *words]
+    arguments = runpy.run_path(entry)["arguments"]
+    return trainer_report(arguments) | {"recomputes": arguments.gradient_checkpointing}
+
+
 CHECKS = {
+    "own": check_own_program,
     "ms-swift": check_swift,
     "LLaMA-Factory": check_factory,
     "TRL": check_trl,

@@ -24,6 +24,7 @@ from planner.api.training.diagnosing.overrides import (
     preferred_sharding,
 )
 from planner.api.training.diagnosing.result_values import (
+    MEMORY_ERROR,
     stage_costs,
     state_bytes,
     training_instance,
@@ -161,7 +162,8 @@ def _with_spread_judged(
     """Remove the doubt that a spread model may fit, if its state exceeds the GPUs of a process."""
     if spread_gpus is None or not predicted.value:
         return remarks
-    if state_bytes(predicted) <= spread_gpus * stage_costs(predicted)[0].memory_limit:
+    least_state = (1 - MEMORY_ERROR) * state_bytes(predicted)
+    if least_state <= spread_gpus * stage_costs(predicted)[0].memory_limit:
         return remarks
     return [
         remark.model_copy(update={"affects": ("time",)}) if remark.text == SPREAD else remark

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 USUAL_ERROR = 0.1
 """The relative error of a step time that is assumed if a result states none."""
+MEMORY_ERROR = 0.1
+"""Share of a predicted memory within which a run may fit after all."""
 
 
 def training_instance(result: Result) -> HeterogeneousTraining:

@@ -21,7 +21,7 @@ from planner.formats.frameworks.huggingface.signature import COMMAND
 from planner.formats.frameworks.launcher import PYTHON, may_hide_counts, recognised
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Shell
-from planner.formats.frameworks.shell.script import NO_COMMAND, TRACE, follow_script
+from planner.formats.frameworks.shell.script import NO_COMMAND, TRACE, WITHOUT_FILE, follow_script
 from planner.formats.frameworks.shell.values import (
     EXPORTED,
     UNKNOWN_PART,
@@ -236,7 +236,8 @@ def training_command(source: Source, supplied: Supplied, reader: NamedValues) ->
     _remark_on_missing_backslashes(shell, reader)
     if not candidates:
         message = reader.explained(NO_COMMAND)
-        source.stop("import-syntax", message, f"Give the script that starts the training, {TRACE}.")
+        fix = f"Give the script that starts the training, {TRACE}. {WITHOUT_FILE}"
+        source.stop("import-syntax", message, fix)
 
     count = len(candidates)
     number = whole(supplied.values.get("command", "1")) or 0

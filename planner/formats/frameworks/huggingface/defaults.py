@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from planner.formats.frameworks.huggingface.command import (
     COMMANDS,
 )
+from planner.formats.frameworks.huggingface.own_flags import Flag
 from planner.formats.frameworks.huggingface.own_program import OwnProgram
 from planner.formats.frameworks.huggingface.processes import read_launcher
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
@@ -30,20 +31,22 @@ def add_defaults(settings: Settings) -> None:
 
 def _add_own_program(settings: Settings, program: OwnProgram) -> None:
     """Add the defaults of a user's program, and say if it has its own loop."""
-    settings.source_of_defaults = f"{program.name} and Trainer"
+    settings.source_of_defaults = f"{settings.program_name} and {settings.program}"
     if program.has_own_loop:
-        settings.premise(f"the training loop of {program.name} is priced as Trainer's")
-    _add_declared_defaults(settings, program.defaults)
+        settings.premise(f"the training loop of {settings.program_name} is priced as Trainer's")
+    _add_declared_defaults(settings, program.flags)
 
 
-def _add_declared_defaults(settings: Settings, declared: Mapping[str, object]) -> None:
+def _add_declared_defaults(settings: Settings, declared: Mapping[str, Flag]) -> None:
     """Add the `declared` defaults of those roles for which the user gives no setting."""
     readable_roles = COMMANDS["declared"]  # The roles whose defaults may come from a program.
     unset_roles = [role for role in readable_roles if not _names_of_role(settings, role)]
 
     # Roles are looked up among the settings, so add all candidates, then keep the wanted ones.
     candidates = {
-        name: as_text(value) for name, value in declared.items() if name not in settings.written
+        name: as_text(flag.default)
+        for name, flag in declared.items()
+        if name not in settings.written
     }
     settings.defaults = candidates
     wanted = [name for role in unset_roles for name in _names_of_role(settings, role)]

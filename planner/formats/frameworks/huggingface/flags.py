@@ -21,6 +21,7 @@ from typing import Any
 
 from planner.formats.frameworks.configuration import Change
 from planner.formats.frameworks.huggingface.command import COMMANDS, Command
+from planner.formats.frameworks.huggingface.own_doubts import is_set_in_code
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 
 NEW_YAML = "a new YAML file, which must replace all flags"
@@ -43,6 +44,9 @@ def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str,
     is_in_linked_file = is_nested and name not in flags and settings.files.get(root)
     if is_in_linked_file:
         return change
+
+    if is_set_in_code(settings, root):
+        return change.model_copy(update={"name": name, "file": settings.program_name})
 
     # A setting goes on the command line if it is there already, or if there is no YAML file.
     if command and (name in flags or root in flags or not settings.config_file):
@@ -88,18 +92,27 @@ def _flag_change(
     is_standard = re.fullmatch(COMMANDS["training_arguments"], name) and settings.accepts(name)
     has_flag = is_standard or root == "accelerate" or name in command.flag_of
     # A user's own program may have no flag for the setting, so its code must be changed.
-    if settings.program == "Trainer" and not has_flag:
-        return change.model_copy(update={"file": command.name or "your program"})
+    program = settings.own_program
+    if (program or settings.program == "Trainer") and not has_flag:
+        return change.model_copy(update={"file": settings.program_name})
 
     # LLaMA-Factory's launcher splits arguments at spaces, and takes no flags beside a YAML file.
     if command.entry.startswith(("llamafactory-cli", "lmf ")) and " " in (value or ""):
         place = {"old": None, "line": None, "file": NEW_YAML}
         return change.model_copy(update=place | {"name": name, "new": value})
 
-    flag = command.flag_of.get(name, f"--{name.rpartition('.')[2]}")
+    declared = program.flags.get(name) if program else None
+    spelling = (declared.spelling if declared else "") or f"--{name.rpartition('.')[2]}"
+    flag = command.flag_of.get(name, spelling)
+    is_switch = declared is not None and declared.is_switch
+    if declared and is_switch and declared.default and value == "false":
+        return change.model_copy(update={"file": settings.program_name})  # No flag turns it off.
+
     valueless_flags = "--no[-_]|--use.(fsdp|deepspeed)"  # Such as `--no_bf16` and `--use_fsdp`.
     if value is None or re.match(valueless_flags, flag):
         new = None  # Remove the flag, which is the only way to change one without a value.
+    elif is_switch:
+        new = None if value == "false" else ""
     elif value.startswith("["):  # The list `[a, b]` becomes the words `a b`.
         new = shlex.join(value[1:-1].split(", "))
     else:

@@ -26,7 +26,7 @@ from planner.formats.frameworks.huggingface.files import (
     locate_program,
     stop_missing,
 )
-from planner.formats.frameworks.huggingface.own_program import read_program
+from planner.formats.frameworks.huggingface.own_program import OwnProgram, read_program
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 from planner.formats.frameworks.huggingface.unknown_values import settle_unknown
 from planner.formats.frameworks.shell.values import UNKNOWN_PART
@@ -34,6 +34,8 @@ from planner.formats.source import Source
 from planner.loading.documents.document import Document, from_text
 from planner.models.base.errors import InputError
 
+_TRL_PATH = next(rule for rule, program in COMMANDS["programs"].items() if program == "TRL")
+"""Matches the path of a script that comes with TRL."""
 _PYTHON = {"True": "true", "False": "false", "None": "null"}
 """Python's literals on a command line, as YAML writes them."""
 
@@ -54,6 +56,7 @@ def load_settings(path: Path, supplied: Supplied, *, is_script: bool = False) ->
     _infer_stage(settings)
     _refuse_other_jobs(settings)
     settings.program = _choose_program(settings, recognised)
+    _load_program(settings)
     settings.source_of_defaults = settings.program
     settings.roles = KEYS["roles"] | settings.program_table("roles")
 
@@ -65,7 +68,6 @@ def load_settings(path: Path, supplied: Supplied, *, is_script: bool = False) ->
     link_file(settings, role="fsdp_file", prefix="fsdp_config.")
     if settings.program == "ms-swift":
         _unpack_fsdp(settings)
-    _load_program(settings)
     add_defaults(settings)
     return settings
 
@@ -150,10 +152,36 @@ def _load_program(settings: Settings) -> None:
     """Read the Python program of a command for Trainer or TRL, if it is at hand."""
     if settings.program == "Trainer" and settings.enabled_matching(r"script=.*\.py"):
         if path := locate_file(settings, "script"):
-            settings.own_program = settings.python_file = read_program(path)
+            settings.python_file = read_program(path)
     elif settings.program.startswith(("Trainer", "TRL")) and (path := locate_program(settings)):
         with suppress(InputError):
             settings.python_file = read_program(path)
+    program = settings.python_file
+    if program is None:
+        return
+
+    for refusal in COMMANDS["refusals"]:
+        if refusal.get("package") in program.imports:
+            message = f"this is {refusal['job']}"
+            Source(program.path).stop("import-unsupported", message, refusal["fix"])
+    names_stage = settings.matching("stage rl rlhf_type trainer .*=sft")
+    if program.has_only_dpo and not names_stage:
+        settings.written["stage"] = settings.written["script"]._replace(value="dpo")
+
+    if settings.program == "Trainer":
+        settings.own_program = program
+    elif _only_resembles_trl(settings, program):
+        settings.own_program = program
+        if not program.has_trl_defaults:
+            settings.program = "Trainer"
+
+
+def _only_resembles_trl(settings: Settings, program: OwnProgram) -> bool:
+    """Return whether a command has the flags of TRL's scripts, but runs a program of its own."""
+    is_named_trl = "program" in settings.supplied.values or settings.matching(_TRL_PATH)
+    if is_named_trl or program.is_trl_script:
+        return False
+    return program.has_only_own_flags or program.builds_adapter
 
 
 def _expand_presets(settings: Settings) -> None:

@@ -1,4 +1,4 @@
-"""The arguments that a user's training program declares, and their defaults.
+"""The arguments that a user's training program declares, and whether it takes Trainer's too.
 
 Both of these forms declare `max_length` with the default 512:
 
@@ -11,39 +11,71 @@ Both of these forms declare `max_length` with the default 512:
 import ast
 import re
 from contextlib import suppress
+from typing import NamedTuple
 
 _ARGUMENT_CLASSES = ("Arguments", "Args", "Config")
 """How the names of classes end whose fields are arguments."""
+_DATACLASS_PARSER = re.compile(r"(?:\wArgumentParser|TrlParser)\(([^)]{1,500})\)")
+"""Matches `HfArgumentParser` or the like; its group 1 names the classes that are parsed."""
+_LIKE_TRAINERS = re.compile(r"Train\w{0,10}Arg|(SFT|PO)Config")
+"""Matches the name of a class that probably has the fields of `TrainingArguments`."""
+_BUILDS_ARGUMENTS = re.compile(r"(?<!class )\b\w*(TrainingArguments|SFTConfig|POConfig)\(")
 UNREADABLE = (SyntaxError, ValueError, TypeError, RecursionError, MemoryError)
 """The errors of the module `ast` for invalid or too deeply nested code."""
 
 
-def has_only_own_flags(source: str) -> bool:
-    """Return whether a program stops at any flag that it does not declare itself."""
-    if parser := re.search(r"HfArgumentParser\(([^)]{1,500})\)", source):
-        # An imported or derived class may have the fields of `TrainingArguments`.
-        return all(f"class {name}:" in source for name in re.findall(r"[\w.]+", parser[1]))
+class Flag(NamedTuple):
+    """An argument that a program declares."""
 
-    may_take_others = re.search("HfArgumentParser|TrlParser|parse_known_args", source)
-    return ".add_argument(" in source and ".parse_args(" in source and not may_take_others
+    spelling: str
+    """Such as `--max-length`; empty if the command line cannot set it."""
+    default: object
+    """`None` unless it is a literal."""
+    is_switch: bool
+    """Whether it takes no value."""
 
 
-def declared_defaults(tree: ast.Module) -> dict[str, object]:
-    """Return the fields of dataclasses and of `add_argument`, with a literal default or `None`."""
-    declarations: dict[str, ast.expr] = {}
+def parsed_classes(code: str) -> list[str]:
+    """Return the names that a program gives to its parser of dataclasses."""
+    return re.findall(r"[\w.]+", " ".join(_DATACLASS_PARSER.findall(code)))
+
+
+def has_only_own_flags(code: str, *, has_own_loop: bool) -> bool:
+    """Return whether a program stops at, or ignores, any flag that it does not declare itself."""
+    parsed = set(parsed_classes(code))
+    plain = set(re.findall(r"\bclass (\w+):", code))
+    derived = set(re.findall(r"\bclass (\w+)\(", code))
+    if parsed and parsed <= plain:
+        return True
+    if any(name in derived or _LIKE_TRAINERS.search(name) for name in parsed - plain):
+        return False
+    return _uses_only_argparse(code) or has_own_loop or bool(_BUILDS_ARGUMENTS.search(code))
+
+
+def _uses_only_argparse(code: str) -> bool:
+    may_take_others = re.search("HfArgumentParser|TrlParser|parse_known_args", code)
+    return ".add_argument(" in code and ".parse_args(" in code and not may_take_others
+
+
+def declared_flags(tree: ast.Module, code: str) -> dict[str, Flag]:
+    """Return the fields of dataclasses and the arguments of `add_argument`, by their names."""
+    parses_fields = not _uses_only_argparse(code)
+    flags = {}
     for node in ast.walk(tree):
         match node:
             case ast.ClassDef(name=name, body=body) if name.endswith(_ARGUMENT_CLASSES):
                 for statement in body:
-                    if isinstance(statement, ast.AnnAssign) and statement.value:
-                        declarations[ast.unparse(statement.target)] = statement.value
-            case ast.Call(ast.Attribute(attr="add_argument"), [ast.Constant(str(flag)), *_]):
-                declarations[flag.lstrip("-").replace("-", "_")] = node
-    return {name: _default(declaration) for name, declaration in declarations.items()}
+                    match statement:
+                        case ast.AnnAssign(ast.Name(field), value=ast.expr() as value):
+                            flags[field] = _flag(f"--{field}" if parses_fields else "", value)
+            case ast.Call(ast.Attribute(attr="add_argument"), [ast.Constant(str(word)), *_]):
+                spelling = word if word.startswith("--") else ""
+                flags[word.lstrip("-").replace("-", "_")] = _flag(spelling, node)
+    return flags
 
 
-def _default(declaration: ast.expr) -> object:
-    """Return the default in `512`, `f(default=512)` or `f(default_factory=lambda: [512])`."""
+def _flag(spelling: str, declaration: ast.expr) -> Flag:
+    """Read a declaration such as `512`, `f(default=512)` or `f(default_factory=lambda: [512])`."""
     expression = declaration
     if isinstance(declaration, ast.Call):
         for keyword in declaration.keywords:
@@ -54,9 +86,10 @@ def _default(declaration: ast.expr) -> object:
         expression = expression.body
 
     # If the expression is no literal, a switch is off, and any other default is unknown.
+    is_switch = False
     default: object = None
     with suppress(*UNREADABLE):
-        if "store_true" in ast.unparse(declaration):
+        if is_switch := "store_true" in ast.unparse(declaration):
             default = False
         default = ast.literal_eval(expression)
-    return default
+    return Flag(spelling, default, is_switch)

@@ -1,10 +1,12 @@
 """Static analysis of the Python program that a user's command runs.
 
 The program is read and parsed once, and never run. The resulting `OwnProgram` is all that the other
-modules know of it.
+modules know of it. No value is taken from its calls: a *sign*, such as the call `LoraConfig(...)`,
+only shows that the code may decide a setting.
 """
 
 import ast
+import re
 import warnings
 from collections.abc import Mapping
 from contextlib import suppress
@@ -14,41 +16,124 @@ from typing import NamedTuple
 from planner.formats.frameworks.huggingface.own_device_map import DeviceMap, device_map_of
 from planner.formats.frameworks.huggingface.own_flags import (
     UNREADABLE,
-    declared_defaults,
+    Flag,
+    declared_flags,
     has_only_own_flags,
+    parsed_classes,
 )
 from planner.formats.source import Source
 
 _LONGEST = 300_000
 """Characters of a program that are parsed."""
+_SET = r"(=|': | = )(?!False|None)"
+"""Follows a name that is set as a keyword, a key or an attribute."""
+_SIGNS = {
+    "checkpointing": rf"gradient_checkpointing({_SET}|_enable\()|(SFT|DPO)Config\b"
+    r"|prepare_model_for_\w{4}_training\(",
+    "nf4": rf"BitsAndBytesConfig\(|(load_in_[48]bit|quantization_config){_SET}",
+    "lora": rf"LoraConfig\(|get_peft_model\(|PeftModel\.|peft_config{_SET}",
+    "deepspeed": rf"\b(deepspeed|fsdp){_SET}|(DeepSpeed|FullyShardedDataParallel)(Plugin)?\(",
+    "autocast": rf"\b(bf16|fp16|mixed_precision){_SET}",
+    "micro_batch": rf"per_device_train_batch_size{_SET}",
+    "accumulation": rf"gradient_accumulation_steps{_SET}",
+}
+"""The signs in a printed syntax tree, by the role of the setting that the code may decide."""
+_LOADING_SIGNS = {"checkpointing", "nf4", "lora"}
+"""The roles that another file may decide, if the model is loaded there."""
+_NO_MODEL = re.compile("(?i)tokenizer|processor|extractor|config")
+"""Matches the other classes that have the method `from_pretrained`."""
+_TRL_NAMES = re.compile(
+    r"(?m)(^ *from (trl|alignment)[\w.]* import .*|\btrl\.)\b(ModelConfig|get_peft_config)\b"
+)
+"""Matches a use of the names by which TRL's scripts turn their flags into a model and adapter."""
 
 
 class OwnProgram(NamedTuple):
     """What the source of a program shows."""
 
-    name: str
-    """The name of its file."""
-    defaults: Mapping[str, object]
-    """The arguments that it declares, each with its literal default or `None`."""
+    path: Path
+    flags: Mapping[str, Flag]
+    """The arguments that it declares, by the names of their settings."""
     has_only_own_flags: bool
-    """Whether it stops at any flag that it does not declare."""
+    """Whether it takes no others."""
+    is_trl_script: bool
+    """Whether it handles its flags as the scripts that come with TRL do."""
+    builds_adapter: bool
+    """Whether it calls `LoraConfig`, which these scripts leave to TRL."""
+    has_trl_defaults: bool
+    """Whether TRL's configuration receives all its settings, or it does not load its model."""
     has_own_loop: bool
     """Whether it trains without a Trainer."""
+    has_only_dpo: bool
+    """Whether `DPOTrainer` is its only trainer."""
+    imports: frozenset[str]
+    """The packages that it imports unconditionally."""
     device_map: DeviceMap
+    signs: frozenset[str]
+    """The roles of the settings that its code may decide."""
 
 
 def read_program(path: Path) -> OwnProgram:
     """Return the record of a program; raises `InputError` if the file is no text."""
     source = Source(path).text
-    tree = ast.Module([], [])
+    tree, code = _parsed(source)
+    text = code or source  # A program for a newer Python still shows its parser.
+
+    signs = {role for role, pattern in _SIGNS.items() if re.search(pattern, code)}
+    loadings = _model_loadings(tree)
+    if not loadings:
+        signs |= _LOADING_SIGNS
+    if any(not keywords & {"dtype", "torch_dtype", None} for keywords in loadings):
+        signs.add("dtype")
+
+    flags = declared_flags(tree, text)
+    has_own_loop = ".backward(" in source and "Trainer(" not in source
+    parses_trl_config = re.search("(SFT|PO)Config", " ".join(parsed_classes(text)))
+    forwards_settings = re.search(r"(SFT|PO)Config\(\*\*", text)
+    trainers = set(re.findall(r"\b\w*Trainer(?=\()|SFTTrainer", code))
+    is_trl_script = bool(_TRL_NAMES.search(text))
+    takes_own_flags = has_only_own_flags(text, has_own_loop=has_own_loop)
+    return OwnProgram(
+        path=path,
+        flags=flags,
+        has_only_own_flags=takes_own_flags and not is_trl_script,
+        is_trl_script=is_trl_script,
+        builds_adapter="LoraConfig(" in code,
+        has_trl_defaults=bool(parses_trl_config or forwards_settings or not loadings),
+        has_own_loop=has_own_loop,
+        has_only_dpo=trainers == {"DPOTrainer"},
+        imports=_top_level_imports(tree),
+        device_map=device_map_of(source, flags),
+        signs=frozenset() if is_trl_script else frozenset(signs),
+    )
+
+
+def _parsed(source: str) -> tuple[ast.Module, str]:
+    """Return the syntax tree and its text, which has no comments; both empty if unreadable."""
     with suppress(*UNREADABLE), warnings.catch_warnings(action="ignore"):
         tree = ast.parse(source[:_LONGEST])
+        return tree, ast.unparse(tree)
+    return ast.Module([], []), ""
 
-    defaults = declared_defaults(tree)
-    return OwnProgram(
-        name=path.name,
-        defaults=defaults,
-        has_only_own_flags=has_only_own_flags(source),
-        has_own_loop=".backward(" in source and "Trainer(" not in source,
-        device_map=device_map_of(source, defaults),
-    )
+
+def _model_loadings(tree: ast.Module) -> list[set[str | None]]:
+    """Return the keywords of each call that loads a model; `None` stands for `**options`."""
+    loadings = []
+    for node in ast.walk(tree):
+        match node:
+            case ast.Call(ast.Attribute(ast.Name(owner) | ast.Attribute(attr=owner), method)):
+                is_model = not _NO_MODEL.search(owner) and owner != "PeftModel"
+                if method == "from_pretrained" and is_model:
+                    loadings.append({keyword.arg for keyword in node.keywords})
+    return loadings
+
+
+def _top_level_imports(tree: ast.Module) -> frozenset[str]:
+    modules = []
+    for statement in tree.body:
+        match statement:
+            case ast.Import(names):
+                modules += [alias.name for alias in names]
+            case ast.ImportFrom(str(module), level=0):
+                modules.append(module)
+    return frozenset(module.partition(".")[0] for module in modules)

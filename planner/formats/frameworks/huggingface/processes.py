@@ -1,9 +1,10 @@
 """Reads the processes that a Trainer configuration starts, and the GPUs that each of them uses."""
 
 import re
+from functools import partial
 from typing import Any, NamedTuple
 
-from planner.formats.frameworks.configuration import SPREAD, Change, Written
+from planner.formats.frameworks.configuration import SPREAD, Change, Setup, Written
 from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at, has_scheduler
 from planner.formats.source import Source, whole
@@ -23,6 +24,7 @@ _DATA_PARALLEL = (
     "the batch counts each visible GPU, as Trainer's DataParallel does; if the program spreads its "
     "model, give `--define device_map=auto`"
 )
+_REMOVE_MAP = "also remove `device_map`, or for quantised weights set it to the local rank"
 _UNKNOWN_DEVICES = "; if it sees only one GPU, give `--define CUDA_VISIBLE_DEVICES=0`"
 _UNKNOWN_PROCESSES = (
     "the script does not show its processes, so the batch counts one for each GPU; to change "
@@ -112,7 +114,7 @@ def process_fields(settings: Settings, layout: Layout) -> dict[str, Any]:
     is_quantised = format_in_name(settings.value_for("model") or "") not in (None, "BF16")
     spreads_priced_state = usage.spread_gpus > 1 and not is_quantised
     return {
-        "relaunch": launcher.changes,
+        "relaunch": partial(_relaunch, settings, launcher),
         "batch_gpus": usage.replicas,
         "spread_gpus": usage.spread_gpus if spreads_priced_state else None,
         "places_own_model": places_own_model,
@@ -172,7 +174,21 @@ def _has_device_map(settings: Settings) -> bool:
         return device_map.always
     if settings.is_on("nf4") or settings.is_on("int8"):
         return True
+    defaults = {name: flag.default for name, flag in program.flags.items()}
     return any(
-        settings.enabled_matching(flag) if flag in settings.written else program.defaults.get(flag)
-        for flag in device_map.tested_flags
+        settings.enabled_matching(name) if name in settings.written else defaults.get(name)
+        for name in device_map.tested_flags
     )
+
+
+def _relaunch(settings: Settings, launcher: Launcher, setup: Setup) -> list[Change]:
+    """Return the launcher's changes; Accelerate distributes no model that has a device map."""
+    changes = launcher.changes(setup)
+    adds_processes = launcher.processes == 1 and setup.layout.data > 1
+    if not changes or not adds_processes or not settings.program.startswith(("Trainer", "TRL")):
+        return changes
+
+    follows_rank = settings.python_file and settings.python_file.device_map.follows_rank
+    if _has_device_map(settings) and not follows_rank:
+        changes[-1] = changes[-1].model_copy(update={"note": _REMOVE_MAP})
+    return changes

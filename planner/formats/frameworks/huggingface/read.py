@@ -28,6 +28,7 @@ from planner.formats.frameworks.huggingface.backend_edits import is_refused
 from planner.formats.frameworks.huggingface.data import data_fields
 from planner.formats.frameworks.huggingface.flags import restyled
 from planner.formats.frameworks.huggingface.load import load_settings
+from planner.formats.frameworks.huggingface.own_doubts import remark_on_code
 from planner.formats.frameworks.huggingface.processes import process_fields
 from planner.formats.frameworks.huggingface.read_sharding import (
     deepspeed_fields,
@@ -40,7 +41,6 @@ from planner.formats.frameworks.huggingface.read_sharding import (
 from planner.formats.frameworks.huggingface.remarks import (
     refuse_narrow_state_on_host,
     remark_on_keys,
-    remark_on_users_program,
     remark_on_wide_tensors,
 )
 from planner.formats.frameworks.huggingface.settings import Settings
@@ -53,6 +53,10 @@ _PREQUANTISED = re.compile(r"(-unsloth)?-bnb-(4bit|nf4)(-bf16)?$", re.IGNORECASE
 """The suffix of a checkpoint that is stored in 4 bits, as in `Qwen2.5-7B-unsloth-bnb-4bit`."""
 _ADAMW = re.compile(r"(paged_)?adamw?(_(torch|hf|apex|bnb))?(_(fused|8bit|32bit))?")
 """The names of AdamW, such as `adamw_torch_fused` or `paged_adamw_8bit`."""
+_PASSES_ARGUMENTS = (
+    "your program passes its arguments to Trainer; for a script that comes with TRL, add "
+    "`--define program=TRL`"
+)
 
 
 def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configuration:
@@ -73,9 +77,11 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     recipe = Job.model_validate(job)
     remark_on_wide_tensors(settings, recipe)
     refuse_narrow_state_on_host(settings, recipe)
-    if settings.program == "Trainer":
-        remark_on_users_program(settings, job, sharding)
     layout = _layout(settings, recipe, sharding)
+    if settings.program == "Trainer":
+        settings.remark("assumed", _PASSES_ARGUMENTS)
+    if settings.program == "Trainer" or settings.own_program:
+        remark_on_code(settings, layout)
     processes = process_fields(settings, layout)
     improvements = _improvements(settings, job)
 

@@ -7,15 +7,15 @@ Settings are looked up by *role*, since their names differ between programs: `na
 `lora_r` in TRL, and `lora_rank` in ms-swift.
 """
 
-from typing import Any, get_args
+from typing import get_args
 
 from planner.formats.frameworks.configuration import (
     UNKNOWN,
     Quantity,
     Remark,
 )
+from planner.formats.frameworks.huggingface.own_doubts import open_roles
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
-from planner.models.costs.layout import Sharding
 from planner.models.descriptions.job import Job
 
 _OFFLOADING = ("deepspeed", "offload", "fsdp_offload")
@@ -82,6 +82,8 @@ def _remark_on_defaults(settings: Settings) -> None:
         names.discard(settings.name_for("sequence"))
     if not settings.is_on("lora"):
         names -= {settings.name_for(role) for role in ("rank", "targets", "dropout")}
+    if settings.program == "Trainer":  # The code may replace these defaults.
+        names -= {settings.name_for(role) for role in open_roles(settings)}
 
     if names:
         defaults = ", ".join(map(settings.shown, sorted(names)))
@@ -127,24 +129,3 @@ def _with_place(settings: Settings, name: str) -> str:
     return str(
         Remark(kind="unsupported", text=settings.shown(name), file=place.file, line=place.line)
     )
-
-
-def remark_on_users_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
-    """Name what is assumed about a user's own program, whose code may set anything."""
-    text = "your program passes its arguments to Trainer; for TRL's, add `--define program=TRL`"
-    settings.remark("assumed", text)
-
-    if _trains_loaded_type(settings, job, sharding) and "torch_dtype" in settings.defaults:
-        text = "your program may load 32-bit weights; state it with `--define torch_dtype=TYPE`"
-        settings.remark("assumed", text, affects=("memory",))
-    if "adapter" in job and not settings.value_for("targets"):
-        text = "your program chooses the adapter's modules; give `--define target_modules=A,B`"
-        settings.remark("assumed", text, affects=("memory",))
-
-
-def _trains_loaded_type(settings: Settings, job: dict[str, Any], sharding: Sharding) -> bool:
-    """Return whether the weights are trained in the type in which they are loaded."""
-    is_ddp = job["framework"] == "transformers" and sharding == "none"
-    if is_ddp and not job["master_weights"]:
-        return True
-    return not settings.has_autocast

@@ -121,10 +121,21 @@ class Settings(NamedValues):
             return self.command.has_launcher or self.command.is_one_process or is_torchrun
         return bool(self.enabled_for("gpus_per_node"))  # This is an option of torchrun.
 
+    @property
+    def program_name(self) -> str:
+        """The user's own program, for a message."""
+        if self.python_file:
+            return self.python_file.path.name
+        return (self.command.name if self.command else "") or "your program"
+
     def accepts(self, name: str) -> bool:
         """Return whether the program takes an argument of `TrainingArguments`."""
         program = self.own_program
-        return program is None or not program.has_only_own_flags or name in program.defaults
+        if program is None or not program.has_only_own_flags:
+            return True
+        if self.config_file and self.program != "Trainer":  # TRL receives the keys of that file.
+            return True
+        return name in program.flags and bool(program.flags[name].spelling)
 
     def obstacles_to(self, fusion: Literal["fused_kernels", "fused_loss"]) -> list[str]:
         """Return the settings with which the program's switch for Liger does not give a fusion."""

@@ -31,8 +31,12 @@ from planner.formats.frameworks.shell.values import UNKNOWN_PART, merged
 from planner.formats.source import Source, whole
 from planner.loading.words import quote
 
-_TRAINING = re.compile(r"--(micro.batch.size|num.layers|tensor.model.parallel.size)\b")
-"""Options by which the training command is recognised, such as `--num-layers`."""
+_TRAINING = re.compile(
+    r"(?s)--(micro-batch.size|num.layers|(tensor|pipeline).model.parallel.size)\b"
+    r"|\A(?=.*--micro_batch.size\b).*--global.batch.size\b"
+)
+"""Options by which the training command is recognised, such as `--num-layers`. Other programs have
+`--micro_batch_size` too, so that is not enough."""
 _OTHER_PROGRAM = re.compile(
     r"(\b|_)(bert|t5|ict|retro|vision|a?vlm?|llava|multimodal|mimo|rl|dpo|grpo|generat[a-z]+"
     r"|analyze|inference|eval[a-z]*|server|convert[a-z]*|hf2[a-z]+|tasks/main)(\b|_)"

@@ -18,14 +18,19 @@ from planner.formats.frameworks.shell.words import ShellError
 from planner.formats.source import Source
 
 NO_COMMAND = "no command has arguments of Megatron-LM or Trainer"
+WITHOUT_FILE = (
+    "To plan without a file, run "
+    "`planner train MODEL --gpus GPUS --batch N --sequence N --framework transformers`."
+)
 TRACE = "or the command as `set -x` prints it"
 """The end of a suggested fix, for a script that cannot be followed."""
 
 _TYPE = r"(?:[^\s,]+:)?"
 """Matches the type of a GPU. A comma starts another resource, as in `gpu:a100:1,nvme:100`."""
+_GRES = r"--gres[= ]+(?:[^\s,]+,)*?gpu:"
 _SBATCH = {
     "SLURM_NNODES SLURM_JOB_NUM_NODES": r"--nodes[= ]+|-N *",
-    "SLURM_GPUS_ON_NODE SLURM_GPUS_PER_NODE": rf"(?:--gres[= ]+gpu:|--gpus-per-node[= ]+){_TYPE}",
+    "SLURM_GPUS_ON_NODE SLURM_GPUS_PER_NODE": rf"(?:{_GRES}|--gpus-per-node[= ]+){_TYPE}",
     "SLURM_GPUS_PER_TASK": rf"--gpus-per-task[= ]+{_TYPE}",
     "SLURM_GPUS": rf"(?:--gpus[= ]+|-G *){_TYPE}",
 }

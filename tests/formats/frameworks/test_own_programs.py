@@ -1,0 +1,305 @@
+"""What the source of a user's own program decides: its kind, its doubts, its flags, its refusal."""
+
+import shlex
+from dataclasses import replace
+
+import pytest
+from click.testing import CliRunner
+from own_programs import LOAD, LORA, command, on_argparse
+from trainer_scripts import read
+
+import planner as pl
+from planner.cli.main import main
+from planner.formats.frameworks.configuration import Setup
+from planner.formats.frameworks.huggingface.own_program import read_program
+
+SETTLED = {"torch_dtype": "bfloat16", "lora_target_modules": "q_proj"}
+CHECKPOINTING, QUANTISATION = "gradient checkpointing", "quantisation"
+BATCH = "another batch per device"
+
+
+@pytest.fixture
+def found(script):
+    def configuration(source, text=None, file="fit.py", **values):
+        (script.parent / file).parent.mkdir(exist_ok=True)
+        (script.parent / file).write_text(source)
+        script.write_text(text or command("--lora_r 8"))
+        return read(script, 4, **values)[0]
+
+    return configuration
+
+
+def doubts(configuration):
+    """Return the savings and the costs that are in doubt."""
+    remarks = [remark for remark in configuration.remarks if remark.program]
+    return (remarks[0].savings, remarks[0].costs) if remarks else ((), ())
+
+
+def edits(configuration, **layout):
+    model = pl.Transformer.named("qwen3-8b")
+    current = Setup(model, 2048, configuration.layout, [model.layers])
+    wanted = current._replace(layout=replace(current.layout, **layout))
+    return list(map(str, configuration.changes(current, wanted)))
+
+
+@pytest.mark.parametrize(
+    ("body", "savings", "costs"),
+    [
+        ("", (), ()),
+        ("# net.gradient_checkpointing_enable()", (), ()),
+        ("f(gradient_checkpointing=False, quantization_config=None, deepspeed=None)", (), ()),
+        ("f(gradient_checkpointing=True)", (CHECKPOINTING,), ()),
+        ("f(**{'gradient_checkpointing': True})", (CHECKPOINTING,), ()),
+        ("net.gradient_checkpointing_enable()", (CHECKPOINTING,), ()),
+        ("prepare_model_for_kbit_training(net)", (CHECKPOINTING,), ()),
+        ("SFTConfig('out')", (CHECKPOINTING,), ()),
+        ("BitsAndBytesConfig(**options)", (QUANTISATION,), ()),
+        ("f(load_in_8bit=True)", (QUANTISATION,), ()),
+        ("f(deepspeed='zero.json', bf16=True)", ("sharding",), ()),
+        ("f(per_device_train_batch_size=1)", (), ()),
+    ],
+)
+def test_a_sign_in_the_code_puts_its_setting_in_doubt(found, body, savings, costs):
+    assert doubts(found(on_argparse(body), **SETTLED)) == (savings, costs)
+
+
+@pytest.mark.parametrize(
+    ("body", "flags", "savings", "costs"),
+    [
+        (LORA, "", ("LoRA",), ()),
+        ("f(load_in_4bit=True)", "", (), ()),
+        (f"f(load_in_4bit=True)\n{LORA}", "", ("LoRA", QUANTISATION), ()),
+        ("f(bf16=True)", "", (), ()),
+        ("f(bf16=True)", "--fsdp full_shard", (), ("mixed precision",)),
+        ("f(fsdp='full_shard')", "--bf16", ("sharding",), ("sharding with master weights",)),
+        ("f(fsdp='full_shard')", "--fsdp full_shard", (), ()),
+    ],
+)
+def test_the_doubts_of_full_training(found, body, flags, savings, costs):
+    assert doubts(found(on_argparse(body), command(flags), **SETTLED)) == (savings, costs)
+
+
+def test_a_batch_in_the_code_may_lower_or_raise_the_memory_and_its_accumulation_neither(found):
+    text = "python fit.py --model_name_or_path Qwen/Qwen3-8B --max_length 64 --num_train_epochs 1"
+    source = f"{LOAD}\nf(gradient_accumulation_steps=4)"
+    configuration = found(source, text, **SETTLED)
+    assert doubts(configuration) == ((), ())
+    assert "`--define gradient_accumulation_steps=N`" in str(configuration.remarks)
+
+    configuration = found(f"{source}\nf(per_device_train_batch_size=1)", text, **SETTLED)
+    assert doubts(configuration) == ((BATCH,), (BATCH,))
+    assert "per_device_train_batch_size: 8" not in str(configuration.remarks)
+
+
+@pytest.mark.parametrize(
+    ("declared", "flags", "values"),
+    [
+        (["'--gradient_checkpointing', action='store_true'", "'--bits', default=16"], "", {}),
+        (["'--gradient-checkpointing', default=False", "'--quantization_bit'"], "", {}),
+        ([], "--gradient_checkpointing false --load_in_8bit false", {}),
+        ([], "", {"gradient_checkpointing": "true", "load_in_4bit": "true"}),
+        ([], "", {"gradient_checkpointing": "false", "load_in_4bit": "false"}),
+    ],
+)
+def test_any_value_settles_a_doubt(found, declared, flags, values):
+    source = on_argparse("f(gradient_checkpointing=a, load_in_4bit=b)", declared=declared)
+    assert doubts(found(source, command(f"--lora_r 8 {flags}"), **SETTLED, **values)) == ((), ())
+
+
+@pytest.mark.parametrize(
+    "source",
+    ["import fit_core", "AutoTokenizer.from_pretrained(a)", "def (", "a" + ".b" * 5000],
+    ids=["wrapper", "tokenizer", "unparsable", "deep"],
+)
+def test_a_file_that_loads_no_model_may_use_any_saving(found, source):
+    savings, _ = doubts(found(source, command(), **SETTLED))
+    assert savings == (CHECKPOINTING, "LoRA", QUANTISATION)
+
+
+@pytest.mark.parametrize(
+    ("load", "declared", "is_doubted"),
+    [
+        (LOAD, [], False),
+        ("AutoModelForCausalLM.from_pretrained(a, **options)", [], False),
+        ("transformers.AutoModelForCausalLM.from_pretrained(a)", [], True),
+        ("AutoModelForCausalLM.from_pretrained(a)", ["'--torch_dtype'"], True),
+        ("AutoModelForCausalLM.from_pretrained(a)", ["'--torch_dtype', default='auto'"], False),
+    ],
+)
+def test_frozen_weights_without_a_type_may_have_32_bits(found, load, declared, is_doubted):
+    text = command("--lora_r 8 --lora_target_modules q_proj --bf16")
+    _, costs = doubts(found(on_argparse(load=load, declared=declared), text))
+    assert costs == (("32-bit weights",) if is_doubted else ())
+
+
+PARSES_SFT = "a, b = TrlParser((Inputs, SFTConfig)).parse_args_and_config()\n"
+
+
+@pytest.mark.parametrize(
+    ("source", "program", "doubts_lora"),
+    [
+        (on_argparse(LORA), "Trainer", True),
+        (on_argparse(), "Trainer", False),
+        (on_argparse(LORA, top="from peft import get_peft_config"), "Trainer", True),
+        (on_argparse(LORA, top="from settings import ModelConfig"), "Trainer", True),
+        (f"HfArgumentParser(TrainingArguments)\n{LOAD}\n{LORA}", "Trainer", True),
+        (on_argparse(LORA, top="from trl import (\n    ModelConfig,\n)"), "TRL", False),
+        (on_argparse(LORA, top="from alignment import get_peft_config"), "TRL", False),
+        (on_argparse(f"trl.get_peft_config(a)\n{LORA}"), "TRL", False),
+        ("from trl.scripts import sft\nsft.main(sft.make_parser().parse_args())", "TRL", False),
+        (f"{PARSES_SFT}SFTTrainer(model=a.name, args=b)", "TRL", False),
+        (f"{PARSES_SFT}{LOAD}\n{LORA}", "TRL", True),
+        (on_argparse("SFTConfig(**vars(o))"), "TRL", False),
+        (on_argparse(load="o.model_name_or_path"), "TRL", True),
+    ],
+)
+def test_a_flag_of_trl_does_not_make_its_script(found, source, program, doubts_lora):
+    configuration = found(source, command("--packing"))
+    assert configuration.program == program
+    assert ("LoRA" in doubts(configuration)[0]) == doubts_lora
+
+
+@pytest.mark.parametrize(
+    ("start", "file", "values", "program"),
+    [
+        ("python -m app.fit", "app/fit.py", {}, "Trainer"),
+        ("python trl/fit.py", "trl/fit.py", {}, "TRL"),
+        ("python fit.py", "fit.py", {"program": "TRL"}, "TRL"),
+    ],
+)
+def test_a_path_or_a_definition_keeps_trl(found, start, file, values, program):
+    text = command("--packing --lora_r 8", start=start)
+    assert found(on_argparse(LORA), text, file, **values).program == program
+
+
+PARSED = "a, b = {}.parse_args_into_dataclasses()\n" + LOAD
+BUILDS = "\nTrainingArguments('out')"
+HF = "transformers.HfArgumentParser"
+
+
+@pytest.mark.parametrize(
+    ("source", "takes_flags"),
+    [
+        (on_argparse(), False),
+        (f"from flags import o\n{LOAD}{BUILDS}", False),
+        (f"from flags import o\n{LOAD}\nloss.backward()", False),
+        (PARSED.format(f"{HF}(ScriptArguments)") + BUILDS, False),
+        ("class TrainingArguments:\n  a: int\n" + PARSED.format(f"{HF}(TrainingArguments)"), False),
+        ("class A:\n  gradient_checkpointing: bool = False\n" + on_argparse(), False),
+        ("class AConfig:\n  gradient_checkpointing: bool = False\n" + on_argparse(), False),
+        (on_argparse("type Newer[T] = list[T] def"), False),
+        (PARSED.format(f"{HF}((Model, transformers.TrainingArguments))") + BUILDS, True),
+        ("class Own(Base): ...\n" + PARSED.format(f"{HF}(Own)") + "\nloss.backward()", True),
+        ("class OwnTrainingArguments(Base): ...\n" + PARSED.format(f"{HF}(kinds)"), True),
+        (PARSED.format(f"{HF}((Model, TuningArguments))"), True),
+        (PARSED.format("YamlArgumentParser((Model, SFTConfig))") + BUILDS, True),
+        ("import patch\npatch.apply()\nimport tuner.core", True),
+    ],
+)
+def test_only_a_parser_of_trainers_arguments_is_given_their_flags(found, source, takes_flags):
+    configuration = found(source, command())
+    flag, in_code = "--gradient_checkpointing true", "gradient_checkpointing: true (fit.py)"
+    assert edits(configuration, recompute="full") == [f"add {flag if takes_flags else in_code}"]
+    assert ("kernels" in configuration.improvements) == takes_flags
+
+
+SWITCH = "'--gradient-checkpointing', action='store_true'"
+
+
+@pytest.mark.parametrize(
+    ("declared", "flags", "recompute", "edit"),
+    [
+        ("'--gradient-checkpointing'", "", "full", "add --gradient-checkpointing true"),
+        (SWITCH, "", "full", "add --gradient-checkpointing"),
+        (SWITCH, "--gradient-checkpointing", "none", "remove --gradient-checkpointing (line 1)"),
+        (f"{SWITCH}, default=True", "", "none", "add gradient_checkpointing: false (fit.py)"),
+    ],
+)
+def test_a_flag_is_spelled_as_it_is_declared(found, declared, flags, recompute, edit):
+    configuration = found(on_argparse(declared=[declared]), command(flags))
+    assert edits(configuration, recompute=recompute) == [edit]
+
+
+@pytest.mark.parametrize(
+    ("body", "flags", "edit"),
+    [
+        ("net.gradient_checkpointing_enable()", "", "gradient_checkpointing: false"),
+        ("net.gradient_checkpointing_enable()", "--gradient_checkpointing", "--gradient_check"),
+        ("", "", "--gradient_checkpointing false"),
+    ],
+)
+def test_a_setting_that_the_code_decides_is_edited_there(found, body, flags, edit):
+    source = PARSED.format(f"{HF}(TrainingArguments)") + f"\n{body}"
+    configuration = found(source, command(flags), gradient_checkpointing="true")
+    (text,) = edits(configuration, recompute="none")
+    assert text.startswith(f"set {edit}")
+
+
+@pytest.mark.parametrize(
+    ("trainer", "flags", "preference"),
+    [
+        ("trl.DPOTrainer(net).train()", "", "dpo"),
+        ("trl.DPOTrainer(net).train()", "--mode sft", None),
+        ("{'a': SFTTrainer}.get(o.mode, DPOTrainer(net))", "", None),
+        ("DPOTrainer(net) if o.pairs else Trainer(net)", "", None),
+    ],
+)
+def test_a_program_with_only_a_dpo_trainer_is_read_as_dpo(found, trainer, flags, preference):
+    assert found(on_argparse(trainer=trainer), command(flags)).job.get("preference") == preference
+
+
+@pytest.mark.parametrize("top", ["from unsloth import FastLanguageModel", "import os, unsloth.a"])
+def test_a_program_on_unsloth_is_refused(found, top):
+    with pytest.raises(pl.InputError, match="a job for Unsloth"):
+        found(on_argparse(top=top))
+
+
+@pytest.mark.parametrize(
+    "top", ["if fast:\n    import unsloth", '"""Moved away\nfrom unsloth."""', "GRPOTrainer = None"]
+)
+def test_a_mention_of_a_refused_job_is_no_refusal(found, top):
+    assert found(on_argparse(top=top, declared=["'--model', default='t5-base'"])).job["adapter"]
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [("job.sh", "python fit.py --micro_batch_size 4 --cutoff 256"), ("fit.py", on_argparse())],
+)
+@pytest.mark.exhaustive
+def test_an_unread_file_gets_a_command_that_plans_without_it(tmp_path, monkeypatch, name, text):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / name).write_text(text)
+    with pytest.raises(pl.InputError) as error:
+        pl.diagnose(name, "H100:1")
+
+    printed = error.value.findings[0].fix.rpartition("run `planner ")[2].rstrip("`.")
+    filled = printed.replace("MODEL", "qwen3-0.6b").replace("GPUS", "H100:1").replace(" N", " 8")
+    outcome = CliRunner().invoke(main, shlex.split(filled))
+    assert outcome.exit_code == 0, outcome.output
+
+
+@pytest.mark.parametrize("flag", ["--pipeline_model_parallel_size 1", "--global_batch_size 8"])
+def test_megatron_with_underscores_is_recognised_by_a_second_flag(script, flag):
+    script.write_text(
+        f"torchrun pretrain_gpt.py --micro_batch_size 2 --seq_length 64 --bf16 {flag}"
+    )
+    with pytest.raises(pl.InputError, match=r"num.layers"):
+        read(script, 4)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "device_map " * 20_000,
+        "p.add_argument('--device_map')\n" + "device_map;" * 20_000,
+        "if " + "quant" * 40_000 + " = 1",
+        "if " + "quantquant or " * 50 + "b: device_map",
+        "if quant:" + " " * 200_000 + "a",
+        "Lora" * 50_000,
+    ],
+    ids=["maps", "declared", "word", "condition", "spaces", "name"],
+)
+@pytest.mark.exhaustive
+def test_the_patterns_finish_on_a_very_long_line(tmp_path, line):
+    (tmp_path / "fit.py").write_text(f"{line}\nload(device_map='auto')")
+    assert read_program(tmp_path / "fit.py").device_map.always
