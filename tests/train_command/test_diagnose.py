@@ -290,7 +290,7 @@ def test_an_overlapped_gather_is_removed_from_a_plain_pipeline(tmp_path):
     flags = f"{OVERLAPPED} {STAGES} 2 --recompute-granularity full"
     found = diagnosed_with(tmp_path, flags)
     text = " ".join(str(found).split())
-    assert "gather their parameters one after another" in text
+    assert f"In your layout, {GATHER} makes the stages gather their parameters one after" in text
     assert f"remove {GATHER}" in text
     assert GATHER not in text.partition("as if it had")[2].partition(".")[0]
     assert GATHER not in script(tmp_path, flags, found.recommended.changes).read_text()

@@ -136,7 +136,9 @@ class Change(Record):
     def _instruction(self) -> str:
         place = _location_suffix(self.file, self.line)
         if self.name == PROCESSES:
-            return f"start {self.new}"
+            # If their number is unknown, the script may start these processes already.
+            verb = "start" if self.old else "make sure to start"
+            return f"{verb} {self.new}"
         if self.name == LAUNCHER:
             return f"replace `{self.old}` by `{self.new}`{place}"
         if self.new is None:

@@ -19,6 +19,9 @@ MEGATRON = (
 SLURM = "#SBATCH --nodes=2\n#SBATCH --gres=gpu:4\n"
 ON_ONE_NODE = "start 4 processes on 4 GPUs of one node"
 ON_TWO_NODES = "start 8 processes, 4 on each of 2 nodes"
+# A script that does not show its processes may start these already.
+ENSURE_ONE_NODE = f"make sure to {ON_ONE_NODE}"
+ENSURE_TWO_NODES = f"make sure to {ON_TWO_NODES}"
 
 
 def setup_on(found, model, gpus, **fields):
@@ -92,23 +95,23 @@ def test_the_launcher_starts_a_process_for_each_gpu(script, text, gpus, expected
             "start 6 processes, one for each GPU of the plan",
         ),
         # Counts that the script does not show.
-        (f"torchrun --nproc_per_node $N {TRL}", 8, ON_TWO_NODES),
-        (f"torchrun $OPTIONS {TRL}", 4, ON_ONE_NODE),
-        (f"torchrun $OPTIONS {MEGATRON}", 4, ON_ONE_NODE),
-        (f"export RANK=$SLURM_PROCID\npython {MEGATRON}", 4, ON_ONE_NODE),
-        (f"srun python {MEGATRON}", 4, ON_ONE_NODE),
+        (f"torchrun --nproc_per_node $N {TRL}", 8, ENSURE_TWO_NODES),
+        (f"torchrun $OPTIONS {TRL}", 4, ENSURE_ONE_NODE),
+        (f"torchrun $OPTIONS {MEGATRON}", 4, ENSURE_ONE_NODE),
+        (f"export RANK=$SLURM_PROCID\npython {MEGATRON}", 4, ENSURE_ONE_NODE),
+        (f"srun python {MEGATRON}", 4, ENSURE_ONE_NODE),
         (
             f"python {MEGATRON} --tensor-model-parallel-size 1 --context-parallel-size 2",
             2,
-            ON_ONE_NODE,
+            ENSURE_ONE_NODE,
         ),
-        (f"python {MEGATRON} --num-experts 8 --expert-model-parallel-size 2", 4, ON_ONE_NODE),
-        (f"deepspeed --exclude localhost:0,1 {TRL}", 4, ON_ONE_NODE),
-        (f"deepspeed -i localhost:0,1 {TRL}", 4, ON_ONE_NODE),
+        (f"python {MEGATRON} --num-experts 8 --expert-model-parallel-size 2", 4, ENSURE_ONE_NODE),
+        (f"deepspeed --exclude localhost:0,1 {TRL}", 4, ENSURE_ONE_NODE),
+        (f"deepspeed -i localhost:0,1 {TRL}", 4, ENSURE_ONE_NODE),
         # GPUs that a scheduler or a variable decides.
         (f"#SBATCH --gres=gpu:2\ntorchrun --nproc_per_node 2 {TRL}", 4, ON_ONE_NODE),
         (f"#SBATCH --gres=gpu:2\ntorchrun --nproc_per_node 2 {MEGATRON}", 4, ON_ONE_NODE),
-        (f"#SBATCH --gres=gpu:2\n{FACTORY}", 4, ON_ONE_NODE),
+        (f"#SBATCH --gres=gpu:2\n{FACTORY}", 4, ENSURE_ONE_NODE),
         (f"#SBATCH --gres=gpu:4\npython {OWN}", 1, "start 1 process on 1 GPU of one node"),
         (f"MASTER_ADDR=$SLURM_NODELIST torchrun --nproc_per_node 2 {TRL}", 4, ON_ONE_NODE),
         (f"{VISIBLE}=$GPUS torchrun --nproc_per_node 2 {TRL}", 4, ON_ONE_NODE),
@@ -200,7 +203,7 @@ def test_a_launcher_whose_counts_are_elsewhere_runs_on_all_gpus(script, start):
     script.write_text(f"{start} {TRL}")
     found, model = read(script, 8)
     assert place(found, model, {"a": 8}).job["global_batch"] == 64
-    assert list(map(str, found.relaunch(setup_on(found, model, 8)))) == [ON_TWO_NODES]
+    assert list(map(str, found.relaunch(setup_on(found, model, 8)))) == [ENSURE_TWO_NODES]
     assert "`--define num_processes=N`" in str(found.remarks)
 
     found, _ = read(script, 8, num_processes="2")

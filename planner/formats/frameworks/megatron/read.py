@@ -40,6 +40,10 @@ OVERLAPPED_GATHER = "--overlap-param-gather"
 _VARIABLES = (CONNECTIONS, SKIP_MULTICAST)
 _RUN_LENGTHS = {"train_tokens": "tokens", "train_iters": "steps", "train_samples": "samples"}
 """The job's field for each argument that ends a run; the first one that is given counts."""
+_SHAPE_FROM_CHECKPOINT = (
+    "the model is planned as the file describes it, but `--use-checkpoint-args` takes its shape "
+    "from the checkpoint; give the model's `config.json`"
+)
 
 
 def read(path: Path, supplied: Supplied) -> Configuration:
@@ -50,6 +54,8 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     model = supplied.model or read_model(arguments)
     if supplied.model:
         replace_model(arguments, model)
+    elif "use_checkpoint_args" in arguments.written and not arguments.is_from_log:
+        arguments.premise(_SHAPE_FROM_CHECKPOINT)
     stages = arguments.positive_integer("pipeline_model_parallel_size")
     chunks = read_chunks(arguments, model.layers, stages)
     layout, recomputed_modules = _layout(arguments, chunks, has_experts=bool(model.moe_layers))
@@ -240,4 +246,9 @@ def _remark_on_unpriced(arguments: Arguments) -> None:
     if "hidden_dropout" not in arguments.written or "attention_dropout" not in arguments.written:
         arguments.remark("unpriced", "dropout, which is 0.1 by default")
     if arguments.written.keys() & {"finetune", "pretrained_checkpoint", "load"}:
-        arguments.remark("assumed", "the checkpoint loads with any TP and PP, as `torch_dist` does")
+        # The format is read as written, since `Arguments.text` refuses an unknown variable.
+        checkpoint_format = arguments.written.get("ckpt_format")
+        assumption = "the checkpoint loads with any TP and PP, as `torch_dist` does"
+        if checkpoint_format and checkpoint_format.value == "torch":
+            assumption = "you convert the `torch` checkpoint if TP or PP changes"
+        arguments.remark("assumed", assumption)
