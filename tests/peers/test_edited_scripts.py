@@ -220,7 +220,8 @@ def test_own_programs(parser, run_worker, tmp_path):
     path.write_text(json.dumps(command_of(script) | {"program": "own", "gpus": 4}))
     run_worker("started_script.py", path)
     report = json.loads(Path(f"{path}.report").read_text())
-    assert report == {"backend": "ddp", "batch": 8, "recomputes": True, "processes": 4}
+    recomputes = parser == "argparse"  # The other parser takes Liger, which saves enough.
+    assert report == {"backend": "ddp", "batch": 8, "recomputes": recomputes, "processes": 4}
 
 
 @pytest.mark.parametrize(

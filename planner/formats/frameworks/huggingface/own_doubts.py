@@ -9,7 +9,7 @@ import re
 from typing import NamedTuple
 
 from planner.formats.frameworks.configuration import Remark
-from planner.formats.frameworks.huggingface.settings import Settings
+from planner.formats.frameworks.huggingface.settings import Settings, as_text
 from planner.models.base.readable import joined
 from planner.models.costs.layout import Layout
 
@@ -93,40 +93,40 @@ def _doubted_roles(settings: Settings, layout: Layout) -> list[str]:
     is_plain_ddp = job.framework == "transformers" and layout.sharding == "none"
     may_shard = not is_plain_ddp or "deepspeed" in possible
     may_freeze = bool(job.adapter) or "lora" in possible
+    freezes_loaded_type = job.adapter and job.framework == "transformers" and not job.is_quantised
     matters = {
         "checkpointing": layout.recompute == "none",
         "lora": not job.adapter,
         "nf4": may_freeze and not job.is_quantised,
         "deepspeed": is_plain_ddp,
-        "autocast": may_shard and not job.master_weights,
+        "autocast": may_shard and not job.master_weights and not settings.has_autocast,
+        "dtype": freezes_loaded_type and settings.is_on("half_weights"),
     }
-    doubted = {role for role in possible - {"dtype"} if matters.get(role, True)}
+    doubted = {role for role in possible if matters.get(role, True)}
 
     # These two are usually set in the code, so they need no sign.
     if job.adapter and not settings.value_for("targets"):
         doubted.add("targets")
-    is_priced_in_16_bits = settings.is_on("half_weights") and not _is_given(settings, "dtype")
     trains_loaded_type = (is_plain_ddp and not job.master_weights) or not settings.has_autocast
-    freezes_loaded_type = job.adapter and job.framework == "transformers" and not job.is_quantised
-    if is_priced_in_16_bits and (
-        trains_loaded_type or (freezes_loaded_type and "dtype" in possible)
-    ):
+    if trains_loaded_type and settings.is_on("half_weights") and not _is_given(settings, "dtype"):
         doubted.add("dtype")
     return [role for role in _DOUBTS if role in doubted]
 
 
 def _is_given(settings: Settings, role: str) -> bool:
     """Return whether a setting or a declared default decides a role."""
-    values = {name: setting.value for name, setting in settings.written.items()}
-    if settings.own_program:
-        values = {name: flag.default for name, flag in settings.own_program.flags.items()} | values
+    flags = settings.own_program.flags if settings.own_program else {}
+    values = {name: as_text(flag.default) for name, flag in flags.items()}
+    for name, setting in settings.written.items():
+        if not name.startswith(("accelerate.", "fsdp_config.")):  # The code may add to these.
+            values[name] = setting.value
 
-    # Null turns a saving off, but leaves a type open. Keys of linked files do not reach the code.
+    # Null turns a saving off, but leaves a type open.
     doubt = _DOUBTS[role]
-    names = [name for name, value in values.items() if doubt.saving or value not in (None, "null")]
+    names = [name for name, value in values.items() if doubt.saving or value != "null"]
     patterns = " ".join(settings.roles[each] for each in [role, *doubt.other_roles.split()])
     any_name = "|".join(pattern.partition("=")[0] for pattern in patterns.split())
-    return any(re.fullmatch(any_name, name) for name in names if "." not in name)
+    return any(re.fullmatch(any_name, name) for name in names)
 
 
 def is_set_in_code(settings: Settings, name: str) -> bool:
