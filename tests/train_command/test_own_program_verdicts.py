@@ -29,6 +29,8 @@ def test_an_overflow_is_no_verdict_until_the_printed_options_settle_the_savings(
         "quantisation. To settle what fit.py sets, give"
     )
     assert "does not fit" not in found.verdict
+    assert "above the safe limit, if samples reach the full length." in found.verdict
+    assert "No other layout" not in found.verdict
     assert found.verdict.count("To settle") == 1
     assert f"it needs {found.current.metrics['peak_memory'] / GIB:.1f} GiB" in found.verdict
     assert "gradient_checkpointing: false" not in str(found)
@@ -44,7 +46,7 @@ def test_an_overflow_is_no_verdict_until_the_printed_options_settle_the_savings(
 def test_without_a_possible_saving_the_job_does_not_fit(diagnosed):
     verdict = diagnosed(on_argparse(LORA), ADAPTED, "A100-40G:1").verdict
     assert verdict.startswith("job.sh does not fit")
-    assert "That holds unless fit.py uses 32-bit weights or adapters on more modules." in verdict
+    assert "it fits unless fit.py uses 32-bit weights or adapters on more modules" in verdict
 
 
 @pytest.mark.exhaustive
@@ -63,6 +65,23 @@ def test_only_what_raises_the_memory_qualifies_a_fit(diagnosed):
     found = diagnosed(on_argparse(QLORA), text, "A100-80G:1", define={"dtype": "bfloat16"})
     assert "unless" not in found.verdict
     assert "To settle what fit.py sets" in found.verdict
+
+
+def test_a_spread_model_keeps_its_own_verdict_and_gets_the_options(diagnosed):
+    source = on_argparse(QLORA, load=LOAD.replace(")", ", device_map='auto')"))
+    verdict = diagnosed(source, ADAPTED, "A100-40G:2", time_limit=0.001).verdict
+    assert "job.sh may fit as it is." in verdict
+    assert "To settle what fit.py sets" in verdict
+
+
+@pytest.mark.exhaustive
+def test_ms_swift_keeps_its_device_map(diagnosed):
+    text = (
+        "CUDA_VISIBLE_DEVICES=0 swift sft --model Qwen/Qwen3-4B --max_length 64 --device_map auto"
+    )
+    changes = diagnosed("", text, "A100-80G:2").assumed_settings
+    assert changes
+    assert not any(change.note for change in changes)
 
 
 @pytest.mark.exhaustive

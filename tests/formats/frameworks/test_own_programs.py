@@ -32,7 +32,11 @@ def found(script):
 def doubts(configuration):
     """Return the savings and the costs that are in doubt."""
     remarks = [remark for remark in configuration.remarks if remark.program]
-    return (remarks[0].savings, remarks[0].costs) if remarks else ((), ())
+    if not remarks:
+        return (), ()
+    (remark,) = remarks
+    assert bool(remark.affects) == bool(remark.costs)  # Only costs withhold edits.
+    return remark.savings, remark.costs
 
 
 def edits(configuration, **layout):
@@ -73,6 +77,12 @@ def test_a_sign_in_the_code_puts_its_setting_in_doubt(found, body, savings, cost
         ("f(bf16=True)", "--fsdp full_shard", (), ("mixed precision",)),
         ("f(fsdp='full_shard')", "--bf16", ("sharding",), ("sharding with master weights",)),
         ("f(fsdp='full_shard')", "--fsdp full_shard", (), ()),
+        (
+            "f(gradient_checkpointing=True)",
+            """--fsdp full_shard --fsdp_config '{"activation_checkpointing": false}'""",
+            (CHECKPOINTING,),
+            (),
+        ),
     ],
 )
 def test_the_doubts_of_full_training(found, body, flags, savings, costs):
@@ -108,8 +118,14 @@ def test_any_value_settles_a_doubt(found, declared, flags, values):
 
 @pytest.mark.parametrize(
     "source",
-    ["import fit_core", "AutoTokenizer.from_pretrained(a)", "def (", "a" + ".b" * 5000],
-    ids=["wrapper", "tokenizer", "unparsable", "deep"],
+    [
+        "import fit_core",
+        "PeftModel.from_pretrained(a)",
+        "AutoTokenizer.from_pretrained(a)",
+        "def (",
+        "a" + ".b" * 5000,
+    ],
+    ids=["wrapper", "adapter", "tokenizer", "unparsable", "deep"],
 )
 def test_a_file_that_loads_no_model_may_use_any_saving(found, source):
     savings, _ = doubts(found(source, command(), **SETTLED))
@@ -130,6 +146,18 @@ def test_frozen_weights_without_a_type_may_have_32_bits(found, load, declared, i
     text = command("--lora_r 8 --lora_target_modules q_proj --bf16")
     _, costs = doubts(found(on_argparse(load=load, declared=declared), text))
     assert costs == (("32-bit weights",) if is_doubted else ())
+
+
+@pytest.mark.parametrize("flags", ["--load_in_4bit", "--deepspeed ds_z2.json"])
+def test_the_loaded_type_does_not_matter_for_quantised_or_converted_weights(found, flags):
+    text = command(f"--lora_r 8 --lora_target_modules q_proj --bf16 {flags}")
+    assert doubts(found(on_argparse(load="Llama.from_pretrained(a)"), text)) == ((), ())
+
+
+def test_mixed_precision_of_the_launcher_is_not_doubted(found):
+    text = command(start="accelerate launch --mixed_precision bf16 fit.py")
+    _, costs = doubts(found(on_argparse("f(fsdp='a', bf16=True)"), text, **SETTLED))
+    assert costs == ("sharding with master weights",)
 
 
 PARSES_SFT = "a, b = TrlParser((Inputs, SFTConfig)).parse_args_and_config()\n"
@@ -170,6 +198,29 @@ def test_a_flag_of_trl_does_not_make_its_script(found, source, program, doubts_l
 def test_a_path_or_a_definition_keeps_trl(found, start, file, values, program):
     text = command("--packing --lora_r 8", start=start)
     assert found(on_argparse(LORA), text, file, **values).program == program
+
+
+@pytest.mark.parametrize(("load", "has_32_bits"), [(LOAD, False), ("", True)])
+def test_trl_decides_the_type_only_of_a_model_that_it_loads(found, load, has_32_bits):
+    configuration = found(f"{PARSES_SFT}{load}\n{LORA}", command("--packing"))
+    assert configuration.job["master_weights"] == has_32_bits
+
+
+def test_a_copy_of_trls_script_gets_no_doubt_and_keeps_its_flags(found):
+    source = on_argparse(f"{LORA}\nSFTConfig()", top="from trl import ModelConfig")
+    configuration = found(source, command(), **SETTLED)
+    assert doubts(configuration) == ((), ())
+    assert edits(configuration, recompute="full") == ["add --gradient_checkpointing true"]
+
+
+def test_a_program_with_trls_defaults_gets_its_keys_but_not_its_flags(found, script):
+    source = on_argparse("SFTConfig(**settings)")
+    configuration = found(source, command("--packing"))
+    assert edits(configuration, recompute="none") == ["add gradient_checkpointing: false (fit.py)"]
+
+    (script.parent / "job.yaml").write_text("model_name_or_path: Qwen/Qwen3-8B\nwarmup_ratio: 0.1")
+    configuration = found(source, "python train.py --config job.yaml", "train.py")
+    assert configuration.improvements["kernels"] == "fused"
 
 
 PARSED = "a, b = {}.parse_args_into_dataclasses()\n" + LOAD

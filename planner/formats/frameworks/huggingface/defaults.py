@@ -77,8 +77,10 @@ def _add_sequence_length(settings: Settings) -> None:
 def _add_table_defaults(settings: Settings) -> None:
     """Add the defaults in the program's table, for the roles that still have no value."""
     default_by_role = settings.program_table("defaults")
-    if settings.program == "Trainer" and settings.is_on("fp16") and not settings.is_on("lora"):
-        default_by_role["dtype"] = "float32"  # Loss scaling cannot train fp16 weights.
+    if settings.program == "Trainer" or (settings.own_program and settings.own_program.loads_model):
+        # The program's code loads the weights. Loss scaling cannot train them in fp16.
+        needs_32_bits = settings.is_on("fp16") and not settings.is_on("lora")
+        default_by_role["dtype"] = "float32" if needs_32_bits else "auto"
 
     for role, value in default_by_role.items():
         if settings.value_for(role) is None:

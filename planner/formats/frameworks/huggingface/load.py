@@ -172,7 +172,8 @@ def _load_program(settings: Settings) -> None:
         settings.own_program = program
     elif _only_resembles_trl(settings, program):
         settings.own_program = program
-        if not program.has_trl_defaults:
+        # Otherwise, TRL's defaults still decide the job.
+        if program.loads_model and not program.configures_trl:
             settings.program = "Trainer"
 
 

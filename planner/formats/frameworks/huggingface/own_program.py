@@ -60,8 +60,9 @@ class OwnProgram(NamedTuple):
     """Whether it handles its flags as the scripts that come with TRL do."""
     builds_adapter: bool
     """Whether it calls `LoraConfig`, which these scripts leave to TRL."""
-    has_trl_defaults: bool
-    """Whether TRL's configuration receives all its settings, or it does not load its model."""
+    configures_trl: bool
+    """Whether it parses a configuration of TRL, or passes all its settings on to one."""
+    loads_model: bool
     has_own_loop: bool
     """Whether it trains without a Trainer."""
     has_only_dpo: bool
@@ -99,7 +100,8 @@ def read_program(path: Path) -> OwnProgram:
         has_only_own_flags=takes_own_flags and not is_trl_script,
         is_trl_script=is_trl_script,
         builds_adapter="LoraConfig(" in code,
-        has_trl_defaults=bool(parses_trl_config or forwards_settings or not loadings),
+        configures_trl=bool(parses_trl_config or forwards_settings),
+        loads_model=bool(loadings),
         has_own_loop=has_own_loop,
         has_only_dpo=trainers == {"DPOTrainer"},
         imports=_top_level_imports(tree),
