@@ -11,6 +11,7 @@ _PREFIXES = {
     "planner.loading": "note",
     "planner.api.limits": "warning",
     "planner.results.suffixes": "warning",
+    "planner.studies.presentation.pending_gains": "warning",
 }
 """The loggers whose messages are written only once, each with its prefix."""
 

@@ -22,8 +22,10 @@ from planner.studies.presentation.columns import everything
 from planner.studies.presentation.conclusion import Conclusion
 from planner.studies.presentation.decision import Decision
 from planner.studies.presentation.headline import headline, notes
+from planner.studies.presentation.pending_gains import warn_of_pending_gains
 from planner.studies.presentation.performances import Performances
 from planner.studies.presentation.series import Series
+from planner.studies.presentation.sheet import Sheet
 from planner.studies.presentation.table import CaseTable
 from planner.studies.running.baselines import Baselines
 from planner.studies.running.performances import StoredPerformances
@@ -248,8 +250,15 @@ class StudyRun:
         return self.table.axis_series(name)
 
     def to_frame(self) -> "pandas.DataFrame":
-        """Return all cases with all metrics; the column names include the units."""
-        return everything(self.table).frame()
+        """Return all cases with all metrics; the column names include the units.
+
+        With over 40 cases, gains may be blank, with a warning, until `series("gain")` is called.
+        """
+        return self._frame(everything(self.table))
+
+    def _frame(self, sheet: Sheet) -> "pandas.DataFrame":
+        warn_of_pending_gains(self.table, sheet)
+        return sheet.frame()
 
     def pivot(
         self, rows: str | None = None, columns: str | None = None, value: str | None = None
@@ -259,18 +268,23 @@ class StudyRun:
 
     def best(self, by: str | None = None, value: str | None = None) -> "pandas.DataFrame":
         """Return the best case, or that for each value of the axis `by`; ties are kept."""
-        return views.best(self.table, by, value).frame()
+        return self._frame(views.best(self.table, by, value))
 
     def pareto(self, x: str, y: str, by: str | None = None) -> "pandas.DataFrame":
         """Return the Pareto front of two metrics, separately for each value of `by`."""
-        return views.pareto(self.table, x, y, by).frame()
+        return self._frame(views.pareto(self.table, x, y, by))
 
     def against(
         self, case: int | Mapping[str, Any] | None = None, value: str | None = None
     ) -> "pandas.DataFrame":
         """Return the differences to a case (the `baseline` if not given), the worst first."""
-        return views.against(self.table, case, value).frame()
+        return self._frame(views.against(self.table, case, value))
 
     def export(self, path: str | Path) -> None:
-        """Write `to_frame` as `.csv`, `.json` or `.parquet`; raises `InputError`."""
-        everything(self.table).write(Path(path))
+        """Write `to_frame` as `.csv`, `.json` or `.parquet`.
+
+        Raises `CapabilityError` for another suffix, and `InputError` if it cannot write the file.
+        """
+        sheet = everything(self.table)
+        sheet.write(Path(path))
+        warn_of_pending_gains(self.table, sheet)

@@ -98,7 +98,8 @@ def everything(table: CaseTable) -> Sheet:
     columns += [stored_column(table, name) for name in ("origin", "seconds", "version", "message")]
     columns.append(Column("warnings", [_warning_codes(entry) for entry in table]))
     columns += _performance_columns(table)
-    return Sheet("all cases", columns, range(len(table)))
+    rows = range(len(table))
+    return Sheet("all cases", columns, rows, pending_rows=table.performances.pending(rows))
 
 
 def _exported_axis(table: CaseTable, axis: str) -> list[Column]:

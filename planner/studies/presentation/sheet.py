@@ -94,6 +94,8 @@ class Sheet:
     """Labelled lines below the table, such as its constant columns."""
     pinned_rows: Collection[int] = ()
     """Rows that stay when the table is cut short."""
+    pending_rows: Sequence[int] = ()
+    """Rows whose gain is blank because their baselines had not run when the table was made."""
 
     def for_people(self) -> "Sheet":
         """Return the table as it is displayed."""

@@ -1,0 +1,34 @@
+"""The warning on a table for programs in which some gains are blank.
+
+Baselines can take longer than the study itself, so a large study runs only those of the rows shown.
+"""
+
+import logging
+
+from planner.studies.presentation.sheet import Sheet
+from planner.studies.presentation.table import CaseTable
+
+log = logging.getLogger(__name__)
+
+
+def warn_of_pending_gains(table: CaseTable, sheet: Sheet) -> None:
+    """Log how many rows lack a gain that can still be computed."""
+    # Baselines need the stored plans.
+    if not sheet.pending_rows or table.study.fields.keep != "results":
+        return
+
+    # Some problems have no baseline, which only a compared case shows.
+    performances = table.performances
+    cases = range(len(table))
+    feasible = [case for case in cases if performances[case]]
+    if performances.pending(cases) == feasible:
+        performances.run_baselines(sheet.pending_rows[:1])
+    if not performances.baseline_names(cases):
+        return
+
+    log.warning(
+        "the gain is blank in %s of %s rows, as their baselines have not run. To run them, use "
+        '`planner study show` with `--value gain`, or `series("gain")` in Python.',
+        f"{len(sheet.pending_rows):,}",
+        f"{len(sheet.rows):,}",
+    )
