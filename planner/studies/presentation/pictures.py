@@ -15,8 +15,8 @@ plans. A plotting function returns `None` if its plot would be empty or unreadab
 from planner.pictures.picture import Picture
 from planner.pictures.style import styled
 from planner.studies.definition.fields import Show
-from planner.studies.definition.figures import FIGURE
 from planner.studies.presentation.answer import Answer
+from planner.studies.presentation.gpu_losses import default_metric
 from planner.studies.presentation.plots.bars import difference, ranking
 from planner.studies.presentation.plots.heat_map import heat_map
 from planner.studies.presentation.plots.lines import lines
@@ -72,7 +72,7 @@ def _plotted_metrics(answer: Answer) -> list[PlottedMetric]:
     elif show.pareto:
         _, name = show.pareto
     elif len(table.objectives) == 1:
-        name = FIGURE
+        name = default_metric(table)
     if name and (metric := PlottedMetric.of(table, name)).has_values:
         return [metric]
 
