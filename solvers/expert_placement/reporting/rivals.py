@@ -106,6 +106,13 @@ def written_violations(view: View, placed: IntArray) -> list[Violation]:
     return [violation for violation in violations if view.fields._is_written(violation.constraint)]
 
 
+def repeats_against_default(view: View, placed: IntArray) -> bool:
+    """Return whether a GPU holds an expert twice, which only a default forbids."""
+    violated = {violation.constraint for violation in constraint_violations(view, placed)}
+    field = "limits.distinct_gpus"
+    return field in violated and not view.fields._is_written(field)
+
+
 def _hierarchical_eplb(view: View) -> Rival:
     """Return EPLB's placement with every group of experts on one node, and evenly split tokens."""
     with_groups_on_nodes = replace(view, confined_groups=view.node_groups)
