@@ -186,3 +186,15 @@ def test_quoted_metropolis_weights_keep_the_limit_on_eigenvalues():
     baseline = pl.solve(data | {"topology": {"family": "cycle", "size": [4]}}).performance.baseline
     assert baseline.objective == pytest.approx(0.5)
     assert baseline.is_tie
+
+
+@pytest.mark.exhaustive
+def test_a_replay_that_beats_the_bound_says_why_it_can():
+    edges = [{"a": a, "b": b} for a, b in ("ab", "bc", "ac", "de", "ef", "df")]
+    edges.append({"a": "c", "b": "d", "bandwidth": "1 Gbit/s"})
+    data = {"problem": "gossip_rates", "objective": "fastest_mixing", "message_size": "100 MB"}
+    data["budget"] = {"matching": True}
+    data["topology"] = {"kind": "graph", "bandwidth": "20 Gbit/s", "edges": edges}
+    answer = " ".join(str(pl.solve(data, method="uniform")).split())
+    assert "this plan, replayed" in answer
+    assert "The guarantee and the bound assume random matchings, so a replay can beat" in answer

@@ -29,7 +29,10 @@ from planner.solvers.gossip_rates.reporting.replay import (
 from planner.solvers.gossip_rates.search.rounds import cycle
 from planner.solvers.headline import Baseline, Headline, Outcome
 
-_REPLAYED = "A replay cycles through the matchings of `gossip-schedule`."
+_REPLAYED = (
+    "A replay cycles through the matchings of `gossip-schedule`. The guarantee and the bound "
+    "assume random matchings, so a replay can beat both."
+)
 _FASTER_CYCLE = "in a cycle of matchings, they average faster than this plan"
 
 
