@@ -90,6 +90,12 @@ def solve_cbc(program: Linear, *, run: Run, hint: FloatArray | None = None) -> O
         was_killed = exit_code is None
         if was_killed or (exit_code == -signal.SIGINT and run.stopping()):
             return replace(blank, stopped_by=run.stopping())
+
+        # Without preprocessing, CBC 2.10 can crash after it has found a program infeasible.
+        if exit_code == -signal.SIGSEGV:
+            feasibility = solve_linear(without_costs(program), run=run)
+            if feasibility.status is Status.INFEASIBLE:
+                return replace(blank, status=Status.INFEASIBLE)
         if exit_code != 0:
             raise BackendError(f"CBC failed with exit code {exit_code}:\n{tail.text}")
         solution = files.read_solution(folder, scaled, tail.text)

@@ -5,6 +5,7 @@ import stat
 from pathlib import Path
 from typing import Any
 
+import networkx as nx
 import numpy as np
 import psutil
 import pulp
@@ -19,6 +20,7 @@ from engine_models import (
     to_pulp,
 )
 
+import planner as pl
 from planner.models.base.errors import BackendError, CapabilityError
 from planner.solvers.contract import Budget, Run
 from planner.solvers.engines import cbc, cbc_files
@@ -264,6 +266,26 @@ def test_a_cbc_that_fails_is_an_error(
     case = programme([1] * 4, [[1] * 4] * 8, [1] * 8, [2] * 8, [(0, 1)] * 4)
     with pytest.raises(BackendError, match=words):
         solve_cbc(case, run=Run())
+
+
+def test_only_a_segmentation_fault_on_an_infeasible_program_is_no_failure(tmp_path, monkeypatch):
+    # Two binaries cannot add up to three.
+    case = programme([1, 1], [[1, 1]], [3], [INF], [(0, 1)] * 2)
+    monkeypatch.setattr(cbc, "executable", lambda: impostor(tmp_path, "kill -SEGV $$"))
+    assert solve_cbc(case, run=Run()).status is Status.INFEASIBLE
+
+    monkeypatch.setattr(cbc, "executable", lambda: impostor(tmp_path, "exit 3"))
+    with pytest.raises(BackendError, match="exit code 3"):
+        solve_cbc(case, run=Run())
+
+
+@pytest.mark.exhaustive
+def test_an_impossible_headroom_is_infeasible_although_it_crashes_cbc():
+    square = nx.Graph((a, b, {"capacity_gbps": 100}) for a, b in ("ab", "bd", "ac", "cd"))
+    workload = {"splitting": "whole", "demands": [{"from": "a", "to": "d", "rate": "80 Gbit/s"}]}
+    ilp = pl.formulate({"problem": "flow_splitting", "topology": square, "workload": workload})
+    ilp.add([share <= 0.7 for share in ilp.variables["utilisation"].values()], "headroom")
+    assert ilp.solve(backend="cbc").status == "infeasible"
 
 
 def test_a_limit_that_ends_cbc_while_it_starts_is_no_failure(tmp_path, monkeypatch) -> None:
