@@ -11,7 +11,7 @@ import { api, save, useCheck, useOnce } from "./api.js";
 import { openExample } from "./choose.js";
 import { baseName, draftOfFiles, hasDocument, hasKey, isSidecar, recall, remember, submit } from "./drafts.js";
 import { FieldHelp } from "./help.js";
-import { offerImport } from "./import.js";
+import { offerDiagnosis, offerImport } from "./import.js";
 import {
   announce,
   capital,
@@ -92,11 +92,18 @@ export function Check({ path, problems, job, original, onEdit }) {
 
   const isForeign = !job && draft.instance.trim() && !hasDocument({ text: draft.instance });
   const importText = () => action.run(() => offerImport({ [draft.file_name]: draft.instance }));
+  /** Runs before the editor takes the input, so `draft` is still the one that was pasted into. */
+  function diagnosePaste({ inputType, target }) {
+    const isBlank = !job && !draft.instance.trim() && !Object.keys(draft.files).length;
+    if (!isBlank || inputType !== "insertFromPaste" || !target.matches("textarea")) return;
+    const pasted = target.value;
+    offerDiagnosis(pasted, () => target.isConnected && target.value === pasted);
+  }
 
   const sheet =
     draft &&
     isOpen &&
-    html`<form ref=${form} class="check solves" onSubmit=${solve}>
+    html`<form ref=${form} class="check solves" onSubmit=${solve} onInputCapture=${diagnosePaste}>
     <${Texts} draft=${draft} problem=${kind === "instance" && problem?.name} change=${change} check=${check}>
       <div>
         <div class="buttons">

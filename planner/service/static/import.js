@@ -38,6 +38,15 @@ export async function offerImport(files, known) {
   go(path);
 }
 
+/** Open the diagnosis of a pasted training script, unless the user has moved on meanwhile. */
+export async function offerDiagnosis(pasted, isUnchanged) {
+  const files = { pasted };
+  if (hasDocument(files)) return;
+  // The editor has the text, and its own check reports a failed request.
+  const candidates = await recognise(files).catch(() => null);
+  if (candidates?.pasted[0] === TRAINING && isUnchanged()) await offerImport(files, candidates);
+}
+
 export function Import({ path }) {
   const [state, setState] = useState(() => recall(path));
   const formats = useOnce("imports");
