@@ -80,10 +80,8 @@ def test_a_study_in_which_no_gpu_fails_gets_no_note(axes):
 
 @pytest.mark.exhaustive
 def test_a_better_ratio_does_not_make_a_loss_helpful():
-    # Four equal experts balance on two GPUs but not on three, yet the peak rises from 45 to 60.
-    run = studied(
-        workload={"loads": [[30] * 4]}, limits={"slots_per_gpu": 2}
-    )
+    # These experts balance on two GPUs but not on three, yet the peak rises from 50 to 60.
+    run = studied(workload={"loads": [[50, 50, 10, 10]]}, limits={"slots_per_gpu": 2})
     ratios = run.series("figure").values
     assert ratios[1] < 0.9 * ratios[0]
     assert HELPS not in " ".join(str(run).split())

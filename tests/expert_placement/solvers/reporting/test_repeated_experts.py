@@ -47,3 +47,20 @@ def test_a_comparison_on_held_out_steps_gets_no_note():
     answer = text(solved(workload={"loads": [[LOADS]] * 10}))
     assert "held-out" in answer
     assert REPEATS not in answer
+
+
+def test_a_baseline_that_beats_only_the_plan_gets_no_note():
+    result = solved("quick")
+    assert result.bound < result.performance.baseline.objective < result.value
+    assert REPEATS not in text(result)
+
+
+def test_a_baseline_that_beats_the_bound_by_another_limit_gets_no_note():
+    # The plan may not move an expert, whereas EPLB separates the two busy ones.
+    result = solved(
+        workload={"loads": [[50, 50, 10, 10]]},
+        migration={"placement": [[0, 1, 2, 3]], "price": 0},
+        limits={"moves": 0},
+    )
+    assert result.performance.baseline.objective < result.bound
+    assert REPEATS not in text(result)
