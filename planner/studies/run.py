@@ -281,9 +281,9 @@ class StudyRun:
         return self._frame(views.against(self.table, case, value))
 
     def export(self, path: str | Path) -> None:
-        """Write `to_frame` as `.csv`, `.json` or `.parquet`.
+        """Write `to_frame` as .csv, .json or .parquet; raises `CapabilityError` and `InputError`.
 
-        Raises `CapabilityError` for another suffix, and `InputError` if it cannot write the file.
+        The first is for another suffix, and the second for a file that cannot be written.
         """
         sheet = everything(self.table)
         sheet.write(Path(path))
