@@ -1,7 +1,6 @@
 """Formats quantities for display, with three significant digits and a unit that suits them."""
 
 import math
-from collections.abc import Sequence
 
 from planner.models.base.quantities import (
     COMPUTE,
@@ -98,12 +97,6 @@ def counted(number: int, one: str, many: str | None = None) -> str:
     """Return a number with its noun: `1 leaf`, `1,024 leaves`; without `many` an s is added."""
     plural = many or f"{one}s"
     return f"{number:,} {one if number == 1 else plural}"
-
-
-def joined(words: Sequence[str], conjunction: str) -> str:
-    """Return `a, b and c`; there must be at least one word."""
-    *earlier, last = words
-    return f"{', '.join(earlier)} {conjunction} {last}" if earlier else last
 
 
 def limit(value: float, dimension: Dimension, *, upper: bool) -> str:

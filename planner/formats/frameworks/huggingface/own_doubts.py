@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from planner.formats.frameworks.configuration import Remark
 from planner.formats.frameworks.huggingface.settings import Settings, as_text
-from planner.models.base.readable import joined
 from planner.models.costs.layout import Layout
+from planner.solvers.headline import joined
 
 
 class _Doubt(NamedTuple):
@@ -69,7 +69,7 @@ def remark_on_code(settings: Settings, layout: Layout) -> None:
     costs = tuple(doubt.cost for doubt in doubts.values() if doubt.cost)
     remark = Remark(
         kind="assumed",
-        text=f"to settle what {settings.program_name} sets, give {joined(options, 'and')}",
+        text=f"to settle what {settings.program_name} sets, give {joined(options)}",
         affects=("memory",) if costs else (),
         is_premise=True,
         program=settings.program_name,
