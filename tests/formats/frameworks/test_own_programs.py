@@ -12,6 +12,7 @@ import planner as pl
 from planner.cli.main import main
 from planner.formats.frameworks.configuration import Setup
 from planner.formats.frameworks.huggingface.own_program import read_program
+from planner.models.descriptions.job import Adapter
 
 SETTLED = {"torch_dtype": "bfloat16", "lora_target_modules": "q_proj"}
 CHECKPOINTING, QUANTISATION = "gradient checkpointing", "quantisation"
@@ -200,17 +201,46 @@ def test_a_path_or_a_definition_keeps_trl(found, start, file, values, program):
     assert found(on_argparse(LORA), text, file, **values).program == program
 
 
-@pytest.mark.parametrize(("load", "has_32_bits"), [(LOAD, False), ("", True)])
-def test_trl_decides_the_type_only_of_a_model_that_it_loads(found, load, has_32_bits):
-    configuration = found(f"{PARSES_SFT}{load}\n{LORA}", command("--packing"))
-    assert configuration.job["master_weights"] == has_32_bits
+@pytest.mark.parametrize("load", ["Llama.from_pretrained(a)", ""])
+def test_a_parser_of_trls_configuration_keeps_its_32_bits(found, load):
+    assert found(f"{PARSES_SFT}{load}\n{LORA}", command("--packing")).job["master_weights"]
 
 
-def test_a_copy_of_trls_script_gets_no_doubt_and_keeps_its_flags(found):
-    source = on_argparse(f"{LORA}\nSFTConfig()", top="from trl import ModelConfig")
-    configuration = found(source, command(), **SETTLED)
-    assert doubts(configuration) == ((), ())
-    assert edits(configuration, recompute="full") == ["add --gradient_checkpointing true"]
+def test_a_copy_of_trls_script_gets_no_doubt(found):
+    source = f"from trl import ModelConfig\n{PARSES_SFT}{LORA}"
+    assert doubts(found(source, command(), **SETTLED)) == ((), ())
+
+
+def test_a_program_with_a_flag_of_trl_keeps_the_guess_of_its_trainer(found):
+    source = on_argparse(trainer="Pairs(net).train()")
+    assert found(source, command("--use_peft --output_dir llama-dpo")).job["preference"] == "dpo"
+    with pytest.raises(pl.InputError, match="KTO, which cannot be planned"):
+        found(source, command("--use_peft --output_dir llama-kto"))
+
+
+def test_a_program_with_a_flag_of_trl_falls_back_on_its_length_and_rank(found):
+    configuration = found(on_argparse(), command("--use_peft").replace("--max_length 2048", ""))
+    assert configuration.program == "Trainer"
+    assert (configuration.job["sequence"], configuration.job["adapter"]["rank"]) == (1024, 16)
+    assert "the defaults of fit.py, Trainer and TRL" in str(configuration.remarks)
+
+
+def test_a_declared_flag_of_trl_remains_a_flag(found):
+    source = on_argparse(declared=["'--use_peft', action='store_true'"])
+    configuration = found(source, command("--packing"))
+    recipe = configuration.layout.with_recipe(adapter=Adapter(rank=4)).recipe
+    instructions = {edit.partition(" (changes")[0] for edit in edits(configuration, recipe=recipe)}
+    assert {"add --use_peft", "add --lora_r 4"} < instructions
+
+
+def test_a_defined_key_of_a_yaml_file_is_edited_in_that_file(found, script):
+    keys = "model_name_or_path: Qwen/Qwen3-8B\nblock_size: 2048\ngradient_checkpointing: false"
+    (script.parent / "job.yaml").write_text(keys)
+    source = on_argparse("net.gradient_checkpointing_enable()")
+    text = "python train.py --config job.yaml"
+    configuration = found(source, text, "train.py", gradient_checkpointing="true")
+    (edit,) = edits(configuration, recompute="none")
+    assert edit.endswith("(job.yaml, line 3)")
 
 
 def test_a_program_with_trls_defaults_gets_its_keys_but_not_its_flags(found, script):
@@ -236,8 +266,7 @@ HF = "transformers.HfArgumentParser"
         (f"from flags import o\n{LOAD}\nloss.backward()", False),
         (PARSED.format(f"{HF}(ScriptArguments)") + BUILDS, False),
         ("class TrainingArguments:\n  a: int\n" + PARSED.format(f"{HF}(TrainingArguments)"), False),
-        ("class A:\n  gradient_checkpointing: bool = False\n" + on_argparse(), False),
-        ("class AConfig:\n  gradient_checkpointing: bool = False\n" + on_argparse(), False),
+        (on_argparse(top="from trl import get_peft_config"), False),
         (on_argparse("type Newer[T] = list[T] def"), False),
         (PARSED.format(f"{HF}((Model, transformers.TrainingArguments))") + BUILDS, True),
         ("class Own(Base): ...\n" + PARSED.format(f"{HF}(Own)") + "\nloss.backward()", True),
@@ -336,6 +365,15 @@ def test_megatron_with_underscores_is_recognised_by_a_second_flag(script, flag):
     )
     with pytest.raises(pl.InputError, match=r"num.layers"):
         read(script, 4)
+
+
+def test_a_checkpoint_tool_beside_megatron_is_not_its_training_command(script):
+    script.write_text(
+        "python convert.py --pipeline-model-parallel-size 4\n"
+        "torchrun pretrain_gpt.py --num-layers 2 --hidden-size 64 --num-attention-heads 2 --bf16 "
+        "--seq-length 64 --vocab-size 128 --micro-batch-size 2"
+    )
+    assert read(script, 4)[0].layout.pipeline == 1
 
 
 @pytest.mark.parametrize(

@@ -49,7 +49,8 @@ def _preference(settings: Settings) -> str | None:
 
     # TRL selects its trainer on the command line, so its file may be for any of them, unless it has
     # a setting that only SFT takes, such as `dataset_text_field`.
-    fits_any_trainer = settings.program.startswith("TRL") and not settings.enabled_for("only_sft")
+    has_trl_settings = settings.program.startswith("TRL") or settings.resembles_trl
+    fits_any_trainer = has_trl_settings and not settings.enabled_for("only_sft")
     if settings.supplied.data.get("preference"):
         trainer = "dpo"  # A placeholder, which the user's value replaces once it is validated.
     elif not trainer and (fits_any_trainer or settings.enabled_matching("(dpo_)?beta")):

@@ -17,6 +17,7 @@ from planner.formats.frameworks.huggingface.own_flags import Flag
 from planner.formats.frameworks.huggingface.own_program import OwnProgram
 from planner.formats.frameworks.huggingface.processes import read_launcher
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
+from planner.solvers.headline import joined
 
 
 def add_defaults(settings: Settings) -> None:
@@ -31,7 +32,10 @@ def add_defaults(settings: Settings) -> None:
 
 def _add_own_program(settings: Settings, program: OwnProgram) -> None:
     """Add the defaults of a user's program, and say if it has its own loop."""
-    settings.source_of_defaults = f"{settings.program_name} and {settings.program}"
+    sources = [settings.program_name, settings.program]
+    if settings.resembles_trl and settings.program == "Trainer":
+        sources.append("TRL")
+    settings.source_of_defaults = joined(sources)
     if program.has_own_loop:
         settings.premise(f"the training loop of {settings.program_name} is priced as Trainer's")
     _add_declared_defaults(settings, program.flags)
@@ -77,10 +81,11 @@ def _add_sequence_length(settings: Settings) -> None:
 def _add_table_defaults(settings: Settings) -> None:
     """Add the defaults in the program's table, for the roles that still have no value."""
     default_by_role = settings.program_table("defaults")
-    if settings.program == "Trainer" or (settings.own_program and settings.own_program.loads_model):
-        # The program's code loads the weights. Loss scaling cannot train them in fp16.
-        needs_32_bits = settings.is_on("fp16") and not settings.is_on("lora")
-        default_by_role["dtype"] = "float32" if needs_32_bits else "auto"
+    if settings.program == "Trainer" and settings.is_on("fp16") and not settings.is_on("lora"):
+        default_by_role["dtype"] = "float32"  # Loss scaling cannot train fp16 weights.
+    if settings.resembles_trl:  # Trainer has no default for these.
+        of_trl = settings.program_table("defaults", "TRL")
+        default_by_role |= {role: of_trl[role] for role in ("sequence", "rank")}
 
     for role, value in default_by_role.items():
         if settings.value_for(role) is None:

@@ -90,9 +90,11 @@ def _flag_change(
     # The standard flags are common fields of `TrainingArguments`, such as `bf16`, except those that
     # the program is known not to accept.
     is_standard = re.fullmatch(COMMANDS["training_arguments"], name) and settings.accepts(name)
-    has_flag = is_standard or root == "accelerate" or name in command.flag_of
-    # A user's own program may have no flag for the setting, so its code must be changed.
     program = settings.own_program
+    declared = program.flags.get(name) if program else None
+    is_declared_for_trl = declared and settings.resembles_trl  # Such as `--use_peft`.
+    has_flag = is_standard or is_declared_for_trl or root == "accelerate" or name in command.flag_of
+    # A user's own program may have no flag for the setting, so its code must be changed.
     if (program or settings.program == "Trainer") and not has_flag:
         return change.model_copy(update={"file": settings.program_name})
 
@@ -101,8 +103,7 @@ def _flag_change(
         place = {"old": None, "line": None, "file": NEW_YAML}
         return change.model_copy(update=place | {"name": name, "new": value})
 
-    declared = program.flags.get(name) if program else None
-    spelling = (declared.spelling if declared else "") or f"--{name.rpartition('.')[2]}"
+    spelling = declared.spelling if declared else f"--{name.rpartition('.')[2]}"
     flag = command.flag_of.get(name, spelling)
     is_switch = declared is not None and declared.is_switch
     if declared and is_switch and declared.default and value == "false":

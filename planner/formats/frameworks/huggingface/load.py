@@ -172,7 +172,8 @@ def _load_program(settings: Settings) -> None:
         settings.own_program = program
     elif _only_resembles_trl(settings, program):
         settings.own_program = program
-        # Otherwise, TRL's defaults still decide the job.
+        settings.resembles_trl = True
+        # TRL's defaults stay if it loads the model, or receives all settings.
         if program.loads_model and not program.configures_trl:
             settings.program = "Trainer"
 

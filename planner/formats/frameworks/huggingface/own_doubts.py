@@ -133,7 +133,7 @@ def is_set_in_code(settings: Settings, name: str) -> bool:
     """Return whether a `--define` stands for what the program's code sets."""
     if not settings.own_program or name not in settings.supplied.values:
         return False
-    if settings.command and name in settings.command.flag_of:
+    if name in settings.written and settings.written[name].line:  # A file has the setting.
         return False
     roles = [*settings.own_program.signs, "targets", "dtype"]
     roles += [other for role in roles for other in _DOUBTS[role].other_roles.split()]

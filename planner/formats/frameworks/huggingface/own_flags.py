@@ -28,7 +28,7 @@ class Flag(NamedTuple):
     """An argument that a program declares."""
 
     spelling: str
-    """Such as `--max-length`; empty if the command line cannot set it."""
+    """Such as `--max-length`."""
     default: object
     """`None` unless it is a literal."""
     is_switch: bool
@@ -49,17 +49,14 @@ def has_only_own_flags(code: str, *, has_own_loop: bool) -> bool:
         return True
     if any(name in derived or _LIKE_TRAINERS.search(name) for name in parsed - plain):
         return False
-    return _uses_only_argparse(code) or has_own_loop or bool(_BUILDS_ARGUMENTS.search(code))
 
-
-def _uses_only_argparse(code: str) -> bool:
     may_take_others = re.search("HfArgumentParser|TrlParser|parse_known_args", code)
-    return ".add_argument(" in code and ".parse_args(" in code and not may_take_others
+    uses_argparse = ".add_argument(" in code and ".parse_args(" in code and not may_take_others
+    return uses_argparse or has_own_loop or bool(_BUILDS_ARGUMENTS.search(code))
 
 
-def declared_flags(tree: ast.Module, code: str) -> dict[str, Flag]:
+def declared_flags(tree: ast.Module) -> dict[str, Flag]:
     """Return the fields of dataclasses and the arguments of `add_argument`, by their names."""
-    parses_fields = not _uses_only_argparse(code)
     flags = {}
     for node in ast.walk(tree):
         match node:
@@ -67,10 +64,9 @@ def declared_flags(tree: ast.Module, code: str) -> dict[str, Flag]:
                 for statement in body:
                     match statement:
                         case ast.AnnAssign(ast.Name(field), value=ast.expr() as value):
-                            flags[field] = _flag(f"--{field}" if parses_fields else "", value)
+                            flags[field] = _flag(f"--{field}", value)
             case ast.Call(ast.Attribute(attr="add_argument"), [ast.Constant(str(word)), *_]):
-                spelling = word if word.startswith("--") else ""
-                flags[word.lstrip("-").replace("-", "_")] = _flag(spelling, node)
+                flags[word.lstrip("-").replace("-", "_")] = _flag(word, node)
     return flags
 
 

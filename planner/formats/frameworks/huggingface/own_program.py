@@ -87,17 +87,16 @@ def read_program(path: Path) -> OwnProgram:
     if any(not keywords & {"dtype", "torch_dtype", None} for keywords in loadings):
         signs.add("dtype")
 
-    flags = declared_flags(tree, text)
+    flags = declared_flags(tree)
     has_own_loop = ".backward(" in source and "Trainer(" not in source
     parses_trl_config = re.search("(SFT|PO)Config", " ".join(parsed_classes(text)))
     forwards_settings = re.search(r"(SFT|PO)Config\(\*\*", text)
     trainers = set(re.findall(r"\b\w*Trainer(?=\()|SFTTrainer", code))
     is_trl_script = bool(_TRL_NAMES.search(text))
-    takes_own_flags = has_only_own_flags(text, has_own_loop=has_own_loop)
     return OwnProgram(
         path=path,
         flags=flags,
-        has_only_own_flags=takes_own_flags and not is_trl_script,
+        has_only_own_flags=has_only_own_flags(text, has_own_loop=has_own_loop),
         is_trl_script=is_trl_script,
         builds_adapter="LoraConfig(" in code,
         configures_trl=bool(parses_trl_config or forwards_settings),

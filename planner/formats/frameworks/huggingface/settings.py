@@ -80,6 +80,8 @@ class Settings(NamedValues):
         The Python program that a command for Trainer or TRL runs, if it is at hand.
     own_program
         The same, if its code decides what the settings leave open.
+    resembles_trl
+        Whether that program has settings that are typical of TRL's scripts.
     """
 
     def __init__(self, path: Path, supplied: Supplied) -> None:
@@ -90,6 +92,7 @@ class Settings(NamedValues):
         self.defaults: dict[str, str] = {}
         self.python_file: OwnProgram | None = None
         self.own_program: OwnProgram | None = None
+        self.resembles_trl = False
         self.config_file: str | None = None
 
         self.command: Command | None = None
@@ -135,7 +138,7 @@ class Settings(NamedValues):
             return True
         if self.config_file and self.program != "Trainer":  # TRL receives the keys of that file.
             return True
-        return name in program.flags and bool(program.flags[name].spelling)
+        return name in program.flags
 
     def obstacles_to(self, fusion: Literal["fused_kernels", "fused_loss"]) -> list[str]:
         """Return the settings with which the program's switch for Liger does not give a fusion."""

@@ -31,12 +31,11 @@ from planner.formats.frameworks.shell.values import UNKNOWN_PART, merged
 from planner.formats.source import Source, whole
 from planner.loading.words import quote
 
-_TRAINING = re.compile(
-    r"(?s)--(micro-batch.size|num.layers|(tensor|pipeline).model.parallel.size)\b"
-    r"|\A(?=.*--micro_batch.size\b).*--global.batch.size\b"
-)
-"""Options by which the training command is recognised, such as `--num-layers`. Other programs have
-`--micro_batch_size` too, so that is not enough."""
+_TRAINING = re.compile(r"--(micro.batch.size|num.layers|tensor.model.parallel.size)\b")
+"""Options by which the training command is recognised, such as `--num-layers`."""
+_AMBIGUOUS = "--micro_batch_size"
+"""Other programs have this option too, so it counts only beside one of `_CONFIRMING`."""
+_CONFIRMING = re.compile(r"--(global.batch|pipeline.model.parallel).size\b")
 _OTHER_PROGRAM = re.compile(
     r"(\b|_)(bert|t5|ict|retro|vision|a?vlm?|llava|multimodal|mimo|rl|dpo|grpo|generat[a-z]+"
     r"|analyze|inference|eval[a-z]*|server|convert[a-z]*|hf2[a-z]+|tasks/main)(\b|_)"
@@ -95,7 +94,8 @@ class ScriptReader:
         fragments = []
         for invocation in shell.invocations:
             text = invocation.command.value
-            if not _TRAINING.search(text):
+            options = text if _CONFIRMING.search(text) else text.replace(_AMBIGUOUS, "")
+            if not _TRAINING.search(options):
                 continue
             if text.lstrip().startswith("--"):
                 fragments.append(invocation)
