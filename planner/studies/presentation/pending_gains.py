@@ -27,8 +27,8 @@ def warn_of_pending_gains(table: CaseTable, sheet: Sheet) -> None:
         return
 
     log.warning(
-        "the gain is blank in %s of %s rows, as their baselines have not run. To run them, use "
-        '`planner study show` with `--value gain`, or `series("gain")` in Python.',
+        "no baseline has run for %s of %s rows, so their gains are blank. To run them, use "
+        '`planner study show FILE --value gain`, or `series("gain")` in Python.',
         f"{len(sheet.pending_rows):,}",
         f"{len(sheet.rows):,}",
     )

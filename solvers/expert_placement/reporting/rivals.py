@@ -106,11 +106,10 @@ def written_violations(view: View, placed: IntArray) -> list[Violation]:
     return [violation for violation in violations if view.fields._is_written(violation.constraint)]
 
 
-def repeats_against_default(view: View, placed: IntArray) -> bool:
-    """Return whether a GPU holds an expert twice, which only a default forbids."""
-    violated = {violation.constraint for violation in constraint_violations(view, placed)}
-    field = "limits.distinct_gpus"
-    return field in violated and not view.fields._is_written(field)
+def repeats_an_expert(view: View, placed: IntArray) -> bool:
+    """Return whether a GPU holds an expert twice, although the instance forbids that."""
+    violations = constraint_violations(view, placed)
+    return any(violation.constraint == "limits.distinct_gpus" for violation in violations)
 
 
 def _hierarchical_eplb(view: View) -> Rival:

@@ -26,7 +26,7 @@ FABRIC = {
     "workload": {"collective": {"operation": "all_reduce", "placement": "striped", "size": "1 GB"}},
 }
 SIZES = {"topology.spines": [1, 2, 3, 4, 5, 6], "topology.hosts_per_leaf": [1, 2, 3, 4, 5, 6, 7]}
-WARNING = "the gain is blank in"
+WARNING = "no baseline has run for"
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ def test_the_commands_count_the_blank_gains_until_the_advice_is_followed(study_f
         caplog.clear()
         planner(*command)
         assert f"{WARNING} 2 of 42 rows" in caplog.text
-        assert "`--value gain`" in caplog.text
+        assert "`planner study show FILE --value gain`" in caplog.text
 
     caplog.clear()
     planner("study", "show", path, "--value", "gain")

@@ -64,3 +64,10 @@ def test_a_baseline_that_beats_the_bound_by_another_limit_gets_no_note():
     )
     assert result.performance.baseline.objective < result.bound
     assert REPEATS not in text(result)
+
+
+def test_a_baseline_that_violates_a_written_limit_names_only_that():
+    fields = {"topology": {"gpus": 3}, "workload": {"loads": [[900, 40, 5, 8, 10]]}}
+    answer = text(solved(**fields, limits={"slots_per_gpu": 4}, pin={"expert_0": ["gpu_0"]}))
+    assert "violates `pin`" in answer
+    assert REPEATS not in answer
