@@ -223,6 +223,7 @@ def test_a_program_with_a_flag_of_trl_falls_back_on_its_length_and_rank(found):
     assert configuration.program == "Trainer"
     assert (configuration.job["sequence"], configuration.job["adapter"]["rank"]) == (1024, 16)
     assert "the defaults of fit.py, Trainer and TRL" in str(configuration.remarks)
+    assert "`max_length: 1024`" in str(configuration.remarks)
 
 
 def test_a_declared_flag_of_trl_remains_a_flag(found):

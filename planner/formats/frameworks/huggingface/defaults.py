@@ -85,7 +85,9 @@ def _add_table_defaults(settings: Settings) -> None:
         default_by_role["dtype"] = "float32"  # Loss scaling cannot train fp16 weights.
     if settings.resembles_trl:  # Trainer has no default for these.
         of_trl = settings.program_table("defaults", "TRL")
-        default_by_role |= {role: of_trl[role] for role in ("sequence", "rank")}
+        default_by_role["rank"] = of_trl["rank"]
+        if settings.value_for("sequence") is None:
+            settings.defaults["max_length"] = as_text(of_trl["sequence"])
 
     for role, value in default_by_role.items():
         if settings.value_for(role) is None:
