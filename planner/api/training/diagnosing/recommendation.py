@@ -122,7 +122,9 @@ def recommend(
         if safest_plan := caution.safest(chosen):
             only_that_plan = overrides_of("search", pinned_fields(safest_plan))
             overrides = file_overrides + user_overrides + only_that_plan
-            if safest := _solve_restricted(solve, overrides, run):
+            safest = _solve_restricted(solve, overrides, run)
+            # It has the file's GPUs and shard groups, so its own regret may be higher.
+            if safest and caution.regret(safest.result) <= caution.regret(chosen):
                 draft = _on_wider_instance(safest, draft)
     return draft
 
