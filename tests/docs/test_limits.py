@@ -4,6 +4,7 @@ import pytest
 from pages import ROOT
 
 from planner.api.sharding_alternatives import changes
+from planner.api.training.diagnosing import lighter_jobs
 from planner.models.entanglement_scheduling.costs import route_sizing
 from planner.models.entanglement_scheduling.proofs.diagnosis import cutoffs
 from planner.models.flow_splitting.evaluation import fluid
@@ -26,6 +27,10 @@ def percent(share):
 
 
 PHRASES = {
+    "guides/planning_training.md": [
+        f"at most {percent(lighter_jobs.MEMORY_SHARE)} of a GPU",
+        f"at least {percent(lighter_jobs.LEAST_SPEEDUP - 1)} faster",
+    ],
     "problems/entanglement_scheduling.md": [
         f"demands times links exceeds {route_sizing.FULL_ROUTING_WORK:,},",
     ],

@@ -19,6 +19,11 @@ TRL = f"{ARGUMENTS} --dataset_name a --use_peft --dtype bfloat16"
 OWN = f"train.py {ARGUMENTS} --model_max_length 2048 --lora_r 8 --torch_dtype bfloat16"
 FACTORY = f"{ARGUMENTS} --stage sft --do_train true --dataset a --template qwen3"
 NARROW_SWIFT = f"NPROC_PER_NODE=4 {SWIFT} {BATCH} --tuner_type full".replace("32B", "14B")
+SMALL_TRL = (
+    f"trl/scripts/sft.py {ARGUMENTS} --dataset_name a --dtype bfloat16 --packing true"
+).replace("32B", "4B")
+ON_FOUR = f"torchrun --nproc_per_node 4 {SMALL_TRL}"
+ON_HOST = '"offload_optimizer": {"device": "cpu"}, "offload_param": {"device": "cpu"}'
 FILES = {
     "factory.yaml": f"""
         model_name_or_path: {MODEL}
@@ -56,7 +61,27 @@ FILES = {
         gradient_checkpointing: true
         deepspeed: zero3.json
         gradient_accumulation_steps: 8""",
+    "offload.yaml": """
+        distributed_type: DEEPSPEED
+        deepspeed_config: {zero_stage: 3, offload_optimizer_device: cpu, offload_param_device: cpu}
+        num_processes: 4""",
+    "fsdp2.json": '{"fsdp_version": 2, "transformer_layer_cls_to_wrap": "Qwen2DecoderLayer"}',
+    "offload.yml": """
+        base_model: Qwen/Qwen3-4B
+        datasets: [{path: a, type: alpaca}]
+        learning_rate: 0.0001
+        sample_packing: true
+        gradient_accumulation_steps: 8
+        fsdp_version: 2
+        fsdp_config:
+          offload_params: true
+          cpu_offload_pin_memory: false
+          reshard_after_forward: true""",
 }
+FILES["offload.json"] = FILES["zero3.json"].replace('"stage": 3', f'"stage": 3, {ON_HOST}')
+FILES["older.json"] = FILES["zero3.json"].replace(
+    '"stage": 3', '"stage": 3, "cpu_offload": true, "cpu_offload_param": true'
+)
 
 
 class Case(NamedTuple):
@@ -72,6 +97,13 @@ class Case(NamedTuple):
     fits: bool = False
     """Whether the script fits as written."""
     gpu: str = "L40S"
+    offloaded: tuple[str, ...] = ()
+    """What the program keeps on the host after the edits."""
+
+
+def offloading(script, offloaded=()):
+    """Return the case of a script that offloads both the optimizer and the weights."""
+    return Case(script, 32, fits=True, gpu="A100-80G", offloaded=offloaded)
 
 
 CASES = {
@@ -86,6 +118,8 @@ CASES = {
             started=("NPROC", "NNODES=2 NPROC"),
         ),
         Case(NARROW_SWIFT, 32, remedy="bf16 optimizer state"),
+        offloading(f"{NARROW_SWIFT} --deepspeed zero3_offload".replace("14B", "4B")),
+        offloading(f"{NARROW_SWIFT} --deepspeed zero3_offload", ("optimizer",)),
     ],
     "LLaMA-Factory": [
         Case("CUDA_VISIBLE_DEVICES=0 llamafactory-cli train factory.yaml", 8),
@@ -100,6 +134,11 @@ CASES = {
         Case(f"accelerate launch --config_file zero.yaml trl/scripts/sft.py {TRL}", 16, fits=True),
         Case(f"accelerate launch --config_file one_gpu.yaml trl/scripts/sft.py {TRL}", 8),
         Case(f"accelerate launch --config_file two_gpus.yaml trl/scripts/sft.py {TRL}", 16),
+        offloading(f"accelerate launch --config_file offload.yaml {SMALL_TRL}"),
+        offloading(f"{ON_FOUR} --deepspeed offload.json"),
+        offloading(f"{ON_FOUR} --deepspeed older.json"),
+        offloading(f"{ON_FOUR} --deepspeed older.json".replace("4B", "14B"), ("optimizer",)),
+        offloading(f"{ON_FOUR} --fsdp 'full_shard offload' --fsdp_config fsdp2.json"),
     ],
     "Trainer": [Case(f"python -u {OWN}", 32), Case(f"torchrun --nproc_per_node 8 {OWN}", 64)],
     "Axolotl": [
@@ -107,6 +146,7 @@ CASES = {
         Case("CUDA_VISIBLE_DEVICES=0,1 axolotl train axolotl.yml", 16),
         Case("axolotl train axolotl.yml --num-processes 2", 16),
         Case("axolotl train linked.yml", 32, remedy="bf16 optimizer state"),
+        offloading("axolotl train offload.yml"),
     ],
 }
 MEGATRON = (
@@ -161,6 +201,7 @@ def check_cases(program, cases, worker, run_worker, tmp_path):
         assert "error" not in report, f"{case.script}\n{report['error']}"
         assert (report["processes"], report["batch"]) == (4 * case.nodes, case.batch), case.script
         assert report["backend"] != "ddp", case.script
+        assert tuple(report.get("offloaded", ())) == case.offloaded, case.script
 
 
 @pytest.mark.parametrize("program", ["TRL", "Trainer"])
@@ -221,6 +262,7 @@ def test_own_programs(parser, run_worker, tmp_path):
     run_worker("started_script.py", path)
     report = json.loads(Path(f"{path}.report").read_text())
     recomputes = parser == "argparse"  # The other parser takes Liger, which saves enough.
+    assert not report.pop("offloaded")
     assert report == {"backend": "ddp", "batch": 8, "recomputes": recomputes, "processes": 4}
 
 

@@ -157,7 +157,8 @@ def test_pairs_with_too_many_logits_get_a_shorter_sequence(saved):
 @pytest.mark.exhaustive
 def test_remedies_warn_of_slowdowns_and_name_each_file_once(saved):
     found = pl.diagnose(saved(SHORT | {"finetuning_type": "full"}), "A100-80G:1")
-    table, offload = (x for x in str(found).split("\n\n") if "optimizer offload" in x)
+    _, *paragraphs = str(found).split("\n\n")
+    table, offload = (x for x in paragraphs if "optimizer offload" in x)
     assert "against your file's" in " ".join(table.split())
     assert offload.count("ds_z3_config.json") == 1
     assert "model_save" not in offload

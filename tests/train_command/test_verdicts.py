@@ -206,3 +206,44 @@ def test_a_model_with_a_device_map_is_not_sharded_while_it_fits_one_gpu(
     text = f"{start} {OWN} --gradient_checkpointing True".replace("1.5B", "7B")
     found = diagnosed(tmp_path, text, "A100-80G:2")
     assert found.recommended.result.metrics["gpus"] == gpus
+
+
+LORA = "stage: sft\nfinetuning_type: lora\nbf16: true\nper_device_train_batch_size: 1\n"
+
+
+@pytest.mark.exhaustive
+def test_the_safest_plan_does_not_replace_one_of_less_regret(tmp_path):
+    text = (
+        "base_model: Qwen/Qwen3-32B\nsequence_len: 2048\nadapter: lora\nlora_r: 8\n"
+        "lora_target_linear: true\ngradient_checkpointing: true"
+    )
+    found = diagnosed(tmp_path, text, "RTX-4090:2x8", "job.yaml")
+    assert found.recommended.result.plan.shard_group == 8
+    assert found.recommended.result.value <= found.repair.result.value
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("gpus", "holds_state"), [("A100-40G:4", False), ("A100-80G:4", True)])
+def test_the_headline_compares_times_only_with_a_file_that_could_run(tmp_path, gpus, holds_state):
+    # The 32.8B frozen weights take 61 GiB, and the activations overflow either GPU.
+    text = f"model_name_or_path: Qwen/Qwen3-32B\n{LORA}cutoff_len: 8192\n"
+    found = diagnosed(tmp_path, text + "disable_gradient_checkpointing: true", gpus, "job.yaml")
+    assert found.current.violations
+    assert found.recommended.slowdown
+    assert (found.recommended.slowdown in found.verdict) == holds_state
+
+
+@pytest.mark.exhaustive
+def test_the_headline_names_a_remedy_that_keeps_gpus_and_training(tmp_path):
+    text = f"model_name_or_path: Qwen/Qwen3-14B\n{LORA}cutoff_len: 1024\n"
+    found = diagnosed(tmp_path, text + "deepspeed: ds_z3_config.json", "RTX-3090:2", "job.yaml")
+    assert found.recommended is None
+    assert 'With the changes under "FSDP2 in Trainer" below, it fits.' in found.verdict
+
+
+@pytest.mark.exhaustive
+def test_no_layout_fits_if_each_remedy_needs_more_gpus_or_changes_the_training(tmp_path):
+    text = f"model_name_or_path: Qwen/Qwen3-14B\n{LORA}cutoff_len: 262144"
+    found = diagnosed(tmp_path, text, "RTX-3090:1", "job.yaml")
+    assert found.remedies
+    assert "No other layout fits." in found.verdict

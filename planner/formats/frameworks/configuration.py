@@ -298,6 +298,9 @@ class Configuration:
     sharded_job: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `Job` that sharding would change as a side effect. If there are any, `search`
     keeps the file's sharding."""
+    lighter_jobs: Sequence[Mapping[str, Any]] = ()
+    """For each job that offloads less than the file's, its changed fields of `Job`. The last one
+    offloads the least."""
 
     # Further facts that some files or logs give.
     is_fp16: bool = False

@@ -64,6 +64,9 @@ def trainer_settings(training: Training, plan: PipelinePlan) -> str | None:
             strategy += " (no reshard after forward)"
         settings.append(strategy)
 
+    if training.offloaded:
+        settings.append(f"{joined(training.offloaded)} offloaded")
+
     settings.append(f"batch {plan.micro_batch} per device")
     accumulation_steps = math.ceil(training.global_batch / (plan.data * plan.micro_batch))
     if accumulation_steps > 1:

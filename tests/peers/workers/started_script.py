@@ -132,12 +132,26 @@ def trainer_report(arguments):
     trainer = Trainer(model, arguments)
 
     backend = "fsdp" if trainer.is_fsdp_enabled else "ddp"
+    offloaded = []
+    if trainer.is_fsdp_enabled and arguments.fsdp_plugin_args.get("cpu_offload"):
+        offloaded = ["optimizer", "weights"]
     if trainer.is_deepspeed_enabled:
         backend = "deepspeed"
         config = trainer.accelerator.state.deepspeed_plugin.hf_ds_config
         config.trainer_config_finalize(arguments, model, 10)
+        offloaded = offloaded_by_deepspeed(config.config)
     replica_batch = arguments.per_device_train_batch_size * arguments.gradient_accumulation_steps
-    return {"backend": backend, "batch": replica_batch * arguments.world_size}
+    batch = replica_batch * arguments.world_size
+    return {"backend": backend, "batch": batch, "offloaded": offloaded}
+
+
+def offloaded_by_deepspeed(config):
+    """Let DeepSpeed parse its settings of ZeRO."""
+    from deepspeed.runtime.zero.config import get_zero_config
+
+    zero = get_zero_config(config)
+    sections = {"optimizer": zero.offload_optimizer, "weights": zero.offload_param}
+    return [part for part, section in sections.items() if section and section.device != "none"]
 
 
 def check_swift(entry, words, visible):
@@ -190,10 +204,12 @@ def check_axolotl(entry, words, visible):
     config = validate_config(config, gpu, {"torch_version": torch.__version__.split("+")[0]})
 
     backend = "fsdp" if config.fsdp_config else "ddp"
+    offloads = config.fsdp_config and config.fsdp_config.offload_params
     replica_batch = config.micro_batch_size * config.gradient_accumulation_steps
     return {
         "backend": "deepspeed" if config.deepspeed else backend,
         "batch": replica_batch * processes,
+        "offloaded": ["optimizer", "weights"] if offloads else [],
     }
 
 

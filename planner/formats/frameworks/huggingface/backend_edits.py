@@ -18,6 +18,12 @@ from planner.formats.frameworks.huggingface.layout import (
     deepspeed_settings,
     fsdp_settings,
 )
+from planner.formats.frameworks.huggingface.offloading import (
+    sibling_without_offloading,
+    without_deepspeed_offloading,
+    without_fsdp_offloading,
+    without_older_keys,
+)
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings
 from planner.models.costs.layout import Layout
 
@@ -37,7 +43,7 @@ def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Ed
         return _new_backend(settings, layout)
 
     if backend_of(file_layout) == "deepspeed":
-        return _edited_deepspeed(settings, file_layout, layout)
+        return without_older_keys(_edited_deepspeed(settings, file_layout, layout))
     return _edited_fsdp(settings, file_layout, layout)
 
 
@@ -68,21 +74,30 @@ def _edited_deepspeed(settings: Settings, file_layout: Layout, layout: Layout) -
     after = _deepspeed_edits(layout)
     if before == after:
         return {}
+
+    wanted = layout.recipe
+    edits = without_deepspeed_offloading(settings, wanted)
+    if _only_offloads_less(before, after):
+        sibling = {} if wanted.offloaded else sibling_without_offloading(settings)
+        return sibling or edits
+
     has_deepspeed_config = bool(settings.enabled_for("deepspeed"))
     if not has_deepspeed_config:
         # DeepSpeed is set up by Accelerate's own keys, which cannot express all its settings.
         return _new_backend(settings, layout)
 
-    # Offloading is switched off first, so that it stays on only if the new settings ask for it.
-    edits = set_all(settings, "offload", "none")
-    edits |= set_all(settings, "offload_weights", "none")
     edits |= after
-
     keeps_zero_stage = layout.sharding == file_layout.sharding
     if keeps_zero_stage:
         # The file keeps its own values for all that the plan does not change.
         return _differing_from(before, edits)
     return edits
+
+
+def _only_offloads_less(before: Edits, after: Edits) -> bool:
+    """Return whether DeepSpeed's settings `after` are those `before`, without some offloading."""
+    differences = before.items() ^ after.items()
+    return all("offload" in name and name not in after for name, _ in differences)
 
 
 def _differing_from(before: Edits, edits: Edits) -> Edits:
@@ -91,13 +106,17 @@ def _differing_from(before: Edits, edits: Edits) -> Edits:
 
 
 def _edited_fsdp(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
-    """Change what FSDP shards. A file that stays with DDP gets no edits."""
+    """Change what FSDP shards or offloads. A file that stays with DDP gets no edits."""
+    edits: Edits = {}
     if layout.recipe.offload_weights != file_layout.recipe.offload_weights:
-        return _new_backend(settings, layout)
+        if layout.recipe.offload_weights:
+            return _new_backend(settings, layout)
+        edits = without_fsdp_offloading(settings)
+
     if layout.sharding == file_layout.sharding:
-        return {}
+        return edits
     if _uses_fsdp2(settings):
-        return {settings.name_for("resharding"): layout.sharding == "parameters"}
+        return edits | {settings.name_for("resharding"): layout.sharding == "parameters"}
     return _new_backend(settings, layout)
 
 

@@ -67,6 +67,8 @@ class OwnProgram(NamedTuple):
     """Whether it trains without a Trainer."""
     has_only_dpo: bool
     """Whether `DPOTrainer` is its only trainer."""
+    has_cpu_adam: bool
+    """Whether it names DeepSpeed's optimizer for the host."""
     imports: frozenset[str]
     """The packages that it imports unconditionally."""
     device_map: DeviceMap
@@ -103,6 +105,7 @@ def read_program(path: Path) -> OwnProgram:
         loads_model=bool(loadings),
         has_own_loop=has_own_loop,
         has_only_dpo=trainers == {"DPOTrainer"},
+        has_cpu_adam="CPUAdam" in text,
         imports=_top_level_imports(tree),
         device_map=device_map_of(source, flags),
         signs=frozenset() if is_trl_script else frozenset(signs),

@@ -28,6 +28,7 @@ from planner.formats.frameworks.huggingface.backend_edits import is_refused
 from planner.formats.frameworks.huggingface.data import data_fields
 from planner.formats.frameworks.huggingface.flags import restyled
 from planner.formats.frameworks.huggingface.load import load_settings
+from planner.formats.frameworks.huggingface.offloading import lighter_jobs, needs_host_optimizer
 from planner.formats.frameworks.huggingface.own_doubts import remark_on_code
 from planner.formats.frameworks.huggingface.processes import process_fields
 from planner.formats.frameworks.huggingface.read_sharding import (
@@ -90,7 +91,9 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     loses_masters = would_lose_master_weights(settings, job, layout)
     gains_masters = would_gain_master_weights(settings, job)
     refuses_sharding = is_refused(settings, layout, replace(layout, sharding="parameters"))
-    keeps_sharding = loses_masters or gains_masters or refuses_sharding
+    # Some optimizers for the host need ZeRO-3, which a lighter job could otherwise leave.
+    needs_stage_3 = recipe.offload_weights and needs_host_optimizer(settings)
+    keeps_sharding = loses_masters or gains_masters or refuses_sharding or needs_stage_3
 
     # The prediction assumes our values of these settings, whatever the file says.
     roles = ("sync", "sequence", "micro_batch", "accumulation")
@@ -113,6 +116,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         improvements=improvements,
         search={"sharding": [sharding]} if keeps_sharding else {},
         sharded_job={"master_weights": True} if gains_masters else {},
+        lighter_jobs=lighter_jobs(settings, recipe),
         is_refused=partial(is_refused, settings, layout),
         is_fp16=settings.precision == "fp16",
         remarks=list(dict.fromkeys(settings.remarks)),

@@ -1,0 +1,111 @@
+"""Choice between the plan for a file's job, and those for jobs that offload less to the host.
+
+The reader lists these *lighter* jobs. The plan of one is recommended if it leaves a margin of
+memory, is clearly faster, and has no more regret (see `Caution`).
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from planner.api.training.caution import Caution
+from planner.api.training.diagnosing.overrides import OverrideList, overrides_of
+from planner.api.training.diagnosing.recommendation import recommend
+from planner.api.training.train import Draft, save_text
+from planner.formats.frameworks.configuration import Configuration, Remark
+from planner.loading.validation.notes import without_notes
+from planner.models.base.errors import InputError
+from planner.solvers.contract import Run
+
+MEMORY_SHARE = 0.75
+"""The share of a GPU that a lighter job may fill. Users often offload after an overflow."""
+LEAST_SPEEDUP = 1.1
+
+
+def recommend_among_jobs(
+    solve: partial[Draft],
+    configuration: Configuration,
+    *,
+    file_overrides: OverrideList,
+    user_overrides: OverrideList,
+    caution: Caution,
+    run: Run,
+) -> Draft:
+    """Return the plan that `recommend` finds for the file's job, or for a better lighter one."""
+    if _job_fields(user_overrides).get("offload") == "none":
+        file_overrides = [*file_overrides, ("job.offload_weights", False)]
+    plan_job = partial(recommend, configuration=configuration, caution=caution, run=run)
+    own = plan_job(solve, file_overrides=file_overrides, user_overrides=user_overrides)
+
+    best = own
+    for job in _jobs_to_try(configuration, user_overrides, caution):
+        if best.result.stopped_by:
+            break
+        try:
+            with without_notes():
+                lighter = plan_job(
+                    partial(
+                        solve, measurements=None, time_limit=run.remaining(), save_instance=None
+                    ),
+                    file_overrides=file_overrides + overrides_of("job", job),
+                    user_overrides=user_overrides + _limit_and_measurements(own),
+                )
+        except InputError:  # FSDP, which the user may ask for, cannot offload the optimizer alone.
+            continue
+
+        if _is_clearly_better(lighter, best, caution):
+            best = lighter
+            save_text(best.summary.instance_text, solve.keywords.get("save_instance"))
+    return best
+
+
+def margin_remarks(
+    configuration: Configuration, user_overrides: OverrideList, caution: Caution
+) -> list[Remark]:
+    """Return a remark on the margin of memory, if any lighter job is tried."""
+    jobs = _jobs_to_try(configuration, user_overrides, caution)
+    if not jobs:
+        return []
+
+    option = "offload=none" if "offload" in jobs[-1] else "offload_weights=false"
+    text = (
+        f"offloading is reduced only if the plan then fills at most {100 * MEMORY_SHARE:.0f} % "
+        f"of a GPU; to reduce it without that margin, give `--set job.{option}`"
+    )
+    return [Remark(kind="assumed", text=text)]
+
+
+def _jobs_to_try(
+    configuration: Configuration, user_overrides: OverrideList, caution: Caution
+) -> Sequence[Mapping[str, Any]]:
+    """Return the lighter jobs, unless the user sets the offloading or a prediction is in doubt."""
+    sets_offloading = any(name.startswith("offload") for name in _job_fields(user_overrides))
+    return () if sets_offloading or caution.doubts else configuration.lighter_jobs
+
+
+def _job_fields(overrides: OverrideList) -> dict[str, Any]:
+    """Return the fields of the job that overrides set, under either name of its section."""
+    return {
+        path.partition(".")[2]: value
+        for path, value in overrides
+        if path.startswith(("job.", "training."))
+    }
+
+
+def _limit_and_measurements(own: Draft) -> OverrideList:
+    """Return these overrides for a lighter job, given the draft for the file's `own` job."""
+    memory_share = min(own.instance.limits.memory_share, MEMORY_SHARE)
+
+    # A measured time may be that of the host, which a lighter job uses less.
+    runs = own.instance.data().get("measurements", [])
+    failed_runs = [run for run in runs if run.get("out_of_memory")]
+    return [("job.memory_share", memory_share), ("measurements", failed_runs)]
+
+
+def _is_clearly_better(lighter: Draft, best: Draft, caution: Caution) -> bool:
+    if not lighter.result.value:
+        return False
+    if not best.result.value:
+        return True
+    is_faster = LEAST_SPEEDUP * lighter.result.value <= best.result.value
+    return is_faster and caution.regret(lighter.result) <= caution.regret(best.result)
