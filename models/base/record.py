@@ -77,6 +77,26 @@ def _cached_properties(model: type) -> set[str]:
     return names
 
 
+class ListValidator(BeforeValidator):
+    """A validator that puts a single value into a list; its JSON Schema accepts both forms."""
+
+    def __get_pydantic_json_schema__(self, core_schema: Any, handler: Any) -> dict[str, Any]:
+        schema: dict[str, Any] = handler(core_schema)
+        return {"anyOf": [schema, schema["items"]]} if handler.mode == "validation" else schema
+
+
+ONE_OR_MORE = ListValidator(lambda value: [value] if isinstance(value, str | int) else value)
+"""Lets a single text or integer stand for a list of one."""
+
+
+class _NameValidator(BeforeValidator):
+    """A validator that reads an integer as a name; its JSON Schema accepts both types."""
+
+    def __get_pydantic_json_schema__(self, core_schema: Any, handler: Any) -> dict[str, Any]:
+        schema: dict[str, Any] = handler(core_schema)
+        return schema | {"type": ["string", "integer"]} if handler.mode == "validation" else schema
+
+
 def _integer_as_text(name: object) -> object:
     """Convert an integer of up to 200 digits to a name, since nodes are often numbered."""
     return str(name) if type(name) is int and abs(name) < 10**200 else name
@@ -85,7 +105,7 @@ def _integer_as_text(name: object) -> object:
 Name = Annotated[
     str,
     StringConstraints(strict=True, min_length=1, max_length=200, pattern=r"^[^\s,;]+$"),
-    BeforeValidator(_integer_as_text),
+    _NameValidator(_integer_as_text),
 ]
 """The name of a host, link or flow. It has no blanks, commas or semicolons, which separate values
 in CSV files and on the command line."""
@@ -109,7 +129,7 @@ NodeName = Annotated[
     str,
     StringConstraints(strict=True, min_length=1, max_length=200, pattern=NODE_PATTERN),
     BeforeValidator(lambda node: node_name(node) if is_coordinates(node) else node),
-    BeforeValidator(_integer_as_text),
+    _NameValidator(_integer_as_text),
 ]
 """The name of a node of a network, which may have single spaces between its words."""
 

@@ -40,8 +40,9 @@ def _file_or_rows(value: object, handler: Any, info: ValidationInfo) -> Any:
     return handler(value)
 
 
-OR_FILE = WrapValidator(_file_or_rows)
-"""Marks a field `tuple[Row, ...] | Sidecar`, which then takes the bare name of a file too."""
+def or_file(rows: Any) -> WrapValidator:
+    """Return the mark of a field `rows | Sidecar`, which then takes the bare name of a file too."""
+    return WrapValidator(_file_or_rows, json_schema_input_type=rows | Sidecar | str)
 
 
 class RowError(PicklableError):

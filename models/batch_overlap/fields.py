@@ -13,12 +13,12 @@ from itertools import islice, product
 from typing import Annotated, Literal
 
 import numpy as np
-from pydantic import BeforeValidator, Field
+from pydantic import Field
 
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import NUMBER, WHOLE
 from planner.models.base.quantities import DURATION, Quantity
-from planner.models.base.record import Name, Record
+from planner.models.base.record import ListValidator, Name, Record
 from planner.models.batch_overlap.layer import Layer
 from planner.models.batch_overlap.roofline import Estimate, TimedOperation
 
@@ -33,7 +33,7 @@ Tokens = Annotated[int, Field(strict=True, ge=1, le=MAX_TOKENS), WHOLE]
 Parts = Annotated[int, Field(strict=True, ge=1, le=8), WHOLE]
 Time = Annotated[float, Field(gt=0), Quantity(DURATION)]
 Split = tuple[int, ...]
-_LISTED = BeforeValidator(lambda value: value if isinstance(value, list | tuple) else [value])
+_LISTED = ListValidator(lambda value: value if isinstance(value, list | tuple) else [value])
 """Accepts a single value in place of a list."""
 
 

@@ -35,6 +35,9 @@ of `flow_splitting`, which saves importing that problem."""
 _IRREGULAR = ("failed_core_links", "planes.failed_ports", "host_rates")
 """Fields that make single links differ from the rest."""
 
+_KIND_BY_KEY = {"pods": "fat_tree", "leaves": "leaf_spine", "links": "graph"}
+"""The keys that imply a fabric's `kind`, in order of precedence."""
+
 
 class Fabric(Record):
     """A topology of `flow_splitting`.
@@ -42,7 +45,10 @@ class Fabric(Record):
     With `hosts`, the pools name its servers. Without, the nodes of the pools fill its leaves.
     """
 
-    model_config = ConfigDict(extra="allow")
+    model_config = ConfigDict(
+        extra="allow",
+        json_schema_extra={"anyOf": [{"required": [key]} for key in ("kind", *_KIND_BY_KEY)]},
+    )
 
     kind: Literal["leaf_spine", "fat_tree", "graph"]
     """Topology type; the other fields are those of the same `kind` in `flow_splitting`."""
@@ -61,7 +67,7 @@ class Fabric(Record):
         """Infer a missing `kind` from the keys."""
         if not isinstance(data, dict):
             return data
-        for key, kind in (("pods", "fat_tree"), ("leaves", "leaf_spine"), ("links", "graph")):
+        for key, kind in _KIND_BY_KEY.items():
             if key in data:
                 return {"kind": kind, **data}
         return data

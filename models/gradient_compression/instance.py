@@ -24,7 +24,7 @@ from planner.models.base.quantities import LARGEST, AnySize, Duration, LinkRate
 from planner.models.base.readable import counted
 from planner.models.base.record import Name, Record
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.base.rows import OR_FILE, RowError, Rows
+from planner.models.base.rows import RowError, Rows, or_file
 from planner.models.base.sidecar import Sidecar
 
 INPUT_ERRORS = {
@@ -133,7 +133,7 @@ class GradientCompression(Instance):
     schema_version: Literal[1, 2]
     units: Literal["physical"] = "physical"
     """Quantities carry their unit."""
-    choices: Annotated[tuple[Choice, ...] | Sidecar, OR_FILE]
+    choices: Annotated[tuple[Choice, ...] | Sidecar, or_file(tuple[Choice, ...])]
     """A row per allowed choice, or the name of a CSV file with these columns."""
     budget: Error | None = None
     """Maximum total error; by default that of `uniform`."""

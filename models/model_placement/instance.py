@@ -15,7 +15,7 @@ from planner.models.base.numbers import SHARE
 from planner.models.base.quantities import FREQUENCY, AnySize, Duration, Quantity, Rate, Size
 from planner.models.base.readable import counted
 from planner.models.base.record import Count, Index, Name, Record, Text
-from planner.models.base.rows import OR_FILE, RowError
+from planner.models.base.rows import RowError, or_file
 from planner.models.base.sidecar import Sidecar
 from planner.models.model_placement.pins import pin_matrix, unknown_names
 from planner.models.model_placement.request_rates import read_requests
@@ -89,7 +89,7 @@ class ModelPlacement(Instance):
     """The GPUs that serve them."""
     limits: Limits = Limits()
     """Constraints on the plan."""
-    trace: Annotated[Sidecar | None, OR_FILE] = None
+    trace: Annotated[Sidecar | None, or_file(None)] = None
     """Requests: the columns `model` and `time` or `timestamp`. Times are dates with the year first,
     or numbers in the unit of the header (`time_ms`), else in `unit`, else in seconds."""
     batch: Count = 8

@@ -24,7 +24,7 @@ from planner.models.base.instance import Instance
 from planner.models.base.quantities import LINK_RATE, AnySize, Duration, Quantity
 from planner.models.base.readable import counted
 from planner.models.base.record import Name, Record
-from planner.models.base.rows import OR_FILE, RowError, Rows
+from planner.models.base.rows import RowError, Rows, or_file
 from planner.models.base.sidecar import Sidecar
 
 INPUT_ERRORS = {
@@ -54,7 +54,9 @@ def _listed(names: object) -> object:
     return names
 
 
-Names = Annotated[tuple[Name, ...], BeforeValidator(_listed)]
+Names = Annotated[
+    tuple[Name, ...], BeforeValidator(_listed, json_schema_input_type=str | int | list[Name])
+]
 
 
 class Layer(Record):
@@ -121,7 +123,7 @@ class NetworkSplit(Instance):
     schema_version: Literal[1, 2]
     units: Literal["physical"] = "physical"
     """Quantities carry their unit."""
-    layers: Annotated[tuple[Layer, ...] | Sidecar, OR_FILE]
+    layers: Annotated[tuple[Layer, ...] | Sidecar, or_file(tuple[Layer, ...])]
     """The layers, or the name of a CSV file `layer,after,device_ms,cloud_ms,output_kB`."""
     input: AnySize
     """Size of the input, which originates on the device."""

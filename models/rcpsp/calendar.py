@@ -17,11 +17,11 @@ from typing import Annotated, Any, Self
 
 import numpy as np
 from numpy.typing import NDArray
-from pydantic import AfterValidator, BeforeValidator, Field, model_validator
+from pydantic import AfterValidator, Field, model_validator
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.field_errors import field_error
-from planner.models.base.record import Record
+from planner.models.base.record import ListValidator, Record
 
 LENGTH = re.compile(
     r"\s*([-+]?\d{1,9}(?:\.\d{1,6})?)\s*(min(?:ute)?s?|h|h(?:ou)?rs?|d|days?|w|w(?:ee)?ks?)\s*",
@@ -108,7 +108,7 @@ def _all_days(texts: Iterable[str]) -> NDArray[np.datetime64]:
 
 _Text = Annotated[str, Field(strict=True, max_length=40)]
 DayOff = Annotated[_Text, AfterValidator(_checked_day_off)]
-ONE_OR_MORE = BeforeValidator(lambda value: [value] if isinstance(value, str) else value)
+ONE_OR_MORE = ListValidator(lambda value: [value] if isinstance(value, str) else value)
 """Lets a single text stand for a list of one."""
 
 

@@ -7,7 +7,7 @@ from pydantic import BeforeValidator, Field
 
 from planner.models.base.numbers import SHARE, WHOLE
 from planner.models.base.quantities import Duration, Frequency
-from planner.models.base.record import Name, NodeName, Number, Record
+from planner.models.base.record import ONE_OR_MORE, Name, NodeName, Number, Record
 from planner.models.entanglement_scheduling.input.topology import Fidelity
 
 MAX_PERIOD = 1_000_000
@@ -107,16 +107,12 @@ class Tasks(Record):
 
 Size = Annotated[int, Field(strict=True, ge=1, le=500), WHOLE]
 Seconds = Annotated[Duration, Field(le=1e7)]
-# Two shorthands: one size n stands for the range (n, n), and one name for a list of that name.
+# One size n stands for the range (n, n).
 _RANGE = BeforeValidator(
     lambda size: size if isinstance(size, list | tuple) else (size, size),
     json_schema_input_type=int | tuple[int, int],
 )
-_LISTED = BeforeValidator(
-    lambda names: [names] if isinstance(names, str | int) else names,
-    json_schema_input_type=str | list[str | int],
-)
-NodeNames = Annotated[tuple[NodeName, ...], Field(min_length=1, max_length=1_000), _LISTED]
+NodeNames = Annotated[tuple[NodeName, ...], Field(min_length=1, max_length=1_000), ONE_OR_MORE]
 
 
 class Callers(Record):

@@ -13,10 +13,9 @@ from dataclasses import replace
 from typing import Annotated
 
 import numpy as np
-from pydantic import BeforeValidator
 
 from planner.models.base.errors import Issue, PicklableError
-from planner.models.base.record import NodeName
+from planner.models.base.record import ONE_OR_MORE, NodeName
 from planner.models.flow_splitting.network.traffic import LISTABLE, Flows, Hops, Pins
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.graph import Graph
@@ -32,11 +31,7 @@ INPUT_ERRORS = {
 }
 
 
-def _as_list(value: object) -> object:
-    return [value] if isinstance(value, str | int) else value
-
-
-Via = Annotated[tuple[NodeName, ...], BeforeValidator(_as_list)]
+Via = Annotated[tuple[NodeName, ...], ONE_OR_MORE]
 """A spine, or the nodes of a path."""
 
 

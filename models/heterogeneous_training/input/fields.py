@@ -17,7 +17,6 @@ from contextlib import suppress
 from typing import Annotated, Any, Literal
 
 from pydantic import (
-    BeforeValidator,
     ConfigDict,
     Field,
     ValidationError,
@@ -29,7 +28,7 @@ from planner.models.base.former import FORMER, Correction
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import COUNT, NUMBER, WHOLE
 from planner.models.base.quantities import AnySize, Duration, Rate
-from planner.models.base.record import Count, Name, Record, Share, Text
+from planner.models.base.record import ONE_OR_MORE, Count, Name, Record, Share, Text
 from planner.models.costs.layout import Sharding
 from planner.models.descriptions.attention_kernels import has_head_limit, has_wide_heads
 from planner.models.descriptions.job import Dispatcher, Recipe, RunLength, Tokens
@@ -65,9 +64,7 @@ SHARED_CHOICES = (
 )
 """The fields of `Search` of which all stages of a plan take the same value."""
 
-_LISTED = BeforeValidator(lambda value: [value] if isinstance(value, int | str) else value)
-"""Lets a user write a single value where a list is expected."""
-Degrees = Annotated[tuple[Degree, ...], Field(min_length=1, max_length=1024), _LISTED]
+Degrees = Annotated[tuple[Degree, ...], Field(min_length=1, max_length=1024), ONE_OR_MORE]
 
 
 class _DenseModel(Preset):
@@ -276,17 +273,17 @@ class Search(Record):
     """Virtual pipeline stages (chunks) per stage; above 1 only for a `model`. More chunks shorten
     the bubble. With a `job`, the default is 1 to 16.
     """
-    recompute: Annotated[tuple[Recompute, ...], Field(min_length=1), _LISTED] | None = None
+    recompute: Annotated[tuple[Recompute, ...], Field(min_length=1), ONE_OR_MORE] | None = None
     """Activation recomputation. By default `none` for profiles; for a `model` also `full` and,
     without FlashAttention, `selective`.
     """
-    sharded_optimizer: Annotated[tuple[bool, ...], Field(min_length=1), _LISTED] | None = None
+    sharded_optimizer: Annotated[tuple[bool, ...], Field(min_length=1), ONE_OR_MORE] | None = None
     """Whether the optimizer state is sharded over the replicas (ZeRO-1); by default only for a
     `model`.
     """
     # `none` replicates all state, and `optimizer`, `gradients` and `parameters` are ZeRO-1, 2 and
     # 3. By default, `none` is tried only if the framework is `transformers` or `deepspeed`.
-    sharding: Annotated[tuple[Sharding, ...], Field(min_length=1), _LISTED] | None = None
+    sharding: Annotated[tuple[Sharding, ...], Field(min_length=1), ONE_OR_MORE] | None = None
     """Which state is sharded over the replicas; replaces `sharded_optimizer`. `gradients` and
     `parameters` are FSDP. If neither field is given: all that the framework supports, but `none`
     only with `transformers` and `deepspeed`.
@@ -303,7 +300,7 @@ class Search(Record):
     """Expert-parallel (EP) degrees; by default all divisors of `model.experts`."""
     expert_tensor: Degrees | None = None
     """TP degrees of the routed experts (ETP); by default 1 and the TP degree."""
-    per_stage: Annotated[tuple[Literal["tensor", "recompute"], ...], _LISTED] = ()
+    per_stage: Annotated[tuple[Literal["tensor", "recompute"], ...], ONE_OR_MORE] = ()
     """Settings that may differ between stages."""
     extra_warmup: Annotated[Amount, Field(le=16), WHOLE] = 0
     """Extra in-flight micro-batches, beyond plain 1F1B, that stages before the last may use to hide

@@ -41,7 +41,7 @@ def _entries(value: object) -> object:
     return " ".join(map(str, value)) if isinstance(value, list | tuple) else value
 
 
-Letters = Annotated[str, BeforeValidator(_letters)]
+Letters = Annotated[str, BeforeValidator(_letters, json_schema_input_type=str | list[str])]
 """The axes of a tensor, a small letter each."""
 Written = Annotated[
     str,

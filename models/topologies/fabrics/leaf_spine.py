@@ -71,6 +71,11 @@ def named_ends(link: object) -> object:
     return link
 
 
+_OR_PAIR = BeforeValidator(
+    named_ends, json_schema_input_type=FailedLink | tuple[NodeName, NodeName]
+)
+
+
 class FailedPort(Record):
     """The link between a host and its leaf of one plane is down."""
 
@@ -150,7 +155,7 @@ class LeafSpine(Record):
     """Propagation and switching latency of one link; affects only `alpha_beta_time`."""
     link_overrides: tuple[LinkOverride, ...] = ()
     """Links that differ from the rest."""
-    failed_links: tuple[Annotated[FailedLink, BeforeValidator(named_ends)], ...] = ()
+    failed_links: tuple[Annotated[FailedLink, _OR_PAIR], ...] = ()
     """Links that are down, as `[leaf2, spine0]` or `{leaf: leaf2, spine: spine0}`."""
     planes: Planes | None = None
     """Multi-plane and dual-port fabrics; needs `nic_rate`."""

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from planner.loading.shared.sources import Descriptions
+from planner.loading.validation.json_schema import InputSchema
 
 _PREFIX = "Shared"
 """Keeps the definitions apart from a problem's own `Gpu` or `Link`."""
@@ -75,7 +76,8 @@ def _referenced(reference: dict[str, Any], schema: dict[str, Any]) -> Any:
 @functools.cache
 def _shared_schema() -> str:
     """Return the schema of the descriptions as text, from which each caller makes its own copy."""
-    return json.dumps(Descriptions.model_json_schema()).replace("#/$defs/", f"#/$defs/{_PREFIX}")
+    schema = Descriptions.model_json_schema(schema_generator=InputSchema)
+    return json.dumps(schema).replace("#/$defs/", f"#/$defs/{_PREFIX}")
 
 
 def _has_shared_model() -> dict[str, Any]:

@@ -198,6 +198,11 @@ class Form:
             return None
         return Key(field)
 
+    def synonyms(self, name: str) -> list[str]:
+        """Return the words of `LINKS` and `RATES` that stand for the field `name`."""
+        others = [word for word in (*LINKS, *RATES) if word != name]
+        return [word for word in others if self.field_for(word) == Key(name)]
+
     @functools.cached_property
     def respellable_fields(self) -> frozenset[str]:
         """The fields whose values may have other spellings; the loader can skip the others."""
