@@ -14,6 +14,8 @@ from typing import Any, Literal
 from pydantic import BaseModel
 
 from planner.api.field_words import default_words, words
+from planner.loading.validation.forms import form_of
+from planner.loading.validation.json_schema import implied_fields
 from planner.loading.validation.schema import kinds
 from planner.models.base.docstrings import field_descriptions
 from planner.models.base.former import is_former
@@ -137,9 +139,14 @@ def _section(record: type[BaseModel], index: Index, new_defaults: dict[str, str]
 
         path = f"{section.title}.{name}".removeprefix(f"{TOP}.")
         default = default_words(info, new_defaults.get(path))
+        if info.is_required() and name in implied_fields(record):
+            default = "required unless implied"
+
         key = info.alias or name
         # `words` describes the field's type, and calls `link` for each record in it.
         details = "; ".join(filter(None, (words(info, link), default)))
+        if synonyms := form_of(record).synonyms(key):
+            details += f"; also written `{'`, `'.join(synonyms)}`"
         meaning = " ".join((field_descriptions(record).get(key) or "").split())
         entries[key] = f" ({details}): {meaning}".removesuffix(": ")
 

@@ -30,6 +30,22 @@ def test_deprecated_fields_are_left_out(generated: dict[Path, str]) -> None:
     assert "| `workload.risk` | " in made["former_behaviour.md"]
 
 
+def test_implied_fields_synonyms_and_varying_units_are_stated(generated: dict[Path, str]) -> None:
+    made = {path.name: text for path, text in generated.items()}
+    flows = made["flow_splitting.md"]
+    assert "- `kind` (`graph`; required unless implied)" in flows
+    assert "- `nodes` (integer or list of names; required unless implied)" in flows
+    assert "- `rate` (rate; also written `bandwidth`, `capacity`, `link_rate`, `trunk`)" in flows
+    assert "(#topologylinks); also written `edges`)" in flows
+    assert "- `max_utilisation` (no unit, or s if it is a transfer time)" in flows
+    assert "- `completion_time` (s)" in flows
+
+    # No other field implies the shape of a generated network, and a rate of pairs is no bandwidth.
+    quantum = made["entanglement_scheduling.md"]
+    assert "- `kind` (`star`, `h`, `line` or `symmetric`; required)" in quantum
+    assert "also written `bandwidth`" not in quantum
+
+
 def test_only_one_page_lists_compatibility_switches(generated: dict[Path, str]) -> None:
     manual = {path.name: text for path, text in generated.items() if path.suffix == ".md"}
     for name in ("even_shards", "shared_ring_nics", "ring_detours", "unvalidated"):
