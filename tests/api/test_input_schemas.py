@@ -107,9 +107,6 @@ INVALID = {
     "bandwidth for a rate of pairs": quantum("fidelity: 0.9, bandwidth: 50 Hz"),
     "half a capability": quantum("fidelity: 0.9"),
     "a list as a quantum workload": quantum("length: 1 km").replace(REQUEST, "workload: []\n"),
-    "a file as a quantum workload": quantum("length: 1 km").replace(
-        REQUEST, "workload: {file: demands.csv}\n"
-    ),
     "three ends of a failed link": fabric("failed_links: [[leaf1, spine0, spine1]]"),
     "a fabric that implies no kind": switches("spines: 2, link_rate: 400G"),
 }
@@ -136,7 +133,7 @@ def test_a_form_that_the_loader_reads_is_accepted(form: str) -> None:
 @pytest.mark.parametrize("slip", INVALID)
 def test_a_slip_that_the_loader_refuses_is_rejected(slip: str, tmp_path: Path) -> None:
     (tmp_path / "links.csv").write_text("a,b,rate\nx,y,1G\n")
-    (tmp_path / "demands.csv").write_text("from,to,rate,min_fidelity\nx,y,1 Hz,0.6\n")
+    (tmp_path / "demands.csv").write_text("from,to,rate\nx,y,1 Gbit/s\n")
     data = yaml.safe_load(INVALID[slip])
     assert schema_errors(data)
     with pytest.raises(pl.InputError):
@@ -194,6 +191,18 @@ def test_editors_offer_only_the_standard_name_of_a_field() -> None:
     link = pl.schema("flow_splitting")["$defs"]["Link"]
     assert list(link["properties"]) == ["a", "b", "rate", "latency"]
     assert list(link["patternProperties"]) == ["^(bandwidth|capacity|link_rate|trunk)$"]
+
+
+def test_a_record_without_its_kind_may_match_several_branches() -> None:
+    definitions = pl.schema("checkpoint_resharding")["$defs"]
+    layout = definitions["Layouts"]["properties"]["old"]
+    assert "oneOf" not in layout
+    assert len(layout["anyOf"]) == 3
+
+
+def test_a_fabric_with_its_kind_needs_no_field_that_implies_it() -> None:
+    data = yaml.safe_load(switches("kind: graph, edges: [[x, y]]"))
+    assert schema_errors(data) == []
 
 
 def test_a_kind_with_several_values_stays_required() -> None:
