@@ -8,6 +8,8 @@ import yaml
 from config_edits import apply_changes
 
 import planner as pl
+from planner.api.training.diagnosing import lighter_jobs
+from planner.api.training.diagnosing.recommendation import recommend
 from planner.loading import load_instance
 
 GIB = 2**30
@@ -119,11 +121,52 @@ def test_the_stricter_limit_on_memory_holds(tmp_path, asked, used):
 @exhaustive
 def test_a_small_gain_does_not_reduce_offloading(tmp_path):
     # The host updates only the adapters, once in 128 long samples.
-    script = f"{TRL} --use_peft --gradient_accumulation_steps 8"
+    script = f"{TRL} --use_peft --gradient_accumulation_steps 8 --lora_target_modules all-linear"
     file = with_deepspeed(tmp_path, {"stage": 2, "offload_optimizer": ON_HOST}, script)
     found = pl.diagnose(file, GPUS)
     assert advised_offloading(found) == ("optimizer", False)
     assert WARNING not in found.verdict
+
+    lighter = pl.diagnose(file, GPUS, overrides={"job.offload": "none", "job.memory_share": 0.75})
+    assert 1 < found.result.value / lighter.result.value < 1.1
+
+
+@exhaustive
+def test_a_lighter_job_is_advised_if_the_files_own_has_no_plan(tmp_path):
+    # Offloaded weights need ZeRO-3, which cannot shard quantised ones.
+    file = with_deepspeed(tmp_path, BOTH, f"{TRL} --use_peft --load_in_4bit")
+    found = pl.diagnose(file, GPUS)
+    assert found.current.violations
+    assert not found.result.violations
+    assert WARNING in found.verdict
+
+
+@exhaustive
+def test_an_interrupted_search_tries_nothing_lighter(tmp_path, monkeypatch):
+    def interrupted(*arguments, **options):
+        draft = recommend(*arguments, **options)
+        return draft._replace(result=draft.result.model_copy(update={"stopped_by": "interrupt"}))
+
+    monkeypatch.setattr(lighter_jobs, "recommend", interrupted)
+    found = pl.diagnose(with_deepspeed(tmp_path, BOTH), GPUS)
+    assert offloading(found.summary.result) == ("optimizer", True)
+
+
+@exhaustive
+def test_a_preset_has_no_sibling_that_offloads_the_optimizer_alone(tmp_path):
+    flags = "--model Qwen/Qwen3-14B --tuner_type full --max_length 1024 --packing true"
+    flags += " --gradient_accumulation_steps 1"
+    file = written(tmp_path, f"NPROC_PER_NODE=4 swift sft {flags} --deepspeed zero3_offload")
+    found = pl.diagnose(file, "A100-80G:4")
+    assert advised_offloading(found) == ("optimizer", False)
+    assert_edits_deliver(file, found, "A100-80G:4")
+
+
+@exhaustive
+def test_offloading_can_still_be_added(tmp_path):
+    file = with_deepspeed(tmp_path, {"stage": 3})
+    overrides = {"job.offload": "optimizer", "search.sharding": "parameters"}
+    assert_edits_deliver(file, pl.diagnose(file, GPUS, overrides=overrides))
 
 
 @exhaustive
@@ -270,7 +313,9 @@ def test_fsdp_keeps_its_other_settings(tmp_path, options, switch, edits):
 
 
 @exhaustive
-@pytest.mark.parametrize("overrides", [{}, {"job.offload": "none"}])
+@pytest.mark.parametrize(
+    "overrides", [{}, {"job.offload": "none"}, {"search.sharding": "gradients"}]
+)
 def test_axolotl_loses_the_setting_that_needs_offloading(tmp_path, overrides):
     fsdp = (
         "fsdp_version: 2\nfsdp: [full_shard, offload]\nfsdp_config:\n  offload_params: true\n"
@@ -291,10 +336,18 @@ def test_axolotl_loses_the_setting_that_needs_offloading(tmp_path, overrides):
     ("start", "named", "sibling"),
     [
         ("model: Qwen/Qwen3-8B\ntuner_type: full\nmax_length: 2048\n", "zero3_offload", "zero3"),
-        (FACTORY, "examples/deepspeed/ds_z3_offload_config.json", "examples/deepspeed/ds_z3_config.json"),
-        (AXOLOTL, "deepspeed_configs/zero3_bf16_cpuoffload_all.json", "deepspeed_configs/zero3_bf16.json"),
+        (
+            FACTORY,
+            "examples/deepspeed/ds_z3_offload_config.json",
+            "examples/deepspeed/ds_z3_config.json",
+        ),
+        (
+            AXOLOTL,
+            "deepspeed_configs/zero3_bf16_cpuoffload_all.json",
+            "deepspeed_configs/zero3_bf16.json",
+        ),
     ],
-)  # fmt: skip
+)
 def test_a_preset_or_stock_file_gets_its_sibling(tmp_path, start, named, sibling):
     file = written(tmp_path, f"{start}deepspeed: {named}", "job.yaml")
     found = pl.diagnose(file, GPUS)

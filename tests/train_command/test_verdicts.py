@@ -234,6 +234,19 @@ def test_the_headline_compares_times_only_with_a_file_that_could_run(tmp_path, g
 
 
 @pytest.mark.exhaustive
+def test_the_headline_compares_times_if_the_code_may_shrink_the_state(tmp_path):
+    (tmp_path / "own.py").write_text("model = quantised(BitsAndBytesConfig())")
+    text = (
+        "torchrun --nproc_per_node 4 own.py --model_name_or_path Qwen/Qwen3-32B --lora_r 8 "
+        "--model_max_length 2048 --per_device_train_batch_size 1 --bf16 true"
+    )
+    found = diagnosed(tmp_path, text, "A100-40G:4")
+    assert "depends on own.py" in found.verdict
+    assert found.recommended.slowdown
+    assert found.recommended.slowdown in found.verdict
+
+
+@pytest.mark.exhaustive
 def test_the_headline_names_a_remedy_that_keeps_gpus_and_training(tmp_path):
     text = f"model_name_or_path: Qwen/Qwen3-14B\n{LORA}cutoff_len: 1024\n"
     found = diagnosed(tmp_path, text + "deepspeed: ds_z3_config.json", "RTX-3090:2", "job.yaml")
@@ -243,7 +256,8 @@ def test_the_headline_names_a_remedy_that_keeps_gpus_and_training(tmp_path):
 
 @pytest.mark.exhaustive
 def test_no_layout_fits_if_each_remedy_needs_more_gpus_or_changes_the_training(tmp_path):
-    text = f"model_name_or_path: Qwen/Qwen3-14B\n{LORA}cutoff_len: 262144"
+    text = f"model_name_or_path: Qwen/Qwen3-32B\n{LORA}cutoff_len: 1024\n"
+    text += "pure_bf16: true\ngradient_accumulation_steps: 8"
     found = diagnosed(tmp_path, text, "RTX-3090:1", "job.yaml")
-    assert found.remedies
+    assert {remedy.changes_training for remedy in found.remedies} == {False, True}
     assert "No other layout fits." in found.verdict
