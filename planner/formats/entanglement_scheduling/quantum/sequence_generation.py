@@ -74,9 +74,10 @@ def estimate_link(
     success = measurement.success_rate * math.prod(detected)
 
     # Barrett-Kok has a second round only after exactly one click in the first. Each memory emits
-    # with probability 1/2, so with (p, q) = `detected`, that has probability (p + q - p q) / 2.
-    one_click = fmean(detected) - math.prod(detected) / 2
-    mean_rounds = 1 if is_one_round else 1 + one_click
+    # with probability 1/2, and two photons give one click if they reach the same detector. With
+    # (p, q) = `detected`, one click therefore has probability (p + q) / 2 - 3 p q / 8.
+    one_click = fmean(detected) - 3 * math.prod(detected) / 8
+    second_rounds = 0 if is_one_round else one_click
 
     # One handshake pairs the memories, and one in every round agrees on the emission time.
     one_way = delays.get(frozenset((a, b)), length / LIGHT_SPEED)
@@ -84,16 +85,20 @@ def estimate_link(
     flight = max(arm.distance for arm in arms) / LIGHT_SPEED
     # Unless its delay is given, a message from the station takes half as long as one from a router.
     herald = max(delays.get(frozenset((arm.source, arm.destination)), one_way / 2) for arm in arms)
-    signalling_time = handshake + mean_rounds * (handshake + flight + herald)
+    signalling_time = handshake + flight + herald
 
-    # Memories must also recover between two emissions. A frequency of 0 means no limit.
+    # Between two emissions, a memory recovers and then one message confirms the emission time. A
+    # frequency of 0 means no limit.
     recovery = max(1 / (memories[end].frequency or math.inf) for end in (a, b))
-    emission_time = mean_rounds * max(recovery, SHORTEST_ROUND)
-    attempt_time = max(signalling_time, emission_time)
+    round_time = max(signalling_time, recovery + one_way, SHORTEST_ROUND)
+    # The memories recover while they are paired, so only the first round can hide that time.
+    first_round = max(handshake + signalling_time, round_time)
+    attempt_time = first_round + second_rounds * round_time
 
     # The router whose name sorts last opens the handshake on the emission time. If the other router
     # began the pairing, it does so along with its reply, which saves one message per attempt.
-    speedup = attempt_time / max(signalling_time - one_way, emission_time)
+    saved_time = min(one_way, first_round - round_time)
+    speedup = attempt_time / (attempt_time - saved_time)
 
     if _dark_click_probability(detectors) > MAX_DARK_SHARE * min(detected):
         message = f"dark counts cause over {MAX_DARK_SHARE:.0%} of the clicks of `{a}`-`{b}`"
@@ -122,19 +127,19 @@ def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, floa
 
     This inverts `estimate_link` for two lossless arms of `length` metres in total, and a one-way
     `delay` in seconds. With the efficiency x, an attempt succeeds with probability x^2 / 2 and has
-    1 + x - x^2 / 2 rounds on average, so that
+    1 + x - 3 x^2 / 8 rounds on average, so that
 
-        rate * (handshake + (1 + x - x^2 / 2) * one_round) = x^2 / 2.
+        rate * (handshake + (1 + x - 3 x^2 / 8) * one_round) = x^2 / 2.
     """
     handshake = 2 * delay
     flight = length / 2 / LIGHT_SPEED
     herald = delay / 2
     one_round = handshake + flight + herald
-    rate_at_full_efficiency = 0.5 / (handshake + 1.5 * one_round)
+    rate_at_full_efficiency = 0.5 / (handshake + 13 / 8 * one_round)
     reached = min(rate, rate_at_full_efficiency)
 
     # The equation is a x^2 - b x - c = 0; take its positive root.
-    a = (1 + reached * one_round) / 2
+    a = 1 / 2 + 3 / 8 * reached * one_round
     b = reached * one_round
     c = reached * (handshake + one_round)
     efficiency = (b + math.sqrt(b**2 + 4 * a * c)) / (2 * a)
