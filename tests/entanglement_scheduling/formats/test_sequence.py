@@ -83,6 +83,19 @@ def test_the_duration_can_be_given(exported):
         exported(duration="3 s", reserve="links")
 
 
+def test_both_exports_have_fast_detectors_and_say_so(exported, schedule, tmp_path):
+    """Photons follow each other at 80 MHz, so a faster detector misses none."""
+    data = exported()
+    templates = data["topology"]["templates"]
+    for link in data["topology"]["qconnections"]:
+        first, second = templates[link["template"]]["SingleAtomBSM"]["detectors"]
+        assert first["count_rate"] == second["count_rate"] > 80e6
+    assert "high `count_rate`" in data["notes"][0]
+
+    (script,) = pl.export(schedule, "sequence", tmp_path / "run.py")
+    assert "high `count_rate`" in ast.get_docstring(ast.parse(script.read_text("utf-8")))
+
+
 def test_the_import_of_an_export_has_the_same_hardware(export_of, tmp_path):
     export_of({"hardware.swap_error": 0.04, "hardware.swap_success": 0.9})
     again = pl.load(pl.import_("sequence", tmp_path / "requests.json"))
@@ -96,8 +109,8 @@ def test_the_import_of_an_export_has_the_same_hardware(export_of, tmp_path):
     ("overrides", "options", "warning"),
     [
         ({"workload.demands": [DEMAND] * 2}, {}, "their qubits: 1 (4 for 2)."),
-        # Perfect detectors: 0.5 / (2 + 1.5 * 3) pairs per flight time of 0.97 ms.
-        ({"topology.length": "200 km"}, {}, "length: 0-1 (79 for 100 Hz), 1-2 (79 for 100 Hz)."),
+        # Perfect detectors: 0.5 / (2 + 1.625 * 3) pairs per flight time of 0.97 ms.
+        ({"topology.length": "200 km"}, {}, "length: 0-1 (75 for 100 Hz), 1-2 (75 for 100 Hz)."),
         (
             {"workload.demands[0].min_fidelity": 0.86, "hardware.communication_time": "9 s"},
             {},
@@ -269,3 +282,4 @@ def test_the_main_export_of_an_allocation_is_the_topology(tmp_path):
     (path,) = pl.export(result, export.format, tmp_path / export.file)
     nodes = json.loads(path.read_text())["topology"]["nodes"]
     assert sum(node["memo_size"] for node in nodes) == 60
+    assert "high `count_rate`" in str(json.loads(path.read_text())["notes"])

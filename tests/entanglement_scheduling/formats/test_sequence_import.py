@@ -33,7 +33,7 @@ def imported(tmp_path):
 
 
 def test_routers_links_and_templates_import_as_qubit_counts_lengths_and_link_rates(imported):
-    """A photon is detected with 0.09; an attempt takes 200 us and 1.08595 rounds of 300 us."""
+    """A photon is detected with 0.09; an attempt takes 200 us and 1.08696 rounds of 300 us."""
     data = imported(templates={"ion": {"MemoryArray": {"fidelity": 0.8, "coherence_time": 2}}})
     network = pl.load(data).view.network
     assert network.names == ("lab_a", "b")
@@ -42,7 +42,7 @@ def test_routers_links_and_templates_import_as_qubit_counts_lengths_and_link_rat
     assert network.physics.communication_time == 2
     ((setting,),) = network.settings
     assert setting.fidelity == 0.8
-    assert setting.rate == pytest.approx(0.00405 / 525.785e-6, rel=1e-5)
+    assert setting.rate == pytest.approx(0.00405 / 526.08875e-6, rel=1e-5)
 
 
 def chain(routers, **template):
@@ -165,11 +165,11 @@ def test_bell_diagonal_swaps_have_only_gate_noise(imported):
 
 @pytest.mark.parametrize("key", ["cchannels_table", "cconnections_table"])
 def test_classical_round_trip_times_set_the_imported_link_delay_and_rate(imported, key):
-    """With 40 ms one way, an attempt takes 80 ms and 1.495 rounds of 100.05 ms."""
+    """With 40 ms one way, an attempt takes 80 ms and 1.59625 rounds of 100.05 ms."""
     table = {"labels": ["r0", "r1"], "table": [[0, 8e10], [8e10, 0]]}
     data = imported(**chain(2), **{key: table})
     ((setting,),) = pl.load(data).view.network.settings
-    assert setting.rate == pytest.approx(0.405 / 0.229575, rel=1e-5)
+    assert setting.rate == pytest.approx(0.405 / 0.2397048, rel=1e-5)
     assert data["topology"]["links"][0]["delay"] == "40 ms"
 
 

@@ -2,6 +2,7 @@
 
 SeQUeNCe's protocols generate, decohere, swap and distil Bell-diagonal states. Its own admission
 and rules run reservations; a clock runs a timetable. Only the package `sequence` is needed.
+Detectors get a high `count_rate`; with SeQUeNCe's default, links can deliver less.
 """
 
 import argparse

@@ -41,9 +41,11 @@ log = logging.getLogger(__name__)
 LOW_TARGET = 0.01
 """A target fidelity that every pair meets. SeQUeNCe's `RequestApp` does not release pairs below
 its target, and refuses a target of zero."""
+DETECTORS = "Detectors get a high `count_rate`; with SeQUeNCe's default, links can deliver less."
 SCOPE = (
     "These requests are for SeQUeNCe's default protocols, without timetable, distillation or "
-    "decoherence: compare with `estimated_rate_hz`. To carry out the plan, export to `run.py`."
+    "decoherence: compare with `estimated_rate_hz`. To carry out the plan, export to `run.py`. "
+    f"{DETECTORS}"
 )
 
 
@@ -94,7 +96,7 @@ def write(
     if isinstance(plan, AllocationPlan):
         # Such a plan only gives memories to routers, so there is nothing to request.
         topology = SimulatedNetwork(view.network, used=()).topology(plan.memories.tolist())
-        document: dict[str, Any] = {"notes": [], "topology": topology, "requests": []}
+        document: dict[str, Any] = {"notes": [DETECTORS], "topology": topology, "requests": []}
     else:
         document = _document_with_requests(
             result, instance, reserve=reserve, hyperperiods=hyperperiods, duration=duration

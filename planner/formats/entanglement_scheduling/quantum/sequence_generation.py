@@ -46,6 +46,10 @@ class RouterLink:
     """Seconds that a message takes."""
     speedup: float
     """Factor on the rate if the request comes from the router whose name sorts first."""
+    click_probability: float
+    """How likely an attempt is to make a given detector click."""
+    blinded_emissions: int
+    """Emissions of other memories that can arrive during the dead time after a click."""
 
 
 def estimate_link(
@@ -104,21 +108,28 @@ def estimate_link(
         message = f"dark counts cause over {MAX_DARK_SHARE:.0%} of the clicks of `{a}`-`{b}`"
         fix = "Remove `dark_count`, and give its effect with the option `link_fidelity`."
         file.stop("import-unsupported", message, fix, path="templates")
-    if _recover_too_slowly(detectors, attempt_time):
+    dead_time = max(1 / detector.count_rate for detector in detectors)
+    if _recover_too_slowly(dead_time, attempt_time):
         message = f"the detectors of `{a}`-`{b}` do not recover between attempts"
         fix = "Remove `count_rate`, and give its effect with the option `link_rate`."
         file.stop("import-unsupported", message, fix, path="templates")
 
-    fidelity = min(memories[a].fidelity, memories[b].fidelity)
-    rate = success / attempt_time
     return RouterLink(
-        a, b, length=length, fidelity=fidelity, rate=rate, delay=one_way, speedup=speedup
+        a,
+        b,
+        length=length,
+        fidelity=min(memories[a].fidelity, memories[b].fidelity),
+        rate=success / attempt_time,
+        delay=one_way,
+        speedup=speedup,
+        # A single-heralded station passes photons to its detectors only if both have arrived.
+        click_probability=success if is_one_round else fmean(detected),
+        blinded_emissions=math.floor(dead_time / SHORTEST_ROUND),
     )
 
 
-def _recover_too_slowly(detectors: Sequence[Detector], attempt_time: float) -> bool:
+def _recover_too_slowly(dead_time: float, attempt_time: float) -> bool:
     """Return whether a detector misses the next attempt, and is slower than SeQUeNCe's default."""
-    dead_time = max(1 / detector.count_rate for detector in detectors)
     return dead_time > max(attempt_time, 1 / Detector().count_rate)
 
 

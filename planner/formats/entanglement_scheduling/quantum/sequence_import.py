@@ -12,12 +12,13 @@
 
 import logging
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from statistics import median_low
 from typing import Any
 
+from planner.formats.accounting import note
 from planner.formats.entanglement_scheduling.quantum.network_data import (
     fidelity_option,
     random_workload,
@@ -40,6 +41,7 @@ from planner.formats.graphs.node_names import changed, usable_names
 from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.words import choices, printable
 from planner.models.base.quantities import FREQUENCY
 from planner.models.entanglement_scheduling.costs.reservation_physics import NO_DECOHERENCE
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
@@ -54,6 +56,8 @@ DEFAULT_LOAD = 0.05
 """Share of the median link's rate that the random demands request together."""
 DEFAULT_FIDELITY = 0.6
 """The end-to-end fidelity that the random demands require."""
+MAX_BLINDED_SHARE = 0.05
+"""Share of a link's attempts that may meet a blind detector without a warning."""
 
 _COMMENTS = {
     "mode": "`auto` takes the better of a timetable and reservations, which often serve more.",
@@ -86,9 +90,10 @@ def read(source: Path, options: Options) -> InstanceData:
         file.stop("import-unsupported", "no link can generate pairs", fix, path="qconnections")
 
     default_size = options.whole("memories", 2, least=1, most=10_000)
+    sizes = {router.name: router.memo_size or default_size for router in routers}
     name_of = dict(zip(memories, usable_names(list(memories)), strict=True))
     nodes = [
-        {"name": name_of[router.name], "communication_qubits": router.memo_size or default_size}
+        {"name": name_of[router.name], "communication_qubits": sizes[router.name]}
         for router in routers
         if router.name not in without_memories
     ]
@@ -144,6 +149,7 @@ def read(source: Path, options: Options) -> InstanceData:
     if unusable := sorted(f"{link.a}-{link.b}" for link in set(all_links) - set(links)):
         notes.append(f"Links that generate (almost) no pairs are left out: {', '.join(unusable)}.")
 
+    _warn_of_dead_time(links, sizes)
     if "mode" not in options:
         log.warning(
             "This file plans a timetable. To try reservations too, import with "
@@ -178,6 +184,27 @@ def _succeeds_within_longest_period(link: RouterLink, slot: float) -> bool:
     expected_pairs = link.rate * slot * MAX_PERIOD
     at_least_one_pair = -math.expm1(-expected_pairs)  # Pairs arrive as a Poisson process.
     return at_least_one_pair > LINK_SUCCESS
+
+
+def _warn_of_dead_time(links: Sequence[RouterLink], sizes: Mapping[str, int]) -> None:
+    """Warn of links whose memories blind each other's detectors; `sizes` counts the memories."""
+    # The rates are not reduced: one memory loses nothing, and the loss of several depends on how
+    # their emissions happen to line up.
+    affected = []
+    for link in links:
+        other_memories = min(sizes[link.a], sizes[link.b]) - 1
+        blinded = min(link.blinded_emissions, other_memories)
+        if blinded * link.click_probability > MAX_BLINDED_SHARE:
+            affected.append(f"{link.a}-{link.b}")
+
+    if affected:
+        note(
+            "With several memories in use, SeQUeNCe can deliver less than the rate of "
+            f"{printable(choices(affected, most=5))}: memories emit in bursts, and a click blinds "
+            "their shared detector. Simulated links lost up to 35 % with the default hardware, and "
+            "up to 73 % with others. To avoid this, give both `detectors` in the template of each "
+            "link a `count_rate` of 1e8."
+        )
 
 
 def _link_fields(link: RouterLink, name_of: dict[str, str]) -> dict[str, Any]:

@@ -25,6 +25,9 @@ DELAY_SHARE = 0.02
 """The least classical delay of a link, as a share of its mean time between pairs or, if shorter, of
 the coherence time. SeQUeNCe simulates every attempt, so a shorter delay would mean more attempts to
 simulate. This share gives about ten per pair, and leaves swaps fast."""
+COUNT_RATE = 1e11
+"""Clicks per second of a detector. At SeQUeNCe's default, the click of one memory would blind it to
+the next ones, which the plan does not model."""
 
 
 class _Choice(NamedTuple):
@@ -130,7 +133,7 @@ class SimulatedNetwork:
         for seed, (a, b) in enumerate(self.links, start=len(names)):
             edge = self.graph.edges[a, b]
             station = f"{names[a]} {names[b]}"
-            detectors = [{"efficiency": edge["efficiency"]}] * 2
+            detectors = [{"efficiency": edge["efficiency"], "count_rate": COUNT_RATE}] * 2
             templates[station] = {"SingleAtomBSM": {"detectors": detectors}}
             ends = {"node1": names[a], "node2": names[b], "type": "meet_in_the_middle"}
             fibre = {"distance": edge["weight"], "attenuation": 0}
