@@ -27,6 +27,8 @@ SCIENTIFIC = 1e-4
 """Smaller numbers are written with an exponent."""
 ROUNDING_ERROR = 1e-9
 """Relative difference up to which two exact values count as equal."""
+ABOUT_THE_PLANNER = ("gain", "gap", "seconds")
+"""Series that measure the planner, and so do not tell how badly a failure hurts the system."""
 
 
 @dataclass(frozen=True)
@@ -52,6 +54,11 @@ class Series:
     def sign(self) -> int:
         """The factor that makes less better."""
         return 1 if self.sense == "min" else -1
+
+    @property
+    def ranks_failures(self) -> bool:
+        """Whether the failure with the worst value is the worst failure."""
+        return self.name not in ABOUT_THE_PLANNER
 
     @property
     def is_numeric(self) -> bool:
