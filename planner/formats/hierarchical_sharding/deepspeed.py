@@ -140,6 +140,13 @@ def write(
     if uses_bf16_optimizer(view, sharding):
         log.warning("%s", *as_written(result, [SENDS_MORE]))
 
+    if zero_stage(sharding) == 3:
+        initialiser = "MiCS_Init" if "mics_shard_size" in zero else "Init"
+        log.warning(
+            f"In your own loop, build the model under `deepspeed.zero.{initialiser}`, or else "
+            "DeepSpeed first moves all of it to each GPU."
+        )
+
     config = deepspeed_config(layout, zero, in_fp16=view.in_fp16)
     text = json.dumps(config, indent=2) + "\n"
     return write_file(path, text)

@@ -228,6 +228,9 @@ def shard(model, classes):
     With one setting for all layers, the other classes need not be those of the plan. What is left
     outside them is sharded like the embedding or the first setting. Build the optimizer afterwards,
     with `fused=True`: AdamW's default makes a temporary copy that the predicted memory omits.
+
+    Build a large model on the meta device, or else every rank holds all of it in host memory, at up
+    to 4 bytes per parameter.
     """
     classes = {**classes, "embedding": separate_tables(model, classes.get("embedding"))}
     if REDUCED == torch.float32:

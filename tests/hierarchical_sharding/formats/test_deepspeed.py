@@ -1,6 +1,7 @@
 """DeepSpeed's JSON for every plan it can run, and its refusal of the others."""
 
 import json
+import re
 
 import pytest
 
@@ -23,6 +24,21 @@ def test_the_zero_stage_follows_the_sharded_states(export, machine, uniform, vec
     values = json.loads(export("deepspeed", machine(), uniform(*vectors)))
     assert values["zero_optimization"]["stage"] == stage
     assert ("stage3_prefetch_bucket_size" in values["zero_optimization"]) == (stage == 3)
+
+
+@pytest.mark.parametrize(
+    ("vectors", "options", "advised"),
+    [
+        ((ONE, ONE, N, N), {}, []),
+        ((N, N, N, N), {}, ["Init"]),
+        ((NODE, NODE, NODE, NODE), {"version": "0.19.6"}, ["MiCS_Init"]),
+    ],
+)
+def test_stage_3_says_how_to_build_the_model(
+    export, machine, uniform, caplog, vectors, options, advised
+):
+    export("deepspeed", machine(), uniform(*vectors), **options)
+    assert re.findall(r"under `deepspeed\.zero\.(\w+)`", caplog.text) == advised
 
 
 def test_the_full_config_of_zero_plus_plus(export, machine, uniform, caplog):

@@ -324,3 +324,8 @@ def test_the_device_type_of_the_mesh_can_be_chosen(export, machine, uniform, run
     script, calls = run(export("fsdp2", machine(), uniform(N, N, N, N), device="xpu"))
     script.shard("model", {})
     assert calls[0][1].device == "xpu"
+
+
+def test_only_a_sharded_model_is_to_be_built_on_the_meta_device(export, machine, uniform):
+    assert "on the meta device" in export("fsdp2", machine(), uniform(N, N, N, N))
+    assert "on the meta device" not in export("fsdp2", machine(), uniform(ONE, ONE, ONE, ONE))
