@@ -52,6 +52,29 @@ def test_a_full_spur_does_not_fill_the_core(splitting, threshold, direct, conges
     assert result.metrics["congested_arcs"] == congested
 
 
+@pytest.mark.parametrize("residue", [1e-16, 1e-17, 1e-19])
+def test_a_rounding_residue_overloads_no_further_link(residue):
+    """Only the spur must be overloaded: the two ways around the ring carry 20 Gbit/s."""
+    ring = [
+        ("a", "b", 7),
+        ("b", "c", 7),
+        ("c", "d", 5),
+        ("d", "e", 6),
+        ("e", "f", 5),
+        ("f", "a", 6),
+    ]
+    links = [(a, b, 10, ms) for a, b, ms in [*ring, ("spur", "a", 3)]]
+    result = pl.solve(wan(links, [("a", "c", residue), ("spur", "c", 13)]))
+    assert result.value == pytest.approx(1.3)
+    assert result.metrics["excess_traffic"] == pytest.approx(3e9 / 8)
+
+
+def test_one_bit_per_second_is_no_residue_and_takes_the_fastest_path():
+    links = [("a", "c", 10, 30), ("a", "b", 10, 1), ("b", "c", 10, 2), ("c", "spur", 10, 1)]
+    result = pl.solve(wan(links, [("a", "c", 1e-9), ("c", "spur", 8)]))
+    assert pl.export(result, "plan-csv")["path"].tolist() == ["a>b>c", "c>spur"]
+
+
 def test_only_the_default_search_limits_its_work_on_congestion(monkeypatch):
     monkeypatch.setattr(latency, "BAND_WORK", 1)
     instance = pl.load(
