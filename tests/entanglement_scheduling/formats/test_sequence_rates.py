@@ -18,8 +18,8 @@ WARNING = "a click blinds their shared detector"
 def imported(tmp_path):
     """Return a function that imports a lossless link of 2 km, whose messages take 10 us."""
 
-    def read(sizes=(1, 1), memory=None, detector=None, *, is_heralded=False):
-        measurement = {"detectors": [detector or {}] * 2}
+    def read(sizes=(1, 1), memory=None, detector=None, *, is_heralded=False, other=None):
+        measurement = {"detectors": [detector or {}, other or detector or {}]}
         station = {"SingleAtomBSM": measurement}
         if is_heralded:
             station = {"encoding_type": "single_heralded", "SingleHeraldedBSM": measurement}
@@ -109,3 +109,19 @@ def test_only_links_that_can_lose_over_5_percent_are_warned_of(
 ):
     data = imported(sizes, detector=detector, is_heralded=is_heralded)
     assert (WARNING in str(data.header)) == is_warned
+
+
+def test_one_slow_detector_is_enough_for_the_warning(imported):
+    data = imported((8, 8), detector={"count_rate": 1e9}, other={"count_rate": 5e7})
+    assert WARNING in str(data.header)
+
+
+def test_a_link_that_is_left_out_is_not_warned_of(tmp_path):
+    nodes = [
+        {"name": name, "type": "QuantumRouter", "memo_size": size}
+        for name, size in (("x", 4), ("y", 4), ("z", 0))
+    ]
+    links = [{"node1": "x", "node2": end, "distance": 500, "attenuation": 0} for end in "yz"]
+    path = tmp_path / "network.json"
+    path.write_text(json.dumps({"nodes": nodes, "qconnections": links}))
+    assert "the rate of `x-y`: memories" in str(pl.import_("sequence", path).header)
