@@ -8,12 +8,10 @@ Settings are looked up by *role*, since their names differ between programs: `mi
 """
 
 import math
-from collections.abc import Mapping
 
 from planner.formats.frameworks.huggingface.command import (
     COMMANDS,
 )
-from planner.formats.frameworks.huggingface.own_flags import Flag
 from planner.formats.frameworks.huggingface.own_program import OwnProgram
 from planner.formats.frameworks.huggingface.processes import read_launcher
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings, as_text
@@ -38,21 +36,17 @@ def _add_own_program(settings: Settings, program: OwnProgram) -> None:
     settings.source_of_defaults = joined(sources)
     if program.has_own_loop:
         settings.premise(f"the training loop of {settings.program_name} is priced as Trainer's")
-    _add_declared_defaults(settings, program.flags)
+    _add_declared_defaults(settings)
 
 
-def _add_declared_defaults(settings: Settings, declared: Mapping[str, Flag]) -> None:
-    """Add the `declared` defaults of those roles for which the user gives no setting."""
+def _add_declared_defaults(settings: Settings) -> None:
+    """Add the program's declared defaults of those roles for which the user gives no setting."""
     readable_roles = COMMANDS["declared"]  # The roles whose defaults may come from a program.
     unset_roles = [role for role in readable_roles if not _names_of_role(settings, role)]
 
     # Roles are looked up among the settings, so add all candidates, then keep the wanted ones.
-    candidates = {
-        name: as_text(flag.default)
-        for name, flag in declared.items()
-        if name not in settings.written
-    }
-    settings.defaults = candidates
+    declared = settings.declared_defaults
+    settings.defaults = {name: declared[name] for name in declared if name not in settings.written}
     wanted = [name for role in unset_roles for name in _names_of_role(settings, role)]
     settings.defaults = {name: settings.value(name) for name in wanted}
 

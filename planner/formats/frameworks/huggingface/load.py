@@ -168,10 +168,7 @@ def _load_program(settings: Settings) -> None:
     if program.has_only_dpo and not names_stage:
         settings.written["stage"] = settings.written["script"]._replace(value="dpo")
 
-    if settings.program == "Trainer":
-        settings.own_program = program
-    elif _only_resembles_trl(settings, program):
-        settings.own_program = program
+    if settings.program != "Trainer" and _only_resembles_trl(settings, program):
         settings.resembles_trl = True
         # TRL's defaults stay if it loads the model, or receives all settings.
         if program.loads_model and not program.configures_trl:

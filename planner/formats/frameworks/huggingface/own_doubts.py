@@ -1,15 +1,18 @@
 """Doubts about the settings that the code of a user's own program may decide.
 
-A setting is in doubt if no flag, declared default or `--define` gives it, and the program shows a
-sign of it. The prediction uses the default of such a setting. One remark names them all, with their
-effects on memory and the options that settle them.
+Suppose that a program calls `model.gradient_checkpointing_enable()`, perhaps under a condition.
+That call is a *sign* of the setting. If no flag, declared default or `--define` gives the setting,
+it is *open*, and the prediction uses its default. If its value also matters for the job, it is in
+*doubt*. One remark names all doubts, with their effects on memory and the options that settle them.
+
+Settings are looked up by *role*, as `settings.py` explains.
 """
 
 import re
 from typing import NamedTuple
 
 from planner.formats.frameworks.configuration import Remark
-from planner.formats.frameworks.huggingface.settings import Settings, as_text
+from planner.formats.frameworks.huggingface.settings import Settings
 from planner.models.costs.layout import Layout
 from planner.solvers.headline import joined
 
@@ -23,7 +26,7 @@ class _Doubt(NamedTuple):
     """How the code may lower the memory."""
     cost: str = ""
     """How it may raise the memory."""
-    other_roles: str = ""
+    other_roles: tuple[str, ...] = ()
     """Further roles whose settings settle it."""
 
 
@@ -34,12 +37,14 @@ _DOUBTS = {
     "lora": _Doubt(
         "`--define {lora}=true --define {rank}=N` (or only `--define {lora}=false`)", saving="LoRA"
     ),
-    "nf4": _Doubt("`--define {nf4}=true` (or `false`)", saving="quantisation", other_roles="int8"),
+    "nf4": _Doubt(
+        "`--define {nf4}=true` (or `false`)", saving="quantisation", other_roles=("int8",)
+    ),
     "deepspeed": _Doubt(
         "`--define deepspeed=FILE` (or `--define fsdp=full_shard`, or `false`)",
         saving="sharding",
         cost="sharding with master weights",
-        other_roles="fsdp",
+        other_roles=("fsdp",),
     ),
     "autocast": _Doubt("`--define bf16=true` (or `false`)", cost="mixed precision"),
     "dtype": _Doubt("`--define {dtype}=TYPE`", cost="32-bit weights"),
@@ -56,27 +61,39 @@ _DOUBTS = {
 
 def remark_on_code(settings: Settings, layout: Layout) -> None:
     """Name what the code of a user's own program may set, and the options that settle it."""
-    doubts = {role: _DOUBTS[role] for role in _doubted_roles(settings, layout)}
+    doubts = _doubts(settings, layout)
     if not doubts:
         return
-    if layout.recipe.master_weights and "deepspeed" in doubts:
-        doubts["deepspeed"] = doubts["deepspeed"]._replace(cost="")
 
-    options = [
-        re.sub(r"{(\w+)}", lambda role: settings.name_for(role[1]), doubt.option)
-        for doubt in doubts.values()
-    ]
-    costs = tuple(doubt.cost for doubt in doubts.values() if doubt.cost)
+    options = [_option_with_names(settings, doubt) for doubt in doubts]
+    costs = tuple(doubt.cost for doubt in doubts if doubt.cost)
     remark = Remark(
         kind="assumed",
         text=f"to settle what {settings.program_name} sets, give {joined(options)}",
         affects=("memory",) if costs else (),
         is_premise=True,
         program=settings.program_name,
-        savings=tuple(doubt.saving for doubt in doubts.values() if doubt.saving),
+        savings=tuple(doubt.saving for doubt in doubts if doubt.saving),
         costs=costs,
     )
     settings.remarks.append(remark)
+
+
+def _option_with_names(settings: Settings, doubt: _Doubt) -> str:
+    """Return the option of a doubt, with `lora_r` or the like in place of `{rank}`."""
+    return re.sub(r"{(\w+)}", lambda role: settings.name_for(role[1]), doubt.option)
+
+
+def _doubts(settings: Settings, layout: Layout) -> list[_Doubt]:
+    """Return the doubts about the settings that the code may decide, and that matter."""
+    roles = open_roles(settings) - _roles_without_effect(settings, layout)
+    roles |= _roles_usually_in_code(settings, layout)
+    doubts = {role: doubt for role, doubt in _DOUBTS.items() if role in roles}
+
+    # Sharding adds no master weights to a job that has them already.
+    if "deepspeed" in doubts and layout.recipe.master_weights:
+        doubts["deepspeed"] = doubts["deepspeed"]._replace(cost="")
+    return list(doubts.values())
 
 
 def open_roles(settings: Settings) -> set[str]:
@@ -85,48 +102,80 @@ def open_roles(settings: Settings) -> set[str]:
     return {role for role in signs if not _is_given(settings, role)}
 
 
-def _doubted_roles(settings: Settings, layout: Layout) -> list[str]:
-    """Return the roles that the code may decide, and whose values would change the prediction."""
+def _roles_without_effect(settings: Settings, layout: Layout) -> set[str]:
+    """Return the roles whose values in the code would not change the prediction."""
     job = layout.recipe
-    possible = open_roles(settings)
+    left_to_code = open_roles(settings)
+    roles = set()
 
-    is_plain_ddp = job.framework == "transformers" and layout.sharding == "none"
-    may_shard = not is_plain_ddp or "deepspeed" in possible
-    may_freeze = bool(job.adapter) or "lora" in possible
+    # The code cannot add a saving that the job has already.
+    if layout.recompute != "none":
+        roles.add("checkpointing")
+    if job.adapter:
+        roles.add("lora")
+    if not _is_plain_ddp(layout):
+        roles.add("deepspeed")
+
+    # Only frozen weights can be quantised.
+    may_freeze = job.adapter or "lora" in left_to_code
+    if job.is_quantised or not may_freeze:
+        roles.add("nf4")
+
+    # Mixed precision costs memory only by adding master weights, which it does under sharding.
+    may_shard = not _is_plain_ddp(layout) or "deepspeed" in left_to_code
+    if job.master_weights or settings.has_autocast or not may_shard:
+        roles.add("autocast")
+
+    # Frozen weights keep the type in which they are loaded, unless quantisation or DeepSpeed
+    # converts them. That is a risk only if they are assumed to have 16 bits.
     freezes_loaded_type = job.adapter and job.framework == "transformers" and not job.is_quantised
-    matters = {
-        "checkpointing": layout.recompute == "none",
-        "lora": not job.adapter,
-        "nf4": may_freeze and not job.is_quantised,
-        "deepspeed": is_plain_ddp,
-        "autocast": may_shard and not job.master_weights and not settings.has_autocast,
-        "dtype": freezes_loaded_type and settings.is_on("half_weights"),
-    }
-    doubted = {role for role in possible if matters.get(role, True)}
+    if not (freezes_loaded_type and settings.is_on("half_weights")):
+        roles.add("dtype")
+    return roles
 
-    # These two are usually set in the code, so they need no sign.
+
+def _roles_usually_in_code(settings: Settings, layout: Layout) -> set[str]:
+    """Return the roles that are in doubt even without a sign, since most programs set them."""
+    job = layout.recipe
+    roles = set()
     if job.adapter and not settings.value_for("targets"):
-        doubted.add("targets")
-    trains_loaded_type = (is_plain_ddp and not job.master_weights) or not settings.has_autocast
-    if trains_loaded_type and settings.is_on("half_weights") and not _is_given(settings, "dtype"):
-        doubted.add("dtype")
-    return [role for role in _DOUBTS if role in doubted]
+        roles.add("targets")
+
+    trains_loaded_type = _is_plain_ddp(layout) and not job.master_weights
+    computes_in_loaded_type = not settings.has_autocast
+    assumes_16_bits = settings.is_on("half_weights") and not _is_given(settings, "dtype")
+    if assumes_16_bits and (trains_loaded_type or computes_in_loaded_type):
+        roles.add("dtype")
+    return roles
+
+
+def _is_plain_ddp(layout: Layout) -> bool:
+    """Return whether a layout uses neither FSDP nor DeepSpeed."""
+    return layout.recipe.framework == "transformers" and layout.sharding == "none"
 
 
 def _is_given(settings: Settings, role: str) -> bool:
     """Return whether a setting or a declared default decides a role."""
-    flags = settings.own_program.flags if settings.own_program else {}
-    values = {name: as_text(flag.default) for name, flag in flags.items()}
+    values = settings.declared_defaults
     for name, setting in settings.written.items():
         if not name.startswith(("accelerate.", "fsdp_config.")):  # The code may add to these.
             values[name] = setting.value
 
-    # Null turns a saving off, but leaves a type open.
-    doubt = _DOUBTS[role]
-    names = [name for name, value in values.items() if doubt.saving or value != "null"]
-    patterns = " ".join(settings.roles[each] for each in [role, *doubt.other_roles.split()])
-    any_name = "|".join(pattern.partition("=")[0] for pattern in patterns.split())
-    return any(re.fullmatch(any_name, name) for name in names)
+    pattern = _name_pattern(settings, role)
+    given = [value for name, value in values.items() if re.fullmatch(pattern, name)]
+    if _DOUBTS[role].saving:  # Even null decides a saving, by turning it off.
+        return bool(given)
+    return any(value != "null" for value in given)
+
+
+def _name_pattern(settings: Settings, role: str) -> str:
+    """Return a regular expression for the names of all settings that settle a doubt."""
+    patterns = []
+    for each in (role, *_DOUBTS[role].other_roles):
+        patterns += settings.roles[each].split()
+
+    # A pattern such as `bits=4` also has a value, which is irrelevant here.
+    return "|".join(pattern.partition("=")[0] for pattern in patterns)
 
 
 def is_set_in_code(settings: Settings, name: str) -> bool:
@@ -135,6 +184,6 @@ def is_set_in_code(settings: Settings, name: str) -> bool:
         return False
     if name in settings.written and settings.written[name].line:  # A file has the setting.
         return False
+
     roles = [*settings.own_program.signs, "targets", "dtype"]
-    roles += [other for role in roles for other in _DOUBTS[role].other_roles.split()]
-    return name in settings.named_by(" ".join(settings.roles[role] for role in roles))
+    return any(name in settings.matching(_name_pattern(settings, role)) for role in roles)

@@ -5,6 +5,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from planner.formats.frameworks.configuration import SPREAD, Change, Setup, Written
+from planner.formats.frameworks.huggingface.own_program import OwnProgram
 from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.frameworks.launcher import PYTHON, SWIFT, Launcher, count_at, has_scheduler
 from planner.formats.source import Source, whole
@@ -174,11 +175,14 @@ def _has_device_map(settings: Settings) -> bool:
         return device_map.always
     if settings.is_on("nf4") or settings.is_on("int8"):
         return True
-    defaults = {name: flag.default for name, flag in program.flags.items()}
-    return any(
-        settings.enabled_matching(name) if name in settings.written else defaults.get(name)
-        for name in device_map.tested_flags
-    )
+    return any(_is_flag_on(settings, program, name) for name in device_map.tested_flags)
+
+
+def _is_flag_on(settings: Settings, program: OwnProgram, name: str) -> bool:
+    """Return whether a flag is on, by its setting or else by its declared default."""
+    if name in settings.written:
+        return bool(settings.enabled_matching(name))
+    return name in program.flags and bool(program.flags[name].default)
 
 
 def _relaunch(settings: Settings, launcher: Launcher, setup: Setup) -> list[Change]:

@@ -78,8 +78,6 @@ class Settings(NamedValues):
         Whose defaults these are, in words for a message.
     python_file
         The Python program that a command for Trainer or TRL runs, if it is at hand.
-    own_program
-        The same, if its code decides what the settings leave open.
     resembles_trl
         Whether that program has settings that are typical of TRL's scripts.
     """
@@ -91,7 +89,6 @@ class Settings(NamedValues):
         self.files: dict[str, str | None] = {}
         self.defaults: dict[str, str] = {}
         self.python_file: OwnProgram | None = None
-        self.own_program: OwnProgram | None = None
         self.resembles_trl = False
         self.config_file: str | None = None
 
@@ -101,6 +98,17 @@ class Settings(NamedValues):
         self.program = ""
         self.source_of_defaults = ""
         self.roles: dict[str, str] = {}
+
+    @property
+    def own_program(self) -> OwnProgram | None:
+        """`python_file`, if its code decides what the settings leave open."""
+        return self.python_file if self.program == "Trainer" or self.resembles_trl else None
+
+    @property
+    def declared_defaults(self) -> dict[str, str]:
+        """A new map of the defaults that `own_program` declares for its arguments."""
+        flags = self.own_program.flags if self.own_program else {}
+        return {name: as_text(flag.default) for name, flag in flags.items()}
 
     @property
     def precision(self) -> str:
