@@ -3,7 +3,7 @@
 from planner.api.training import diagnosis_text
 from planner.api.training.diagnosing.verdict import caveats, conclusion
 from planner.api.training.summary.records import TrainingSummary
-from planner.formats.frameworks.configuration import Change, Remark
+from planner.formats.frameworks.configuration import Change, Remark, TrlVersions
 from planner.models.base.record import Record
 from planner.results.result import Result
 from planner.results.writing.notebook import as_html
@@ -20,6 +20,16 @@ class Proposal(Record):
     """Whether the trained model differs, beyond the order of rounding."""
     slowdown: str = ""
     """For which short samples it is slower than the file, and by how much at most."""
+
+
+class OtherLoss(Record):
+    """A plan that fits with only one of TRL's losses, priced with the one that is not assumed."""
+
+    versions: TrlVersions
+    is_own_layout: bool
+    """Whether it is the file's layout; otherwise it is the recommended plan."""
+    peak_memory: float
+    """Bytes on the fullest GPU."""
 
 
 class Diagnosis(Record):
@@ -49,6 +59,8 @@ class Diagnosis(Record):
     """Settings that the prediction for `current` assumes, but the file lacks."""
     remarks: tuple[Remark, ...]
     """What else was assumed, stayed unknown or is not priced."""
+    other_loss: OtherLoss | None = None
+    """Set if the version of TRL decides whether the file's layout or the best plan fits."""
     logged_step_time: float | None
     """Measured seconds per step after the warm-up, from a log."""
     logged_memory: float | None = None

@@ -168,6 +168,15 @@ def _location_suffix(file: str | None, line: int | None) -> str:
     return f" ({', '.join(parts)})" if parts else ""
 
 
+class TrlVersions(Record):
+    """The versions of TRL with and without full logits, in words such as `TRL 1.7 or later`."""
+
+    priced: str
+    other: str
+    option: str
+    """The option that selects the loss of the `other` versions."""
+
+
 class Node(NamedTuple):
     """A node as an exported launch script describes it."""
 
@@ -302,6 +311,8 @@ class Configuration:
     # Further facts that some files or logs give.
     is_fp16: bool = False
     """Whether the file trains in fp16. `job` then has `bf16`, which costs the same."""
+    trl_versions: TrlVersions | None = None
+    """Set if the version of TRL, which no file states, decides the loss."""
     chunks: Sequence[int] | None = None
     """As in `Setup`; needed for a pipeline."""
     state_copies: int = 1

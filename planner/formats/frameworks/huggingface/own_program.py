@@ -46,6 +46,14 @@ _TRL_NAMES = re.compile(
     r"(?m)(^ *from (trl|alignment)[\w.]* import .*|\btrl\.)\b(ModelConfig|get_peft_config)\b"
 )
 """Matches a use of the names by which TRL's scripts turn their flags into a model and adapter."""
+_IMPORTS_TRL = re.compile(r"\b(from|import) [\w, ]{0,100}\btrl\b")
+_TRL_TRAINER = re.compile(r"(?<!class )\b((?:SFT|DPO)Trainer)(?:\(|[\w., ]{0,100}\):)")
+"""Matches a trainer of TRL that is called, or is the base of a class."""
+_LOGITS_OPTION = re.compile(
+    rf"(compute_loss_func|label_smoothing_factor){_SET}(?!0(\.0)?[,)])"
+    r"|target_modules=\[[^]]{0,500}lm_head"
+)
+"""Matches an argument with which TRL's trainers need the full logits."""
 
 
 class OwnProgram(NamedTuple):
@@ -67,6 +75,10 @@ class OwnProgram(NamedTuple):
     """Whether it trains without a Trainer."""
     has_only_dpo: bool
     """Whether `DPOTrainer` is its only trainer."""
+    trl_trainers: frozenset[str]
+    """Which of TRL's `SFTTrainer` and `DPOTrainer` it calls or extends."""
+    needs_logits: bool
+    """Whether its code may need the full logits in any version of TRL."""
     imports: frozenset[str]
     """The packages that it imports unconditionally."""
     device_map: DeviceMap
@@ -92,6 +104,7 @@ def read_program(path: Path) -> OwnProgram:
     parses_trl_config = re.search("(SFT|PO)Config", " ".join(parsed_classes(text)))
     forwards_settings = re.search(r"(SFT|PO)Config\(\*\*", text)
     trainers = set(re.findall(r"\b\w*Trainer(?=\()|SFTTrainer", code))
+    trl_trainers = _TRL_TRAINER.findall(text) if _IMPORTS_TRL.search(text) else []
     is_trl_script = bool(_TRL_NAMES.search(text))
     return OwnProgram(
         path=path,
@@ -103,6 +116,8 @@ def read_program(path: Path) -> OwnProgram:
         loads_model=bool(loadings),
         has_own_loop=has_own_loop,
         has_only_dpo=trainers == {"DPOTrainer"},
+        trl_trainers=frozenset(trl_trainers),
+        needs_logits=_has_loss_on_logits(tree) or bool(_LOGITS_OPTION.search(text)),
         imports=_top_level_imports(tree),
         device_map=device_map_of(source, flags),
         signs=frozenset() if is_trl_script else frozenset(signs),
@@ -127,6 +142,11 @@ def _model_loadings(tree: ast.Module) -> list[set[str | None]]:
                 if method == "from_pretrained" and is_model:
                     loadings.append({keyword.arg for keyword in node.keywords})
     return loadings
+
+
+def _has_loss_on_logits(tree: ast.Module) -> bool:
+    functions = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)]
+    return any("logits" in ast.unparse(each) for each in functions if each.name == "compute_loss")
 
 
 def _top_level_imports(tree: ast.Module) -> frozenset[str]:

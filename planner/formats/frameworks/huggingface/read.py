@@ -45,6 +45,11 @@ from planner.formats.frameworks.huggingface.remarks import (
 )
 from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.frameworks.huggingface.spelling import Speller, priced_settings
+from planner.formats.frameworks.huggingface.trl_loss import (
+    has_chunked_nll,
+    holds_full_logits,
+    remark_on_loss,
+)
 from planner.models.costs.layout import Layout, Sharding
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer, model_fields_of
@@ -82,6 +87,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         settings.remark("assumed", _PASSES_ARGUMENTS)
     if settings.program == "Trainer" or settings.own_program:
         remark_on_code(settings, layout)
+    trl_versions = remark_on_loss(settings, job)
     processes = process_fields(settings, layout)
     improvements = _improvements(settings, job)
 
@@ -115,6 +121,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         sharded_job={"master_weights": True} if gains_masters else {},
         is_refused=partial(is_refused, settings, layout),
         is_fp16=settings.precision == "fp16",
+        trl_versions=trl_versions,
         remarks=list(dict.fromkeys(settings.remarks)),
         **processes,
     )
@@ -184,10 +191,8 @@ def _improvements(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
     if not _casts_adapters(settings):
         improvements["wide_adapters"] = True  # This applies if a remedy quantises the model.
 
-    # Liger's loss reads the weight of the output layer, and would bypass an adapter on it.
-    adapts_output = "lm_head" in (settings.value_for("targets") or "")
     has_liger = settings.accepts("use_liger_kernel") and not settings.obstacles_to("fused_kernels")
-    if job["loss"] == "full" and has_liger and not adapts_output:
+    if job["loss"] == "full" and has_liger and not settings.adapts_output:
         improvements["kernels"] = "fused"
         needs_logits = "preference" in job or settings.obstacles_to("fused_loss")
         if not needs_logits:
@@ -196,10 +201,9 @@ def _improvements(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
 
 
 def _for_pairs(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
-    """Return what preference trainers override: they need the logits, and disable dropout."""
-    fields: dict[str, Any] = {}
-    if "fused_loss" in settings.roles:
-        fields["loss"] = "full"
+    """Return what preference trainers override: they have their own loss, and no dropout."""
+    is_full = holds_full_logits(settings, job["preference"])
+    fields: dict[str, Any] = {"loss": "full" if is_full else "fused"}
     if "adapter" in job and settings.value_for("no_dropout") != "false":
         fields["adapter"] = job["adapter"] | {"dropout": 0.0}
     return fields
@@ -207,9 +211,6 @@ def _for_pairs(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
 
 def _loss(settings: Settings) -> str:
     """Return `Job.loss`, which says how the logits are held."""
-    if "fused_loss" not in settings.roles:
-        return "fused"  # TRL 1.20 has no switch, and no other loss.
-
     # The plugin for Cut Cross Entropy switches it on, unless its own setting is false.
     if settings.is_on("cut_loss") and settings.value_for("cut_loss") != "false":
         return "fused"
@@ -217,7 +218,9 @@ def _loss(settings: Settings) -> str:
         if settings.is_on(f"{kind}_loss"):
             return kind
     runs_liger = settings.is_on("fused_loss") and not settings.obstacles_to("fused_loss")
-    return "fused" if runs_liger else "full"
+    if runs_liger or has_chunked_nll(settings):
+        return "fused"
+    return "full" if holds_full_logits(settings) else "fused"
 
 
 def _optimizer(settings: Settings) -> dict[str, Any]:

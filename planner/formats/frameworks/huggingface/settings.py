@@ -36,6 +36,8 @@ from planner.loading.words import printable, shorten
 KEYS = tomllib.loads(Path(__file__).with_name("trainer_keys.toml").read_text(encoding="utf-8"))
 MAPPING = "{...}"
 """The value of a setting that holds further ones."""
+CHUNKED_NLL = "loss_type=chunked_nll"
+"""The pattern of the setting that selects TRL's chunked loss."""
 _TRUE = ("true", "yes", "on", "1")
 _FALSE = ("false", "no", "off", "0", "none", "null", "", "[]")
 
@@ -123,6 +125,11 @@ class Settings(NamedValues):
         return self.is_on("autocast")
 
     @property
+    def adapts_output(self) -> bool:
+        """Whether the output layer has an adapter, which a fused loss would bypass."""
+        return "lm_head" in (self.value_for("targets") or "")
+
+    @property
     def knows_launcher(self) -> bool:
         """Whether it is certain that no default file of Accelerate adds sharding at launch."""
         if self.program == "ms-swift":  # It starts torchrun itself.
@@ -154,6 +161,8 @@ class Settings(NamedValues):
         patterns = [conflicts.get(fusion, "")]
         if not self.enabled_matching("use_liger_kernel"):  # Trainer's switch bypasses that list.
             patterns.append(conflicts.get("liger", ""))
+        if fusion == "fused_kernels" and not self.enabled_for(fusion):
+            patterns.append(CHUNKED_NLL)  # Most versions of TRL refuse Liger beside it.
         return self.enabled_matching(" ".join(patterns))
 
     def program_table(self, name: str, program: str | None = None) -> dict[str, Any]:
