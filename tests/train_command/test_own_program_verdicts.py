@@ -105,6 +105,7 @@ def test_a_gain_is_followed_by_the_doubt(diagnosed):
         ("None", "python", 2, False),
         ("{'': int(os.environ.get('LOCAL_RANK', 0))}", "python", 2, False),
         ("{'': index}", "python", 2, False),
+        ("{'model': where}", "python", 2, True),
     ],
 )
 def test_a_device_map_must_go_before_several_processes_start(

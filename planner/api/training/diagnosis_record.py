@@ -26,10 +26,9 @@ class OtherLoss(Record):
     """A plan that fits with only one of TRL's losses, priced with the one that is not assumed."""
 
     versions: TrlVersions
+    result: Result
     is_own_layout: bool
     """Whether it is the file's layout; otherwise it is the recommended plan."""
-    peak_memory: float
-    """Bytes on the fullest GPU."""
 
 
 class Diagnosis(Record):

@@ -1,5 +1,6 @@
 """What the source of a user's own program decides: its kind, its doubts, its flags, its refusal."""
 
+import re
 import shlex
 from dataclasses import replace
 
@@ -10,8 +11,9 @@ from trainer_scripts import read
 
 import planner as pl
 from planner.cli.main import main
-from planner.formats.frameworks.configuration import Setup
+from planner.formats.frameworks.configuration import Setup, Supplied
 from planner.formats.frameworks.huggingface.own_program import read_program
+from planner.formats.frameworks.reading import read_configuration
 from planner.models.descriptions.job import Adapter
 
 SETTLED = {"torch_dtype": "bfloat16", "lora_target_modules": "q_proj"}
@@ -76,6 +78,13 @@ def test_a_sign_in_the_code_puts_its_setting_in_doubt(found, body, savings, cost
         (f"f(load_in_4bit=True)\n{LORA}", "", ("LoRA", QUANTISATION), ()),
         ("f(bf16=True)", "", (), ()),
         ("f(bf16=True)", "--fsdp full_shard", (), ("mixed precision",)),
+        (
+            "SFTConfig('out')",
+            "--fsdp full_shard --gradient_checkpointing",
+            (),
+            ("mixed precision",),
+        ),
+        ("SFTConfig('out')", "--gradient_checkpointing", (), ()),
         ("f(fsdp='full_shard')", "--bf16", ("sharding",), ("sharding with master weights",)),
         ("f(fsdp='full_shard')", "--fsdp full_shard", (), ()),
         (
@@ -344,7 +353,11 @@ def test_a_mention_of_a_refused_job_is_no_refusal(found, top):
 
 @pytest.mark.parametrize(
     ("name", "text"),
-    [("job.sh", "python fit.py --micro_batch_size 4 --cutoff 256"), ("fit.py", on_argparse())],
+    [
+        ("job.sh", "python fit.py --micro_batch_size 4 --cutoff 256"),
+        ("fit.py", on_argparse()),
+        ("job.yaml", "net:\n  name: Qwen/Qwen3-8B\nrun:\n  per_device_train_batch_size: 2"),
+    ],
 )
 @pytest.mark.exhaustive
 def test_an_unread_file_gets_a_command_that_plans_without_it(tmp_path, monkeypatch, name, text):
@@ -353,10 +366,13 @@ def test_an_unread_file_gets_a_command_that_plans_without_it(tmp_path, monkeypat
     with pytest.raises(pl.InputError) as error:
         pl.diagnose(name, "H100:1")
 
-    printed = error.value.findings[0].fix.rpartition("run `planner ")[2].rstrip("`.")
+    fix = error.value.findings[0].fix
+    printed, *adapters = re.findall("`(?:planner )?([^`]+)`", fix.partition("without a file")[2])
+    assert adapters == ["--lora RANK", "--qlora RANK"]
     filled = printed.replace("MODEL", "qwen3-0.6b").replace("GPUS", "H100:1").replace(" N", " 8")
-    outcome = CliRunner().invoke(main, shlex.split(filled))
-    assert outcome.exit_code == 0, outcome.output
+    for option in ("", *adapters):
+        outcome = CliRunner().invoke(main, shlex.split(f"{filled} {option.replace('RANK', '8')}"))
+        assert outcome.exit_code == 0, outcome.output
 
 
 @pytest.mark.parametrize("flag", ["--pipeline_model_parallel_size 1", "--global_batch_size 8"])
@@ -393,3 +409,171 @@ def test_a_checkpoint_tool_beside_megatron_is_not_its_training_command(script):
 def test_the_patterns_finish_on_a_very_long_line(tmp_path, line):
     (tmp_path / "fit.py").write_text(f"{line}\nload(device_map='auto')")
     assert read_program(tmp_path / "fit.py").device_map.always
+
+
+def texts(configuration):
+    return " ".join(remark.text for remark in configuration.remarks)
+
+
+ON_TRL = "from trl import SFTConfig, SFTTrainer"
+DATACLASS = "class Arguments:\n  model_name_or_path: str = ''\n  block_size: int = 64\n"
+OWN_PARSER = f"{DATACLASS}HfArgumentParser(Arguments).parse_json_file(path)\n{LOAD}"
+ONLY_FILE = f"p.add_argument('--config')\no = p.parse_args()\n{LOAD}"
+
+
+@pytest.mark.parametrize(
+    ("source", "further_keys", "place"),
+    [
+        (OWN_PARSER, "", "train.py"),
+        (OWN_PARSER, "seed: 1", "train.py"),
+        (OWN_PARSER, "seed: 1\nreport_to: none", "job.yaml"),
+        (OWN_PARSER, "gradient_checkpointing: false", "job.yaml, line 3"),
+        (OWN_PARSER.replace("64", "64\n  gradient_checkpointing: bool = False"), "", "job.yaml"),
+        (OWN_PARSER.replace("(Arguments)", "((Arguments, TrainingArguments))"), "", "job.yaml"),
+        (f"{DATACLASS}{ONLY_FILE}\nTrainingArguments(**keys)", "", "job.yaml"),
+        (f"{ONLY_FILE}\nbuild(keys)", "", "job.yaml"),
+    ],
+)
+def test_a_new_key_goes_to_the_code_if_the_parser_would_stop(
+    found, script, source, further_keys, place
+):
+    keys = f"model_name_or_path: Qwen/Qwen3-8B\nblock_size: 2048\n{further_keys}"
+    (script.parent / "job.yaml").write_text(keys)
+    (edit,) = edits(found(source, "python train.py job.yaml", "train.py"), recompute="full")
+    assert edit.endswith(f"({place})")
+
+
+def test_a_variable_under_the_key_device_map_does_not_follow_the_rank(tmp_path):
+    (tmp_path / "fit.py").write_text('load(**{"device_map": o.placement})')
+    assert not read_program(tmp_path / "fit.py").device_map.follows_rank
+
+
+COPY_OF_TRL = f"from trl import ModelConfig\n{PARSES_SFT}"
+HALF = "b.model_init_kwargs = {'dtype': torch.bfloat16}"
+
+
+@pytest.mark.parametrize(
+    ("body", "flags", "is_doubted"),
+    [
+        (HALF, "", True),
+        ("load(dtype='float16')", "", True),
+        ("", "", False),
+        ('"""Run it with --dtype bfloat16."""', "", False),
+        ("with torch.autocast('cuda', dtype=torch.bfloat16): pass", "", False),
+        ("BitsAndBytesConfig(bnb_4bit_compute_dtype=torch.bfloat16)", "", False),
+        (HALF, "--dtype float32", False),
+        (HALF, "--use_peft", False),
+        (HALF, "--fsdp full_shard", False),
+        (HALF, "--deepspeed ds_z2.json", False),
+    ],
+)
+def test_16_bits_in_the_code_put_trls_32_bits_in_doubt(found, body, flags, is_doubted):
+    savings = ("16-bit weights",) if is_doubted else ()
+    assert doubts(found(COPY_OF_TRL + body, command(f"--packing {flags}"))) == (savings, ())
+
+
+@pytest.mark.parametrize(
+    ("source", "file", "is_offered"),
+    [(on_argparse(), "fit.py", False), (COPY_OF_TRL, "fit.py", True), ("", "other.py", True)],
+)
+def test_trl_is_offered_only_for_a_source_that_may_be_its_own(found, source, file, is_offered):
+    assert ("`--define program=TRL`" in texts(found(source, command(), file))) == is_offered
+
+
+WITHOUT_LENGTH = command("--packing --lora_r 8").replace("--max_length 2048", "")
+
+
+@pytest.mark.parametrize(
+    ("length", "values", "is_doubted"),
+    [
+        ("max_length=3000", {}, True),
+        ("max_seq_length=LONGEST", {}, True),
+        ("max_length=None", {}, True),
+        ("max_length=o.max_length", {}, False),
+        ("max_length=3000", {"max_length": "3000"}, False),
+        ("max_length=3000", {"max_source_length": "64", "max_target_length": "64"}, False),
+    ],
+)
+def test_a_length_in_the_code_puts_the_default_in_doubt(found, length, values, is_doubted):
+    source = on_argparse(f"f({length})").replace("p.add_argument('--max_length')", "")
+    configuration = found(source, WITHOUT_LENGTH, **SETTLED, **values)
+    features = ("another sequence length",) if is_doubted else ()
+    assert doubts(configuration) == (features, features)
+    assert ("`--define max_length=N`" in texts(configuration)) == is_doubted
+
+
+def test_the_option_sequence_settles_the_length(found, script):
+    found(f"p.add_argument('--packing')\np.parse_args()\n{LOAD}\nf(max_length=9)", WITHOUT_LENGTH)
+    configuration, _ = read_configuration(script, Supplied(values=SETTLED, sequence=512))
+    assert doubts(configuration) == ((), ())
+
+
+@pytest.mark.parametrize(
+    ("trainer", "replicas"),
+    [
+        ("SFTTrainer(o.model_name_or_path, how)", 1),
+        ("SFTTrainer(args=how, model='Qwen/Qwen3-8B')", 1),
+        ("SFTTrainer(model=args.model)", 1),
+        ("SFTTrainer(net, how)", 4),
+        ("SFTTrainer(model=build(o.model_name_or_path))", 4),
+    ],
+)
+def test_trl_spreads_a_model_that_it_gets_by_name(found, trainer, replicas):
+    source = on_argparse(top=ON_TRL, load="None", trainer=f"{trainer}.train()\n{LOAD}")
+    configuration = found(source, command("--packing"))
+    assert configuration.batch_gpus == replicas
+    assert not configuration.job["master_weights"]  # TRL's defaults would load 32 bits.
+    assert not configuration.places_own_model
+
+
+@pytest.mark.parametrize("value", ["true", "false"])
+def test_the_printed_switch_for_lora_keeps_the_defaults_of_trl(found, value):
+    configuration = found(on_argparse(LORA), WITHOUT_LENGTH, use_lora=value)
+    assert configuration.job["sequence"] == 1024
+    assert ("adapter" in configuration.job) == (value == "true")
+
+
+def test_the_flag_use_lora_still_shows_an_own_program(found):
+    assert found("", command("--packing --use_lora --lora_r 8"), "other.py").program == "Trainer"
+
+
+def unread(configuration):
+    """Return the remarks that say that the program was not read."""
+    remarks = [remark for remark in configuration.remarks if "were not read" in remark.text]
+    assert all(remark.is_premise and not remark.affects for remark in remarks)
+    return [remark.text for remark in remarks]
+
+
+def test_a_program_that_cannot_be_parsed_is_named_and_still_shows_its_signs(found):
+    source = f"{LOAD}\nf(per_device_train_batch_size=32)\ndef ("
+    text = "python fit.py --model_name_or_path Qwen/Qwen3-8B --max_length 64 --num_train_epochs 1"
+    configuration = found(source, text)
+    (remark,) = unread(configuration)
+    assert re.fullmatch(r"the defaults in fit.py .* Python 3\.\d+, .* parse its line 3", remark)
+    assert BATCH in doubts(configuration)[1]
+    assert "the defaults of fit.py" not in texts(configuration)
+
+
+@pytest.mark.parametrize(
+    ("source", "start", "flags", "reason"),
+    [
+        ("", "python 'my work/run.py'", "", "its path has a space"),
+        ("", "python 'my work/run.py'", "--packing", "its path has a space"),
+        ("a" + ".b" * 5000, "python fit.py", "", "cannot parse it"),
+        (f"a = '{'b' * 300_000}'", "python fit.py", "", "it has over 300,000 characters"),
+        ("", "python fit.py", "", None),
+        ("", "python examples/scripts/sft.py", "", None),
+        ("", "trl sft", "", None),
+    ],
+    ids=["space", "space for TRL", "deep", "long", "read", "path of TRL", "subcommand"],
+)
+def test_the_reason_for_an_unread_program(found, source, start, flags, reason):
+    remarks = unread(found(source, command(flags, start=start)))
+    assert [remark.endswith(reason) for remark in remarks] == ([True] if reason else [])
+
+
+def test_a_program_in_undeclared_latin_1_is_not_taken_for_trls(script):
+    (script.parent / "fit.py").write_bytes(b"# d\xe9j\xe0 vu\n")
+    script.write_text(command("--packing"))
+    (remark,) = unread(read(script, 4)[0])
+    assert "is not UTF-8 text" in remark

@@ -30,7 +30,8 @@ def add_defaults(settings: Settings) -> None:
 
 def _add_own_program(settings: Settings, program: OwnProgram) -> None:
     """Add the defaults of a user's program, and say if it has its own loop."""
-    sources = [settings.program_name, settings.program]
+    sources = [] if program.parse_failure else [settings.program_name]
+    sources.append(settings.program)
     if settings.resembles_trl and settings.program == "Trainer":
         sources.append("TRL")
     settings.source_of_defaults = joined(sources)

@@ -59,7 +59,23 @@ def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str,
         update = _old_value_and_place(settings, argument) | {"name": argument, "new": value}
         return change.model_copy(update=update)
 
-    return change.model_copy(update={"name": name, "file": settings.config_file})
+    file = settings.program_name if _is_foreign_key(settings, root) else settings.config_file
+    return change.model_copy(update={"name": name, "file": file})
+
+
+def _is_foreign_key(settings: Settings, key: str) -> bool:
+    """Return whether a user's program would stop at a new key of its file, or ignore it."""
+    program = settings.own_program
+    if program is None or not program.has_only_own_flags or program.forwards_settings:
+        return False
+
+    # A program that declares few of these keys passes its file on in some other way.
+    file = settings.config_file
+    keys = {
+        name for name, each in settings.written.items() if each.file == file and "." not in name
+    }
+    declares_most = 2 * len(keys & program.flags.keys()) > len(keys)
+    return declares_most and key not in keys and key not in program.flags
 
 
 def _as_argument(

@@ -7,7 +7,6 @@ The program is TRL, Axolotl, LLaMA-Factory, ms-swift, or "Trainer" for a user's 
 `name=value`. `KEYS` and `COMMANDS` hold tables of such expressions.
 """
 
-from contextlib import suppress
 from pathlib import Path
 
 from planner.formats.frameworks.configuration import Supplied, Written
@@ -29,6 +28,7 @@ from planner.formats.frameworks.huggingface.files import (
 from planner.formats.frameworks.huggingface.own_program import OwnProgram, read_program
 from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
 from planner.formats.frameworks.huggingface.unknown_values import settle_unknown
+from planner.formats.frameworks.shell.script import WITHOUT_FILE
 from planner.formats.frameworks.shell.values import UNKNOWN_PART
 from planner.formats.source import Source
 from planner.loading.documents.document import Document, from_text
@@ -135,27 +135,29 @@ def _choose_program(settings: Settings, recognised: list[str]) -> str:
 
     # A command may show a family, such as TRL. Its keys then tell the version, if they can.
     if settings.command:
+        # We suggest `--define use_lora` to settle a doubt, so that must not change the program.
+        ignored = {"use_lora"} - settings.command.written.keys()
         rules = COMMANDS["programs"].items()
-        families = (program for patterns, program in rules if settings.matching(patterns))
+        families = (program for marks, program in rules if set(settings.matching(marks)) - ignored)
         family: str = next(families, "")
         if family:
             return next((name for name in recognised if name.startswith(family)), family)
 
     if not recognised:
         message = "this is no configuration of TRL, Axolotl, LLaMA-Factory or ms-swift"
-        fix = "Give the file with `model_name_or_path` or `base_model`."
+        fix = f"Give the file with `model_name_or_path` or `base_model`. {WITHOUT_FILE}"
         Source(settings.path).stop("import-syntax", message, fix)
     return recognised[0]
 
 
 def _load_program(settings: Settings) -> None:
     """Read the Python program of a command for Trainer or TRL, if it is at hand."""
-    if settings.program == "Trainer" and settings.enabled_matching(r"script=.*\.py"):
-        if path := locate_file(settings, "script"):
-            settings.python_file = read_program(path)
-    elif settings.program.startswith(("Trainer", "TRL")) and (path := locate_program(settings)):
-        with suppress(InputError):
-            settings.python_file = read_program(path)
+    if not settings.program.startswith(("Trainer", "TRL")):
+        return
+    settings.python_file, obstacle = _python_file(settings)
+    if obstacle and not _is_named_trl(settings):
+        text = f"the defaults in {settings.program_name} were not read, because {obstacle}"
+        settings.premise(text)
     program = settings.python_file
     if program is None:
         return
@@ -175,10 +177,32 @@ def _load_program(settings: Settings) -> None:
             settings.program = "Trainer"
 
 
+def _python_file(settings: Settings) -> tuple[OwnProgram | None, str]:
+    """Return the command's program if it is at hand, and why it cannot be read in full."""
+    names_file = bool(settings.enabled_matching(r"script=.*\.py"))
+    is_own_file = names_file and settings.program == "Trainer"
+    path = locate_file(settings, "script") if is_own_file else locate_program(settings)
+    if path is None:
+        return None, "that file was not found, or its path has a space" if names_file else ""
+
+    try:
+        program = read_program(path)
+    except InputError as error:
+        if is_own_file:
+            raise
+        return None, error.findings[0].message
+    return program, program.parse_failure
+
+
+def _is_named_trl(settings: Settings) -> bool:
+    """Return whether the user or the path of the script says that it comes with TRL."""
+    is_chosen = "program" in settings.supplied.values and settings.program != "Trainer"
+    return is_chosen or bool(settings.matching(_TRL_PATH))
+
+
 def _only_resembles_trl(settings: Settings, program: OwnProgram) -> bool:
     """Return whether a command has the flags of TRL's scripts, but runs a program of its own."""
-    is_named_trl = "program" in settings.supplied.values or settings.matching(_TRL_PATH)
-    if is_named_trl or program.is_trl_script:
+    if _is_named_trl(settings) or program.is_trl_script:
         return False
     return program.has_only_own_flags or program.builds_adapter
 

@@ -38,7 +38,7 @@ _MAP_IN_IF_EXPRESSION = rf"device_map{_IN_ARGUMENT}{_IF_QUANTISED} else None"
 _CONDITIONAL_MAP = re.compile(f"{_MAP_IN_IF_STATEMENT}|{_MAP_IN_IF_EXPRESSION}")
 
 _RANK_WORDS = "rank|process_index|current_device|kbit|ddp|world"
-_VARIABLE_DEVICE = r"['\"]: *[a-z]"
+_VARIABLE_DEVICE = r"['\"]{2}: *[a-z]"
 _MAP_BY_RANK = re.compile(rf"(?i)device_map{_IN_ARGUMENT}({_RANK_WORDS}|{_VARIABLE_DEVICE})")
 """Matches a map that depends on the process, such as `{"": local_rank}` or `{"": index}`."""
 

@@ -48,11 +48,18 @@ _DOUBTS = {
     ),
     "autocast": _Doubt("`--define bf16=true` (or `false`)", cost="mixed precision"),
     "dtype": _Doubt("`--define {dtype}=TYPE`", cost="32-bit weights"),
+    "half_weights": _Doubt("`--define {dtype}=TYPE`", saving="16-bit weights"),
     "targets": _Doubt("`--define {targets}=A,B`", cost="adapters on more modules"),
     "micro_batch": _Doubt(
         "`--define {micro_batch}=N`",
         saving="another batch per device",
         cost="another batch per device",
+    ),
+    "sequence": _Doubt(
+        "`--define {sequence}=N`",
+        saving="another sequence length",
+        cost="another sequence length",
+        other_roles=("prompt_length", "answer_length"),
     ),
     "accumulation": _Doubt("`--define {accumulation}=N`"),
 }
@@ -87,7 +94,10 @@ def _option_with_names(settings: Settings, doubt: _Doubt) -> str:
 def _doubts(settings: Settings, layout: Layout) -> list[_Doubt]:
     """Return the doubts about the settings that the code may decide, and that matter."""
     roles = open_roles(settings) - _roles_without_effect(settings, layout)
-    roles |= _roles_usually_in_code(settings, layout)
+    if settings.program == "Trainer" or settings.own_program:
+        roles |= _roles_usually_in_code(settings, layout)
+    if _may_train_16_bits(settings, layout):
+        roles.add("half_weights")
     doubts = {role: doubt for role, doubt in _DOUBTS.items() if role in roles}
 
     # Sharding adds no master weights to a job that has them already.
@@ -115,6 +125,9 @@ def _roles_without_effect(settings: Settings, layout: Layout) -> set[str]:
         roles.add("lora")
     if not _is_plain_ddp(layout):
         roles.add("deepspeed")
+
+    if settings.supplied.sequence:  # The user's `--sequence` replaces the default.
+        roles.add("sequence")
 
     # Only frozen weights can be quantised.
     may_freeze = job.adapter or "lora" in left_to_code
@@ -149,6 +162,17 @@ def _roles_usually_in_code(settings: Settings, layout: Layout) -> set[str]:
     return roles
 
 
+def _may_train_16_bits(settings: Settings, layout: Layout) -> bool:
+    """Return whether the code may replace TRL's default of 32 bits for the trained weights."""
+    program = settings.python_file
+    if not (program and program.names_16_bits and settings.program.startswith("TRL")):
+        return False
+
+    # Sharding adds 32-bit master weights to any type, and frozen weights are priced in 16 bits.
+    trains_loaded_type = _is_plain_ddp(layout) and not layout.recipe.adapter
+    return trains_loaded_type and not _is_given(settings, "dtype")
+
+
 def _is_plain_ddp(layout: Layout) -> bool:
     """Return whether a layout uses neither FSDP nor DeepSpeed."""
     return layout.recipe.framework == "transformers" and layout.sharding == "none"
@@ -172,7 +196,7 @@ def _name_pattern(settings: Settings, role: str) -> str:
     """Return a regular expression for the names of all settings that settle a doubt."""
     patterns = []
     for each in (role, *_DOUBTS[role].other_roles):
-        patterns += settings.roles[each].split()
+        patterns += settings.roles.get(each, "").split()
 
     # A pattern such as `bits=4` also has a value, which is irrelevant here.
     return "|".join(pattern.partition("=")[0] for pattern in patterns)

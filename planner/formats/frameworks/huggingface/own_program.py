@@ -7,9 +7,9 @@ only shows that the code may decide a setting.
 
 import ast
 import re
+import sys
 import warnings
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -33,7 +33,8 @@ _SIGNS = {
     "nf4": rf"BitsAndBytesConfig\(|(load_in_[48]bit|quantization_config){_SET}",
     "lora": rf"LoraConfig\(|get_peft_model\(|PeftModel\.|peft_config{_SET}",
     "deepspeed": rf"\b(deepspeed|fsdp){_SET}|(DeepSpeed|FullyShardedDataParallel)(Plugin)?\(",
-    "autocast": rf"\b(bf16|fp16|mixed_precision){_SET}",
+    "autocast": rf"\b(bf16|fp16|mixed_precision){_SET}|(SFT|DPO)Config\b",
+    "sequence": r"\bmax_(seq_)?length(=|': | = )(?![\w.]{1,100}\.max_(seq_)?length\b)",
     "micro_batch": rf"per_device_train_batch_size{_SET}",
     "accumulation": rf"gradient_accumulation_steps{_SET}",
 }
@@ -47,8 +48,17 @@ _TRL_NAMES = re.compile(
 )
 """Matches a use of the names by which TRL's scripts turn their flags into a model and adapter."""
 _IMPORTS_TRL = re.compile(r"\b(from|import) [\w, ]{0,100}\btrl\b")
-_TRL_TRAINER = re.compile(r"(?<!class )\b((?:SFT|DPO)Trainer)(?:\(|[\w., ]{0,100}\):)")
+_TRL_TRAINER = re.compile(r"\b((?:SFT|DPO)Trainer)(?:\(|[\w., ]{0,100}\):)")
 """Matches a trainer of TRL that is called, or is the base of a class."""
+_NAMED_MODEL = re.compile(
+    r"\b(SFT|DPO)Trainer\(([^()]{0,300}\bmodel=)?"
+    r"('|args\.\w+[,)]|[\w.]{0,100}(?i:name|path|_id)[,)])"
+)
+"""Matches such a trainer that gets the name of a model, and not a loaded one."""
+_OTHER_TYPES = re.compile(r"autocast\([^)]{0,300}|bnb_4bit_\w+[^,\n]{0,300}")
+"""Matches the places where a type is not that of the trained weights."""
+_HALF_TYPE = re.compile(r"[.'\"]b?float16\b")
+"""Matches `torch.bfloat16` or `"float16"`, but not a flag in a docstring."""
 _LOGITS_OPTION = re.compile(
     rf"(compute_loss_func|label_smoothing_factor){_SET}(?!0(\.0)?[,)])"
     r"|target_modules=\[[^]]{0,500}lm_head"
@@ -60,6 +70,8 @@ class OwnProgram(NamedTuple):
     """What the source of a program shows."""
 
     path: Path
+    parse_failure: str
+    """Why it has no syntax tree, and so no `flags`; empty if it has one."""
     flags: Mapping[str, Flag]
     """The arguments that it declares, by the names of their settings."""
     has_only_own_flags: bool
@@ -70,6 +82,8 @@ class OwnProgram(NamedTuple):
     """Whether it calls `LoraConfig`, which these scripts leave to TRL."""
     configures_trl: bool
     """Whether it parses a configuration of TRL, or passes all its settings on to one."""
+    forwards_settings: bool
+    """Whether it passes a whole mapping to `TrainingArguments` or the like."""
     loads_model: bool
     has_own_loop: bool
     """Whether it trains without a Trainer."""
@@ -77,6 +91,10 @@ class OwnProgram(NamedTuple):
     """Whether `DPOTrainer` is its only trainer."""
     trl_trainers: frozenset[str]
     """Which of TRL's `SFTTrainer` and `DPOTrainer` it calls or extends."""
+    passes_model_name: bool
+    """Whether that trainer loads the model, which it spreads over the GPUs of a lone process."""
+    names_16_bits: bool
+    """Whether it names a 16-bit type that may be that of the weights."""
     needs_logits: bool
     """Whether its code may need the full logits in any version of TRL."""
     imports: frozenset[str]
@@ -89,10 +107,10 @@ class OwnProgram(NamedTuple):
 def read_program(path: Path) -> OwnProgram:
     """Return the record of a program; raises `InputError` if the file is no text."""
     source = Source(path).text
-    tree, code = _parsed(source)
-    text = code or source  # A program for a newer Python still shows its parser.
+    tree, code, parse_failure = _parsed(source)
+    text = code or source  # A program for a newer Python still shows its parser and signs.
 
-    signs = {role for role, pattern in _SIGNS.items() if re.search(pattern, code)}
+    signs = {role for role, pattern in _SIGNS.items() if re.search(pattern, text)}
     loadings = _model_loadings(tree)
     if not loadings:
         signs |= _LOADING_SIGNS
@@ -102,21 +120,25 @@ def read_program(path: Path) -> OwnProgram:
     flags = declared_flags(tree)
     has_own_loop = ".backward(" in source and "Trainer(" not in source
     parses_trl_config = re.search("(SFT|PO)Config", " ".join(parsed_classes(text)))
-    forwards_settings = re.search(r"(SFT|PO)Config\(\*\*", text)
+    forwards_to_trl = re.search(r"(SFT|PO)Config\(\*\*", text)
     trainers = set(re.findall(r"\b\w*Trainer(?=\()|SFTTrainer", code))
     trl_trainers = _TRL_TRAINER.findall(text) if _IMPORTS_TRL.search(text) else []
     is_trl_script = bool(_TRL_NAMES.search(text))
     return OwnProgram(
         path=path,
+        parse_failure=parse_failure,
         flags=flags,
         has_only_own_flags=has_only_own_flags(text, has_own_loop=has_own_loop),
         is_trl_script=is_trl_script,
         builds_adapter="LoraConfig(" in code,
-        configures_trl=bool(parses_trl_config or forwards_settings),
+        configures_trl=bool(parses_trl_config or forwards_to_trl),
+        forwards_settings=bool(forwards_to_trl) or "TrainingArguments(**" in text,
         loads_model=bool(loadings),
         has_own_loop=has_own_loop,
         has_only_dpo=trainers == {"DPOTrainer"},
         trl_trainers=frozenset(trl_trainers),
+        passes_model_name=bool(trl_trainers and _NAMED_MODEL.search(text)),
+        names_16_bits=bool(_HALF_TYPE.search(_OTHER_TYPES.sub("", text))),
         needs_logits=_has_loss_on_logits(tree) or bool(_LOGITS_OPTION.search(text)),
         imports=_top_level_imports(tree),
         device_map=device_map_of(source, flags),
@@ -124,12 +146,20 @@ def read_program(path: Path) -> OwnProgram:
     )
 
 
-def _parsed(source: str) -> tuple[ast.Module, str]:
-    """Return the syntax tree and its text, which has no comments; both empty if unreadable."""
-    with suppress(*UNREADABLE), warnings.catch_warnings(action="ignore"):
-        tree = ast.parse(source[:_LONGEST])
-        return tree, ast.unparse(tree)
-    return ast.Module([], []), ""
+def _parsed(source: str) -> tuple[ast.Module, str, str]:
+    """Return the syntax tree and its text without comments, or else why both are empty."""
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            tree = ast.parse(source[:_LONGEST])
+            return tree, ast.unparse(tree), ""
+    except UNREADABLE as error:
+        line = getattr(error, "lineno", None)
+
+    python = f"Python {sys.version_info.major}.{sys.version_info.minor}, which runs the planner,"
+    failure = f"{python} cannot parse its line {line}" if line else f"{python} cannot parse it"
+    if len(source) > _LONGEST:
+        failure = f"it has over {_LONGEST:,} characters"
+    return ast.Module([], []), "", failure
 
 
 def _model_loadings(tree: ast.Module) -> list[set[str | None]]:

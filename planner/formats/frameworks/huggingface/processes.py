@@ -149,7 +149,8 @@ def _with_further_gpus(
         return usage
     usage = usage._replace(per_node=own_gpus or usage.per_node)
 
-    if settings.program == "Trainer" and not places_own_model:
+    is_placed_by_trl = settings.python_file and settings.python_file.passes_model_name
+    if settings.program == "Trainer" and not (places_own_model or is_placed_by_trl):
         if _decides_batch(settings) and "device_map" not in settings.written:
             may_see_fewer = not (own_gpus or launcher.is_editable)
             settings.premise(_DATA_PARALLEL + (_UNKNOWN_DEVICES if may_see_fewer else ""))

@@ -45,11 +45,7 @@ from planner.formats.frameworks.huggingface.remarks import (
 )
 from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.frameworks.huggingface.spelling import Speller, priced_settings
-from planner.formats.frameworks.huggingface.trl_loss import (
-    has_chunked_nll,
-    holds_full_logits,
-    remark_on_loss,
-)
+from planner.formats.frameworks.huggingface.trl_loss import holds_full_logits, remark_on_loss
 from planner.models.costs.layout import Layout, Sharding
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer, model_fields_of
@@ -58,10 +54,8 @@ _PREQUANTISED = re.compile(r"(-unsloth)?-bnb-(4bit|nf4)(-bf16)?$", re.IGNORECASE
 """The suffix of a checkpoint that is stored in 4 bits, as in `Qwen2.5-7B-unsloth-bnb-4bit`."""
 _ADAMW = re.compile(r"(paged_)?adamw?(_(torch|hf|apex|bnb))?(_(fused|8bit|32bit))?")
 """The names of AdamW, such as `adamw_torch_fused` or `paged_adamw_8bit`."""
-_PASSES_ARGUMENTS = (
-    "your program passes its arguments to Trainer; for a script that comes with TRL, add "
-    "`--define program=TRL`"
-)
+_PASSES_ARGUMENTS = "your program passes its arguments to Trainer"
+_IF_FROM_TRL = "; for a script that comes with TRL, add `--define program=TRL`"
 
 
 def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configuration:
@@ -84,9 +78,9 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     refuse_narrow_state_on_host(settings, recipe)
     layout = _layout(settings, recipe, sharding)
     if settings.program == "Trainer":
-        settings.remark("assumed", _PASSES_ARGUMENTS)
-    if settings.program == "Trainer" or settings.own_program:
-        remark_on_code(settings, layout)
+        may_be_trls = settings.python_file is None or settings.python_file.is_trl_script
+        settings.remark("assumed", _PASSES_ARGUMENTS + (_IF_FROM_TRL if may_be_trls else ""))
+    remark_on_code(settings, layout)
     trl_versions = remark_on_loss(settings, job)
     processes = process_fields(settings, layout)
     improvements = _improvements(settings, job)
@@ -218,9 +212,7 @@ def _loss(settings: Settings) -> str:
         if settings.is_on(f"{kind}_loss"):
             return kind
     runs_liger = settings.is_on("fused_loss") and not settings.obstacles_to("fused_loss")
-    if runs_liger or has_chunked_nll(settings):
-        return "fused"
-    return "full" if holds_full_logits(settings) else "fused"
+    return "full" if holds_full_logits(settings) and not runs_liger else "fused"
 
 
 def _optimizer(settings: Settings) -> dict[str, Any]:

@@ -23,14 +23,11 @@ _DPO_RELEASE = "1.15"
 
 def holds_full_logits(settings: Settings, preference: str | None = None) -> bool:
     """Return whether the trainer's own loss is priced with full logits."""
+    if settings.matching(CHUNKED_NLL) and not _needs_logits(settings):
+        return False
     if settings.value_for("full_logits"):
         return settings.is_on("full_logits")
     return settings.program != "TRL" or _is_orpo_or_cpo(settings, preference)
-
-
-def has_chunked_nll(settings: Settings) -> bool:
-    """Return whether a setting selects TRL's chunked loss, and nothing else needs the logits."""
-    return bool(settings.matching(CHUNKED_NLL)) and not _needs_logits(settings)
 
 
 def remark_on_loss(settings: Settings, job: dict[str, Any]) -> TrlVersions | None:

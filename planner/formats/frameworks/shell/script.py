@@ -20,7 +20,8 @@ from planner.formats.source import Source
 NO_COMMAND = "no command has arguments of Megatron-LM or Trainer"
 WITHOUT_FILE = (
     "To plan without a file, run "
-    "`planner train MODEL --gpus GPUS --batch N --sequence N --framework transformers`."
+    "`planner train MODEL --gpus GPUS --batch N --sequence N --framework transformers`. "
+    "For adapters, add `--lora RANK` or `--qlora RANK`."
 )
 TRACE = "or the command as `set -x` prints it"
 """The end of a suggested fix, for a script that cannot be followed."""

@@ -1,0 +1,109 @@
+"""The verdict names the version of TRL only where its loss decides whether a plan fits."""
+
+import re
+
+import pytest
+from own_programs import LORA, command, on_argparse
+
+import planner as pl
+
+ON_SFT = on_argparse(LORA, top="from trl import SFTTrainer", trainer="SFTTrainer(net).train()")
+MODEL = "Qwen/Qwen3-4B"
+STOCK = "--use_peft --dtype bfloat16 --packing"
+GIB = 2**30
+
+
+@pytest.fixture
+def diagnosed(tmp_path):
+    def diagnosis(text, gpus="RTX-4090:1", *, source=ON_SFT, **define):
+        (tmp_path / "fit.py").write_text(source)
+        (tmp_path / "job.sh").write_text(text)
+        return pl.diagnose(tmp_path / "job.sh", gpus, define=define)
+
+    return diagnosis
+
+
+def memory(found):
+    return f"{found.current.metrics['peak_memory'] / GIB:.1f} GiB"
+
+
+def printed_option(found):
+    return dict(re.findall(r"in that case, give `--define (\w+)=(\w+)`", found.verdict))
+
+
+def test_an_overflow_of_full_logits_opens_with_the_version_and_gives_the_option(diagnosed):
+    text = command("--lora_r 8 --gradient_checkpointing", model=MODEL, batch=4)
+    found = diagnosed(text)
+    opening = re.split(r"\. ", found.verdict)[0]
+    assert opening.startswith("With TRL before 1.7, job.sh does not fit")
+    assert len(opening.split()) <= 30
+
+    newer = diagnosed(text, **printed_option(found))
+    assert newer.verdict.startswith("job.sh fits")
+    assert "LoRA of rank 8" in str(newer)
+    assert "TRL" not in newer.verdict
+    sentence = f"With TRL 1.7 or later, your layout needs {memory(newer)}, within the safe limit"
+    assert found.verdict.count(sentence) == 1
+
+
+@pytest.mark.exhaustive
+def test_a_fit_without_logits_opens_with_the_version(diagnosed):
+    text = command(STOCK, model=MODEL, start="trl sft", batch=4)
+    found = diagnosed(text, "RTX-4090:1", num_processes=1)
+    assert found.verdict.startswith("With TRL 1.7 or later, job.sh fits")
+
+    older = diagnosed(text, **printed_option(found))
+    assert older.verdict.startswith("job.sh does not fit")
+    assert f"before 1.7, your layout needs {memory(older)}, above the safe limit" in found.verdict
+    assert "add --use_liger_kernel true" in map(str, older.recommended.changes)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("start", "flags", "opening"),
+    [
+        ("trl sft", "--use_peft --packing", "As priced, "),
+        ("python other.py", "--use_peft --dtype bfloat16", "Read as SFT, job.sh"),
+    ],
+)
+def test_the_version_closes_a_paragraph_that_another_condition_opens(
+    diagnosed, start, flags, opening
+):
+    text = command(flags, model=MODEL, start=start, batch=8)
+    paragraph = " ".join(str(diagnosed(text, "A100-40G:1")).split("\n\n")[0].split())
+    assert paragraph.startswith(opening)
+    assert ". All this assumes TRL 1.7 or later. With TRL before 1.7, your layout" in paragraph
+
+
+@pytest.mark.exhaustive
+def test_a_recommended_plan_that_needs_the_newer_loss_is_named_apart(diagnosed):
+    flags = f"{STOCK} --gradient_accumulation_steps 8"
+    found = diagnosed(command(flags, model=MODEL, start="trl sft", batch=1))
+    paragraph, rest = str(found).split("\n\n", maxsplit=1)
+    assert paragraph.startswith("job.sh fits, but")
+    assert "TRL" not in paragraph
+    assert "With TRL before 1.7, the recommended plan needs" in " ".join(rest.split())
+    assert found.other_loss.result.plan == found.recommended.result.plan
+
+    withdrawn = found.model_copy(update={"recommended": None})
+    assert "TRL" not in withdrawn.verdict
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("model", "fits"), [("Qwen/Qwen3-0.6B", True), ("Qwen/Qwen3-32B", False)])
+def test_the_version_is_only_listed_if_both_losses_agree(diagnosed, model, fits):
+    found = diagnosed(command("--lora_r 8 --gradient_checkpointing", model=model, batch=1))
+    assert found.verdict.startswith("job.sh fits") == fits
+    assert "TRL" not in found.verdict
+    assert "the loss of TRL before 1.7" in str(found)
+
+
+@pytest.mark.exhaustive
+def test_the_printed_type_settles_an_overflow_of_trls_32_bits(diagnosed):
+    source = "from trl import ModelConfig\nhow.model_init_kwargs = {'dtype': torch.bfloat16}"
+    text = command("--packing", model="Qwen/Qwen3-1.7B", batch=1)
+    assert diagnosed(text, source=source).verdict.startswith(
+        "Whether job.sh fits depends on fit.py, which may use 16-bit weights. "
+        "To settle what fit.py sets, give `--define dtype=TYPE`."
+    )
+    assert diagnosed(text, source=source, dtype="bfloat16").verdict.startswith("job.sh fits")
