@@ -416,7 +416,7 @@ def texts(configuration):
 
 
 ON_TRL = "from trl import SFTConfig, SFTTrainer"
-DATACLASS = "class Arguments:\n  model_name_or_path: str = ''\n  block_size: int = 64\n"
+DATACLASS = "class Arguments:\n  model_name_or_path: str = ''\n  max_length: int = 64\n"
 OWN_PARSER = f"{DATACLASS}HfArgumentParser(Arguments).parse_json_file(path)\n{LOAD}"
 ONLY_FILE = f"p.add_argument('--config')\no = p.parse_args()\n{LOAD}"
 
@@ -429,7 +429,11 @@ ONLY_FILE = f"p.add_argument('--config')\no = p.parse_args()\n{LOAD}"
         (OWN_PARSER, "seed: 1\nreport_to: none", "job.yaml"),
         (OWN_PARSER, "gradient_checkpointing: false", "job.yaml, line 3"),
         (OWN_PARSER.replace("64", "64\n  gradient_checkpointing: bool = False"), "", "job.yaml"),
-        (OWN_PARSER.replace("(Arguments)", "((Arguments, TrainingArguments))"), "", "job.yaml"),
+        (
+            f"{DATACLASS}HfArgumentParser((Arguments, TrainingArguments))\n{LOAD}\n{LORA}",
+            "",
+            "job.yaml",
+        ),
         (f"{DATACLASS}{ONLY_FILE}\nTrainingArguments(**keys)", "", "job.yaml"),
         (f"{ONLY_FILE}\nbuild(keys)", "", "job.yaml"),
     ],
@@ -437,7 +441,7 @@ ONLY_FILE = f"p.add_argument('--config')\no = p.parse_args()\n{LOAD}"
 def test_a_new_key_goes_to_the_code_if_the_parser_would_stop(
     found, script, source, further_keys, place
 ):
-    keys = f"model_name_or_path: Qwen/Qwen3-8B\nblock_size: 2048\n{further_keys}"
+    keys = f"model_name_or_path: Qwen/Qwen3-8B\nmax_length: 2048\n{further_keys}"
     (script.parent / "job.yaml").write_text(keys)
     (edit,) = edits(found(source, "python train.py job.yaml", "train.py"), recompute="full")
     assert edit.endswith(f"({place})")

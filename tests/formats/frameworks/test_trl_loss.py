@@ -8,7 +8,7 @@ import planner as pl
 
 IMPORTS = "from trl import DPOTrainer, SFTTrainer"
 SFT = on_argparse(top=IMPORTS, trainer="SFTTrainer(net).train()")
-DPO = on_argparse(top=IMPORTS, trainer="DPOTrainer(net).train()")
+DPO = on_argparse(top="from trl import DPOTrainer", trainer="DPOTrainer(net).train()")
 DERIVED = "class Weighted(Logging, trl.SFTTrainer):\n  def compute_loss(self):\n    return {}"
 
 
