@@ -426,6 +426,7 @@ ONLY_FILE = f"p.add_argument('--config')\no = p.parse_args()\n{LOAD}"
     [
         (OWN_PARSER, "", "train.py"),
         (OWN_PARSER, "seed: 1", "train.py"),
+        (OWN_PARSER, "datasets: {chats: 1, books: 2}", "train.py"),
         (OWN_PARSER, "seed: 1\nreport_to: none", "job.yaml"),
         (OWN_PARSER, "gradient_checkpointing: false", "job.yaml, line 3"),
         (OWN_PARSER.replace("64", "64\n  gradient_checkpointing: bool = False"), "", "job.yaml"),
@@ -474,6 +475,10 @@ HALF = "b.model_init_kwargs = {'dtype': torch.bfloat16}"
 def test_16_bits_in_the_code_put_trls_32_bits_in_doubt(found, body, flags, is_doubted):
     savings = ("16-bit weights",) if is_doubted else ()
     assert doubts(found(COPY_OF_TRL + body, command(f"--packing {flags}"))) == (savings, ())
+
+
+def test_16_bits_in_the_code_save_nothing_without_trls_default(found):
+    assert doubts(found(on_argparse(), command("--bf16"))) == ((), ("32-bit weights",))
 
 
 @pytest.mark.parametrize(
@@ -530,6 +535,11 @@ def test_trl_spreads_a_model_that_it_gets_by_name(found, trainer, replicas):
     assert not configuration.places_own_model
 
 
+def test_a_trainer_that_is_not_trls_spreads_no_model(found):
+    source = on_argparse(trainer="SFTTrainer(o.model_name_or_path).train()")
+    assert found(source).batch_gpus == 4
+
+
 @pytest.mark.parametrize("value", ["true", "false"])
 def test_the_printed_switch_for_lora_keeps_the_defaults_of_trl(found, value):
     configuration = found(on_argparse(LORA), WITHOUT_LENGTH, use_lora=value)
@@ -574,6 +584,11 @@ def test_a_program_that_cannot_be_parsed_is_named_and_still_shows_its_signs(foun
 def test_the_reason_for_an_unread_program(found, source, start, flags, reason):
     remarks = unread(found(source, command(flags, start=start)))
     assert [remark.endswith(reason) for remark in remarks] == ([True] if reason else [])
+
+
+@pytest.mark.parametrize(("program", "count"), [("Trainer", 1), ("TRL", 0)])
+def test_a_missing_source_matters_unless_the_user_calls_it_trls(found, program, count):
+    assert len(unread(found("", command(), "other.py", program=program))) == count
 
 
 def test_a_program_in_undeclared_latin_1_is_not_taken_for_trls(script):
