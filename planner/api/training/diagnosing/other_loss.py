@@ -18,7 +18,7 @@ def other_loss(versions: TrlVersions | None, current: Result, best: Result) -> O
     results = [current, best] if best.value else [current]
     for result in results:
         with without_notes():
-            repriced = evaluate(training_instance(result), result.plan, overrides=overrides)
+            repriced = evaluate(training_instance(result), result, overrides=overrides)
         if bool(repriced.violations) != bool(result.violations):
             return OtherLoss(versions=versions, result=repriced, is_own_layout=result is current)
     return None

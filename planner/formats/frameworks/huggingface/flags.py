@@ -70,10 +70,8 @@ def _is_foreign_key(settings: Settings, key: str) -> bool:
         return False
 
     # A program that declares few of these keys passes its file on in some other way.
-    file = settings.config_file
-    keys = {
-        name for name, each in settings.written.items() if each.file == file and "." not in name
-    }
+    in_file = [name for name, each in settings.written.items() if each.file == settings.config_file]
+    keys = {name for name in in_file if "." not in name}
     declares_most = 2 * len(keys & program.flags.keys()) > len(keys)
     return declares_most and key not in keys and key not in program.flags
 

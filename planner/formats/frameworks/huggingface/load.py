@@ -183,7 +183,8 @@ def _python_file(settings: Settings) -> tuple[OwnProgram | None, str]:
     is_own_file = names_file and settings.program == "Trainer"
     path = locate_file(settings, "script") if is_own_file else locate_program(settings)
     if path is None:
-        return None, "that file was not found, or its path has a space" if names_file else ""
+        obstacle = "that file was not found, or its path has a space" if names_file else ""
+        return None, obstacle
 
     try:
         program = read_program(path)

@@ -75,5 +75,5 @@ def _needs_logits(settings: Settings) -> bool:
 
 
 def _is_orpo_or_cpo(settings: Settings, preference: str | None) -> bool:
-    # DPO with precomputed references needs no reference model either.
+    """Tell these from DPO with precomputed references, which has no reference model either."""
     return preference == "reference_free" and not settings.is_on("no_reference")
