@@ -36,6 +36,8 @@ from planner.loading.words import printable, shorten
 KEYS = tomllib.loads(Path(__file__).with_name("trainer_keys.toml").read_text(encoding="utf-8"))
 MAPPING = "{...}"
 """The value of a setting that holds further ones."""
+CHUNKED_NLL = "loss_type=chunked_nll"
+"""The pattern of the setting that selects TRL's chunked loss."""
 _TRUE = ("true", "yes", "on", "1")
 _FALSE = ("false", "no", "off", "0", "none", "null", "", "[]")
 
@@ -78,8 +80,6 @@ class Settings(NamedValues):
         Whose defaults these are, in words for a message.
     python_file
         The Python program that a command for Trainer or TRL runs, if it is at hand.
-    own_program
-        The same, if its code decides what the settings leave open.
     resembles_trl
         Whether that program has settings that are typical of TRL's scripts.
     """
@@ -91,7 +91,6 @@ class Settings(NamedValues):
         self.files: dict[str, str | None] = {}
         self.defaults: dict[str, str] = {}
         self.python_file: OwnProgram | None = None
-        self.own_program: OwnProgram | None = None
         self.resembles_trl = False
         self.config_file: str | None = None
 
@@ -101,6 +100,17 @@ class Settings(NamedValues):
         self.program = ""
         self.source_of_defaults = ""
         self.roles: dict[str, str] = {}
+
+    @property
+    def own_program(self) -> OwnProgram | None:
+        """`python_file`, if its code decides what the settings leave open."""
+        return self.python_file if self.program == "Trainer" or self.resembles_trl else None
+
+    @property
+    def declared_defaults(self) -> dict[str, str]:
+        """A new map of the defaults that `own_program` declares for its arguments."""
+        flags = self.own_program.flags if self.own_program else {}
+        return {name: as_text(flag.default) for name, flag in flags.items()}
 
     @property
     def precision(self) -> str:
@@ -113,6 +123,11 @@ class Settings(NamedValues):
         if self.program == "ms-swift":  # Its `torch_dtype` turns it on, unless the file says no.
             return self.value(self.precision) != "false" or not self.is_on("half_weights")
         return self.is_on("autocast")
+
+    @property
+    def adapts_output(self) -> bool:
+        """Whether the output layer has an adapter, which a fused loss would bypass."""
+        return "lm_head" in (self.value_for("targets") or "")
 
     @property
     def knows_launcher(self) -> bool:
@@ -146,6 +161,8 @@ class Settings(NamedValues):
         patterns = [conflicts.get(fusion, "")]
         if not self.enabled_matching("use_liger_kernel"):  # Trainer's switch bypasses that list.
             patterns.append(conflicts.get("liger", ""))
+        if fusion == "fused_kernels" and not self.enabled_for(fusion):
+            patterns.append(CHUNKED_NLL)  # Most versions of TRL refuse Liger beside it.
         return self.enabled_matching(" ".join(patterns))
 
     def program_table(self, name: str, program: str | None = None) -> dict[str, Any]:
