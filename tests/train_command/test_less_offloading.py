@@ -104,7 +104,7 @@ def test_the_answer_says_if_nothing_fits_with_the_printed_option(tmp_path):
     assert found.verdict == "job.sh fits. No other layout is proposed."
 
     forced = pl.diagnose(file, "A100-40G:1", overrides=printed_override(found))
-    assert forced.verdict == "job.sh fits. With less offloading, no layout fits."
+    assert forced.verdict == "job.sh fits. The job that you ask for does not."
 
 
 @exhaustive
@@ -116,6 +116,14 @@ def test_the_stricter_limit_on_memory_holds(tmp_path, asked, used):
 
     lifted = load_instance(found.result.instance, overrides={"job.memory_share": 0.95})
     assert lifted.limits.memory_share == 0.95
+
+
+@exhaustive
+def test_trls_version_is_judged_without_the_margin(tmp_path):
+    found = pl.diagnose(with_deepspeed(tmp_path, BOTH, TRL.replace("2048", "2304")), GPUS)
+    older_trl = pl.evaluate(found.result.instance, found.result, overrides={"job.loss": "full"})
+    assert 0.75 < older_trl.metrics["peak_memory"] / (80 * GIB) < 0.88
+    assert found.other_loss is None
 
 
 @exhaustive
@@ -265,6 +273,40 @@ def test_the_older_switches_are_read_and_removed(tmp_path):
         "zero_optimization.cpu_offload_param": None,
     }
     assert_edits_deliver(file, found)
+
+
+@exhaustive
+@pytest.mark.parametrize("has_optimizer", [False, True])
+def test_the_older_switch_needs_an_optimizer_section(tmp_path, has_optimizer):
+    # Without one, DeepSpeed 0.20.3 gets Trainer's AdamW, and raises `ZeRORuntimeException`.
+    sections = {"optimizer": {"type": "AdamW"}} if has_optimizer else {}
+    script = TRL.replace("node 8", "node 2")
+    file = with_deepspeed(tmp_path, {"stage": 2, "cpu_offload": True}, script, **sections)
+    found = pl.diagnose(file, "A100-40G:2")
+    assert not found.current.violations
+
+    replacement = {
+        "zero_optimization.offload_optimizer.device": "cpu",
+        "zero_optimization.cpu_offload": None,
+    }
+    assumed = {change.name: change.new for change in found.assumed_settings}
+    assert assumed == ({} if has_optimizer else replacement)
+
+
+@exhaustive
+def test_no_offloading_is_preferred_to_a_little(tmp_path):
+    found = pl.diagnose(with_deepspeed(tmp_path, BOTH, f"{ON_FOUR} --use_peft"), "A100-80G:4")
+    assert advised_offloading(found) == ("none", False)
+
+
+@exhaustive
+def test_accelerates_flags_do_not_outlive_new_settings(tmp_path):
+    launcher = "--use_deepspeed --zero_stage 2 --offload_optimizer_device cpu --num_processes 8"
+    file = written(tmp_path, f"accelerate launch {launcher} trl/scripts/sft.py {FLAGS}")
+    found = pl.diagnose(file, GPUS, overrides={"search.sharding": "parameters"})
+    assert offload_edits(found) == {"--offload_optimizer_device": None}
+    assert_edits_deliver(file, found)
+    assert "zero_stage" not in file.read_text()
 
 
 @exhaustive

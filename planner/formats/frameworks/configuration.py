@@ -308,7 +308,7 @@ class Configuration:
     """Fields of `Job` that sharding would change as a side effect. If there are any, `search`
     keeps the file's sharding."""
     lighter_jobs: Sequence[Mapping[str, Any]] = ()
-    """For each job that offloads less than the file's, its changed fields of `Job`. The last one
+    """For each job that offloads less than the file's, its changed fields of `Job`. The first one
     offloads the least."""
 
     # Further facts that some files or logs give.

@@ -587,8 +587,14 @@ def test_the_reason_for_an_unread_program(found, source, start, flags, reason):
 
 
 @pytest.mark.parametrize(("program", "count"), [("Trainer", 1), ("TRL", 0)])
-def test_a_missing_source_matters_unless_the_user_calls_it_trls(found, program, count):
-    assert len(unread(found("", command(), "other.py", program=program))) == count
+def test_a_path_with_a_space_matters_unless_the_user_calls_it_trls(found, program, count):
+    script = command(start='python "my work/run.py"')
+    assert len(unread(found("", script, program=program))) == count
+
+
+@pytest.mark.parametrize("start", ["python fit.py", 'A="b c" python "fit.py"'])
+def test_a_source_that_is_not_at_hand_is_not_called_unread(found, start):
+    assert not unread(found("", command(start=start), "other.py"))
 
 
 def test_a_program_in_undeclared_latin_1_is_not_taken_for_trls(script):

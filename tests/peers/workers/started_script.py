@@ -150,6 +150,8 @@ def offloaded_by_deepspeed(config):
     from deepspeed.runtime.zero.config import get_zero_config
 
     zero = get_zero_config(config)
+    # Accelerate looks for this key to replace Trainer's optimizer, which DeepSpeed would refuse.
+    assert "optimizer" in config or "cpu_offload" not in config["zero_optimization"]
     sections = {"optimizer": zero.offload_optimizer, "weights": zero.offload_param}
     return [part for part, section in sections.items() if section and section.device != "none"]
 

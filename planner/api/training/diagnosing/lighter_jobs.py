@@ -67,7 +67,7 @@ def margin_remarks(
     if not jobs:
         return []
 
-    option = "offload=none" if "offload" in jobs[-1] else "offload_weights=false"
+    option = "offload=none" if "offload" in jobs[0] else "offload_weights=false"
     text = (
         f"offloading is reduced only if the plan then fills at most {100 * MEMORY_SHARE:.0f} % "
         f"of a GPU; to reduce it without that margin, give `--set job.{option}`"

@@ -13,8 +13,11 @@ def other_loss(versions: TrlVersions | None, current: Result, best: Result) -> O
     if versions is None or not current.value:
         return None
 
-    is_full = training_instance(current).view.training.loss == "full"
-    overrides = {"job.loss": "fused" if is_full else "full"}
+    instance = training_instance(current)
+    overrides = {
+        "job.loss": "fused" if instance.view.training.loss == "full" else "full",
+        "job.memory_share": instance.limits.memory_share,  # A lighter job has a further margin.
+    }
     results = [current, best] if best.value else [current]
     for result in results:
         with without_notes():

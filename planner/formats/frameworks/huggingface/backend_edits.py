@@ -43,7 +43,8 @@ def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Ed
         return _new_backend(settings, layout)
 
     if backend_of(file_layout) == "deepspeed":
-        return without_older_keys(_edited_deepspeed(settings, file_layout, layout))
+        edits = _edited_deepspeed(settings, file_layout, layout)
+        return without_older_keys(settings, edits, layout.recipe)
     return _edited_fsdp(settings, file_layout, layout)
 
 
@@ -150,7 +151,11 @@ def _without_backend(settings: Settings) -> Edits:
     # Accelerate's file may select a back end too.
     if settings.value_for("backend") in ("FSDP", "DEEPSPEED"):
         edits |= _accelerate_to_ddp(settings)
-    return edits
+
+    # Accelerate's flags for DeepSpeed, such as `--zero_stage`, would contradict the new settings.
+    flags = settings.command.flag_of if settings.command else {}
+    stale = [name for name in flags if name.startswith("accelerate.deepspeed_config.")]
+    return edits | dict.fromkeys(stale, None)
 
 
 def _accelerate_to_ddp(settings: Settings) -> Edits:

@@ -7,6 +7,7 @@ The program is TRL, Axolotl, LLaMA-Factory, ms-swift, or "Trainer" for a user's 
 `name=value`. `KEYS` and `COMMANDS` hold tables of such expressions.
 """
 
+import re
 from pathlib import Path
 
 from planner.formats.frameworks.configuration import Supplied, Written
@@ -36,6 +37,8 @@ from planner.models.base.errors import InputError
 
 _TRL_PATH = next(rule for rule, program in COMMANDS["programs"].items() if program == "TRL")
 """Matches the path of a script that comes with TRL."""
+_QUOTED_WORDS = r"""["'][^"'\n ]{1,300} [^"'\n]{0,300}"""
+"""Matches the start of a quoted text that has a space."""
 _PYTHON = {"True": "true", "False": "false", "None": "null"}
 """Python's literals on a command line, as YAML writes them."""
 
@@ -183,8 +186,10 @@ def _python_file(settings: Settings) -> tuple[OwnProgram | None, str]:
     is_own_file = names_file and settings.program == "Trainer"
     path = locate_file(settings, "script") if is_own_file else locate_program(settings)
     if path is None:
-        obstacle = "that file was not found, or its path has a space" if names_file else ""
-        return None, obstacle
+        # The reader of scripts drops quotes, and so knows only the last word of such a path.
+        quoted_path = _QUOTED_WORDS + re.escape(settings.program_name) + "[\"']"
+        is_cut_off = names_file and re.search(quoted_path, Source(settings.path).text)
+        return None, "that file was not found, or its path has a space" if is_cut_off else ""
 
     try:
         program = read_program(path)

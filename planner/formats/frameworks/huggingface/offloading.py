@@ -14,6 +14,8 @@ from planner.models.descriptions.job import Recipe
 _ZERO = "deepspeed.zero_optimization."
 _SUCCESSORS = {"cpu_offload": "offload_optimizer", "cpu_offload_param": "offload_param"}
 """DeepSpeed's older switches, each with the section that replaces it."""
+OLDER_OFFLOAD = _ZERO + "cpu_offload"
+OFFLOAD_DEVICE = _ZERO + "offload_optimizer.device"
 _HOST_SECTIONS = ("zenflow", "reflow")
 """Even an empty section of these names selects an optimizer for the host."""
 _HOST_SETTINGS = (
@@ -23,19 +25,19 @@ _HOST_SETTINGS = (
 
 
 def lighter_jobs(settings: Settings, job: Recipe) -> list[dict[str, Any]]:
-    """Return the changed fields of each lighter job; the last one offloads the least."""
+    """Return the changed fields of each lighter job; the first one offloads the least."""
     # Published DPO jobs overflowed without offloading, although they are predicted to fit.
     if job.preference:
         return []
 
     jobs: list[dict[str, Any]] = []
-    offloads_both = len(job.offloaded) == 2
-    if offloads_both and job.framework == "deepspeed":  # FSDP offloads both or nothing.
-        jobs.append({"offload_weights": False})
-
     keeps_optimizer = "optimizer" in job.offloaded and needs_host_optimizer(settings)
     if job.offloaded and not keeps_optimizer:
         jobs.append({"offload": "none", "offload_weights": False})
+
+    offloads_both = len(job.offloaded) == 2
+    if offloads_both and job.framework == "deepspeed":  # FSDP offloads both or nothing.
+        jobs.append({"offload_weights": False})
     return jobs
 
 
@@ -57,11 +59,16 @@ def without_deepspeed_offloading(settings: Settings, wanted: Recipe) -> Edits:
     return edits
 
 
-def without_older_keys(edits: Edits) -> Edits:
+def without_older_keys(settings: Settings, edits: Edits, wanted: Recipe) -> Edits:
     """Remove DeepSpeed's older switches where edits change them or write their successors.
 
     DeepSpeed refuses `none` for such a switch, and refuses any value beside its successor.
     """
+    # Only under the successor does Accelerate replace Trainer's optimizer by one for the host.
+    keeps_older = settings.enabled_matching(OLDER_OFFLOAD) and wanted.offload != "none"
+    if keeps_older and not settings.value_for("deepspeed_optimizer"):
+        edits = edits | {OFFLOAD_DEVICE: "cpu"}
+
     removals: Edits = {}
     for older, successor in _SUCCESSORS.items():
         writes_successor = any(name.startswith(_ZERO + successor) for name in edits)

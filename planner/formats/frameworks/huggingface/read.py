@@ -28,7 +28,12 @@ from planner.formats.frameworks.huggingface.backend_edits import is_refused
 from planner.formats.frameworks.huggingface.data import data_fields
 from planner.formats.frameworks.huggingface.flags import restyled
 from planner.formats.frameworks.huggingface.load import load_settings
-from planner.formats.frameworks.huggingface.offloading import lighter_jobs, needs_host_optimizer
+from planner.formats.frameworks.huggingface.offloading import (
+    OFFLOAD_DEVICE,
+    OLDER_OFFLOAD,
+    lighter_jobs,
+    needs_host_optimizer,
+)
 from planner.formats.frameworks.huggingface.own_doubts import remark_on_code
 from planner.formats.frameworks.huggingface.processes import process_fields
 from planner.formats.frameworks.huggingface.read_sharding import (
@@ -98,10 +103,10 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     # The prediction assumes our values of these settings, whatever the file says.
     roles = ("sync", "sequence", "micro_batch", "accumulation")
     required = [settings.name_for(role) for role in roles]
-    required += settings.enabled_for("deepspeed_batch")
+    required += [*settings.enabled_for("deepspeed_batch"), OFFLOAD_DEVICE]
     required += priced_settings(settings, layout).keys()
     harmful = [*settings.enabled_for("replica_batch"), settings.name_for("backend")]
-    harmful += settings.enabled_for("launcher_accumulation")
+    harmful += [*settings.enabled_for("launcher_accumulation"), OLDER_OFFLOAD]
     return Configuration(
         program=settings.program,
         model=model_name if catalog_model else (checkpoint or None),
