@@ -107,3 +107,13 @@ def test_the_printed_type_settles_an_overflow_of_trls_32_bits(diagnosed):
         "To settle what fit.py sets, give `--define dtype=TYPE`."
     )
     assert diagnosed(text, source=source, dtype="bfloat16").verdict.startswith("job.sh fits")
+
+
+@pytest.mark.exhaustive
+def test_a_remedy_in_the_headline_names_the_version_that_it_needs(diagnosed):
+    text = command(
+        "--packing --max_length 4096", model="Qwen/Qwen2.5-1.5B", start="trl sft", batch=4
+    )
+    found = diagnosed(text, num_processes=1)
+    assert 'With the changes under "optimizer offload in DeepSpeed" below' in found.verdict
+    assert "With TRL before 1.7, the recommended plan needs" in found.verdict

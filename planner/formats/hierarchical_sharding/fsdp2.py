@@ -230,7 +230,7 @@ def shard(model, classes):
     with `fused=True`: AdamW's default makes a temporary copy that the predicted memory omits.
 
     Build a large model on the meta device, or else every rank holds all of it in host memory, at up
-    to 4 bytes per parameter.
+    to 4 bytes per parameter. Such a model needs `to_empty` after this call, and then its weights.
     """
     classes = {**classes, "embedding": separate_tables(model, classes.get("embedding"))}
     if REDUCED == torch.float32:

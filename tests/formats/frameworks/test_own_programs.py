@@ -535,6 +535,21 @@ def test_trl_spreads_a_model_that_it_gets_by_name(found, trainer, replicas):
     assert not configuration.places_own_model
 
 
+def test_the_printed_option_restores_the_batch_of_an_older_trl(found):
+    source = on_argparse(top=ON_TRL, load="None", trainer=f"SFTTrainer(o.model_name)\n{LOAD}")
+    assert "for an older TRL, give `--define device_map=false`" in texts(found(source))
+
+    older = found(source, device_map="false")
+    assert older.batch_gpus == 4
+    assert "older TRL" not in texts(older)
+
+
+@pytest.mark.parametrize(("call", "is_doubted"), [("net.generate", False), ("tokenizer", True)])
+def test_the_length_of_a_generation_is_no_sign(tmp_path, call, is_doubted):
+    (tmp_path / "fit.py").write_text(f"{call}(**encode(text), max_length=50)")
+    assert ("sequence" in read_program(tmp_path / "fit.py").signs) == is_doubted
+
+
 def test_a_trainer_that_is_not_trls_spreads_no_model(found):
     source = on_argparse(trainer="SFTTrainer(o.model_name_or_path).train()")
     assert found(source).batch_gpus == 4

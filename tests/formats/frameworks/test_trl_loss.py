@@ -55,6 +55,9 @@ def derived(loss):
         (SFT, "--lora_r 8 --lora_target_modules q_proj,lm_head", "full", None),
         (f"{SFT}LoraConfig(target_modules=['q_proj', 'lm_head'])", "", "full", None),
         (SFT.replace("(net)", "(net, compute_loss_func=focal)"), "", "full", None),
+        (f"{SFT}SFTConfig(loss_type='dft')", "", "full", None),
+        (f"{SFT}SFTConfig(use_liger_kernel=True)", "", "full", None),
+        (f"{DPO}DPOConfig(loss_type='sigmoid')", "", "full", "TRL before 1.15"),
         (derived("focal(self.out.logits)"), "", "full", None),
         (derived("focal(self.out.logits)"), "--loss_type chunked_nll", "full", None),
         (on_argparse(top=IMPORTS), "", "full", None),
@@ -121,3 +124,17 @@ def test_liger_is_not_added_beside_chunked_nll(found, flags, is_refused):
 def test_liger_is_priced_if_it_stands_beside_chunked_nll(found):
     job = found("--loss_type chunked_nll --use_liger_kernel", start="trl sft").job
     assert (job["kernels"], job["loss"]) == ("fused", "fused")
+
+
+@pytest.mark.parametrize("trainer", ["ORPOTrainer", "CPOTrainer"])
+def test_orpo_and_cpo_are_known_by_their_trainer(found, trainer):
+    source = f"from trl import ModelConfig, {trainer}\n{trainer}(net).train()"
+    configuration = found("--use_peft --beta 0.1", source=source)
+    assert configuration.job["preference"] == "reference_free"
+    assert loss_and_version(configuration) == ("full", None)
+
+
+@pytest.mark.parametrize(("targets", "is_refused"), [("q_proj", False), ("lm_head", True)])
+def test_no_remedy_fuses_the_loss_past_an_adapter(found, targets, is_refused):
+    configuration = found(f"--lora_r 8 --lora_target_modules {targets}")
+    assert configuration.is_refused(configuration.layout.with_recipe(loss="fused")) == is_refused

@@ -78,11 +78,25 @@ def check_step(manual, path):
     assert model[0].weight.is_contiguous(memory_format=torch.channels_last)
 
 
+def check_mixed_types(manual, path):
+    """Each parameter is sent in its own type."""
+    peers = manual["load_slots"](path)[0]
+    model = seeded_model(0)
+    model[0].bfloat16()
+    batch = distributed.batch_isend_irecv
+    with mock.patch.object(distributed, "batch_isend_irecv", wraps=batch) as exchanges:
+        manual["gossip"](model, peers)
+
+    moved = sum(each.tensor.nbytes for call in exchanges.call_args_list for each in call.args[0])
+    assert moved == 2 * len(peers) * sum(each.nbytes for each in model.parameters())
+
+
 def run(paths):
     manual = runpy.run_path(str(paths[0].parent / "gossip.py"))
     check_broadcast(manual)
     for path in paths:
         check_step(manual, path)
+        check_mixed_types(manual, path)
         errors = errors_of(manual, path)
         if distributed.get_rank() == 0:
             Path(f"{path}.report").write_text(json.dumps(errors), encoding="utf-8")

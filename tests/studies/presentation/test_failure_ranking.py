@@ -50,6 +50,11 @@ def test_a_study_of_gains_still_says_which_failures_are_fatal(axes, gains, findi
     assert finding in said(axes, with_gains(*gains), "gain")[0]
 
 
+def test_rounding_errors_of_the_gap_are_no_finding():
+    rows = [row_of(100, 100, gap=gap) for gap in (6e-15, 3e-15, 0)]
+    assert said({"loss": AXES["loss"]}, rows, "gap")[0].startswith("Gap does not change: it is 0")
+
+
 def test_a_baseline_has_a_worst_failure_but_is_not_replanned():
     rows = [row_of(900, usual) for usual in (400, 100, 300, 500, 200, 300)]
     assert said(AXES, rows, "baseline") == [

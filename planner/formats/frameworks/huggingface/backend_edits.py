@@ -54,7 +54,8 @@ def is_refused(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
 
 
 def _conflicts(settings: Settings, layout: Layout) -> bool:
-    if layout.recipe.effective_loss == "fused" and settings.obstacles_to("fused_loss"):
+    needs_logits = settings.adapts_output or settings.obstacles_to("fused_loss")
+    if layout.recipe.effective_loss == "fused" and needs_logits:
         return True
     if layout.recipe.effective_kernels == "fused" and settings.obstacles_to("fused_kernels"):
         return True

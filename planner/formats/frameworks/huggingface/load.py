@@ -170,8 +170,10 @@ def _load_program(settings: Settings) -> None:
             message = f"this is {refusal['job']}"
             Source(program.path).stop("import-unsupported", message, refusal["fix"])
     names_stage = settings.matching("stage rl rlhf_type trainer .*=sft")
-    if program.has_only_dpo and not names_stage:
-        settings.written["stage"] = settings.written["script"]._replace(value="dpo")
+    if program.preference_stage and not names_stage:
+        settings.written["stage"] = settings.written["script"]._replace(
+            value=program.preference_stage
+        )
 
     if settings.program != "Trainer" and _only_resembles_trl(settings, program):
         settings.resembles_trl = True

@@ -47,6 +47,9 @@ _TRL_NAMES = re.compile(
     r"(?m)(^ *from (trl|alignment)[\w.]* import .*|\btrl\.)\b(ModelConfig|get_peft_config)\b"
 )
 """Matches a use of the names by which TRL's scripts turn their flags into a model and adapter."""
+_PREFERENCE_STAGES = {"DPOTrainer": "dpo", "ORPOTrainer": "orpo", "CPOTrainer": "cpo"}
+_GENERATION = re.compile(r"\.generate\(.*")
+"""Matches a call whose `max_length` is not that of the training."""
 _IMPORTS_TRL = re.compile(r"\b(from|import) [\w, ]{0,100}\btrl\b")
 _TRL_TRAINER = re.compile(r"\b((?:SFT|DPO)Trainer)(?:\(|[\w., ]{0,100}\):)")
 """Matches a trainer of TRL that is called, or is the base of a class."""
@@ -59,11 +62,12 @@ _OTHER_TYPES = re.compile(r"autocast\([^)]{0,300}|bnb_4bit_\w+[^,\n]{0,300}")
 """Matches the places where a type is not that of the trained weights."""
 _HALF_TYPE = re.compile(r"[.'\"]b?float16\b")
 """Matches `torch.bfloat16` or `"float16"`, but not a flag in a docstring."""
-_LOGITS_OPTION = re.compile(
+_LOSS_OPTION = re.compile(
     rf"(compute_loss_func|label_smoothing_factor){_SET}(?!0(\.0)?[,)])"
     r"|target_modules=\[[^]]{0,500}lm_head"
+    r"|loss_type='(chunked_nll|nll|dft)'|use_liger_kernel=True"
 )
-"""Matches an argument with which TRL's trainers need the full logits."""
+"""Matches an argument with which TRL's trainers need the full logits, or leave their own loss."""
 
 
 class OwnProgram(NamedTuple):
@@ -87,8 +91,8 @@ class OwnProgram(NamedTuple):
     loads_model: bool
     has_own_loop: bool
     """Whether it trains without a Trainer."""
-    has_only_dpo: bool
-    """Whether `DPOTrainer` is its only trainer."""
+    preference_stage: str | None
+    """`dpo`, `orpo` or `cpo`, if its only trainer is the one for that."""
     has_cpu_adam: bool
     """Whether it names DeepSpeed's optimizer for the host."""
     trl_trainers: frozenset[str]
@@ -97,8 +101,8 @@ class OwnProgram(NamedTuple):
     """Whether that trainer loads the model, which it spreads over the GPUs of a lone process."""
     names_16_bits: bool
     """Whether it names a 16-bit type that may be that of the weights."""
-    needs_logits: bool
-    """Whether its code may need the full logits in any version of TRL."""
+    decides_loss: bool
+    """Whether its code may decide the loss, so that TRL's version does not."""
     imports: frozenset[str]
     """The packages that it imports unconditionally."""
     device_map: DeviceMap
@@ -112,7 +116,8 @@ def read_program(path: Path) -> OwnProgram:
     tree, code, parse_failure = _parsed(source)
     text = code or source  # A program for a newer Python still shows its parser and signs.
 
-    signs = {role for role, pattern in _SIGNS.items() if re.search(pattern, text)}
+    training_text = _GENERATION.sub("", text)
+    signs = {role for role, pattern in _SIGNS.items() if re.search(pattern, training_text)}
     loadings = _model_loadings(tree)
     if not loadings:
         signs |= _LOADING_SIGNS
@@ -137,12 +142,12 @@ def read_program(path: Path) -> OwnProgram:
         forwards_settings=bool(forwards_to_trl) or "TrainingArguments(**" in text,
         loads_model=bool(loadings),
         has_own_loop=has_own_loop,
-        has_only_dpo=trainers == {"DPOTrainer"},
+        preference_stage=_PREFERENCE_STAGES.get(" ".join(trainers)),
         has_cpu_adam="CPUAdam" in text,
         trl_trainers=frozenset(trl_trainers),
         passes_model_name=bool(trl_trainers and _NAMED_MODEL.search(text)),
         names_16_bits=bool(_HALF_TYPE.search(_OTHER_TYPES.sub("", text))),
-        needs_logits=_has_loss_on_logits(tree) or bool(_LOGITS_OPTION.search(text)),
+        decides_loss=_has_loss_on_logits(tree) or bool(_LOSS_OPTION.search(text)),
         imports=_top_level_imports(tree),
         device_map=device_map_of(source, flags),
         signs=frozenset() if is_trl_script else frozenset(signs),

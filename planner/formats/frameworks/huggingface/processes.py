@@ -25,6 +25,10 @@ _DATA_PARALLEL = (
     "the batch counts each visible GPU, as Trainer's DataParallel does; if the program spreads its "
     "model, give `--define device_map=auto`"
 )
+_PLACED_BY_TRL = (
+    "the batch counts one GPU, as TRL 0.26 or later spreads a model that it loads by name; for an "
+    "older TRL, give `--define device_map=false`"
+)
 _REMOVE_MAP = "also remove `device_map`, or for quantised weights set it to the local rank"
 _UNKNOWN_DEVICES = "; if it sees only one GPU, give `--define CUDA_VISIBLE_DEVICES=0`"
 _UNKNOWN_PROCESSES = (
@@ -149,12 +153,16 @@ def _with_further_gpus(
         return usage
     usage = usage._replace(per_node=own_gpus or usage.per_node)
 
-    is_placed_by_trl = settings.python_file and settings.python_file.passes_model_name
-    if settings.program == "Trainer" and not (places_own_model or is_placed_by_trl):
-        if _decides_batch(settings) and "device_map" not in settings.written:
+    if settings.program == "Trainer" and not places_own_model:
+        is_open = "device_map" not in settings.written
+        program = settings.python_file
+        is_placed_by_trl = is_open and program and program.passes_model_name
+        if _decides_batch(settings) and is_open:
             may_see_fewer = not (own_gpus or launcher.is_editable)
-            settings.premise(_DATA_PARALLEL + (_UNKNOWN_DEVICES if may_see_fewer else ""))
-        return usage._replace(replicas=visible)
+            data_parallel = _DATA_PARALLEL + (_UNKNOWN_DEVICES if may_see_fewer else "")
+            settings.premise(_PLACED_BY_TRL if is_placed_by_trl else data_parallel)
+        if not is_placed_by_trl:
+            return usage._replace(replicas=visible)
 
     # The user may ask about fewer GPUs than the file lists.
     spread_gpus = max(min(visible, node_gpus or visible) // launcher.per_node, 1)

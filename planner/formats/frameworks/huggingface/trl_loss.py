@@ -69,7 +69,7 @@ def _release_without_logits(settings: Settings, job: dict[str, Any]) -> str | No
 
 def _needs_logits(settings: Settings) -> bool:
     """Return whether the code, label smoothing or an adapter rules out TRL's newer losses."""
-    if settings.python_file and settings.python_file.needs_logits:
+    if settings.python_file and settings.python_file.decides_loss:
         return True
     return settings.adapts_output or bool(settings.obstacles_to("fused_loss"))
 
