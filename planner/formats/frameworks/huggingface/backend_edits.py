@@ -54,8 +54,7 @@ def is_refused(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
 
 
 def _conflicts(settings: Settings, layout: Layout) -> bool:
-    needs_logits = settings.adapts_output or settings.obstacles_to("fused_loss")
-    if layout.recipe.effective_loss == "fused" and needs_logits:
+    if layout.recipe.effective_loss == "fused" and settings.needs_logits:
         return True
     if layout.recipe.effective_kernels == "fused" and settings.obstacles_to("fused_kernels"):
         return True

@@ -197,8 +197,7 @@ def _improvements(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
     has_liger = settings.accepts("use_liger_kernel") and not settings.obstacles_to("fused_kernels")
     if job["loss"] == "full" and has_liger and not settings.adapts_output:
         improvements["kernels"] = "fused"
-        needs_logits = "preference" in job or settings.obstacles_to("fused_loss")
-        if not needs_logits:
+        if "preference" not in job and not settings.needs_logits:
             improvements["loss"] = "fused"
     return improvements
 

@@ -130,6 +130,11 @@ class Settings(NamedValues):
         return "lm_head" in (self.value_for("targets") or "")
 
     @property
+    def needs_logits(self) -> bool:
+        """Whether such an adapter or a setting, such as label smoothing, rules out a fused loss."""
+        return self.adapts_output or bool(self.obstacles_to("fused_loss"))
+
+    @property
     def knows_launcher(self) -> bool:
         """Whether it is certain that no default file of Accelerate adds sharding at launch."""
         if self.program == "ms-swift":  # It starts torchrun itself.

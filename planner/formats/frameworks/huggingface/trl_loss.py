@@ -23,7 +23,7 @@ _DPO_RELEASE = "1.15"
 
 def holds_full_logits(settings: Settings, preference: str | None = None) -> bool:
     """Return whether the trainer's own loss is priced with full logits."""
-    if settings.matching(CHUNKED_NLL) and not _needs_logits(settings):
+    if settings.matching(CHUNKED_NLL) and not _has_other_loss(settings):
         return False
     if settings.value_for("full_logits"):
         return settings.is_on("full_logits")
@@ -58,7 +58,7 @@ def _release_without_logits(settings: Settings, job: dict[str, Any]) -> str | No
     trainer = "DPOTrainer" if preference else "SFTTrainer"
     program = settings.python_file
     runs_trl = settings.program.startswith("TRL") or (program and trainer in program.trl_trainers)
-    if not runs_trl or _needs_logits(settings) or _is_orpo_or_cpo(settings, preference):
+    if not runs_trl or _has_other_loss(settings) or _is_orpo_or_cpo(settings, preference):
         return None
 
     has_ligers_loss = job["loss"] == "fused" and settings.is_on("fused_loss")
@@ -67,11 +67,11 @@ def _release_without_logits(settings: Settings, job: dict[str, Any]) -> str | No
     return _DPO_RELEASE if preference else _SFT_RELEASES.get(settings.value("loss_type"))
 
 
-def _needs_logits(settings: Settings) -> bool:
-    """Return whether the code, label smoothing or an adapter rules out TRL's newer losses."""
+def _has_other_loss(settings: Settings) -> bool:
+    """Return whether the code, label smoothing or an adapter may rule out TRL's newer losses."""
     if settings.python_file and settings.python_file.decides_loss:
         return True
-    return settings.adapts_output or bool(settings.obstacles_to("fused_loss"))
+    return settings.needs_logits
 
 
 def _is_orpo_or_cpo(settings: Settings, preference: str | None) -> bool:
