@@ -82,7 +82,7 @@ def test_a_recommended_plan_that_needs_the_newer_loss_is_named_apart(diagnosed):
     paragraph, rest = str(found).split("\n\n", maxsplit=1)
     assert paragraph.startswith("job.sh fits, but")
     assert "TRL" not in paragraph
-    assert "With TRL before 1.7, the recommended plan needs" in " ".join(rest.split())
+    assert "With TRL before 1.7, the proposed plan needs" in " ".join(rest.split())
     assert found.other_loss.result.plan == found.recommended.result.plan
 
     withdrawn = found.model_copy(update={"recommended": None})
@@ -116,4 +116,6 @@ def test_a_remedy_in_the_headline_names_the_version_that_it_needs(diagnosed):
     )
     found = diagnosed(text, num_processes=1)
     assert 'With the changes under "optimizer offload in DeepSpeed" below' in found.verdict
-    assert "With TRL before 1.7, the recommended plan needs" in found.verdict
+    # The host holds 16 bytes for each of 1.54B parameters.
+    assert "it needs 23 GiB of host memory per node, and fits." in found.verdict
+    assert "With TRL before 1.7, the proposed plan needs" in found.verdict

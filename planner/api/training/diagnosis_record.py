@@ -28,7 +28,7 @@ class OtherLoss(Record):
     versions: TrlVersions
     result: Result
     is_own_layout: bool
-    """Whether it is the file's layout; otherwise it is the recommended plan."""
+    """Whether it is the file's layout; otherwise it is the plan that the verdict proposes."""
 
 
 class Diagnosis(Record):

@@ -525,6 +525,8 @@ def test_the_option_sequence_settles_the_length(found, script):
         ("SFTTrainer(model=args.model)", 1),
         ("SFTTrainer(net, how)", 4),
         ("SFTTrainer(model=build(o.model_name_or_path))", 4),
+        ("SFTTrainer(o.model_name_or_path, tokenizer=tokenizer)", 4),
+        ("SFTTrainer(o.model_name_or_path, data_collator=Pad(tokenizer=tokenizer))", 1),
     ],
 )
 def test_trl_spreads_a_model_that_it_gets_by_name(found, trainer, replicas):

@@ -138,3 +138,14 @@ def test_orpo_and_cpo_are_known_by_their_trainer(found, trainer):
 def test_no_remedy_fuses_the_loss_past_an_adapter(found, targets, is_refused):
     configuration = found(f"--lora_r 8 --lora_target_modules {targets}")
     assert configuration.is_refused(configuration.layout.with_recipe(loss="fused")) == is_refused
+
+
+def test_liger_does_not_fuse_the_loss_dft(found):
+    configuration = found("--loss_type dft", start="trl sft", full_logits="true")
+    assert "loss" not in configuration.improvements
+    assert loss_and_version(found("--loss_type dft", start="trl sft"))[1] == "TRL 1.15 or later"
+
+
+def test_liger_does_not_settle_the_loss_of_dpo(found):
+    configuration = found("--use_liger_kernel", start="trl dpo")
+    assert loss_and_version(configuration) == ("fused", "TRL 1.15 or later")

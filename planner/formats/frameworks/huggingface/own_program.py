@@ -58,6 +58,8 @@ _NAMED_MODEL = re.compile(
     r"('|args\.\w+[,)]|[\w.]{0,100}(?i:name|path|_id)[,)])"
 )
 """Matches such a trainer that gets the name of a model, and not a loaded one."""
+_REMOVED_KEYWORDS = {"tokenizer", "max_seq_length", "dataset_text_field"}
+"""Arguments that TRL's trainers lost before they began to spread a model, in 0.26."""
 _OTHER_TYPES = re.compile(r"autocast\([^)]{0,300}|bnb_4bit_\w+[^,\n]{0,300}")
 """Matches the places where a type is not that of the trained weights."""
 _HALF_TYPE = re.compile(r"[.'\"]b?float16\b")
@@ -130,6 +132,7 @@ def read_program(path: Path) -> OwnProgram:
     forwards_to_trl = re.search(r"(SFT|PO)Config\(\*\*", text)
     trainers = set(re.findall(r"\b\w*Trainer(?=\()|SFTTrainer", code))
     trl_trainers = _TRL_TRAINER.findall(text) if _IMPORTS_TRL.search(text) else []
+    names_model = bool(trl_trainers and _NAMED_MODEL.search(text))
     is_trl_script = bool(_TRL_NAMES.search(text))
     return OwnProgram(
         path=path,
@@ -145,7 +148,7 @@ def read_program(path: Path) -> OwnProgram:
         preference_stage=_PREFERENCE_STAGES.get(" ".join(trainers)),
         has_cpu_adam="CPUAdam" in text,
         trl_trainers=frozenset(trl_trainers),
-        passes_model_name=bool(trl_trainers and _NAMED_MODEL.search(text)),
+        passes_model_name=names_model and not _has_removed_keyword(tree),
         names_16_bits=bool(_HALF_TYPE.search(_OTHER_TYPES.sub("", text))),
         decides_loss=_has_loss_on_logits(tree) or bool(_LOSS_OPTION.search(text)),
         imports=_top_level_imports(tree),
@@ -180,6 +183,16 @@ def _model_loadings(tree: ast.Module) -> list[set[str | None]]:
                 if method == "from_pretrained" and is_model:
                     loadings.append({keyword.arg for keyword in node.keywords})
     return loadings
+
+
+def _has_removed_keyword(tree: ast.Module) -> bool:
+    """Return whether a trainer gets an argument that only old versions of TRL take."""
+    for node in ast.walk(tree):
+        match node:
+            case ast.Call(ast.Name(name) | ast.Attribute(attr=name)) if name.endswith("Trainer"):
+                if any(keyword.arg in _REMOVED_KEYWORDS for keyword in node.keywords):
+                    return True
+    return False
 
 
 def _has_loss_on_logits(tree: ast.Module) -> bool:

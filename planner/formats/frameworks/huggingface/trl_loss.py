@@ -62,7 +62,7 @@ def _release_without_logits(settings: Settings, job: dict[str, Any]) -> str | No
         return None
 
     has_ligers_loss = job["loss"] == "fused" and settings.is_on("fused_loss")
-    if has_ligers_loss:
+    if has_ligers_loss and not preference:  # For DPO, older versions have another switch.
         return None
     return _DPO_RELEASE if preference else _SFT_RELEASES.get(settings.value("loss_type"))
 
@@ -71,7 +71,8 @@ def _has_other_loss(settings: Settings) -> bool:
     """Return whether the code, label smoothing or an adapter may rule out TRL's newer losses."""
     if settings.python_file and settings.python_file.decides_loss:
         return True
-    return settings.needs_logits
+    obstacles = set(settings.obstacles_to("fused_loss")) - {"loss_type"}  # `dft` stops only Liger.
+    return settings.adapts_output or bool(obstacles)
 
 
 def _is_orpo_or_cpo(settings: Settings, preference: str | None) -> bool:
