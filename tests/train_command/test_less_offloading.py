@@ -104,7 +104,7 @@ def test_the_answer_says_if_nothing_fits_with_the_printed_option(tmp_path):
     assert found.verdict == "job.sh fits. No other layout is proposed."
 
     forced = pl.diagnose(file, "A100-40G:1", overrides=printed_override(found))
-    assert forced.verdict == "job.sh fits. The job that you ask for does not."
+    assert forced.verdict == "job.sh fits. The job that you ask for does not fit."
 
 
 @exhaustive

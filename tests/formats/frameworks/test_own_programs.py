@@ -526,6 +526,8 @@ def test_the_option_sequence_settles_the_length(found, script):
         ("SFTTrainer(net, how)", 4),
         ("SFTTrainer(model=build(o.model_name_or_path))", 4),
         ("SFTTrainer(o.model_name_or_path, tokenizer=tokenizer)", 4),
+        ("SFTTrainer(o.model_name_or_path, SFTConfig(max_seq_length=512))", 4),
+        ("SFTTrainer(o.model_name_or_path, SFTConfig(dataset_text_field='text'))", 1),
         ("SFTTrainer(o.model_name_or_path, data_collator=Pad(tokenizer=tokenizer))", 1),
     ],
 )

@@ -149,3 +149,6 @@ def test_liger_does_not_fuse_the_loss_dft(found):
 def test_liger_does_not_settle_the_loss_of_dpo(found):
     configuration = found("--use_liger_kernel", start="trl dpo")
     assert loss_and_version(configuration) == ("fused", "TRL 1.15 or later")
+
+    both_switches = found("--use_liger_kernel --use_liger_loss", start="trl dpo")
+    assert loss_and_version(both_switches) == ("fused", None)

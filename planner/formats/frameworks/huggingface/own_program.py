@@ -58,8 +58,12 @@ _NAMED_MODEL = re.compile(
     r"('|args\.\w+[,)]|[\w.]{0,100}(?i:name|path|_id)[,)])"
 )
 """Matches such a trainer that gets the name of a model, and not a loaded one."""
-_REMOVED_KEYWORDS = {"tokenizer", "max_seq_length", "dataset_text_field"}
-"""Arguments that TRL's trainers lost before they began to spread a model, in 0.26."""
+_REMOVED_KEYWORDS = {
+    "SFTTrainer": {"tokenizer", "max_seq_length", "dataset_text_field"},
+    "DPOTrainer": {"tokenizer"},
+    "SFTConfig": {"max_seq_length"},
+}
+"""Arguments that TRL's classes lost before its trainers began to spread a model, in 0.26."""
 _OTHER_TYPES = re.compile(r"autocast\([^)]{0,300}|bnb_4bit_\w+[^,\n]{0,300}")
 """Matches the places where a type is not that of the trained weights."""
 _HALF_TYPE = re.compile(r"[.'\"]b?float16\b")
@@ -186,11 +190,11 @@ def _model_loadings(tree: ast.Module) -> list[set[str | None]]:
 
 
 def _has_removed_keyword(tree: ast.Module) -> bool:
-    """Return whether a trainer gets an argument that only old versions of TRL take."""
+    """Return whether the program passes an argument that only old versions of TRL take."""
     for node in ast.walk(tree):
         match node:
-            case ast.Call(ast.Name(name) | ast.Attribute(attr=name)) if name.endswith("Trainer"):
-                if any(keyword.arg in _REMOVED_KEYWORDS for keyword in node.keywords):
+            case ast.Call(ast.Name(name) | ast.Attribute(attr=name)) if name in _REMOVED_KEYWORDS:
+                if any(keyword.arg in _REMOVED_KEYWORDS[name] for keyword in node.keywords):
                     return True
     return False
 

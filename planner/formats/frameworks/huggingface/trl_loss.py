@@ -62,7 +62,8 @@ def _release_without_logits(settings: Settings, job: dict[str, Any]) -> str | No
         return None
 
     has_ligers_loss = job["loss"] == "fused" and settings.is_on("fused_loss")
-    if has_ligers_loss and not preference:  # For DPO, older versions have another switch.
+    lacks_older_switch = preference and not settings.enabled_matching("use_liger_loss")
+    if has_ligers_loss and not lacks_older_switch:
         return None
     return _DPO_RELEASE if preference else _SFT_RELEASES.get(settings.value("loss_type"))
 
