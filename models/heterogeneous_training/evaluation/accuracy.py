@@ -96,7 +96,7 @@ def _host_share(iteration: Iteration) -> float:
     stage = iteration.stages[0]
 
     host_seconds = 0.0
-    if view.training.offload != "none" or view.training.offload_weights:
+    if view.training.offloaded:
         host_seconds = stage.update
     if any(view.clusters[index].gpu.link == "pcie" for index in used_clusters(iteration)):
         host_seconds += iteration.batches * stage.collectives + stage.sync

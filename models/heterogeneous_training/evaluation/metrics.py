@@ -86,7 +86,7 @@ def _memory_metrics(iteration: Iteration) -> dict[str, Metric]:
     assert fullest.breakdown is not None
     sizes = {f"memory_{name}": size for name, size in fullest.breakdown._asdict().items()}
 
-    if view.training.offload != "none" or view.training.offload_weights:
+    if view.training.offloaded:
         # Offload is planned with data parallelism alone, so there is one stage, and each of its
         # replicas is one GPU.
         gpus_on_node = max(

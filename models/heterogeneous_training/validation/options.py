@@ -38,7 +38,7 @@ def option_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
         fix = "Set `frozen_precision` to `nf4` or `int8`, or remove it."
         yield _conflict("quantised_experts", "no weights are quantised", fix)
 
-    if recipe.offload != "none" or recipe.offload_weights:
+    if recipe.offloaded:
         yield from _offload_issues(recipe)
 
     if recipe.uses_trainer:

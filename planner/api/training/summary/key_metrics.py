@@ -264,7 +264,7 @@ def _peak_words(iteration: Iteration, stage: StageCosts) -> str:
         place = _MOMENTS[stage.peak_moment] if stage.peak_moment else ""
 
     training = iteration.view.training
-    if training.offload != "none" or training.offload_weights:
+    if training.offloaded:
         return f"{place}, without what is offloaded"
 
     has_gradients = stage.breakdown is not None and stage.breakdown.gradients
