@@ -16,6 +16,41 @@ Unit = Dimension | str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Itemised:
+    """Declares that a list metric has a value for each item of the workload, such as each job.
+
+    Studies call the value of one item `METRIC.NAME`, and the worst of them `METRIC`.
+    """
+
+    noun: str
+    """What an item is, such as `job`."""
+    quantity: str
+    """What its value is, such as `transfer time`."""
+    names: Callable[[Any], Sequence[str]]
+    """Maps an instance to the names of all its items."""
+    listed_by: str | None = None
+    """If the list covers only some items, the metric that names them."""
+    if_unlisted: float | None = None
+    """The value of an item that the list does not cover."""
+    if_zero: str = ""
+    """For a list of zeros and ones, what an item with a zero is, such as `rejected`."""
+    is_watched_on: Callable[[Any], bool] | None = None
+    """Whether a study of an instance reports the item that changes most, without being asked."""
+    slowdown: str | None = None
+    """If only the worst item is optimised: the metric by which the others slow an item down."""
+
+    def label(self, item: str) -> str:
+        """Return the display name of one item's value; without a name, that of the worst."""
+        owner = f"{self.noun} {item}" if item else f"the worst {self.noun}"
+        return f"{self.quantity} of {owner}"
+
+    def zero_clause(self, item: str) -> str:
+        """Return what a zero of an item, or of the worst, stands for; empty without `if_zero`."""
+        subject = f"{self.noun} `{item}`" if item else f"a {self.noun}"
+        return f"{subject} is {self.if_zero}" if self.if_zero else ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Measure:
     """How one metric or objective is shown. Values in results stay as they are."""
 
@@ -54,12 +89,24 @@ class Measure:
     """The field through which a study passes a limit on this metric to the solver."""
     follows: tuple[str, ...] = ()
     """The objectives whose best plan also has the best value of this metric."""
+    is_fixed: bool = False
+    """Whether it describes the design itself, so that no plan and no failure changes it."""
+    itemised: Itemised | None = None
+    """How studies read a list with a value per job or demand."""
 
     def unit_in(self, instance: Any | None) -> Unit:
         """Return the unit for an instance; `1` if it depends on the instance and that is `None`."""
         if self.unit_on is None:
             return self.unit
         return "1" if instance is None else self.unit_on(instance)
+
+
+def split_item(name: str, measures: Mapping[str, Measure]) -> tuple[str, str]:
+    """Split `job_times.wide` into metric and item; any other name has an empty item."""
+    metric, _, item = name.partition(".")
+    if item and metric in measures and measures[metric].itemised:
+        return metric, item
+    return name, ""
 
 
 def unit_name(unit: Unit) -> str:

@@ -11,7 +11,7 @@ import math
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Metric
 from planner.models.entanglement_scheduling.evaluation.delivery import below_fidelity, confidences
 from planner.models.entanglement_scheduling.evaluation.rates import credited_rates, scheduled_rates
@@ -24,7 +24,7 @@ Values = np.ndarray[tuple[int, ...], np.dtype[np.floating]]
 
 
 def measure(view: View, timetable: Timetable, qualities: tuple[Quality, ...]) -> dict[str, Metric]:
-    """Return the metrics of a schedule; lists are per admitted demand, `utilisation` per node.
+    """Return the metrics of a schedule; most lists are per admitted demand.
 
     `jitter_variance` is the jitter of arXiv 2111.13124: the variance of the time between
     consecutive starts. `jitter` is instead the largest deviation of consecutive deliveries from the
@@ -50,6 +50,7 @@ def measure(view: View, timetable: Timetable, qualities: tuple[Quality, ...]) ->
     return {
         "admitted": len(admitted),
         "offered": len(view.demands),
+        "served": admission_flags(view, timetable.demand),
         "throughput": math.fsum(credited.tolist()),
         "offered_throughput": math.fsum(spec.requested_rate for spec in view.demands),
         "requested_throughput": math.fsum(spec.requested_rate for spec in admitted),
@@ -69,6 +70,14 @@ def measure(view: View, timetable: Timetable, qualities: tuple[Quality, ...]) ->
         "waiting_times": (timing.waiting * view.slot).tolist(),
         "response_times": response_times.tolist(),
     }
+
+
+def admission_flags(view: View, admitted: IntArray) -> list[int]:
+    """Return 1 or 0 for each demand of the workload, given the numbers of the admitted ones."""
+    flags = [0] * len(view.demands)
+    for demand in admitted.tolist():
+        flags[demand] = 1
+    return flags
 
 
 def _quality_metrics(

@@ -29,6 +29,7 @@ from planner.models.entanglement_scheduling.evaluation.allocation import (
     allocation_metrics,
     budget_violations,
 )
+from planner.models.entanglement_scheduling.evaluation.metrics import admission_flags
 from planner.models.entanglement_scheduling.evaluation.objective import (
     mandatory_violations,
     objective_of,
@@ -68,6 +69,7 @@ def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPla
     metrics: dict[str, Any] = {
         "admitted": len(served),
         "offered": len(view.demands),
+        "served": admission_flags(view, plan.demand),
         "throughput": requested,
         "offered_throughput": math.fsum(view.rate),
         "requested_throughput": requested,

@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from planner.models.base.limit_field import LimitField
-from planner.models.base.measures import Measure
+from planner.models.base.measures import Itemised, Measure
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted
 from planner.models.entanglement_scheduling.compiled.demands import global_jitter_limit
@@ -23,6 +23,25 @@ from planner.models.entanglement_scheduling.instance import EntanglementScheduli
 
 def _nodes(instance: EntanglementScheduling) -> Sequence[str]:
     return instance.view.network.names
+
+
+def _demands(instance: EntanglementScheduling) -> Sequence[str]:
+    return [demand.name for demand in instance.view.demands]
+
+
+def _has_listed_demands(instance: EntanglementScheduling) -> bool:
+    """Return whether names identify the demands; another draw gives them to other nodes."""
+    return instance.workload.kind != "random"
+
+
+def _per_admitted_demand(quantity: str, if_rejected: float | None = None) -> Itemised:
+    return Itemised(
+        noun="demand",
+        quantity=quantity,
+        names=_demands,
+        listed_by="demands",
+        if_unlisted=if_rejected,
+    )
 
 
 def _budget_if_given(instance: EntanglementScheduling, qubits: float) -> float | None:
@@ -69,6 +88,18 @@ METRICS = {
         is_main=True,
         caveat=_rejected,
     ),
+    "served": Measure(
+        meaning="1 for each admitted demand of the workload, and 0 for each rejected one.",
+        sense="max",
+        names=_demands,
+        itemised=Itemised(
+            noun="demand",
+            quantity="admission",
+            names=_demands,
+            if_zero="rejected",
+            is_watched_on=_has_listed_demands,
+        ),
+    ),
     "offered_throughput": Measure(meaning="Requested rate of all demands.", unit="ebit/s"),
     "requested_throughput": Measure(
         meaning="Requested rate of the admitted demands.", sense="max", unit="ebit/s"
@@ -81,14 +112,21 @@ METRICS = {
         meaning="Least probability that a demand's `window` brings its pairs.", sense="max"
     ),
     "fidelity": Measure(
-        meaning="End-to-end fidelity without decoherence and gate noise.", sense="max"
+        meaning="End-to-end fidelity without decoherence and gate noise; only of timetables.",
+        sense="max",
+        itemised=_per_admitted_demand("noiseless fidelity"),
     ),
     "fidelity_decohered": Measure(
-        meaning="End-to-end fidelity at delivery, with decoherence and gate noise.", sense="max"
+        meaning="End-to-end fidelity at delivery, with decoherence and gate noise.",
+        sense="max",
+        itemised=_per_admitted_demand("fidelity"),
     ),
     "success": Measure(meaning="Probability that an attempt delivers a pair.", sense="max"),
     "delivered_rate": Measure(
-        meaning="Expected pairs delivered per second.", sense="max", unit="ebit/s"
+        meaning="Expected pairs delivered per second.",
+        sense="max",
+        unit="ebit/s",
+        itemised=_per_admitted_demand("delivered rate", if_rejected=0.0),
     ),
     "below_fidelity": Measure(meaning="Demands that miss their fidelity after memory decoherence."),
     "jitter_variance": Measure(

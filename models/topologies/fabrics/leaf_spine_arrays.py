@@ -21,7 +21,8 @@ def link_rates(topology: LeafSpine, plane: int = 0) -> FloatArray:
     """
     leaves = topology.leaf_names()
     spines = topology.spine_names()
-    up_rate, link_count = _regular_links(topology)
+    link_count = installed_links(topology)
+    up_rate = np.broadcast_to(_regular_rates(topology), link_count.shape).copy()
     down_rate = up_rate.copy()
 
     for link in topology.link_overrides:
@@ -30,8 +31,6 @@ def link_rates(topology: LeafSpine, plane: int = 0) -> FloatArray:
             up_rate[pair] = link.up_rate
         if link.down_rate is not None:
             down_rate[pair] = link.down_rate
-        if link.parallel_links is not None:
-            link_count[pair] = link.parallel_links
 
     # The number of lanes is fixed before the failures, so that these do not change the shape.
     lanes = int(link_count.max(initial=1))
@@ -45,22 +44,33 @@ def link_rates(topology: LeafSpine, plane: int = 0) -> FloatArray:
     return np.where(is_present, np.stack([up_rate, down_rate])[..., None], 0.0)
 
 
-def _regular_links(topology: LeafSpine) -> tuple[FloatArray, IntArray]:
-    """Return the rate and the number of links by [leaf, spine], before overrides and failures."""
-    spines = len(topology.spine_names())
-    rate = np.zeros(spines or 1)  # Without spines, the arrays have one column of absent links.
-    link_count = np.zeros((len(topology.leaf_names()), len(rate)), dtype=np.int64)
+def installed_links(topology: LeafSpine) -> IntArray:
+    """Return the number of links by [leaf, spine] in one plane, including failed ones."""
+    leaves = topology.leaf_names()
+    spines = topology.spine_names()
+    # Without spines, the array has one column of absent links.
+    link_count = np.zeros((len(leaves), len(spines) or 1), dtype=np.int64)
 
     # A spine group is `count` consecutive spines with their own rate and number of lanes.
     if groups := topology.spine_groups:
         sizes = [group.count for group in groups]
-        rate[:] = np.repeat([group.link_rate for group in groups], sizes)
         link_count[:] = np.repeat([group.parallel_links for group in groups], sizes)
-    elif spines:
-        rate[:] = topology.link_rate or 0.0
+    elif len(spines):
         link_count[:] = topology.parallel_links
 
-    return np.broadcast_to(rate, link_count.shape).copy(), link_count
+    for link in topology.link_overrides:
+        if link.parallel_links is not None:
+            pair = leaves.position(link.leaf), spines.position(link.spine)
+            link_count[pair] = link.parallel_links
+    return link_count
+
+
+def _regular_rates(topology: LeafSpine) -> FloatArray:
+    """Return rate[spine] before overrides, or one rate for all spines."""
+    if groups := topology.spine_groups:
+        sizes = [group.count for group in groups]
+        return np.repeat([float(group.link_rate) for group in groups], sizes)
+    return np.array([topology.link_rate or 0.0], dtype=float)
 
 
 def host_rates(topology: LeafSpine) -> FloatArray:

@@ -2,6 +2,8 @@
 
 from planner.catalog.problem import Problem
 
+_SCENARIOS = "planner.models.entanglement_scheduling.variants.scenarios"
+
 PROBLEM = Problem(
     name="entanglement_scheduling",
     title="Entanglement scheduling",
@@ -15,7 +17,8 @@ PROBLEM = Problem(
     enumerate_optimum="planner.models.entanglement_scheduling.proofs.enumeration:optimum",
     report="planner.models.entanglement_scheduling.reporting.report:report",
     scenarios={
-        "demand_removed": "planner.models.entanglement_scheduling.variants.scenarios:demand_removed"
+        "demand_removed": f"{_SCENARIOS}:demand_removed",
+        "single_link_failures": f"{_SCENARIOS}:single_link_failures",
     },
     timeline="planner.models.entanglement_scheduling.reporting.timeline:timeline",
     array_form="planner.models.entanglement_scheduling.array_form:StartSlots",

@@ -5,6 +5,7 @@
 
 They name axes and metrics. `measures_of(problem)` maps each metric that a problem declares to its
 unit and other properties. If it declares none, as a plug-in may, any name is accepted as a metric.
+An axis may change the jobs or demands, so the item in `job_times.NAME` is checked after solving.
 A *threshold* is the value of a limit under `at_most` or `at_least`.
 """
 
@@ -17,7 +18,7 @@ from planner.loading.documents.document import Document
 from planner.loading.words import quote, suggest
 from planner.models.base.field_errors import fix_of
 from planner.models.base.instance import Instance
-from planner.models.base.measures import Unit
+from planner.models.base.measures import Unit, split_item
 from planner.results.shown import measures_of
 from planner.studies.definition.errors import ErrorCollector
 from planner.studies.definition.fields import Choose, Fields
@@ -37,9 +38,15 @@ def check_show(fields: Fields, problem: str, axes: Axes, errors: ErrorCollector)
     if show.rows is not None and show.rows == show.columns:
         errors.add("axis-form", ("show", "columns"), "it is also `rows`", "Leave out one.")
 
+    measures = measures_of(problem)
+
     def check_name(key: str, name: str | None, allowed: Sequence[str], kind: str) -> None:
+        if name is None:
+            return
+
         # A prefix, as in `max:nodes`, only says which direction is better.
-        if name is not None and name.removeprefix("min:").removeprefix("max:") not in allowed:
+        metric, _ = split_item(name.removeprefix("min:").removeprefix("max:"), measures)
+        if metric not in allowed:
             message = f"{quote(name)} is not one of the {kind}"
             if kind == "metrics":
                 fix = suggest_metric(problem, name, allowed)
@@ -52,7 +59,6 @@ def check_show(fields: Fields, problem: str, axes: Axes, errors: ErrorCollector)
     for key in ("rows", "columns", "by"):
         check_name(key, getattr(show, key), axis_names, "axes")
 
-    measures = measures_of(problem)
     if measures:
         # `OWN_FIGURES` describe the solve: `gap`, `seconds` and the like.
         metric_names = [*measures, *_figure_names(problem), *OWN_FIGURES, *axis_names]
@@ -70,7 +76,7 @@ def read_choose(
         return {}
     _check_axes_and_goal(choose, axes, errors)
 
-    has_measures = bool(measures_of(instance.problem))
+    measures = measures_of(instance.problem)
     figure_names = _figure_names(instance.problem)
     units = _units(instance, axes)
     thresholds: Thresholds = {}
@@ -79,12 +85,13 @@ def read_choose(
         if name in figure_names and name not in units:
             continue
 
-        if has_measures and name not in units:
+        metric, _ = split_item(name, measures)
+        if measures and metric not in units:
             message = f"{quote(name)} is not a metric or a numeric axis"
             fix = suggest_metric(instance.problem, name, [*figure_names, *units])
             errors.add("case-unknown", place, message, fix)
         elif key in ("at_most", "at_least"):
-            unit = units.get(name, "1")
+            unit = units.get(metric, "1")
             with errors.catching():
                 thresholds[key, name] = read_threshold(errors.document, fields, key, name, unit)
     return thresholds

@@ -165,6 +165,10 @@ class Decision:
         """
         return any(limit.is_doubtful(choice) for limit in self.limits)
 
+    def is_fixed(self, series: Series) -> bool:
+        """Return whether the choice alone decides a series, whatever the plan and the failure."""
+        return series.is_fixed and series.name not in self.choices.adverse_axes
+
     def name(self, case: int) -> str:
         """Return the display name of a choice."""
         return self.cases.name_of(case, self.axes)
@@ -183,8 +187,8 @@ class Decision:
         objective = self.cases.compared_series()
         candidates = [*(limit.series for limit in tightest_first), self.goal, objective]
 
-        # A goal or limit may be on an axis, which has the same value in all cases of the choice.
-        metrics = (series for series in candidates if series.name not in self.axes)
+        # An axis or a count of cables has the same value in all cases of the choice.
+        metrics = (series for series in candidates if not self.is_fixed(series))
         metric = next(metrics, self.goal)
         directed_name = f"{metric.sense}:{metric.name}"  # `min:` or `max:` says what is better.
         return self.choices.worst_member(choice, self._case_costs(directed_name))
@@ -216,7 +220,7 @@ class Decision:
     def table(self) -> Sheet:
         """Return every choice with the compared values and a verdict."""
         table = self.cases
-        verdicts = self._verdicts()
+        verdicts = self.verdicts()
         verdict_words = verdicts
         if not self.limits:  # There is no limit to meet.
             verdict_words = ["" if verdict == "meets" else verdict for verdict in verdicts]
@@ -252,7 +256,7 @@ class Decision:
             sheet = replace(sheet, columns=[*sheet.columns, in_slots.column()])
         return replace(sheet, display=display)
 
-    def _verdicts(self) -> list[str]:
+    def verdicts(self) -> list[str]:
         """Return a verdict for each case number."""
         safe = set(self.safe)
         eligible = set(self.eligible)
@@ -269,8 +273,11 @@ class Decision:
                 return "marginal"
             if choice in known:
                 return self.missed_requirements.get(choice, "misses")
-            if any(entry.status == "infeasible" for entry in self.choices.members.get(choice, ())):
+            members = self.choices.members.get(choice, ())
+            if any(entry.status == "infeasible" for entry in members):
                 return "no plan"
+            if any(entry.status == "unfinished" for entry in members):
+                return "unfinished"
             entry = self.cases[choice]
             return "unknown" if entry.is_feasible else entry.status.replace("_", " ")
 

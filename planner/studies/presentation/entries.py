@@ -39,9 +39,14 @@ class Entry:
         return self.row is not None and self.row.is_outdated
 
     @property
+    def is_finished(self) -> bool:
+        """Whether it has run, and was not interrupted; otherwise nothing is concluded from it."""
+        return self.row is not None and self.row.stopped_by != "interrupt"
+
+    @property
     def warnings(self) -> tuple[PlanWarning, ...]:
         """The warnings of its result, except those about the input, which a study reports once."""
-        if self.row is None or not self.row.warnings:
+        if self.row is None or not self.row.warnings or not self.is_finished:
             return ()
         return tuple(
             warning for warning in self.row.warnings if warning.code not in INPUT_WARNING_CODES
@@ -72,7 +77,7 @@ class Entry:
         """The status of its result, or else how it failed, `unfinished` or `not run`."""
         if self.row is None:
             return "not run"
-        if self.row.stopped_by == "interrupt":
+        if not self.is_finished:
             return "unfinished"
         return self.row.outcome if self.row.has_failed else str(self.row.status)
 
@@ -83,8 +88,10 @@ class Entry:
 
     @property
     def is_feasible(self) -> bool:
-        """Whether it has a feasible plan."""
-        return self.row is not None and self.row.status in ("optimal", "feasible")
+        """Whether it has finished with a feasible plan."""
+        if self.row is None or not self.is_finished:
+            return False
+        return self.row.status in ("optimal", "feasible")
 
     @property
     def status_words(self) -> str:

@@ -4,7 +4,7 @@ In a symmetric system, many failures have the same outcome. They share one row, 
 `leaf0 - spine0 and 31 more`. The intact system always has a row of its own.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from planner.results import shown
@@ -17,30 +17,33 @@ from planner.studies.presentation.sheet import Column, Sheet
 from planner.studies.presentation.table import CaseTable
 
 
-def failures(table: CaseTable, series: Series) -> Sheet:
+def failures(table: CaseTable, series: Series, further: Sequence[Column]) -> Sheet:
     """Return the intact case, then the failures from the worst in `series`.
 
-    Outcomes are equal if they read the same in `series`, with and without replanning.
+    Outcomes are equal if they read the same in `series`, with and without replanning, and in the
+    `further` columns.
     """
     compared = list(filter(None, [series, table.running(series)]))
     by_outcome: dict[tuple[object, ...], list[int]] = {}
     for entry in table:
         case = entry.number
         cells = [metric.number(metric.values[case]) for metric in compared]
+        cells += [column.text(case) for column in further]
         outcome = (table.is_intact(case), entry.status, table.caveat(case), *cells)
         by_outcome.setdefault(outcome, []).append(case)
     repeats = {rows[0]: rows for rows in by_outcome.values()}
 
     costs = ranking.costs(table, series)
 
-    def severity(case: int) -> tuple[bool, bool, float]:
-        has_no_plan = not table[case].is_feasible
-        return has_no_plan, bool(table[case].missed_requirement), costs[case]
+    def severity(case: int) -> tuple[bool, bool, bool, float]:
+        entry = table[case]
+        return entry.is_finished, not entry.is_feasible, bool(entry.missed_requirement), costs[case]
 
     intact = [case for case in repeats if table.is_intact(case)]
     failed = [case for case in repeats if not table.is_intact(case)]
-    sheet = Sheet(title="", columns=[], rows=intact + sorted(failed, key=severity, reverse=True))
-    sheet = with_answers(table, sheet, asked=[series]).for_people()
+    rows = intact + sorted(failed, key=severity, reverse=True)
+    sheet = Sheet(title="", columns=further, rows=rows)
+    sheet = with_answers(table, sheet, asked=[series], stands_for=range(len(table))).for_people()
     case_numbers, failure_names, *answers = with_change(table, sheet, series).columns
     answers = [_if_shared(column, repeats) for column in answers]
     return replace(sheet, columns=[case_numbers, _with_repeats(failure_names, repeats), *answers])

@@ -12,8 +12,12 @@ from planner.loading.changes.entries import NoEntryError, selected_paths
 from planner.loading.documents.paths import Path, parse_path
 from planner.models.base.instance import Instance
 from planner.results.run_warnings import unused_fields
+from planner.studies.definition.cases import DESCRIPTIVE_FIELDS
 from planner.studies.definition.definition import Definition
 from planner.studies.presentation.entries import Entry
+
+SAME_INSTANCE = "all its values give the same instance"
+"""This reason shows nothing about the model, since the values may be equal: 10 km and 10000 m."""
 
 
 def why_ignored(study: Definition, axis: str, sweeps: Sequence[Sequence[Entry]]) -> str | None:
@@ -23,7 +27,7 @@ def why_ignored(study: Definition, axis: str, sweeps: Sequence[Sequence[Entry]])
         reason = _why_unused(study, axis, sweep)
         if reason is None and not _have_same_instance(study, sweep):
             return None
-        reason = reason or "all its values give the same instance"
+        reason = reason or SAME_INSTANCE
     return reason
 
 
@@ -44,6 +48,8 @@ def _why_unused(study: Definition, axis: str, sweep: Sequence[Entry]) -> str | N
     changed_paths = dict.fromkeys(path for value in axis_values for path, _ in value.changes)
     if not changed_paths:
         return None
+    if all(path[0] in DESCRIPTIVE_FIELDS for path in changed_paths):
+        return "it only describes the instance"
 
     reason = None
     for entry in sweep:

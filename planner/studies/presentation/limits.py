@@ -57,9 +57,8 @@ class Limit:
         """Return whether the solver ignored the limit, so that another plan may meet it."""
         name = self.series.name
         metric = table.series(name)  # With its own direction, which may be opposite to the limit's.
-        is_axis = name in table.study.axes and name not in table.metrics
-        if is_axis or name in (BASELINE, "seconds"):
-            return False  # The choice of plan changes no axis, baseline or solving time.
+        if metric.is_fixed or name in (BASELINE, "seconds"):
+            return False  # The choice of plan changes no design, baseline or solving time.
         if self.is_relative:
             return False  # It only ranks the plans that were found.
         if metric.sense == self.series.sense and _is_optimised(table, name):

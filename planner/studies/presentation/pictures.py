@@ -6,7 +6,7 @@
     a numeric axis                    lines over that axis
     the field `baseline`              the differences from that case
     several axes beside the method    a heat map
-    no numeric axis                   a ranking of all cases
+    no numeric axis                   a row per design, or with failures a ranking of all cases
 
 The last four show one metric. By default that is the *figure*, by which practitioners compare
 plans. A plotting function returns `None` if its plot would be empty or unreadable.
@@ -16,13 +16,16 @@ from planner.pictures.picture import Picture
 from planner.pictures.style import styled
 from planner.studies.definition.fields import Show
 from planner.studies.presentation.answer import Answer
+from planner.studies.presentation.decision import Decision
 from planner.studies.presentation.gpu_losses import default_metric
 from planner.studies.presentation.plots.bars import difference, ranking
+from planner.studies.presentation.plots.designs import designs
 from planner.studies.presentation.plots.heat_map import heat_map
 from planner.studies.presentation.plots.lines import lines
 from planner.studies.presentation.plots.metric import PlottedMetric
 from planner.studies.presentation.plots.pareto import pareto
 from planner.studies.presentation.plots.trade_off import trade_off
+from planner.studies.presentation.table import CaseTable
 
 
 def pictures(answer: Answer) -> tuple[Picture, ...]:
@@ -39,8 +42,10 @@ def pictures(answer: Answer) -> tuple[Picture, ...]:
             plots.append(trade_off(answer.decision))
         asks_only_for_decision = show == Show() and not table.study.fields.baseline
         has_own_goal = answer.decision and not answer.decision.has_default_goal
-        if any(plots) and has_own_goal and asks_only_for_decision:
-            metrics = []
+        if answer.decision and has_own_goal and asks_only_for_decision:
+            plots.append(_goal_by_design(answer.decision))
+            if any(plots):
+                metrics = []
 
         if show.pareto:
             plots.append(pareto(table, *show.pareto, show.by))
@@ -67,8 +72,8 @@ def _plotted_metrics(answer: Answer) -> list[PlottedMetric]:
     table = answer.table
     show = table.study.fields.show
     name = None
-    if show.value:
-        name = show.value
+    if answer.shown_metric:
+        name = answer.shown_metric
     elif show.pareto:
         _, name = show.pareto
     elif len(table.objectives) == 1:
@@ -80,6 +85,26 @@ def _plotted_metrics(answer: Answer) -> list[PlottedMetric]:
     return [objective for objective in objectives if objective.has_values]
 
 
+def _compares_designs(table: CaseTable) -> bool:
+    """Return whether no axis, apart from the seeds, is numeric or lists failures."""
+    axes = [axis for axis in table.axes if axis not in table.seed_axes]
+    return not any(table.is_numeric(axis) or table.lists_failures(axis) for axis in axes)
+
+
+def _goal_by_design(decision: Decision) -> Picture | None:
+    """Return the bars of a decision's goal, if each choice is a design."""
+    table = decision.cases
+    metric = PlottedMetric.of_series(table, table.compared_series(decision.goal.name))
+    if not _compares_designs(table) or decision.choices.adverse_axes or not metric.has_values:
+        return None
+
+    # A bar that averages the instance's seeds stands for several choices.
+    verdicts = {}
+    if not set(decision.axes) & set(table.seed_axes):
+        verdicts = {case: word for case, word in enumerate(decision.verdicts()) if word != "meets"}
+    return designs(metric, verdicts)
+
+
 def _plots_of(metric: PlottedMetric) -> list[Picture | None]:
     table = metric.table
     show = table.study.fields.show
@@ -88,7 +113,7 @@ def _plots_of(metric: PlottedMetric) -> list[Picture | None]:
     column_axes = [axis for axis in table.axes if axis == show.columns]
     other_axes = [axis for axis in table.axes if axis not in (show.rows, show.columns)]
     other_axes.sort(key=lambda axis: len(table.study.axes[axis]), reverse=True)
-    axes = [axis for axis in (*row_axes, *other_axes, *column_axes) if axis != "seed"]
+    axes = [axis for axis in (*row_axes, *other_axes, *column_axes) if axis not in table.seed_axes]
     numeric_axes = [axis for axis in axes if None not in table.axis_series(axis).values]
 
     plots = []
@@ -107,5 +132,6 @@ def _plots_of(metric: PlottedMetric) -> list[Picture | None]:
     # The ranking is also the fallback if nothing else could be drawn.
     has_other_plot = any(plots) or show.pareto
     if not numeric_axes or not has_other_plot:
-        plots.append(ranking(metric))
+        by_design = designs(metric, verdicts={}) if _compares_designs(table) else None
+        plots.append(by_design or ranking(metric))
     return plots

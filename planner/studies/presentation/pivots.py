@@ -11,7 +11,7 @@ feasible plan shows the status instead. A *series* is one metric over all cases,
 is that metric under current practice.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
@@ -46,26 +46,25 @@ def grid(
     """
     series = table.compared_series(metric or FIGURE)
     baseline = table.performances.baseline_if_few(series)
-    sheet = pivot_sheet(
-        table, series, row_axis=row_axis, column_axis=column_axis, baseline=baseline
+    pivot = partial(
+        pivot_sheet, table, row_axis=row_axis, column_axis=column_axis, seed_axes=table.seed_axes
     )
+    sheet = pivot(series, baseline=baseline)
 
-    without_replanning = _columns_without_replanning(table, series, row_axis, column_axis)
+    without_replanning: Iterable[Column] = ()
+    if running := table.running(series):
+        without_replanning = _columns_without_replanning(table, pivot(running), column_axis)
     cases_with_baseline = () if baseline is None else range(len(table))
     footnotes = qualifications(table, [series], cases_with_baseline)
     return replace(sheet, columns=[*sheet.columns, *without_replanning], facts=footnotes)
 
 
 def _columns_without_replanning(
-    table: CaseTable, series: Series, row_axis: str | None, column_axis: str | None
+    table: CaseTable, running: Sheet, column_axis: str | None
 ) -> Iterator[Column]:
-    """Yield the values after failures if the intact system's plan keeps running, where known."""
-    running = table.running(series)
-    if running is None:
-        return
-
+    """Yield the values after failures if the intact system's plan keeps running."""
     intact_label = table.intact_labels.get(column_axis) if column_axis else None
-    for column in pivot_sheet(table, running, row_axis=row_axis, column_axis=column_axis).columns:
+    for column in running.columns:
         is_already_shown = column.role == "key" or column.name == intact_label
         if not is_already_shown:
             heading = f"{column.title} without replanning"
@@ -79,15 +78,17 @@ def pivot_sheet(
     row_axis: str | None,
     column_axis: str | None,
     baseline: Series | None = None,
+    seed_axes: Sequence[str] = ("seed",),
 ) -> Sheet:
-    """Return a series by two axes. Further axes become rows, and seeds are averaged.
+    """Return a series by two axes. Further axes become rows, and the `seed_axes` are averaged.
 
     Without a `column_axis`, there is a single column of values.
     """
     side_axes = [table.checked_axis(row_axis)] if row_axis else []
     if column_axis and table.checked_axis(column_axis) == row_axis:
         raise CapabilityError(f"`{column_axis}` cannot be both rows and columns; leave out one.")
-    side_axes += [axis for axis in table.axes if axis not in (row_axis, column_axis, "seed")]
+    further_axes = [axis for axis in table.axes if axis not in (row_axis, column_axis)]
+    side_axes += [axis for axis in further_axes if axis not in seed_axes]
 
     cases_by_row = list(table.ordered_groups(side_axes).values())
     first_cases = [entries[0].number for entries in cases_by_row]
@@ -119,7 +120,7 @@ def pivot_sheet(
     ]
     if baseline is not None and any(baseline.values[case] is not None for case in lone_cases):
         title += f"; in brackets: {baseline.label}"
-    if "seed" in table.axes and "seed" not in (row_axis, column_axis):
+    if set(further_axes) & set(seed_axes):
         title += "; mean over seeds"
     if any(cell.has_range for cell in all_cells):
         title += " (5th to 95th percentile)"

@@ -86,8 +86,14 @@ def is_flat(points: Sequence[Point]) -> bool:
 
 
 def spread(points: Sequence[Point]) -> float:
-    """Return the range of the values as a share of their largest magnitude."""
-    values = [point.value for point in points]
+    """Return the `relative_range` of some points."""
+    return relative_range([point.value for point in points])
+
+
+def relative_range(values: Sequence[float]) -> float:
+    """Return the range of some values as a share of their largest magnitude."""
+    if not values:
+        return 0.0
     return (max(values) - min(values)) / (max(map(abs, values)) or math.inf)
 
 

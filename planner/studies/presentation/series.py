@@ -49,6 +49,10 @@ class Series:
     """All metrics of each case, which hold the likely range; empty unless values are predicted."""
     is_rate: bool = False
     """Whether the values are inversely proportional to the predicted time."""
+    is_fixed: bool = False
+    """Whether it is an axis or a property of the design, which no choice of plan changes."""
+    if_zero: str = ""
+    """For values that are 0 or 1, the clause that a 0 stands for."""
 
     @property
     def sign(self) -> int:

@@ -18,7 +18,7 @@ from dataclasses import replace
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import refuse
 from planner.models.base.evaluation import Objective
-from planner.models.base.measures import Measure
+from planner.models.base.measures import Measure, split_item
 from planner.models.base.quantities import Dimension
 from planner.models.base.readable import counted
 from planner.results import shown
@@ -31,6 +31,7 @@ from planner.studies.definition.labels import (
     display_labels,
     intact_cases,
     intact_labels,
+    seed_axes,
 )
 from planner.studies.definition.suggestions import suggest_metric
 from planner.studies.definition.values import magnitude
@@ -119,9 +120,14 @@ class CaseTable:
         return ", ".join(filter(None, [entry.missed_requirement, *declared]))
 
     def caveat_of_seeds(self, cases: Sequence[int]) -> str:
-        """Return one caveat for several seeds; if they differ, the last in alphabetical order."""
-        caveats = sorted(filter(None, map(self.caveat, cases)))
-        return caveats[-1] if caveats else ""
+        """Return the caveat that some seeds share, or else how many of them have one."""
+        caveats = list(map(self.caveat, cases))
+        if len(set(caveats)) == 1:
+            return caveats[0]
+
+        stated = list(filter(None, caveats))
+        subject = stated[0] if len(set(stated)) == 1 else "shortfalls"
+        return f"{subject} in {len(stated):,} of {len(cases):,} runs"
 
     def running_caveat(self, cases: Sequence[int]) -> str:
         """Return how the intact system's plan misses a requirement after some failures."""
@@ -140,6 +146,17 @@ class CaseTable:
         """The axes that list failures, each with its label of the case without any."""
         return intact_labels(self.study)
 
+    @functools.cached_property
+    def seed_axes(self) -> list[str]:
+        """The varying axes that only set seeds, of the method or in the instance."""
+        seeds = seed_axes(self.study)
+        return [axis for axis in self.axes if axis in seeds]
+
+    @functools.cached_property
+    def is_complete(self) -> bool:
+        """Whether every case has finished."""
+        return all(entry.is_finished for entry in self)
+
     def lists_failures(self, axis: str) -> bool:
         """Return whether the values of an axis are failures, such as lost links."""
         return axis in self.intact_labels
@@ -152,6 +169,8 @@ class CaseTable:
             failed_row = self[failed_case].row
             intact_row = self[intact_case].row
             if failed_row is None or intact_row is None:
+                continue
+            if not self[failed_case].is_finished or not self[intact_case].is_finished:
                 continue
 
             # Stored running values count only if they belong to the intact case's present plan.
@@ -249,7 +268,18 @@ class CaseTable:
     @functools.cached_property
     def metrics(self) -> list[str]:
         """Names of the objectives and metrics that some case has."""
-        return list(dict.fromkeys(name for row in self.rows for name in row.metrics))
+        return list(self._metric_names)
+
+    @functools.cached_property
+    def _metric_names(self) -> dict[str, None]:
+        """`metrics` as an ordered set; with thousands of demands, a list is too slow to search."""
+        names = dict.fromkeys(name for row in self.rows for name in row.metrics)
+
+        # An axis such as `fidelity` keeps its name, and the worst item's value gives way.
+        for axis in self.study.axes:
+            if axis in self.measures and self.measures[axis].itemised:
+                names.pop(axis, None)
+        return names
 
     @functools.cached_property
     def objectives(self) -> list[Objective]:
@@ -297,7 +327,7 @@ class CaseTable:
             values.append(value)
             axis_dimension = axis_dimension or dimension
         unit = axis_dimension or "1"
-        return Series(name, label=self.titles[name], unit=unit, sense="min", values=values)
+        return Series(name, self.titles[name], unit, sense="min", values=values, is_fixed=True)
 
     def series(self, name: str | None = None) -> Series:
         """Return a metric, an axis or another quantity over all cases; by default the objective.
@@ -314,10 +344,12 @@ class CaseTable:
         if name in OWN_FIGURES:  # `objective`, `bound`, `gap` and `seconds`.
             return self._row_series(name)
         # An axis may have the name of a metric. The metric wins only if some case has it.
-        if name in self.metrics or (name in self.measures and name not in self.study.axes):
+        if name in self._metric_names or (name in self.measures and name not in self.study.axes):
             return self._metric_series(name)
         if name in self.study.axes:
             return self.axis_series(name)
+        if self._may_still_get(name):
+            return self._metric_series(name)
         if name == RUNNING:
             label = "figure without replanning"
             unknown = Series(name, label, unit="1", sense="min", values=[None] * len(self))
@@ -331,6 +363,13 @@ class CaseTable:
         known = [*NAMES, *figure_names, *self.metrics, *OWN_FIGURES, *self.axes, *self.measures]
         fix = suggest_metric(self.study.problem.name, name, known)
         raise refuse("case-unknown", f"there is no metric {quote(name)}", fix)
+
+    def _may_still_get(self, name: str) -> bool:
+        """Return whether a name is that of an item which the cases so far cannot rule out."""
+        _, item = split_item(name, self.measures)
+        knows_all_items = self.is_complete and any(entry.is_feasible for entry in self)
+        is_recorded_earlier = any(entry.is_unconfirmed for entry in self)
+        return bool(item) and (is_recorded_earlier or not knows_all_items)
 
     def compared_series(self, name: str | None = None) -> Series:
         """Return a `series` as cases are compared by it: slots of unequal length become a time."""
@@ -353,15 +392,20 @@ class CaseTable:
     def _metric_series(self, name: str) -> Series:
         """Return a metric over all cases, with its declared unit and direction."""
         # A percentile or a standard error has the unit of the metric that it describes.
+        metric, item = split_item(name, self.measures)
         base_name = _SPREAD_SUFFIX.sub("", name)
-        measure = self.measures.get(name) or self.measures.get(base_name, _UNDECLARED_MEASURE)
+        measure = self.measures.get(metric) or self.measures.get(base_name, _UNDECLARED_MEASURE)
         label = shown.label(name, self.measures.get(name))
         values = [entry.row.metrics.get(name) if entry.row else None for entry in self]
         declared_unit = measure.unit_in(self.study.instance)
-        series = Series(name, label, unit=declared_unit, sense=measure.sense, values=values)
+        series = Series(
+            name, label, declared_unit, measure.sense, values, is_fixed=measure.is_fixed
+        )
+        if itemised := measure.itemised:
+            return replace(series, label=itemised.label(item), if_zero=itemised.zero_clause(item))
 
         objective = next((each for each in self.objectives if each.name == name), None)
-        is_sampled = f"{name}_p5" in self.metrics
+        is_sampled = f"{name}_p5" in self._metric_names
         if objective is not None:
             unit = shown.objective_unit(self.study.problem.name, objective)
             series = replace(series, unit=unit, sense=objective.sense)

@@ -117,11 +117,11 @@ def against(table: CaseTable, case: int | Mapping[str, Any] | None, value: str |
 
     rows: list[int] = []
     for entries in table.ordered_groups(["method"]).values():
-        not_run = [entry for entry in entries if entry.row is None]
-        without_plan = [entry for entry in entries if entry.row and not entry.is_feasible]
+        unfinished = [entry for entry in entries if not entry.is_finished]
+        without_plan = [entry for entry in entries if entry.is_finished and not entry.is_feasible]
         feasible = [entry for entry in entries if entry.is_feasible]
         feasible.sort(key=loss, reverse=True)
-        rows += [entry.number for entry in (*without_plan, *feasible, *not_run)]
+        rows += [entry.number for entry in (*without_plan, *feasible, *unfinished)]
 
     title = f"{series.label} against {reference_name}, the worst first"
     sheet = Sheet(title, columns=[absolute, relative], rows=rows, groups=_labels(table, "method"))

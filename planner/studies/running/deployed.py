@@ -12,6 +12,7 @@ from planner.results.performance import figures_of
 from planner.results.result import Result
 from planner.solvers.contract import Answer
 from planner.solvers.failover import Failover
+from planner.studies.storage.metrics import item_metrics
 from planner.studies.storage.rows import Running
 
 
@@ -33,7 +34,8 @@ def evaluate_failover(failover: Failover | None, failed: Instance) -> Running:
     if performance is None:  # The plan is infeasible.
         return Running()
 
-    values = {name: value for name, value in result.metrics.items() if isinstance(value, float)}
+    metrics = {**result.metrics, **item_metrics(result)}
+    values = {name: value for name, value in metrics.items() if isinstance(value, float)}
     for figure in (performance.figure, *performance.others):
         if figure.value is not None:
             values[figure.name] = figure.value

@@ -1,12 +1,15 @@
 """The makespan by which the command `compare` ranks the plans of several methods.
 
 It is usually `plan_makespan`. But the method `ecmp` may return one sample as its plan, whose jobs
-can be lucky or unlucky. That method is ranked by its jobs' mean times over several samples.
+can be lucky or unlucky. That method is ranked by its jobs' mean times over several samples, also
+in studies.
 """
 
 import numpy as np
 
+from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
+from planner.models.base.evaluation import Metric
 from planner.models.base.performance import Figure
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
@@ -25,23 +28,32 @@ def makespan_figure(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -
         return None
 
     if instance.workload.jobs and is_ecmp_sample(plan, outcome):
-        makespan = _makespan_of_mean_job_times(instance, outcome)
-        if makespan is None:
+        mean_times = _mean_job_times(instance, outcome)
+        if mean_times is None:
             return None
+        makespan = jobs_makespan(instance, mean_times)
     return Figure(name="replayed", label="replayed time", value=makespan, unit=instance.view.unit)
 
 
-def _makespan_of_mean_job_times(instance: FlowSplitting, outcome: Outcome) -> float | None:
+def mean_lists(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> dict[str, Metric]:
+    """Return the jobs' mean times if the plan is one sample of ECMP; the slowdowns are unknown."""
+    if "job_times" not in outcome.metrics or not is_ecmp_sample(plan, outcome):
+        return {}
+
+    mean_times = _mean_job_times(instance, outcome)
+    return {"job_times": None if mean_times is None else mean_times.tolist(), "job_slowdowns": None}
+
+
+def _mean_job_times(instance: FlowSplitting, outcome: Outcome) -> FloatArray | None:
     """Replay new samples with the options of the method `ecmp`; `None` if that is impossible."""
     if not _splits_flows_like_nccl(instance, outcome):  # `ecmp_job_times` knows no other split.
         return None
 
     queue_pairs, is_weighted = ecmp_options(outcome)
     try:
-        mean_times = ecmp_job_times(instance, queue_pairs, is_weighted)
+        return ecmp_job_times(instance, queue_pairs, is_weighted)
     except CapabilityError:  # There are too many queue pairs to simulate.
         return None
-    return jobs_makespan(instance, mean_times)
 
 
 def _splits_flows_like_nccl(instance: FlowSplitting, outcome: Outcome) -> bool:

@@ -42,7 +42,14 @@ def test_a_label_is_not_drawn_over_another_point():
     choose = {"maximise": "figure", "at_most": {"makespan": 250}}
     answer = answer_of({"kind": "ABCDEF"}, rows, choose=choose)
     (panel,) = trade_off(answer.decision).figure.axes
-    assert [text.get_text() for text in panel.texts] == ["C", "D", "F"]
+    assert [text.get_text() for text in panel.texts] == ["B", "C", "D", "E", "F"]
+
+    # E lies just above B, whose label therefore goes below.
+    panel.figure.draw_without_rendering()
+    points = panel.transData.transform(panel.lines[0].get_xydata())
+    boxes = [text.get_window_extent() for text in panel.texts]
+    assert [box.count_contains(points) for box in boxes] == [0] * 5
+    assert boxes[0].y1 < points[:, 1][panel.lines[0].get_ydata() == 500]
 
 
 def test_the_headline_holds_the_other_axis_at_the_value_of_the_example():

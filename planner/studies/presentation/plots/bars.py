@@ -90,8 +90,7 @@ def difference(metric: PlottedMetric) -> Picture | None:
 def _ties_by_method(metric: PlottedMetric, values: FloatArray) -> dict[str, list[Tie]]:
     """Return the ties of each method, from the worst. A case without a value is the worst."""
     costs = np.nan_to_num(metric.series.sign * values, nan=np.inf)
-    # A case has no `row` before it has run. The `omitted` cases optimise another objective.
-    drawn = (entry for entry in metric.table if entry.row and entry.number not in metric.omitted)
+    drawn = (entry for entry in metric.table if entry.number not in metric.omitted)
 
     ties_by_method = {}
     for (method,), entries in grouped(drawn, ["method"]).items():
@@ -154,28 +153,33 @@ def _bars(
 
     # Every bar gets the height of the name with the most lines.
     names = [row["case"] for row in rows]
-    wrapped_names = [textwrap.fill(short(name, max_length=64), width=28) for name in names]
-    lines_per_bar = max(name.count("\n") + 1 for name in wrapped_names)
+    wrapped_names, lines_per_bar = wrapped(names)
     figure, (axes,) = canvas(rows=len(ties) * lines_per_bar + 1)
     charts.bars(axes, names, lengths, scale, colours=colours)
     axes.set_yticks(range(len(ties)), wrapped_names)
 
     if kind == "ranking":
         if baseline := metric.baseline():
-            _mark_baseline(axes, baseline.values[first_cases], baseline.series.label)
+            mark_baseline(axes, baseline.values[first_cases], baseline.series.label)
         metric.mark_limit(axes.axvline)  # The 100 % line, if the metric is a utilisation.
         _, right = axes.get_xlim()
         axes.set_xlim(right=max(right, 1.05 * axes.dataLim.x1))
     value_heading, _ = scale
     _label_bars(axes, [row[value_heading] for row in rows], ties)
 
-    case_count = len(metric.table.rows) - len(metric.omitted)
+    case_count = len(metric.table) - len(metric.omitted)
     if left_out := case_count - sum(map(len, ties)):
         axes.set_title(f"{counted(left_out, 'case')} in between not shown")
     return Picture(kind, title, caption, figure, rows)
 
 
-def _mark_baseline(axes: Axes, values: FloatArray, label: str) -> None:
+def wrapped(names: Sequence[str]) -> tuple[list[str], int]:
+    """Return the names of some bars broken into lines, and the most lines that one has."""
+    texts = [textwrap.fill(short(name, max_length=64), width=28) for name in names]
+    return texts, max(each.count("\n") + 1 for each in texts)
+
+
+def mark_baseline(axes: Axes, values: FloatArray, label: str) -> None:
     """Draw the baseline as a thin bar below each bar, so that it stays clear of the bar's text."""
     height = (1 - charts.GROUP_HEIGHT) / 2
     centres = np.arange(len(values)) + (charts.GROUP_HEIGHT + height) / 2

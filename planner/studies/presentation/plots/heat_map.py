@@ -91,8 +91,8 @@ def _mark_empty_cells(
             axes.text(cell.column, cell.row, status, ha="center", va="center", size=9)
         return
 
-    # A case that has not run gets no cross. The crosses shrink with the cells, from 6 to 2 points.
-    crosses = [(cell.column, cell.row) for cell in cells if cell.entry.row is not None]
+    # An unfinished case gets no cross. The crosses shrink with the cells, from 6 to 2 points.
+    crosses = [(cell.column, cell.row) for cell in cells if cell.entry.is_finished]
     if crosses:
         size = np.clip(160 / max(row_count, column_count), 2, 6)
         axes.plot(*np.transpose(crosses), "x", color=BLUE, markersize=size, label="no plan")

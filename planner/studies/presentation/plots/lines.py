@@ -85,7 +85,7 @@ def _curves(metric: PlottedMetric, x_axis: str, other_axes: Sequence[str]) -> di
     x_by_case = table.axis_series(x_axis).values
     curves = {}
     for entries in table.ordered_groups(other_axes).values():
-        # An entry is one case. The `omitted` cases optimise another objective.
+        # An entry is one case. The `omitted` cases are unfinished, or have another objective.
         drawn = [entry for entry in entries if entry.number not in metric.omitted]
         if not drawn:
             continue

@@ -46,17 +46,22 @@ class PlottedMetric:
     series: Series
     values: FloatArray
     omitted: frozenset[int] = frozenset()
-    """Cases with another objective, which have their own plots."""
+    """Unfinished cases, and those with another objective, which have their own plots."""
 
     @classmethod
     def of(cls, table: CaseTable, name: str | None) -> "PlottedMetric":
         """Return the metric of a name, by default the objective."""
-        series = table.compared_series(name)
+        return cls.of_series(table, table.compared_series(name))
+
+    @classmethod
+    def of_series(cls, table: CaseTable, series: Series) -> "PlottedMetric":
+        """Return a series as a metric to plot."""
         values = [
             value if entry.is_feasible and isinstance(value, int | float) else None
             for entry, value in zip(table, series.values, strict=True)
         ]
-        return cls(table, series, np.array(values, float))
+        unfinished = frozenset(entry.number for entry in table if not entry.is_finished)
+        return cls(table, series, np.array(values, float), omitted=unfinished)
 
     @classmethod
     def with_objective(cls, table: CaseTable, name: str) -> "PlottedMetric":
@@ -68,7 +73,7 @@ class PlottedMetric:
             if entry.row and entry.row.objective_name not in (name, None)
         ]
         metric.values[other_cases] = np.nan
-        return replace(metric, omitted=frozenset(other_cases))
+        return replace(metric, omitted=metric.omitted.union(other_cases))
 
     @property
     def has_values(self) -> bool:
@@ -120,7 +125,7 @@ class PlottedMetric:
 
     def caption(self, mark: str) -> str:
         """Return what a mark, such as a `bar`, stands for, and what qualifies the cases."""
-        meaning = "the mean over a case's seeds" if "seed" in self.table.axes else "a case"
+        meaning = "the mean over a case's seeds" if self.table.seed_axes else "a case"
         return f"Each {mark} is {meaning}{caveats(self.table)}."
 
 

@@ -14,11 +14,12 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 from matplotlib.axes import Axes
+from matplotlib.transforms import Bbox
 
 from planner.models.base.arrays import FloatArray
 from planner.pictures import charts
 from planner.pictures.picture import Picture, guarded
-from planner.pictures.style import COLOURS, GREY, INK, canvas, short
+from planner.pictures.style import COLOURS, GREY, GROUND, INK, RED, canvas, short
 from planner.studies.definition.labels import capitalised
 from planner.studies.definition.values import magnitude
 from planner.studies.presentation.decision import Decision
@@ -30,8 +31,15 @@ HEIGHT = 2.6
 """The height of the panel in inches."""
 LOG_RATIO = 8
 """A scale whose values span more than this factor is logarithmic."""
-LABEL_SPACE = (0.07, 0.06)
-"""Width and height that the label of a point needs, as shares of the panel."""
+MAX_LABEL_LENGTH = 20
+LETTER_SIZE = np.array([0.024, 0.075])
+"""Width and height that a letter of a label needs, as shares of the panel."""
+MARKER_SIZE = np.array([0.02, 0.03])
+"""The same for a point."""
+GAP = 0.025
+"""The distance of a label from its point, as a share of the panel."""
+CLEARANCE = np.array([GAP, 3 * GAP])
+"""The box around a point that other points' labels avoid, so that none is read as its own."""
 
 
 @guarded
@@ -76,6 +84,7 @@ def trade_off(decision: Decision) -> Picture | None:
     if limit is not None:
         _draw_limit(panel, limit)
         caption += f" Those in the shaded area do not {limit.text}."
+        _cross_out_other_misses(panel, decision, limit, points)
     # Only predictions have `errors`. Their error bar gives the scale, so they need no zero.
     if "y" not in log_scales and not y.errors:
         charts.from_zero(panel)
@@ -133,13 +142,13 @@ def _groups_and_labels(
         count, _, kind = value.partition(" ")
         if other_axes:
             group = table.name_of(choice, other_axes)
-            label = short(value, max_length=12)
+            label = short(value, max_length=MAX_LABEL_LENGTH)
         elif count.isdecimal() and not magnitude(value):
             group = kind
             label = count
         else:
             group = ""
-            label = short(value, max_length=12)
+            label = short(value, max_length=MAX_LABEL_LENGTH)
 
         groups.setdefault(group, []).append(choice)
         # If the axis is the goal, the height of a point already gives its value.
@@ -153,10 +162,10 @@ def _groups_and_labels(
 
 def _baseline(decision: Decision, series: Series) -> Series | None:
     """Return the values that the best baseline (current practice) has in a series, or `None`."""
-    # A baseline is drawn at the height of its choice. So the goal must be a study axis, such as the
-    # number of spines, whose value both share. Each choice must also be a single case.
+    # A baseline is drawn at the height of its choice. So both must share the goal's value, such as
+    # the number of spines. Each choice must also be a single case.
     table = decision.cases
-    if decision.goal.name not in table.axes or table.axes != decision.axes:
+    if not decision.is_fixed(decision.goal) or table.axes != decision.axes:
         return None
 
     baseline = table.performances.baseline_if_few(series)
@@ -169,6 +178,17 @@ def _draw_limit(panel: Axes, limit: Limit) -> None:
     # Where less is better (`min`), the limit is an upper one, so the right side violates it.
     edge = right if limit.series.sense == "min" else left
     panel.axvspan(limit.value, edge, color=GREY, alpha=0.15, lw=0)
+
+
+def _cross_out_other_misses(
+    panel: Axes, decision: Decision, drawn: Limit, points: FloatArray
+) -> None:
+    """Mark the choices outside the shade that cannot win, since they would seem to."""
+    unshaded = {tuple(points[choice]) for choice in decision.known if drawn.excess(choice) <= 0}
+    eligible = {tuple(points[choice]) for choice in decision.eligible}
+    if missing := sorted(unshaded - eligible):
+        x, y = np.transpose(missing)
+        panel.plot(x, y, "x", color=RED, markersize=8, label="misses another requirement")
 
 
 def _label_points(
@@ -185,22 +205,38 @@ def _label_points(
 
     panel.autoscale_view()
     positions = (panel.transScale + panel.transLimits).transform(points)  # As shares of the panel.
-    occupied = [] if decision.chosen is None else [decision.chosen]  # The legend names the winner.
+    written: list[Bbox] = []
+    named = {decision.chosen}  # The legend names the winner.
     for choice in (*focus_group, *decision.known):
-        distances = abs(positions[occupied] - positions[choice])  # [occupied, 2]
-        overlaps = (distances < LABEL_SPACE).all(axis=1)
-        if overlaps.any():
+        # Points that touch get one label together.
+        is_touching = (abs(positions - positions[choice]) < MARKER_SIZE).all(axis=1)
+        touching = set(np.flatnonzero(is_touching).tolist())
+        if named & touching or not labels[choice]:
             continue
-        occupied.append(choice)
 
         others = [other for other in decision.known if labels[other] != labels[choice]]
-        offsets = positions[others] - positions[choice]  # [others, 2]
-        is_under_label = (abs(offsets) < LABEL_SPACE).all(axis=1) & (offsets[:, 1] > 0)
-        if not is_under_label.any():
-            panel.annotate(
-                labels[choice],
-                points[choice],
-                xytext=(0, 6),
-                textcoords="offset points",
-                ha="center",
-            )
+        obstacles = [_box(positions[other], CLEARANCE) for other in set(others) - touching]
+        obstacles += written
+        boxes = _label_boxes(positions[choice], labels[choice])
+        box = next((box for box in boxes if not box.count_overlaps(obstacles)), None)
+        if box is not None:
+            named.add(choice)
+            written.append(box)
+            centre = box.get_points().mean(axis=0)
+            text = panel.text(*centre, labels[choice], ha="center", va="center")
+            text.set(transform=panel.transAxes, bbox={"color": GROUND, "pad": 0})
+
+
+def _label_boxes(position: FloatArray, label: str) -> list[Bbox]:
+    """Return the places for a label above and below its point, shifted to lie within the panel."""
+    size = LETTER_SIZE * (len(label), 1)
+    width, height = size
+    x, y = position
+    x = np.clip(x, width / 2 + GAP, 1 - width / 2)
+    distance = height / 2 + GAP
+    boxes = [_box(np.array([x, y + side * distance]), size) for side in (1, -1)]
+    return [box for box in boxes if box.y0 >= 0]
+
+
+def _box(centre: FloatArray, size: FloatArray) -> Bbox:
+    return Bbox(np.array([centre - size / 2, centre + size / 2]))

@@ -1,0 +1,211 @@
+"""Values of single jobs and demands in studies, checked by arithmetic."""
+
+import csv
+
+import pytest
+from study_answers import cells
+
+import planner as pl
+from planner.studies.presentation.answer import Answer
+from planner.studies.presentation.pictures import pictures
+
+FABRIC = {
+    "kind": "leaf_spine",
+    **{"leaves": 3, "spines": 4, "hosts_per_leaf": 4},
+    **{"link_rate": "10 GB/s", "nic_rate": "10 GB/s"},
+}
+SPINES = "topology.spines"
+SPINE_FAILURES = {"failure": {"scenario": "single_spine_failures"}}
+CUTS = {"cut": {"scenario": "single_link_failures"}}
+
+
+def job(name, size, *pairs):
+    flows = [{"from": f"host{a}", "to": f"host{b}", "size": size} for a, b in pairs]
+    return {"name": name, "flows": flows}
+
+
+def fabric(*jobs, **changes):
+    return {"problem": "flow_splitting", "topology": FABRIC | changes, "workload": {"jobs": jobs}}
+
+
+# `near` takes 20 s on one leaf. `far` sends 120 GB between two leaves, at 10 GB/s per spine.
+NEAR = job("near", "200 GB", (8, 9))
+FAR = job("far", "30 GB", (0, 4), (1, 5), (2, 6), (3, 7))
+
+
+@pytest.fixture(scope="module")
+def sweep():
+    return pl.study(fabric(NEAR, FAR), axes={SPINES: [1, 2, 4]}).run(1)
+
+
+def test_the_job_that_changes_leads_if_the_figure_does_not(sweep):
+    assert sweep.series("job_times.far").values == pytest.approx([12, 6, 3])
+    assert sweep.series("job_times").values == pytest.approx([20, 20, 20])
+    assert sweep.headline == "Transfer time of job far falls from 12 s (1 spine) to 3 s (4 spines)."
+    assert sweep.notes == []
+    assert cells(sweep.answer.sheet(), "transfer time of job far (s)") == ["12", "6", "3"]
+    assert [picture.title for picture in pictures(sweep.answer)] == [
+        "Transfer time of job far over spines"
+    ]
+
+
+def test_a_named_value_keeps_the_headline(sweep):
+    answer = Answer(sweep.table, "job_times.near")
+    assert answer.conclusion.text.startswith("Transfer time of job near does not change")
+    assert answer.item_notes == [sweep.headline]
+    assert cells(answer.sheet(), "transfer time of job far (s)") == ["12", "6", "3"]
+
+
+def test_the_export_has_a_column_for_each_job(sweep, tmp_path):
+    sweep.export(tmp_path / "cases.csv")
+    with (tmp_path / "cases.csv").open(encoding="utf-8-sig") as file:
+        first = next(csv.DictReader(file))
+    names = ("job_times.far [s]", "job_slowdowns.far", "cables")
+    assert [float(first[name]) for name in names] == pytest.approx([12, 1, 3])
+
+
+def test_an_unknown_job_is_refused_once_the_jobs_are_known(sweep):
+    with pytest.raises(pl.InputError, match=r"job_times\.far"):
+        sweep.series("job_times.fur")
+
+    waiting = pl.study(fabric(NEAR, FAR), axes={SPINES: [1]}, show={"value": "job_times.fur"})
+    assert waiting.results().series("job_times.fur").values == [None]
+    with pytest.raises(pl.InputError, match="not one of the metrics"):
+        pl.study(fabric(NEAR, FAR), axes={SPINES: [1]}, show={"value": "theta.far"})
+
+
+def test_a_failure_that_slows_one_job_is_reported():
+    run = pl.study(fabric(NEAR, FAR, spines=2), axes=SPINE_FAILURES).run(1)
+    assert run.headline.startswith(
+        "Each failure takes the transfer time of job far from 6 s to 12 s"
+    )
+
+
+def test_the_last_job_does_not_repeat_the_headline():
+    run = pl.study(fabric(job("near", "1 GB", (8, 9)), FAR), axes={SPINES: [1, 4]}).run(1)
+    assert (run.answer.item_notes, run.answer.shown_metric) == ([], None)
+
+
+def test_a_job_that_only_others_slow_down_does_not_lead():
+    # Alone, either job is limited by its NIC, and takes 3 s. On one spine they take 6 s.
+    pair = job("left", "30 GB", (0, 4)), job("right", "30 GB", (1, 5))
+    run = pl.study(fabric(NEAR, *pair), axes={SPINES: [1, 2]}).run(1)
+    assert run.headline.startswith("Transfer time does not change")
+    assert run.notes == [
+        "The transfer time of job left differs between the cases, from 3 s to 6 s, but was not "
+        "optimised."
+    ]
+
+
+@pytest.mark.exhaustive
+def test_a_sample_of_ecmp_gives_way_to_the_mean():
+    # Two flows share one of two spines in half of all hashes, and then take 6 s instead of 3 s.
+    pair = job("pair", "30 GB", (0, 4), (1, 5))
+    study = pl.study(fabric(NEAR, pair), axes={SPINES: [2]}, methods=["ecmp"], seeds=2)
+    run = study.run(1)
+    assert all(3.5 < time < 5.5 for time in run.series("job_times.pair").values)
+    assert set(run.series("job_slowdowns.pair").values) == {None}
+
+
+def test_the_fewest_cables_within_a_limit_on_one_job():
+    choose = {"minimise": "cables", "at_most": {"job_times.far": "7 s", "switch_ports": 8}}
+    axes = {SPINES: [2, 3, 4]} | SPINE_FAILURES
+    run = pl.study(fabric(NEAR, FAR), axes=axes, choose=choose).run(1)
+    assert run.headline.startswith("Use 3 spines (9 cables): the fewest cables")
+    assert cells(run.decision.table(), "transfer time of job far (s)") == ["12", "6", "4"]
+    assert run.notes[-1].endswith("the limit on the transfer time of job far was only checked.")
+
+
+def test_the_tightest_limit_on_ports_does_not_name_the_worst_failure():
+    overrides = [
+        {"leaf": leaf, "spine": "spine0", "parallel_links": 2} for leaf in ("leaf0", "leaf1")
+    ]
+    choose = {"minimise": "cables", "at_most": {"job_times.far": "99 s", "switch_ports": 7}}
+    instance = fabric(NEAR, FAR, spines=2, link_overrides=overrides)
+    run = pl.study(instance, axes=SPINE_FAILURES, choose=choose).run(1)
+    assert any("no failure is worse than spine0" in note for note in run.notes)
+
+
+def star(*demands, links=("x", "y", "z"), **fields):
+    """Return a network of leaves around `hub`, with demands between the hub and its leaves."""
+    listed = [
+        {"name": name, "from": "hub", "to": leaf, "min_fidelity": fidelity, "rate": "1 Hz"}
+        for name, leaf, fidelity in demands
+    ]
+    fibres = [{"a": "hub", "b": leaf, "fidelity": 0.9, "rate": "100 Hz"} for leaf in links]
+    return {
+        "problem": "entanglement_scheduling",
+        "mode": "reservations",
+        "topology": {"communication_qubits": 4, "links": fibres},
+        "hardware": {"communication_time": "1000 s", "storage_time": "1000 s"},
+        "workload": {"demands": listed},
+        **fields,
+    }
+
+
+@pytest.fixture(scope="module")
+def cuts():
+    demands = ("picky", "z", 0.99), ("first", "x", 0.8), ("second", "y", 0.8)
+    return pl.study(star(*demands, objective="demands"), axes=CUTS).run(1)
+
+
+def test_each_demand_keeps_its_own_values(cuts):
+    assert cuts.study.axes["cut"] == ["none", "hub - x", "hub - y", "hub - z"]
+    assert cuts.series("served.picky").values == [0, 0, 0, 0]
+    assert cuts.series("served.first").values == [1, 0, 1, 1]
+    assert cuts.series("served.second").values == [1, 1, 0, 1]
+
+    fidelity = cuts.series("fidelity_decohered.second").values
+    assert fidelity == [pytest.approx(0.9, abs=0.001)] * 2 + [None, pytest.approx(0.9, abs=0.001)]
+    assert [bool(rate) for rate in cuts.series("delivered_rate.first").values] == [1, 0, 1, 1]
+    assert cuts.series("delivered_rate.picky").values == [0, 0, 0, 0]
+
+
+def test_no_design_wins_by_rejecting_its_worst_demand(cuts):
+    assert set(cuts.series("fidelity_decohered").values) == {None}
+    assert set(cuts.series("served").values) == {0}
+
+
+def test_cuts_that_lose_different_demands_keep_their_rows(cuts):
+    rejected = cells(cuts.answer.sheet(), "rejected")
+    assert rejected == ["picky", "first, picky", "second, picky", "picky"]
+    assert "Demand `first` is rejected with cut = hub - x." in cuts.notes
+
+
+def test_parallel_fibres_are_cut_singly():
+    study = pl.study(star(("only", "x", 0.8), links="xx"), axes=CUTS)
+    assert study.axes["cut"] == ["none", "hub - x", "hub - x (2)"]
+    assert study.run(1).series("served.only").values == [1, 1, 1]
+
+
+def test_a_named_network_keeps_its_nodes_after_a_cut():
+    demand = {"name": "ends", "from": "0", "to": "2", "min_fidelity": 0.6, "rate": "1 Hz"}
+    instance = star() | {"topology": {"kind": "star", "length": "7 km"}}
+    instance["workload"] = {"demands": [demand]}
+    study = pl.study(instance, axes=CUTS)
+
+    topology = study._instance_of(study.cases[1].variant).topology
+    assert [(link.a, link.b) for link in topology.links] == [("1", "3"), ("2", "3")]
+    assert [node.end_node for node in topology.nodes] == [True, True, True, False]
+    assert topology.length == 7000
+
+
+RANDOM = {"workload": {"kind": "random", "load": "20 Hz", "min_fidelity": 0.7}}
+
+
+def test_random_demands_are_not_drawn_anew_after_a_cut():
+    with pytest.raises(pl.InputError, match="drawn anew"):
+        pl.study(star(**RANDOM), axes=CUTS)
+
+
+@pytest.mark.exhaustive
+def test_drawn_demands_get_no_note():
+    run = pl.study(star(**RANDOM), axes={"topology.communication_qubits": [1, 9]}).run(1)
+    assert any(len(set(run.series(name).values)) > 1 for name in run.metrics if "served." in name)
+    assert run.answer.item_notes == []
+
+
+def test_an_axis_keeps_the_name_of_a_list():
+    levels = {str(count): {"topology.communication_qubits": count} for count in (3, 5)}
+    run = pl.study(star(("only", "x", 0.8)), axes={"served": levels}).run(1)
+    assert run.series("served").values == [3, 5]
