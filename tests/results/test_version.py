@@ -22,12 +22,19 @@ def test_the_source_the_package_and_the_changelog_name_one_version():
     assert pl.__version__ == project["version"] == sections[0]
 
 
-def test_the_changelog_leads_to_the_upgrade_guide_and_each_release_says_what_to_do():
+def test_the_changelog_leads_to_the_upgrade_guide_and_says_what_to_do():
     """`planner verify` sends the users of other versions to the changelog."""
-    opening, *releases = (ROOT / "CHANGELOG.md").read_text("utf-8").split("\n## ")
+    opening, newest, earlier = (ROOT / "CHANGELOG.md").read_text("utf-8").split("\n## ")
     assert "(docs/guides/upgrading.md)" in opening
-    for release in releases:
-        assert "| if you have | what was wrong | do |" in release, release.splitlines()[0]
+    assert "| if you have | what was wrong | do |" in newest
+    assert "| if you have | from before | do |" in earlier
+
+
+def test_the_changelog_names_the_commit_of_each_earlier_release():
+    changelog = (ROOT / "CHANGELOG.md").read_text("utf-8")
+    named = re.findall(r"(\d+\.\d+\.\d+)(?: \(|, is the commit )[0-9a-f]{7,}", changelog)
+    recorded = {folder.name for folder in (ROOT / "tests/released").glob("*.*.*")}
+    assert recorded - set(named) <= {pl.__version__}
 
 
 def test_builds_are_listed_by_the_numbers_of_their_releases():
