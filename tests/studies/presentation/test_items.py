@@ -1,6 +1,7 @@
 """Values of single jobs and demands in studies, checked by arithmetic."""
 
 import csv
+from pathlib import Path
 
 import pytest
 from study_answers import cells
@@ -9,6 +10,7 @@ import planner as pl
 from planner.studies.presentation.answer import Answer
 from planner.studies.presentation.pictures import pictures
 
+EXAMPLES = Path(__file__).parents[3] / "instances" / "studies"
 FABRIC = {
     "kind": "leaf_spine",
     **{"leaves": 3, "spines": 4, "hosts_per_leaf": 4},
@@ -209,3 +211,24 @@ def test_an_axis_keeps_the_name_of_a_list():
     levels = {str(count): {"topology.communication_qubits": count} for count in (3, 5)}
     run = pl.study(star(("only", "x", 0.8)), axes={"served": levels}).run(1)
     assert run.series("served").values == [3, 5]
+
+
+@pytest.mark.exhaustive
+def test_the_example_of_the_fewest_cables(tmp_path):
+    # A leaf sends 4 x 8 parts of 5 GB, at 50 GB/s per working cable. A NIC needs 1.1 s.
+    run = pl.study(EXAMPLES / "fewest_cables.yaml").run(1, store=tmp_path / "s.db")
+    table = run.decision.table()
+    assert cells(table, "cables") == ["16", "12", "8", "16", "8"]
+    assert cells(table, "transfer time of job experts (s)") == ["1.1", "1.6", "3.2", "1.6", "1.1"]
+    assert cells(table, "verdict") == ["meets", "chosen", "misses", "meets", "misses"]
+
+
+@pytest.mark.exhaustive
+def test_the_example_of_fibre_cuts(tmp_path):
+    sheet = pl.study(EXAMPLES / "fibre_cuts.yaml").run(1, store=tmp_path / "s.db").answer.sheet()
+    assert dict(zip(cells(sheet, "cut"), cells(sheet, "rejected"), strict=True)) == {
+        "none": "",
+        "campus - hospital": "records",
+        "campus - observatory": "telescope, timing",
+        "harbour - campus or 2 others": "",
+    }
