@@ -7,8 +7,9 @@ A *family* is a set of models with the same code, and `hf_modules.toml` lists wh
 
 from collections import Counter
 
-from planner.models.costs.activations.standard import experts_per_token, stream_bytes
+from planner.models.costs.activations.standard import stream_bytes
 from planner.models.costs.adapters import adapted
+from planner.models.costs.kernels.experts import experts_per_token
 from planner.models.costs.setting import Setting
 from planner.models.costs.state.weights import MASTER_BYTES
 from planner.models.costs.tensors import ACTIVATION_BYTES

@@ -14,7 +14,19 @@ from planner.models.costs.kernels.rates import (
 )
 from planner.models.costs.layout import Values, only_if
 from planner.models.costs.setting import Setting
-from planner.models.costs.widths import Experts
+from planner.models.costs.widths import Experts, Widths
+from planner.models.descriptions.hf_modules import family_of
+
+
+def experts_per_token(setting: Setting, widths: Widths) -> int:
+    """Return the number of routed experts that compute with each token."""
+    if widths.experts is None:
+        return 0
+
+    # Some models' code in `transformers` passes every token through all experts.
+    traits = family_of(widths.model)  # What is known about the code of this model family.
+    runs_all = setting.layout.recipe.uses_trainer and "runs_all_experts" in traits
+    return widths.experts.total if runs_all else widths.experts.per_token
 
 
 def expert_product_seconds(setting: Setting, experts: Experts, tokens: Values) -> Values:

@@ -8,10 +8,10 @@ function.
 
 from typing import NamedTuple
 
-from planner.models.costs.activations.standard import experts_per_token
 from planner.models.costs.kernels.experts import (
     expert_inner_seconds,
     expert_product_seconds,
+    experts_per_token,
     routing_seconds,
 )
 from planner.models.costs.kernels.host import USUAL_NORMS
