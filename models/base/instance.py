@@ -16,7 +16,7 @@ import functools
 import hashlib
 import json
 import pkgutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self
 
 from pydantic import Field, PrivateAttr
@@ -179,6 +179,19 @@ class Instance(Record):
         values, so that it still describes the same system after a default has changed.
         """
         return self
+
+    @classmethod
+    def _before_overrides(
+        cls,
+        data: Mapping[str, Any],
+        paths: Sequence[tuple[Any, ...]],
+        load: Callable[[], Self | None],
+    ) -> dict[str, Any]:
+        """Return the top-level fields to replace in the user's `data` before `paths` are changed.
+
+        `load` returns the instance without these changes, or `None` if that is invalid.
+        """
+        return {}
 
     def _outside_identity(self) -> Iterator[tuple[str, str]]:
         """Yield the section and name of each field that is left out of a study case's digest.

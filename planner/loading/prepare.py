@@ -6,7 +6,6 @@ names; with `None`, none is read.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from planner.catalog import Problem
 from planner.loading.changes.files import with_other_files
@@ -34,7 +33,6 @@ from planner.models.base.sidecar import SidecarReader
 
 _HEAD = ("problem", "schema_version")
 """The keys that determine the schema of all others."""
-_GPU_COUNT_PATHS = (("topology",), ("topology", "gpus"))
 
 
 def prepared(
@@ -69,8 +67,7 @@ def prepared(
     if _changes_measured_setup(document, field_changes, problem):
         document = _with_measured_setup(document, problem, sidecars)
 
-    if problem.name == "expert_placement":
-        document = _with_gpus_of_map(document, field_changes, problem, sidecars)
+    document = _before_changes(document, field_changes, problem, sidecars)
 
     # Overrides of a reference `{file: NAME}` apply before the file is read. The remaining ones
     # apply afterwards, so that they can select its rows.
@@ -118,33 +115,24 @@ def _with_measured_setup(
     return document.changed({**document.data, "measurements": instance.data()["measurements"]})
 
 
-def _with_gpus_of_map(
+def _before_changes(
     document: Document,
     changes: Sequence[Override],
     problem: Problem,
     sidecars: SidecarReader | None,
 ) -> Document:
-    """Record the GPUs on which the current map of experts runs, before the changes resize them."""
-    migration = document.data.get("migration")
-    if not isinstance(migration, dict):
-        return document
+    """Let the problem record in the document what the changes must not alter."""
 
-    paths = {path[:2] for path, _ in changes}
-    if paths & {("migration",), ("migration", "placement")}:  # A new map is for the new GPUs.
-        migration = {key: value for key, value in migration.items() if key != "assumed_gpus"}
-        return document.changed(document.data | {"migration": migration})
+    def load_unchanged() -> Instance | None:
+        try:
+            with without_notes():
+                return validate_document(document, problem, sidecars, Origin())
+        except InputError:
+            return None
 
-    may_resize = any(path[0] == "cluster" or path in _GPU_COUNT_PATHS for path in paths)
-    if not may_resize or migration.keys() & {"gpus", "assumed_gpus"}:
-        return document
-
-    try:
-        with without_notes():
-            instance: Any = validate_document(document, problem, sidecars, Origin())
-    except InputError:  # The map may suit only the changed instance.
-        return document
-    migration = migration | {"assumed_gpus": instance.topology.gpus}
-    return document.changed(document.data | {"migration": migration})
+    paths = [path for path, _ in changes]
+    fields = problem.model.instance._before_overrides(document.data, paths, load_unchanged)
+    return document.changed(document.data | fields) if fields else document
 
 
 def _with_rows_inlined(
