@@ -4,7 +4,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from planner.catalog import get
-from planner.loading.migration import with_runs_of_another_setup
 from planner.loading.validation.validate import folder_reader
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance
@@ -44,9 +43,8 @@ def reload_instance(result: ResultRecord, data_dir: str | Path | None = None) ->
     """
     sidecars = result._sidecars if data_dir is None else folder_reader(Path(data_dir))
     record = result.instance
-    if result.provenance.corrects is None:  # Otherwise its overrides describe the runs' setup.
-        data = with_runs_of_another_setup(record.data, record.overrides)
-        record = record.model_copy(update={"data": data})
+    if result.provenance.corrects is not None:  # Its overrides did not change the runs' setup.
+        record = record.model_copy(update={"overrides": {}})
     try:
         return record._loaded(sidecars)
     except InputError as error:

@@ -50,6 +50,10 @@ _NOT_PRICED = ("hosts", "price", "mtbf")
 LARGEST_CORRECTION = math.sqrt(2)
 """A prediction that has changed by more than this factor is nearer to that for twice or half the
 tokens than to the recorded one."""
+_USUAL_SEQUENCES = tuple(multiple << power for power in range(6, 19) for multiple in (4, 5, 6, 7))
+"""The lengths that a run may have had before its instance was edited, such as 4096 and 5120."""
+_LARGEST_SEQUENCE_CHANGE = 4
+"""The factor by which such a length may differ from the present one."""
 
 
 def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
@@ -170,7 +174,46 @@ def _seems_of_this_instance(
     exchange = Iteration(view, plan, simulate=False).exchange
     times = (today.predicted_time, today.predicted_time - exchange)
     has_near_time = any(is_near(record.predicted_time, time) for time in times)
-    return has_near_time and is_near(record.predicted_memory, today.predicted_memory)
+    if not has_near_time or not is_near(record.predicted_memory, today.predicted_memory):
+        return False
+
+    if math.isclose(record.predicted_time, today.predicted_time, rel_tol=ROUNDING):
+        return True
+    return not _is_time_of_another_workload(view, plan, record.predicted_time)
+
+
+def _is_time_of_another_workload(view: View, plan: PipelinePlan, seconds: float) -> bool:
+    """Return whether today's formulas predict exactly this time at another batch or sequence."""
+    assert view.model is not None
+    present = view.model.sequence
+    shortest, longest = present / _LARGEST_SEQUENCE_CHANGE, present * _LARGEST_SEQUENCE_CHANGE
+    others = [length for length in _USUAL_SEQUENCES if shortest <= length <= longest]
+
+    for sequence in dict.fromkeys([present, *others]):
+        model = view.model.model_copy(update={"sequence": sequence})
+        nearest = _nearest_time_by_batch(view.with_fields(model=model), plan, seconds)
+        if math.isclose(nearest, seconds, rel_tol=ROUNDING):
+            return True
+    return False
+
+
+def _nearest_time_by_batch(view: View, plan: PipelinePlan, seconds: float) -> float:
+    """Return the plan's step time at the global batch that brings it nearest to `seconds`."""
+
+    def time_with(micro_batches: int) -> float:
+        global_batch = micro_batches * plan.data * plan.micro_batch
+        training = view.training.model_copy(update={"global_batch": global_batch})
+        return float(Iteration(view.with_fields(training=training), plan).time)
+
+    # The time is nearly linear in the micro-batches, so one secant step finds their number.
+    present = view.batches(plan.data, plan.micro_batch)
+    present_time = time_with(present)
+    slope = (time_with(2 * present) - present_time) / present
+    estimate = present + (seconds - present_time) / slope
+
+    # Interleaving runs one micro-batch per stage at a time.
+    multiple = len(plan.stages) if plan.interleave > 1 else 1
+    return time_with(multiple * max(round(estimate / multiple), 1))
 
 
 def _time_at_speeds(view: View, plan: PipelinePlan, speeds: Mapping[str, float]) -> float:

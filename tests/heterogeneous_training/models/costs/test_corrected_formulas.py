@@ -1,14 +1,17 @@
 """A measured run already includes what a corrected formula adds, so it must not count twice."""
 
 import pytest
+from earlier_release import of_release
 
 import planner as pl
+from planner.api.sources import asked_in
 from planner.api.training.trials import identity, stored_trials
 from planner.loading.validation.validate import validate
 from planner.models.costs import loss
 from planner.models.heterogeneous_training.costs.part_costs import PartCostModel
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.results.records import InstanceRecord
 from planner.results.result import Result
 
 NIC = {"fabric": "eth", "protocol": "tcp", "bandwidth": "1 GB/s", "efficiency": 1}
@@ -88,7 +91,10 @@ def test_a_run_of_another_job_does_not_count_a_correction_twice(correct):
         (True, "training", {"global_batch": 50}),
         (True, "search", {"extra_warmup": 1}),
         (False, "model", {"sequence": 8192}),
+        (False, "model", {"sequence": 5120}),
         (False, "training", {"global_batch": 192}),
+        (False, "training", {"global_batch": 60}),
+        (False, "training", {"global_batch": 40}),
         (False, "training", {"precision": "fp8"}),
     ],
 )
@@ -97,6 +103,47 @@ def test_a_run_keeps_its_ratio_in_an_edited_file(has_reference, section, change)
     data[section] |= change
     assert record_of(data).predicted_time == pytest.approx(seconds(JOB))
     assert pl.evaluate(data, PLAN).metrics["time_source"] == "scaled"
+
+
+def test_the_same_tokens_in_longer_sequences_are_no_correction():
+    data = saved(has_reference=False)
+    data["model"]["sequence"] = 6144
+    data["training"]["global_batch"] = 32
+    assert record_of(data).predicted_time == pytest.approx(seconds(JOB))
+
+
+def test_another_workload_of_an_interleaved_plan_is_no_correction():
+    plan = PLAN.model_copy(update={"interleave": 2})
+    data = saved(run=RUN | {"plan": plan.model_dump(mode="json")}, has_reference=False)
+    data["model"]["sequence"] = 3072
+    data["training"]["global_batch"] = 60
+    assert record_of(data).predicted_time == pytest.approx(pl.evaluate(JOB, plan).value)
+
+
+def earlier_result(overrides):
+    """Return the evaluation of the measured plan, as a release without `reference` stored it."""
+    result = pl.evaluate(JOB | {"measurements": [RUN]}, PLAN, overrides=overrides)
+    record = result.instance.model_dump(mode="json")
+    for form in ("data", "written"):
+        del record[form]["measurements"][0]["measured_on"]["reference"]
+
+    old = of_release(result, instance=InstanceRecord.model_validate(record))
+    old._instance = None
+    return old
+
+
+def test_an_override_after_the_runs_is_no_correction_when_a_result_is_asked_again():
+    old = earlier_result({"clusters[0].speed": 0.8})
+    assert old.value > 3
+    assert seconds(asked_in(old)) == pytest.approx(old.value)
+    assert seconds(old.instance) == pytest.approx(old.value)
+
+
+def test_overrides_that_correct_the_description_leave_the_runs_their_times(correct):
+    old = earlier_result({"clusters[0].speed": 1})
+    old = old.model_copy(update={"provenance": old.provenance.model_copy(update={"corrects": "x"})})
+    correct(1.2)
+    assert seconds(asked_in(old)) == 3
 
 
 def test_a_record_without_a_reference_does_not_vouch_for_half_the_memory():
