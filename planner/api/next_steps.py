@@ -3,8 +3,9 @@
 import shlex
 from pathlib import Path
 
-from planner.api.unused_names import output_unless_free, path_argument, report_name
+from planner.api.unused_names import output_unless_free, report_name
 from planner.formats.applicable import MainExport
+from planner.results.writing.commands import path_argument
 
 
 def next_commands(

@@ -9,6 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from planner.results.writing.commands import path_argument as path_argument
+
 if TYPE_CHECKING:
     from planner.formats.applicable import MainExport
 
@@ -40,11 +42,6 @@ def _is_taken(path: Path) -> bool:
 def output_unless_free(default: Path) -> list[str]:
     """Return `-o` with an unused name if a command's default output exists, or else nothing."""
     return ["-o", path_argument(unused(default))] if os.path.lexists(default) else []
-
-
-def path_argument(path: Path) -> str:
-    """Return a path in a form that a command does not take for an option."""
-    return f"./{path}" if str(path).startswith("-") else str(path)
 
 
 def report_name(file: Path) -> Path:

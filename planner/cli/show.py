@@ -15,8 +15,8 @@ from typing import Any, TextIO
 
 import click
 
-from planner.api.unused_names import path_argument
 from planner.results.writing import wrapping
+from planner.results.writing.commands import path_argument
 from planner.results.writing.text import TextWriter
 
 LONG = 1_000

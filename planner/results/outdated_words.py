@@ -8,6 +8,7 @@ from planner.results import shown
 from planner.results.instance import known_instance
 from planner.results.result import Result
 from planner.results.wording import status_words
+from planner.results.writing.commands import path_argument
 
 OUTDATED = "result-outdated"
 SOLVE_AGAIN = "Solve the instance again."
@@ -52,8 +53,7 @@ def _remedy(result: Result) -> str:
     file = result._file
     if file is None or not all((file.parent / name).exists() for name in result.instance.sidecars):
         return SOLVE_AGAIN
-    argument = f"./{file}" if str(file).startswith("-") else str(file)
-    return f"Solve it again with `planner solve {shlex.quote(argument)}`."
+    return f"Solve it again with `planner solve {shlex.quote(path_argument(file))}`."
 
 
 def _difference(
