@@ -171,9 +171,7 @@ def export(
         with_npz = ".json" in get_format(format).suffixes  # JSON may get an `.npz` beside it.
         keep_inputs(Path(path), [Path(result), *data_files], with_npz=with_npz)
 
-    instance = reload_instance(loaded, data_dir)
-    loaded._instance = loaded._instance or instance  # The result caches its instance.
-
+    instance = _stored_instance(loaded, data_dir)
     if format not in _PLAN_AS_DATA:
         require_feasible_today(loaded)
 
@@ -187,6 +185,14 @@ def export(
             if warning.code == ADVISED and format not in advised_exports(today):
                 log.warning("%s", warning.message)
     return export_file(format, today, instance, path, options)
+
+
+def _stored_instance(result: Result, data_dir: str | Path | None) -> Instance:
+    """Load a result's instance again, and keep it for the views if its data files are new."""
+    instance = reload_instance(result, data_dir)
+    if result._instance is None or result._instance.sidecar_digests() != result.instance.sidecars:
+        result._instance = instance
+    return instance
 
 
 def _warn_of_release(recorded: Result, today: Result) -> None:
@@ -259,9 +265,7 @@ def applicable_exports(
     from planner.formats.applicable import applicable
 
     loaded = result_of(result)
-    instance = reload_instance(loaded, data_dir)
-    loaded._instance = loaded._instance or instance
-
+    instance = _stored_instance(loaded, data_dir)
     usable = applicable(as_judged_today(loaded), instance)
     if holds_today(loaded):
         return usable

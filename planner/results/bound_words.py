@@ -22,7 +22,9 @@ def validity(result: ResultRecord, *, is_beaten: bool = False) -> str:
     `is_beaten` says that a baseline in the table is better than the bound.
     """
     wording = headline_parts(result)
-    source = "verified" if result.bound_verified else reported_by(result.provenance.solver)
+    source = "verified" if result.bound_verified else "not verified"
+    if result.bound_source == "solver":
+        source = reported_by(result.provenance.solver)
 
     restrictions = []
     if result.bound_scope is not None:

@@ -14,7 +14,7 @@ from planner.models.base.evaluation import PlanWarning
 from planner.results import run_warnings
 from planner.results.assessment import assess
 from planner.results.claims import RUN_METRICS
-from planner.results.instance import instance_of
+from planner.results.instance import known_instance
 from planner.results.messages import text_as_written
 from planner.results.outdated_words import OUTDATED, outdated_warning, unverified_warning
 from planner.results.reassessment import Reassessment, reassess
@@ -36,24 +36,29 @@ def as_judged_today(result: Result) -> Result:
     if result._is_judged_again or not is_earlier(result.provenance.planner):
         return result
 
-    if result._memo.judged_again is None:
-        with suppress(InputError, AuditError):
-            instance = instance_of(result)
-            if instance.sidecar_digests() == result.instance.sidecars:
-                judge_again(result, reassess(result, instance))
     today: Result | None = result._memo.judged_again
-    return _unverified(result) if today is None else today
+    if today is not None:
+        return today
+
+    # A failure stands until the instance is loaded with other data files.
+    instance = known_instance(result)
+    unverified: Result | None = result._memo.unverified
+    if unverified is not None and unverified._instance is instance:
+        return unverified
+
+    if instance is not None and instance.sidecar_digests() == result.instance.sidecars:
+        with suppress(InputError, AuditError):
+            return judge_again(result, reassess(result, instance))
+    return _unverified(result)
 
 
 def _unverified(result: Result) -> Result:
-    """Return a result that cannot be recomputed, as if it were outdated.
-
-    It is not cached, since missing data files may still be found.
-    """
+    """Return a result that cannot be recomputed, as if it were outdated, and cache that."""
     warnings = (unverified_warning(result), *result.warnings)
     update = {"verified": False, "bound_verified": False, "warnings": warnings}
     unverified = result.model_copy(update=update)
     unverified._is_judged_again = True
+    result._memo.unverified = unverified
     return unverified
 
 

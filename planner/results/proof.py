@@ -116,6 +116,8 @@ def proof_sentences(result: Result) -> str:
     if result.is_infeasible:
         if result.verified:
             text = "The proof of infeasibility was verified without a solver."
+        elif result.certificate is not None:
+            text = "The proof of infeasibility is not verified."
         else:
             text = f"Infeasibility is {reported_by(result.provenance.solver)}."
         if result.bound_scope:

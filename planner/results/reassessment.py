@@ -109,6 +109,9 @@ def _with_memory_of_today(result: Result, stored: Instance) -> Instance:
     record = result.instance
     with suppress(InputError, AuditError), without_notes():  # The input may name a data file.
         today = validate(unabridged(record.written, record.data))._prepared_as(record.data)
+        if today == stored:
+            return stored
+
         evaluation, _ = recompute(get(result.problem), today, Answer(plan=result.plan))
         assert evaluation is not None
 

@@ -15,6 +15,7 @@ from planner.cli.main import main
 from planner.loading.validation.validate import validate
 from planner.results.judge import instance_record
 from planner.results.outdated import as_judged_today
+from planner.results.proof import proof_sentences
 from planner.results.records import Baseline
 
 GIB = 2**30
@@ -188,22 +189,60 @@ def test_recorded_baselines_run_again(solved):
     assert old.data()["performance"]["plan"] == "as recorded"
 
 
-@pytest.mark.parametrize("is_missing", [True, False])
-def test_an_earlier_result_without_its_data_is_not_vouched_for(is_missing, tmp_path):
-    loads = tmp_path / "loads.npz"
-    np.savez(loads, loads=np.array([[4, 3, 2, 1]]))
+def recorded_experts(folder, loads):
+    """Write a recording of loads, and return the instance that reads it."""
+    np.savez(folder / "loads.npz", loads=np.array([loads]))
     experts = {"problem": "expert_placement", "topology": {"gpus": 2}, "model": {"experts": 4}}
-    instance = pl.load(experts | {"workload": {"loads": {"file": loads.name}}}, folder=tmp_path)
-    path, *_ = of_release(pl.solve(instance)).save(tmp_path / "old.json")
-    loads.unlink()
+    return pl.load(experts | {"workload": {"loads": {"file": "loads.npz"}}}, folder=folder)
+
+
+@pytest.fixture
+def with_recording(tmp_path):
+    """The file of an earlier result, beside the recording that it was made for."""
+    result = of_release(pl.solve(recorded_experts(tmp_path, [4, 3, 2, 1])))
+    path, *_ = result.save(tmp_path / "old.json")
+    return path
+
+
+def test_a_new_recording_in_the_same_file_is_a_changed_instance(with_recording, tmp_path):
+    changed = recorded_experts(tmp_path, [9, 3, 2, 8])
+    assert not pl.recertify(changed, with_recording).is_same_instance
+
+
+def test_a_failed_reassessment_is_repeated_only_for_other_data(with_recording, tmp_path):
+    backup = tmp_path / "backup"
+    backup.mkdir()
+    (tmp_path / "loads.npz").rename(backup / "loads.npz")
+    recorded_experts(tmp_path, [9, 3, 2, 8])
+
+    old = pl.Result.load(with_recording)
+    assert not as_judged_today(old).verified
+    assert as_judged_today(old) is as_judged_today(old)
+    assert pl.export(old, "eplb", tmp_path / "map.json", data_dir=backup)
+    assert as_judged_today(old).verified
+
+
+@pytest.mark.parametrize("is_missing", [True, False])
+def test_an_earlier_result_without_its_data_is_not_vouched_for(
+    is_missing, with_recording, tmp_path
+):
+    path = with_recording
+    (tmp_path / "loads.npz").unlink()
     if not is_missing:
-        np.savez(loads, loads=np.array([[1, 2, 3, 9]]))
+        recorded_experts(tmp_path, [1, 2, 3, 9])
 
     text = " ".join(str(pl.Result.load(path)).split())
     assert "cannot be verified because its data files are missing or have changed" in text
+    assert "solver-reported" not in text
     assert "not verified" in pl.Result.load(path).summary
     with pytest.raises(pl.InputError if is_missing else pl.OutdatedError):
         pl.export(path, "eplb")
+
+
+def test_an_unverified_certificate_is_not_attributed_to_a_solver():
+    impossible = pl.solve(CHAIN, overrides={"activities[0].demand.crew": 2})
+    unverified = impossible.model_copy(update={"verified": False})
+    assert proof_sentences(unverified) == "The proof of infeasibility is not verified."
 
 
 def training(memory):
