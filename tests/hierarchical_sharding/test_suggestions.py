@@ -124,7 +124,8 @@ def test_applying_each_printed_suggestion_has_the_promised_effect(seed, tmp_path
 
 
 @pytest.mark.exhaustive
-def test_the_memory_limit_is_a_bottleneck_although_some_is_free():
+def test_the_memory_limit_is_a_bottleneck_although_some_is_free(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     job = {"sequence": 3584, "global_batch": 128}
     data = seeded_job(0) | {"cluster": "p4d.24xlarge:4", "model": "qwen3-32b", "job": job}
     followed = follow_all(Question(data, "policy.secondary=true"))

@@ -1,25 +1,13 @@
 """A study's job runs the baselines, for which a download has too little time."""
 
 import pytest
+from fabric_sweep import FABRIC, SIZES
 
 from planner.service import studies
 from planner.solvers.contract import Run
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("preloaded_workers")]
 
-FABRIC = {
-    "problem": "flow_splitting",
-    "topology": {
-        "kind": "leaf_spine",
-        "leaves": 2,
-        "spines": 2,
-        "hosts_per_leaf": 2,
-        "link_rate": "100G",
-        "nic_rate": "100G",
-    },
-    "workload": {"collective": {"operation": "all_reduce", "placement": "striped", "size": "1 GB"}},
-}
-SIZES = {"topology.spines": [1, 2, 3, 4, 5, 6], "topology.hosts_per_leaf": [1, 2, 3, 4, 5, 6, 7]}
 STUDY = {"study": 1, "instance": FABRIC, "axes": SIZES}
 
 

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 from click.testing import CliRunner
+from fabric_sweep import FABRIC, SIZES
 
 import planner as pl
 from planner.cli.main import main
@@ -14,19 +15,6 @@ from planner.studies.presentation import pending_gains
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("preloaded_workers")]
 
-FABRIC = {
-    "problem": "flow_splitting",
-    "topology": {
-        "kind": "leaf_spine",
-        "leaves": 2,
-        "spines": 2,
-        "hosts_per_leaf": 2,
-        "link_rate": "100G",
-        "nic_rate": "100G",
-    },
-    "workload": {"collective": {"operation": "all_reduce", "placement": "striped", "size": "1 GB"}},
-}
-SIZES = {"topology.spines": [1, 2, 3, 4, 5, 6], "topology.hosts_per_leaf": [1, 2, 3, 4, 5, 6, 7]}
 WARNING = "no baseline has run for"
 
 
