@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from planner.results.writing.commands import path_argument as path_argument
+from planner.results.writing.commands import path_argument
 
 if TYPE_CHECKING:
     from planner.formats.applicable import MainExport

@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from planner.api.unused_names import path_argument
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Objective, PlanWarning
 from planner.results.outdated import as_judged_today
 from planner.results.result import Result
+from planner.results.writing.commands import path_argument
 from planner.results.writing.notebook import as_html
 from planner.results.writing.text import as_text
 from planner.studies.definition.cases import Base, Variant

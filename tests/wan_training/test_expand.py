@@ -51,8 +51,15 @@ def test_one_pool_stands_for_every_site_of_the_users_link():
 
 def test_a_site_on_a_slow_network_trains_on_one_node():
     slow = WAN | {"bandwidth": "1 kB/s"}
-    instance = load([pool("a", nics=[slow]), pool("b", nics=[slow])])
+    instance = load([pool("a", nics=[slow])], link={"bandwidth": "1 GB/s"})
     assert instance.model.step_time == pytest.approx(48 * SAMPLE_FLOP / 1e12)
+
+
+def test_the_nics_towards_other_sites_do_not_slow_a_site_down():
+    slow = WAN | {"bandwidth": "1 kB/s"}
+    instance = load([pool("a", nics=[slow]), pool("b", nics=[slow])])
+    assert instance.model.step_time == pytest.approx(24 * SAMPLE_FLOP / 1e12)
+    assert any("`a` lists no fabric of its own" in note for note in instance.origin.notes)
 
 
 @pytest.mark.exhaustive

@@ -8,9 +8,8 @@ and takes the largest total. The buffers are those of PyTorch 2.13 under Hugging
 
 A `Memory` is a tuple of bytes by use, such as weights and activations.
 
-Known underestimates: with offloading, users report 13 GB where 7.2 GiB are predicted (LlamaFactory
-issue 5977), and 19.6 GB where 8.3 GiB are (PEFT's FSDP guide). Reducing gradients in 32 bits needs
-up to 8 % more memory in small models.
+Known underestimates: with offloading, users report more than is predicted (LlamaFactory issue 5977,
+and PEFT's FSDP guide). Reducing gradients in 32 bits needs up to 8 % more memory in small models.
 """
 
 import numpy as np

@@ -5,6 +5,7 @@ import re
 import shlex
 import sqlite3
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
@@ -104,3 +105,19 @@ def test_a_long_verification_reports_its_progress(stored, monkeypatch, caplog):
     monkeypatch.setattr(earlier_rows, "ROWS_PER_REPORT", 2)
     stored().results()
     assert re.findall(r"verified (\d) of 3 cases", caplog.text) == ["0", "2"]
+
+
+def test_an_outdated_case_has_no_failed_baselines(stored):
+    text = " ".join(str(stored(keeps_plans=False).results()).split())
+    assert "no baselines for outdated values" in text
+    assert "failed" not in text
+
+
+def test_a_confirmed_row_gains_the_metrics_that_its_release_lacked(stored):
+    study = stored()
+    run = study.results()
+    bare = replace(run[0].row, metrics={"makespan": 4.5})
+    with run[0]._store.reading():
+        (row,) = earlier_rows.with_earlier_rows_verified(run[0]._store, [bare], [None])
+    assert len(row.metrics) > 1
+    assert row.metrics == {**run[0].row.metrics, "makespan": 4.5}
