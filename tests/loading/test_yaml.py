@@ -79,20 +79,91 @@ def codes(text: str) -> list[tuple[str, int | None]]:
         ("null: 3\n", [("key-not-text", 1)]),
         ("? [1, 2]\n: 3\n", [("key-not-text", 1)]),
         ("a: 1\n---\nb: 2\n", [("yaml-documents", 2)]),
-        ("a: 1\nb: [1, 2\n", [("yaml-syntax", 3)]),
+        ("a: 1\nb: [1, 2\n", [("yaml-syntax", 2)]),
         ("a:\n\tb: 1\n", [("yaml-syntax", 2)]),
         ("a: b: c\n", [("yaml-syntax", 1)]),
         ("a: @x\n", [("yaml-syntax", 1)]),
-        ("a: 'x\n", [("yaml-syntax", 2)]),
+        ("a: 'x\n", [("yaml-syntax", 1)]),
         ("a: 1\nb: \x07\n", [("yaml-syntax", 2)]),
         ("a: [" + "[" * MAX_DEPTH + "]" * MAX_DEPTH + "]", [("too-deep", 1)]),
         ("? " * 300 + "a", [("too-deep", 1)]),
         ("- " * 300 + "a", [("too-deep", 1)]),
-        ("a: 1\na: 2\nb: [\n", [("duplicate-key", 2), ("yaml-syntax", 4)]),
+        ("a: 1\na: 2\nb: [\n", [("duplicate-key", 2), ("yaml-syntax", 3)]),
     ],
 )
 def test_yaml_errors_have_code_and_line(text: str, found: list[tuple[str, int]]) -> None:
     assert codes(text) == found
+
+
+FABRIC = """\
+name: fabric
+pools:
+  - name: gpus
+    nics: [{fabric: eth, count: 8}]
+fabric:
+  kind: leaf_spine  # the site's own
+  sizes:
+    leaves: 8
+    spines: 8
+
+    lanes: 1
+  links: [
+    {a: x, b: y},
+    {a: y, b: z}
+  ]
+  note: "two
+    lines"
+  rate: 400G
+"""
+
+
+@pytest.mark.parametrize(
+    ("right", "slip", "message"),
+    [
+        ("spines: 8", "spines 8", "has no `:`"),
+        ("spines: 8", "spines:8", "has no `:`"),
+        ("leaves: 8", "leaves 8", "has no `:`"),
+        ("kind: leaf", "kind:leaf", "has no `:`"),
+        ("name: gpus", "name gpus", "has no `:`"),
+        ("name: fabric", "name fabric", "has no `:`"),
+        ("name: fabric", 'name: "fabric', "string is not closed"),
+        ("name: fabric", "name: 'fabric", "string is not closed"),
+        ("rate: 400G", 'rate: "400G', "string is not closed"),
+        ("count: 8}]", "count: 8}", "bracket is not closed"),
+        ("b: z}", "b: z", "bracket is not closed"),
+        ("b: y},", "b: y}", "lacks a comma"),
+        ("- name", "-name", "no space after its `-`"),
+        ("    leaves", "     leaves", "indented differently"),
+        ("    leaves", "   leaves", "indented differently"),
+        ("  - name", " - name", "indented differently"),
+        ("    spines", "     spines", "is not allowed here"),
+        ("    spines", "      spines", "is not allowed here"),
+        ("  links", "   links", "neither continues"),
+        ("  rate", "   rate", "neither continues"),
+        ("    spines", "\tspines", "contains a tab"),
+    ],
+)
+def test_a_slip_is_reported_in_its_own_line(right: str, slip: str, message: str) -> None:
+    line = FABRIC[: FABRIC.index(right)].count("\n") + 1
+    with pytest.raises(InputError, match=message) as error:
+        read_yaml(FABRIC.replace(right, slip, 1))
+    assert [found.line for found in error.value.findings] == [line]
+
+
+@pytest.mark.parametrize(
+    ("text", "line", "message"),
+    [
+        ("a: 1\n    b: 2\n", 2, "is not allowed here"),
+        ("a:\n    - x\n  b: 1\n", 3, "neither continues"),
+        ("a:\n   b:\n      c: 1\n  d: 2\n  e: 3\n", 2, "indented differently"),
+        ("a:\n b: 1\n\tc: 2\n", 3, "contains a tab"),
+        ('a: "x" y\n', 1, "neither continues"),
+    ],
+)
+def test_a_correct_line_near_a_slip_is_not_blamed(text: str, line: int, message: str) -> None:
+    with pytest.raises(InputError, match=message) as error:
+        read_yaml(text)
+    assert [found.line for found in error.value.findings] == [line]
 
 
 def test_a_tab_in_the_indentation_is_reported_with_a_fix() -> None:
@@ -177,7 +248,7 @@ def test_far_too_many_values_are_refused_unparsed(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr("planner.loading.documents.yaml_reader.VALUES", 301)
     assert len(read_yaml(text).data) == 100
     monkeypatch.setattr("planner.loading.documents.yaml_reader.VALUES", 250)
-    monkeypatch.delattr("planner.loading.documents.yaml_reader._Parser")
+    monkeypatch.delattr("planner.loading.documents.yaml_reader.Parser")
     with pytest.raises(InputError) as caught:
         read_yaml(text)
     assert [found.code for found in caught.value.findings] == ["too-many-values"]

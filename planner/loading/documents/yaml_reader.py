@@ -21,6 +21,7 @@ import yaml
 from planner.loading.documents import yaml_scalars, yaml_syntax
 from planner.loading.documents.paths import format_path
 from planner.loading.documents.places import Place, Reading, Spot
+from planner.loading.documents.yaml_slips import COMMENT, Parser, place_of
 from planner.loading.limits import MAX_DEPTH, VALUES
 from planner.models.base.errors import Finding, InputError
 
@@ -49,13 +50,10 @@ INPUT_ERRORS = {
 
 log = logging.getLogger(__name__)
 
-_Parser: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _TOO_MANY_MESSAGE = f"the file contains more than {VALUES:,} values after expanding aliases"
 _TOO_MANY_FIX = (
     "Move large tables into `.npz` or `.csv` data files and refer to them in the instance."
 )
-_COMMENT = re.compile(r"(?:^| )#[^\n]*", re.MULTILINE)
-"""The comment in `size: 2  # bytes`."""
 _DASH = re.compile(r"^ *- ", re.MULTILINE)
 """The start of a list entry, as in `  - leaf0`."""
 _SPLIT_QUANTITY = re.compile(
@@ -95,7 +93,7 @@ def _is_far_too_long(text: str) -> bool:
     """
     if len(text) < 2 * VALUES:  # A value and its separator take at least two characters.
         return False
-    bare = _COMMENT.sub("", text)
+    bare = COMMENT.sub("", text)
     values = max(bare.count(": "), bare.count(",")) + len(_DASH.findall(bare))
     return values > 1.1 * VALUES
 
@@ -118,7 +116,7 @@ class _Composer:
         self.findings: list[Finding] = []
         self._text = text
         self._builds_spots = builds_spots
-        self._parser = _Parser(text)
+        self._parser = Parser(text)
         self._anchors: dict[str, _Anchor] = {}
         self._path: list[str | int] = []  # Keys and indices down to here; "?" for an invalid key.
         self._value_count = 0
@@ -362,5 +360,4 @@ def _is_text(key: str) -> bool:
 
 
 def _place(event: Any) -> Place:
-    mark = event.start_mark
-    return Place(mark.line + 1, mark.column + 1)
+    return place_of(event.start_mark)

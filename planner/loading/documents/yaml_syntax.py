@@ -5,6 +5,7 @@ import re
 import yaml
 
 from planner.loading.documents.places import Lines, Place
+from planner.loading.documents.yaml_slips import find_slip, place_of
 from planner.models.base.errors import Finding
 
 INPUT_ERRORS = {
@@ -18,6 +19,22 @@ INPUT_ERRORS = {
 _CONTROL = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """The characters that YAML does not allow."""
 
+_SLIPS = {
+    "quote": ("a quoted string is not closed", "Close the quotation mark."),
+    "bracket": ("this bracket is not closed", "Add the missing `]` or `}`."),
+    "comma": (
+        "a list or mapping in brackets lacks a comma",
+        "Add the missing `,`, or quote a value that contains `: `.",
+    ),
+    "colon": ("a key has no `:`", "Write `key: value`, with a space after the colon."),
+    "dash": ("a list entry has no space after its `-`", "Begin each entry with `- `."),
+    "indentation": (
+        "this line is indented differently from the rest of its block",
+        "Indent all keys of a mapping, and all entries of a list, equally.",
+    ),
+}
+"""The message and the fix for each kind of slip."""
+
 # Each entry has a part of the parser's message, our message and the fix. The first match counts.
 _MEANINGS = (
     (
@@ -26,9 +43,9 @@ _MEANINGS = (
         "Check the indentation, and quote values that contain `: `.",
     ),
     (
-        "found unexpected end of stream",
-        "a quoted string is not closed",
-        "Close the quotation mark.",
+        "found a tab character",
+        "the indentation contains a tab",
+        "Indent with spaces.",
     ),
     (
         "did not find expected ',' or",
@@ -51,11 +68,6 @@ _MEANINGS = (
         "Indent all keys of a mapping equally, with spaces.",
     ),
     (
-        "could not find expected ':'",
-        "a key has no `:`",
-        "Write `key: value`, with a space after the colon.",
-    ),
-    (
         "found undefined tag handle",
         "a `!tag` is not allowed",
         "Remove the tag, or put the text in quotes.",
@@ -65,8 +77,14 @@ _MEANINGS = (
 
 def explain(error: yaml.YAMLError, text: str) -> Finding:
     """Return the finding (`yaml-syntax`) that a parser error stands for."""
-    place = _place(error, text)
-    message, fix = _meaning(error, text, place)
+    slip = find_slip(error, text) if isinstance(error, yaml.MarkedYAMLError) else None
+    if slip is None:
+        place = _place(error, text)
+        message, fix = _meaning(error, text, place)
+    else:
+        place = slip.place
+        message, fix = _SLIPS[slip.kind]
+
     return Finding(
         code="yaml-syntax",
         message=message,
@@ -79,7 +97,7 @@ def explain(error: yaml.YAMLError, text: str) -> Finding:
 def _place(error: yaml.YAMLError, text: str) -> Place | None:
     if isinstance(error, yaml.MarkedYAMLError):
         mark = error.problem_mark or error.context_mark
-        return Place(mark.line + 1, mark.column + 1) if mark else None
+        return place_of(mark) if mark else None
 
     # An error without a mark is about a forbidden character.
     found = _CONTROL.search(text)
