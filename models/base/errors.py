@@ -25,6 +25,8 @@ class Issue:
     loc: tuple[str | int, ...]
     message: str
     fix: str
+    related: tuple[tuple[str | int, ...], ...] = ()
+    """Other places that disagree with `loc`, and may be the wrong ones."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,6 +14,7 @@ from planner.models.descriptions.nics import protocol_issues
 if TYPE_CHECKING:
     from planner.models.descriptions.cluster import Cluster, Pool
 
+_Loc = tuple[str | int, ...]
 
 INPUT_ERRORS = {
     "selection-invalid": (
@@ -44,14 +45,15 @@ def cluster_issues(cluster: "Cluster") -> Iterator[Issue]:
             message = f"the link joins `{link.a}` to itself"
             fix = "Name two pools."
             yield Issue(code="loop", loc=("links", index), message=message, fix=fix)
-    yield from _unknown_names(cluster)
+    yield from _fabrics_without_nics(cluster)
+    yield from _unknown_pools(cluster)
     yield from _uncabled_hosts(cluster)
     yield from _group_issues(cluster)
     yield from _selection_issues(cluster)
     yield from _missing_prices(cluster)
 
 
-def _pool_issues(pool: "Pool", loc: tuple[str | int, ...], seen: set[str]) -> Iterator[Issue]:
+def _pool_issues(pool: "Pool", loc: _Loc, seen: set[str]) -> Iterator[Issue]:
     """Yield the errors of one pool, and add its hosts to `seen`."""
     for host in pool.hosts:
         if host in seen:
@@ -81,25 +83,44 @@ def _pool_issues(pool: "Pool", loc: tuple[str | int, ...], seen: set[str]) -> It
         yield Issue(code="missing-key", loc=(*loc, "gpu"), message=message, fix=fix)
 
 
-def _unknown_names(cluster: "Cluster") -> Iterator[Issue]:
-    """Yield an error for each reference to a pool or a fabric that does not exist."""
+def _unknown_pools(cluster: "Cluster") -> Iterator[Issue]:
+    """Yield an error for each reference to a pool that does not exist."""
     pools = [pool.name for pool in cluster.pools]
-    fabrics = list(dict.fromkeys(nic.fabric for pool in cluster.pools for nic in pool.nics))
-
-    # The location of each reference, the name that it gives, and the names that it may give.
-    references: list[tuple[tuple[str | int, ...], str | None, list[str]]]
-    references = [(("fabrics", name), name, fabrics) for name in cluster.fabrics]
-    references.append((("pool",), cluster.pool, pools))
+    references: dict[_Loc, str | None] = {("pool",): cluster.pool}
     for index, link in enumerate(cluster.links):
-        references.append((("links", index, "a"), link.a, pools))
-        references.append((("links", index, "b"), link.b, pools))
-        references.append((("links", index, "fabric"), link.fabric, fabrics))
+        references["links", index, "a"] = link.a
+        references["links", index, "b"] = link.b
 
-    for loc, name, known in references:
-        if name is not None and name not in known:
-            problem = "there is no pool" if known is pools else "no NIC is on a fabric"
-            fix = f"Write one of {', '.join(known)}." if known else "Give the pools `nics`."
-            yield Issue(code="unknown-node", loc=loc, message=f"{problem} `{name}`", fix=fix)
+    for loc, name in references.items():
+        if name is not None and name not in pools:
+            fix = f"Write one of {', '.join(pools)}."
+            yield Issue(code="unknown-node", loc=loc, message=f"there is no pool `{name}`", fix=fix)
+
+
+def _fabrics_without_nics(cluster: "Cluster") -> Iterator[Issue]:
+    """Yield an error for each mention of a fabric that no NIC is on.
+
+    No field declares a fabric's name, so the NIC's spelling may be the wrong one.
+    """
+    first_nic_on: dict[str, _Loc] = {}
+    for pool_index, pool in enumerate(cluster.pools):
+        for nic_index, nic in enumerate(pool.nics):
+            first_nic_on.setdefault(nic.fabric, ("pools", pool_index, "nics", nic_index, "fabric"))
+
+    mentions: dict[_Loc, str | None] = {("fabrics", name): name for name in cluster.fabrics}
+    for index, link in enumerate(cluster.links):
+        mentions["links", index, "fabric"] = link.fabric
+
+    for loc, name in mentions.items():
+        if name is None or name in first_nic_on:
+            continue
+        message = f"no NIC is on a fabric `{name}`"
+        fix = "Give the pools `nics`."
+        if first_nic_on:
+            message += ", only on " + ", ".join(f"`{fabric}`" for fabric in first_nic_on)
+            fix = "Use the same name here and in the NICs."
+        related = tuple(first_nic_on.values())
+        yield Issue(code="unknown-node", loc=loc, message=message, fix=fix, related=related)
 
 
 def _uncabled_hosts(cluster: "Cluster") -> Iterator[Issue]:

@@ -82,6 +82,35 @@ def test_errors_name_their_field(fields, code, path):
     assert (finding.code, finding.path) == (code, path)
 
 
+@pytest.mark.parametrize(("right", "slip"), [("fabric: eth", "fabric: eht"), ("eth:", "eht:")])
+def test_two_spellings_of_a_fabric_are_both_located_and_neither_is_advised(tmp_path, right, slip):
+    text = """kind: cluster
+pools:
+  - {name: a, nodes: 4, gpu: H100, nics: [{fabric: eth, profile: RoCE-400, count: 8}]}
+fabrics:
+  eth: {kind: leaf_spine, leaves: 2, spines: 2, link_rate: 400 Gbit/s}
+"""
+    (file := tmp_path / "site.yaml").write_text(text.replace(right, slip))
+    with pytest.raises(pl.InputError) as caught:
+        pl.Cluster.load(file)
+
+    (finding,) = caught.value.findings
+    assert finding.line == 5
+    assert all(name in finding.message and name not in finding.fix for name in ("eth", "eht"))
+    assert finding.fix.endswith("See `pools[0].nics[0].fabric` in line 3.")
+
+
+def test_the_nics_of_a_catalog_cluster_have_no_place_to_correct():
+    fabric = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "link_rate": "400 Gbit/s"}
+    cluster = {"base": "dgx_h100", "fabrics": {"eht": fabric}}
+    with pytest.raises(pl.InputError) as caught:
+        pl.load({"problem": "hierarchical_sharding", "model": "llama-3-8b", "cluster": cluster})
+
+    (finding,) = caught.value.findings
+    assert "only on `ib`" in finding.message
+    assert "See" not in finding.fix
+
+
 @pytest.mark.parametrize(
     ("name", "mebibytes"),
     # As nvidia-smi reports them: github.com/modal-labs/modal-client/pull/2797.

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from planner.catalog import get
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path
+from planner.loading.documents.tree import exists
 from planner.loading.shared.fabrics import (
     topology_findings,
 )
@@ -39,9 +40,26 @@ def check_cluster(
     for issue in (*cluster.cross_check(), *misspellings):
         if issue.loc not in misspelt_fabrics:
             place = (*path, *issue.loc)
-            findings.append(document.finding(issue.code, place, issue.message, issue.fix))
+            fix = " ".join([issue.fix, *_related_places(issue, document, path)])
+            findings.append(document.finding(issue.code, place, issue.message, fix))
     if findings:
         raise InputError(document.report(findings))
+
+
+def _related_places(issue: Issue, document: Document, path: Path) -> Iterator[str]:
+    """Yield a sentence for each of an issue's other places that the user has written."""
+    for loc in issue.related:
+        place = (*path, *loc)
+        if not exists(document.data, place):
+            continue  # The value is a default, or comes from the catalog.
+
+        other = document.finding(issue.code, place, "", "")  # It only serves to find the line.
+        where = f"`{other.path}`"
+        if other.line is not None:
+            where += f" in line {other.line}"
+        if other.file not in (None, document.file):
+            where += f" of {other.file}"
+        yield f"See {where}."
 
 
 def _unknown_fabric_fields(cluster: Cluster) -> Iterator[Issue]:
