@@ -112,7 +112,7 @@ class Asked:
         if self.view == "failed":
             return views.failed(table)
         if self.view == "all" and not self.value:
-            return everything(table)
+            return everything(table, study_run.answer)
 
         # `value` replaces the metric that the study itself asks for.
         answer = Answer(table, self.value) if self.value else study_run.answer
@@ -301,7 +301,7 @@ def case(studied: Studied, number: int) -> Adopted | None:
         files=body.files if needs_files else {},
         form=form,
         method=definition.method,
-        time_limit=row.time_limit,
+        time_limit=None if study_run.study._has_default_time else row.time_limit,
         gap=fields.limits.gap,
         seed=row.seed,
         options=options,

@@ -270,7 +270,7 @@ class StudyRun:
 
         With over 200 cases, gains may be blank, with a warning, until `series("gain")` is called.
         """
-        return self._frame(lambda: everything(self.table))
+        return self._frame(lambda: everything(self.table, self.answer))
 
     def _frame(self, make_sheet: Callable[[], Sheet]) -> "pandas.DataFrame":
         sheet = with_gains(self.table, make_sheet)
@@ -302,6 +302,6 @@ class StudyRun:
 
         The first is for another suffix, and the second for a file that cannot be written.
         """
-        sheet = with_gains(self.table, lambda: everything(self.table))
+        sheet = with_gains(self.table, lambda: everything(self.table, self.answer))
         sheet.write(Path(path))
         warn_of_pending_gains(self.table, sheet)

@@ -176,6 +176,21 @@ def test_changing_the_selection_criteria_picks_another_case_without_solving_agai
     assert calls() == [10, 20, 30]
 
 
+def test_the_export_ends_with_the_verdict_on_the_choice_of_each_case(write, tmp_path):
+    choose = {"at_least": {"total": 20}, "worst_over": "choose"}
+    path = write([10, 20, 30], axes={"choose": [1, 2]}, choose=choose)  # 10, 60; 20, 70; 30, 80.
+    assert set(pl.study(path).results().to_frame()["status"]) == {"not run"}
+
+    run = pl.study(path).run(1)
+    frame = run.to_frame()
+    assert list(frame["verdict"]) == ["misses"] * 2 + ["chosen"] * 2 + ["meets"] * 2
+    without_choice = pl.study(path, choose=None).results().to_frame()
+    assert list(frame) == [*without_choice, "verdict"]
+
+    run.export(file := tmp_path / "cases.csv")
+    assert file.read_text().splitlines()[3].endswith(",chosen")
+
+
 def test_a_choice_among_some_of_the_cases_says_so_first(write):
     run = pl.study(write([10, 20], choose={"at_least": {"total": 70}})).run(1)
     stopped = type(run)(run.study, [run.rows[0], None], Store(None), [None], None)
