@@ -204,7 +204,9 @@ def _label_to_blame(finding: Finding, problem: str, case: Case, files: Files) ->
             return label
 
     # The error names no field. Reset one edited field at a time, until the error disappears.
-    for label in reversed(case):
+    # Resetting a switch also drops the fields that depend on it, so switches are tried last.
+    switches = {label for field in fields.values() for label in field.unless}
+    for label in sorted(reversed(case), key=switches.__contains__):
         default = fields[label].value
         if case[label] == default:
             continue

@@ -34,7 +34,7 @@ heterogeneous_training:  # These paths name the arguments of `form_training`.
   Up to: {path: most, value: "128", hint: GPUs of each type; the types are alternatives., unless: &plan {Question: [Plan for my GPUs]}}
   Deadline: {path: deadline, blank: such as 30 d, unless: *plan}
   Price per GPU-hour: {path: price1, blank: optional, hint: For every GPU type or for none.}
-  Second GPU type: {path: gpu2, choices: {None: null}, catalog: gpus, value: A100-80G}
+  Second GPU type: {path: gpu2, choices: {None: null}, catalog: gpus}
   GPUs of second type: {path: count2, value: "16", unless: &one_type {Second GPU type: [None]}}
   Price of second type: {path: price2, blank: optional, unless: *one_type}
   Global batch size: {path: batch, value: "512", hint: Sequences per step.}

@@ -14,6 +14,7 @@ from planner.studies.presentation.pictures import pictures
 
 FLOWS, TRAINING, SHARDING, EXPERTS, GOSSIP, QUANTUM = forms()
 SIZING = {"Question": "Which GPUs, how many?"}
+TWO_TYPES = {"Second GPU type": "A100-80G"}
 TWINS = ("llama-13b", "lumi", "aws_p5", "azure_nd_h100_v5")
 """They have the figures of an example's model or cluster."""
 PREREQUISITES = {"Deadline": {"Training tokens": "1B"}, "Cluster": {"Nodes": "2"}}
@@ -50,8 +51,13 @@ def test_a_job_is_named_after_its_subject_even_if_the_request_omits_it():
     assert "name: All-reduce\n" in request(FLOWS, {}).instance
 
 
-def test_the_training_form_has_the_pools_of_its_example():
-    own, expected = asked(TRAINING, {}), content(pl.load(example(TRAINING)))
+def test_the_training_form_adds_no_gpus_to_those_of_the_first_type():
+    (pool,) = asked(TRAINING, {"GPU count": "32"})["clusters"]
+    assert pool["nodes"] == 32 // 8
+
+
+def test_with_a_second_gpu_type_the_training_form_has_the_pools_of_its_example():
+    own, expected = asked(TRAINING, TWO_TYPES), content(pl.load(example(TRAINING)))
     for pool in own["clusters"]:
         pool["name"] = pool["name"].partition("_")[0]
     assert own == expected
@@ -63,6 +69,8 @@ def test_every_value_changes_the_instance_or_gets_one_error_at_its_field(problem
     fields = forms()[problem]
     switches = {label for field in fields.values() for label in field.unless}
     contexts = [{label: x} for label in switches for x in list(fields[label].choices)[:6]]
+    if problem == TRAINING:  # A third type needs a second one.
+        contexts += [TWO_TYPES | context for context in contexts]
     for label, field in fields.items():
         context = next(each for each in ({}, *contexts) if label in visible(problem, each))
         context = context | PREREQUISITES.get(label, {})
@@ -126,14 +134,13 @@ def test_form_fields_become_study_axes_and_interdependent_ones_share_an_axis():
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("problem", forms())
 def test_two_values_in_each_of_two_adjacent_form_fields_give_four_cases(problem):
-    context = {"Second GPU type": "None"} if problem == TRAINING else {}
-    labels = [x for x in visible(problem, context) if x not in {*SIZING, *context}]
+    labels = [x for x in visible(problem, {}) if x not in {*SIZING, *TWO_TYPES}]
     fields = forms()[problem]
     for pair in itertools.pairwise(labels):
         if pair == ("Optimizer", "Precision"):  # No framework has 8-bit AdamW and FP8.
             continue
         values = {x: [fields[x].value, other_values(x, fields[x])[0]] for x in pair}
-        assert len(checked_study(problem, context | values)) == 4
+        assert len(checked_study(problem, values)) == 4
 
 
 @pytest.mark.parametrize(
@@ -169,9 +176,9 @@ def test_one_error_names_its_field(problem, values, label):
         (SIZING | {"Up to": "4"}, "Up to", "in Up to"),
         (SIZING | {"GPU count": "2x4", "Up to": "16"}, "GPU count", "`8`"),
         ({"GPU count": "8 GPUs"}, "GPU count", "`64`"),
-        ({"GPU type": "MI300X-192G"}, "GPU type", "separately."),
+        (TWO_TYPES | {"GPU type": "MI300X-192G"}, "GPU type", "separately."),
         ({"Price per GPU-hour": "$2"}, "Price per GPU-hour", "`2.5`"),
-        ({"Price per GPU-hour": "2"}, "Price per GPU-hour", "every GPU type"),
+        (TWO_TYPES | {"Price per GPU-hour": "2"}, "Price per GPU-hour", "every GPU type"),
     ],
 )
 def test_a_fix_can_be_followed_in_the_form(values, label, fix):
@@ -187,7 +194,7 @@ def test_a_job_is_named_after_the_first_option_selected_in_its_form():
 
 
 RING = {"Algorithm": "D-SGD", "Network": "Ring", "Workers": "6"}
-ONE_GPU = {"Model": "llama-3.2-1b", "GPU count": "1", "Second GPU type": "None"}
+ONE_GPU = {"Model": "llama-3.2-1b", "GPU count": "1"}
 
 
 @pytest.mark.exhaustive
