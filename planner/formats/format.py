@@ -45,6 +45,8 @@ class Format:
     """The name and description of each option, including its default."""
     required: tuple[str, ...] = ()
     """The import options that have no default."""
+    file_options: tuple[str, ...] = ()
+    """The export options that name a file to read; the web service takes these as uploads."""
     signature: str | None = None
     """Recognises files to import: `(sample: Sample) -> Match`. Without it, a file with one of the
     `suffixes` is a possible match."""

@@ -106,6 +106,15 @@ class ImportBody(UploadBody):
     options: dict[str, str] = Field(default={})
 
 
+class ExportBody(UploadBody):
+    """The arguments of `planner export`."""
+
+    options: dict[str, str] = Field(default={})
+    """Each of the format's `file_options` names one of `files`."""
+    suffix: str = ""
+    """One of the format's; by default the first."""
+
+
 class Imported(Record):
     """An instance; without `notes`, this is the body of a solve."""
 
@@ -323,6 +332,8 @@ class Offered(Record):
     options: dict[str, str] = Field(default={})
     required: tuple[str, ...] = ()
     """The options that an import needs."""
+    file_options: tuple[str, ...] = ()
+    """The options of an export that name an uploaded file."""
     suffixes: tuple[str, ...] = ()
     """Usual endings of a format's files."""
     problems: tuple[str, ...] = ()

@@ -91,6 +91,7 @@ def _offered_format(kind: Format) -> Offered:
         summary=kind.summary,
         options=kind.options,
         required=kind.required,
+        file_options=kind.file_options,
         suffixes=kind.suffixes,
         problems=kind.problems,
     )

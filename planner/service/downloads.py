@@ -4,9 +4,9 @@ Each is written to a temporary folder, as the command line would write it, and t
 """
 
 import io
+import shutil
 import zipfile
 from pathlib import Path
-from typing import Any
 
 from planner.api.exchange import export
 from planner.catalog import get
@@ -14,33 +14,46 @@ from planner.formats.format import Format
 from planner.formats.registry import get_format
 from planner.loading.words import quote
 from planner.models.base.errors import InputError, refuse
+from planner.service.bodies import ExportBody
 from planner.service.solves import Solved
+from planner.service.uploads import beside_upload_folder
 from planner.service.workspace import check_option, empty_folder, logged
 
 _NO_FILES_FIX = "Download the result, and use `planner export`."
+_UPLOAD_FIX = "Choose the file under Options, or send it in `files` with POST."
 
 
-def exported(
-    solved: Solved, format: str, options: list[str], suffix: str = ""
-) -> tuple[str, bytes, list[str]]:
-    """Return suffix, content and notes of an export; `options` are texts `name=value`."""
-    option_values: dict[str, Any] = {}
-    for option in options:
-        name, _, value = (part.strip() for part in option.partition("="))
-        check_option(name, value, _NO_FILES_FIX)
-        option_values[name] = value
+def exported(solved: Solved, format: str, body: ExportBody) -> tuple[str, bytes, list[str]]:
+    """Return suffix, content and notes of an export; raises `InputError` and `CapabilityError`."""
+    kind = get_format(format)
+    _check_options(kind, body)
 
     result = solved.recorded()
-    file = _file_name(result.problem, get_format(format), suffix)
-    with empty_folder(), logged() as records:
+    file = _file_name(result.problem, kind, body.suffix)
+    with beside_upload_folder(body.files) as uploads, logged() as records:
+        options = dict(body.options)
+        for name in options.keys() & kind.file_options:
+            options[name] = str(uploads / options[name])
+
         try:
-            export(result, format, file, options=option_values)
+            export(result, format, file, options=options)
         except InputError as error:
             if error.findings[0].code != "import-missing":
                 raise
-            # An option names an input file, but the folder is empty.
-            raise refuse("file-not-sent", "no option can name a file here", _NO_FILES_FIX) from None
+            # A plug-in's format reads a file, but does not list the option in `file_options`.
+            raise refuse("file-not-sent", "this option takes no upload", _NO_FILES_FIX) from None
+
+        shutil.rmtree(uploads)  # They are no part of the export.
         return *_written_files(), [record.getMessage() for record in records]
+
+
+def _check_options(kind: Format, body: ExportBody) -> None:
+    """Refuse an option that could name any file but an upload."""
+    for name, value in body.options.items():
+        if name not in kind.file_options:
+            check_option(name, value, _NO_FILES_FIX)
+        elif value not in body.files:
+            raise refuse("file-not-sent", f"{quote(value)} was not sent", _UPLOAD_FIX, name)
 
 
 def _file_name(problem: str, kind: Format, suffix: str) -> str:

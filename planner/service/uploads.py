@@ -98,23 +98,30 @@ def check_sent(name: str, files: Files) -> None:
 @contextlib.contextmanager
 def in_upload_folder(files: Files) -> Iterator[None]:
     """Work in a folder that holds these files and nothing else; raises `InputError`."""
+    with beside_upload_folder(files) as folder, contextlib.chdir(folder):
+        yield
+
+
+@contextlib.contextmanager
+def beside_upload_folder(files: Files) -> Iterator[Path]:
+    """Work in a folder that holds only the yielded one, with these files; raises `InputError`."""
     for name in files:
         _check_name(name)
     with empty_folder():
-        Path(_FOLDER).mkdir()
-        with contextlib.chdir(_FOLDER):
-            for name in files:
-                try:
-                    content = SentFiles(files).content(name)
-                except PydanticCustomError as error:
-                    raise refuse(error.type, error.message(), fix_of(error)) from None
-                _refuse_pickle(name, content)
-                write_file(Path(name), content)
-
+        folder = Path(_FOLDER)
+        folder.mkdir()
+        for name in files:
             try:
-                yield
-            except InputError as error:
-                raise InputError(map(_without_folder, error.findings)) from None
+                content = SentFiles(files).content(name)
+            except PydanticCustomError as error:
+                raise refuse(error.type, error.message(), fix_of(error)) from None
+            _refuse_pickle(name, content)
+            write_file(folder / name, content)
+
+        try:
+            yield folder
+        except InputError as error:
+            raise InputError(map(_without_folder, error.findings)) from None
 
 
 def _without_folder(finding: Finding) -> Finding:

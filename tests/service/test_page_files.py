@@ -190,3 +190,36 @@ def test_partial_routes_have_a_button_for_each_export(page, tmp_path):
 def test_an_instance_in_a_code_page_is_refused_with_its_line(page):
     drop(page, "chain.yaml", "problem: rcpsp\nname: Köln\n".encode("cp1252"))
     assert "line 2 of" in see(page, "text=the text is not UTF-8").lower()
+
+
+@pytest.mark.exhaustive
+def test_two_results_are_not_opened_together(page, client):
+    job = client.start(instance=CHAIN)
+    client.ended(job)
+    result = client.get(f"{job}/result").content
+    edited = result.replace(b'"chain"', b'"other"')
+    page.evaluate(DROP, [["a.json", list(result)], ["b.json", list(edited)]])
+    assert "one result at a time. Open each of a.json, b.json" in see(page, ".trouble")
+
+    page.evaluate(DROP, [["a.json", list(result)], ["notes.txt", list(b"to do")]])
+    see(page, ".badge.optimal")
+
+
+@pytest.mark.exhaustive
+def test_the_editor_marks_the_line_of_a_slip(page):
+    template = pl.new("flow_splitting")
+    drop(page, "fabric.yaml", template)
+    see(page, "text=No errors")
+
+    def line_of(text):
+        return template[: template.index(text)].count("\n") + 1
+
+    slips = [
+        ("spines: 8", "spines 8", "has no :", line_of("spines: 8")),
+        ("name: fabric", 'name: "fabric', "is not closed", line_of("name: fabric")),
+        ("fabric: eth", "fabric: eht", f"in line {line_of('fabric: eth')}.", line_of("eth:")),
+    ]
+    for right, slip, message, line in slips:
+        page.fill("textarea", template.replace(right, slip))
+        see(page, f".faults button:has-text('{message}')")
+        assert see(page, ".faulty") == str(line)

@@ -6,9 +6,11 @@ import sys
 import zipfile
 
 import pytest
+import yaml
 from browsing import click, fill, revisit, saved, see
 from serving import (
     CHAIN,
+    FIRST,
     SITES,
     eventually,
     served,
@@ -32,7 +34,7 @@ JOURNEYS = {
         ("frr-policy", "frr-policy.txt", {"example": "true"}),
     ),
     "heterogeneous_training": (
-        {"Model": "llama-3-8b", "Second GPU type": "None"},
+        {"Model": "llama-3-8b"},
         ("GPU count", "16", "8"),
         "train llama-3-8b --gpus H100:8 --batch 512 --sequence 4096",
         ("megatron", "megatron.sh", {}),
@@ -253,3 +255,57 @@ def test_unsolved_edits_survive_reload_and_back(page):
     see(page, ".edits:has(tr)")
     page.go_back()
     assert (value.input_value(), workers.input_value()) == ("7 ms", solved)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("limits", "seconds"), [({}, None), ({"time": "7 s"}, 7)])
+def test_an_opened_case_starts_a_study_with_its_values_and_time_limit(
+    page, client, limits, seconds
+):
+    study = client.start("studies", study=1, instance=CHAIN, axes={FIRST: [4, 5]}, limits=limits)
+    client.ended(study)
+    case = client.post(f"{study}/cases/1").json()
+    assert client.post(f"{study}/cases/1").json()["id"] == case["id"]
+    assert case["time_limit"] == (seconds or 60)
+    page.goto(f"{client.url}/#/solves/{case['id']}")
+
+    page.get_by_label("Find a field").fill("activities[1].duration")
+    page.keyboard.press("Enter")
+    click(page, "Try many values")
+    fill(page, {"Values": "1, 2"})
+    click(page, "Solve all")
+    see(page, "text=Download the table")
+
+    job = f"/v1{page.url.partition('#')[2]}"
+    rows = client.get(f"{job}/table").json()
+    assert [row["makespan [periods]"] for row in rows] == [5 + 1, 5 + 2]
+    text = client.get(f"{job}/request").json()["study"]
+    assert yaml.safe_load(text)["limits"].get("time") == (seconds and f"{seconds} s")
+
+
+@pytest.mark.exhaustive
+def test_a_case_of_a_form_starts_a_study_of_a_scenario(page):
+    page.goto(f"{page.url.partition('#')[0]}#/ask/flow_splitting")
+    fill(page, {"Servers": "2", "Leaves": "2", "Spines": "2, 4"})
+    click(page, "Compare all cases")
+    see(page, "text=Download the table")
+    click(page, "Open 1")
+    page.get_by_label("Find a field").fill("spine")
+    page.click(".fields button:has(.badge):has-text('spine')")
+    click(page, "Solve all")
+    see(page, "text=Download the table")
+    assert "spine3" in see(page, ".answer")
+
+
+@pytest.mark.exhaustive
+def test_the_page_explains_an_unknown_form_and_a_cancelled_job(page, tmp_path, tab):
+    for name in ("nope", "rcpsp"):
+        page.goto(f"{page.url.partition('#')[0]}#/ask/{name}")
+        assert "There is no form" in see(page, f".trouble:has-text('{name}')")
+
+    with served(tmp_path, workers=0) as idle:
+        page.goto(idle.url + idle.start(instance=CHAIN).replace("/v1", "/#"))
+        click(page, "Cancel")
+        assert see(page, ".trouble strong") == "Stopped before a plan was found."
+        page.goto("about:blank")
+    tab.requests.clear()  # They went to the second server.

@@ -1,5 +1,6 @@
 """The web page in Chromium: model files, launch files, sizing and diagnosis of training jobs."""
 
+import csv
 import json
 import re
 
@@ -33,7 +34,7 @@ def pick_model(page, name, config):
 def test_dropping_a_config_json_leads_to_a_downloadable_megatron_script(page, tmp_path):
     check = drop_and_hold_the_check(page, CONFIG)
     assert page.get_by_label("Model", exact=True).input_value() == "llama.json"
-    fill(page, {"GPU type": "A100-80G", "GPU count": "4", "Second GPU type": "None"})
+    fill(page, {"GPU type": "A100-80G", "GPU count": "4"})
     page.get_by_label("Global batch").fill("32")
     page.get_by_label("Sequence length").fill("1024")
     click(page, "Solve")  # The check of the file is still pending.
@@ -75,7 +76,7 @@ def test_a_model_file_picked_beside_a_result_changes_only_the_model(page, tab, t
             pick_model(page, "config.json", CONFIG)
         page.reload()
         assert page.get_by_label("Model", exact=True).input_value() == "llama.json"
-    fill(page, {"GPU count": "2", "Second GPU type": "None", "Global batch size": "32"})
+    fill(page, {"GPU count": "2", "Global batch size": "32"})
     click(page, "Solve")
     see(page, ".change .ask")
     pick_model(page, "generation_config.json", {"do_sample": True})
@@ -107,7 +108,7 @@ def test_a_model_file_dropped_on_another_form_opens_the_training_form(page):
 def test_a_job_that_does_not_fit_can_switch_to_qlora_export_to_trl_and_change_gpus(page, tmp_path):
     page.set_viewport_size({"width": 360, "height": 800})
     page.click("text=LLM training on")
-    fill(page, {"Model": "llama-3-8b", "GPU count": "1", "Second GPU type": "None"})
+    fill(page, {"Model": "llama-3-8b", "GPU count": "1"})
     click(page, "Solve")
     see(page, ".answer h2:has-text('does not fit')")
     page.click(".look button:has-text('QLoRA')")
@@ -127,7 +128,7 @@ def test_a_job_that_does_not_fit_can_switch_to_qlora_export_to_trl_and_change_gp
 def test_the_sizing_form_recommends_a_gpu_count_and_opens_its_report(page):
     page.click("text=LLM training on")
     fill(page, {"Question": "Which GPUs, how many?", "Model": "llama-3-8b", "GPU count": "1"})
-    fill(page, {"Up to": "4", "Second GPU type": "None", "Training method": "LoRA"})
+    fill(page, {"Up to": "4", "Training method": "LoRA"})
     fill(page, {"Price per GPU-hour": "2", "Training tokens": "1B", "Deadline": "32 h"})
     click(page, "Solve")
     with page.expect_popup() as report:
@@ -177,3 +178,28 @@ def test_unsolved_edits_of_a_training_file_survive_reload_and_back(page, client)
     fill(page, {"Global batch size": "24"})
     revisit(page)
     assert page.get_by_label("Global batch size").input_value() == "24"
+
+
+@pytest.mark.exhaustive
+def test_planning_again_lists_only_the_values_that_changed(page, client):
+    question = {"model": "qwen3-1.7b", "gpus": "H100:1", "batch": 8, "sequence": 512}
+    job = client.start(instance=client.post("/v1/training", json=question).json()["instance"])
+    page.goto(client.url + job.replace("/v1", "/#"))
+    fill(page, {"Global batch size": "16"})
+    click(page, "Plan again and compare")
+    assert see(page, ".edits:has(tr)") == "job.global_batch" + "8" + "16"
+
+
+@pytest.mark.exhaustive
+def test_a_sizing_keeps_to_the_chosen_gpu_type_and_its_table_has_the_verdict(page, tmp_path):
+    page.click("text=LLM training on")
+    assert page.get_by_label("Second GPU type", exact=True).input_value() == "None"
+    fill(page, {"Question": "Which GPUs, how many?", "Model": "llama-3.2-1b", "GPU count": "1"})
+    fill(page, {"Up to": "2", "Global batch size": "8", "Sequence length": "512"})
+    click(page, "Solve")
+
+    with saved(page, "text=Download the table", tmp_path).open(encoding="utf-8-sig") as file:
+        verdicts = {row["GPUs"]: row["verdict"] for row in csv.DictReader(file)}
+    assert list(verdicts) == ["1 H100-80G", "2 H100-80G"]
+    (chosen,) = (size for size, verdict in verdicts.items() if verdict == "chosen")
+    assert chosen in see(page, "tr[aria-current]")

@@ -14,6 +14,7 @@ FORMAT = Format(
         "neighbours": "CSV file `switch,peer,neighbour` (default: `topology.interfaces`)",
         "example": "`true` makes up missing addresses and neighbours, and writes their tables too",
     },
+    file_options=("addresses", "neighbours"),
     target=Target(
         program="FRR",
         loaded_in=("FRR 8.4.4", "FRR 10.7.1"),

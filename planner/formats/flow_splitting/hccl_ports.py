@@ -10,5 +10,6 @@ FORMAT = Format(
     suffixes=(".cfg",),
     write="planner.formats.flow_splitting.plans.hccl:write",
     options={name: SOURCE_PORTS.options[name] for name in ("addresses", "probe", "observations")},
+    file_options=SOURCE_PORTS.file_options,
     target=Target(program="HCCL", note="Follows CANN 8.5's manual; carried out with TCP only."),
 )

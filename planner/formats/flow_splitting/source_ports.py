@@ -22,4 +22,5 @@ FORMAT = Format(
         "seed": "initial value of the CRC (default: 0)",
         "rotate": "bits the hash is rotated right for the core, and again to go down (default: 6)",
     },
+    file_options=("addresses", "observations"),
 )

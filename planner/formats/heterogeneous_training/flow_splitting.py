@@ -7,7 +7,7 @@ from planner.formats.fabrics.outputs import refuse_unused
 from planner.formats.format import Format
 from planner.formats.frameworks.launch.host_order import PROBLEMS, ordered_hosts
 from planner.formats.frameworks.launch.network_instance import write_network_instance
-from planner.formats.frameworks.launch.network_job import OPTIONS, job_fields
+from planner.formats.frameworks.launch.network_job import FILE_OPTIONS, OPTIONS, job_fields
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.changes.written import unabridged
@@ -24,6 +24,7 @@ FORMAT = Format(
     suffixes=(".yaml",),
     write="planner.formats.heterogeneous_training.flow_splitting:write",
     options=OPTIONS,
+    file_options=FILE_OPTIONS,
 )
 
 

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from planner.formats.format import Format
 from planner.formats.frameworks.launch.network_instance import write_network_instance
-from planner.formats.frameworks.launch.network_job import OPTIONS, job_fields
+from planner.formats.frameworks.launch.network_job import FILE_OPTIONS, OPTIONS, job_fields
 from planner.formats.options import Options
 
 if TYPE_CHECKING:
@@ -20,6 +20,7 @@ FORMAT = Format(
     write="planner.formats.heterogeneous_training.rank_placement:write",
     options=OPTIONS
     | {"candidates": "`job` (default), or `all` selected nodes (default on NVLink racks)"},
+    file_options=FILE_OPTIONS,
 )
 
 

@@ -154,9 +154,19 @@ async def export(
     suffix: Annotated[str, Query(description="One of the format's; by default the first.")] = "",
 ) -> Response:
     """Give what `planner export` writes; several files as one `.zip`."""
-    ending, content, notes = await service.slow(
-        downloads.exported, _solved(service, id), format, option, suffix
-    )
+    pairs = (text.partition("=") for text in option)
+    options = {name.strip(): value.strip() for name, _, value in pairs}
+    body = bodies.ExportBody(options=options, suffix=suffix)
+    return await export_with_files(service, id, format, body)
+
+
+@router.post("/solves/{id}/exports/{format}", response_class=Response, responses=gives(_BYTES))
+async def export_with_files(
+    service: Served, id: str, format: str, body: bodies.ExportBody
+) -> Response:
+    """Give an export whose options name uploaded files."""
+    solved = _solved(service, id)
+    ending, content, notes = await service.slow(downloads.exported, solved, format, body)
     response = download(service.jobs.get(id), f".{format}{ending}", content, _BYTES)
     response.headers["Planner-Notes"] = _notes_header(notes)
     return response
@@ -181,6 +191,7 @@ def adopt(service: Service, user: str | None, found: solves.Adopted, key: str | 
         user=user,
         changes=_changes(found.body, found.row.problem),
         ended=time.time(),
+        time_limit=found.row.time_limit or None,
         **solved_fields(found.row, found.headline),
     )
     return service.jobs.add(job, found.body.model_dump_json(), key, row=found.row)

@@ -1,5 +1,6 @@
 """Routes that start a study and show it, also while it runs."""
 
+import zlib
 from typing import Annotated, Any, Literal
 
 from fastapi import APIRouter, Path, Query, Response
@@ -87,8 +88,10 @@ async def open_case(
             404, "not-found", f"there is no case {number}", "Use a case number from the table."
         )
 
-    # With this key, opening a case again gives the same job, unless it was solved again.
-    key = f"case {id} {number} {found.row.finished_at}"
+    # With this key, opening a case again gives the same job, unless it was solved again. A key
+    # admits only one request, which an upgrade of the server may change.
+    checksum = zlib.crc32(found.body.model_dump_json().encode())
+    key = f"case {id} {number} {found.row.finished_at} {checksum}"
     return located(adopt(service, user, found, key), response)
 
 

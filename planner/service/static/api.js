@@ -42,8 +42,8 @@ export async function api(path, options) {
 }
 
 /** Save a file. A plain link would show a refusal as a failed download, without its reason. */
-export async function download(path, name) {
-  const response = await request(path);
+export async function download(path, { name, body } = {}) {
+  const response = await request(path, { body });
   const own = response.headers.get("Content-Disposition").split('"')[1];
   save(await response.blob(), own.endsWith(".zip") ? own : (name ?? own));
   return JSON.parse(response.headers.get("Planner-Notes") ?? "[]");

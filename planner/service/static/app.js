@@ -5,7 +5,7 @@ import { api, hasEnded, limits, useJob, useOnce } from "./api.js";
 import { Change, Changes } from "./change.js";
 import { Check, Title } from "./check.js";
 import { Choose, JobButtons } from "./choose.js";
-import { draftOf, go, newDraft, readFiles } from "./drafts.js";
+import { draftOf, go, newDraft, readFiles, refuseSeveralResults } from "./drafts.js";
 import { Form } from "./form.js";
 import { Import, openFiles } from "./import.js";
 import { Look } from "./look.js";
@@ -33,7 +33,6 @@ function App() {
   });
   useWindow("keydown", press);
   const shared = { key: path, path, problems: problems.data ?? titles.data ?? [] };
-  const asked = shared.problems.find((each) => path === `ask/${each.name}`);
   return html`<header>
       <a class="brand" href="#/"><img src="static/icon.svg" alt="" />topoplan</a>
       ${path ? html`<a href="#/">Start page</a>` : html`<a href="docs">HTTP API</a>`}
@@ -43,11 +42,21 @@ function App() {
       <${Drop} />
       <${Trouble} error=${problems.error} />
       ${!path && html`<${Choose} ...${shared} />`}
-      ${asked && html`<${Title} problem=${asked} /><section class="panel"><${Form} key=${path} problem=${asked.name} /></section>`}
+      ${kind === "ask" && html`<${Ask} ...${shared} />`}
       ${kind === "edit" && html`<${Check} ...${shared} original=${BLANK} />`}
       ${kind === "import" && html`<${Import} ...${shared} />`}
       ${(kind === "solves" || kind === "studies") && html`<${JobSheet} ...${shared} against=${against} />`}
     </main>`;
+}
+
+function Ask({ path, problems }) {
+  const forms = useOnce("forms");
+  const name = path.split("/")[1];
+  if (!forms.data) return html`<${Trouble} error=${forms.error} />`;
+  if (!Object.hasOwn(forms.data, name))
+    return html`<${Trouble} error=${{ detail: `there is no form \`${name}\``, fix: "Choose a problem on the start page." }} />`;
+  const problem = problems.find((each) => each.name === name);
+  return problem && html`<${Title} problem=${problem} /><section class="panel"><${Form} problem=${name} /></section>`;
 }
 
 function press(event) {
@@ -70,11 +79,14 @@ function Drop() {
   const [isOver, setOver] = useState(false);
   const { run, error, isBusy, clear } = useAction();
   const hasFiles = (event) => event.dataTransfer.types.includes("Files");
-  const take = ({ list, attach, open = openFiles }) =>
+  const take = ({ list, attach, open }) =>
     run(async () => {
+      if (!list.length) return;
       const files = await readFiles(list);
+      if (open) return open(files);
+      refuseSeveralResults(files);
       const offer = new CustomEvent("files", { detail: { files, attach }, cancelable: true });
-      if (list.length && dispatchEvent(offer)) await open(files);
+      if (dispatchEvent(offer)) await openFiles(files);
     });
   useWindow("picked", (event) => take(event.detail));
   useWindow("paste", (event) => {

@@ -182,7 +182,8 @@ function studyOf(draft, job, field, values) {
     ? draft.file_name
     : `instance.${isToml ? "toml" : "yaml"}`;
   const budget = [
-    draft.time_limit && `time: ${job.time_limit} s`,
+    // A case that an earlier release opened has its limit only in its request.
+    draft.time_limit && `time: ${job.time_limit ?? draft.time_limit} s`,
     draft.gap != null && `gap: ${draft.gap}`,
   ];
   const lines = [

@@ -14,10 +14,10 @@ import { FieldHelp } from "./help.js";
 import { offerDiagnosis, offerImport } from "./import.js";
 import {
   announce,
-  capital,
   counted,
   figure,
   FilePicker,
+  sentence,
   spaced,
   Trouble,
   useAction,
@@ -251,7 +251,7 @@ function Verdict({ checked, onPick }) {
         (found) => html`<li>
         <button type="button" onClick=${() => onPick(found)}>
           <small>${[found.line && `Line ${found.line}`, found.path].filter(Boolean).join(" · ")}</small>
-          <strong>${words(capital(found.message))}.</strong> ${words(found.fix)}
+          <strong>${words(sentence(found.message))}</strong> ${words(found.fix)}
         </button>
       </li>`,
       )}

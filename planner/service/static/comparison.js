@@ -78,7 +78,11 @@ function useEdits(jobs, views) {
   const requests = jobs.map((job) => useOnce(`solves/${job.id}/request`).data);
   if (!requests.every(Boolean)) return [];
   const labelOf = (path) => Object.keys(fields).find((label) => fields[label].path === path) ?? path;
-  const written = (view) => view.fields.filter((each) => !each.is_default).map((each) => [labelOf(each.path), each.value]);
+  // Writing out a default, such as `tokens: null`, changes nothing.
+  const [oldValues, values] = views.map((view) => new Map(view.fields.map((each) => [each.path, each.value])));
+  const differs = ({ path }) => (oldValues.get(path) ?? "null") !== (values.get(path) ?? "null");
+  const written = (view) =>
+    view.fields.filter((each) => !each.is_default && differs(each)).map((each) => [labelOf(each.path), each.value.replace(/^null$/, "not set")]);
   const [old, now] = requests.every((each) => each.form)
     ? requests.map((each) => visible(fields, each.form))
     : views.map((view) => Object.fromEntries(written(view)));

@@ -119,6 +119,14 @@ export function saveFile({ files }, name) {
   save(new Blob([bytes ?? file]), baseName(name));
 }
 
+/** Throw if there are several results, since only the first would be verified. */
+export function refuseSeveralResults(files) {
+  const results = Object.keys(files).filter((name) => /"format"\s*:\s*"planner-result\//.test(files[name]));
+  if (results.length < 2) return;
+  const names = results.map((name) => `\`${name}\``).join(", ");
+  throw { detail: "the page opens one result at a time", fix: `Open each of ${names} on its own.` };
+}
+
 /** Return the draft of files that came together: a study, if there is one, needs the others. */
 export function draftOfFiles(files) {
   const texts = Object.keys(files).filter((name) => typeof files[name] === "string");

@@ -3,6 +3,7 @@ import { html, useLayoutEffect, useRef, useState } from "./vendor/htm-preact.js"
 
 export const announce = (text) => (document.getElementById("announced").textContent = text);
 export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+export const sentence = (text) => capital(text).replace(/\.?$/, ".");
 export const figure = (value, digits = 5) =>
   value.toLocaleString("en", { maximumSignificantDigits: digits });
 export const counted = (count, noun) => `${figure(count, 15)} ${noun}${count === 1 ? "" : "s"}`;
@@ -56,7 +57,7 @@ export function Trouble({ error }) {
     ? error.findings
     : [{ message: error.detail ?? error.message, fix: error.fix }];
   return html`<div class="trouble" role="alert">
-    ${told.slice(0, 5).map((each) => html`<p><strong>${words(capital(each.message))}.</strong> ${words(each.fix)} ${each.file && each.line && html`<small>${each.file}, line ${each.line}</small>`}</p>`)}
+    ${told.slice(0, 5).map((each) => html`<p><strong>${words(sentence(each.message))}</strong> ${words(each.fix)} ${each.file && each.line && html`<small>${each.file}, line ${each.line}</small>`}</p>`)}
     ${told.length > 5 && html`<p>And ${told.length - 5} more.</p>`}
   </div>`;
 }
@@ -77,15 +78,15 @@ export function Status({ job, warnings = [] }) {
   return html`<span class="badge ${name} ${warnings.length ? "warned" : ""}">${name === "unknown" ? "no plan" : name.replace("_", " ")}</span>`;
 }
 
-/** With `open(files)`, it takes one file of a known kind, and the server need not recognise it. */
-export function FilePicker({ children, plain, attach = false, open }) {
+/** With `open(files)`, it takes files of a known kind, and the server need not recognise them. */
+export function FilePicker({ children, plain, attach = false, open, multiple = !open }) {
   const input = useRef();
   function picked({ target }) {
     dispatchEvent(new CustomEvent("picked", { detail: { list: [...target.files], attach, open } }));
     target.value = "";
   }
   return html`<button type="button" class=${plain ? "" : "quiet"} onClick=${() => input.current.click()}>${children}</button>
-    <input ref=${input} type="file" multiple=${!open} hidden onChange=${picked} />`;
+    <input ref=${input} type="file" multiple=${multiple} hidden onChange=${picked} />`;
 }
 
 const breakable = (path) => path.split(/(?=\.[a-z])/).map((part) => html`${part}<wbr />`);

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 OPTIONS = {"cluster": "a cluster file to use instead of the result's cluster"} | {
     name: text.replace("default: all", "default: the plan's") for name, text in HOST_OPTIONS.items()
 }
+FILE_OPTIONS = ("cluster", "hostfile")
 _WORKLOAD = (
     "Bytes that one NIC sends per training step; a list has one value per stage. A node spreads "
     "its traffic evenly over its {nics}, except that any `context_ports` carry all of `context`. "
