@@ -33,7 +33,6 @@ from planner.studies import present
 from planner.studies.definition.fields import Fields
 from planner.studies.presentation import layout, views
 from planner.studies.presentation.answer import Answer
-from planner.studies.presentation.columns import everything
 from planner.studies.presentation.headline import headline
 from planner.studies.presentation.pending_gains import MAX_COMPARED_CASES
 from planner.studies.presentation.sheet import Sheet
@@ -112,7 +111,7 @@ class Asked:
         if self.view == "failed":
             return views.failed(table)
         if self.view == "all" and not self.value:
-            return everything(table, study_run.answer)
+            return study_run._exported_sheet()
 
         # `value` replaces the metric that the study itself asks for.
         answer = Answer(table, self.value) if self.value else study_run.answer

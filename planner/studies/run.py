@@ -7,12 +7,12 @@ computed in `planner.studies.presentation`, to which most members of `StudyRun` 
 
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from planner.api.unused_names import path_argument
-from planner.models.base.errors import CapabilityError
+from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.evaluation import Objective, PlanWarning
 from planner.results.outdated import as_judged_today
 from planner.results.result import Result
@@ -28,7 +28,7 @@ from planner.studies.presentation.headline import headline, notes
 from planner.studies.presentation.pending_gains import warn_of_pending_gains, with_gains
 from planner.studies.presentation.performances import Performances
 from planner.studies.presentation.series import Series
-from planner.studies.presentation.sheet import Sheet
+from planner.studies.presentation.sheet import Column, Sheet
 from planner.studies.presentation.table import CaseTable
 from planner.studies.running.baselines import Baselines
 from planner.studies.running.performances import StoredPerformances
@@ -270,7 +270,24 @@ class StudyRun:
 
         With over 200 cases, gains may be blank, with a warning, until `series("gain")` is called.
         """
-        return self._frame(lambda: everything(self.table, self.answer))
+        return self._frame(self._exported_sheet)
+
+    def _exported_sheet(self) -> Sheet:
+        """Return all cases with all metrics and, after `choose`, the verdict on their choice."""
+        sheet = everything(self.table)
+        try:
+            decision = self.decision
+        except (InputError, CapabilityError):
+            return sheet  # No case has the metrics of `choose` yet.
+        if decision is None:
+            return sheet
+
+        # The seeds and failures of a choice share the verdict that its first case holds.
+        verdicts = decision._verdicts()
+        for choice, members in decision.choices.members.items():
+            for entry in members:
+                verdicts[entry.number] = verdicts[choice]
+        return replace(sheet, columns=[*sheet.columns, Column("verdict", verdicts)])
 
     def _frame(self, make_sheet: Callable[[], Sheet]) -> "pandas.DataFrame":
         sheet = with_gains(self.table, make_sheet)
@@ -302,6 +319,6 @@ class StudyRun:
 
         The first is for another suffix, and the second for a file that cannot be written.
         """
-        sheet = with_gains(self.table, lambda: everything(self.table, self.answer))
+        sheet = with_gains(self.table, self._exported_sheet)
         sheet.write(Path(path))
         warn_of_pending_gains(self.table, sheet)

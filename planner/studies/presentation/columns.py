@@ -4,17 +4,12 @@
 """
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
-from planner.models.base.errors import CapabilityError, InputError
 from planner.studies.definition.values import is_integer
 from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import Column, Sheet
 from planner.studies.presentation.table import CaseTable
-
-if TYPE_CHECKING:
-    from planner.studies.presentation.answer import Answer
 
 
 def case_column(table: CaseTable) -> Column:
@@ -81,7 +76,7 @@ def running_columns(table: CaseTable, series: Series) -> list[Column]:
     return [column]
 
 
-def everything(table: CaseTable, answer: "Answer") -> Sheet:
+def everything(table: CaseTable) -> Sheet:
     """Return every case with its axes, its solver's outcome, every metric and its provenance."""
     columns = [Column("case", range(len(table)))]
     for axis in table.study.axes:
@@ -103,7 +98,6 @@ def everything(table: CaseTable, answer: "Answer") -> Sheet:
     columns += [stored_column(table, name) for name in ("origin", "seconds", "version", "message")]
     columns.append(Column("warnings", [_warning_codes(entry) for entry in table]))
     columns += _performance_columns(table)
-    columns += _verdict_columns(answer)
     rows = range(len(table))
     return Sheet("all cases", columns, rows, pending_rows=table.performances.pending(rows))
 
@@ -135,23 +129,6 @@ def _performance_columns(table: CaseTable) -> list[Column]:
         *performances.columns(figure),
         performances.plans(),
     ]
-
-
-def _verdict_columns(answer: "Answer") -> list[Column]:
-    """Return the verdict on each case's choice, which all its seeds and failures share."""
-    try:
-        decision = answer.decision
-    except (InputError, CapabilityError):
-        return []  # No case has the metrics of `choose` yet, but the cases can still be exported.
-    if decision is None:
-        return []
-
-    of_choice = decision._verdicts()
-    verdicts = list(of_choice)
-    for choice, members in decision.choices.members.items():
-        for entry in members:
-            verdicts[entry.number] = of_choice[choice]
-    return [Column("verdict", verdicts)]
 
 
 def _warning_codes(entry: Entry) -> str | None:
