@@ -8,6 +8,7 @@ from repeats import repeated
 from tight_demands import chain
 
 import planner as pl
+from planner.models.entanglement_scheduling.protocols.chain_candidates import candidates_on_chain
 
 pytestmark = pytest.mark.usefixtures("in_process")
 
@@ -134,6 +135,39 @@ def test_no_generation_is_shortened_for_a_rate_that_is_out_of_reach():
     """Two lanes of 4 slots deliver 39.3 Hz, but one of 3 slots over two links only 4.9 Hz."""
     data = slow_line(listed(("0", "1", 30), ("1", "3", 12)), version=1, cutoff="20 ms")
     assert generation_slots(data | {"protocols": {"fidelity": "decohered"}}) == [4, 8, 8]
+
+
+def test_shortening_runs_no_protocol_search():
+    """Loading has no deadline, and a search can take seconds for each demand."""
+    searches = candidates_on_chain.cache_info()
+    data = slow_line(listed(("0", "3", 2), ("1", "2", 2)), version=1, cutoff="30 ms")
+    assert generation_slots(data) == [5, 5, 5]
+    assert candidates_on_chain.cache_info() == searches
+
+
+def test_links_that_take_turns_on_one_qubit_share_the_cutoff():
+    data = slow_line(listed(("0", "2", 2)), version=1, cutoff="35 ms")
+    data["topology"]["communication_qubits"] = 1
+    assert generation_slots(data) == [3, 3, 8]
+
+
+@pytest.mark.parametrize(("rate", "slots"), [(5, [4, 4, 4]), (8, [8, 8, 8])])
+def test_shortening_for_one_demand_does_not_cost_another_its_rate(rate, slots):
+    """Two links deliver 8.9 Hz in 9 slots, or 6.2 Hz in 5; the last repeater has one qubit."""
+    data = slow_line(listed(("0", "2", rate), ("0", "3", 0.5)), version=1, cutoff="45 ms")
+    nodes = [{"name": str(node), "communication_qubits": 1 + (node == 1)} for node in range(4)]
+    links = [{"a": str(node), "b": str(node + 1)} for node in range(3)]
+    data["topology"] = {"kind": "graph", "length": "2 km", "nodes": nodes, "links": links}
+    assert generation_slots(data | {"protocols": {"fidelity": "decohered"}}) == slots
+
+
+def test_a_slower_setting_is_shortened_if_the_fast_one_misses_the_fidelity_after_noise():
+    """Two fast pairs swap to 0.813, and to 0.785 with the error."""
+    settings = [{"fidelity": 0.9, "rate": "200 Hz"}, {"fidelity": 0.98, "rate": "25 Hz"}]
+    hardware = {"cutoff": "20 ms", "capabilities": settings, "swap_error": 0.05}
+    data = slow_line(listed(("0", "2", 1)), version=1, **hardware)
+    network = pl.load(data | {"protocols": {"fidelity": "decohered"}}).view.network
+    assert [slow.slots for _, slow in network.settings] == [3, 3, 8]
 
 
 def test_a_cutoff_does_not_change_random_demands():

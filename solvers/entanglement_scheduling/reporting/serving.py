@@ -98,7 +98,7 @@ def _generation_row(view: View, plan: ServingPlan) -> Row:
     elif success := view.instance.hardware.link_success:
         length = f"until it succeeds with probability {success}"
     elif view.network.physics.cutoff:
-        length = "for its mean waiting time, or less if pairs would be discarded"
+        length = "for its mean waiting time, or less if swaps alone would outlast the cutoff"
     else:
         length = "for its mean waiting time"
     return "generation", Aside(

@@ -14,6 +14,7 @@ Bisection finds the shortest window that reaches the fidelity. For each window, 
 along the chain chooses the link settings with the largest product of Werner parameters.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
@@ -76,6 +77,15 @@ def place_swap_chain(chain: Chain, solution: SwapChain) -> ProtocolBuilder:
     for link in range(1, chain.hops):
         left_pair = builder.swap(left_pair, link, window - earliest)
     return builder
+
+
+def protocol_slots(chain: Chain, generations: Sequence[LinkSetting]) -> int:
+    """Return the length of the swap-only protocol that has one given setting on each link."""
+    node_times = (
+        _node_time(chain, node, generations[node - 1].slots, generations[node].slots)
+        for node in range(1, chain.hops)
+    )
+    return max(node_times, default=generations[0].slots) + _swap_slots(chain)
 
 
 def _swap_slots(chain: Chain) -> int:
