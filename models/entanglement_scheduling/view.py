@@ -9,6 +9,7 @@ when, so there every qubit is a pool of its own.
 
 import functools
 import math
+from collections import Counter
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -82,6 +83,13 @@ class View:
             return tuple(-1 if value is None else value for value in (*values, spec.jitter))
 
         return sorted(range(len(self.demands)), key=requirements)
+
+    @functools.cached_property
+    def twins(self) -> frozenset[int]:
+        """The demands that join the same two nodes as another."""
+        ends = [frozenset((demand.source, demand.target)) for demand in self.demands]
+        counts = Counter(ends)
+        return frozenset(index for index, pair in enumerate(ends) if counts[pair] > 1)
 
     @functools.cached_property
     def has_shortened_periods(self) -> bool:

@@ -2,9 +2,11 @@
 
 import re
 from ast import literal_eval
+from itertools import product
 
 import numpy as np
 import pytest
+from repeats import repeated
 
 import planner as pl
 from planner.models.entanglement_scheduling.input.dead_time import kept_share
@@ -24,6 +26,7 @@ from planner.models.entanglement_scheduling.protocols.fitted.swap_selection impo
 )
 from planner.models.entanglement_scheduling.protocols.fitted.swaps import fit
 from planner.models.entanglement_scheduling.protocols.quality import assess
+from planner.solvers.entanglement_scheduling.search.reservations.greedy import plain_plan
 
 pytestmark = pytest.mark.usefixtures("in_process")
 
@@ -119,21 +122,22 @@ def test_a_speedup_below_one_slows_only_reservations_of_one_link():
     assert rates_of(slowed, plan) == pytest.approx([320, rates_of(plain, plan)[1]])
 
 
-@pytest.mark.parametrize(("qubits", "promise"), [(2, 190), (3, 95), (4, 47.5), (5, 47.5)])
-def test_a_crowded_reservation_is_promised_the_worst_place(qubits, promise):
-    data = network(["ab"], [("ab", 200), ("ab", 1)], qubits)
-    result = pl.evaluate(data, reserved(((0,), 1, False), ((0,), 1, False)))
+@pytest.mark.parametrize(("others", "promise"), [(1, 190), (2, 95), (3, 47.5), (4, 47.5)])
+def test_a_reservation_is_promised_the_worst_place_in_its_burst(others, promise):
+    data = network(["ab"], [("ab", 200), ("ab", 1)], qubits=8)
+    result = pl.evaluate(data, reserved(((0,), 1, False), ((0,), others, False)))
     (violation,) = result.violations
     assert (violation.code, violation.amount) == ("rate-missed", pytest.approx(200 - promise))
 
 
-def test_the_array_form_knows_which_reservations_are_crowded():
-    data = network(["ab"], [("ab", 200), ("ab", 1)])
+def test_the_array_form_counts_the_other_memories_of_a_burst():
+    data = network(["ab"], [("ab", 180), ("ab", 1)])
     first = (0,), 1, False
-    plans = reserved(first), reserved(first, first), reserved(first, ((0,), 1, True))
+    seconds = first, ((0,), 2, False), ((0,), 2, True)
+    plans = [reserved(first), *(reserved(first, second) for second in seconds)]
     form = pl.evaluator(data, around=plans[1])
     scores = form(np.array([form.array(plan) for plan in plans]))
-    assert scores.feasible.tolist() == [True, False, True]
+    assert scores.feasible.tolist() == [True, True, False, True]
 
 
 def test_demands_on_other_links_do_not_enlarge_a_reservation():
@@ -147,6 +151,57 @@ def test_two_of_three_demands_on_one_link_get_a_direction_each():
     result = pl.solve(network(["ab"], [("ab", 370)] * 3))
     assert sorted(each.reverse for each in result.plan.reservations) == [False, True]
     assert result.status == "optimal"
+
+
+def test_a_rejection_names_the_shared_detectors():
+    """A third demand has qubits left, but would halve the rate of an admitted one."""
+    result = pl.solve(network(["ab"], [("ab", 370)] * 2 + [("ab", 1)], qubits=3))
+    assert result.value == 740
+    assert (
+        "Standing reservations on 1 candidate route fit, but would share detectors with admitted "
+        "demands, and slow them."
+    ) in [reason.message for reason in pl.explain(result).reasons]
+
+
+def test_unused_memories_blind_no_reservation():
+    """Two memories in a burst are promised 190 Hz each; the last of four would get 47.5 Hz."""
+    result = pl.solve(network(["ab"], [("ab", 180)] * 4))
+    assert (result.status, result.metrics["admitted"]) == ("optimal", 4)
+
+
+@pytest.mark.parametrize(("rate", "admitted"), [(370, 2), (180, 4)])
+def test_plain_reservations_use_both_directions_of_a_link(rate, admitted):
+    instance = pl.load(network(["ab"], [("ab", rate), ("ba", rate)] * 2))
+    result = pl.evaluate(instance, plain_plan(instance.view, range(4)))
+    assert (result.metrics["admitted"], result.violations) == (admitted, ())
+
+
+def most_twins(rates, qubits):
+    """Return how many demands one link serves, by trying all sizes and directions."""
+    shares = [1, 1 / 2, 1 / 4, 1 / 8, 9 / 16, 17 / 32]
+
+    def is_served(rate, size, load):
+        worst = min(sum(shares[place : place + size]) for place in range(load - size + 1))
+        return 0.95 * 400 * worst >= rate
+
+    most = 0
+    choices = list(product(range(qubits + 1), (0, 1)))
+    for plan in product(choices, repeat=len(rates)):
+        loads = [sum(size for size, own_end in plan if own_end == end) for end in (0, 1)]
+        if sum(loads) <= qubits:
+            admitted = [(r, m, loads[end]) for r, (m, end) in zip(rates, plan, strict=True) if m]
+            if all(is_served(*each) for each in admitted):
+                most = max(most, len(admitted))
+    return most
+
+
+@repeated("seed", range(40), quick=2, in_ci=15)
+def test_demands_on_one_link_match_brute_force(seed):
+    rng = np.random.default_rng(seed)
+    rates, qubits = rng.choice([40, 90, 130, 180, 250, 370, 500], 4).tolist(), 4 + seed % 3
+    data = network(["ab"], [("ab", rate) for rate in rates], qubits) | {"objective": "demands"}
+    result = pl.solve(data)
+    assert (result.status, result.value) == ("optimal", most_twins(rates, qubits))
 
 
 def test_small_demands_share_a_burst():

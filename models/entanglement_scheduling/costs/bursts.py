@@ -4,13 +4,14 @@ Reservations of one link that the same end requests emit in one burst, in the or
 were made. A reservation with swaps has bursts of its own, since its waits put it out of step with
 all others.
 
-*Predictions* take the plan's order, whereas *promises* hold in any order. A reservation that shares
-a burst is *crowded*, and is promised the worst place in the largest burst that its nodes allow.
+*Predictions* take the plan's order, whereas *promises* hold in any order: a reservation is promised
+the worst place among the other memories of its burst.
 """
 
+import bisect
 import math
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from planner.models.entanglement_scheduling.costs.reservation_physics import Delivery, Hop, predict
@@ -32,16 +33,33 @@ class SharedBurst(NamedTuple):
 
 
 class Claim(NamedTuple):
-    """The shared bursts in which the reservations of a demand emit."""
+    """The part of one demand's reservations in the bursts that other demands may share."""
 
-    bursts: frozenset[SharedBurst] = frozenset()
-    is_exclusive: bool = False
-    """Whether they would miss the demand's rate or fidelity if they were crowded."""
+    memories: Counter[SharedBurst]
+    tolerated: float = math.inf
+    """Most memories of others in each of these bursts that leave its rate and fidelity."""
 
-    def conflicts_with(self, other: "Claim") -> bool:
-        """Return whether two demands share a burst that one of them needs for itself."""
-        needs_own = self.is_exclusive or other.is_exclusive
-        return needs_own and not self.bursts.isdisjoint(other.bursts)
+    def is_within(self, other: "Claim") -> bool:
+        """Return whether this claim is compatible with all that the other is."""
+        return self.memories <= other.memories and self.tolerated >= other.tolerated
+
+
+def burst_loads(claims: Collection[Claim]) -> Counter[SharedBurst]:
+    """Return the memories that some claims have in each burst."""
+    loads: Counter[SharedBurst] = Counter()
+    for claim in claims:
+        loads.update(claim.memories)
+    return loads
+
+
+def are_compatible(claims: Collection[Claim]) -> bool:
+    """Return whether each claim tolerates the memories of all the others."""
+    loads = burst_loads(claims)
+    return all(
+        loads[burst] - memories <= claim.tolerated
+        for claim in claims
+        for burst, memories in claim.memories.items()
+    )
 
 
 def shared_burst(view: View, reservation: Reservation) -> SharedBurst | None:
@@ -53,25 +71,37 @@ def shared_burst(view: View, reservation: Reservation) -> SharedBurst | None:
     return SharedBurst(link, end=int(requester == view.network.ends[link, 1]))
 
 
-def crowded(view: View, reservations: Sequence[Reservation]) -> list[bool]:
-    """Return whether each reservation shares a burst with another of them."""
-    bursts = [shared_burst(view, reservation) for reservation in reservations]
-    users = Counter(bursts)
-    return [burst is not None and users[burst] > 1 for burst in bursts]
+def largest_burst(view: View, burst: SharedBurst) -> int:
+    """Return the most memories that the nodes of a burst's link allow."""
+    return int(view.network.communication_qubits[view.network.ends[burst.link]].min())
+
+
+def _memories_by_burst(view: View, reservations: Sequence[Reservation]) -> Counter[SharedBurst]:
+    memories: Counter[SharedBurst] = Counter()
+    for reservation in reservations:
+        if burst := shared_burst(view, reservation):
+            memories[burst] += reservation.memories
+    return memories
 
 
 def claim_of(view: View, reservations: Sequence[Reservation]) -> Claim:
     """Return the claim of the reservations that serve one demand."""
-    bursts = frozenset(filter(None, (shared_burst(view, each) for each in reservations)))
-    if not bursts:
-        return Claim()
+    index = reservations[0].demand
+    memories = _memories_by_burst(view, reservations)
+    if not memories or index not in view.twins:
+        return Claim(Counter())
 
-    demand = view.demands[reservations[0].demand]
+    demand = view.demands[index]
     _, _, min_fidelity = demand.ends_and_fidelity
-    promises = [promised(view, reservation, is_crowded=True) for reservation in reservations]
-    has_rate = math.fsum(promise.rate for promise in promises) >= demand.rate
-    has_fidelity = all(promise.fidelity >= min_fidelity for promise in promises)
-    return Claim(bursts, is_exclusive=not (has_rate and has_fidelity))
+
+    def is_missed(others: int) -> bool:
+        promises = [promised(view, reservation, others=others) for reservation in reservations]
+        has_rate = math.fsum(promise.rate for promise in promises) >= demand.rate
+        return not has_rate or any(promise.fidelity < min_fidelity for promise in promises)
+
+    most_others = max(largest_burst(view, burst) - own for burst, own in memories.items())
+    tolerated = bisect.bisect_left(range(1, most_others + 1), True, key=is_missed)
+    return Claim(memories, tolerated if tolerated < most_others else math.inf)
 
 
 def _hops(view: View, reservation: Reservation, ahead: int, share_of: _Share) -> list[Hop]:
@@ -82,6 +112,8 @@ def _hops(view: View, reservation: Reservation, ahead: int, share_of: _Share) ->
         return hops
 
     shared = shared_burst(view, reservation)
+    if not shared:  # A route with swaps has its bursts to itself.
+        ahead = 0
     for index, link in enumerate(reservation.links):
         if burst := view.network.bursts.get(link):
             clicks = burst.direct[shared.end] if shared else burst.swapped
@@ -109,16 +141,24 @@ def predicted(view: View, reservations: Sequence[Reservation]) -> list[Delivery]
 
 
 def promised(
-    view: View, reservation: Reservation, memories: int | None = None, *, is_crowded: bool = False
+    view: View, reservation: Reservation, memories: int | None = None, others: int = 0
 ) -> Delivery:
-    """Return a reservation's promised rate and mean fidelity; `memories` overrides its size."""
+    """Return a reservation's promised rate and mean fidelity; `memories` overrides its size.
+
+    `others` counts the other memories in its burst, if it can share one.
+    """
     if memories:
         reservation = reservation.model_copy(update={"memories": memories})
-
-    others = 0
-    if is_crowded and (burst := shared_burst(view, reservation)):
-        qubits = view.network.communication_qubits[view.network.ends[burst.link]]
-        others = max(int(qubits.min()) - reservation.memories, 0)
-
     hops = _hops(view, reservation, others, share_in_worst_place)
     return predict(hops, reservation.memories, view.instance.hardware).promised()
+
+
+def promised_in_plan(view: View, reservations: Sequence[Reservation]) -> list[Delivery]:
+    """Return the promise of each reservation of a plan, beside all the others."""
+    loads = _memories_by_burst(view, reservations)
+    promises = []
+    for reservation in reservations:
+        burst = shared_burst(view, reservation)
+        others = loads[burst] - reservation.memories if burst else 0
+        promises.append(promised(view, reservation, others=others))
+    return promises

@@ -11,7 +11,6 @@ entries per plan of the largest temporary array.
 """
 
 from collections import defaultdict
-from itertools import product
 
 import numpy as np
 
@@ -92,13 +91,16 @@ class RouteMemories(ArrayForm):
         rate = np.zeros((len(plans), len(view.demands)))
         for route, memories, burst in zip(self._routes, plans.T, self._bursts, strict=True):
             _, _, min_fidelity = view.demands[route.demand].ends_and_fidelity
-            users = plans[:, self._users[burst] if burst else []]
-            has_rivals = np.count_nonzero(users, axis=1) > 1
-            cases = product(set(memories.tolist()) - {0}, set(has_rivals.tolist()))
-            for size, is_crowded in cases:
+            others = np.zeros_like(memories)
+            if burst:
+                others = plans[:, self._users[burst]].sum(axis=1) - memories
+
+            is_used = memories > 0
+            cases = zip(memories[is_used].tolist(), others[is_used].tolist(), strict=True)
+            for size, beside in set(cases):
                 # The promise is the predicted rate and fidelity, less safety margins.
-                promise = promised(view, route, size, is_crowded=is_crowded)
-                has_size = (memories == size) & (has_rivals == is_crowded)
+                promise = promised(view, route, size, beside)
+                has_size = (memories == size) & (others == beside)
                 rate[has_size, route.demand] += promise.rate
                 if promise.fidelity < min_fidelity:
                     feasible[has_size] = False

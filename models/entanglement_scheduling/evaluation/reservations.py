@@ -17,7 +17,7 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Evaluation, Violation
 from planner.models.base.rounding import COMBINATORIAL
-from planner.models.entanglement_scheduling.costs.bursts import crowded, predicted, promised
+from planner.models.entanglement_scheduling.costs.bursts import predicted, promised_in_plan
 from planner.models.entanglement_scheduling.costs.reservation_physics import MARGINS, Delivery
 from planner.models.entanglement_scheduling.costs.reservations import SCOPE, candidates_of
 from planner.models.entanglement_scheduling.costs.reserved_route import (
@@ -179,9 +179,7 @@ def _route_defect(view: View, reservation: Reservation) -> str | None:
 
 def _service_violations(view: View, plan: ReservationPlan) -> Iterator[Violation]:
     """Yield the admitted demands whose promised rate or fidelity is below their request."""
-    flagged = zip(plan.reservations, crowded(view, plan.reservations), strict=True)
-    all_promises = [promised(view, each, is_crowded=is_crowded) for each, is_crowded in flagged]
-    for demand, promises in _grouped(plan, all_promises).items():
+    for demand, promises in _grouped(plan, promised_in_plan(view, plan.reservations)).items():
         spec = view.demands[demand]
         where = f"{view.described(demand)}, after {MARGINS}"
 

@@ -12,6 +12,7 @@ tree with such dual variables at each leaf, and `check_memories` verifies it.
 """
 
 import math
+from collections import Counter
 
 import numpy as np
 
@@ -19,6 +20,7 @@ from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.base.evaluation import CheckedBound
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import keeps_digits, lower, upper
+from planner.models.entanglement_scheduling.costs.bursts import Claim
 from planner.models.entanglement_scheduling.costs.reservations import (
     SCOPE,
     Candidate,
@@ -57,7 +59,7 @@ class Knapsack:
         # A candidate consists of the reservations of one demand, and a rejection has none.
         owners = [candidate.reservations[0].demand for candidate in candidates]
 
-        rejection = Candidate((), memories_held(view, ()))
+        rejection = Candidate((), memories_held(view, ()), Claim(Counter()))
         self.columns = [rejection] * len(demands) + candidates
         self.demand = np.array([*demands, *owners])
         """(columns,): the demand of each column."""

@@ -7,12 +7,15 @@ Sets and data
     j          demands, with value v_j
     k          candidates of j, which hold h_jkn memories at node n
     n          nodes, each with at least C_n qubits (`network.minimum`)
+    b          shared bursts of at most L_b memories. A candidate has m_jkb memories in b, and
+               tolerates t_jk others there.
     S          spare qubits, which may go to any node; 0 without a `qubit_budget`
 
 Variables
     admitted   a_j in {0, 1}, and 1 for a mandatory demand
     candidate  x_jk in {0, 1}
     qubits     q_n >= C_n, an integer
+    load       l_b >= 0
 
 Objective
     maximise sum_j v_j a_j
@@ -21,8 +24,8 @@ Constraints
     1. admission  a_j = sum_k x_jk
     2. memories   sum_jk h_jkn x_jk <= q_n
     3. budget     sum_n q_n <= sum_n C_n + S
-    4. bursts     sum_jk w_jkb x_jk <= J for each burst b of a link. J is the number of demands, and
-                  w_jkb is J if the candidate needs the burst for itself, and 1 if it can share it.
+    4. bursts     l_b = sum_jk m_jkb x_jk, and l_b <= L_b - sum_k max(0, L_b - m_jkb - t_jk) x_jk
+                  for each j, so that a chosen candidate has at most t_jk other memories beside it
 """
 
 from collections import defaultdict
@@ -31,6 +34,7 @@ from typing import Any
 
 from planner.models.base.arrays import FloatArray
 from planner.models.entanglement_scheduling.compiled.network import Network
+from planner.models.entanglement_scheduling.costs.bursts import largest_burst
 from planner.models.entanglement_scheduling.costs.reservations import Candidate, candidates_of
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.engines.names import name_variables
@@ -63,7 +67,7 @@ def build_model(view: View, value: FloatArray) -> ReservationModel:
     add_admission(ilp)
     add_memories(ilp)
     add_budget(ilp, view.network)
-    add_bursts(ilp)
+    add_bursts(ilp, view)
 
     ilp.model.setObjective(pulp.lpDot(value.tolist(), list(ilp.admitted.values())))
     return ilp
@@ -98,19 +102,26 @@ def add_budget(ilp: ReservationModel, network: Network) -> None:
     ilp.model.addConstraint(pulp.lpSum(ilp.qubits.values()) <= budget, "budget")
 
 
-def add_bursts(ilp: ReservationModel) -> None:
-    """(4) A candidate that needs a burst for itself shares it with no other."""
+def add_bursts(ilp: ReservationModel, view: View) -> None:
+    """(4) A burst has no more other memories than each of its candidates tolerates."""
     import pulp
 
-    demands = len(ilp.admitted)
-    terms = defaultdict(list)
+    memories = defaultdict(list)
+    excluded: defaultdict[Any, dict[str, list[Any]]] = defaultdict(dict)  # By burst and demand.
     for (j, k), chosen in ilp.candidate.items():
         claim = ilp.candidates[j][k].claim
-        for burst in claim.bursts:
-            terms[burst].append((chosen, demands if claim.is_exclusive else 1))
+        for burst, own in claim.memories.items():
+            memories[burst].append((chosen, own))
+            too_many = largest_burst(view, burst) - own - claim.tolerated
+            if too_many > 0:
+                excluded[burst].setdefault(j, []).append((chosen, too_many))
 
-    for number, burst in enumerate(sorted(terms)):
-        ilp.model.addConstraint(pulp.LpAffineExpression(terms[burst]) <= demands, f"burst{number}")
+    for b, burst in enumerate(sorted(excluded)):
+        load = ilp.model.add_variable(f"l{b}", lowBound=0)
+        ilp.model.addConstraint(pulp.LpAffineExpression(memories[burst]) == load, f"burst{b}")
+        for number, terms in enumerate(excluded[burst].values()):
+            row = load + pulp.LpAffineExpression(terms) <= largest_burst(view, burst)
+            ilp.model.addConstraint(row, f"burst{b}_{number}")
 
 
 def _add_variables(ilp: ReservationModel, view: View) -> None:

@@ -19,11 +19,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Reason
 from planner.models.base.readable import counted
 from planner.models.entanglement_scheduling.costs.bursts import promised
-from planner.models.entanglement_scheduling.costs.reservations import (
-    candidates_at,
-    candidates_of,
-    has_twin,
-)
+from planner.models.entanglement_scheduling.costs.reservations import candidates_at, candidates_of
 from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
 from planner.models.entanglement_scheduling.costs.route_sizing import Route, routes_for
 from planner.models.entanglement_scheduling.proofs.diagnosis.cutoffs import cutoff_override
@@ -99,11 +95,9 @@ def with_reservation_reasons(view: View, reasons: tuple[Reason, ...]) -> tuple[R
 def _routes_beside(view: View, demand: int, held: IntArray) -> list[Route]:
     """Return the routes of a demand, with the promises that hold beside the `held` memories."""
     source, target, _ = view.demands[demand].ends_and_fidelity
-    may_share = held[source] and held[target] and has_twin(view, demand)
-    return [
-        route.crowded() if may_share and route.can_be_crowded else route
-        for route in routes_for(view, demand)
-    ]
+    others = int(min(held[source], held[target]))
+    routes = routes_for(view, demand)
+    return [route.beside(others) if route.may_share_burst else route for route in routes]
 
 
 def _split_rate(view: View, demand: int, held: IntArray, routes: list[Route]) -> float:
@@ -156,7 +150,7 @@ def lower_targets(view: View, demand: int, held: IntArray) -> str:
     fidelity = 0.0
     for route, memories in largest:
         for variant in route.variants:
-            promise = promised(view, variant, memories, is_crowded=route.is_crowded)
+            promise = promised(view, variant, memories, route.others)
             if promise.rate >= view.demands[demand].rate:
                 fidelity = max(fidelity, promise.fidelity)
     if fidelity > SEPARABLE_FIDELITY:  # Otherwise the pairs would not be entangled.
@@ -170,10 +164,8 @@ def missing_qubits(view: View, demand: int, held: IntArray) -> IntArray | None:
 
     # The candidates include only what the present qubits allow. Add for each route the smallest
     # reservation that would serve the demand if qubits were unlimited.
-    candidates = candidates_of(view, demand)
-    if any(route.is_crowded for route in routes):
-        candidates = [candidate for candidate in candidates if not candidate.claim.is_exclusive]
-    needs = [candidate.held for candidate in candidates]
+    others = max((route.others for route in routes), default=0)
+    needs = [each.held for each in candidates_of(view, demand) if each.claim.tolerated >= others]
     for route in routes:
         memories = route.fewest(view.demands[demand].rate, limit=MAX_MEMORIES)
         if memories <= MAX_MEMORIES:  # A larger result means that no size serves it.
@@ -200,7 +192,7 @@ def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason
     network = view.network
     routes = _routes_beside(view, demand, held)
     missing = missing_qubits(view, demand, held)
-    is_crowded = any(route.is_crowded for route in routes)
+    is_crowded = any(route.others for route in routes)
     tried = f"Standing reservations on {counted(len(routes), 'candidate route')}"
     reason = partial(Reason, code="reservation-rejected", where=view.described(demand))
 

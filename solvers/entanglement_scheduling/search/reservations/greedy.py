@@ -11,15 +11,20 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.entanglement_scheduling.costs.bursts import claim_of
-from planner.models.entanglement_scheduling.costs.reservations import candidates_of, has_twin
+from planner.models.entanglement_scheduling.costs.bursts import (
+    Claim,
+    are_compatible,
+    burst_loads,
+    claim_of,
+)
+from planner.models.entanglement_scheduling.costs.reservations import candidates_of
 from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
 from planner.models.entanglement_scheduling.costs.route_sizing import Route
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluation.objective import mandatory_violations
 from planner.models.entanglement_scheduling.evaluation.reservations import by_demand, value_of
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.plan import ReservationPlan
+from planner.models.entanglement_scheduling.plan import Reservation, ReservationPlan
 from planner.models.entanglement_scheduling.proofs.certificate import MemoryCertificate
 from planner.models.entanglement_scheduling.protocols.paths import shortest_paths
 from planner.models.entanglement_scheduling.view import View
@@ -37,6 +42,7 @@ def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> Reserv
     """
     free_memories = (view.network.evenly_allocated or view.network).communication_qubits
     granted = []
+    claims: list[Claim] = []
     for demand in demands:
         source, target, _ = view.demands[demand].ends_and_fidelity
         for links in shortest_paths(view.network, source, target, 1):
@@ -46,17 +52,29 @@ def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> Reserv
                 continue
 
             route = Route(view, demand, links)
-            if has_twin(view, demand):
-                route = route.crowded()
-            # Find the smallest m that gives the rate. `route.most` is the largest m that the route
-            # can hold; if none suffices, the result is one more, and fails the test below.
-            size = route.fewest(share * view.rate[demand], limit=route.most)
-            reservation = route.reserve(size)
-            remaining = free_memories - memories_held(view, [reservation])
-            if (remaining >= 0).all():
-                free_memories = remaining
-                granted.append(reservation)
+            for reservation in _smallest_reservations(route, share * view.rate[demand], claims):
+                remaining = free_memories - memories_held(view, [reservation])
+                claim = claim_of(view, [reservation])
+                if (remaining >= 0).all() and are_compatible([claim, *claims]):
+                    free_memories = remaining
+                    granted.append(reservation)
+                    if claim.memories:
+                        claims.append(claim)
+                    break
     return ReservationPlan(reservations=tuple(granted))
+
+
+def _smallest_reservations(route: Route, rate: float, claims: list[Claim]) -> list[Reservation]:
+    """Return the smallest reservation for a rate, or one per shared burst, the smaller first."""
+    routes = [route]
+    if route.may_share_burst:
+        loads = burst_loads(claims)
+        routes = [one_way.beside(loads[burst]) for burst, one_way in route.by_burst().items()]
+
+    # `route.most` is the largest size that the route can hold. If none suffices, the size is one
+    # more, for which the memories are not free.
+    reservations = [each.reserve(each.fewest(rate, limit=route.most)) for each in routes]
+    return sorted(reservations, key=lambda reservation: reservation.memories)
 
 
 def first_fit(view: View, plan: ReservationPlan) -> ReservationPlan:
@@ -69,7 +87,7 @@ def first_fit(view: View, plan: ReservationPlan) -> ReservationPlan:
     value = demand_values(view)
     served = by_demand(plan)  # The reservations of each admitted demand.
     in_use = memories_held(view, plan.reservations)
-    claims = {demand: claim_of(view, reservations) for demand, reservations in served.items()}
+    claims = {demand: claim_of(view, served[demand]) for demand in view.twins & served.keys()}
 
     def priority(demand: int) -> tuple[bool, bool, float]:
         value_per_memory = value[demand] / candidates[demand][0].held.sum()
@@ -78,15 +96,16 @@ def first_fit(view: View, plan: ReservationPlan) -> ReservationPlan:
     servable = [demand for demand in sorted(candidates) if candidates[demand]]
     for demand in sorted(servable, key=priority, reverse=True):
         used_by_others = in_use - memories_held(view, served.get(demand, ()))
-        rivals = [claim for other, claim in claims.items() if other != demand and claim.bursts]
+        rivals = [claim for other, claim in claims.items() if other != demand and claim.memories]
         for candidate in candidates[demand]:
-            if any(map(candidate.claim.conflicts_with, rivals)):
+            if candidate.claim.memories and not are_compatible([candidate.claim, *rivals]):
                 continue
             # `affords` tests whether some allocation of the qubit budget provides these memories.
             if view.network.affords(used_by_others + candidate.held):
                 served[demand] = list(candidate.reservations)
                 in_use = used_by_others + candidate.held
-                claims[demand] = candidate.claim
+                if demand in view.twins:
+                    claims[demand] = candidate.claim
                 break
 
     reservations = [reservation for demand in sorted(served) for reservation in served[demand]]
