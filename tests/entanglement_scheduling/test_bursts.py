@@ -243,6 +243,22 @@ def test_a_timetable_with_few_of_many_memories_gets_their_full_rate(tmp_path):
     assert (again.value, again.violations) == (1400, ())
 
 
+@pytest.mark.parametrize("link_success", ["fitted", 0.35])
+def test_a_rejected_demand_does_not_cost_the_others_their_few_lanes(link_success):
+    """One memory gives 400 Hz, so the hub serves four demands, or the fifth with all its qubits."""
+    ends = ["ha", "hb", "hc", "hd"]
+    demands = [*((pair, 350) for pair in ends), ("he", 600)]
+    data = network([*ends, "he"], demands, mode="timetable", attempt=ATTEMPT)
+    data["hardware"]["link_success"] = link_success
+    result = pl.solve(data)
+    assert (result.value, list(result.metrics["lanes"])) == (1400, [1] * 4)
+    assert pl.verify(result).ok
+
+    answer = " ".join(str(result).split())
+    assert "at most 1 parallel attempt per demand" in answer
+    assert "h-e (600 Hz): it can be served alone" in answer
+
+
 def test_a_plan_with_more_lanes_than_the_limit_misses_its_rate():
     (violation,) = timetable([50], [0], 1, lanes=1).violations
     assert violation.code == "rate-missed"

@@ -69,8 +69,8 @@ class Limits(Record):
     """Under `rates: delivered`, the period of each demand in slots. Chosen by the planner if not
     given, and stored in the result."""
     lanes: Annotated[int, Field(strict=True, ge=1, le=10_000), WHOLE] | None = None
-    """Most lanes of a demand in a timetable. Links with a `burst` are faster with few, so under
-    `link_success: fitted` the planner stores 1, 2 or 4 in the result if that serves all demands."""
+    """Most lanes of a demand in a timetable. Links with a `burst` are faster with few, so for
+    listed demands the planner tries 1, 2 and 4, and stores its choice in the result."""
 
 
 class Fields(Instance):

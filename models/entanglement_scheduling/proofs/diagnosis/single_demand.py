@@ -100,10 +100,13 @@ def _with_fitted_timing(instance: Fields, alone: Fields) -> Fields:
 def without_chosen_periods(view: View, demand: DemandSpec) -> Fields:
     """Return the view's instance, which keeps the demand's period only if the user has given it.
 
-    The planner stores the periods that it chooses in `limits.periods` too; those are dropped.
+    The planner stores the periods and the limit on lanes that it chooses too; those are dropped.
     """
-    is_given = view.instance.limits.periods and view.instance._is_written("limits.periods")
-    return view.instance._with_chosen("limits", periods=(demand.period,) if is_given else None)
+    instance = view.instance
+    is_given = instance.limits.periods and instance._is_written("limits.periods")
+    periods = (demand.period,) if is_given else None
+    lanes = instance.limits.lanes if instance._is_written("limits.lanes") else None
+    return instance._with_chosen("limits", periods=periods, lanes=lanes)
 
 
 def is_served_under(view: View, demand: DemandSpec, rules: Protocols) -> bool:

@@ -81,21 +81,95 @@ def _add_hard_demands(trials: Trials, wide: Fields, order: list[int], simple_men
             trials.run(Menus(wide, [*easy_demands, *batch]), BASES[0])
 
 
-def _with_few_lanes(instance: Fields, order: list[int], view: View) -> Trials | None:
-    """Return a trial that serves all demands with few lanes, and so with small, fast bursts."""
-    for limited in with_few_lanes(instance, view):
-        menus = Menus(limited, order)
-        if len(servable_demands(menus)) < len(order):
-            continue
+class _Contender:
+    """The trials under one value of `limits.lanes`, in the stages of `fitted_timing`."""
+
+    def __init__(self, instance: Fields) -> None:
+        self.simple = instance._with_chosen("protocols", widened=False)
+        self.wide = instance._with_chosen("protocols", widened=True)
+        self.allows_wide = instance.protocols.widened
+        """Whether the result lets the exact search use wide protocols."""
+
+        # `trials.best` is the best trial on a menu, at first the empty timetable. `trials.winner`
+        # is the better of that and the best trial in which all demands share one period.
+        self.menus = Menus(self.simple, ())
+        self.trials = Trials(self.menus)
+        self.first_search = self.trials.best
+        self.order = _demand_order(self.menus.view)
+
+    @property
+    def serves_all(self) -> bool:
+        return len(self.trials.best.placed) == len(self.order)
+
+    @property
+    def score(self) -> tuple[int, float]:
+        return self.trials.winner.score
+
+    def search_first_menu(self) -> None:
+        """Run stage 1 on all demands."""
+        self.menus = Menus(self.simple, self.order)
+        self.first_search = self.trials.run(self.menus, BASES[0], rounds_per_menu(self.menus))
+
+    def search_further(self) -> None:
+        """Run stages 2 and 3."""
+        trials = self.trials
+        _add_hard_demands(trials, self.wide, self.order, self.menus)
+        wide_menus = Menus(self.wide, self.order)
+        trials.run_common(wide_menus)
+
+        has_new_protocols = wide_menus.samples > self.menus.samples
+
+        # `first` passes on the trial of the first menu, unless new protocols call for another.
+        if has_new_protocols:
+            trials.run_menus(wide_menus, first=None)
+        else:
+            trials.run_menus(self.menus, first=self.first_search)
+
+        # The exact search that follows may gain from protocols that no trial has used.
+        self.allows_wide = True
+
+        servable = servable_demands(wide_menus)
+        if len(trials.winner.placed) < len(servable) <= MAX_REFINED:
+            trials.refine(Menus(self.wide, servable, REFINEMENT))
+
+    def timetable(self) -> Timetable:
+        """Return the best timetable so far."""
+        best = self.trials.winner.timetable()
+        if not self.allows_wide:
+            return best
+        return best._replace(instance=best.instance._with_chosen("protocols", widened=True))
+
+
+def _search(instance: Fields, contenders: list[_Contender]) -> None:
+    """Run the stages for a first contender, and add those with few lanes, whose bursts are fast."""
+    (given,) = contenders
+
+    # The batches get greedy insertion only, and the full list also rounds of search.
+    for batch in _batches(given.order, BATCH_GROWTH * FIRST_BATCH):
+        given.trials.run(Menus(given.simple, batch), BASES[0])
+    given.search_first_menu()
+
+    for limited in with_few_lanes(instance, given.menus.view):
+        few = _Contender(limited)
+        contenders.append(few)
+        few.search_first_menu()
 
         # Many demands would take too long on further menus.
-        bases = BASES if len(order) == 1 else BASES[:1]
-        trials = Trials(menus)
-        for base in bases:
-            trials.run(menus, base, rounds_per_menu(menus))
-            if len(trials.best.placed) == len(order):
-                return trials
-    return None
+        further_bases = BASES[1:] if len(few.order) == 1 else ()
+        for base in further_bases:
+            if not few.serves_all:
+                few.trials.run(few.menus, base, rounds_per_menu(few.menus))
+        if few.serves_all:
+            contenders[:] = [few]
+            return
+
+    if given.serves_all:
+        return
+    given.search_further()
+
+    best = max(contenders, key=BY_SCORE)
+    if best is not given:
+        best.search_further()
 
 
 def fitted_timing(instance: Fields) -> Timing:
@@ -103,62 +177,28 @@ def fitted_timing(instance: Fields) -> Timing:
 
     1. Search the first menu with *simple* protocols: shortest routes, and no distillation. Growing
        batches of the demands come first, so that an early deadline still leaves a timetable.
-       Where links have bursts, prefer a timetable that serves all demands with few lanes.
     2. If a demand is rejected, allow *wide* protocols, with detours and distillation. Try periods
        that all demands share, then the other menus, and improve the best timetables further.
     3. If one of only a few demands is still rejected, search again with a shorter slot.
+
+    Where links have bursts, stage 1 also runs with few lanes. Such a timetable is preferred if it
+    serves all demands, and gets the other stages if it beats the one without a limit.
     """
-    simple = instance._with_chosen("protocols", widened=False)
-    wide = instance._with_chosen("protocols", widened=True)
-    result_allows_wide = instance.protocols.widened
-    stopped_by: Literal["time", "interrupt"] | None = None
-
-    # `trials.best` is the best trial on a menu, at first the empty timetable. `trials.winner` is
-    # the better of that and the best trial in which all demands share one period.
-    trials = Trials(Menus(simple, ()))
-    order = _demand_order(trials.best.view)
+    given = _Contender(instance)
     with stop_when(lambda: False):  # Suspend the deadline, since there must be some timetable.
-        trials.run(Menus(simple, order[:FIRST_BATCH]), BASES[0])
+        given.trials.run(Menus(given.simple, given.order[:FIRST_BATCH]), BASES[0])
 
+    contenders = [given]
+    stopped_by: Literal["time", "interrupt"] | None = None
     try:
-        # Stage 1. The batches get greedy insertion only, and the full list also rounds of search.
-        for batch in _batches(order, BATCH_GROWTH * FIRST_BATCH):
-            trials.run(Menus(simple, batch), BASES[0])
-        simple_menus = Menus(simple, order)
-        first_search = trials.run(simple_menus, BASES[0], rounds_per_menu(simple_menus))
-
-        trials = _with_few_lanes(simple, order, simple_menus.view) or trials
-
-        if len(trials.best.placed) < len(order):
-            # Stage 2.
-            _add_hard_demands(trials, wide, order, simple_menus)
-            wide_menus = Menus(wide, order)
-            trials.run_common(wide_menus)
-
-            has_new_protocols = wide_menus.samples > simple_menus.samples
-
-            # `first` passes on the trial of the first menu, unless new protocols call for another.
-            if has_new_protocols:
-                trials.run_menus(wide_menus, first=None)
-            else:
-                trials.run_menus(simple_menus, first=first_search)
-
-            # The exact search that follows may gain from protocols that no trial has used.
-            result_allows_wide = True
-
-            # Stage 3.
-            servable = servable_demands(wide_menus)
-            if len(trials.winner.placed) < len(servable) <= MAX_REFINED:
-                trials.refine(Menus(wide, servable, REFINEMENT))
+        _search(instance, contenders)
     except StoppedError:
         stopped_by = "time"
     except KeyboardInterrupt:
         stopped_by = "interrupt"
 
-    best = trials.winner.timetable()
-    if result_allows_wide:
-        best = best._replace(instance=best.instance._with_chosen("protocols", widened=True))
-    return Timing(best, trials.common_edf, stopped_by)
+    best = max(contenders, key=BY_SCORE)
+    return Timing(best.timetable(), best.trials.common_edf, stopped_by)
 
 
 def common_period_edf(instance: Fields) -> Timetable:

@@ -15,7 +15,7 @@ other sets of periods compete with them, and the set in which first-fit insertio
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import numpy as np
 
@@ -27,6 +27,7 @@ from planner.models.entanglement_scheduling.costs.lane_periods import (
     reference_for,
     select_reference,
 )
+from planner.models.entanglement_scheduling.costs.menus import with_few_lanes
 from planner.models.entanglement_scheduling.evaluation.free_slots import find_starts
 from planner.models.entanglement_scheduling.evaluation.objective import alternative_values
 from planner.models.entanglement_scheduling.evaluation.timetable import build_timetable, occupation
@@ -46,6 +47,9 @@ FULL_LOAD = 0.9
 """Utilisation of a pool beyond which a timetable rarely exists."""
 MAX_STRETCH = 2
 """Factor by which the hyperperiod may grow to admit more; it slows the search for a timetable."""
+
+
+Timed = TypeVar("Timed", bound=Fields)
 
 
 def search_periods(
@@ -87,6 +91,44 @@ def search_periods(
         return best.period.tolist(), True
     except StoppedError:  # Time is up; demands that were not reached have no reference.
         return choose_periods(references, limit), False
+
+
+def search_lanes(instance: Timed) -> tuple[Timed, bool]:
+    """Return the instance with the `limits.lanes` that admits most, and whether all were tried.
+
+    Few lanes make small bursts, which are faster. Each limit gets periods of its own.
+    """
+    has_bursts = any(link.burst for link in instance.topology.graph().links)
+    if not has_bursts or not instance._is_tunable:
+        return instance, True
+
+    view = compile_view(instance)
+    if not _suits_first_fit(view):
+        return instance, True
+
+    best = instance
+    try:
+        best_score = first_fit_score(view)
+        for limited in with_few_lanes(instance, view):
+            if best_score.admitted == len(view.demands):
+                break
+            periods, is_complete = search_periods(limited)
+            if not is_complete:
+                return best, False
+
+            trial = limited._with_periods(periods)
+            trial_view = compile_view(trial)
+            score = first_fit_score(trial_view) if _suits_first_fit(trial_view) else FirstFit()
+            if score.objective > best_score.objective:
+                best, best_score = trial, score
+    except StoppedError:
+        return best, False
+    return best, True
+
+
+def _suits_first_fit(view: View) -> bool:
+    has_small_table = view.hyperperiod * len(view.pools) <= MAX_TABLE_CELLS
+    return has_small_table and len(view.demands) <= MAX_INSERTIONS
 
 
 def _view_with_periods(instance: Fields, periods: list[int]) -> View:

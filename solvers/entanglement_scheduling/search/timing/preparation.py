@@ -15,7 +15,10 @@ from typing import cast
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 from planner.solvers.entanglement_scheduling.search.timing.fitted import fitted_timing
-from planner.solvers.entanglement_scheduling.search.timing.period_search import search_periods
+from planner.solvers.entanglement_scheduling.search.timing.period_search import (
+    search_lanes,
+    search_periods,
+)
 from planner.solvers.entanglement_scheduling.search.timing.uniform import uniform_timing
 
 MIN_SEARCH_TIME = 0.4
@@ -77,5 +80,7 @@ def _with_uniform_generations(instance: EntanglementScheduling) -> EntanglementS
     if not is_complete and trial_periods:
         periods = trial_periods
     prepared = tuned._with_periods(periods)
+    if is_complete:
+        prepared, is_complete = search_lanes(prepared)
     prepared._is_partly_prepared |= not is_complete
     return prepared
