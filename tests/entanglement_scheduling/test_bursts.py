@@ -9,6 +9,7 @@ import pytest
 from repeats import repeated
 
 import planner as pl
+from planner.models.entanglement_scheduling.costs.bursts import promised
 from planner.models.entanglement_scheduling.input.dead_time import kept_share
 from planner.models.entanglement_scheduling.input.topology import Burst
 from planner.models.entanglement_scheduling.plan import (
@@ -26,6 +27,7 @@ from planner.models.entanglement_scheduling.protocols.fitted.swap_selection impo
 )
 from planner.models.entanglement_scheduling.protocols.fitted.swaps import fit
 from planner.models.entanglement_scheduling.protocols.quality import assess
+from planner.models.entanglement_scheduling.reporting.causes import CUT_SHORT
 from planner.solvers.entanglement_scheduling.search.reservations.greedy import plain_plan
 
 pytestmark = pytest.mark.usefixtures("in_process")
@@ -128,6 +130,12 @@ def test_a_reservation_is_promised_the_worst_place_in_its_burst(others, promise)
     result = pl.evaluate(data, reserved(((0,), 1, False), ((0,), others, False)))
     (violation,) = result.violations
     assert (violation.code, violation.amount) == ("rate-missed", pytest.approx(200 - promise))
+
+
+def test_other_memories_do_not_lower_the_promise_of_a_route_with_swaps():
+    view = pl.load(network(["ab", "bc"], [("ac", 1)])).view
+    (swapped,) = reserved(((0, 1), 1, False)).reservations
+    assert promised(view, swapped, others=2) == promised(view, swapped)
 
 
 def test_the_array_form_counts_the_other_memories_of_a_burst():
@@ -257,6 +265,7 @@ def test_a_rejected_demand_does_not_cost_the_others_their_few_lanes(link_success
     answer = " ".join(str(result).split())
     assert "at most 1 parallel attempt per demand" in answer
     assert "h-e (600 Hz): it can be served alone" in answer
+    assert CUT_SHORT not in answer
 
 
 def test_a_plan_with_more_lanes_than_the_limit_misses_its_rate():
