@@ -184,6 +184,11 @@ def test_plain_reservations_use_both_directions_of_a_link(rate, admitted):
     assert (result.metrics["admitted"], result.violations) == (admitted, ())
 
 
+def test_a_plain_reservation_does_not_slow_the_earlier_ones():
+    view = pl.load(network(["ab"], [("ab", 370), ("ba", 370), ("ab", 1)])).view
+    assert plain_plan(view, range(3)).demand.tolist() == [0, 1]
+
+
 def most_twins(rates, qubits):
     """Return how many demands one link serves, by trying all sizes and directions."""
     shares = [1, 1 / 2, 1 / 4, 1 / 8, 9 / 16, 17 / 32]
