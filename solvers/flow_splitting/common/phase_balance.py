@@ -41,8 +41,8 @@ class Groups(NamedTuple):
     """By group."""
     rate: FloatArray
     """By link; infinite for one that is down or pads a path."""
-    options: Callable[[int, IntArray], tuple[IntArray, BoolArray]]
-    """Returns a group's link[hop, route] and is_barred[route], given the route of every group."""
+    options: Callable[[int, IntArray, IntArray], tuple[IntArray, BoolArray]]
+    """Returns a group's link[hop, route] and is_barred[route], given `route` and `links` as now."""
     move_work: int
     """The fixed work of a move, where pricing one link for one phase is a unit of work."""
 
@@ -122,23 +122,22 @@ class PhaseBalance:
 
     def _move(self, group: int, rng: np.random.Generator, overload_price: float) -> None:
         """Give a group a random one of its cheapest permitted routes."""
-        links, is_barred = self._groups.options(group, self.route)
+        links, is_barred = self._groups.options(group, self.route, self._links)
         self.work += self._groups.move_work + links.size * len(self._timeline.weight)
 
         # Take the group off its route, and price every route. Only `NO_LINK` repeats in a route.
         load = self._group_load[group]
         self._link_load[self._links[:, group]] -= load
-        load_before = self._link_load[links]  # By [hop, route, part of the load].
-        cost_before = self._cost(load_before, links, overload_price)
-        cost_after = self._cost(load_before + load, links, overload_price)
-        added_cost = np.where(is_barred, np.inf, (cost_after - cost_before).sum(axis=0))
+        load_before = self._link_load.take(links, axis=0)  # By [hop, route, part of the load].
+        loads = np.array([load_before, load_before + load])
+        cost_before, cost_after = self._cost(loads, links, overload_price)
+        added_cost = (cost_after - cost_before).sum(axis=0)
+        added_cost[is_barred] = np.inf
 
-        if np.isfinite(added_cost.min()):
-            # Of equally cheap routes, the shortest leave most capacity to others.
-            is_cheapest = added_cost <= added_cost.min() * TIME_SLACK
-            hops = np.where(is_cheapest, (links != NO_LINK).sum(axis=0), np.inf)
-            shortest = np.flatnonzero(hops == hops.min())
-            self.route[group] = shortest[rng.integers(len(shortest))]
+        least_cost = added_cost.min()
+        if least_cost < np.inf:
+            (cheapest,) = (added_cost <= least_cost * TIME_SLACK).nonzero()
+            self.route[group] = _one_of_shortest(cheapest, links, rng)
             self._links[:, group] = links[:, self.route[group]]
         self._link_load[self._links[:, group]] += load
 
@@ -149,10 +148,19 @@ class PhaseBalance:
         link and is slowed adds slowdown ** 4 - 1, since it waits for its worst link.
         """
         phase_count = len(self._timeline.weight)
-        slowdown = load[..., :phase_count] / self._ideal_bytes[links]
+        slowdown = load[..., :phase_count] / self._ideal_bytes.take(links, axis=0)
         is_slowed = (load[..., phase_count:-1] > 0) & (slowdown > TIME_SLACK)
         delay = np.where(is_slowed, np.square(np.square(slowdown)) - 1, 0.0)
 
         overload = np.maximum(load[..., -1] / self._capacity[links] - 1, 0.0)
         overload[overload > 0] *= overload_price
         return np.asarray(delay @ self._timeline.weight + overload)
+
+
+def _one_of_shortest(routes: IntArray, links: IntArray, rng: np.random.Generator) -> int:
+    """Return a random one of the `routes` with the fewest hops, which leave most to others."""
+    if len(routes) == 1:
+        return int(routes[0])
+    hops = (links[:, routes] != NO_LINK).sum(axis=0)
+    shortest = routes[hops == hops.min()]
+    return int(shortest[rng.integers(len(shortest))])

@@ -19,7 +19,8 @@ SHARE_TIE = 1 + 1e-12
 
 def link_sums(links: IntArray, speed: FloatArray, link_count: int) -> FloatArray:
     """Return the total speed[link] of subflows with the given links[hop, subflow]."""
-    sums = np.bincount(links.ravel(), np.tile(speed, len(links)), link_count)
+    speed_by_hop = speed[None].repeat(len(links), axis=0)  # `np.tile` has more overhead.
+    sums = np.bincount(links.ravel(), speed_by_hop.ravel(), link_count)
     return sums.astype(np.float64, copy=False)
 
 

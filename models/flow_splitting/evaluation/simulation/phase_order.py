@@ -36,7 +36,7 @@ class PhaseOrder:
         has_ended[self._phase[completed]] = True
         has_ended[self._phase[running]] = False
 
-        starts = np.roll(has_ended & self._has_successor, 1)
-        if not starts.any():
+        releases = has_ended & self._has_successor
+        if not releases.any():
             return running[:0]
-        return np.flatnonzero(starts[self._phase])
+        return np.flatnonzero(np.roll(releases, 1)[self._phase])

@@ -194,7 +194,7 @@ class EjectionChains:
         slack = free_by_step[..., size_by_step > 0].min(axis=-1, initial=np.inf)
 
         # `barred_routes` takes a batch of groups, so the links become [tier, 1, route].
-        (is_barred,) = search.barred_routes(self.route, np.array([group]), links[:, None])
+        (is_barred,) = search.barred_routes(self._links, np.array([group]), links[:, None])
         return np.where(is_barred, -np.inf, slack)
 
     def _move(self, group: int, route: int) -> None:

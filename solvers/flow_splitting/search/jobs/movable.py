@@ -155,7 +155,9 @@ class _PathTable(NamedTuple):
         first_sibling = np.searchsorted(flow, flow)
         siblings_end = np.searchsorted(flow, flow, side="right")
 
-        def options(subflow: int, routes_now: IntArray) -> tuple[IntArray, BoolArray]:
+        def options(
+            subflow: int, routes_now: IntArray, _links: IntArray
+        ) -> tuple[IntArray, BoolArray]:
             # The subflows of one flow keep distinct paths.
             is_barred = is_down[commodity[subflow]].copy()
             is_barred[routes_now[first_sibling[subflow] : siblings_end[subflow]]] = True

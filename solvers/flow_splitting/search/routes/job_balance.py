@@ -5,6 +5,8 @@ others. `PhaseBalance` reduces them, but lets no link take longer than the busie
 groups that the plan pins to a route take part.
 """
 
+import functools
+
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
@@ -55,9 +57,11 @@ def pinned_groups(search: DestinationRoutingSearch, plan: ExplicitPlan) -> Group
     route = np.full(search.group_count, LEFT_TO_ECMP)
     route[group] = pinned.route
 
-    def options(moved: int, routes_now: IntArray) -> tuple[IntArray, BoolArray]:
-        links = search.links_of_all_routes(moved)
-        (is_barred,) = search.barred_routes(routes_now, np.array([moved]), links[:, None])
+    links_of_all_routes = functools.cache(search.links_of_all_routes)
+
+    def options(moved: int, _route: IntArray, links_now: IntArray) -> tuple[IntArray, BoolArray]:
+        links = links_of_all_routes(moved)
+        (is_barred,) = search.barred_routes(links_now, np.array([moved]), links[:, None])
         return links, is_barred
 
     return Groups(
