@@ -113,6 +113,15 @@ def test_an_importer_never_fixes_its_own_guess(tmp_path, stated, options, read_g
     assert reading(resized).startswith(f"{read_gpus} GPUs")
 
 
+@pytest.mark.parametrize(("written", "moves"), [(4, 0), (3, 6)])
+def test_an_override_corrects_the_guess_in_an_imported_file(written, moves):
+    """Importers guess 4 GPUs for 12 slots. From 3 GPUs, each of three new ones fetches two."""
+    imported = running_on(written) | {"source": "run.npz"}
+    result = pl.solve(imported, overrides={"topology.gpus": 6})
+    assert result.metrics["moves"] == moves
+    assert pl.verify(result).ok
+
+
 def after_a_failure(**migration):
     return running_on(5, **migration) | {
         "topology": {"gpus": 5, "failed_gpus": [2]},

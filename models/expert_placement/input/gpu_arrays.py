@@ -72,7 +72,7 @@ def current_placement(
 
     path = "migration.placement"
     array = np.atleast_2d(array_of(migration.placement, path))
-    gpus = map_gpus(migration, fields.topology.gpus)
+    gpus = map_gpus(migration, fields)
     if array.ndim != 2 or array.shape[1] % gpus:
         wanted = f"[layers, slots] with equally many slots on {gpus} GPUs (`migration.gpus`)"
         raise misshapen(path, array, wanted)
@@ -112,7 +112,7 @@ def mapped_gpus(migration: Migration, topology: Topology, count: int) -> IntArra
     raise InvalidFieldError("routing-shape", "migration.placement", message, fix)
 
 
-def map_gpus(migration: Migration, planned_gpus: int) -> int:
+def map_gpus(migration: Migration, fields: Fields) -> int:
     """Return the number of GPUs on which a readable map runs; raises `InvalidFieldError`."""
     placement = migration.placement
     if isinstance(placement, ArrayFile) and is_document(placement.file):
@@ -122,4 +122,19 @@ def map_gpus(migration: Migration, planned_gpus: int) -> int:
             raise InvalidFieldError("routing-shape", "migration.gpus", message, "Leave it out.")
         if stated:
             return stated
-    return migration.gpus or migration.assumed_gpus or planned_gpus
+    return migration.gpus or _written_gpus(migration, fields) or fields.topology.gpus
+
+
+def _written_gpus(migration: Migration, fields: Fields) -> int | None:
+    """Return `topology.gpus` before an override changed it, unless an importer may have guessed."""
+    if migration.assumed_gpus is None or fields.source is None:
+        return migration.assumed_gpus
+
+    # An override corrects a guess, and so describes the map too.
+    slots = np.atleast_2d(array_of(migration.placement, "migration.placement")).shape[1]
+    return None if migration.assumed_gpus == guessed_gpus(slots) else migration.assumed_gpus
+
+
+def guessed_gpus(slots: int) -> int:
+    """Return the GPUs that importers write for a recording with this many slots per layer."""
+    return max(count for count in (1, 2, 4, 8) if slots % count == 0)

@@ -41,8 +41,7 @@ def _failures(instance: ExpertPlacement, noun: str, gpus_per_unit: int, count: i
 
     # A map that lacks some GPUs would be read differently after further failures.
     full_map = {}
-    migration, gpus = instance.migration, instance.topology.gpus
-    if migration and map_gpus(migration, gpus) < gpus:
+    if instance.migration and map_gpus(instance.migration, instance) < instance.topology.gpus:
         assert instance.view.current is not None
         full_map = _map_overrides(instance, instance.view.current)
 

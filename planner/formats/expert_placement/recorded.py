@@ -34,6 +34,7 @@ from planner.models.expert_placement.input.fields import (
     Split,
     Workload,
 )
+from planner.models.expert_placement.input.gpu_arrays import guessed_gpus
 from planner.models.expert_placement.input.model_sizes import named_format, precision_fields
 
 OPTIONS = {
@@ -120,9 +121,8 @@ def instance_of(
 
     placed_replicas = 0 if placement is None else max(placement.shape[1] - experts, 0)
     redundant = options.whole("redundant_experts", default=placed_replicas, least=0, most=MAX_SIZE)
-    slots = experts + redundant
-    default_gpus = max(count for count in (1, 2, 4, 8) if slots % count == 0)
-    gpus = options.whole("gpus", default=map_gpus or default_gpus, least=1, most=MAX_SIZE)
+    default_gpus = map_gpus or guessed_gpus(experts + redundant)
+    gpus = options.whole("gpus", default=default_gpus, least=1, most=MAX_SIZE)
     if map_gpus is None and "gpus" in options:  # A guess is never written as a fact of the map.
         map_gpus = gpus
 
