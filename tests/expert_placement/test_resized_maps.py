@@ -113,11 +113,12 @@ def test_an_importer_never_fixes_its_own_guess(tmp_path, stated, options, read_g
     assert reading(resized).startswith(f"{read_gpus} GPUs")
 
 
-@pytest.mark.parametrize(("written", "moves"), [(4, 0), (3, 6)])
-def test_an_override_corrects_the_guess_in_an_imported_file(written, moves):
-    """Importers guess 4 GPUs for 12 slots. From 3 GPUs, each of three new ones fetches two."""
-    imported = running_on(written) | {"source": "run.npz"}
-    result = pl.solve(imported, overrides={"topology.gpus": 6})
+@pytest.mark.parametrize(
+    ("source", "written", "moves"), [("run.npz", 4, 0), ("run.npz", 3, 6), (None, 4, 4)]
+)
+def test_an_override_corrects_only_the_guess_in_an_imported_file(source, written, moves):
+    """Importers guess 4 GPUs for 12 slots. If the map is resized, each new GPU fetches two."""
+    result = pl.solve(running_on(written) | {"source": source}, overrides={"topology.gpus": 6})
     assert result.metrics["moves"] == moves
     assert pl.verify(result).ok
 
