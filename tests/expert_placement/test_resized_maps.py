@@ -113,6 +113,16 @@ def test_an_importer_never_fixes_its_own_guess(tmp_path, stated, options, read_g
     assert reading(resized).startswith(f"{read_gpus} GPUs")
 
 
+@pytest.mark.parametrize(
+    ("source", "written", "moves"), [("run.npz", 4, 0), ("run.npz", 3, 6), (None, 4, 4)]
+)
+def test_an_override_corrects_only_the_guess_in_an_imported_file(source, written, moves):
+    """Importers guess 4 GPUs for 12 slots. If the map is resized, each new GPU fetches two."""
+    result = pl.solve(running_on(written) | {"source": source}, overrides={"topology.gpus": 6})
+    assert result.metrics["moves"] == moves
+    assert pl.verify(result).ok
+
+
 def after_a_failure(**migration):
     return running_on(5, **migration) | {
         "topology": {"gpus": 5, "failed_gpus": [2]},
