@@ -50,6 +50,7 @@ def plan_of(gpus, layers, sharding, micro_batch, recompute):
         (STOCK.format(3), "auto", 1e9),
         ({"stage": 2, "reduce_bucket_size": 2e8, "allgather_bucket_size": 2e8}, 2e8, 1e9),
         ({"stage": 3, "max_live_parameters": 0, "max_reuse_distance": 0}, 5e8, 1e9),
+        ({"stage": 3, "max_live_parameters": "auto", "max_reuse_distance": "auto"}, 5e8, 1e9),
         ({"stage": 3, "stage3_max_live_parameters": 2e9}, 5e8, 2e9),
         ({"stage": 3, "stage3_max_reuse_distance": 6e9}, 5e8, 3e9),
     ],

@@ -48,15 +48,22 @@ def _buffer_sizes(settings: Settings) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     if settings.value_for("bucket") == "auto":
         fields["reduce_bucket_size"] = "auto"
-    elif bucket := settings.count("bucket", least=0, most=MOST_PARAMETERS):
+    elif bucket := _parameter_count(settings, "bucket"):
         fields["reduce_bucket_size"] = bucket
 
     # The distance to a weight's next use runs to the end of the forward pass and back.
-    live = settings.count("live_parameters", least=0, most=MOST_PARAMETERS) or 0
-    reused = (settings.count("reuse_distance", least=0, most=MOST_PARAMETERS) or 0) // 2
+    live = _parameter_count(settings, "live_parameters")
+    reused = _parameter_count(settings, "reuse_distance") // 2
     if max(live, reused) > LIVE_PARAMETERS:
         fields["live_parameters"] = max(live, reused)
     return fields
+
+
+def _parameter_count(settings: Settings, role: str) -> int:
+    """Return a size in DeepSpeed's file; 0 without one, or for `auto`, which DeepSpeed drops."""
+    if settings.value_for(role) == "auto":
+        return 0
+    return settings.count(role, least=0, most=MOST_PARAMETERS) or 0
 
 
 def read_sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
