@@ -1,4 +1,4 @@
-"""Axolotl's own set-up of FSDP2 keeps no 32-bit master weights."""
+"""Under DDP and FSDP2, Axolotl keeps no 32-bit master weights."""
 
 import pytest
 
@@ -15,12 +15,28 @@ deepspeed: ds.json
 """
 
 
-@pytest.mark.exhaustive
-def test_a_move_from_deepspeed_to_fsdp2_is_marked_as_another_training(tmp_path):
+@pytest.fixture
+def job(tmp_path):
     (tmp_path / "ds.json").write_text('{"zero_optimization": {"stage": 3}}', "utf-8")
     (tmp_path / "job.yaml").write_text(JOB, "utf-8")
-    found = pl.diagnose(tmp_path / "job.yaml", "A100-40G:8")
+    return tmp_path / "job.yaml"
 
-    (move,) = (remedy for remedy in found.remedies if remedy.label == "FSDP2 in Trainer")
-    assert move.changes_training
-    assert "FSDP2 in Trainer" not in found.verdict
+
+@pytest.mark.exhaustive
+def test_no_remedy_moves_master_weights_from_deepspeed_to_fsdp2(job):
+    found = pl.diagnose(job, "A100-40G:8")
+    assert "FSDP2 in Trainer" in [remedy.label for remedy in found.summary.remedies]
+
+    labels = [remedy.label for remedy in found.remedies]
+    assert "FSDP2 in Trainer" not in labels
+    assert "bf16 optimizer state" in labels  # It drops them too, and is priced without them.
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("arguments", "has_edits"),
+    [({}, False), ({"overrides": {"job.master_weights": False}}, True), ({"lora": 8}, True)],
+)
+def test_only_a_job_without_master_weights_may_leave_deepspeed(job, arguments, has_edits):
+    found = pl.diagnose(job, "A100-80G:8", framework="transformers", **arguments)
+    assert bool(found.recommended.changes) == has_edits

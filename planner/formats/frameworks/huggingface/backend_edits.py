@@ -71,7 +71,20 @@ def _regroups(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
 
 def is_refused(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
     """Return whether the program refuses or ignores a layout's settings, but not the file's."""
+    if _needs_deepspeeds_masters(settings, file_layout, layout):
+        return True
     return _conflicts(settings, layout) and not _conflicts(settings, file_layout)
+
+
+def _needs_deepspeeds_masters(settings: Settings, file_layout: Layout, layout: Layout) -> bool:
+    """Return whether a layout leaves DeepSpeed, but has master weights that only that adds.
+
+    Axolotl trains the 16-bit weights that it loads, under both DDP and FSDP2.
+    """
+    leaves_deepspeed = file_layout.framework == "deepspeed" and layout.framework != "deepspeed"
+    has_masters = layout.recipe.master_weights and layout.recipe.adapter is None
+    keeps_16_bits = settings.traits.fsdp2_keeps_16_bits and settings.is_on("half_weights")
+    return leaves_deepspeed and has_masters and keeps_16_bits
 
 
 def _conflicts(settings: Settings, layout: Layout) -> bool:

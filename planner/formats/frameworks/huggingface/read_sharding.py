@@ -197,13 +197,8 @@ def would_lose_master_weights(settings: Settings, job: dict[str, Any], layout: L
 
     Without DeepSpeed, Axolotl has them only under FSDP1, and our edits write FSDP2.
     """
-    return fsdp2_drops_master_weights(settings, job) and layout.framework != "deepspeed"
-
-
-def fsdp2_drops_master_weights(settings: Settings, job: dict[str, Any]) -> bool:
-    """Return whether the file has 32-bit master weights, but would lack them under FSDP2."""
     has_masters = job["master_weights"] and "adapter" not in job
-    return settings.traits.fsdp2_keeps_16_bits and bool(has_masters)
+    return settings.traits.fsdp2_keeps_16_bits and has_masters and layout.framework != "deepspeed"
 
 
 def would_gain_master_weights(settings: Settings, job: dict[str, Any]) -> bool:
