@@ -118,6 +118,30 @@ def test_swift_reads_only_two_keys_of_its_fsdp_file(script):
     assert "unknown-setting" not in [remark.code for remark in found.remarks]
 
 
+@pytest.mark.parametrize(
+    ("words", "config", "offloads", "sharding"),
+    [
+        ("full_shard auto_wrap", {}, False, "parameters"),
+        ("full_shard auto_wrap offload", {}, True, "parameters"),
+        ("shard_grad_op auto_wrap", {}, False, "gradients"),
+        ("shard_grad_op", {"reshard_after_forward": True}, False, "parameters"),
+    ],
+)
+def test_swift_passes_the_words_of_its_fsdp_file_on(script, words, config, offloads, sharding):
+    keys = {"fsdp": words, "fsdp_config": {"fsdp_version": 2, **config}}
+    script.with_name("sharding.json").write_text(json.dumps(keys))
+    layout = read(script, f"{SWIFT} --fsdp sharding.json")[0].layout
+    assert (layout.recipe.offload_weights, layout.sharding) == (offloads, sharding)
+
+
+def test_an_edit_ends_the_offloading_that_a_word_of_swift_selects(script):
+    text = f"""{SWIFT} --fsdp '{{"fsdp": "full_shard auto_wrap offload"}}'"""
+    on_gpus = {"offload": "none", "offload_weights": False}
+    apply_changes(script, changes_to(script, text, on_gpus))
+    layout = read(script)[0].layout
+    assert (layout.recipe.offload_weights, layout.sharding) == (False, "parameters")
+
+
 def test_swift_reads_all_keys_of_an_fsdp_config_file(script):
     script.with_name("sharding.json").write_text('{"reshard_after_forward": false}')
     found, _ = read(script, f"{SWIFT} --fsdp full_shard --fsdp_config sharding.json")

@@ -41,6 +41,11 @@ _QUOTED_WORDS = r"""["'][^"'\n ]{1,300} [^"'\n]{0,300}"""
 """Matches the start of a quoted text that has a space."""
 _PYTHON = {"True": "true", "False": "false", "None": "null"}
 """Python's literals on a command line, as YAML writes them."""
+_FSDP_WORDS = {
+    "offload": ("fsdp_config.cpu_offload", "true"),
+    "shard_grad_op": ("fsdp_config.reshard_after_forward", "false"),
+}
+"""The setting and the value for which a word of Trainer's `fsdp` stands under FSDP2."""
 
 
 def load_settings(path: Path, supplied: Supplied, *, is_script: bool = False) -> Settings:
@@ -236,13 +241,19 @@ def _unpack_fsdp(settings: Settings) -> None:
     """Split the JSON of ms-swift's `fsdp`, which holds both `fsdp` and `fsdp_config` of Trainer."""
     settings.files.pop("fsdp_config", None)  # An edit replaces a linked file by inline JSON.
 
-    # FSDP2 takes its options from `fsdp_config`, and ms-swift ignores all further keys.
+    # ms-swift ignores all keys but these two.
     prefix = "fsdp_config." if settings.enabled_matching(r"fsdp=.*\.json") else "fsdp."
     packed_names = [name for name in settings.written if name.startswith(prefix)]
     packed = {name.removeprefix(prefix): settings.written.pop(name) for name in packed_names}
     for name, setting in packed.items():
         if name.partition(".")[0] == "fsdp_config":
             settings.written[name] = setting
+
+    # Trainer turns the words of `fsdp` into defaults of `fsdp_config`.
+    if options := packed.get("fsdp"):
+        for word, (name, value) in _FSDP_WORDS.items():
+            if re.search(rf"\b{word}\b", options.value):
+                settings.written.setdefault(name, options._replace(value=value))
 
     if settings.enabled_matching("fsdp"):
         settings.written.setdefault("fsdp_config.fsdp_version", Written("2"))
