@@ -339,7 +339,6 @@ RECIPES = {
     "qwen3-1.7b": "--module qwen3 --config qwen3_1_7b",
     "qwen3-32b": "--module qwen3 --config qwen3_32b",
     "qwen3-30b": "--module qwen3 --config qwen3_30b_a3b",
-    "gpt-oss-20b": "--module gpt_oss --config gpt_oss_20b",
     "deepseek-v3": "--module deepseek_v3 --config deepseek_v3_671b",
 }
 """Of TorchTitan 0.3; the first four are dense."""

@@ -17,7 +17,8 @@ from planner.formats.frameworks.launch.features import FeatureName
 from planner.formats.frameworks.launch.packages import install_note, torchtitan_packages
 from planner.formats.frameworks.launch.ranks import OPTIONS, PROBLEMS, Launch, save
 from planner.formats.frameworks.launch.transports import group_patch
-from planner.formats.frameworks.torchtitan.layout import TorchTitanJob
+from planner.formats.frameworks.obstacles import Obstacle
+from planner.formats.frameworks.torchtitan.layout import TorchTitanJob, needs_flex_attention
 from planner.formats.frameworks.torchtitan.model import model_notes
 from planner.formats.frameworks.torchtitan.recipe import INSTALL_COMMAND, VERSION, recipe
 from planner.formats.frameworks.torchtitan.recipe_obstacles import recipe_obstacles
@@ -114,6 +115,10 @@ def _flags(launch: Launch, job: TorchTitanJob, notes: list[str]) -> tuple[str, s
     """Return the flags and how to use them, and add to the notes."""
     # Refuse a plan that breaks TorchTitan's rules, or that needs more than the flags can express.
     obstacles = [*launch.broken_rules("torchtitan", job.layout), *job.flag_obstacles()]
+    if launch.model and launch.sequence and needs_flex_attention(launch.model, launch.sequence):
+        # The recipes of version 0.3 select `varlen`, and no flag reaches the model.
+        what = "FlexAttention by flags, without which attention sinks give wrong gradients"
+        obstacles.append(Obstacle(what, advice="name the output FILE.py"))
     launch.allow_only(*_FEATURES, obstacles=obstacles)
 
     usage = (

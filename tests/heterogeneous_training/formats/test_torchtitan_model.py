@@ -131,6 +131,12 @@ def test_a_checkpoint_that_the_adapter_cannot_load_is_noted(export, caplog):
     assert "convert a checkpoint" in caplog.text
 
 
+@pytest.mark.parametrize("changes", [{}, {"settings": None}], ids=["blocks", "flavor"])
+def test_attention_with_sinks_gets_no_flags(export, changes):
+    with pytest.raises(pl.CapabilityError, match=r"wrong gradients; name the output FILE\.py"):
+        export("gpt-oss-20b", "flags.txt", **changes)
+
+
 def test_the_head_and_the_notes_name_the_versions_that_the_peer_tests_train_with(export, caplog):
     head = export("llama-3-8b").partition("\n\n")[0]
     assert f"{INSTALL}\n" in f"{head}\n"

@@ -53,6 +53,17 @@ that copy as the parameter. So (2, 4, 12) and (4, 4, 8) have the same formats.
 """
 
 
+def needs_flex_attention(model: "Transformer", sequence: int) -> bool:
+    """Return whether TorchTitan builds a model as gpt-oss, whose gradients `varlen` gets wrong.
+
+    Attention sinks scale the output by a function of the log-sum-exp. `varlen` drops the gradient
+    of that, which belongs to the queries and keys.
+    """
+    flavor = flavor_of(model, sequence)
+    package = flavor.family if flavor else family_of(model).package
+    return package == GPT_OSS.package
+
+
 @dataclass(frozen=True)
 class TorchTitanJob:
     """A plan that meets TorchTitan's rules, from which its settings are derived."""
@@ -113,11 +124,7 @@ class TorchTitanJob:
         if self.layout.context > 1:
             return "flex"
 
-        # Attention sinks scale the output by a function of the log-sum-exp. `varlen` drops the
-        # gradient of that, and so gives queries and keys wrong gradients.
-        flavor = flavor_of(model, sequence)
-        package = flavor.family if flavor else family_of(model).package
-        if package == GPT_OSS.package:
+        if needs_flex_attention(model, sequence):
             return "flex"
 
         # Before Hopper, `varlen` is FlashAttention 2, whose queries and values have one width.
