@@ -255,3 +255,30 @@ def test_a_limit_on_the_samples_does_not_qualify_the_price_per_token(saved):
     text = str(pl.diagnose(saved(packed), "H100:1", price=2))
     assert "per 1B tokens" in text
     assert "cost        up to" not in text
+
+
+@repeated(
+    ("path", "argument", "value"),
+    [
+        ("job.sequence", "sequence", 512),
+        ("job.global_batch", "batch", 64),
+        ("training.global_batch", "batch", 64),
+    ],
+    quick=1,
+    in_ci=ALL,
+)
+def test_an_override_of_a_size_acts_as_its_argument(saved, path, argument, value):
+    file = saved(LORA | {"max_length": 2048, "packing": True})
+    overridden = pl.diagnose(file, "H100:2", overrides=[f"{path}={value}"], time_limit=0.001)
+    given = pl.diagnose(file, "H100:2", time_limit=0.001, **{argument: value})
+
+    data = overridden.current.instance.data
+    sizes = {"sequence": data["model"]["sequence"], "batch": data["training"]["global_batch"]}
+    assert sizes == {"sequence": 2048, "batch": 16, argument: value}
+    assert overridden.assumed_settings == given.assumed_settings != ()
+
+
+@pytest.mark.parametrize("value", ["long", 0])
+def test_an_invalid_override_of_the_sequence_is_refused(saved, value):
+    with pytest.raises(InputError, match=r"job\.sequence"):
+        pl.diagnose(saved(LORA), "H100:1", overrides={"job.sequence": value})

@@ -46,7 +46,7 @@ from planner.results.result import Result
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
 _SEARCH_PATH = re.compile(r"search\b")
-_SHARED_JOB_FIELDS = ("memory_share", "expert_load", "global_batch", "sequence")
+_SHARED_JOB_FIELDS = ("memory_share", "expert_load")
 """An override of a job's field whose name begins like this applies to the file's layout too."""
 _POOL_ORDERS = 24
 """The most orders of the pools that are tried, which are all orders of four pools."""
@@ -172,7 +172,7 @@ def _with_spread_judged(
 def _applies_to_file(path: str) -> bool:
     """Return whether an override applies to the file's own layout, and not only to proposals.
 
-    `job.sequence` and `cluster.nodes` do, but `search.tensor` and `job.precision` do not.
+    `job.memory_share` and `cluster.nodes` do, but `search.tensor` and `job.precision` do not.
     """
     if _SEARCH_PATH.match(path):
         return False
