@@ -11,87 +11,67 @@ from typing import Any
 
 from planner.api.training.caution import Caution
 from planner.api.training.diagnosing.overrides import OverrideList, overrides_of
-from planner.api.training.diagnosing.recommendation import recommend
+from planner.api.training.diagnosing.recommendation import Inquiry, recommend
 from planner.api.training.train import Draft, save_text
 from planner.formats.frameworks.configuration import Configuration, Remark
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError
-from planner.solvers.contract import Run
 
 MEMORY_SHARE = 0.75
 """The share of a GPU that a lighter job may fill. Users often offload after an overflow."""
 LEAST_SPEEDUP = 1.1
 
 
-def recommend_among_jobs(
-    solve: partial[Draft],
-    configuration: Configuration,
-    *,
-    file_overrides: OverrideList,
-    user_overrides: OverrideList,
-    caution: Caution,
-    run: Run,
-) -> Draft:
+def recommend_among_jobs(inquiry: Inquiry) -> Draft:
     """Return the plan for the file's job, or for the first fallback job that has one."""
-    plan_job = partial(
-        _own_or_lighter,
-        configuration=configuration,
-        user_overrides=user_overrides,
-        caution=caution,
-        run=run,
-    )
-    chosen = plan_job(solve, file_overrides=file_overrides)
-    for job in configuration.fallback_jobs:
+    chosen = _own_or_lighter(inquiry)
+    for job in inquiry.configuration.fallback_jobs:
         if not chosen.result.is_infeasible:
             break
         with without_notes():
-            fallback = plan_job(
-                partial(solve, time_limit=run.remaining(), save_instance=None),
-                file_overrides=file_overrides + overrides_of("job", job),
-            )
+            fallback = _own_or_lighter(_for_other_job(inquiry, job))
 
         # If nothing fits, remedies are sought for the smallest job that keeps the file's FSDP.
         if fallback.result.value or "fsdp_version" not in job:
             chosen = fallback
-            save_text(chosen.summary.instance_text, solve.keywords.get("save_instance"))
+            save_text(chosen.summary.instance_text, inquiry.solve.keywords.get("save_instance"))
     return chosen
 
 
-def _own_or_lighter(
-    solve: partial[Draft],
-    configuration: Configuration,
-    *,
-    file_overrides: OverrideList,
-    user_overrides: OverrideList,
-    caution: Caution,
-    run: Run,
-) -> Draft:
+def _own_or_lighter(inquiry: Inquiry) -> Draft:
     """Return the plan that `recommend` finds for a job, or for a better lighter one."""
+    user_overrides, caution = inquiry.user_overrides, inquiry.caution
     if _job_fields(user_overrides).get("offload") == "none":
-        file_overrides = [*file_overrides, ("job.offload_weights", False)]
-    plan_job = partial(recommend, configuration=configuration, caution=caution, run=run)
-    own = plan_job(solve, file_overrides=file_overrides, user_overrides=user_overrides)
+        file_overrides = [*inquiry.file_overrides, ("job.offload_weights", False)]
+        inquiry = inquiry._replace(file_overrides=file_overrides)
+    own = recommend(inquiry)
 
     best = own
-    for job in _jobs_to_try(configuration, user_overrides, caution):
+    for job in _jobs_to_try(inquiry.configuration, user_overrides, caution):
         if best.result.stopped_by:
             break
+        with_margin = inquiry._replace(
+            solve=partial(inquiry.solve, measurements=None),
+            user_overrides=user_overrides + _limit_and_measurements(own),
+        )
         try:
             with without_notes():
-                lighter = plan_job(
-                    partial(
-                        solve, measurements=None, time_limit=run.remaining(), save_instance=None
-                    ),
-                    file_overrides=file_overrides + overrides_of("job", job),
-                    user_overrides=user_overrides + _limit_and_measurements(own),
-                )
+                lighter = recommend(_for_other_job(with_margin, job))
         except InputError:  # FSDP, which the user may ask for, cannot offload the optimizer alone.
             continue
 
         if _is_clearly_better(lighter, best, caution):
             best = lighter
-            save_text(best.summary.instance_text, solve.keywords.get("save_instance"))
+            save_text(best.summary.instance_text, inquiry.solve.keywords.get("save_instance"))
     return best
+
+
+def _for_other_job(inquiry: Inquiry, job: Mapping[str, Any]) -> Inquiry:
+    """Return the inquiry with these fields of the job, in the remaining time; it saves nothing."""
+    return inquiry._replace(
+        solve=partial(inquiry.solve, time_limit=inquiry.run.remaining(), save_instance=None),
+        file_overrides=inquiry.file_overrides + overrides_of("job", job),
+    )
 
 
 def margin_remarks(

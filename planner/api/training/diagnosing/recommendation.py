@@ -14,7 +14,7 @@ Each solve returns a `Draft`, which is a summary of `train` without its advice.
 import math
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from planner.api.training.caution import Caution
 from planner.api.training.diagnosing.file_layout import FileLayout
@@ -34,6 +34,20 @@ from planner.models.heterogeneous_training.input.machines import needs_fp16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
+
+
+class Inquiry(NamedTuple):
+    """The job of a file, and all that is needed to choose a plan for it."""
+
+    solve: partial[Draft]
+    """`solve_draft` with all arguments but `overrides`."""
+    configuration: Configuration
+    file_overrides: OverrideList
+    """From `job_overrides`."""
+    user_overrides: OverrideList
+    """They are applied after those of the file, and so take precedence."""
+    caution: Caution
+    run: Run
 
 
 def job_overrides(file_layout: FileLayout, job: Mapping[str, Any]) -> OverrideList:
@@ -67,20 +81,12 @@ def job_overrides(file_layout: FileLayout, job: Mapping[str, Any]) -> OverrideLi
     return overrides + file_layout.measurements
 
 
-def recommend(
-    solve: partial[Draft],
-    configuration: Configuration,
-    *,
-    file_overrides: OverrideList,
-    user_overrides: OverrideList,
-    caution: Caution,
-    run: Run,
-) -> Draft:
-    """Return the fastest plan, or one that takes fewer edits or depends less on what is unknown.
+def recommend(inquiry: Inquiry) -> Draft:
+    """Return the fastest plan, or one that takes fewer edits or depends less on what is unknown."""
+    solve, configuration = inquiry.solve, inquiry.configuration
+    file_overrides, user_overrides = inquiry.file_overrides, inquiry.user_overrides
+    caution, run = inquiry.caution, inquiry.run
 
-    `solve` is `solve_draft` with all arguments but `overrides`. `file_overrides` come from
-    `job_overrides`. The `user_overrides` are applied after them, and so take precedence.
-    """
     sharding = preferred_sharding(configuration, caution.file_plan)
     must_keep_sharding = sharding.is_required
 
