@@ -1,12 +1,26 @@
-"""Each term of `pricing` against a value worked out by hand.
+"""The kernels, collectives and activations of a layer against values worked out by hand.
 
-The models have h = 8 and 4 heads. A micro-batch is 3 samples of 16 tokens on 2 context ranks and a
-tensor group of 2: 24 tokens in the group, 12 on a GPU. Products run at
-1000 x 0.75 / (1 + 2 x 2 / 8) = 500 FLOP/s, and memory moves 100 B/s.
+`tests/support/hand_priced.py` describes the models, the layout and the GPU.
 """
 
 import pytest
-from flat_layouts import changed, layout_of
+from hand_priced import (
+    ALL_REDUCE,
+    COMPUTE,
+    DENSE,
+    DEVICE,
+    FIT,
+    LINKS,
+    MOE,
+    MOE_KEPT,
+    RING,
+    SMALL,
+    SMALL_TENSORS,
+    WAITS,
+    layer,
+    priced,
+    setting,
+)
 from pytest import approx  # noqa: PT013
 
 from planner.models.costs import groups
@@ -17,83 +31,14 @@ from planner.models.costs.kernels.host import host_seconds
 from planner.models.costs.kernels.layer import layer_kernels
 from planner.models.costs.kernels.rates import precision_gain
 from planner.models.costs.memory import kv_bytes
-from planner.models.costs.parts import Links, Ring
 from planner.models.costs.passes import layer_passes
-from planner.models.costs.pricing import layer_kinds, model_costs, reserved_bytes
-from planner.models.costs.setting import Setting
-from planner.models.costs.state.sharding import bytes_per_parameter
-from planner.models.costs.state.unit import state_of
+from planner.models.costs.pricing import layer_kinds
 from planner.models.costs.traffic import stage_traffic
 from planner.models.costs.widths import widths_of
-from planner.models.descriptions.hardware import Calibration, Package
+from planner.models.descriptions.hardware import Package
 from planner.models.descriptions.transformer import Transformer
 
-SMALL = {"layers": 2, "hidden": 8, "heads": 4, "feed_forward": 12, "vocabulary": 20, "gated": True}
-DENSE = Transformer(**SMALL, key_value_heads=2)
-"""Queries and output 64 each, keys and values 32 each, feed-forward 288."""
-MOE = Transformer(
-    **SMALL,
-    **{"head_size": 2, "rope_size": 1, "value_size": 3, "query_rank": 6, "key_value_rank": 5},
-    **{"experts": 8, "experts_per_token": 3, "expert_feed_forward": 4, "shared_feed_forward": 6},
-)
-"""An expert has 96 parameters. Replicated: 48 + 48 down and 64 of the router. Divided: 72 + 100 up,
-96 of the output and 144 of the shared experts."""
-
-FIT = Calibration().model_copy(
-    update={
-        **{"matrix_efficiency": 0.75, "matrix_width": 2, "kernel_time": 0.5, "token_bytes": 11},
-        **{"score_bytes": 13, "logit_bytes": 17, "update_bytes": 19, "batch_time": 0.375},
-        **{"launch_time": 3, "collective_launch": 0.7, "context_launch": 0.3, "expert_launch": 5},
-        **{"attention_speed": 0.8, "attention_keys": 3, "softmax_flop": 7},
-        **{"inner_bytes": 2, "weight_bytes": 5, "cast_bytes": 1.5},
-        **{"fp8_efficiency": 0.8, "mxfp8_efficiency": 0.75, "nvfp4_efficiency": 0.6},
-        **{"link_efficiency": 0.8, "small_group_loss": 2, "hop_time": 0.25},
-        **{"collective_time": 1.5, "network_efficiency": 0.5, "exchange_efficiency": 0.4},
-        **{"context_time": 0.75, "buckets_per_gb": 1e7, "handoff_time": 0.6},
-        **{"tensor_exposed": 0.4, "context_exposed": 0.2, "experts_exposed": 0.1},
-        **{"gradients_exposed": 0.15, "optimizer_exposed": 0.35, "sharding_exposed": 0.3},
-        **{"expert_efficiency": 0.9, "expert_weight_bytes": 3, "routing_bytes": 4},
-        **{"alltoall_bytes": 6, "routing_time": 0.9, "partial_graph_launch": 0.45},
-        **{"logit_memory": 9, "reserved_share": 0.2, "reserved_size": 30},
-    }
-)
-DEVICE = Device(1000, 100, FIT, peak_8bit=2000, peak_4bit=4000)
-LAYOUT = layout_of(tensor=2, context=2, data=4, micro_batch=3, expert=2)
-LINKS = Links(
-    inside=50,
-    is_mesh=False,
-    domain=4,
-    is_one_domain=False,
-    outside=40,
-    latency=0.125,
-    shard=Ring(0.5, 0.01, uses_nics=True),
-    expert_shard=Ring(0.25, 0.03),
-)
 PAIR = Package(dies=2, bandwidth="100 B/s")
-COMPUTE = 35.04 + 25.2 + 10.56 + 14.4 + 0.5
-"""Of the forward pass of a dense layer."""
-ALL_REDUCE = 21.2
-RING = 10.35
-"""Of context parallelism."""
-WAITS = 2 * ALL_REDUCE + 0.2 * RING
-SMALL_TENSORS = 1.01
-"""The allowance for statistics and indices in a layer that differs from Llama's."""
-MOE_KEPT = 4320 + 12 * 8 * (4 + 9)
-"""For each of 8 experts, a token also has a score of 4 bytes and 9 bytes of the permutation."""
-ROUTED_COPIES = 4 * 2 * 12 * 3 * 8
-"""The routed tokens as they are sent and received, and their results in two orders."""
-
-
-def setting(links=LINKS, device=DEVICE, **changes):
-    return Setting.of(16, changed(LAYOUT, **changes), device, links)
-
-
-def layer(model=DENSE):
-    return widths_of(model).kinds[0]
-
-
-def priced(model=DENSE, links=LINKS, **changes):
-    return model_costs(model, 16, changed(LAYOUT, **changes), DEVICE, links)
 
 
 def test_kernel_times_of_a_dense_layer_match_the_hand_calculation():
@@ -397,274 +342,3 @@ def test_activations_without_flash_attention_match_the_published_formula():
 
 def test_only_megatron_keeps_inputs_in_eight_bits():
     assert priced(precision="fp8", framework="torchtitan").layers[0].kept == 2208
-
-
-@pytest.mark.parametrize(
-    ("changes", "expected"),
-    [
-        ({"sharding": "none"}, 18),
-        ({"sharding": "optimizer"}, 6 + 12 / 8),
-        ({"sharding": "optimizer", "gradient_bytes": 2}, 4 + 16 / 8),
-        ({"sharding": "optimizer", "gradient_bytes": 2, "optimizer_bytes": 8}, 4 + 8 / 8),
-        ({"sharding": "optimizer", "gradient_bytes": 2, "framework": "other"}, 4 + 12 / 8),
-        ({"sharding": "gradients"}, 18 / 8 + 2),
-        ({"sharding": "gradients", "pipeline": 2}, 18 / 8 + 2 + 4),
-        ({"sharding": "parameters"}, 18 / 8),
-        ({"sharding": "parameters", "pipeline": 2}, 18 / 8),
-        ({"sharding": "parameters", "pipeline": 2, "framework": "torchtitan"}, 18 / 8 + 2 + 4),
-    ],
-)
-def test_state_bytes_per_parameter_match_the_hand_count_for_each_layout(changes, expected):
-    assert sum(bytes_per_parameter(layout_of(**changes), 8)) == expected
-
-
-@pytest.mark.parametrize(
-    ("changes", "expected"),
-    [
-        ({"sharding": "none"}, (0, 0, 0, 2 * (2 + 8))),
-        ({"sharding": "optimizer"}, (0, 0, 2 + 4, 2 + 8)),
-        ({"sharding": "optimizer", "data": 80}, (0, 0, 0.5 + 4, 0.5 + 8)),
-        ({"sharding": "optimizer", "data": 128, "framework": "other"}, (0, 0, 1 + 4, 1 + 8)),
-        ({"sharding": "gradients"}, (0, 8.5, 4.5, 0)),
-        ({"sharding": "gradients", "pipeline": 2}, (0, 0, 4.5, 8.5)),
-        ({"sharding": "parameters", "parameter_bytes": 4}, (4.5, 13, 0, 0)),
-    ],
-)
-def test_data_parallel_transfer_times_match_the_hand_calculation(changes, expected):
-    """The ring takes 0.02 s per byte and 0.5 s per collective; 400 bytes are four buckets."""
-    assert state_of(setting(overlap_gradients=True, **changes), 100).transfers == approx(expected)
-
-
-def test_hybrid_sharding_splits_dense_and_expert_state_over_their_own_groups():
-    links = LINKS._replace(copies=Ring(1, 0.05), expert_copies=Ring(2, 0.07, uses_nics=True))
-    state = state_of(setting(links, sharding="parameters", shard_group=4, expert=4), 100, 10)
-    assert state.size == 100 * 18 / 4 + 10 * 18 / 2
-    assert state.update == approx(19 * (25 + 5) / 100)
-    dense = 4.5 + 8.5 + 2 * (1 + 0.05 * 100)
-    routed = 0.85 + 1.45 + 2 * (2 + 0.14 * 20)
-    assert state.transfers == approx((4.5 + 0.85, dense + routed, 0, 0))
-
-
-@pytest.mark.parametrize(
-    ("changes", "expected"),
-    [
-        ({}, 38.4),
-        ({"overlap_gradients": True}, 0.15 * 48),
-        ({"sharding": "optimizer"}, 9.6 + 19.2),
-        ({"sharding": "optimizer", "overlap_gradients": True}, 0.35 * 38.4),
-        ({"sharding": "gradients"}, 0.3 * 10.1),
-    ],
-)
-def test_exposed_gradient_sync_time_of_a_layer_matches_the_hand_calculation(changes, expected):
-    assert priced(**changes).layers[0].sync == approx(expected)
-
-
-@pytest.mark.parametrize(("interleave", "passes"), [(1, 1), (3, 2)])
-def test_synchronisation_hides_behind_the_passes_of_a_chunk(interleave, passes):
-    changes = {"sharding": "optimizer", "overlap_gradients": True, "pipeline": 4}
-    costs = priced(links=LINKS._replace(shard=Ring(0, 1)), interleave=interleave, **changes)
-    assert costs.layers[0].sync == approx(1440 - 0.65 * passes * 3 * COMPUTE)
-
-
-def test_fsdp_communication_beyond_the_overlap_with_a_pass_adds_to_its_time():
-    slow = LINKS._replace(shard=Ring(0, 1))
-    plain = priced(recompute="full").layers[0]
-    sharded = priced(links=slow, sharding="parameters", recompute="full").layers[0]
-    forward = 480 - 0.7 * COMPUTE
-    backward = 1440 - 0.7 * 3 * COMPUTE
-    assert sharded.forward - plain.forward == approx(forward)
-    assert sharded.backward - plain.backward == approx(backward)
-    assert plain.communication == approx(3 * WAITS + 0.2 * RING)
-    assert sharded.communication - plain.communication == approx(forward + backward)
-
-
-def test_embedding_and_output_layer_costs_match_the_hand_calculation():
-    """A GPU has 80 parameters of each table, and 240 logits."""
-    costs = priced(overlap_gradients=True)
-    loss = 2 * 240 * 8 / 500 + (17 * 240 + 5 * 80) / 100
-    state = (19 * 80 / 100, 18 * 80, 0)
-    shares = (4 * 80, 12 * 80)
-    assert costs.embedding == approx((ALL_REDUCE, 0, ALL_REDUCE, 16, *state, 0, *shares, 0))
-    assert costs.output == approx(
-        (
-            loss + 0.375,
-            2 * loss + ALL_REDUCE,
-            ALL_REDUCE,
-            0.15 * 16,
-            *state,
-            9 * 240 + 2 * 80,
-            *shares,
-            9 * 240,
-        )
-    )
-    assert priced(framework="other").output.buffers == 9 * 240
-
-
-def test_a_tied_matrix_counts_twice_only_in_a_pipeline():
-    tied = Transformer(**SMALL, tied=True)
-    assert [priced(tied, pipeline=stages).output.state for stages in (1, 2)] == [0, 18 * 80]
-
-
-def test_multi_token_prediction_adds_a_layer_a_projection_and_a_second_loss_to_the_output():
-    plain = priced(MOE, pipeline=2)
-    output = priced(MOE.model_copy(update={"prediction_layers": 1}), pipeline=2).output
-    last = plain.layers[0]
-    joining = 2 * 24 * 64 / 500
-    assert output.forward == approx(2 * plain.output.forward + joining + ALL_REDUCE + last.forward)
-    assert output.backward == approx(2 * plain.output.backward + 2 * joining + last.backward)
-    assert output.state == 18 * (80 + 80 + 64 + 366 + 384)
-    assert output.kept == approx(SMALL_TENSORS * MOE_KEPT)
-    # The logits take the place of the routed tokens' copies, which the workspace has.
-    assert output.buffers == 2 * 9 * 240 + 160 - ROUTED_COPIES
-
-
-def test_workspace_latency_and_handoff_of_a_stage_match_the_hand_calculation():
-    costs = priced(MOE, pipeline=2)
-    assert (costs.workspace, costs.sync_latency, costs.handoff) == (
-        2 * 366 + ROUTED_COPIES,
-        1.5,
-        0.6,
-    )
-    assert (costs.sent, priced().sync_latency, priced().handoff) == (384, 1, 0)
-    sharded = priced(MOE, sharding="parameters")
-    # Two layers of 750 parameters are gathered, and the gradients of four wait for their reduction.
-    assert sharded.workspace == (2 * 2 + 4 * 4) * 750 + ROUTED_COPIES
-    assert sharded.sync_latency == 0
-    assert priced(MOE, sharding="gradients").workspace == 4 * (40e6 + 2 * 750) + ROUTED_COPIES
-    assert reserved_bytes(100, FIT) == 150
-
-
-@pytest.mark.parametrize(
-    ("changes", "sharding", "data", "parameters"),
-    [
-        # A GPU has 240 parameters of a layer, and 80 of a table or 800 of a large one.
-        ({}, "parameters", 4, 2 * 240 + 240 + 240),
-        ({"vocabulary": 200}, "parameters", 4, 2 * 240 + 240 + 800),
-        ({"tied": True}, "parameters", 4, 2 * 240 + 240 + 240 + 80),
-        ({}, "gradients", 4, 40e6 + 240 + 240),
-        # With two context ranks there are 64 replicas, or 2,000.
-        ({}, "gradients", 32, 64e6 + 240 + 240),
-        ({}, "gradients", 1000, 1e9 + 240 + 240),
-    ],
-)
-def test_queued_gradient_buckets_of_fsdp_add_to_the_workspace(changes, sharding, data, parameters):
-    model = DENSE.model_copy(update=changes)
-    gathered = 2 * 2 * 240 if sharding == "parameters" else 0
-    assert priced(model, sharding=sharding, data=data).workspace == gathered + 4 * parameters
-
-
-TITAN = {"framework": "torchtitan", "as_exported": True}
-GATHER, REDUCTION = 4.5, 8.5
-"""Of 100 parameters under FSDP."""
-
-
-@pytest.mark.parametrize(
-    ("changes", "expected"),
-    [
-        ({"sharding": "none"}, 16 + 2),
-        ({"sharding": "none", "pipeline": 2}, 12 + 2 + 4),
-        ({"sharding": "optimizer"}, 12 / 8 + 2 + 4),
-        ({"sharding": "gradients"}, 16 / 8 + 2),
-        ({"sharding": "parameters"}, 16 / 8),
-        ({"sharding": "parameters", "gradient_bytes": 2}, 16 / 8),
-        ({"sharding": "parameters", "optimizer_bytes": 8}, 12 / 8),
-        ({"sharding": "parameters", "pipeline": 2}, 12 / 8 + 2 + 4),
-    ],
-)
-def test_torchtitan_state_bytes_per_parameter_match_the_hand_count(changes, expected):
-    assert sum(bytes_per_parameter(layout_of(**TITAN, **changes), 8)) == expected
-
-
-@pytest.mark.parametrize(
-    ("unit", "changes", "expected"),
-    [
-        ("layer", {"sharding": "none"}, (0, 0, 0, 2 * REDUCTION)),
-        ("layer", {"sharding": "optimizer"}, (0, 0, GATHER, REDUCTION)),
-        ("output", {"sharding": "optimizer"}, (0, 0, GATHER, REDUCTION + GATHER)),
-        ("layer", {"sharding": "gradients"}, (GATHER, REDUCTION, 0, 0)),
-        ("layer", {"sharding": "gradients", "pipeline": 2}, (0, 0, GATHER, REDUCTION)),
-        ("output", {"sharding": "parameters"}, (GATHER, GATHER + REDUCTION, 0, 0)),
-        ("layer", {"sharding": "parameters", "pipeline": 2}, (0, GATHER, GATHER, REDUCTION)),
-        ("output", {"sharding": "none", "loss_chunks": 2}, (0, 2 * REDUCTION, 0, 0)),
-        ("output", {"sharding": "gradients", "recompute": "full"}, (9, 13, 0, 0)),
-        ("tied", {"sharding": "optimizer", "recompute": "full"}, (9, 13 + REDUCTION, 0, 0)),
-        ("output", {"sharding": "gradients", "pipeline": 2, "loss_chunks": 2}, (4.5, 13, 4.5, 0)),
-    ],
-)
-def test_torchtitan_transfer_times_match_the_hand_calculation(unit, changes, expected):
-    assert state_of(setting(**TITAN, **changes), 100, unit=unit).transfers == approx(expected)
-
-
-@pytest.mark.parametrize("framework", ["megatron", "torchtitan"])
-def test_hybrid_sharding_reduces_among_copies_once(framework):
-    links = LINKS._replace(copies=Ring(1, 0.05))
-    changes = {"framework": framework, "sharding": "parameters", "shard_group": 4}
-    transfers = state_of(setting(links, as_exported=True, **changes), 100).transfers
-    assert transfers == approx((GATHER, GATHER + REDUCTION, 0, 2 * (1 + 0.05 * 100)))
-
-
-def test_outer_sharding_scatters_among_copies_and_gathers_from_them():
-    """A shard has 25 parameters: 50 bytes of weights, and 100 of gradients."""
-    links = LINKS._replace(copies=Ring(1, 0.05))
-    changes = {"sharding": "parameters", "shard_group": 4, "outer_sharding": True}
-    state = state_of(setting(links, as_exported=True, **changes), 100)
-    assert state.transfers == approx((GATHER, GATHER + REDUCTION, 3.5, 6 + 3.5))
-    assert state.update == approx(100 / 8 * 19 / 100)
-
-
-def test_megatron_fsdp_keeps_the_ends_gathered():
-    state = state_of(setting(sharding="parameters", as_exported=True), 100, unit="embedding")
-    assert state.size == 100 * (18 / 8 + 2)
-    assert state.transfers == approx((0, REDUCTION, GATHER, 0))
-
-
-def test_time_and_buffers_of_a_chunked_loss_match_the_hand_calculation():
-    """The 24 tokens make 8 chunks. A gather of the table takes 3.7 s, and its reduction 6.9 s."""
-    output = priced(**TITAN, sharding="gradients", recompute="full").output
-    loss = 2 * 240 * 8 / 500 + (17 * 240 + 8 * 5 * 80) / 100
-    assert output.forward == approx(loss + 0.375 + 2 * 3.7)
-    assert output.backward == approx(2 * loss + ALL_REDUCE + 3.7 + 6.9)
-    assert output.buffers == 9 * 240 / 8 + 4 * 80
-    assert priced(**TITAN, sharding="optimizer", loss_chunks=9).output.buffers == 9 * 240 / 3
-
-
-def test_a_torchtitan_pipeline_reduces_after_its_last_pass():
-    """A layer's gather takes 10.1 s, and its reduction 19.7 s."""
-    changes = TITAN | {"sharding": "gradients", "pipeline": 2}
-    assert priced(**changes).layers[0].sync == approx(0.3 * 10.1 + 19.7)
-    assert priced(**changes, interleave=2).layers[0].sync == approx(0.3 * (10.1 + 19.7))
-
-
-def test_torchtitan_saved_activations_match_the_hand_count():
-    """In elements per token of a GPU, as the CPU tensors of TorchTitan 0.4 showed them."""
-    residuals, gathered, attention, gate_and_up = 2 * 8, 2 * 2 * 8, 16 + 8, 2 * 12
-    saved = residuals + gathered + attention + gate_and_up
-    assert priced(**TITAN, context=1).layers[0].kept == 2 * 24 * (saved + 12)
-    assert priced(**TITAN, context=1, recompute="selective").layers[0].kept == 2 * 24 * saved
-
-    # A context rank also saves the other's keys and values, and with `selective` its own twice.
-    rope_table = 2 * 4 * 2 * 24
-    plain = 2 * 12 * (saved + 12 + 8) + rope_table
-    assert priced(**TITAN).layers[0].kept == approx(SMALL_TENSORS * plain)
-    selective = priced(**TITAN, recompute="selective").layers[0]
-    assert selective.kept == approx(SMALL_TENSORS * 2 * 12 * (saved + 16))
-    alone = priced(**TITAN, recompute="selective", tensor=1).layers[0]
-    assert alone.kept == approx(SMALL_TENSORS * 2 * 24 * (saved + 16 - gathered))
-
-    # Three copies of a token come back from the experts; their inner widths are not kept. Nor are
-    # the rotated keys, the router's input, the unweighted results and the table of RoPE.
-    plain, selective = (priced(MOE, **TITAN, recompute=x).layers[0] for x in ("none", "selective"))
-    dropped = 3 * 3 * 4 + 6 + 2 * 12 + 8 + 3 * 8 + 8
-    assert selective.kept - plain.kept == approx(SMALL_TENSORS * 2 * 12 * (3 * 8 - dropped))
-
-
-def test_selective_recomputation_time_in_torchtitan_matches_the_hand_calculation():
-    def redone(model):
-        plain, selective = (
-            layer_passes(setting(**TITAN, recompute=x), layer(model)) for x in ("none", "selective")
-        )
-        return selective.backward - plain.backward
-
-    assert redone(DENSE) == approx(10.56 / 2 + 14.4)
-    own = layer_kernels(setting(**TITAN), layer(MOE))
-    assert redone(MOE) == approx(own.norms / 2 + own.inner + 2 / 3 * own.experts + own.expert_inner)
