@@ -282,3 +282,9 @@ def test_an_override_of_a_size_acts_as_its_argument(saved, path, argument, value
 def test_an_invalid_override_of_the_sequence_is_refused(saved, value):
     with pytest.raises(InputError, match=r"job\.sequence"):
         pl.diagnose(saved(LORA), "H100:1", overrides={"job.sequence": value})
+
+
+def test_an_override_of_the_tokens_replaces_the_steps_of_the_file(saved):
+    file = saved(LORA | {"max_steps": 10, "packing": True})
+    own = pl.diagnose(file, "H100:1", overrides=["job.tokens=8192k"], time_limit=0.001).current
+    assert own.metrics["duration"] == pytest.approx(8_192_000 / (8 * 1024) * own.value)
