@@ -313,3 +313,17 @@ def test_gather_overlap_is_not_removed_outside_a_plain_pipeline(tmp_path, flags)
     found = diagnosed_with(tmp_path, flags)
     assert GATHER not in [each.name for each in found.assumed_settings]
     assert "one after another" not in " ".join(str(found).split())
+
+
+@pytest.mark.parametrize(
+    ("sequence", "edited"),
+    [(2048, {"--seq-length"}), (16_000, {"--seq-length", "--max-position-embeddings"})],
+)
+def test_another_sequence_is_written_into_a_script_of_megatron(tmp_path, sequence, edited):
+    path = script(tmp_path, "--max-position-embeddings 8192")
+    as_written = pl.diagnose(path, "H100", time_limit=0.001)
+    found = pl.diagnose(path, "H100", sequence=sequence, batch=16, time_limit=0.001)
+
+    further = set(found.assumed_settings) - set(as_written.assumed_settings)
+    assert {change.name: change.new for change in further} == dict.fromkeys(edited, str(sequence))
+    assert "unknown setting" not in found.verdict

@@ -75,6 +75,7 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     job["sequence"] = supplied.sequence or arguments.positive_integer("seq_length")
     if batch:
         job["global_batch"] = batch
+    arguments.used |= {"seq_length", "global_batch_size"}  # They are known even if replaced.
     if not supplied.data.keys() & _RUN_LENGTHS.values():
         job |= _run_length(arguments)
 
@@ -193,6 +194,13 @@ def _required_settings(arguments: Arguments, sequence: int) -> list[str]:
         required += _VARIABLES
     if sequence >= _LONG_SEQUENCE and "reset_attention_mask" not in arguments.written:
         required.append(NO_MASK)  # The prediction has no mask.
+
+    # The user's `--sequence` may differ from the file's, and must not exceed the positions.
+    numbers = {name: whole(place.value) for name, place in arguments.written.items()}
+    if numbers.get("seq_length"):
+        required.append("--seq-length")
+    if sequence > (numbers.get("max_position_embeddings") or sequence):
+        required.append("--max-position-embeddings")
     return required
 
 
