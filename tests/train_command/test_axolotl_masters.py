@@ -3,6 +3,8 @@
 import pytest
 
 import planner as pl
+from planner.formats.frameworks.configuration import Supplied
+from planner.formats.frameworks.reading import read_configuration
 
 JOB = """base_model: Qwen/Qwen2.5-14B
 bf16: true
@@ -40,3 +42,20 @@ def test_no_remedy_moves_master_weights_from_deepspeed_to_fsdp2(job):
 def test_only_a_job_without_master_weights_may_leave_deepspeed(job, arguments, has_edits):
     found = pl.diagnose(job, "A100-80G:8", framework="transformers", **arguments)
     assert bool(found.recommended.changes) == has_edits
+
+
+@pytest.mark.parametrize(
+    ("text", "framework", "is_refused"),
+    [
+        (JOB, "transformers", True),
+        (JOB, "deepspeed", False),
+        (JOB.replace("bf16: true", "bf16: false"), "transformers", False),
+        (JOB.replace("deepspeed: ds.json", "fsdp: full_shard"), "transformers", False),
+    ],
+    ids=["leaves", "stays", "loads-32-bits", "fsdp1"],
+)
+def test_master_weights_need_deepspeed_only_if_it_adds_them(job, text, framework, is_refused):
+    job.write_text(text, "utf-8")
+    found, _ = read_configuration(job, Supplied())
+    assert found.layout.recipe.master_weights
+    assert found.is_refused(found.layout.with_recipe(framework=framework)) == is_refused
