@@ -48,15 +48,22 @@ def _buffer_sizes(settings: Settings) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     if settings.value_for("bucket") == "auto":
         fields["reduce_bucket_size"] = "auto"
-    elif bucket := settings.count("bucket", least=0, most=MOST_PARAMETERS):
+    elif bucket := _parameter_count(settings, "bucket"):
         fields["reduce_bucket_size"] = bucket
 
     # The distance to a weight's next use runs to the end of the forward pass and back.
-    live = settings.count("live_parameters", least=0, most=MOST_PARAMETERS) or 0
-    reused = (settings.count("reuse_distance", least=0, most=MOST_PARAMETERS) or 0) // 2
+    live = _parameter_count(settings, "live_parameters")
+    reused = _parameter_count(settings, "reuse_distance") // 2
     if max(live, reused) > LIVE_PARAMETERS:
         fields["live_parameters"] = max(live, reused)
     return fields
+
+
+def _parameter_count(settings: Settings, role: str) -> int:
+    """Return a size in DeepSpeed's file; 0 without one, or for `auto`, which DeepSpeed drops."""
+    if settings.value_for(role) == "auto":
+        return 0
+    return settings.count(role, least=0, most=MOST_PARAMETERS) or 0
 
 
 def read_sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
@@ -190,13 +197,8 @@ def would_lose_master_weights(settings: Settings, job: dict[str, Any], layout: L
 
     Without DeepSpeed, Axolotl has them only under FSDP1, and our edits write FSDP2.
     """
-    return fsdp2_drops_master_weights(settings, job) and layout.framework != "deepspeed"
-
-
-def fsdp2_drops_master_weights(settings: Settings, job: dict[str, Any]) -> bool:
-    """Return whether the file has 32-bit master weights, but would lack them under FSDP2."""
     has_masters = job["master_weights"] and "adapter" not in job
-    return settings.traits.fsdp2_keeps_16_bits and bool(has_masters)
+    return settings.traits.fsdp2_keeps_16_bits and has_masters and layout.framework != "deepspeed"
 
 
 def would_gain_master_weights(settings: Settings, job: dict[str, Any]) -> bool:
