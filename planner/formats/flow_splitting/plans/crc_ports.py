@@ -11,6 +11,7 @@ on p. One table of these values therefore serves all addresses (Zhang et al., US
 """
 
 import binascii
+import itertools
 import struct
 from typing import NamedTuple
 
@@ -27,16 +28,70 @@ from planner.models.flow_splitting.network.routes import Routes
 UDP_PROTOCOL = 17
 ROCE_PORT = 4791
 """The UDP target port of RoCEv2."""
-FIRST_TRIES_PER_PATH = 8
-"""A first attempt tries this many ports per possible path, and only a second one tries all `PORTS`,
-the dynamic UDP ports. It only saves time."""
+SUBFLOWS_PER_BLOCK = 1024
+PORTS_PER_BLOCK = 32
 
 
 class _Choice(NamedTuple):
-    """Whether each next hop of a switch works, and the index of the one that the plan takes."""
+    """One switch's choice of a next hop, with an entry for each subflow."""
 
-    works: BoolArray
-    planned: int
+    hops: IntArray
+    """The number of working next hops, but at least 1."""
+    rank: IntArray
+    """The position of the planned next hop among these; -1 if it is down."""
+
+    def take(self, subflows: IntArray) -> "_Choice":
+        return _Choice(self.hops[subflows], self.rank[subflows])
+
+
+class _Hash:
+    """The switches' hash function, as the options describe it."""
+
+    def __init__(self, options: Options) -> None:
+        is_crc32 = options.choice("hash", ("crc32", "crc16"), "crc32") == "crc32"
+        self._crc = binascii.crc32 if is_crc32 else binascii.crc_hqx
+        self._bits = 32 if is_crc32 else 16
+        self._seed = options.whole("seed", 0, least=0, most=2**self._bits - 1)
+        self._rotate = options.whole("rotate", 6, least=0, most=self._bits - 1)
+
+        # What each source port XORs into the hash. Bytes before the port do not affect this value,
+        # so it is computed from the last four bytes of the key: the source and the target port.
+        port_hashes = np.array([self._crc(struct.pack("!HH", port, 0), 0) for port in PORTS])
+        self._port_effect = port_hashes ^ self._crc(bytes(4), 0)
+
+    def with_port_0(self, subflows: list[PartRow], address: dict[int, Address]) -> IntArray:
+        """Return each subflow's hash with the source port 0."""
+        packed = {host: each.packed for host, each in address.items()}
+        rest = struct.pack("!BHH", UDP_PROTOCOL, 0, ROCE_PORT)
+        pairs = (subflow.nics for subflow in subflows)
+        keys = (packed[sender] + packed[receiver] + rest for sender, receiver in pairs)
+        return np.array([self._crc(key, self._seed) for key in keys], dtype=np.int64)
+
+    def first_ports(self, with_port_0: IntArray, choices: list[_Choice]) -> IntArray:
+        """Return the first of `PORTS` with which each subflow takes its path; -1 for none."""
+        ports = np.full(len(with_port_0), -1)
+        pending = np.arange(len(ports))
+        for start in range(0, len(PORTS), PORTS_PER_BLOCK):
+            hashes = with_port_0[pending, None] ^ self._port_effect[start : start + PORTS_PER_BLOCK]
+            takes_path = self._takes_path(hashes, [choice.take(pending) for choice in choices])
+
+            is_found = takes_path.any(axis=1)
+            ports[pending[is_found]] = PORTS[start] + takes_path[is_found].argmax(axis=1)
+            pending = pending[~is_found]
+            if len(pending) == 0:
+                break
+        return ports
+
+    def _takes_path(self, hashes: IntArray, choices: list[_Choice]) -> BoolArray:
+        """Return, for each hash[subflow, port], whether every switch makes the planned choice."""
+        takes_path = np.ones(hashes.shape, dtype=np.bool_)
+        for choice in choices:
+            takes_path &= hashes % choice.hops[:, None] == choice.rank[:, None]
+
+            # Rotate right for the next choice.
+            low_bits = hashes & (2**self._rotate - 1)
+            hashes = (hashes >> self._rotate) | (low_bits << (self._bits - self._rotate))
+        return takes_path
 
 
 def crc_ports(
@@ -45,81 +100,65 @@ def crc_ports(
     """Return the first port that is hashed onto the path of each subflow, given address[host]."""
     fabric = instance.view.fabric
     assert fabric is not None
-    is_crc32 = options.choice("hash", ("crc32", "crc16"), "crc32") == "crc32"
-    crc = binascii.crc32 if is_crc32 else binascii.crc_hqx
-    bits = 32 if is_crc32 else 16
-    seed = options.whole("seed", 0, least=0, most=2**bits - 1)
-    rotate = options.whole("rotate", 6, least=0, most=bits - 1)
+    switch_hash = _Hash(options)
 
-    # What each source port XORs into the hash. Bytes before the port do not affect this value, so
-    # it is computed from the last four bytes of the key: the source port and the target port.
-    port_effect = np.array(
-        [crc(struct.pack("!HH", port, 0), 0) ^ crc(bytes(4), 0) for port in PORTS]
-    )
+    ports: list[int] = []
+    for step, group in itertools.groupby(subflows, key=lambda subflow: subflow.step):
+        of_step = list(group)
+        choices = _choices(Routes(fabric, instance.view.steps[step].flows), of_step)
+        with_port_0 = switch_hash.with_port_0(of_step, address)
 
-    # `Routes` numbers the `count` possible paths of a flow in one step of the workload.
-    routes_of_step = [Routes(fabric, step.flows) for step in instance.view.steps]
-
-    ports = []
-    for subflow in subflows:
-        routes = routes_of_step[subflow.step]
-        choices = _choices(routes, subflow)
-        sender, receiver = subflow.nics
-        addresses = address[sender].packed + address[receiver].packed
-        hash_of_port_0 = crc(addresses + struct.pack("!BHH", UDP_PROTOCOL, 0, ROCE_PORT), seed)
-
-        hashes = port_effect[: FIRST_TRIES_PER_PATH * routes.count] ^ hash_of_port_0
-        takes_path = _takes_path(hashes, choices, bits=bits, rotate=rotate)
-        if not takes_path.any():
-            hashes = port_effect ^ hash_of_port_0
-            takes_path = _takes_path(hashes, choices, bits=bits, rotate=rotate)
-        if not takes_path.any():
-            path = ">".join(subflow.path)
-            message = f"under this hash no port leads from {subflow.source} along {path}"
-            raise MissingOptionError(f"{message}; use the option `rotate` to hash other bits")
-        ports.append(PORTS[int(takes_path.argmax())])
+        for block in np.array_split(
+            np.arange(len(of_step)), 1 + len(of_step) // SUBFLOWS_PER_BLOCK
+        ):
+            found = switch_hash.first_ports(
+                with_port_0[block], [each.take(block) for each in choices]
+            )
+            if found.min() < 0:
+                raise _no_port_error(of_step[block[found.argmin()]])
+            ports += found.tolist()
     return ports
 
 
-def _choices(routes: Routes, subflow: PartRow) -> list[_Choice]:
-    """Return the choices of uplink, core switch and lane down; none for a path within a leaf."""
-    if len(subflow.path) <= 1:  # `path` lists the switches.
-        return []
+def _no_port_error(subflow: PartRow) -> MissingOptionError:
+    path = ">".join(subflow.path)
+    message = f"under this hash no port leads from {subflow.source} along {path}"
+    return MissingOptionError(f"{message}; use the option `rotate` to hash other bits")
 
-    # works[lane up, spine, core, lane down] says whether the subflow could take that path.
-    # A path's `width` is the rate of its slowest link, and 0 if it cannot be used.
-    all_routes = np.arange(routes.count).reshape(routes.shape)
-    works = routes.width(np.array([subflow.flow]), all_routes) > 0
-    uplink_works = np.asarray(works.any(axis=(2, 3)))  # [lane up, spine]
 
-    # `path_number` is the leaf's uplink, numbered as spine * lanes + lane.
-    spine, up_lane = divmod(subflow.path_number, routes.fabric.lanes)
+def _choices(routes: Routes, subflows: list[PartRow]) -> list[_Choice]:
+    """Return the choices of uplink, core switch and lane down, for the subflows of one step."""
+    flow = np.array([subflow.flow for subflow in subflows])
+    up_lane, spine, core, down_lane = routes.choices(np.array([each.route for each in subflows]))
+    leaves_its_leaf = np.array([len(subflow.path) > 1 for subflow in subflows])
+
+    # works[commodity, lane up, spine, core, lane down] says whether its flows could take that path.
+    first_flows, commodity_of_flow = routes.commodities(among=np.unique(flow))
+    commodity = commodity_of_flow[flow]
+    blocks = [(routes.rate > 0)[links].all(axis=0) for links in routes.blocks(first_flows)]
+    works = np.concatenate(blocks).reshape(-1, *routes.shape)
+    core_works = np.asarray(works.any(axis=4))
+    uplink_works = np.asarray(core_works.any(axis=3))
+
+    def choice(hop_works: BoolArray, planned: IntArray) -> _Choice:
+        """Rank the planned hop among hop_works[subflow, hop]; within a leaf there is no choice."""
+        is_earlier = np.arange(hop_works.shape[1]) < planned[:, None]
+        planned_works = hop_works[np.arange(len(planned)), planned]
+        rank = np.where(planned_works, (hop_works & is_earlier).sum(axis=1), -1)
+        hops = np.maximum(hop_works.sum(axis=1), 1)
+        return _Choice(np.where(leaves_its_leaf, hops, 1), np.where(leaves_its_leaf, rank, 0))
+
     has_planes = routes.fabric.port is not None
-    if not has_planes:  # The leaf chooses among all its links, spine by spine.
-        uplink = _Choice(uplink_works.T.ravel(), subflow.path_number)
-    else:  # The lanes are planes (copies of the fabric), of which the NIC has chosen one.
-        uplink = _Choice(uplink_works[up_lane], spine)
+    if has_planes:  # The lanes are planes (copies of the fabric), of which the NIC has chosen one.
+        uplink = choice(uplink_works[commodity, up_lane], spine)
+    else:  # The leaf chooses among all its links, spine by spine.
+        by_spine = uplink_works.transpose(0, 2, 1).reshape(len(works), -1)
+        uplink = choice(by_spine[commodity], spine * routes.fabric.lanes + up_lane)
 
-    beyond_uplink = works[up_lane, spine]  # [core, lane down]
-    core = _Choice(beyond_uplink.any(axis=1), subflow.core)
-
-    _, down_lane = subflow.lanes
-    downlink_works = beyond_uplink[subflow.core]
-    has_choice_of_lane = len(downlink_works) > 1
-    downlink = _Choice(downlink_works, planned=down_lane if has_choice_of_lane else 0)
-    return [uplink, core, downlink]
-
-
-def _takes_path(hashes: IntArray, choices: list[_Choice], bits: int, rotate: int) -> BoolArray:
-    """Return, for each hash of so many `bits`, whether every switch makes the planned choice."""
-    takes_path = np.ones(len(hashes), dtype=np.bool_)
-    for works, planned in choices:
-        # A switch counts only its working next hops.
-        chosen_rank = hashes % max(1, works.sum())
-        planned_rank = works[:planned].sum()
-        takes_path &= works[planned] & (chosen_rank == planned_rank)
-
-        # Rotate right for the next choice.
-        low_bits = hashes % 2**rotate
-        hashes = (hashes >> rotate) | (low_bits << (bits - rotate))
-    return takes_path
+    # Where a path cannot change its lane, there is one choice downwards.
+    down_choice = down_lane % works.shape[4]
+    return [
+        uplink,
+        choice(core_works[commodity, up_lane, spine], core),
+        choice(works[commodity, up_lane, spine, core], down_choice),
+    ]

@@ -162,10 +162,12 @@ def write_source_ports(
         note(f"{assumed} assumed, so these ports suit simulators only; see the option `probe`.")
 
     remaining_ports = iter(ports)  # One for each row, in order.
+    address_text = {host: str(each) for host, each in address.items()}
 
     def cells(row: PartRow) -> tuple[object, ...]:
         sender, receiver = row.nics
-        return address[sender], address[receiver], next(remaining_ports), ">".join(row.path)
+        path = ">".join(row.path)
+        return address_text[sender], address_text[receiver], next(remaining_ports), path
 
     columns = ("source_ip", "target_ip", "udp_source_port", "path")
     return _write_table(path, instance, rows, columns, cells)
