@@ -42,6 +42,13 @@ class Budget:
     is_default_effort: bool = False
     """Whether a method may skip work that gains little. `auto` sets it unless the user states a
     limit."""
+    is_hard_cutoff: bool = False
+    """Whether `cutoff` also stops a run that has no plan, as for a default row of `compare`."""
+
+    @property
+    def has_deadline(self) -> bool:
+        """Whether a run must end at a given time, even without a plan."""
+        return self.time_limit is not None or self.is_hard_cutoff
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -176,7 +183,9 @@ class Run:
             return False
         # A plan from an earlier run, given as `previous`, counts as a plan here.
         has_plan = self.has_plan or self.previous is not None
-        return self.elapsed() >= cutoff + (0.0 if has_plan else WITHOUT_PLAN)
+        if not has_plan and not self.budget.is_hard_cutoff:
+            cutoff += WITHOUT_PLAN
+        return self.elapsed() >= cutoff
 
     @property
     def has_plan(self) -> bool:

@@ -3,12 +3,16 @@
 A *contender* is a method, or a *scheme* such as tuned ECMP, which is a method with its own options
 and with changes to the instance. `Contender.name` is what the user types, and `Contender.method` is
 the name of the method that runs.
+
+In a *default* comparison, the user has named no contender. It starts with `auto`, exactly as
+`solve` runs it, and each other contender then gets as long as one of `auto`'s further methods.
 """
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from planner.api.anytime import FURTHER
 from planner.api.request import AUTO, Request, check_backend, choose_method, find_method
 from planner.api.schemes import scheme_of, with_scheme
 from planner.api.solve import solve_loaded
@@ -61,11 +65,23 @@ def check_options(
         check_backend(method, options)
 
 
-def solve_contender(contender: Contender, instance: Instance, asked: Request) -> Result:
+def repeats_auto(contender: Contender, solved: Result) -> bool:
+    """Return whether a contender is just `auto`, or the method that found the plan of `auto`."""
+    is_plain = not contender.changes and not contender.options
+    return is_plain and contender.method in (AUTO, solved.method)
+
+
+def solve_contender(
+    contender: Contender, instance: Instance, asked: Request, *, is_default: bool
+) -> Result:
     """Run one contender, with only the options that its method accepts."""
     instance, method_name, asked = with_scheme(instance, contender.name, asked)
-    if asked.budget.time_limit is None:  # A contender may have a default limit of its own.
-        asked = replace(asked, budget=replace(asked.budget, time_limit=contender.time_limit))
+
+    has_limit = asked.budget.time_limit is not None or asked.budget.cutoff is not None
+    if is_default and not has_limit and contender.name != AUTO:
+        # Unlike a time limit, a safeguard does not ask a method to fill the time.
+        budget = replace(asked.budget, cutoff=FURTHER, is_safeguard=True, is_hard_cutoff=True)
+        asked = replace(asked, budget=budget)
 
     method, _ = choose_method(problem_of(instance), instance, method_name)
     options = {key: value for key, value in asked.options.items() if key in method.options}

@@ -135,7 +135,7 @@ def _needs_worker_to_stop(method: Method, instance: Instance, run: Run) -> bool:
     """Return whether the method might overrun its time limit unless its process is ended."""
     # Workers need POSIX. A method `is_quick` if it ends soon, or often checks whether to stop.
     has_worker = os.name == "posix"
-    return has_worker and run.budget.time_limit is not None and not method.is_quick(instance)
+    return has_worker and run.budget.has_deadline and not method.is_quick(instance)
 
 
 def _run_in_worker(method: Method, instance: Instance, run: Run, *, is_in_worker: bool) -> Answer:
@@ -149,7 +149,7 @@ def _run_in_worker(method: Method, instance: Instance, run: Run, *, is_in_worker
 
     # Without a time limit no fallback is needed. An opening that is often optimal runs even then,
     # which the method requests with `always_opens`.
-    if method.opening is not None and (method.always_opens or run.budget.time_limit is not None):
+    if method.opening is not None and (method.always_opens or run.budget.has_deadline):
         wall_start = time.perf_counter()
         cpu_start = time.process_time()
         try:

@@ -171,7 +171,8 @@ def budget_options(function: Function) -> Function:
             metavar="S",
             help="Time limit in seconds or with a unit (10m), including loading and "
             "verification. Without it, `auto` stops its first method after 60 s and each further "
-            "one after 10 s, or later if there is no plan yet. A named method has no such limit.",
+            "one after 10 s, or later if there is no plan yet. `compare` stops its other "
+            "default methods after 10 s. A named method has no such limit.",
         ),
     ):
         function = option(function)

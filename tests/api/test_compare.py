@@ -73,7 +73,8 @@ def test_a_comparison_renders_as_json_and_as_a_notebook_table(
 ) -> None:
     found = pl.compare(data, ["sort", "first"])
     values = json.loads(found.model_dump_json())
-    assert set(values) == {"problem", "name", "bound", "bound_source", "bound_scope", "rows"}
+    bounds = {"bound", "bound_source", "bound_scope"}
+    assert set(values) == {"problem", "name", *bounds, "rows", "gain"}
     assert "<table>" in found._repr_html_()
     assert str(found).startswith("`sort` and `first` reach the same total, 8.")
     assert str(pl.Comparison.model_validate(values)) == str(found)
