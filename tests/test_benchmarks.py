@@ -10,7 +10,7 @@ import pytest
 import planner as pl
 from benchmarks.__main__ import QUOTED, main
 from benchmarks.subjects.fabrics.packet_simulation import Outcome, Times, findings
-from benchmarks.subjects.general import anytime, carried_out, real_size
+from benchmarks.subjects.general import anytime, carried_out, compare_and_export, real_size
 from benchmarks.subjects.general.anytime import Measured, summary
 from benchmarks.subjects.general.external_tools import tabulate
 from benchmarks.subjects.inference import expert_replay
@@ -460,3 +460,20 @@ def test_real_size_times_the_first_report_of_the_final_value_and_the_baselines()
     stdout = [Line(8, "plan"), Line(10, "advice")]
     finished = Finished(SimpleNamespace(value=7, gap=0.031), stdout, stderr, 11, 12, 5_000_000)
     assert real_size.cells(finished) == ("3", "8", "11", "12", "5.00", "25.0 %", "3.1 %")
+
+
+def test_compare_is_timed_on_one_pair_of_each_selected_problem(monkeypatch):
+    monkeypatch.delenv("PROBLEMS", raising=False)
+    questions = list(compare_and_export.selected_questions(quick=False))
+    assert list(Counter(question.problem for question in questions).values()) == [2] * 6
+
+    monkeypatch.setenv("PROBLEMS", "experts,export")
+    (question,) = compare_and_export.selected_questions(quick=True)
+    assert question.name == "experts: 6 layers of 256 on 64 GPUs"
+
+
+def test_the_finding_on_compare_counts_the_ratios_within_the_target():
+    comparisons = [compare_and_export.Times("a", 5, 2), compare_and_export.Times("b", 9, 3)]
+    finding, table = compare_and_export.summary(comparisons, []).split("\n\n")
+    assert finding == "1 of 2 ratios are at most 2.5; the highest is 3.00."
+    assert rows_of(table) == [["a", "5", "2", "2.50"], ["b", "9", "3", "3.00"]]

@@ -27,8 +27,23 @@ class Line(NamedTuple):
     text: str
 
 
-class Finished(NamedTuple):
+class Process(NamedTuple):
     """A command that has ended. CPU time and resident memory include its workers."""
+
+    exit_code: int
+    stdout: list[Line]
+    stderr: list[Line]
+    wall_seconds: float
+    cpu_seconds: float
+    peak_bytes: int
+
+    def error(self) -> RuntimeError:
+        """Return an exception with what the command wrote to stderr."""
+        return RuntimeError("".join(line.text for line in self.stderr))
+
+
+class Finished(NamedTuple):
+    """The result that a command has saved, and the measurements of its `Process`."""
 
     result: pl.Result
     stdout: list[Line]
@@ -48,25 +63,39 @@ def run_command(
     arguments: Sequence[str], data: dict[str, Any] | None = None, checkout: Path = ROOT
 ) -> Finished:
     """Run a subcommand that saves a result, on the instance `data` if it takes a file."""
-    environment = os.environ | {"PYTHONPATH": str(checkout)}
-    environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(2) as readers:
+    with tempfile.TemporaryDirectory() as folder:
         target = Path(folder, "result.json")
-        command = [sys.executable, "-m", "planner", *arguments, "-o", target.name]
+        arguments = [*arguments, "-o", target.name]
         if data is not None:
             Path(folder, "instance.json").write_text(json.dumps(data))
-            command.append("instance.json")
-        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-        start = time.perf_counter()
-        with psutil.Popen(command, cwd=folder, env=environment, text=True, **pipes) as process:
-            reads = [readers.submit(_timed, x, start) for x in (process.stdout, process.stderr)]
-            cpu_seconds, peak_bytes = _sample(process)
-            wall_seconds = time.perf_counter() - start
-            stdout, stderr = (each.result() for each in reads)
+            arguments.append("instance.json")
+
+        ran = run_in(Path(folder), arguments, checkout)
         if not target.exists():
-            raise RuntimeError("".join(line.text for line in stderr))
+            raise ran.error()
         result = pl.Result.load(target)
-    return Finished(result, stdout, stderr, wall_seconds, cpu_seconds, peak_bytes)
+    return Finished(
+        result, ran.stdout, ran.stderr, ran.wall_seconds, ran.cpu_seconds, ran.peak_bytes
+    )
+
+
+def run_in(folder: Path, arguments: Sequence[str], checkout: Path = ROOT) -> Process:
+    """Run any subcommand in a folder."""
+    environment = os.environ | {"PYTHONPATH": str(checkout)}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
+    command = [sys.executable, "-m", "planner", *arguments]
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+
+    start = time.perf_counter()
+    with (
+        ThreadPoolExecutor(2) as readers,
+        psutil.Popen(command, cwd=folder, env=environment, text=True, **pipes) as process,
+    ):
+        reads = [readers.submit(_timed, x, start) for x in (process.stdout, process.stderr)]
+        cpu_seconds, peak_bytes = _sample(process)
+        wall_seconds = time.perf_counter() - start
+        stdout, stderr = (each.result() for each in reads)
+    return Process(process.returncode, stdout, stderr, wall_seconds, cpu_seconds, peak_bytes)
 
 
 def _timed(stream: IO[str], start: float) -> list[Line]:

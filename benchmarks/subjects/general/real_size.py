@@ -42,11 +42,21 @@ class Question(NamedTuple):
     data: dict[str, Any] | None
     arguments: str = "solve"
 
+    @property
+    def problem(self) -> str:
+        """The first word of the name."""
+        return self.name.partition(":")[0]
+
+
+def is_selected(problem: str) -> bool:
+    """Return whether `PROBLEMS` is unset or lists this word."""
+    selected = os.environ.get("PROBLEMS")
+    return not selected or problem in selected.split(",")
+
 
 def report(*, quick: bool, repeats: int) -> str:
     """Return one row for each question and size."""
     checkout = Path(os.environ.get("CHECKOUT", ROOT)).resolve()
-    selected = os.environ.get("PROBLEMS")
 
     def run(question: Question) -> Finished:
         arguments = [*question.arguments.split(), "--progress", "json"]
@@ -54,7 +64,7 @@ def report(*, quick: bool, repeats: int) -> str:
 
     measured: dict[str, Finished] = {}
     for small, real in questions():
-        if selected and small.name.partition(":")[0] not in selected.split(","):
+        if not is_selected(small.problem):
             continue
         if repeats and not quick:
             run(small)  # Writes the bytecode.
