@@ -10,18 +10,29 @@ In a *default* comparison, the user has named no contender. It starts with `auto
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from planner.api.anytime import FURTHER
 from planner.api.request import AUTO, Request, check_backend, choose_method, find_method
-from planner.api.schemes import scheme_of, with_scheme
+from planner.api.schemes import contender_of, scheme_of, with_scheme
 from planner.api.solve import solve_loaded
 from planner.api.sources import problem_of
 from planner.catalog import Problem
-from planner.models.base.errors import refuse
+from planner.models.base.errors import BackendError, CapabilityError, refuse
 from planner.models.base.instance import Instance
+from planner.results.performance import performance_of
 from planner.results.result import Result
 from planner.solvers.contract import Contender
+
+
+class Runs(NamedTuple):
+    """The contenders, and by name what became of those that ran."""
+
+    contenders: list[Contender]
+    results: dict[str, Result]
+    errors: dict[str, str]
+    solved: Result | None
+    """The result of `auto`, if it ran; it is among `results`, perhaps under another name."""
 
 
 def select_contenders(
@@ -65,15 +76,51 @@ def check_options(
         check_backend(method, options)
 
 
-def repeats_auto(contender: Contender, solved: Result) -> bool:
+def run_contenders(
+    instance: Instance, contenders: Sequence[Contender], asked: Request, *, is_default: bool
+) -> Runs:
+    """Run the contenders in turn. A default comparison runs `auto` first, and only once."""
+    adapted = {contender.name: contender for contender in contenders}
+    listed = list(adapted)
+    names = dict.fromkeys([AUTO, *listed]) if is_default else listed
+
+    results: dict[str, Result] = {}
+    errors: dict[str, str] = {}
+    for name in names:
+        try:
+            # The table describes each scheme as it was adapted to this instance.
+            contender = contender_of(instance, name, asked.options)
+            adapted[name] = contender
+            if is_default and AUTO in results and _repeats_auto(contender, results[AUTO]):
+                results[name] = results[AUTO]
+            else:
+                results[name] = _solve(contender, instance, asked, is_default=is_default)
+        except (CapabilityError, BackendError) as error:
+            errors[name] = str(error)
+            continue
+
+        if is_default and name == AUTO:
+            # Its baselines run now, so that Ctrl-C during a later method does not wait for them.
+            performance_of(results[AUTO], asked.budget.time_limit)
+        if results[name].stopped_by == "interrupt":
+            break
+
+    # Unless it is listed, `auto` needs a row only for a result that no other contender has.
+    solved = results.get(AUTO)
+    needs_row = solved is not None and all(results.get(name) is not solved for name in listed)
+    if AUTO not in listed and not needs_row:
+        adapted.pop(AUTO, None)
+        results.pop(AUTO, None)
+    return Runs(list(adapted.values()), results, errors, solved)
+
+
+def _repeats_auto(contender: Contender, solved: Result) -> bool:
     """Return whether a contender is just `auto`, or the method that found the plan of `auto`."""
     is_plain = not contender.changes and not contender.options
     return is_plain and contender.method in (AUTO, solved.method)
 
 
-def solve_contender(
-    contender: Contender, instance: Instance, asked: Request, *, is_default: bool
-) -> Result:
+def _solve(contender: Contender, instance: Instance, asked: Request, *, is_default: bool) -> Result:
     """Run one contender, with only the options that its method accepts."""
     instance, method_name, asked = with_scheme(instance, contender.name, asked)
 

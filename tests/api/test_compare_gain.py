@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from answer_text import said
@@ -10,6 +11,7 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.api import anytime, contenders, running
 from planner.api.compare import Row
+from planner.api.solve import _ends_attempts
 from planner.catalog import get, names
 from planner.results import performance
 from planner.solvers.contract import Budget, Run
@@ -161,3 +163,15 @@ def test_a_hard_cutoff_stops_a_method_without_a_plan_and_one_that_never_polls():
 
     slow = replace(get("gradient_compression").solver.methods[0], is_quick=lambda instance: False)
     assert [running._needs_worker_to_stop(slow, None, run) for run in (soft, hard)] == [False, True]
+
+
+def test_a_hard_cutoff_ends_the_attempts_with_weaker_defaults():
+    stopped = SimpleNamespace(feasible_evaluation=None, is_defective=False, stopped_by="time")
+    assert _ends_attempts(stopped, Budget(cutoff=10, is_hard_cutoff=True))
+    assert not _ends_attempts(stopped, Budget(cutoff=10))
+
+
+@pytest.mark.exhaustive
+def test_a_method_that_is_cut_off_keeps_its_initial_solution(without_clock):
+    rows = {row.method: row for row in pl.compare(template("network_split")).rows}
+    assert rows["ilp"].objective is not None

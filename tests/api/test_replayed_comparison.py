@@ -44,3 +44,11 @@ def test_a_hash_that_ignores_nccls_connections_is_not_ranked_by_their_replay():
     compared = pl.compare(two_jobs("per_flow"), ["auto", "ecmp"])
     assert compared.rows[1].replayed is None
     assert "best transfer time" in str(compared)
+
+
+@pytest.mark.parametrize("data", [ROUNDS, two_jobs("per_flow"), two_jobs("per_target_or_ecmp")])
+def test_the_baseline_of_the_answer_is_found_by_its_replayed_time(data):
+    baseline = pl.solve(data).performance.baseline
+    compared = pl.compare(data, ["auto", baseline.method])
+    assert compared.gain.baseline == baseline
+    assert baseline.description in " ".join(str(compared).split())

@@ -86,7 +86,7 @@ def test_each_row_of_the_comparison_has_a_bound_that_is_valid_for_it():
     instance = load(fabric(nic_rate=9), flows=flows, splitting="whole")
     found = pl.compare(instance)
     rows = {row.method: row for row in found.rows}
-    assert list(rows) == ["tables", "ecmp", "pinned", "adaptive"]
+    assert list(rows) == ["tables", "ecmp", "pinned", "adaptive", "auto (closed_form)"]
     for name, value, bound, status in (
         ("tables", 3, 2, "feasible"),
         ("pinned", 2, 2, "optimal"),

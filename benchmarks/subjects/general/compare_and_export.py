@@ -100,7 +100,7 @@ def time_export(nodes: int) -> Times:
     data = {
         "problem": "flow_splitting",
         "cluster": cluster(nodes, leaves=nodes // 4, spines=8, failed_links=[["leaf1", "spine2"]]),
-        "workload": {"collective": all_to_all, "routes": "per_target_or_ecmp"},
+        "workload": {"collective": all_to_all, "routes": "per_target"},
     }
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)

@@ -209,7 +209,8 @@ def test_infiniband_gets_no_variable_and_no_row(tmp_path):
     text = exported(pl.solve(instance), tmp_path)
     assert "changes no static" in text
     assert commands(text) == []
-    assert [row.method for row in pl.compare(instance).rows] == ["ecmp", "pinned", "adaptive"]
+    methods = [row.method for row in pl.compare(instance).rows]
+    assert methods == ["ecmp", "pinned", "adaptive", "auto (rule)"]
 
 
 @pytest.mark.parametrize(
@@ -243,7 +244,9 @@ def test_too_many_flows_skip_the_ecmp_comparison_with_a_note(tmp_path, monkeypat
 def test_compare_has_a_tuned_row_with_its_own_mean():
     found = pl.compare(racks())
     rows = {row.method: row for row in found.rows}
-    assert list(rows) == ["ecmp", "ecmp_tuned", "ethereal", "pinned", "pinned_or_ecmp", "adaptive"]
+    schemes = ["ecmp", "ecmp_tuned", "ethereal", "pinned", "pinned_or_ecmp", "adaptive"]
+    assert list(rows) == [*schemes, "auto (rule)"]
+    assert found.gain.method == "auto (rule)"
     assert rows["ecmp"].objective.value == pytest.approx(0.115, rel=0.015)
     assert rows["ecmp_tuned"].objective.value == pytest.approx(0.045, rel=0.015)
     assert "NCCL_IB_QPS_PER_CONNECTION=8" in rows["ecmp_tuned"].meaning
