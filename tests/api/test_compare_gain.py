@@ -15,6 +15,7 @@ from planner.api.solve import _ends_attempts
 from planner.catalog import get, names
 from planner.results import performance
 from planner.solvers.contract import Budget, Run
+from planner.solvers.headline import Baseline
 
 AMOUNT = re.compile(r"\d[\d.,]*(?: %|x) \w+")
 
@@ -84,7 +85,10 @@ def test_a_baseline_that_no_method_reproduces_has_its_own_row():
     assert re.search(r"uniform 2.94 MB \S+ s best possible", text)
 
 
-@pytest.mark.parametrize("change", [{"reason": "it cannot run"}, {}])
+ADVISED = Baseline(name="one rank", method="uniform", is_advised=True)
+
+
+@pytest.mark.parametrize("change", [{"reason": "it cannot run"}, {"baselines": [ADVISED]}, {}])
 def test_the_answer_is_quoted_if_it_has_a_reservation_or_another_row_wins(change, monkeypatch):
     draft = performance._draft_headline
     monkeypatch.setattr(performance, "_draft_headline", lambda *x: replace(draft(*x), **change))
@@ -173,5 +177,6 @@ def test_a_hard_cutoff_ends_the_attempts_with_weaker_defaults():
 
 @pytest.mark.exhaustive
 def test_a_method_that_is_cut_off_keeps_its_initial_solution(without_clock):
-    rows = {row.method: row for row in pl.compare(template("network_split")).rows}
-    assert rows["ilp"].objective is not None
+    rows = {row.method: row for row in pl.compare(template("operator_sharding")).rows}
+    assert rows["milp"].stopped_by == "time"
+    assert rows["milp"].objective is not None

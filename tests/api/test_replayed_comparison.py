@@ -1,5 +1,7 @@
 """Where an answer compares plans in a simulation, `compare` ranks them by the same times."""
 
+import re
+
 import networkx as nx
 import pytest
 
@@ -51,4 +53,4 @@ def test_the_baseline_of_the_answer_is_found_by_its_replayed_time(data):
     baseline = pl.solve(data).performance.baseline
     compared = pl.compare(data, ["auto", baseline.method])
     assert compared.gain.baseline == baseline
-    assert baseline.description in " ".join(str(compared).split())
+    assert re.search(rf"(?m)^{baseline.method} .* the baseline", str(compared))
