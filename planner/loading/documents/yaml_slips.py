@@ -81,7 +81,7 @@ def place_of(mark: Any) -> Place:
 
 def _progress(text: str) -> _Progress:
     last_event = None
-    starts = []
+    starts: list[Any] = []
     with suppress(yaml.YAMLError):
         for last_event in yaml.parse(text, Parser):
             if isinstance(last_event, yaml.CollectionStartEvent):
@@ -109,7 +109,7 @@ def _is_key_without_colon(event: Any, lines: list[str], failed_line: int) -> boo
     if not isinstance(event, yaml.ScalarEvent) or event.style or not event.value:
         return False
 
-    start = event.start_mark
+    start: Any = event.start_mark
     if start.line >= failed_line:
         return False
     begins_line = start.column == _columns(lines[start.line])[-1]

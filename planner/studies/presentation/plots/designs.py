@@ -5,9 +5,11 @@ seeds, and a whisker spans their 5th to 95th percentile.
 """
 
 from collections.abc import Mapping, Sequence
+from typing import cast
 
 import numpy as np
 from matplotlib.axes import Axes
+from matplotlib.text import Annotation
 
 from planner.models.base.arrays import FloatArray
 from planner.pictures import charts
@@ -83,7 +85,8 @@ def _bar_text(metric: PlottedMetric, seeds: Sequence[Entry], verdicts: Mapping[i
 def _label_bars(panel: Axes, texts: Sequence[str], lows: FloatArray, highs: FloatArray) -> None:
     """Draw the whiskers, and put each bar's text behind its whisker."""
     centres = []
-    for annotation, text, high in zip(panel.texts, texts, highs, strict=True):
+    annotations = cast("Sequence[Annotation]", panel.texts)
+    for annotation, text, high in zip(annotations, texts, highs, strict=True):
         _, centre = annotation.xy
         annotation.set_text(text)
         annotation.xy = (np.fmax(high, 0), centre)

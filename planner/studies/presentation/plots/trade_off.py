@@ -222,8 +222,8 @@ def _label_points(
         if box is not None:
             named.add(choice)
             written.append(box)
-            centre = box.get_points().mean(axis=0)
-            text = panel.text(*centre, labels[choice], ha="center", va="center")
+            x, y = box.get_points().mean(axis=0)
+            text = panel.text(x, y, labels[choice], ha="center", va="center")
             text.set(transform=panel.transAxes, bbox={"color": GROUND, "pad": 0})
 
 
