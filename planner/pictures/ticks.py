@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 from matplotlib import ticker
-from matplotlib.axis import Axis
+from matplotlib.axis import Axis, XAxis
 from matplotlib.figure import Figure
 from numpy.typing import ArrayLike
 
@@ -29,6 +29,9 @@ SIDE_MARGIN = 1.8
 """The part of a figure's width that is set aside for what stands beside the panels."""
 LETTER_WIDTH = 0.085
 LABEL_GAP = 0.1
+MAX_X_TITLE = 50
+MAX_Y_TITLE = 40
+"""The most letters in a line of an axis's title."""
 MAX_WRAPPED_NAMES = 6
 """Up to this many names on a horizontal axis are broken into lines."""
 MAX_SLANTED_NAMES = 24
@@ -76,7 +79,9 @@ def measure_axis(axis: Axis, label: str, unit: Unit, values: ArrayLike) -> None:
     axis.set_major_formatter(lambda value, _: f"{value / factor + 0.0:,.7g}")
 
     # A plain number has the unit "1", which is not shown.
-    axis.set_label_text(label if unit_name == "1" else f"{label} ({unit_name})".strip())
+    title = label if unit_name == "1" else f"{label} ({unit_name})".strip()
+    line_length = MAX_X_TITLE if isinstance(axis, XAxis) else MAX_Y_TITLE
+    axis.set_label_text(textwrap.fill(title, line_length) if len(title) > line_length else title)
 
 
 def _display_unit(unit: Unit, typical_size: float) -> tuple[float, str]:

@@ -55,8 +55,11 @@ def keys_and_status(table: CaseTable) -> tuple[list[Column], list[Column]]:
     return [*keys, Column("method", methods, words=method_words, role="key")], [status]
 
 
-def running_columns(table: CaseTable, series: Series) -> list[Column]:
-    """Return a column of the values after failures if nobody replans; none if they are unknown."""
+def running_columns(table: CaseTable, series: Series, *, is_titled: bool = False) -> list[Column]:
+    """Return a column of the values after failures if nobody replans; none if they are unknown.
+
+    With `is_titled`, the heading names the series, for a column that follows another metric.
+    """
     running = table.running(series)
     if running is None:
         return []
@@ -69,7 +72,7 @@ def running_columns(table: CaseTable, series: Series) -> list[Column]:
     # It is shown in the unit of the replanned values.
     column = replace(
         running.column(),
-        label="without replanning",
+        label=running.label if is_titled else "without replanning",
         words=words,
         shown_unit=series.shown_unit,
     )

@@ -42,8 +42,8 @@ def failures(table: CaseTable, series: Series, further: Sequence[Column]) -> She
     intact = [case for case in repeats if table.is_intact(case)]
     failed = [case for case in repeats if not table.is_intact(case)]
     rows = intact + sorted(failed, key=severity, reverse=True)
-    sheet = Sheet(title="", columns=further, rows=rows)
-    sheet = with_answers(table, sheet, asked=[series], stands_for=range(len(table))).for_people()
+    sheet = Sheet(title="", columns=[], rows=rows)
+    sheet = with_answers(table, sheet, [series], further, stands_for=range(len(table))).for_people()
     case_numbers, failure_names, *answers = with_change(table, sheet, series).columns
     answers = [_if_shared(column, repeats) for column in answers]
     return replace(sheet, columns=[case_numbers, _with_repeats(failure_names, repeats), *answers])

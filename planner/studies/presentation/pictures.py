@@ -94,14 +94,17 @@ def _compares_designs(table: CaseTable) -> bool:
 def _goal_by_design(decision: Decision) -> Picture | None:
     """Return the bars of a decision's goal, if each choice is a design."""
     table = decision.cases
-    metric = PlottedMetric.of_series(table, table.compared_series(decision.goal.name))
+    metric = PlottedMetric.of(table, decision.goal.name)
     if not _compares_designs(table) or decision.choices.adverse_axes or not metric.has_values:
         return None
 
     # A bar that averages the instance's seeds stands for several choices.
     verdicts = {}
     if not set(decision.axes) & set(table.seed_axes):
-        verdicts = {case: word for case, word in enumerate(decision.verdicts()) if word != "meets"}
+        words = decision.verdicts()
+        verdicts = {
+            case: words[case] for case in decision.choices.members if words[case] != "meets"
+        }
     return designs(metric, verdicts)
 
 
@@ -112,8 +115,9 @@ def _plots_of(metric: PlottedMetric) -> list[Picture | None]:
     row_axes = [axis for axis in table.axes if axis == show.rows]
     column_axes = [axis for axis in table.axes if axis == show.columns]
     other_axes = [axis for axis in table.axes if axis not in (show.rows, show.columns)]
+    other_axes = [axis for axis in other_axes if axis not in table.seed_axes]
     other_axes.sort(key=lambda axis: len(table.study.axes[axis]), reverse=True)
-    axes = [axis for axis in (*row_axes, *other_axes, *column_axes) if axis not in table.seed_axes]
+    axes = [*row_axes, *other_axes, *column_axes]
     numeric_axes = [axis for axis in axes if None not in table.axis_series(axis).values]
 
     plots = []

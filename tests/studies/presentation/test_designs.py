@@ -97,3 +97,43 @@ def test_an_axis_of_the_instances_seed_is_averaged():
     assert [bar.get_width() for bar in panel.containers[0]] == pytest.approx(means)
     (low, _), (high, _) = panel.collections[0].get_segments()[0]
     assert min(values[:3]) <= low < high <= max(values[:3])
+
+
+def captions(answer):
+    return {picture.name: picture.caption for picture in pictures(answer)}
+
+
+def test_seeds_that_are_the_only_axis_have_a_bar_each():
+    answer = answer_of({"graph.seed": ["0", "1", "2"]}, map(row_of, [5, 5, 9]))
+    answer.table.seed_axes = ["graph.seed"]
+    assert names_and_texts(panel_of(answer))[1] == ["5", "5", "9"]
+    assert captions(answer) == {"ranking": "Each bar is a case."}
+
+
+def test_seeds_are_not_averaged_if_the_study_shows_them():
+    axes = {"kind": "AB", "graph.seed": ["0", "1"]}
+    answer = answer_of(axes, map(row_of, [1, 2, 3, 4]), show={"rows": "graph.seed"})
+    answer.table.seed_axes = ["graph.seed"]
+    assert captions(answer) == {
+        "lines": "Each point is a case.",
+        "heat-map": "Each cell is a case.",
+    }
+
+
+def test_a_ranking_of_failures_claims_no_mean():
+    axes = {"loss": ["none", "east"], "graph.seed": ["0", "1"]}
+    answer = answer_of(axes, map(row_of, [4, 3, 2, 1]))
+    answer.table.seed_axes = ["graph.seed"]
+    assert captions(answer) == {"ranking": "Each bar is a case."}
+
+
+def test_a_trade_off_says_what_its_points_are():
+    scores = [9, 8, 5, 4]
+    rows = [row_of(score, metrics={"score": score, "makespan": 2 * score}) for score in scores]
+    choose = {"maximise": "figure", "at_most": {"makespan": 20}, "worst_over": ["loss"]}
+    answer = answer_of({"kind": "AB", "loss": ["none", "east"]}, rows, choose=choose)
+    assert "a case at its worst; labels give the kind." in captions(answer)["trade-off"]
+
+    # The legend names the winner, on which the other point lies.
+    answer = answer_of({"kind": "AB", "loss": ["none", "east"]}, rows[:2] * 2, choose=choose)
+    assert "labels" not in captions(answer)["trade-off"]

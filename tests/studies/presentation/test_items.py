@@ -232,3 +232,34 @@ def test_the_example_of_fibre_cuts(tmp_path):
         "campus - observatory": "telescope, timing",
         "harbour - campus or 2 others": "",
     }
+
+
+def test_a_demand_that_is_never_rejected_while_others_are():
+    demands = ("first", "x", 0.8), ("safe", "y", 0.8)
+    study = pl.study(star(*demands, links="xyy"), axes=CUTS, show={"value": "served.safe"})
+    assert study.results().headline == "The study has not been run."
+    assert study.results().conclusion.points == []
+    assert study.run(1).headline == "There is no case in which demand `safe` is rejected."
+
+
+def test_a_job_stands_behind_the_baseline_of_the_figure():
+    run = pl.study(fabric(job("near", "50 GB", (8, 9)), FAR), axes={SPINES: [1, 4]}).run(1)
+    names = [column.name for column in run.answer.sheet().for_people().columns]
+    assert names.index("gain") < names.index("job_times.far")
+
+
+def test_a_value_without_replanning_is_named_if_it_follows_another():
+    instance = fabric(NEAR, FAR, spines=2)
+    instance["workload"]["routes"] = "per_target"
+    sheet = pl.study(instance, axes=SPINE_FAILURES).run(1).answer.sheet()
+    assert cells(sheet, "transfer time of job far without replanning (s)") == ["6", "12"]
+
+
+def test_a_long_name_stays_inside_the_plot():
+    name = "an_unusually_long_job_name.v2.final"
+    choose = {"minimise": "cables", "at_most": {f"job_times.{name}": "7 s"}}
+    run = pl.study(fabric(FAR | {"name": name}), axes={SPINES: [1, 4]}, choose=choose).run(1)
+    figure = pictures(run.answer)[0].figure
+    figure.draw_without_rendering()
+    title = figure.axes[0].xaxis.label.get_window_extent()
+    assert 0 <= title.x0 < title.x1 <= figure.bbox.x1

@@ -66,6 +66,13 @@ def test_a_design_with_an_unfinished_failure_is_not_chosen():
     assert cells(answer.sheet(), "verdict") == ["unfinished", "chosen"]
 
 
+def test_nothing_is_chosen_before_a_design_has_all_its_failures():
+    axes = {"kind": "AB", "loss": ["none", "east"]}
+    rows = [row_of(9), stopped(8), row_of(5), stopped(4)]
+    answer = answer_of(axes, rows, choose={"maximise": "figure", "worst_over": ["loss"]})
+    assert headline(answer).endswith("yet: each choice has a case that has not finished.")
+
+
 def test_an_unfinished_design_has_no_bar():
     (picture,) = pictures(answer_of({"kind": "ABC"}, [row_of(1), stopped(0), row_of(3)]))
     assert [row["case"] for row in picture.table] == ["A", "C"]

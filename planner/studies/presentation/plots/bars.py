@@ -44,7 +44,7 @@ def ranking(metric: PlottedMetric) -> Picture:
             metric.scale,
             kind="ranking",
             title=title,
-            caption=metric.caption("bar"),
+            caption=metric.caption("bar", metric.table.axes),
         )
 
     values_by_method = {
@@ -55,7 +55,7 @@ def ranking(metric: PlottedMetric) -> Picture:
     charts.sorted_curves(axes, values_by_method, "cases, sorted", metric.scale)
     metric.mark_limit(axes.axhline)  # The 100 % line, if the metric is a utilisation.
     rows = _table_rows(metric, shown_ties, metric.values, metric.scale)
-    return Picture("ranking", title, metric.caption("step"), figure, rows)
+    return Picture("ranking", title, metric.caption("step", metric.table.axes), figure, rows)
 
 
 @guarded

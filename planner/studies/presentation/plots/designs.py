@@ -27,7 +27,7 @@ LETTER_SHARE = 0.03
 def designs(metric: PlottedMetric, verdicts: Mapping[int, str]) -> Picture | None:
     """Return the plot, with the `verdicts` of some cases; `None` if the designs do not suit it."""
     table = metric.table
-    axes = [axis for axis in table.axes if axis not in table.seed_axes]
+    axes = [axis for axis in table.axes if axis not in table.seed_axes] or table.axes
     design_axes = [axis for axis in axes if axis != "method"] or axes
     bar_axes = [axis for axis in axes if axis not in design_axes]
     drawn = [entry for entry in table if entry.number not in metric.omitted]
@@ -65,7 +65,7 @@ def designs(metric: PlottedMetric, verdicts: Mapping[int, str]) -> Picture | Non
     ]
     titles = ", ".join(table.titles[axis] for axis in design_axes)
     title = f"{capitalised(metric.series.label)} by {titles}"
-    return Picture("ranking", title, metric.caption("bar"), figure, table_rows)
+    return Picture("ranking", title, metric.caption("bar", axes), figure, table_rows)
 
 
 def _bar_text(metric: PlottedMetric, seeds: Sequence[Entry], verdicts: Mapping[int, str]) -> str:

@@ -79,7 +79,9 @@ def heat_map(metric: PlottedMetric, side_axes: Sequence[str], top_axis: str) -> 
         for label, low, high in column_ranges
     ]
     title = f"{capitalised(metric.series.label)} by {side_title} and {top_title}"
-    return Picture("heat-map", title, metric.caption("cell"), figure, summary)
+    return Picture(
+        "heat-map", title, metric.caption("cell", [*side_axes, top_axis]), figure, summary
+    )
 
 
 def _mark_empty_cells(

@@ -76,7 +76,7 @@ def lines(metric: PlottedMetric, x_axis: str, other_axes: Sequence[str]) -> Pict
     if "y" not in log_scales:
         charts.from_zero(panel)
     title = f"{capitalised(metric.series.label)} over {x_series.label}"
-    return Picture("lines", title, metric.caption("point"), figure)
+    return Picture("lines", title, metric.caption("point", [x_axis, *other_axes]), figure)
 
 
 def _curves(metric: PlottedMetric, x_axis: str, other_axes: Sequence[str]) -> dict[str, Curve]:

@@ -51,11 +51,7 @@ class PlottedMetric:
     @classmethod
     def of(cls, table: CaseTable, name: str | None) -> "PlottedMetric":
         """Return the metric of a name, by default the objective."""
-        return cls.of_series(table, table.compared_series(name))
-
-    @classmethod
-    def of_series(cls, table: CaseTable, series: Series) -> "PlottedMetric":
-        """Return a series as a metric to plot."""
+        series = table.compared_series(name)
         values = [
             value if entry.is_feasible and isinstance(value, int | float) else None
             for entry, value in zip(table, series.values, strict=True)
@@ -123,9 +119,10 @@ class PlottedMetric:
         baseline = replace(self, series=series, values=np.array(series.values, float))
         return baseline if baseline.has_values else None
 
-    def caption(self, mark: str) -> str:
-        """Return what a mark, such as a `bar`, stands for, and what qualifies the cases."""
-        meaning = "the mean over a case's seeds" if self.table.seed_axes else "a case"
+    def caption(self, mark: str, axes: Sequence[str]) -> str:
+        """Return what a mark, such as a `bar`, stands for if the marks differ on some axes."""
+        is_mean = any(axis not in axes for axis in self.table.seed_axes)
+        meaning = "the mean over a case's seeds" if is_mean else "a case"
         return f"Each {mark} is {meaning}{caveats(self.table)}."
 
 

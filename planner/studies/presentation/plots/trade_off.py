@@ -56,10 +56,7 @@ def trade_off(decision: Decision) -> Picture | None:
     points = np.array([x.values, y.values], float).T  # [cases, 2]
     label_axis = _label_axis(decision)
     groups, labels = _groups_and_labels(decision, label_axis)
-    caption = f"Each point is a {decision.noun}"
-    if label_axis != y.name:
-        caption += f"; labels give the {table.titles[label_axis]}"
-    caption += "."
+    remarks = []
 
     known_x, known_y = points[decision.known].T
     log_scales = "x" if _is_logarithmic(x, known_x) else ""
@@ -78,18 +75,24 @@ def trade_off(decision: Decision) -> Picture | None:
     if (chosen := decision.chosen) is not None:
         _draw_chosen(panel, decision, chosen, x)
         if any(x.deviations(chosen)) or any(y.deviations(chosen)):
-            caption += " The bars show the likely range of the chosen one."
+            remarks.append("The bars show the likely range of the chosen one.")
 
     panel.margins(0.08, 0.12)
     if limit is not None:
         _draw_limit(panel, limit)
-        caption += f" Those in the shaded area do not {limit.text}."
+        remarks.append(f"Those in the shaded area do not {limit.text}.")
         _cross_out_other_misses(panel, decision, limit, points)
     # Only predictions have `errors`. Their error bar gives the scale, so they need no zero.
     if "y" not in log_scales and not y.errors:
         charts.from_zero(panel)
 
     _label_points(panel, decision, points, groups, labels)
+    meaning = f"Each point is a {decision.noun}"
+    if decision.choices.adverse_axes:
+        meaning += " at its worst"
+    if panel.texts:
+        meaning += f"; labels give the {table.titles[label_axis]}"
+    caption = " ".join([f"{meaning}.", *remarks])
     title = f"{capitalised(y.label)} against {x.label}"
     return Picture(name="trade-off", title=title, caption=caption, figure=figure)
 
