@@ -33,6 +33,7 @@ def counts(topology):
         ({"planes": {"count": 2}}, (24, 64, 10)),
         ({"planes": {"count": 2, "joined": True}}, (16 + 4, 64, 16)),
         (TREE, (8 + 8 + 12, 32 + 24, 10)),
+        (TREE | {"pods": 8, "hosts_per_leaf": 2}, (8 + 32 + 12, 32 + 96, 8)),
         ({"hosts_per_leaf": None, "nic_rate": None}, (12, 32, None)),
         ({"spines": 0, "rails": {"count": 8}}, (8, 0, 6)),
         (

@@ -263,3 +263,27 @@ def test_a_long_name_stays_inside_the_plot():
     figure.draw_without_rendering()
     title = figure.axes[0].xaxis.label.get_window_extent()
     assert 0 <= title.x0 < title.x1 <= figure.bbox.x1
+
+
+def test_a_job_keeps_its_time_without_replanning():
+    # One flow has a spare spine after any failure, and so runs at the rate of its NIC.
+    instance = fabric(NEAR, job("far", "30 GB", (0, 4)), spines=2)
+    instance["workload"]["routes"] = "per_target_or_ecmp"
+    choose = {"minimise": "cables", "at_most": {"job_times.far": "4 s", "switch_ports": 8}}
+    run = pl.study(instance, axes=SPINE_FAILURES, choose=choose).run(1)
+
+    running = run.table.running(run.series("job_times.far"))
+    assert running.values == pytest.approx([3, 3, 3])
+    assert run.decision.chosen == 0
+    assert "replan" not in run.headline
+
+
+def test_a_demand_that_only_a_cut_admits_gets_no_note():
+    # The hub has one qubit, which the faster demand takes while its fibre is intact.
+    instance = star(("slow", "x", 0.8), ("fast", "y", 0.8), links="xy")
+    instance["topology"]["communication_qubits"] = 1
+    instance["workload"]["demands"][1]["rate"] = "2 Hz"
+    run = pl.study(instance, axes=CUTS).run(1)
+
+    assert run.series("served.slow").values == [0, 0, 1]
+    assert run.answer.item_notes == ["Demand `fast` is rejected with cut = hub - y."]

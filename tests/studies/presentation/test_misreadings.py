@@ -1,5 +1,7 @@
 """Sentences, tables and plots of a study that a reader could otherwise misread."""
 
+from dataclasses import replace
+
 from study_answers import LATE, answer_of, cells, row_of, sweep
 
 from planner.models.base.evaluation import PlanWarning
@@ -110,3 +112,10 @@ def test_a_warning_that_all_cases_have_marks_none():
     for sheet in (answer.cases(), answer.pivot("racks", None)):
         _, rows, _ = sheet.for_people().text()
         assert ["(!)" in str(row) for row in rows] == [False, True]
+
+
+def test_a_column_is_constant_only_if_all_merged_failures_agree():
+    rows = [row_of(500), row_of(300), row_of(300)]
+    rows[2] = replace(rows[2], performance=rows[2].performance.model_copy(update={"plan": "other"}))
+    sheet = answer_of({"loss": ["none", "east", "west"]}, rows).sheet()
+    assert cells(sheet, "plan") == ["plan", "varies"]

@@ -3,11 +3,13 @@
 import threading
 from dataclasses import replace
 
+import pytest
 from study_answers import LATE, answer_of, cells, row_of, sweep
 
 import planner as pl
 from planner.studies.presentation.headline import headline, notes
 from planner.studies.presentation.pictures import pictures
+from planner.studies.storage.rows import Running
 
 
 def stopped(value):
@@ -90,3 +92,10 @@ def test_equal_values_show_nothing_about_the_model():
     instance = {"problem": "flow_splitting", "topology": fabric, "workload": {"flows": flows}}
     run = pl.study(instance, axes={"topology.link_rate": ["1 GB/s", "8 Gbit/s"]}).run(1)
     assert run.headline == "All values of `topology.link_rate` give the same instance."
+
+
+@pytest.mark.parametrize(("stopped_by", "known"), [(None, [1]), ("interrupt", [])])
+def test_an_unfinished_plan_does_not_keep_running_after_a_failure(stopped_by, known):
+    intact = row_of(9, id="0", stopped_by=stopped_by)
+    failed = row_of(6, running=Running(values={"score": 2.0}, intact=intact.stamp))
+    assert list(answer_of({"loss": ["none", "east"]}, [intact, failed]).table.failovers) == known
