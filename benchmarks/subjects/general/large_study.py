@@ -4,8 +4,8 @@ Ten laboratories share two repeaters, and the study varies the rate of one deman
 standing reservations, which are solved quickly, so that the study's own work weighs most.
 
 Each checkout runs the commands `study run`, `study show` and `study export` in its own `.venv`. The
-times include the start of Python and the workers. Each is the least of the repeats, in which the
-checkouts take turns.
+times include the start of Python, with cached bytecode, and the workers.
+Each is the least of the repeats, in which the checkouts take turns.
 
 ## Running it
 
@@ -32,6 +32,9 @@ def report(*, quick: bool, repeats: int) -> str:
     """Return one row for each command, and their sum."""
     other = Path(os.environ.get("CHECKOUT", ROOT)).resolve()
     study = _study(cases=20 if quick else 1_000)
+    for checkout in (ROOT, other):
+        _cpu_seconds(checkout, _study(cases=2))  # Writes the bytecode.
+
     ours = []
     theirs = []
     for _ in range(max(repeats, 1)):
@@ -88,4 +91,7 @@ def _children_seconds() -> float:
 
 def _planner(checkout: Path, *arguments: str, folder: Path) -> str:
     command = [str(checkout / ".venv/bin/planner"), *arguments]
-    return subprocess.run(command, cwd=folder, check=True, capture_output=True, text=True).stdout
+    environment = os.environ | {"PYTHONDONTWRITEBYTECODE": ""}
+    return subprocess.check_output(
+        command, cwd=folder, env=environment, stderr=subprocess.DEVNULL, text=True
+    )

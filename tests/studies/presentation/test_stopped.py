@@ -95,7 +95,8 @@ def test_equal_values_show_nothing_about_the_model():
 
 
 @pytest.mark.parametrize(("stopped_by", "known"), [(None, [1]), ("interrupt", [])])
-def test_an_unfinished_plan_does_not_keep_running_after_a_failure(stopped_by, known):
+def test_an_unfinished_plan_does_not_keep_running_after_a_failure(stopped_by, known, monkeypatch):
+    monkeypatch.setattr("planner.studies.presentation.table.intact_cases", lambda study: {1: 0})
     intact = row_of(9, id="0", stopped_by=stopped_by)
     failed = row_of(6, running=Running(values={"score": 2.0}, intact=intact.stamp))
     assert list(answer_of({"loss": ["none", "east"]}, [intact, failed]).table.failovers) == known
