@@ -99,11 +99,15 @@ def test_booking_never_locks_robots_that_come_and_go(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("change", "value"),
-    [("waiting=between", 55), ("waiting=inside", 63), ("objective=mean_arrival", 265 / 6)],
+    ("changes", "value"),
+    [
+        (["waiting=between"], 55),
+        (["waiting=inside", "swaps=true"], 63),
+        (["objective=mean_arrival"], 265 / 6),
+    ],
 )
-def test_cpsat_alone_solves_the_job_shop_of_fisher_and_thompson(change, value):
-    assert by_cpsat_alone(pl.load(SHIPPED / "ft06.yaml", overrides=[change])) == value
+def test_cpsat_alone_solves_the_job_shop_of_fisher_and_thompson(changes, value):
+    assert by_cpsat_alone(pl.load(SHIPPED / "ft06.yaml", overrides=changes)) == value
 
 
 def test_rebooking_lets_the_quick_robots_go_first():
