@@ -132,7 +132,6 @@ def test_sharding_and_train_agree_on_time_and_memory_of_data_parallel_layouts(na
 def test_operator_sharding_and_train_agree_on_the_memory_of_megatron_layouts(name):
     # An operator graph has neither QK norms nor the larger logits of Megatron's own loss.
     model = models()[name].model_copy(update={"settings": None})
-    (constants,) = question("heterogeneous_training", model).view.constants
     for tensor, recompute in ((1, "none"), (2, "full"), (8, "none")):
         if model.effective_key_value_heads % tensor:
             continue
@@ -152,19 +151,19 @@ def test_operator_sharding_and_train_agree_on_the_memory_of_megatron_layouts(nam
         expected = (model.parameters + second_embedding) * per_parameter
         assert state == pytest.approx(expected, rel=0.01 if model.positions else 0.002)
         logits = 4096 * model.vocabulary / tensor
+        # Only Megatron's layout has the 16-bit gradients of a layer and of the output.
+        largest_units = shape_of(model).layer_parameters + model.vocabulary * model.hidden
+        gradient = 2 * largest_units / tensor
         if model.tied:
             # The second matrix and the working set of the head outweigh a small model's layers.
             assert any("two matrices" in note for note in instance.origin.notes)
-            # Only Megatron's layout has the 16-bit gradients of a layer and of the output.
-            largest_units = shape_of(model).layer_parameters + model.vocabulary * model.hidden
-            gradient = 2 * largest_units / tensor
-            layers = other["peak_memory"] - model.parameters * per_parameter - gradient
-            layers -= logits * constants.logit_memory
+            layers = other["memory_activations"] + other["memory_buffers"] - gradient
             assert own["memory_saved"] - 2 * logits == pytest.approx(layers, rel=0.1)
         else:
             # The head's working set repeats the saved logits, and its matrix with the gradient.
             repeated = 2 * logits + 2 * 2 * model.vocabulary * model.hidden / tensor
-            assert own["memory"] - repeated == pytest.approx(other["peak_memory"], rel=0.03)
+            peak = other["peak_memory"] - gradient
+            assert own["memory"] - repeated == pytest.approx(peak, rel=0.03)
 
 
 @pytest.mark.parametrize("name", named(lambda _: True, ("gpt2", "mixtral-8x7b", "deepseek-v3")))

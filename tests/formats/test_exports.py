@@ -45,7 +45,7 @@ def really_exported(result, problem, folder):
             pl.export(result, kind.name, folder / f"out{suffix}")
         except MissingOptionError:
             pass
-        except pl.CapabilityError:
+        except (pl.CapabilityError, pl.OutdatedError):
             continue
         except pl.InputError as error:
             if error.findings[0].code != "option-value":
