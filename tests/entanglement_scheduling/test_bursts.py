@@ -273,6 +273,36 @@ def test_a_rejected_demand_does_not_cost_the_others_their_few_lanes(link_success
     assert CUT_SHORT not in answer
 
 
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+def test_a_rejected_demand_does_not_enlarge_the_bursts_on_its_route():
+    """Beside the first demand, a memory of h-a or h-b would keep 300 of its 400 Hz."""
+    ends = ["ha", "hb", "hc", "hd"]
+    demands = [("ab", 150), *((pair, 350) for pair in ends)]
+    data = network(ends, demands, mode="timetable", attempt=ATTEMPT)
+    result = pl.solve(data)
+    assert (result.value, list(result.metrics["lanes"])) == (1400, [1] * 4)
+    assert pl.verify(result).ok
+    assert pl.evaluate(data, result).value == 1400
+
+    answer = " ".join(str(result).split())
+    assert "1 demand rejected outright" in answer
+    assert "a-b (150 Hz): it can be served alone" in answer
+    assert CUT_SHORT not in answer
+
+
+def test_a_mandatory_demand_keeps_its_lanes():
+    ends = ["ha", "hb", "hc", "hd"]
+    demands = [("ab", 150), *((pair, 350) for pair in ends)]
+    data = network(ends, demands, mode="timetable", attempt=ATTEMPT)
+    data["workload"]["demands"][0]["mandatory"] = True
+    assert 0 in pl.solve(data).plan.demand
+
+
+def test_a_demand_without_lanes_cannot_be_admitted():
+    (violation,) = timetable([10], [0], 1, lanes=1, without_lanes=[0]).violations
+    assert violation.code == "rate-missed"
+
+
 def test_a_plan_with_more_lanes_than_the_limit_misses_its_rate():
     (violation,) = timetable([50], [0], 1, lanes=1).violations
     assert violation.code == "rate-missed"

@@ -8,7 +8,7 @@ indices, and converts rates and jitter limits to slots.
 """
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
 from planner.models.entanglement_scheduling.compiled.network import Network
@@ -81,12 +81,14 @@ def compile_demands(
     node_index = {name: index for index, name in enumerate(network.names)}
     periods = _periods(instance, entries)
 
-    return tuple(
-        _compile_demand(
-            instance, entry, periods[index], f"{kind}{index}", f"{field}[{index}]", node_index
-        )
-        for index, entry in enumerate(entries)
-    )
+    specs = []
+    for index, entry in enumerate(entries):
+        name, path = f"{kind}{index}", f"{field}[{index}]"
+        spec = _compile_demand(instance, entry, periods[index], name, path, node_index)
+        if index in instance.limits.without_lanes:
+            spec = replace(spec, request=replace(spec.request, most_lanes=0))
+        specs.append(spec)
+    return tuple(specs)
 
 
 def has_fractional_periods(instance: Fields) -> bool:

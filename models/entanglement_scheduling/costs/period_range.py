@@ -45,6 +45,8 @@ class PeriodRange(NamedTuple):
 def useful_periods(view: View, index: int) -> PeriodRange | None:
     """Return the useful periods of a demand; `None` if no sampled protocol reaches its rate."""
     demand = view.demands[index]
+    if not demand.request.most_lanes:
+        return None
     sampled = survey(view.network, demand, view.instance.protocols)
 
     # The arrays have one entry per protocol.

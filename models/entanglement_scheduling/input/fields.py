@@ -71,6 +71,9 @@ class Limits(Record):
     lanes: Annotated[int, Field(strict=True, ge=1, le=10_000), WHOLE] | None = None
     """Most lanes of a demand in a timetable. Links with a `burst` are faster with few, so for
     listed demands the planner tries 1, 2 and 4, and stores its choice in the result."""
+    without_lanes: tuple[Annotated[int, Field(strict=True, ge=0), WHOLE], ...] = ()
+    """Positions of the demands, from 0, that a timetable rejects outright, so that they enlarge no
+    `burst`. The planner chooses them with `lanes` if that serves the others better."""
 
 
 class Fields(Instance):

@@ -49,7 +49,7 @@ def is_served(
     the hardware that a solve, with its own protocols and slot, often misses the advised value.
     """
     raise_if_stopped()
-    alone = instance._with_fields(workload=single_demand(view, demand, targets))
+    alone = single_demand(view, demand, instance, targets)
     uses_reservations = instance.mode == "reservations"
     has_free_period = not alone.limits.periods  # This field fixes each demand's period, in slots.
     if not uses_reservations and alone._is_fitted and has_free_period:
@@ -70,8 +70,8 @@ def is_served(
     return bool(alone_view.candidates_of(0))
 
 
-def single_demand(view: View, demand: DemandSpec, targets: Targets) -> Demands:
-    """Return the workload of just this demand, with other targets."""
+def single_demand(view: View, demand: DemandSpec, instance: Fields, targets: Targets) -> Fields:
+    """Return `instance` with just this demand, which has other targets."""
     source, destination, _ = demand.ends_and_fidelity
     guarantee: dict[str, Any] = {
         "window": demand.request.window,
@@ -84,7 +84,8 @@ def single_demand(view: View, demand: DemandSpec, targets: Targets) -> Demands:
         min_fidelity=targets.fidelity,
         **guarantee,
     )
-    return Demands.model_construct(kind="demands", demands=(entry,))
+    workload = Demands.model_construct(kind="demands", demands=(entry,))
+    return instance._with_fields(workload=workload)._with_chosen("limits", without_lanes=())
 
 
 def _with_fitted_timing(instance: Fields, alone: Fields) -> Fields:

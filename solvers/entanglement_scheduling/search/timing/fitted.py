@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 from planner.models.base.errors import StoppedError
+from planner.models.entanglement_scheduling.compiled.network import compile_network
 from planner.models.entanglement_scheduling.costs.menus import (
     BASES,
     REFINEMENT,
@@ -140,6 +141,25 @@ class _Contender:
         return best._replace(instance=best.instance._with_chosen("protocols", widened=True))
 
 
+def _without_rejected(limited: Fields, view: View) -> Fields | None:
+    """Return `limited` without lanes for the demands that lose even on links without bursts.
+
+    Those would enlarge the bursts for which the others are sized. Return `None` if leaving them out
+    makes no link faster.
+    """
+    graph = limited.topology.graph()
+    links = tuple(link.model_copy(update={"burst": None}) for link in graph.links)
+    relaxed = _Contender(limited._with_fields(topology=graph.model_copy(update={"links": links})))
+    relaxed.search_first_menu()
+
+    optional = [j for j, demand in enumerate(view.demands) if not demand.mandatory]
+    rejected = tuple(j for j in optional if j not in relaxed.trials.best.placed)
+    reduced = limited._with_chosen("limits", without_lanes=rejected)
+    if compile_network(reduced).settings == compile_network(limited).settings:
+        return None
+    return reduced
+
+
 def _search(instance: Fields, contenders: list[_Contender]) -> None:
     """Run the stages for a first contender, and add those with few lanes, whose bursts are fast."""
     (given,) = contenders
@@ -170,6 +190,18 @@ def _search(instance: Fields, contenders: list[_Contender]) -> None:
     best = max(contenders, key=BY_SCORE)
     if best is not given:
         best.search_further()
+    if best.serves_all:
+        return
+
+    for limited in with_few_lanes(instance, given.menus.view):
+        if reduced := _without_rejected(limited, given.menus.view):
+            fewer = _Contender(reduced)
+            contenders.append(fewer)
+            fewer.search_first_menu()
+
+    winner = max(contenders, key=BY_SCORE)
+    if winner is not best:
+        winner.search_further()
 
 
 def fitted_timing(instance: Fields) -> Timing:
@@ -182,7 +214,8 @@ def fitted_timing(instance: Fields) -> Timing:
     3. If one of only a few demands is still rejected, search again with a shorter slot.
 
     Where links have bursts, stage 1 also runs with few lanes. Such a timetable is preferred if it
-    serves all demands, and gets the other stages if it beats the one without a limit.
+    serves all demands, and gets the other stages if it beats the one without a limit. If demands
+    are still rejected, the same is tried with those left out, which makes the bursts smaller.
     """
     given = _Contender(instance)
     with stop_when(lambda: False):  # Suspend the deadline, since there must be some timetable.
