@@ -46,12 +46,13 @@ def bars(
     x: Scale,
     *,
     colours: Sequence[str] | None = None,
+    texts: Sequence[Sequence[str]] | None = None,
 ) -> None:
     """Draw a horizontal bar with its value for each name.
 
     `values` is one series, with a number per name, or a mapping from labels to several series. Each
     name gets one bar per series. `colours` has a colour per name in the first case, and per series
-    in the second.
+    in the second. `texts`, by series and name, are written instead of the values.
     """
     series = values if isinstance(values, Mapping) else {"": values}
     table = np.array(list(series.values()), float)  # [series, names]
@@ -69,7 +70,7 @@ def bars(
         # Name i is at height i, and its bars lie side by side around that height.
         centres = np.arange(len(names)) - GROUP_HEIGHT / 2 + bar_height * (index + 0.5)
         axes.barh(centres, np.nan_to_num(lengths), bar_height, color=paint, label=label)
-        _label_bars(axes, centres, lengths, x)
+        _label_bars(axes, centres, lengths, texts[index] if texts else _value_texts(lengths, x))
     _set_bar_axes(axes, names, x, table)
 
 
@@ -91,18 +92,22 @@ def stacked_bars(
             axes.barh(centres, lengths, 0.7, left=total, color=paint, label=label)
             total = total + lengths
 
-    _label_bars(axes, centres, total, x)
+    _label_bars(axes, centres, total, _value_texts(total, x))
     _set_bar_axes(axes, names, x, total)
 
 
-def _label_bars(axes: Axes, centres: FloatArray, values: FloatArray, x: Scale) -> None:
-    """Write each value to the right of its bar."""
+def _value_texts(values: FloatArray, x: Scale) -> list[str]:
+    _, unit = x
+    return [text(value, unit) for value in values]
+
+
+def _label_bars(axes: Axes, centres: FloatArray, values: FloatArray, texts: Sequence[str]) -> None:
+    """Write each text to the right of its bar."""
     if len(centres) > MAX_LABELLED_BARS:
         return
-    _, unit = x
-    for centre, value in zip(centres, values, strict=True):
+    for centre, value, label in zip(centres, values, texts, strict=True):
         bar_end = (np.fmax(value, 0), centre)
-        axes.annotate(text(value, unit), bar_end, (4, 0), textcoords="offset points", va="center")
+        axes.annotate(label, bar_end, (4, 0), textcoords="offset points", va="center")
 
 
 def _set_bar_axes(axes: Axes, names: Sequence[str], x: Scale, values: FloatArray) -> None:

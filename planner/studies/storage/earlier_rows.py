@@ -16,7 +16,7 @@ from planner.results.outdated import as_judged_today, outdated_warning_of
 from planner.results.outdated_words import OUTDATED
 from planner.results.performance import figures_of
 from planner.results.version import is_earlier
-from planner.studies.storage.metrics import item_metrics, scalar_metrics
+from planner.studies.storage.metrics import row_metrics
 from planner.studies.storage.rows import Row, unpack
 from planner.studies.storage.store import Store
 
@@ -71,7 +71,6 @@ def _verified(row: Row, document: bytes | None, reader: SidecarReader) -> Row:
 
     # The row gains the metrics that its release did not have.
     metrics = dict(row.metrics)
-    of_today = scalar_metrics(today, today.metrics) | item_metrics(today)
-    for name, value in of_today.items():
+    for name, value in row_metrics(today, today.metrics).items():
         metrics.setdefault(name, value)
     return replace(row, warnings=today.warnings, performance=performance, metrics=metrics)

@@ -14,7 +14,12 @@ from planner.results.result import Result
 from planner.results.shown import measures_of, metric
 
 
-def scalar_metrics(result: Result, metrics: Mapping[str, Any]) -> dict[str, Any]:
+def row_metrics(result: Result, metrics: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the single values among `metrics`, and the values of the result's items."""
+    return _scalar_metrics(result, metrics) | _item_metrics(result)
+
+
+def _scalar_metrics(result: Result, metrics: Mapping[str, Any]) -> dict[str, Any]:
     """Return the metrics that are single values; an index into a list of names becomes a name."""
     measures = measures_of(result.problem)
     scalars = {}
@@ -30,7 +35,7 @@ def scalar_metrics(result: Result, metrics: Mapping[str, Any]) -> dict[str, Any]
     return scalars
 
 
-def item_metrics(result: Result) -> dict[str, float | None]:
+def _item_metrics(result: Result) -> dict[str, float | None]:
     """Return the value of each item, and the worst; `None` where one is unknown."""
     metrics = mean_metrics(result)
     flat = {}

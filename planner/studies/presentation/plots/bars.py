@@ -151,11 +151,14 @@ def _bars(
     if kind == "difference":  # A change for the worse is red.
         colours = [RED if metric.series.sign * length > 0 else BLUE for length in lengths]
 
+    value_heading, _ = scale
+    texts = [_bar_text(row[value_heading], tie) for row, tie in zip(rows, ties, strict=True)]
+
     # Every bar gets the height of the name with the most lines.
     names = [row["case"] for row in rows]
     wrapped_names, lines_per_bar = wrapped(names)
     figure, (axes,) = canvas(rows=len(ties) * lines_per_bar + 1)
-    charts.bars(axes, names, lengths, scale, colours=colours)
+    charts.bars(axes, names, lengths, scale, colours=colours, texts=[texts])
     axes.set_yticks(range(len(ties)), wrapped_names)
 
     if kind == "ranking":
@@ -164,8 +167,9 @@ def _bars(
         metric.mark_limit(axes.axvline)  # The 100 % line, if the metric is a utilisation.
         _, right = axes.get_xlim()
         axes.set_xlim(right=max(right, 1.05 * axes.dataLim.x1))
-    value_heading, _ = scale
-    _label_bars(axes, [row[value_heading] for row in rows], ties)
+    if any(len(tie) > 1 for tie in ties):  # The longer texts need a wider panel.
+        left, right = axes.get_xlim()
+        axes.set_xlim(left, right + 0.5 * (right - left))
 
     case_count = len(metric.table) - len(metric.omitted)
     if left_out := case_count - sum(map(len, ties)):
@@ -186,11 +190,6 @@ def mark_baseline(axes: Axes, values: FloatArray, label: str) -> None:
     axes.barh(centres, np.nan_to_num(values), height, color=GREY, label=label)
 
 
-def _label_bars(axes: Axes, value_texts: Sequence[str], ties: Sequence[Tie]) -> None:
-    """Write the value behind each bar, with the number of its cases if it has several."""
-    for annotation, value, tie in zip(axes.texts, value_texts, ties, strict=False):
-        annotation.set_text(f"{value} ({len(tie):,} cases)" if len(tie) > 1 else value)
-
-    if any(len(tie) > 1 for tie in ties):  # The longer texts need a wider panel.
-        left, right = axes.get_xlim()
-        axes.set_xlim(left, right + 0.5 * (right - left))
+def _bar_text(value: str, tie: Tie) -> str:
+    """Return the value of a bar, with the number of its cases if it has several."""
+    return f"{value} ({len(tie):,} cases)" if len(tie) > 1 else value

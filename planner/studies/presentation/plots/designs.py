@@ -49,16 +49,14 @@ def designs(metric: PlottedMetric, verdicts: Mapping[int, str]) -> Picture | Non
     lines_per_row = max(lines_per_name, round(len(methods) / charts.GROUP_HEIGHT))
     figure, (panel,) = canvas(rows=len(rows) * lines_per_row + 1)
     legend = [", ".join(method) for method in methods]
-    charts.bars(panel, names, dict(zip(legend, means, strict=True)), metric.scale)
+    charts.bars(panel, names, dict(zip(legend, means, strict=True)), metric.scale, texts=texts)
     panel.set_yticks(range(len(rows)), wrapped_names)
 
     if not bar_axes and (baseline := metric.baseline()):
         baseline_means = np.array([baseline.spread(seeds).mean for seeds in bars[0]])
         mark_baseline(panel, baseline_means, baseline.series.label)
     metric.mark_limit(panel.axvline)  # The 100 % line, if the metric is a utilisation.
-    _label_bars(
-        panel, [text for of_method in texts for text in of_method], lows.ravel(), highs.ravel()
-    )
+    _draw_whiskers(panel, lows.ravel(), highs.ravel())
 
     headings = [method or metric.series.label for method in legend]
     table_rows = [
@@ -82,13 +80,12 @@ def _bar_text(metric: PlottedMetric, seeds: Sequence[Entry], verdicts: Mapping[i
     return f"{metric.text(mean)} ({verdict})" if verdict else metric.text(mean)
 
 
-def _label_bars(panel: Axes, texts: Sequence[str], lows: FloatArray, highs: FloatArray) -> None:
+def _draw_whiskers(panel: Axes, lows: FloatArray, highs: FloatArray) -> None:
     """Draw the whiskers, and put each bar's text behind its whisker."""
     centres = []
     annotations = cast("Sequence[Annotation]", panel.texts)
-    for annotation, text, high in zip(annotations, texts, highs, strict=True):
+    for annotation, high in zip(annotations, highs, strict=True):
         _, centre = annotation.xy
-        annotation.set_text(text)
         annotation.xy = (np.fmax(high, 0), centre)
         centres.append(centre)
 
@@ -106,6 +103,7 @@ def _label_bars(panel: Axes, texts: Sequence[str], lows: FloatArray, highs: Floa
 
     # Each text must end inside the panel.
     left, right = panel.get_xlim()
-    text_shares = np.minimum(LETTER_SHARE * np.array(list(map(len, texts))), 0.6)
+    letters = np.array([len(annotation.get_text()) for annotation in annotations])
+    text_shares = np.minimum(LETTER_SHARE * letters, 0.6)
     needed = (np.fmax(highs, 0) - left) / (1 - text_shares)
     panel.set_xlim(left, max(right, left + needed.max(), 1.05 * panel.dataLim.x1))
