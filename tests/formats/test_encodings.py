@@ -43,6 +43,22 @@ def test_xml_is_read_in_the_encoding_that_it_declares(text, tmp_path):
     assert only_finding(pl.import_, path).line == 3
 
 
+@pytest.mark.parametrize("text", [GRAPHML, SNDLIB], ids=["graphml", "sndlib"])
+def test_xml_is_read_from_a_markdown_fence(text, tmp_path):
+    path = tmp_path / "network.xml"
+    elements = text.partition("\n")[2]
+    path.write_text(elements, "utf-8")
+    clean = pl.import_(path)
+
+    path.write_text(f"\n```xml\n{elements}\n```\n", "utf-8")
+    assert pl.import_(path) == clean
+
+
+def test_utf_8_with_a_wrong_declaration_is_told_to_correct_that(tmp_path):
+    (tmp_path / "a.graphml").write_text(GRAPHML.format("utf-16"), "utf-8")
+    assert "declare `UTF-8`" in only_finding(pl.import_, tmp_path / "a.graphml").fix
+
+
 def test_entities_are_refused_in_utf_16_too(tmp_path):
     text = GRAPHML.format("UTF-16").replace("\n", '\n<!DOCTYPE graphml [<!ENTITY a "b">]>', 1)
     (tmp_path / "a.graphml").write_bytes(text.encode("utf-16"))

@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING
 
+from planner.formats.pasted import pasted_text
 from planner.formats.source import Source
 from planner.loading.documents.text import decode
 
@@ -18,16 +19,20 @@ def parse(file: Source, form: str) -> "Element":
     from xml.etree import ElementTree
     from xml.parsers.expat import errors
 
-    if "<!ENTITY" in decode(file.raw, errors="replace"):
+    if "<!ENTITY" in pasted_text(file.raw, errors="replace"):
         file.stop("import-syntax", "XML entity declarations are not supported", form)
+
+    # The parser reads the declared encoding from the bytes, but cannot skip a Markdown fence.
+    is_fenced = decode(file.raw, errors="replace").lstrip().startswith("```")
+    content = file.text if is_fenced else file.raw
     try:
-        return ElementTree.fromstring(file.raw)  # The parser reads the declared encoding.
+        return ElementTree.fromstring(content)
     except ElementTree.ParseError as error:
         # A byte that is invalid in the declared encoding is reported as an invalid token.
         causes = (errors.XML_ERROR_INVALID_TOKEN, errors.XML_ERROR_INCORRECT_ENCODING)
         fix = form
         if errors.messages[error.code] in causes:
-            fix += " If the file is not in the encoding that it declares, save it as UTF-8."
+            fix += " If the file declares a wrong encoding, save it as UTF-8, and declare `UTF-8`."
         file.stop("import-syntax", f"this is not XML: {error}", fix, line=error.position[0])
     except (LookupError, RecursionError, ValueError):
         file.stop("import-syntax", "the XML has an unknown encoding or is nested too deeply", form)

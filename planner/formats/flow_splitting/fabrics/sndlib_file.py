@@ -22,8 +22,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from planner.formats.accounting import note
+from planner.formats.pasted import pasted_text
 from planner.formats.source import Source
-from planner.loading.documents.text import decode
 from planner.loading.words import in_lines
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class Contents:
 
 def read_contents(file: Source) -> Contents:
     """Return the contents of a file in either form; raises `InputError` (`import-syntax`)."""
-    if decode(file.raw, errors="replace").lstrip().startswith("<"):
+    if pasted_text(file.raw, errors="replace").lstrip().startswith("<"):
         return _read_xml(file)
     return _read_native(file)
 
