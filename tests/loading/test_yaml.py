@@ -166,6 +166,13 @@ def test_a_correct_line_near_a_slip_is_not_blamed(text: str, line: int, message:
     assert [found.line for found in error.value.findings] == [line]
 
 
+@pytest.mark.parametrize("text", ["a: 1\n%b: 2\n", "a: {b:[1}\n"])
+def test_a_text_without_quotation_marks_is_not_told_to_close_one(text: str) -> None:
+    with pytest.raises(InputError) as error:
+        read_yaml(text)
+    assert "quotation mark" not in str(error.value)
+
+
 def test_a_tab_in_the_indentation_is_reported_with_a_fix() -> None:
     with pytest.raises(InputError, match=r"the indentation contains a tab\. Indent with spaces"):
         read_yaml("a:\n\tb: 1\n")

@@ -44,7 +44,9 @@ class _Progress(NamedTuple):
 def find_slip(error: yaml.MarkedYAMLError, text: str) -> Slip | None:
     """Return the slip behind an error, or `None` if the parser's own place is the best guess."""
     problem = error.problem or ""
-    if error.context_mark and problem.startswith("found unexpected"):  # Such as the file's end.
+    is_in_quotes = error.context == "while scanning a quoted scalar"
+    if is_in_quotes and problem.startswith("found unexpected"):  # Such as the file's end.
+        assert error.context_mark is not None
         return Slip("quote", place_of(error.context_mark))
 
     # A key without a colon is noticed only in the next line; the context is the key itself.
