@@ -53,6 +53,8 @@ def plan_of(gpus, layers, sharding, micro_batch, recompute):
         ({"stage": 3, "max_live_parameters": "auto", "max_reuse_distance": "auto"}, 5e8, 1e9),
         ({"stage": 3, "stage3_max_live_parameters": 2e9}, 5e8, 2e9),
         ({"stage": 3, "stage3_max_reuse_distance": 6e9}, 5e8, 3e9),
+        ({"stage": 3, "stage3_max_live_parameters": 1e15}, 5e8, 1e15),
+        ({"stage": 3, "stage3_max_reuse_distance": 2**63 - 1}, 5e8, 5e14),
     ],
 )
 def test_the_sizes_of_a_file_are_priced(tmp_path, deepspeed, bucket, live):

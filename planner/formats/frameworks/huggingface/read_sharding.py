@@ -10,6 +10,7 @@ The argument `job` holds the fields of `Job` that have been read so far.
 
 import math
 import re
+from contextlib import suppress
 from typing import Any
 
 from planner.formats.frameworks.huggingface.settings import Settings
@@ -61,8 +62,14 @@ def _buffer_sizes(settings: Settings) -> dict[str, Any]:
 
 def _parameter_count(settings: Settings, role: str) -> int:
     """Return a size in DeepSpeed's file; 0 without one, or for `auto`, which DeepSpeed drops."""
-    if settings.value_for(role) == "auto":
+    text = settings.value_for(role)
+    if text is None or text == "auto":
         return 0
+
+    # DeepSpeed has no upper limit, so a huge number is the way to ask for all parameters.
+    with suppress(ValueError):
+        if float(text) >= MOST_PARAMETERS:
+            return MOST_PARAMETERS
     return settings.count(role, least=0, most=MOST_PARAMETERS) or 0
 
 
