@@ -91,20 +91,20 @@ def _bubble_bound(
 ) -> FloatArray:
     """Return a lower bound on T / m for 1, 2, ..., `stages` stages.
 
-    T is the iteration time, m the number of micro-batches, v the chunks per stage, and a_j the time
-    of stage j per micro-batch.
+    T is the iteration time, m the number of micro-batches, and a_j the time of stage j per
+    micro-batch.
 
-    1. Stage j waits for the first chunks of all earlier stages, forward and backward, so
-       T >= (a_0 + ... + a_(j-1)) / v + m a_j.
+    1. Stage j waits for all earlier stages, forward and backward, so
+       T >= a_0 + ... + a_(j-1) + m a_j.
     2. With equality throughout, a_0 = T / m, and the difference of two consecutive equations gives
-       a_(j+1) = a_j (1 - 1/(m v)). Stage j thus has the `busy_share` (1 - 1/(m v))^j of T.
+       a_(j+1) = a_j (1 - 1/m). Stage j thus has the `busy_share` (1 - 1/m)^j of T.
     3. Later stages get less time, so the fastest GPUs are best placed first.
     4. The `pipeline_speed` is the sum of speed times busy share over the stages. They must together
        do the work of all layers, so T / m >= `model_time` / `pipeline_speed`.
 
-    For example, two stages of speed 1 with m = 4 and v = 1 have the pipeline speed 1 + 3/4.
+    For example, two stages of speed 1 with m = 4 have the pipeline speed 1 + 3/4.
     """
-    busy_share = (1 - 1 / (batches * family.interleave)) ** np.arange(stages)
+    busy_share = (1 - 1 / batches) ** np.arange(stages)
     stage_speed = _fastest_stage_speeds(capacities, family.data, stages)
 
     # A cluster may reach its top speed and its most replicas only with different TP degrees. The
