@@ -12,7 +12,7 @@ from planner.results.performance import figures_of
 from planner.results.result import Result
 from planner.solvers.contract import Answer
 from planner.solvers.failover import Failover
-from planner.studies.storage.metrics import item_metrics
+from planner.studies.storage.metrics import row_metrics
 from planner.studies.storage.rows import Running
 
 
@@ -34,7 +34,7 @@ def evaluate_failover(failover: Failover | None, failed: Instance) -> Running:
     if performance is None:  # The plan is infeasible.
         return Running()
 
-    metrics = {**result.metrics, **item_metrics(result)}
+    metrics = row_metrics(result, result.metrics)
     values = {name: value for name, value in metrics.items() if isinstance(value, float)}
     for figure in (performance.figure, *performance.others):
         if figure.value is not None:
