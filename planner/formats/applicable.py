@@ -64,10 +64,15 @@ Copies of a result share their plan, and thus their entries."""
 
 def applicable(result: "Result", instance: "Instance") -> list[Format]:
     """Return the formats whose exporter accepts the result, or only asks for an option."""
+    file_names = get(instance.problem).main_exports
     usable = []
     for format_ in formats():
         if format_.serves(instance.problem) and format_.writes:
             refusal = _trial(format_, result, instance)
+
+            # The suffix of the usual file can select a variant that expresses more plans.
+            if refusal and not refusal.needs_option and format_.name in file_names:
+                refusal = _trial(format_, result, instance, file_names[format_.name])
             if refusal is None or refusal.needs_option:
                 usable.append(format_)
     return usable

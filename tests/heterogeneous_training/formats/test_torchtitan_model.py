@@ -137,6 +137,12 @@ def test_attention_with_sinks_gets_no_flags(export, changes):
         export("gpt-oss-20b", "flags.txt", **changes)
 
 
+def test_a_model_that_gets_a_recipe_but_no_flags_lists_the_export():
+    instance = job({"architecture": "gpt-oss-20b"}, framework="torchtitan")
+    result = pl.evaluate(instance, pipeline([Transformer.named("gpt-oss-20b").layers]))
+    assert "torchtitan" in [each.name for each in pl.applicable_exports(result)]
+
+
 def test_the_head_and_the_notes_name_the_versions_that_the_peer_tests_train_with(export, caplog):
     head = export("llama-3-8b").partition("\n\n")[0]
     assert f"{INSTALL}\n" in f"{head}\n"
