@@ -134,6 +134,13 @@ def test_swift_passes_the_words_of_its_fsdp_file_on(script, words, config, offlo
     assert (layout.recipe.offload_weights, layout.sharding) == (offloads, sharding)
 
 
+def test_the_name_of_an_fsdp_file_does_not_offload(script):
+    keys = {"fsdp": "full_shard auto_wrap", "fsdp_config": {"fsdp_version": 2}}
+    script.with_name("no_offload.json").write_text(json.dumps(keys))
+    layout = read(script, f"{SWIFT} --fsdp no_offload.json")[0].layout
+    assert not layout.recipe.offload_weights
+
+
 def test_an_edit_ends_the_offloading_that_a_word_of_swift_selects(script):
     text = f"""{SWIFT} --fsdp '{{"fsdp": "full_shard auto_wrap offload"}}'"""
     on_gpus = {"offload": "none", "offload_weights": False}
