@@ -51,6 +51,12 @@ def test_units_come_from_the_earliest_finisher():
     assert slack_of(instance, [0, 1, 3]) == [3, 1, 0]
 
 
+def test_a_unit_keeps_its_sequence_of_activities():
+    # Either of a0 and a1 could slip beside a2, but not both. a2 takes the unit of a0.
+    instance = project([1, 1, 1], [[1]] * 3, [2])
+    assert slack_of(instance, [0, 0, 1]) == [0, 1, 0]
+
+
 @repeated("seed", range(200), quick=10, in_ci=60)
 def test_every_slack_can_be_used(seed):
     rng = np.random.default_rng(seed)
