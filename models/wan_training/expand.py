@@ -143,15 +143,18 @@ def _site_network(expansion: Expansion, cluster: Cluster, pool: Pool) -> Network
         return None
 
     # Many files list only the NICs that reach the other sites, and omit the site's own fabric.
-    network = fastest_network(cluster, pool)
     other_sites = [other for other in working_pools(cluster) if other.name != pool.name]
     their_fabrics = {nic.fabric for other in other_sites for nic in other.nics}
-    if network.nic.protocol == "tcp" and network.nic.fabric in their_fabrics:
+    own_nics = tuple(
+        nic for nic in pool.nics if nic.protocol != "tcp" or nic.fabric not in their_fabrics
+    )
+    if not any(nic.count for nic in own_nics):
         expansion.notes.append(
             f"`{pool.name}` lists no fabric of its own, so transfers within it are not priced."
         )
         return None
 
+    network = fastest_network(cluster, pool.model_copy(update={"nics": own_nics}))
     expansion.notes.append(f"The nodes of `{pool.name}` communicate over `{network.nic.fabric}`.")
     return replace(network, nic=network.nic.under_nccl())
 

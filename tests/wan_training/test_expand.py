@@ -62,6 +62,19 @@ def test_the_nics_towards_other_sites_do_not_slow_a_site_down():
     assert any("`a` lists no fabric of its own" in note for note in instance.origin.notes)
 
 
+def test_an_rdma_fabric_is_priced_even_if_another_site_lists_it():
+    slow = WAN | {"protocol": "ib", "bandwidth": "1 kB/s"}
+    instance = load([pool("a", nics=[slow]), pool("b", nics=[slow])])
+    assert instance.model.step_time == pytest.approx(48 * SAMPLE_FLOP / 1e12)
+
+
+@pytest.mark.parametrize(("count", "samples_in_turn"), [(1, 48), (0, 24)])
+def test_a_working_fabric_of_its_own_is_priced_beside_faster_nics(count, samples_in_turn):
+    own = WAN | {"fabric": "lan", "bandwidth": "1 kB/s", "count": count}
+    instance = load([pool("a", nics=[WAN, own]), pool("b", nics=[WAN])])
+    assert instance.model.step_time == pytest.approx(samples_in_turn * SAMPLE_FLOP / 1e12)
+
+
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("model", "gpu", "nodes", "nics", "sequence", "samples"),
