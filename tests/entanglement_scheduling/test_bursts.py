@@ -301,6 +301,33 @@ def test_a_mandatory_demand_keeps_its_lanes():
 def test_a_demand_without_lanes_cannot_be_admitted():
     (violation,) = timetable([10], [0], 1, lanes=1, without_lanes=[0]).violations
     assert violation.code == "rate-missed"
+    assert "`limits.without_lanes`" in violation.where
+
+
+def test_the_planner_adds_no_demand_to_those_that_the_user_rejects():
+    ends = ["ha", "hb", "hc", "hd"]
+    demands = [("ab", 150), *((pair, 350) for pair in ends), ("cd", 150)]
+    data = network(ends, demands, mode="timetable", attempt=ATTEMPT)
+    data["limits"] = {"without_lanes": [5]}
+    result = pl.solve(data)
+    assert result.instance.data["limits"]["without_lanes"] == [5]
+    assert pl.evaluate(data, result).violations == ()
+
+
+def test_a_demand_that_the_user_rejects_is_not_blamed_on_others():
+    data = network(["ab"], [("ab", 100)], mode="timetable", attempt=ATTEMPT)
+    result = pl.solve(data | {"limits": {"without_lanes": [0]}})
+    for text in (result, pl.explain(result)):
+        assert "`limits.without_lanes` rejects it" in " ".join(str(text).split())
+
+
+@pytest.mark.parametrize(
+    "limits", [{"without_lanes": [1]}, {"without_lanes": [0], "rates": "scheduled"}]
+)
+def test_without_lanes_must_name_demands_that_have_lanes(limits):
+    data = network(["ab"], [("ab", 100)], mode="timetable")
+    with pytest.raises(pl.InputError, match=r"periods-mismatch.*limits\.without_lanes"):
+        pl.load(data | {"limits": limits})
 
 
 def test_a_plan_with_more_lanes_than_the_limit_misses_its_rate():

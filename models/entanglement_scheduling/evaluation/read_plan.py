@@ -156,7 +156,8 @@ def _assess_protocols(
             lanes = demand.request.lanes(quality.success, demand.period, max_lanes)
             if lanes is None:
                 is_limited = demand.request.most_lanes < max_lanes
-                limit = "`limits.lanes` allows" if is_limited else "a node has qubits"
+                field = "lanes" if demand.request.most_lanes else "without_lanes"
+                limit = f"`limits.{field}` allows" if is_limited else "a node has qubits"
                 where = f"{demand.name} needs more lanes of protocols[{index}] than {limit}"
                 return Violation(code="rate-missed", constraint=f"{demand.field}.rate", where=where)
             shape = shape.with_lanes(lanes)

@@ -16,7 +16,7 @@ INPUT_ERRORS = {
         "Shorten periods as the message says, or raise the limit.",
     ),
     "periods-mismatch": (
-        "`limits.rates` or `limits.periods` does not suit the workload.",
+        "`limits.rates`, `limits.periods` or `limits.without_lanes` does not suit the workload.",
         "two periods for three demands",
         "Remove the field; the planner then chooses.",
     ),
@@ -28,9 +28,10 @@ _MAX_PRINTED_SLOTS = 10**15
 
 
 def find_rate_issues(instance: Fields) -> Iterator[Issue]:
-    """Yield `limits.rates` and `limits.periods` where the workload cannot have them."""
+    """Yield `limits.rates`, `periods` and `without_lanes` where the workload cannot have them."""
     rates = instance.limits.rates
     periods = instance.limits.periods
+    rejected = instance.limits.without_lanes
 
     if rates == "delivered" and isinstance(instance.workload, Tasks):
         field, message = "rates", "rigid tasks have no success probability"
@@ -38,6 +39,10 @@ def find_rate_issues(instance: Fields) -> Iterator[Issue]:
         field, message = "periods", "periods can be given only under `limits.rates: delivered`"
     elif periods is not None and len(periods) != (demands := count_demands(instance)):
         field, message = "periods", f"{len(periods)} periods for {demands} demands"
+    elif rejected and rates != "delivered":
+        field, message = "without_lanes", "demands have lanes only under `limits.rates: delivered`"
+    elif rejected and max(rejected) >= count_demands(instance):
+        field, message = "without_lanes", f"no demand has the position {max(rejected)}, from 0"
     else:
         return
     fix = f"Remove `limits.{field}`."

@@ -110,6 +110,12 @@ def without_chosen_periods(view: View, demand: DemandSpec) -> Fields:
     return instance._with_chosen("limits", periods=periods, lanes=lanes)
 
 
+def is_rejected_by_user(view: View, demand: DemandSpec) -> bool:
+    """Return whether the user, and not the planner, has put a demand in `limits.without_lanes`."""
+    is_listed = demand.request.most_lanes == 0
+    return is_listed and view.instance._is_written("limits.without_lanes[*]")
+
+
 def is_served_under(view: View, demand: DemandSpec, rules: Protocols) -> bool:
     """Return whether a demand is served alone if `rules` replace the instance's `protocols`."""
     instance = without_chosen_periods(view, demand)._with_fields(protocols=rules)

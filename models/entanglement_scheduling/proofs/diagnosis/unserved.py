@@ -22,7 +22,10 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import 
     more_distillation,
     more_protocols,
 )
-from planner.models.entanglement_scheduling.proofs.diagnosis.single_demand import is_served_under
+from planner.models.entanglement_scheduling.proofs.diagnosis.single_demand import (
+    is_rejected_by_user,
+    is_served_under,
+)
 from planner.models.entanglement_scheduling.protocols.candidates import (
     CandidateProtocol,
     all_candidates,
@@ -150,6 +153,9 @@ def _slow_link(view: View, demand: DemandSpec) -> str:
 
 def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
     """Return what a demand for delivered pairs can get instead."""
+    if is_rejected_by_user(view, demand):
+        return "`limits.without_lanes` rejects it."
+
     # The demand has no candidate in the period that it was given beside the other demands. This
     # test takes it alone, and leaves the period open unless the user has set it.
     if is_served_under(view, demand, view.instance.protocols):

@@ -190,7 +190,7 @@ def _search(instance: Fields, contenders: list[_Contender]) -> None:
     best = max(contenders, key=BY_SCORE)
     if best is not given:
         best.search_further()
-    if best.serves_all:
+    if best.serves_all or instance.limits.without_lanes:  # The user's own list must stay.
         return
 
     for limited in with_few_lanes(instance, given.menus.view):
