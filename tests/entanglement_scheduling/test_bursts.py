@@ -283,6 +283,8 @@ def test_a_rejected_demand_does_not_enlarge_the_bursts_on_its_route():
     assert (result.value, list(result.metrics["lanes"])) == (1400, [1] * 4)
     assert pl.verify(result).ok
     assert pl.evaluate(data, result).value == 1400
+    forbidden = pl.evaluate(data | {"limits": {"without_lanes": [0, 1]}}, result)
+    assert [each.code for each in forbidden.violations] == ["rate-missed"]
 
     answer = " ".join(str(result).split())
     assert "1 demand rejected outright" in answer
@@ -298,12 +300,25 @@ def test_a_mandatory_demand_keeps_its_lanes():
     assert 0 in pl.solve(data).plan.demand
 
 
+@pytest.mark.exhaustive
+def test_mandatory_demands_that_do_not_fit_together_keep_their_lanes():
+    ends = ["ha", "hb", "hc", "hd"]
+    demands = [("ab", 150), *((pair, 350) for pair in ends)]
+    data = network(ends, demands, mode="timetable", attempt=ATTEMPT)
+    for demand in data["workload"]["demands"]:
+        demand["mandatory"] = True
+    result = pl.solve(data)
+    assert result.status == "infeasible"
+    assert "without_lanes" not in result.instance.data["limits"]
+
+
 def test_a_demand_without_lanes_cannot_be_admitted():
     (violation,) = timetable([10], [0], 1, lanes=1, without_lanes=[0]).violations
     assert violation.code == "rate-missed"
     assert "`limits.without_lanes`" in violation.where
 
 
+@pytest.mark.exhaustive
 def test_the_planner_adds_no_demand_to_those_that_the_user_rejects():
     ends = ["ha", "hb", "hc", "hd"]
     demands = [("ab", 150), *((pair, 350) for pair in ends), ("cd", 150)]
