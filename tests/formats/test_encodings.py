@@ -50,8 +50,9 @@ def test_xml_is_read_from_a_markdown_fence(text, tmp_path):
     path.write_text(elements, "utf-8")
     clean = pl.import_(path)
 
-    path.write_text(f"\n```xml\n{elements}\n```\n", "utf-8")
-    assert pl.import_(path) == clean
+    for fenced in (elements, text.format("UTF-8")):
+        path.write_text(f"\n```xml\n{fenced}\n```\n", "utf-8")
+        assert pl.import_(path) == clean
 
 
 def test_utf_8_with_a_wrong_declaration_is_told_to_correct_that(tmp_path):

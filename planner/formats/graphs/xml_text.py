@@ -1,5 +1,6 @@
 """XML files as elements, found by their tags in whatever namespace."""
 
+import re
 from typing import TYPE_CHECKING
 
 from planner.formats.pasted import pasted_text
@@ -23,8 +24,10 @@ def parse(file: Source, form: str) -> "Element":
         file.stop("import-syntax", "XML entity declarations are not supported", form)
 
     # The parser reads the declared encoding from the bytes, but cannot skip a Markdown fence.
-    is_fenced = decode(file.raw, errors="replace").lstrip().startswith("```")
-    content = file.text if is_fenced else file.raw
+    content: bytes | str = file.raw
+    if decode(file.raw, errors="replace").lstrip().startswith("```"):
+        # The fence leaves a blank line, after which a declaration is not allowed.
+        content = re.sub(r"<\?xml .*?\?>", "", file.text, count=1)
     try:
         return ElementTree.fromstring(content)
     except ElementTree.ParseError as error:
