@@ -283,6 +283,8 @@ def test_a_rejected_demand_does_not_enlarge_the_bursts_on_its_route():
     assert (result.value, list(result.metrics["lanes"])) == (1400, [1] * 4)
     assert pl.verify(result).ok
     assert pl.evaluate(data, result).value == 1400
+    forbidden = pl.evaluate(data | {"limits": {"without_lanes": [0, 1]}}, result)
+    assert [each.code for each in forbidden.violations] == ["rate-missed"]
 
     answer = " ".join(str(result).split())
     assert "1 demand rejected outright" in answer
@@ -298,9 +300,49 @@ def test_a_mandatory_demand_keeps_its_lanes():
     assert 0 in pl.solve(data).plan.demand
 
 
+@pytest.mark.exhaustive
+def test_mandatory_demands_that_do_not_fit_together_keep_their_lanes():
+    ends = ["ha", "hb", "hc", "hd"]
+    demands = [("ab", 150), *((pair, 350) for pair in ends)]
+    data = network(ends, demands, mode="timetable", attempt=ATTEMPT)
+    for demand in data["workload"]["demands"]:
+        demand["mandatory"] = True
+    result = pl.solve(data)
+    assert result.status == "infeasible"
+    assert "without_lanes" not in result.instance.data["limits"]
+
+
 def test_a_demand_without_lanes_cannot_be_admitted():
     (violation,) = timetable([10], [0], 1, lanes=1, without_lanes=[0]).violations
     assert violation.code == "rate-missed"
+    assert "`limits.without_lanes`" in violation.where
+
+
+@pytest.mark.exhaustive
+def test_the_planner_adds_no_demand_to_those_that_the_user_rejects():
+    ends = ["ha", "hb", "hc", "hd"]
+    demands = [("ab", 150), *((pair, 350) for pair in ends), ("cd", 150)]
+    data = network(ends, demands, mode="timetable", attempt=ATTEMPT)
+    data["limits"] = {"without_lanes": [5]}
+    result = pl.solve(data)
+    assert result.instance.data["limits"]["without_lanes"] == [5]
+    assert pl.evaluate(data, result).violations == ()
+
+
+def test_a_demand_that_the_user_rejects_is_not_blamed_on_others():
+    data = network(["ab"], [("ab", 100)], mode="timetable", attempt=ATTEMPT)
+    result = pl.solve(data | {"limits": {"without_lanes": [0]}})
+    for text in (result, pl.explain(result)):
+        assert "`limits.without_lanes` rejects it" in " ".join(str(text).split())
+
+
+@pytest.mark.parametrize(
+    "limits", [{"without_lanes": [1]}, {"without_lanes": [0], "rates": "scheduled"}]
+)
+def test_without_lanes_must_name_demands_that_have_lanes(limits):
+    data = network(["ab"], [("ab", 100)], mode="timetable")
+    with pytest.raises(pl.InputError, match=r"periods-mismatch.*limits\.without_lanes"):
+        pl.load(data | {"limits": limits})
 
 
 def test_a_plan_with_more_lanes_than_the_limit_misses_its_rate():
