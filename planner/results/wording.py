@@ -33,6 +33,7 @@ _SCOPES = {
     "clusters filled in turn": "stages on consecutive GPUs",
     "offered protocols": "candidate protocols",
     "offered protocols and shortened periods": "these periods and the candidate protocols",
+    "offered protocols, periods and lanes": "these periods, protocols and limits on lanes",
     "uninterrupted tasks": "non-preemptive tasks",
     "plans that dispatch by rank": "a fixed job priority order",
     "every edge": "every link kept",

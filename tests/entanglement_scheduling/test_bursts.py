@@ -288,6 +288,7 @@ def test_a_rejected_demand_does_not_enlarge_the_bursts_on_its_route():
 
     answer = " ".join(str(result).split())
     assert "1 demand rejected outright" in answer
+    assert result.bound_scope == "offered protocols, periods and lanes"
     assert "a-b (150 Hz): it can be served alone" in answer
     assert CUT_SHORT not in answer
 

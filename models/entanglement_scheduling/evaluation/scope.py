@@ -11,6 +11,8 @@ OFFERED = "offered protocols"
 """Every admitted demand runs one of its candidate protocols, without preemption."""
 SHORTENED = "offered protocols and shortened periods"
 """The same, where periods were shortened to fit `limits.hyperperiod`: others may admit more."""
+FEW_LANES = "offered protocols, periods and lanes"
+"""The same, under `limits.lanes` or `limits.without_lanes`."""
 UNINTERRUPTED = "uninterrupted tasks"
 """Rigid tasks without preemption."""
 OTHER = "other protocols"
@@ -45,6 +47,9 @@ def search_scope(view: View) -> str:
     """Return the class of plans that the exact methods, and most others, search."""
     if view.is_rigid:
         return UNINTERRUPTED
+    limits = view.instance.limits
+    if view.counts_pairs and (limits.lanes or limits.without_lanes):
+        return _with_timing(view, FEW_LANES)
     return _with_timing(view, SHORTENED if view.has_shortened_periods else OFFERED)
 
 

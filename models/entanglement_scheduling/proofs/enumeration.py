@@ -19,6 +19,7 @@ from planner.models.base.errors import SpentError
 from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.evaluation.objective import alternative_values
 from planner.models.entanglement_scheduling.evaluation.scope import (
+    FEW_LANES,
     OFFERED,
     SHORTENED,
     UNINTERRUPTED,
@@ -26,7 +27,7 @@ from planner.models.entanglement_scheduling.evaluation.scope import (
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.view import View
 
-SCOPES = (OFFERED, SHORTENED, UNINTERRUPTED)
+SCOPES = (OFFERED, SHORTENED, FEW_LANES, UNINTERRUPTED)
 """Classes of plans for which the result is optimal: those that run candidate protocols (with the
 given or with shortened periods) or fixed tasks, without preemption. Other plans may do better."""
 MAX_CHOICES = 20_000
