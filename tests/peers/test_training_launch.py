@@ -5,6 +5,7 @@
 
 # ruff: noqa: T201
 
+import itertools
 import json
 import math
 import random
@@ -348,7 +349,13 @@ RECIPES = {
 @SOURCES
 def test_torchtitan_flags(source, run_worker, tmp_path):
     models = list(RECIPES)[:4], list(RECIPES)[4:]
-    results = exported(source, "torchtitan", "torchtitan", ".txt", tmp_path, models)
+
+    def with_plain_dispatcher(seed, names, framework):
+        """No flag selects another one, so the export would refuse such a plan."""
+        draws = (source(each, names, framework) for each in itertools.count(seed, PLANS))
+        return next(x for x in draws if x.instance.written["training"]["dispatcher"] == "alltoall")
+
+    results = exported(with_plain_dispatcher, "torchtitan", "torchtitan", ".txt", tmp_path, models)
     launches = [launch_of(result) for result in results.values()]
     for (path, result), launch in zip(results.items(), launches, strict=True):
         recipe = RECIPES[result.instance.written["model"]["architecture"]]
