@@ -7,8 +7,9 @@ links, up to two failed links and sometimes a failed port. One to four jobs of d
 the servers at random. The advice is the plan, or ECMP where the answer prefers that. The last two
 rows are the planner's own fluid simulation, which the sampler does not check.
 
-Where failed links make paths unequal, tuned ECMP may weight them by bandwidth. That narrows the
-gain: on seed 105 the ratio is 0.806, against 0.548 with the unweighted ECMP of release 0.4.0.
+Where failed links make paths unequal, tuned ECMP may weight them by bandwidth. A sampled time is at
+least the sum of any one job's phases, but concurrent jobs can end later. The advice follows their
+simulated end, so it can prefer ECMP to a plan with a lower sampled time.
 """
 
 import numpy as np
