@@ -31,7 +31,13 @@ def bucket_count(fit: SimpleNamespace, framework: str, gradients: Values, shards
 
 
 def gradient_buckets(
-    stage: int, replicas: Values, layer: Values, table: Values, *, is_tied: bool
+    stage: int,
+    replicas: Values,
+    layer: Values,
+    table: Values,
+    *,
+    is_tied: bool,
+    total: float = np.inf,
 ) -> Values:
     """Return the number of parameters whose unsharded gradients Megatron-FSDP holds at once.
 
@@ -48,9 +54,11 @@ def gradient_buckets(
         The trained parameters of one layer, and of the embedding table.
     is_tied
         Whether the output layer uses the same table.
+    total
+        The parameters of the whole model, which no bucket exceeds.
     """
     bucket = MEGATRON_BUCKET * np.maximum(1, replicas / MEGATRON_BUCKET_RING)
-    queue_capacity = 2 * layer if stage == 3 else bucket
+    queue_capacity = 2 * layer if stage == 3 else np.minimum(bucket, total)
     queued = np.minimum(LONGEST_QUEUE, queue_capacity)
 
     # The gradient of a tied table is incomplete throughout the backward pass.

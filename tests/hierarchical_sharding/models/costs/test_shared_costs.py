@@ -122,6 +122,15 @@ def test_the_memory_of_zero_2_includes_the_reduction_queue_of_megatron_fsdp(buil
     assert memory - (2 + 16 / 4) * 8_030_261_248 == pytest.approx(buffers, rel=1e-4)
 
 
+def test_the_reduction_queue_holds_at_most_the_whole_model(build, hierarchy):
+    """On 1,000 GPUs, the queue has space for 1e9 parameters. Two more units are under way."""
+    model = {"parameters": 1e8, "unit_parameters": 1e7, "gradient_bytes": 4}
+    policy = {"frameworks": ["megatron_fsdp"], "as_exported": True}
+    instance = build(hierarchy((8, 50), (125, 20)), model=model, policy=policy)
+    memory = pl.evaluate(instance, zero(2, [8, 125])).metrics["memory"]
+    assert memory - (2 + 16 / 1000) * 1e8 == pytest.approx(4 * (1e8 + 2e7) + 2e7, rel=1e-4)
+
+
 @pytest.mark.parametrize(("has_rings", "milliseconds"), [(False, 75 + 30), (True, 50 + 20 + 20)])
 def test_hybrid_zero_2_gathers_its_update_in_two_steps(build, hierarchy, has_rings, milliseconds):
     """Of 2 GB, 3/4 go at 20 GB/s in three steps; or 1/4 at 10 and 1/2 at 50 GB/s, in one each."""
