@@ -33,24 +33,30 @@ CHAIN = {
 }
 
 
+def is_exported(result, name, path):
+    """Return whether a format writes a file, or asks for an option."""
+    try:
+        pl.export(result, name, path)
+    except MissingOptionError:
+        return True
+    except (pl.CapabilityError, pl.OutdatedError):
+        return False
+    except pl.InputError as error:
+        if error.findings[0].code != "option-value":
+            raise
+    return True
+
+
 def really_exported(result, problem, folder):
-    """Return the formats that write a file, or that ask for an option."""
+    """Return the formats that export to a file with one of their suffixes."""
     found = []
     for kind in formats():
         if not (kind.writes and kind.serves(problem)):
             continue
         # vLLM reads only the archive; the JSON list can be written for any model.
-        suffix = ".npz" if kind.name == "vllm" else "".join(kind.suffixes[:1])
-        try:
-            pl.export(result, kind.name, folder / f"out{suffix}")
-        except MissingOptionError:
-            pass
-        except (pl.CapabilityError, pl.OutdatedError):
-            continue
-        except pl.InputError as error:
-            if error.findings[0].code != "option-value":
-                raise
-        found.append(kind.name)
+        suffixes = [".npz"] if kind.name == "vllm" else kind.suffixes or [""]
+        if any(is_exported(result, kind.name, folder / f"out{suffix}") for suffix in suffixes):
+            found.append(kind.name)
     return found
 
 
