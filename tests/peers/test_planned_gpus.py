@@ -150,6 +150,9 @@ def test_refused_plans_would_not_run(framework, cases, run_worker, tmp_path, mon
             exported(framework, tmp_path, {"refused": result})
 
     monkeypatch.setattr(Launch, "allow_only", lambda *_, **__: None)
-    found = faults(run_worker, framework, exported(framework, tmp_path, results))
+    files = exported(framework, tmp_path, results)
+    for file in files:  # Weights in FP4 need a compiled kernel before the fault can show.
+        file.write_text(file.read_text().replace("  --fp4-param-gather \\\n", ""))
+    found = faults(run_worker, framework, files)
     for name, fault in expected.items():
         assert fault in found[name]
