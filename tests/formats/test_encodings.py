@@ -60,6 +60,15 @@ def test_utf_8_with_a_wrong_declaration_is_told_to_correct_that(tmp_path):
     assert "declare `UTF-8`" in only_finding(pl.import_, tmp_path / "a.graphml").fix
 
 
+def test_entities_are_refused_in_the_text_that_is_parsed(tmp_path):
+    """Only the removal of the declaration completes this entity."""
+    entity = '<!DOCTYPE graphml [<!ENT<?xml ?>ITY a "b">]>'
+    elements = GRAPHML.partition("\n")[2]
+    (tmp_path / "a.graphml").write_text(f"```xml\n{entity}\n{elements}\n```\n", "utf-8")
+    with pytest.raises(pl.InputError, match="entity declarations"):
+        pl.import_("graphml", tmp_path / "a.graphml")
+
+
 def test_entities_are_refused_in_utf_16_too(tmp_path):
     text = GRAPHML.format("UTF-16").replace("\n", '\n<!DOCTYPE graphml [<!ENTITY a "b">]>', 1)
     (tmp_path / "a.graphml").write_bytes(text.encode("utf-16"))

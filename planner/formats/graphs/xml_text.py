@@ -3,7 +3,6 @@
 import re
 from typing import TYPE_CHECKING
 
-from planner.formats.pasted import pasted_text
 from planner.formats.source import Source
 from planner.loading.documents.text import decode
 
@@ -20,14 +19,16 @@ def parse(file: Source, form: str) -> "Element":
     from xml.etree import ElementTree
     from xml.parsers.expat import errors
 
-    if "<!ENTITY" in pasted_text(file.raw, errors="replace"):
-        file.stop("import-syntax", "XML entity declarations are not supported", form)
-
     # The parser reads the declared encoding from the bytes, but cannot skip a Markdown fence.
     content: bytes | str = file.raw
-    if decode(file.raw, errors="replace").lstrip().startswith("```"):
+    text = decode(file.raw, errors="replace")
+    if text.lstrip().startswith("```"):
         # The fence leaves a blank line, after which a declaration is not allowed.
-        content = re.sub(r"<\?xml .*?\?>", "", file.text, count=1)
+        text = re.sub(r"<\?xml .*?\?>", "", file.text, count=1)
+        content = text
+
+    if "<!ENTITY" in text:
+        file.stop("import-syntax", "XML entity declarations are not supported", form)
     try:
         return ElementTree.fromstring(content)
     except ElementTree.ParseError as error:
