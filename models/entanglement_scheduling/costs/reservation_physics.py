@@ -27,7 +27,11 @@ from typing import NamedTuple
 
 from planner.models.entanglement_scheduling.compiled.network import SWAP_MESSAGES
 from planner.models.entanglement_scheduling.costs.reservation_cutoff import UNLIMITED, Life, Queue
-from planner.models.entanglement_scheduling.input.hardware import Hardware, discard_age
+from planner.models.entanglement_scheduling.input.hardware import (
+    Hardware,
+    depolarising_time,
+    discard_age,
+)
 from planner.models.entanglement_scheduling.protocols import physics
 
 RATE_SHARE = 0.95
@@ -40,8 +44,6 @@ MARGINS = (
 POOLING = 1.6
 """With k other memories to pair with, the variance of a span's time is divided by 1 + POOLING * k.
 The value is matched to the exact rate of two equal links, which form a birth-death chain."""
-NO_DECOHERENCE = 1e9
-"""Seconds that stand for an unlimited coherence time."""
 _LATE_CUTOFF = 8
 """A cutoff of this many times the sum of the mean waits discards too few pairs to count."""
 _TINY = 1e-6
@@ -113,11 +115,6 @@ def predict(hops: Sequence[Hop], memories: int, hardware: Hardware) -> Delivery:
     if cutoff and cutoff < _LATE_CUTOFF * (span.storage_time + span.delay):
         span = _span(hops, memories, hardware, cutoff)
     return Delivery(memories / span.mean, physics.fidelity(span.werner))
-
-
-def depolarising_time(hardware: Hardware) -> float:
-    """Return the time constant with which the pairs of a reservation lose fidelity."""
-    return NO_DECOHERENCE if hardware.expiry else hardware.communication_time
 
 
 def _span(

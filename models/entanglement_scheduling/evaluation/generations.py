@@ -1,34 +1,30 @@
-"""The success of a finished timetable's generations, by a mean-field recursion over the attempts.
+"""The success of a finished timetable's generations, given their bursts and the rest before them.
 
-On a link that states its `attempt`, the search prices the worst case, since it does not know the
-timetable yet: no memory has rested, and every generation has the largest burst that the qubits and
-`limits.lanes` allow. That price decides a demand's lanes.
+`LinkSetting.success_in` both sizes and predicts. The search does not know the timetable yet, so it
+sizes the lanes for memories that have not rested, in the largest burst that the qubits and
+`limits.lanes` allow.
 
 Predictions use what the timetable shows. Only generations that start in the same slot form a burst,
-which shrinks as its memories succeed. And memories that have rested need not recover first.
+and memories that have rested need not recover first.
 """
 
 import math
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
+from operator import attrgetter
 
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, IntArray
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
-from planner.models.entanglement_scheduling.input.dead_time import mean_share
 from planner.models.entanglement_scheduling.input.link_settings import (
-    ATTEMPT_ROUNDING,
-    failure_time,
-    mean_attempts,
+    LinkSetting,
+    settings_in_burst,
 )
 from planner.models.entanglement_scheduling.plan import Link, Protocol
 from planner.models.entanglement_scheduling.view import View
-
-MAX_STEPS = 16
-"""Steps of the recursion; longer generations take several attempts per step."""
 
 
 class _Usage:
@@ -68,7 +64,7 @@ class _Usage:
         sizes = [self.starting[generation.link, slot] for slot in starts.tolist()]
         cases = Counter(zip(sizes, self.is_rested(generation.link, starts).tolist(), strict=True))
         total = math.fsum(
-            count * generation_success(self.view.network, generation, size, is_rested=is_rested)
+            count * generation_success(self.view, generation, size, is_rested=is_rested)
             for (size, is_rested), count in cases.items()
         )
         return total / len(starts)
@@ -79,35 +75,14 @@ def generations_of(protocol: Protocol) -> list[Link]:
     return [operation for operation in protocol.operations if isinstance(operation, Link)]
 
 
-def generation_success(
-    network: Network, generation: Link, memories: int, *, is_rested: bool
-) -> float:
+def generation_success(view: View, generation: Link, memories: int, *, is_rested: bool) -> float:
     """Return the mean success probability of memories that start a generation together."""
-    attempt = network.attempts[generation.link]
-    burst = network.bursts.get(generation.link)
-    setting = network.settings[generation.link][generation.setting]
-    chance = min(setting.stated_rate * attempt.mean, 1 - 1e-12)
+    link = view.instance.topology.graph().links[generation.link]
+    length = float(view.network.length[generation.link])
+    setting = settings_in_burst(view.instance, link, length, memories)[generation.setting]
 
-    # The time that failed attempts may take before the one that succeeds.
-    spare_time = generation.duration * network.physics.slot - attempt.successful
-    if is_rested:
-        spare_time += attempt.recovery
-    if failure := failure_time(attempt, setting.stated_rate):
-        attempts = mean_attempts(spare_time, failure)
-    else:
-        attempts = 1.0 + math.floor(spare_time / attempt.successful + ATTEMPT_ROUNDING)
-
-    steps = min(math.ceil(attempts), MAX_STEPS)
-    waiting = 1.0  # The share of the memories that have no pair yet.
-    for step in range(steps):
-        share = 1.0
-        if burst:
-            # All start in step, and then drift apart as far as those of a reservation do.
-            steady = max(burst.direct)
-            clicks = steady + (burst.timetable - steady) / (1 + step * attempts / steps)
-            share = mean_share(burst, clicks, 1 + (memories - 1) * waiting)
-        waiting *= (1 - share * chance) ** (attempts / steps)
-    return 1 - waiting
+    saved_time = view.network.attempts[generation.link].recovery if is_rested else 0.0
+    return setting.success_in(generation.duration + saved_time / view.slot, view.slot)
 
 
 def row_networks(view: View, timetable: Timetable, protocols: Sequence[Protocol]) -> list[Network]:
@@ -120,22 +95,19 @@ def row_networks(view: View, timetable: Timetable, protocols: Sequence[Protocol]
     usage = _Usage(view, timetable, protocols)
     networks = []
     for row, protocol in enumerate(protocols):
-        rates: dict[tuple[int, int], float] = {}  # By link and setting; the lowest counts.
+        own: dict[tuple[int, int], LinkSetting] = {}  # By link and setting; the slowest counts.
         for generation in generations_of(protocol):
             if generation.link in network.attempts:
-                setting = network.settings[generation.link][generation.setting]
-                rate = setting.rate_for(
-                    usage.success(row, generation), generation.duration, view.slot
-                )
+                priced = network.settings[generation.link][generation.setting]
+                success = usage.success(row, generation)
+                setting = priced.with_success(success, generation.duration, view.slot)
                 key = generation.link, generation.setting
-                rates[key] = min(rate, rates.get(key, math.inf))
+                own[key] = min(setting, own.get(key, setting), key=attrgetter("rate"))
 
         settings = list(network.settings)
-        for (link, index), rate in rates.items():
+        for (link, index), setting in own.items():
             offered = list(settings[link])
-            priced = offered[index]
-            own_rate = max(rate, priced.rate)
-            offered[index] = replace(priced, rate=own_rate, share=own_rate / priced.stated_rate)
+            offered[index] = setting
             settings[link] = tuple(offered)
         networks.append(replace(network, settings=tuple(settings)))
     return networks

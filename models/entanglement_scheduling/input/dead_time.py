@@ -9,10 +9,14 @@ click. The memory in place k of the burst then finds that detector ready with th
 A single-heralded memory keeps the share a of its rate. Under Barrett-Kok, both rounds need a ready
 detector, but a missed first round also saves the second. If second rounds take the share s of the
 time, the memory keeps a^2 / (1 - s (1 - a)).
+
+In a timetable, a memory stops once it has a pair, so the burst shrinks from attempt to attempt.
+`ShrinkingBurst` follows it by a mean-field recursion.
 """
 
 import functools
 import math
+from dataclasses import dataclass
 
 import numpy as np
 
@@ -21,6 +25,50 @@ from planner.models.entanglement_scheduling.input.topology import Burst
 
 MIN_READY = 1e-3
 """Lower limit on a(k), which keeps every rate positive."""
+KNOTS = np.unique(np.floor(1.2 ** np.arange(-1, 200)))
+"""The numbers of attempts at which the recursion takes a step: 0 to 8, and then 20 % apart."""
+
+
+@dataclass(frozen=True, slots=True)
+class ShrinkingBurst:
+    """The memories that start a generation together, and drop out as they succeed.
+
+    Later attempts are blinded less, so n attempts succeed as often as a larger number of first
+    attempts would. That is their *effective* number.
+    """
+
+    burst: Burst
+    memories: int
+    chance: float
+    """Probability that an attempt succeeds if nothing blinds the detectors."""
+
+    def effective(self, attempts: FloatArray | float) -> FloatArray:
+        """Return the effective number of some attempts."""
+        return np.asarray(np.interp(attempts, KNOTS, _effective_attempts(self)))
+
+    def attempts_for(self, effective: FloatArray | float) -> FloatArray:
+        """Return the attempts that have an effective number; the inverse of `effective`."""
+        return np.asarray(np.interp(effective, _effective_attempts(self), KNOTS))
+
+    @property
+    def peak_gain(self) -> float:
+        """The most first attempts that any later one is worth."""
+        return float((np.diff(_effective_attempts(self)) / np.diff(KNOTS)).max())
+
+
+@functools.lru_cache(maxsize=4096)
+def _effective_attempts(shrinking: ShrinkingBurst) -> FloatArray:
+    """Return the effective number of attempts at each of the `KNOTS`."""
+    burst = shrinking.burst
+    steady_clicks = max(burst.direct)
+    hazards = [0.0]  # -ln of the share of the memories that have no pair yet.
+    for done, step in zip(KNOTS.tolist(), np.diff(KNOTS).tolist(), strict=False):
+        # All start in step, and then drift apart as far as those of a reservation do.
+        clicks = steady_clicks + (burst.timetable - steady_clicks) / (1 + done)
+        others = (shrinking.memories - 1) * math.exp(-hazards[-1])
+        share = share_in_worst_burst(burst, clicks, 1 + others)
+        hazards.append(hazards[-1] - step * math.log1p(-share * shrinking.chance))
+    return np.array(hazards) / hazards[1]
 
 
 def kept_share(burst: Burst, clicks: float, memories: int, ahead: int = 0) -> float:
@@ -29,22 +77,17 @@ def kept_share(burst: Burst, clicks: float, memories: int, ahead: int = 0) -> fl
     return float(totals[-1] - totals[ahead]) / memories
 
 
-def mean_share(burst: Burst, clicks: float, memories: float) -> float:
-    """Return the `kept_share` of a whole burst, interpolated for a mean number of memories."""
-    totals = _totals(burst, clicks, math.ceil(memories))
-    return float(np.interp(memories, range(len(totals)), totals)) / memories
-
-
 def share_in_worst_place(burst: Burst, clicks: float, memories: int, others: int) -> float:
     """Return the least `kept_share` with up to `others` memories ahead; a(k) oscillates."""
     totals = _totals(burst, clicks, others + memories)
     return float((totals[memories:] - totals[:-memories]).min()) / memories
 
 
-def share_in_worst_burst(burst: Burst, clicks: float, memories: int) -> float:
-    """Return the least `kept_share` of a whole burst of up to that many memories."""
-    totals = _totals(burst, clicks, memories)
-    return float((totals[1:] / np.arange(1, memories + 1)).min())
+def share_in_worst_burst(burst: Burst, clicks: float, memories: float) -> float:
+    """Return the least `kept_share` of a whole burst of up to that many memories, interpolated."""
+    sizes = np.arange(1, math.ceil(memories) + 1)
+    shares = _totals(burst, clicks, len(sizes))[1:] / sizes
+    return float(np.interp(memories, sizes, np.minimum.accumulate(shares)))
 
 
 def _totals(burst: Burst, clicks: float, places: int) -> FloatArray:

@@ -11,9 +11,13 @@ own qubits as *reservations*. A workload's `kind` is listed `demands`, `random` 
 `tasks`, or `requests` for memories that arrive at random.
 """
 
+import math
+from statistics import median_high
+
 from planner.models.base.defaults import Default
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.link_settings import TELECOM_LOSS
+from planner.models.entanglement_scheduling.input.hardware import depolarising_time
+from planner.models.entanglement_scheduling.input.link_settings import TELECOM_LOSS, all_settings
 from planner.models.entanglement_scheduling.input.slot import (
     FINE_RESOLUTION,
     MAX_DEMANDS,
@@ -22,6 +26,8 @@ from planner.models.entanglement_scheduling.input.slot import (
 
 SWAP_TIME = 1e-3
 """Seconds for gates, readout and signalling in a metropolitan network."""
+LONGEST_WAIT = 0.25
+"""Share of the coherence time after which a generation for random demands ends at the latest."""
 MAX_ROUTED_LINKS = 200
 """Links up to which timetables get alternative routes."""
 MAX_ROUTING_WORK = 200_000
@@ -77,6 +83,25 @@ def _fine_slot(instance: Fields) -> float | None:
     if "slot" in instance.hardware.model_fields_set or not _may_tune_times(instance):
         return None
     return derived_slot(instance, FINE_RESOLUTION)
+
+
+def _link_success(instance: Fields) -> str | float | None:
+    """Return `auto` where the planner may choose the generation times; `None` is the mean wait."""
+    if _may_tune_times(instance):
+        return "auto"
+    workload = instance.workload
+    if workload.kind != "random" or workload.served_by != "swaps":
+        return None
+
+    # Such demands are drawn among those that reach their fidelity after decoherence. There are
+    # none if pairs decay within the mean wait, so a typical link then stops sooner.
+    rates = [setting.rate for settings in all_settings(instance) for setting in settings]
+    mean_pairs = (
+        median_high(rates or [math.inf]) * LONGEST_WAIT * depolarising_time(instance.hardware)
+    )
+    if mean_pairs >= 1:
+        return None
+    return max(round(-math.expm1(-mean_pairs), 6), 1e-6)
 
 
 DEFAULTS = (
@@ -148,8 +173,7 @@ DEFAULTS = (
     ),
     Default(
         path="hardware.link_success",
-        # `auto` leaves the generation times to the planner.
-        value=lambda instance: "auto" if _may_tune_times(instance) else None,
+        value=_link_success,
         meaning="generations that suit the routes and memories",
         matters=_never,
     ),

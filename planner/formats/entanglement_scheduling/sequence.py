@@ -37,7 +37,7 @@ FORMAT = Format(
         ),
         "duration": "export: simulated time (default: by the rates; in JSON, usually 1 s)",
         "hyperperiods": "export: length in repetitions of the schedule (default: 1 for timetables)",
-        "mode": "import: `timetable`, `reservations`, or `auto` for both (default: timetable)",
+        "mode": "import: `timetable`, `reservations`, or `auto` for both (default: auto)",
         "load": "import: total rate of the random demands (default: 5 % of a link's rate)",
         "min_fidelity": "import: minimum fidelity of every demand (default: 0.6)",
         "seed": "import: random seed for the demands (default: 0)",

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from functools import lru_cache
 from statistics import median_low
 
-from planner.models.entanglement_scheduling.costs.reservation_physics import NO_DECOHERENCE
 from planner.models.entanglement_scheduling.costs.reservations import candidates_of
 from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
 from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.hardware import NO_DECOHERENCE
 from planner.models.entanglement_scheduling.input.slot import MAX_DEMANDS
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import rounded_down
 from planner.models.entanglement_scheduling.view import View, compile_view

@@ -8,11 +8,12 @@ that a timetable repeats once per period.
 Instances are immutable: `_with_fields` and `_with_chosen` return changed copies.
 """
 
+from itertools import chain
 from typing import Any, NamedTuple
 
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.costs.lane_periods import reference_for
-from planner.models.entanglement_scheduling.costs.menus import serves_alone
+from planner.models.entanglement_scheduling.costs.menus import serves_alone, with_few_lanes
 from planner.models.entanglement_scheduling.costs.reservations import candidates_of
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.hardware import Protocols
@@ -65,8 +66,10 @@ def is_served(
         return bool(candidates_of(alone_view, 0))
     if alone_view.counts_pairs and has_free_period:
         # The rate counts delivered pairs, not runs of the protocol, so it does not fix the period.
-        any_protocol = reference_for(alone_view, alone_view.demands[0], alone.protocols)
-        return any_protocol is not None
+        # As in the search, listed demands may get fewer lanes, whose bursts are faster.
+        limited = with_few_lanes(alone, alone_view) if instance._is_tunable else ()
+        views = chain([alone_view], map(compile_view, limited))
+        return any(reference_for(each, each.demands[0], alone.protocols) for each in views)
     return bool(alone_view.candidates_of(0))
 
 

@@ -8,9 +8,12 @@ multiplier, and then by rounding to attempts and slots.
 The arrays hold many such problems: N success probabilities, by V variants of a chain of h links.
 """
 
+from typing import NamedTuple
+
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.entanglement_scheduling.input.dead_time import ShrinkingBurst
 from planner.models.entanglement_scheduling.input.link_settings import (
     ATTEMPT_ROUNDING,
     LAST_ATTEMPT,
@@ -20,60 +23,75 @@ NEWTON_STEPS = 7
 """A tuning value. Stored bounds are verified against the protocols that it gives."""
 
 
+class Attempts(NamedTuple):
+    """The attempts of links, as arrays (V, h) or (V,); `LinkSetting` has these methods for one."""
+
+    step: FloatArray
+    """Slots of an attempt, or 1 if a pair may come at any time. Only complete steps count."""
+    failure: FloatArray
+    """`LinkSetting.failure`, in slots."""
+    bursts: dict[ShrinkingBurst, BoolArray]
+    """The links that have each burst."""
+
+    def of_link(self, link: int) -> "Attempts":
+        """Return the attempts of one link in all variants."""
+        bursts = {burst: has_burst[:, link] for burst, has_burst in self.bursts.items()}
+        return Attempts(self.step[:, link], self.failure[:, link], bursts)
+
+    def usable_slots(self, slots: FloatArray | IntArray) -> FloatArray:
+        """Return the part of the generations' slots that their complete attempts fill."""
+        return np.asarray(self.step * np.floor(slots / self.step + ATTEMPT_ROUNDING))
+
+    def counted_slots(self, slots: FloatArray | IntArray) -> FloatArray:
+        """Return the slots of first attempts that generations of at least one attempt are worth."""
+        step, failure = self.step, self.failure
+        counted = self.usable_slots(slots)
+        if failure.any():
+            attempts = LAST_ATTEMPT + (slots - step) / np.where(failure > 0, failure, np.inf)
+            counted = np.maximum(counted, attempts * step)
+        for burst, has_burst in self.bursts.items():
+            counted = np.where(has_burst, step * burst.effective(counted / step), counted)
+        return counted
+
+    def slots_for(self, counted: FloatArray) -> FloatArray:
+        """Return the shortest generations whose `counted_slots` are at least `counted`."""
+        step, failure = self.step, self.failure
+        for burst, has_burst in self.bursts.items():
+            counted = np.where(has_burst, step * burst.attempts_for(counted / step), counted)
+
+        slots: FloatArray = np.ceil(step * np.ceil(counted / step))
+        if not failure.any():
+            return slots
+        spare_slots = np.maximum(0, counted / step - LAST_ATTEMPT) * failure
+        return np.where(failure > 0, np.minimum(slots, np.ceil(step + spare_slots)), slots)
+
+
 def shortest_durations(
     rate: FloatArray,
     weight: FloatArray,
     min_slots: FloatArray,
-    step: FloatArray,
+    attempts: Attempts,
     success: FloatArray,
-    failure: FloatArray | float = 0.0,
 ) -> IntArray:
     """Return the slots (N, V, h) in which all links succeed with the joint probability `success`.
 
-    `rate` (pairs per slot), `weight`, `min_slots` and `step` are (V, h). Only complete steps of
-    `step` slots count. `success` is (N, V) or (N, 1). `failure` is `LinkSetting.failure` in slots.
+    `rate` (pairs per slot), `weight` and `min_slots` are (V, h). `success` is (N, V) or (N, 1).
     """
     allowed_loss = -np.log(success) * (1 - 1e-9)  # Rounding errors must not miss the success.
-    failure = np.broadcast_to(failure, rate.shape)
     counted = _optimal_durations(rate, weight, allowed_loss)
-    slots = np.maximum(_slots_for(counted, step, failure), min_slots)
+    slots = np.maximum(attempts.slots_for(counted), min_slots)
 
     # Rounding up to slots leaves some loss unused. Spend it on shortening one link after another.
-    loss = _loss_of(rate * counted_slots(slots, step, failure))
+    loss = _loss_of(rate * attempts.counted_slots(slots))
     for link in range(rate.shape[1]):
+        own_attempts = attempts.of_link(link)
         unused_loss = allowed_loss - loss.sum(axis=2)
         needed_mean_pairs = _loss_of(loss[..., link] + unused_loss)  # From a loss back to r d.
-        enough = _slots_for(needed_mean_pairs / rate[:, link], step[:, link], failure[:, link])
+        enough = own_attempts.slots_for(needed_mean_pairs / rate[:, link])
         slots[..., link] = np.maximum(np.minimum(slots[..., link], enough), min_slots[:, link])
-        counted = counted_slots(slots[..., link], step[:, link], failure[:, link])
-        loss[..., link] = _loss_of(rate[:, link] * counted)
+        loss[..., link] = _loss_of(rate[:, link] * own_attempts.counted_slots(slots[..., link]))
 
     return np.asarray(np.minimum(slots, 2**53), dtype=np.int64)  # The cap prevents an overflow.
-
-
-def usable_slots(slots: FloatArray | IntArray, step: FloatArray) -> FloatArray:
-    """Return `LinkSetting.usable_slots` for arrays."""
-    return np.asarray(step * np.floor(slots / step + ATTEMPT_ROUNDING))
-
-
-def counted_slots(
-    slots: FloatArray | IntArray, step: FloatArray, failure: FloatArray
-) -> FloatArray:
-    """Return `LinkSetting.counted_slots` for arrays, of generations with at least one attempt."""
-    usable = usable_slots(slots, step)
-    if not failure.any():
-        return usable
-    attempts = LAST_ATTEMPT + (slots - step) / np.where(failure > 0, failure, np.inf)
-    return np.asarray(np.maximum(usable, attempts * step))
-
-
-def _slots_for(counted: FloatArray, step: FloatArray, failure: FloatArray) -> FloatArray:
-    """Return `LinkSetting.slots_for` for arrays."""
-    slots: FloatArray = np.ceil(step * np.ceil(counted / step))
-    if not failure.any():
-        return slots
-    spare_slots = np.maximum(0, counted / step - LAST_ATTEMPT) * failure
-    return np.where(failure > 0, np.minimum(slots, np.ceil(step + spare_slots)), slots)
 
 
 def _optimal_durations(

@@ -123,7 +123,7 @@ def _document_with_requests(
 
     # A window is an interval in which one route is reserved for a demand. Each router gets as many
     # memories as the windows hold there at once.
-    network = SimulatedNetwork(view.network, traffic.link_settings, instance.hardware.cutoff)
+    network = SimulatedNetwork(view.network, traffic.link_settings)
     if reserve == "demands":
         windows = list(reservations.demand_windows(traffic.demands, network, duration))
     else:

@@ -1,23 +1,21 @@
-"""The slot length, generation time and swap noise of an instance imported from SeQUeNCe.
+"""The slot length, coherence time and swap noise of an instance imported from SeQUeNCe.
 
 SeQUeNCe has no slots, and each of its routers may swap differently. An instance has one slot length
 and one kind of swap, so the former is chosen for a typical link, and the latter is the worst.
 """
 
-import math
 from collections.abc import Sequence
 from statistics import median_low
 from typing import Any
 
 from planner.formats.entanglement_scheduling.quantum.sequence_file import Node, TopologyFile
 from planner.formats.entanglement_scheduling.quantum.sequence_generation import RouterLink
-from planner.models.entanglement_scheduling.costs.reservation_physics import NO_DECOHERENCE
-from planner.models.entanglement_scheduling.input.link_settings import FIBRE_SPEED, LINK_SUCCESSES
+from planner.models.entanglement_scheduling.input.hardware import NO_DECOHERENCE
+from planner.models.entanglement_scheduling.input.link_settings import FIBRE_SPEED
 from planner.models.entanglement_scheduling.input.slot import RESOLUTION, ROUND_SLOTS
 
-LONGEST_GENERATION = 0.05
-"""Largest share of the coherence time that a generation may last; a pair decoheres until its
-end."""
+SHORT_GENERATION = 0.05
+"""Share of the coherence time that a generation may last, and still be resolved by the slot."""
 SHORTEST_SLOT = 1e-6
 """Seconds."""
 
@@ -27,13 +25,13 @@ def slot_seconds(links: Sequence[RouterLink], pair_time: float, coherence: float
 
     `pair_time` is a typical link's mean seconds per pair, and `coherence` a memory's lifetime.
     """
-    longest_generation = LONGEST_GENERATION * coherence
+    short_generation = SHORT_GENERATION * coherence
     signal_time = median_low(link.length for link in links) / FIBRE_SPEED
 
     # A generation lasts about `pair_time`, and should span about `RESOLUTION` slots. Aim at half of
     # that slot length, since it is then rounded up to 1, 2 or 5 times a power of ten. On slow
-    # links, a generation lasts only `longest_generation`, and its slot length is not halved.
-    fine_slot = min(pair_time, 2 * longest_generation) / (2 * RESOLUTION)
+    # links, it may last only `short_generation`, and its slot length is not halved.
+    fine_slot = min(pair_time, 2 * short_generation) / (2 * RESOLUTION)
     shortest = max(fine_slot, signal_time, SHORTEST_SLOT)
     return next((slot for slot in ROUND_SLOTS if slot >= shortest), shortest)
 
@@ -44,10 +42,9 @@ def hardware_fields(
     links: Sequence[RouterLink],
     *,
     slot: float,
-    pair_time: float,
     coherence: float,
 ) -> dict[str, Any]:
-    """Return the section `hardware` of the instance; the three times are in seconds."""
+    """Return the section `hardware` of the instance; both times are in seconds."""
     # SeQUeNCe's gates take no time, so operations get the shortest.
     gate_time = f"{SHORTEST_SLOT * 1e3:g} ms"
     fields: dict[str, Any] = {
@@ -69,21 +66,7 @@ def hardware_fields(
         # A later cutoff discards only pairs that are no longer entangled.
         if coherence < depolarising:
             fields["cutoff"] = f"{coherence:.12g} s"
-    fields["link_success"] = _link_success(pair_time, coherence)
     return fields
-
-
-def _link_success(pair_time: float, coherence: float) -> float | str:
-    """Return the success probability of a generation, or `auto` to let the planner choose it."""
-    # Pairs arrive as a Poisson process, so a generation of t seconds succeeds with probability
-    # 1 - exp(-t / pair_time). An instance accepts no probability below 1e-6.
-    longest_generation = LONGEST_GENERATION * coherence
-    success = max(round(-math.expm1(-longest_generation / pair_time), 6), 1e-6)
-
-    # Validation tries an instance with `auto` at one fixed probability, so `auto` is only written
-    # if the longest generation reaches that.
-    validated_success = LINK_SUCCESSES[0]
-    return "auto" if success >= validated_success else success
 
 
 def _worst_swap(

@@ -10,7 +10,6 @@
 # would reach, and those too slow to be scheduled are left out. The file has no demands, so random
 # ones are added. Notes in the header of the instance list everything that was assumed.
 
-import logging
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -41,10 +40,9 @@ from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.quantities import FREQUENCY
-from planner.models.entanglement_scheduling.costs.reservation_physics import NO_DECOHERENCE
+from planner.models.entanglement_scheduling.input.hardware import NO_DECOHERENCE
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
 
-log = logging.getLogger(__name__)
 ROUTERS = ("QuantumRouter", "DQCNode")
 LINK_SUCCESS = 0.99
 """Probability with which a link must generate a pair within the longest supported period."""
@@ -56,7 +54,6 @@ DEFAULT_FIDELITY = 0.6
 """The end-to-end fidelity that the random demands require."""
 
 _COMMENTS = {
-    "mode": "`auto` takes the better of a timetable and reservations, which often serve more.",
     "topology": "Memories are communication qubits. Link rates are estimates for one memory pair.",
     "hardware": "As in SeQUeNCe, a swap takes only its messages: see the `delay` of each link.",
     "workload": "The file has no demands: replace these random ones with your own.",
@@ -124,16 +121,14 @@ def read(source: Path, options: Options) -> InstanceData:
         "schema_version": 2,
         "name": source.stem,
         "source": f"{source.name} (SeQUeNCe topology)",
-        "mode": options.choice("mode", ("auto", "reservations", "timetable"), "timetable"),
+        "mode": options.choice("mode", ("auto", "reservations", "timetable"), "auto"),
         "topology": {
             "kind": "graph",
             "storage_qubits": 0,
             "nodes": nodes,
             "links": [_link_fields(link, name_of) for link in links],
         },
-        "hardware": hardware_fields(
-            topology, routers, links, slot=slot, pair_time=pair_time, coherence=coherence
-        ),
+        "hardware": hardware_fields(topology, routers, links, slot=slot, coherence=coherence),
         "protocols": {"fidelity": "decohered", "reservation_routes": "auto"},
         "workload": random_workload(options, total_demand_rate, DEFAULT_FIDELITY)
         | {"served_by": "swaps"},
@@ -149,11 +144,6 @@ def read(source: Path, options: Options) -> InstanceData:
     if unusable := sorted(f"{link.a}-{link.b}" for link in set(all_links) - set(links)):
         notes.append(f"Links that generate (almost) no pairs are left out: {', '.join(unusable)}.")
 
-    if "mode" not in options:
-        log.warning(
-            "This file plans a timetable. To try reservations too, import with "
-            "`--option mode=auto`, or run `planner solve FILE --set mode=auto`."
-        )
     return InstanceData(values, header=notes, comments=_COMMENTS)
 
 

@@ -48,9 +48,7 @@ class SimulatedNetwork:
     - `rate`: the pairs per second that they give, which may fall short of the plan.
     """
 
-    def __init__(
-        self, network: Network, used: Sequence[tuple[int, int]], cutoff: float | None = None
-    ) -> None:
+    def __init__(self, network: Network, used: Sequence[tuple[int, int]]) -> None:
         self.names = network.names
         self.physics = network.physics
 
@@ -59,8 +57,8 @@ class SimulatedNetwork:
         has_storage_qubits = network.storage_qubits.any()
         storage_time = self.physics.storage_time if has_storage_qubits else 0.0
         self.coherence = max(self.physics.communication_time, storage_time)
-        if cutoff:  # The exported memories lose their pairs at the coherence time.
-            self.coherence = min(self.coherence, cutoff)
+        if self.physics.cutoff:  # The exported memories lose their pairs at the coherence time.
+            self.coherence = min(self.coherence, self.physics.cutoff)
 
         # Ties between routes depend on the order of the edges, so `topology` writes the same order.
         self.links = _chosen_settings(network, used)

@@ -11,7 +11,6 @@ step is an operation on named qubits in one slot, or the delivery of an end-to-e
 """
 
 from collections.abc import Iterator
-from dataclasses import replace
 from importlib import resources
 from itertools import pairwise
 from typing import Any
@@ -23,15 +22,12 @@ from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
 from planner.models.entanglement_scheduling.costs.bursts import hops_in_plan
-from planner.models.entanglement_scheduling.costs.reservation_physics import (
-    depolarising_time,
-)
 from planner.models.entanglement_scheduling.costs.reserved_route import (
     memories_held,
     nodes_of,
 )
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.hardware import discard_age
+from planner.models.entanglement_scheduling.input.hardware import depolarising_time, discard_age
 from planner.models.entanglement_scheduling.input.link_settings import attempt_time
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import PreemptedPlan, Protocol, ReservationPlan
@@ -53,7 +49,7 @@ HANDSHAKE_DELAYS = 5
 """Message delays that an attempt of a reservation takes in SeQUeNCe."""
 SHORTEST_SLOT = 1e-6
 """The shortest slot of a timetable that can be simulated, in seconds."""
-_HARDWARE = "slot", "swap", "swap_success", "swap_error", "distillation_error", "communication_time"
+_HARDWARE = "slot", "swap", "swap_success", "swap_error", "distillation_error"
 """The fields of the instance's hardware that are copied into the script."""
 
 
@@ -101,10 +97,9 @@ def script(result: Result, instance: EntanglementScheduling, seconds: float | No
     """Return the script of a runnable plan; `seconds` is the time to simulate, if given."""
     metrics: Json = dict(result.metrics)
     hardware = {key: getattr(instance.hardware, key) for key in _HARDWARE}
+    hardware["communication_time"] = depolarising_time(instance.hardware)
     if isinstance(result.plan, ReservationPlan):
         driver_plan, generation_rate = _reservations(instance.view, result.plan)
-        # This is the qubits' coherence time, or in effect infinite if pairs expire without decay.
-        hardware["communication_time"] = depolarising_time(instance.hardware)
         hardware["cutoff"] = discard_age(instance.hardware)
     else:
         driver_plan, generation_rate = _timetable(schedule_of(result, instance))
@@ -254,7 +249,7 @@ def _timetable_notes(instance: Fields) -> Iterator[str]:
 def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
     """Return the driver's plan, and its generations per second."""
     view = schedule.view
-    hardware = view.instance.hardware
+    physics = view.network.physics
 
     lifetimes: dict[str, dict[str, float]] = {}  # Seconds, by node and qubit.
     steps: _Steps = {}
@@ -263,7 +258,7 @@ def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
         for qubit in event.qubits:
             # The name of a storage qubit is like `a-S0`, and that of a communication qubit `a-C0`.
             is_storage = qubit.startswith(f"{event.node}-S")
-            lifetime = hardware.storage_time if is_storage else hardware.communication_time
+            lifetime = physics.storage_time if is_storage else physics.communication_time
             lifetimes.setdefault(event.node, {})[qubit] = lifetime
         if event.operation == "link":
             links.add(tuple(sorted((event.node, str(event.partner)))))
@@ -322,11 +317,11 @@ def _add_operation(steps: _Steps, event: Event, slot: int, slot_time: float) -> 
         step["qubits"] += event.qubits
 
     if setting := event.setting:
-        step.update(slots=event.end - event.start, rate=setting.rate, fidelity=setting.fidelity)
+        slots = event.end - event.start
+        if setting.failure or setting.burst:  # The script's attempts are all alike.
+            setting = setting.with_success(setting.success_in(slots, slot_time), slots, slot_time)
+        step.update(slots=slots, rate=setting.rate, fidelity=setting.fidelity)
         step["attempt"] = setting.attempt
-        if setting.failure:  # The script's attempts are equally long, so fewer of them fit.
-            success = setting.success_in(step["slots"], slot_time)
-            step["rate"] = replace(setting, failure=0.0).rate_for(success, step["slots"], slot_time)
 
 
 def _add_delivery(steps: _Steps, event: Event, slot: int) -> None:
