@@ -14,6 +14,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Metric
 from planner.models.entanglement_scheduling.evaluation.delivery import below_fidelity, confidences
+from planner.models.entanglement_scheduling.evaluation.pair_gaps import pair_gap_deviations
 from planner.models.entanglement_scheduling.evaluation.rates import credited_rates, scheduled_rates
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
 from planner.models.entanglement_scheduling.evaluation.timetable import Timetable
@@ -102,12 +103,15 @@ def _quality_metrics(
 def _guarantee_metrics(
     view: View, timetable: Timetable, qualities: tuple[Quality, ...]
 ) -> dict[str, Metric]:
-    """Return how well the requested fidelities and confidences are met; nothing for rigid tasks."""
+    """Return how good and how regular the delivered pairs are; nothing for rigid tasks."""
     has_qualities = len(qualities) == len(timetable.demand)
     if not has_qualities:
         return {}
 
-    metrics: dict[str, Metric] = {"below_fidelity": below_fidelity(view, timetable, qualities)}
+    metrics: dict[str, Metric] = {
+        "below_fidelity": below_fidelity(view, timetable, qualities),
+        "pair_gap_deviations": pair_gap_deviations(view, timetable, qualities),
+    }
     if view.counts_pairs:
         metrics["lanes"] = timetable.lanes.tolist()
 

@@ -179,6 +179,11 @@ METRICS = {
         meaning="Largest deviation from the period between the ends of attempts, even failed ones.",
         unit=DURATION,
     ),
+    "pair_gap_deviations": Measure(
+        meaning="Standard deviation of the time between consecutive delivered pairs; only of "
+        "timetables. Pairs of one repetition arrive together.",
+        unit=DURATION,
+    ),
     "jitter_variances": Measure(
         meaning="Variance of the time between consecutive starts.", unit="s^2"
     ),

@@ -14,6 +14,7 @@ from planner.models.entanglement_scheduling.evaluation.delivery import (
     confidences,
     predicted_qualities,
 )
+from planner.models.entanglement_scheduling.evaluation.pair_gaps import pair_gap_deviations
 from planner.models.entanglement_scheduling.evaluation.rates import scheduled_rates
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.regularity import regularity
@@ -73,6 +74,7 @@ def quality_table(view: View, plan: EntanglementPlan | ReservationPlan) -> list[
       `success` and `delivered_rate` (pairs/s).
     - `repetitions_for_90_percent`: how many repetitions bring a pair with that probability.
     - `confidence`: the probability that the requested pairs arrive within the demand's `window`.
+    - `pair_gap_deviation`: the standard deviation of the time between delivered pairs (s).
     """
     records = _admitted_records(view, plan)  # By the index of the demand.
     names = view.network.names
@@ -96,7 +98,7 @@ _PAIR_COLUMNS = (
 )  # fmt: skip
 _COLUMNS = (
     "protocol_slots", "repetitions", "start_jitter", "delivery_jitter", "response_time",
-    *_PAIR_COLUMNS, "scheduled_rate", "lanes", "confidence",
+    *_PAIR_COLUMNS, "scheduled_rate", "lanes", "confidence", "pair_gap_deviation",
 )  # fmt: skip
 
 
@@ -130,6 +132,7 @@ def _admitted_records(view: View, plan: EntanglementPlan) -> dict[int, dict[str,
     unknown = (None,) * len(rows.demand)
     qualities = predicted_qualities(view, plan, parsed)
     confidence = confidences(view, rows, qualities) if qualities else unknown
+    gap_deviations = pair_gap_deviations(view, rows, qualities) or unknown
 
     return {
         demand: {
@@ -142,6 +145,7 @@ def _admitted_records(view: View, plan: EntanglementPlan) -> dict[int, dict[str,
             "scheduled_rate": rates[row],
             "lanes": lanes[row],
             "confidence": confidence[row],
+            "pair_gap_deviation": gap_deviations[row],
         }
         for row, demand in enumerate(rows.demand.tolist())
     }

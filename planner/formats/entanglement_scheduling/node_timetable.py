@@ -80,7 +80,9 @@ def _fields(event: "Event") -> dict[str, object]:
     setting = event.setting
     of_setting: dict[str, object] = {"fidelity": None, "rate_hz": None, "bright": None}
     if setting is not None:
-        of_setting.update(fidelity=setting.fidelity, rate_hz=setting.rate, bright=setting.bright)
+        of_setting.update(
+            fidelity=setting.fidelity, rate_hz=setting.stated_rate, bright=setting.bright
+        )
     return {key: of_setting[key] if key in of_setting else getattr(event, key) for key in _FIELDS}
 
 

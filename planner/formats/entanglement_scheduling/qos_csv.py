@@ -18,10 +18,11 @@ Times are in seconds, and rates are per second. The columns are:
 - `scheduled_rate`: the rate of attempts.
 - `lanes`: the parallel attempts in a repetition.
 - `confidence`: the probability that the requested pairs arrive within the demand's `window`.
+- `pair_gap_deviation`: the standard deviation of the time between consecutive delivered pairs.
 
-The last six columns repeat earlier ones, with the unit in the heading: `rate [1/s]`,
-`delivered_rate [1/s]`, `scheduled_rate [1/s]`, `start_jitter [s]`, `delivery_jitter [s]` and
-`response_time [s]`.
+The last seven columns repeat earlier ones, with the unit in the heading: `rate [1/s]`,
+`delivered_rate [1/s]`, `scheduled_rate [1/s]`, `start_jitter [s]`, `delivery_jitter [s]`,
+`response_time [s]` and `pair_gap_deviation [s]`.
 
 An unknown value is an empty cell. Of the values after `admitted`, standing reservations have only
 `fidelity_decohered`, `margin` and `delivered_rate`.
@@ -52,7 +53,9 @@ FORMAT = Format(
 )
 _UNITS = {
     **dict.fromkeys(("rate", "delivered_rate", "scheduled_rate"), "1/s"),
-    **dict.fromkeys(("start_jitter", "delivery_jitter", "response_time"), "s"),
+    **dict.fromkeys(
+        ("start_jitter", "delivery_jitter", "response_time", "pair_gap_deviation"), "s"
+    ),
 }
 
 

@@ -23,12 +23,19 @@ from planner.solvers.entanglement_scheduling.common.answers import admits_mandat
 from planner.solvers.entanglement_scheduling.search.reservations.greedy import (
     EMPTY,
     best_answer,
+    plain_obstacles,
     plain_plan,
 )
 from planner.solvers.headline import Baseline, Headline, Outcome
 
 UNITS = {"throughput": "{} ebit/s", "demands": "{} served", "weight": "a weight of {}"}
 """By objective, how a value is written."""
+OBSTACLES = {
+    "qubits": "lack a second communication qubit at a repeater",
+    "fidelity": "miss the fidelity",
+    "rate": "miss the rate",
+}
+"""Why shortest routes get no reservation."""
 
 
 def with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode: str) -> Headline:
@@ -94,6 +101,10 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
         return with_remark(parts, remark)
 
     note = "shortest routes, first come first served"
+    if not plain.reservations:
+        found = plain_obstacles(_view_for_reservations(view))
+        causes = [text for obstacle, text in OBSTACLES.items() if obstacle in found]
+        note = f"shortest routes {' or '.join(causes or ['do not exist'])}"
     if view.network.evenly_allocated:
         note = f"{note}, on an even allocation"
     baseline = Baseline(
@@ -124,7 +135,7 @@ def _is_edf(baseline: Baseline) -> bool:
 
 
 def _with_empty_baseline(parts: Headline, outcome: Outcome, baseline: Baseline) -> Headline:
-    """Report that plain reservations serve no demand.
+    """Report that plain reservations serve no demand; the baseline's note says why.
 
     A gain over zero is undefined, so this baseline can only follow another one in the table.
     """
@@ -132,7 +143,7 @@ def _with_empty_baseline(parts: Headline, outcome: Outcome, baseline: Baseline) 
         return replace(parts, baselines=[*parts.baselines, baseline])
     if not outcome.value:  # The plan achieves nothing either, so there is nothing to compare.
         return parts
-    return with_remark(parts, "Plain reservations serve none.")
+    return with_remark(parts, f"Plain reservations serve none: {baseline.note}.")
 
 
 def _with_other_mode(parts: Headline, outcome: Outcome, mode: str, value: float) -> Headline:

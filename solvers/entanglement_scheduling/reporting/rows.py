@@ -9,7 +9,8 @@ from typing import Any
 
 import numpy as np
 
-from planner.models.base.readable import Aside
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import Aside, readable
 from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
 from planner.models.entanglement_scheduling.reporting.causes import cause_of, in_mode_of
 from planner.models.entanglement_scheduling.view import View
@@ -87,6 +88,23 @@ def margins(view: View, plan: EntanglementPlan, metrics: Mapping[str, Any]) -> s
         f"The smallest surplus in rate is {100 * rate_surplus.min():z.2f} %, for {slowest}. "
         f"The smallest in fidelity is {fidelity_surplus.min():z.4f}, for {noisiest}."
     )
+
+
+def jitter_rows(view: View, plan: EntanglementPlan, metrics: Mapping[str, Any]) -> Iterator[Row]:
+    """Yield the demand whose pairs arrive least regularly, unless no deviation is known."""
+    deviations = metrics.get("pair_gap_deviations", ())
+    known = [row for row, deviation in enumerate(deviations) if deviation is not None]
+    if not known:
+        return
+
+    row = max(known, key=deviations.__getitem__)
+    deviation = readable(deviations[row], DURATION)
+    mean = readable(1 / metrics["delivered_rate"][row], DURATION)
+    text = (
+        f"The largest standard deviation of the time between delivered pairs is {deviation}, "
+        f"for {view.described(plan.demand[row])}, whose mean is {mean}."
+    )
+    yield "jitter", Aside(text)
 
 
 def allocation_rows(metrics: Mapping[str, Any]) -> Iterator[Row]:

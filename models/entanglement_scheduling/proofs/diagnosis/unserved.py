@@ -140,7 +140,7 @@ def _slow_link(view: View, demand: DemandSpec) -> str:
         return ""
 
     for link in routes[0]:
-        rate = max(setting.rate for setting in network.settings[link])
+        rate = max(setting.stated_rate for setting in network.settings[link])
         # Each parallel generation needs a communication qubit at both ends of the link.
         qubits = network.communication_qubits[network.ends[link]].min()
         if rate * qubits < HOPELESS_SHARE * demand.requested_rate:

@@ -8,6 +8,7 @@ that serve one demand, smallest first. Arrays of memories have an entry per node
 import math
 from collections.abc import Iterable
 from dataclasses import replace
+from typing import Literal
 
 import numpy as np
 
@@ -33,6 +34,9 @@ from planner.solvers.contract import Answer, Run
 EMPTY = ReservationPlan(reservations=())
 ALWAYS_PLAIN = 200
 """Demands that get a plain reservation even after the deadline; each takes about a millisecond."""
+
+Obstacle = Literal["qubits", "fidelity", "rate"]
+"""What a route lacks for a reservation; `qubits` means that not even the smallest one fits."""
 
 
 def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> ReservationPlan:
@@ -62,6 +66,24 @@ def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> Reserv
                         claims.append(claim)
                     break
     return ReservationPlan(reservations=tuple(granted))
+
+
+def plain_obstacles(view: View) -> set[Obstacle]:
+    """Return what keeps the demands from their shortest routes, if `plain_plan` serves none."""
+    qubits = (view.network.evenly_allocated or view.network).communication_qubits
+    obstacles: set[Obstacle] = set()
+    for demand, spec in enumerate(view.demands):
+        source, target, _ = spec.ends_and_fidelity
+        for links in shortest_paths(view.network, source, target, 1):
+            nodes, link_ends = np.unique(view.network.ends[list(links)], return_counts=True)
+            most = int((qubits[nodes] // link_ends).min())
+            if not most:
+                obstacles.add("qubits")
+            elif Route(view, demand, links).fewest(rate=0, limit=most) > most:
+                obstacles.add("fidelity")
+            else:
+                obstacles.add("rate")
+    return obstacles
 
 
 def _smallest_reservations(route: Route, rate: float, claims: list[Claim]) -> list[Reservation]:
