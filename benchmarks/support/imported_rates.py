@@ -81,7 +81,7 @@ def measure(network: Network, seed: int = 0, pairs: int = PAIRS) -> Rates:
     admitted = result.plan.demand.tolist()
     seconds = pairs / result.metrics["goodput"]
 
-    if network.mode == "reservations":
+    if result.plan.kind == "reservations":
         requests = stock.requests_of(instance, result)
         received = stock.run(network.topology, requests, seconds, seed)
         delivered = [len(received[demand]) / seconds for demand in admitted]

@@ -7,8 +7,12 @@ from planner.api.answer import answer_of
 from planner.models.entanglement_scheduling.proofs.certificate import UtilisationCertificate
 from planner.models.entanglement_scheduling.reporting.explain import _binding_constraints, explain
 from planner.models.entanglement_scheduling.reporting.question import question
-from planner.solvers.entanglement_scheduling.reporting.against_reservations import timetable_remark
-from planner.solvers.headline import Outcome
+from planner.solvers.entanglement_scheduling.reporting.against_reservations import (
+    _with_plain,
+    timetable_remark,
+)
+from planner.solvers.entanglement_scheduling.search.reservations.greedy import plain_plan
+from planner.solvers.headline import Baseline, Headline, Outcome
 
 STAR = {
     "problem": "entanglement_scheduling",
@@ -130,3 +134,28 @@ def test_explain_names_the_qubits_with_the_largest_dual_variable_first():
 def test_the_question_names_distillation_only_where_it_is_allowed(protocols, is_named):
     instance = pl.load(STAR | {"mode": "timetable", "protocols": protocols})
     assert ("distillation where it helps" in str(list(question(instance)))) == is_named
+
+
+@pytest.mark.parametrize(
+    ("qubits", "targets", "cause"),
+    [
+        (1, [(0.7, 10)], "lack a second communication qubit at a repeater"),
+        (2, [(0.96, 1)], "miss the fidelity"),
+        (2, [(0.7, 1000)], "miss the rate"),
+        (2, [(0.7, 1000), (0.96, 1)], "miss the fidelity or miss the rate"),
+    ],
+)
+def test_the_answer_says_why_plain_reservations_serve_none(qubits, targets, cause):
+    """A swap gives a fidelity of 0.94, and two links of 400 Hz give 267 Hz."""
+    demands = [
+        {"from": "a", "to": "b", "min_fidelity": fidelity, "rate": f"{rate} Hz"}
+        for fidelity, rate in targets
+    ]
+    data = STAR | {
+        "topology": STAR["topology"] | {"communication_qubits": qubits},
+        "workload": {"demands": demands},
+    }
+    view = pl.load(data).view
+    parts = Headline(decision="", baselines=[Baseline(name="another", value=1)])
+    row = _with_plain(view, parts, None, plain_plan(view, range(len(demands)))).baselines[-1]
+    assert (row.value, row.note) == (0, f"shortest routes {cause}")

@@ -383,9 +383,40 @@ def test_only_generations_that_start_together_blind_each_other(rates, starts, su
 
 
 def test_a_burst_shrinks_as_its_memories_succeed():
-    """After the first attempt, a waiting memory has 0.7 others beside it."""
+    """After the first attempt, the other memory still waits with 0.7, and then both keep 3/4."""
     result = timetable([40], [0], 2, ATTEMPT | {"recovery": "0 s"})
-    assert result.metrics["success"][0] == pytest.approx(1 - 0.7 * (1 - 0.4 * 1.35 / 1.7))
+    assert result.metrics["success"][0] == pytest.approx(1 - 0.7 * (1 - 0.4 * (0.3 + 0.7 * 0.75)))
+
+
+def test_lanes_are_sized_for_the_shrinking_burst():
+    """Two attempts of two lanes give 106.2 Hz, and 102 Hz if both were like the first."""
+    attempt = ATTEMPT | {"recovery": "0 s"}
+    data = network(["ab"], [("ab", 106)], 2, "timetable", attempt=attempt)
+    data["hardware"] |= {"link_success": "fitted", "cutoff": "2 ms"}
+    result = pl.solve(data | {"limits": {"periods": [10]}})
+    assert result.value == 106
+    assert result.metrics["delivered_rate"] == pytest.approx([2 * 0.531 / 0.01])
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_fitted_generations_are_the_shortest_that_reach_their_success(seed):
+    rng = np.random.default_rng(seed)
+    link = {"attempt": SHORT_FAILURES, "rate": f"{rng.integers(20, 400)} Hz"}
+    data = network(["ab"], [("ab", 1)], int(rng.integers(2, 12)), **link)
+    data["hardware"]["link_success"] = "fitted"
+    chain = chain_of(pl.load(data).view.network, [0], 0)
+    ((setting,),) = chain.settings
+    chances = [setting.success_in(slots, 1e-3) for slots in range(2000)]
+
+    targets = rng.uniform(0.05, 0.99, 20)
+    shortest = np.searchsorted(chances, targets).tolist()
+    fitted = fit(chain, Target(0.7, decoheres=True), targets[:, None])
+    assert fitted.duration[:, 0, 0].tolist() == shortest
+    needed_slots = -np.log1p(-targets) / (setting.hazard * 1e-3)
+    assert [setting.slots_for(needed, 1e-3) for needed in needed_slots] == shortest
+
+    # Bounds rely on no generation being faster than `peak_hazard`.
+    assert (chances <= -np.expm1(-setting.peak_hazard * 1e-3 * np.arange(2000)) + 1e-12).all()
 
 
 def test_a_burst_does_not_make_pairs_younger():
@@ -466,3 +497,9 @@ def test_a_script_generates_with_the_predicted_success(tmp_path):
     plan = script_plan(timetable([10], [0], 1), tmp_path)
     (step,) = (step for step in plan["steps"] if step["kind"] == "link")
     assert (step["attempt"], step["rate"]) == pytest.approx((1e-3, 640))
+
+
+def test_a_script_generates_with_the_success_of_a_shrinking_burst(tmp_path):
+    plan = script_plan(timetable([40], [0], 2, ATTEMPT | {"recovery": "0 s"}), tmp_path)
+    step = next(step for step in plan["steps"] if step["kind"] == "link")
+    assert 1 - (1 - step["rate"] * step["attempt"]) ** 2 == pytest.approx(0.531)

@@ -1,6 +1,8 @@
 """Topology files of SeQUeNCe; `tests/peers` compares them with the simulator."""
 
+import csv
 import json
+import math
 import re
 from itertools import pairwise
 
@@ -39,7 +41,7 @@ def test_routers_links_and_templates_import_as_qubit_counts_lengths_and_link_rat
     assert network.names == ("lab_a", "b")
     assert (network.communication_qubits + network.storage_qubits).tolist() == [3, 5]
     assert network.length.tolist() == [20_000]
-    assert network.physics.communication_time == 2
+    assert network.physics.cutoff == 2
     ((setting,),) = network.settings
     assert setting.fidelity == 0.8
     assert setting.stated_rate == pytest.approx(0.00405 / 526.08875e-6, rel=1e-5)
@@ -73,11 +75,73 @@ def test_random_demands_span_every_hop_count_that_meets_the_minimum_fidelity(imp
     assert all(view.candidates)
 
 
-def test_generations_end_before_pairs_decohere(imported):
-    """A link of 10 Hz that tries for 5 % of a second succeeds with probability 1 - exp(-0.5)."""
-    data = imported({"link_rate": "10 Hz"}, **chain(3, MemoryArray={"coherence_time": 1}))
-    assert data["hardware"]["link_success"] == pytest.approx(0.393469)
-    assert all(pl.load(data).view.candidates)
+def test_generations_for_random_demands_end_before_pairs_decohere(imported):
+    """A link of 2 Hz tries for a quarter of the depolarising time, which is 0.75 s."""
+    parts = chain(3, MemoryArray={"coherence_time": 1})
+    instance = pl.load(imported({"link_rate": "2 Hz"}, formalism="bell_diagonal", **parts))
+    assert instance.hardware.link_success == pytest.approx(1 - math.exp(-0.375), abs=1e-6)
+    assert all(instance.view.candidates)
+
+    expiring = pl.load(imported({"link_rate": "2 Hz"}, **parts))
+    assert expiring.hardware.link_success is None
+    assert all(expiring.view.candidates)
+
+
+def solve_demand(data, ends, fidelity, rate):
+    demand = {"from": ends[0], "to": ends[1], "min_fidelity": fidelity, "rate": f"{rate} Hz"}
+    return pl.solve({**data, "workload": {"demands": [demand]}})
+
+
+@pytest.fixture
+def expiring_chain(imported):
+    """Two links of 20 km between routers whose 8 memories lose their pairs after 5 ms."""
+    parts = chain(3, MemoryArray={"fidelity": 0.99, "coherence_time": 0.005})
+    parts["nodes"] = [node | {"template": "t", "memo_size": 8} for node in parts["nodes"]]
+    parts["qconnections"] = [link | {"attenuation": 0.0002} for link in parts["qconnections"]]
+    return imported({"mode": "timetable"}, **parts)
+
+
+def test_pairs_that_expire_keep_their_fidelity_in_a_timetable(expiring_chain):
+    """The rate needs generations of most of the 5 ms."""
+    result = solve_demand(expiring_chain, ("r0", "r2"), 0.9, 250)
+    assert result.metrics["fidelity_decohered"] == pytest.approx([0.99**2 * 0.95], abs=1e-6)
+
+
+def test_the_stated_rate_of_uniform_generations_allows_for_few_lanes(expiring_chain):
+    expiring_chain["hardware"]["link_success"] = 0.06
+    (reason,) = pl.explain(solve_demand(expiring_chain, ("r0", "r2"), 0.7, 40)).reasons
+    limit = float(re.search(r"it can get (\S+) Hz at fidelity 0.7 in a", reason.message)[1])
+    assert solve_demand(expiring_chain, ("r0", "r2"), 0.7, limit).value == limit
+    assert solve_demand(expiring_chain, ("r0", "r2"), 0.7, 1.1 * limit).value == 0
+
+
+def test_twenty_memories_serve_4000_hz_in_a_timetable(imported):
+    """SeQUeNCe 1.3.1 delivers 5,000 Hz in windows of 2.2 ms."""
+    data = imported(
+        {"mode": "timetable"},
+        nodes=[node | {"memo_size": 20} for node in NODES],
+        qconnections=[LINK | {"distance": 10, "attenuation": 0.0002}],
+        cconnections=[{"node1": "lab a", "node2": "b", "delay": 1e8}],
+    )
+    assert solve_demand(data, ("lab_a", "b"), 0.8, 4000).value == 4000
+
+
+def test_an_exported_link_keeps_its_rate_on_import_and_in_the_nodes_timetable(tmp_path):
+    line = {
+        "problem": "entanglement_scheduling",
+        "schema_version": 2,
+        "topology": {"kind": "line", "size": 3, "length": "2 km", "communication_qubits": 2},
+        "hardware": {"capabilities": [{"fidelity": 0.95, "rate": "150 Hz"}]},
+    }
+    (path,) = pl.export(solve_demand(line, "02", 0.8, 10), "sequence", tmp_path / "line.json")
+    data = pl.import_("sequence", path, {"mode": "timetable"})
+    assert {link["capabilities"][0]["rate"] for link in data["topology"]["links"]} == {"150 Hz"}
+
+    (path,) = pl.export(solve_demand(data, "02", 0.8, 10), "node-timetable", tmp_path / "t.csv")
+    rows = csv.DictReader(path.read_text().splitlines())
+    rates = [float(row["rate_hz"]) for row in rows if row["operation"] == "link"]
+    assert rates == pytest.approx([150] * 4)
+    assert "at most 1.5e+02 pairs" in str(pl.explain(solve_demand(data, "02", 0.8, 1e6)).reasons)
 
 
 def test_the_two_channels_of_a_bsm_station_import_as_one_link(imported):
@@ -192,7 +256,8 @@ def test_physics_without_a_model_is_refused(imported, station, formalism, word):
 def test_an_imported_network_gets_a_slot_length_that_suits_its_link_rates(imported, coherence):
     """Two lanes on links of 91 Hz deliver over 60 Hz if a generation takes 14 to 19 ms."""
     parts = chain(3, MemoryArray={"coherence_time": coherence})
-    data = imported({"link_rate": "91 Hz", "link_fidelity": 0.99, "memories": 4}, **parts)
+    options = {"link_rate": "91 Hz", "link_fidelity": 0.99, "memories": 4, "mode": "timetable"}
+    data = imported(options, **parts)
     assert (data["schema_version"], data["hardware"]["slot"]) == (2, "1 ms")
     demand = {"from": "r0", "to": "r2", "min_fidelity": 0.8, "rate": "55 Hz"}
     result = pl.solve({**data, "workload": {"demands": [demand]}})
@@ -200,13 +265,11 @@ def test_an_imported_network_gets_a_slot_length_that_suits_its_link_rates(import
     assert result.metrics["goodput"] >= 55
 
 
-def test_the_import_names_the_option_for_reservations(imported, caplog):
-    data = imported({"link_rate": "100 Hz", "mode": "auto"}, **chain(3))
-    assert "mode=auto" not in caplog.text
-    demand = {"from": "r0", "to": "r2", "min_fidelity": 0.6, "rate": "55 Hz"}
-    assert pl.solve({**data, "workload": {"demands": [demand]}}).plan.kind == "reservations"
-    imported()
-    assert "--option mode=auto" in caplog.text
+def test_an_import_may_be_served_by_reservations(imported, caplog):
+    data = imported({"link_rate": "100 Hz"}, **chain(3))
+    assert data["mode"] == "auto"
+    assert "mode" not in caplog.text
+    assert solve_demand(data, ("r0", "r2"), 0.6, 55).plan.kind == "reservations"
 
 
 def test_equal_station_seeds_are_noted(imported):
