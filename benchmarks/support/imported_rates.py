@@ -172,6 +172,15 @@ def _successful_lanes(topology: stock.Json, windows: list[_Window], seed: int) -
                 lanes = sorted(index for index, other in held if other is reservation)
                 successes[reservation.identity].add(lanes.index(info.index))
 
+    def cancel_emissions(number: int) -> None:
+        """End a generation; SeQUeNCe would still emit after its reservation, into the next one."""
+        protocols = (each for end in windows[number].ends for each in routers[end].protocols)
+        for protocol in protocols:
+            rule = getattr(protocol, "rule", None)
+            if rule and rule.reservation.identity == number:
+                for event in protocol.scheduled_events:
+                    timeline.remove_event(event)
+
     for router in routers.values():
         Holder(router)
     start = (len(windows) + 1) * stock.SECOND
@@ -182,6 +191,7 @@ def _successful_lanes(topology: stock.Json, windows: list[_Window], seed: int) -
         request = [responder, *times, window.lanes, stock.LOW_TARGET, 1, number]
         process = Process(routers[requester], "reserve_net_resource", request)
         timeline.schedule(Event(number * stock.SECOND, process))
+        timeline.schedule(Event(times[1] - 1, Process(cancel_emissions, "__call__", [number])))
     timeline.stop_time = start + max(window.end for window in windows)
     timeline.run()
     return successes
