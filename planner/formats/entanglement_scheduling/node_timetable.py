@@ -118,7 +118,7 @@ def _json_document(schedule: "PlannedSchedule", events: "list[Event]") -> dict[s
         ],
         "hardware": {
             "storage_time_s": hardware.storage_time,
-            "communication_time_s": hardware.communication_time,
+            "communication_time_s": view.network.physics.communication_time,
             "swap_success": hardware.swap_success,
             "swap_error": hardware.swap_error,
             "distillation_error": hardware.distillation_error,

@@ -101,10 +101,13 @@ def expiring_chain(imported):
     return imported({"mode": "timetable"}, **parts)
 
 
-def test_pairs_that_expire_keep_their_fidelity_in_a_timetable(expiring_chain):
+def test_pairs_that_expire_keep_their_fidelity_in_a_timetable(expiring_chain, tmp_path):
     """The rate needs generations of most of the 5 ms."""
     result = solve_demand(expiring_chain, ("r0", "r2"), 0.9, 250)
     assert result.metrics["fidelity_decohered"] == pytest.approx([0.99**2 * 0.95], abs=1e-6)
+
+    (path,) = pl.export(result, "node-timetable", tmp_path / "nodes.json")
+    assert json.loads(path.read_text())["hardware"]["communication_time_s"] == 1e9
 
 
 def test_the_stated_rate_of_uniform_generations_allows_for_few_lanes(expiring_chain):
