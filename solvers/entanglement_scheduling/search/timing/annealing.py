@@ -153,10 +153,7 @@ class Annealing:
         return _Choice(position, option, holds, table.is_strict(j, option), cost, profit)
 
     def run(self, rounds: int) -> None:
-        """Anneal for some rounds, and hand each better timetable to the search at once.
-
-        The search's record of occupied qubits is not updated, so the search cannot be resumed.
-        """
+        """Anneal for some rounds, and hand each better timetable to the search at once."""
         search = self.search
         _mandatory_count, best_value = search.score
         initial_temperature = TEMPERATURE * best_value / len(self.placed)
@@ -186,10 +183,11 @@ class Annealing:
         """Give the search the current timetable, with its starts repeated over the longer cycle."""
         packing = self.search.packing
         tiled = packing.occupancy.tiled
-        packing.placed = {
+        placed = {
             j: Placement(choice.position, tiled(starts, self.occupancy.cycle))
             for j, (choice, starts) in self.placed.items()
         }
+        packing.restart_from(placed)
 
     def _neighbourhood(self) -> tuple[list[int], list[int]]:
         """Draw the rejected demands to add, and the admitted ones to remove."""

@@ -21,6 +21,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.insertion import w
 from planner.solvers.entanglement_scheduling.search.timetable.large_neighbourhoods import rounds
 from planner.solvers.entanglement_scheduling.search.timing import annealing, trials
 from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
+from planner.solvers.entanglement_scheduling.search.timing.packing import Packing
 from planner.solvers.entanglement_scheduling.search.timing.pool_duals import pool_duals
 from planner.solvers.entanglement_scheduling.search.timing.trials import Trials
 
@@ -91,6 +92,20 @@ def test_an_annealed_timetable_is_valid_and_better(seed, fields):
     evaluation = evaluate(instance, plan_of(instance.view, warm_start(instance.view)))
     assert not evaluation.violations
     assert evaluation.objective.value == search.score[1]
+
+
+def test_the_admission_search_can_resume_an_annealed_timetable():
+    search = greedy(overloaded())
+    annealing.Annealing(search).run(300)
+    annealed = search.score
+    search.improve(rounds=30)
+    assert search.score >= annealed
+
+    # Without its demands, the timetable holds no qubits.
+    for j in list(search.placed):
+        search.packing.remove(j)
+    assert search.packing.busy == pytest.approx(0, abs=1e-9)
+    assert search.packing.occupancy.levels == Packing(search.table).occupancy.levels
 
 
 def test_the_saturated_repeater_has_the_largest_dual_variable():
