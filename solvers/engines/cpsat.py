@@ -1,15 +1,13 @@
 """Solves CP-SAT models within the limits of a run, and streams incumbents and bounds.
 
 A `Run` gives the time limit, gap, seed and number of workers, and says when to stop. `solve_cpsat`
-turns these into CP-SAT's parameters, watches for a stop request from a second thread, and converts
+turns these into CP-SAT's parameters, runs the search in a thread that it can stop, and converts
 the response into an `Outcome`. CP-SAT needs an integer objective, so callers multiply theirs by a
 `scale`. A `native` value is in these integer units, and all results are divided by the scale again.
 """
 
-import signal
 import threading
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from dataclasses import replace
 from fractions import Fraction
 from typing import Any
@@ -19,7 +17,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import BackendError
 from planner.models.base.rounding import lower, upper
-from planner.solvers.contract import Run, StopReason
+from planner.solvers.contract import Run
 from planner.solvers.engines.cp_model import load_cp_model
 from planner.solvers.engines.logs import LogTail
 from planner.solvers.engines.outcome import (
@@ -30,15 +28,11 @@ from planner.solvers.engines.outcome import (
     gap_of_objective,
     grade,
 )
+from planner.solvers.engines.search_thread import search_in_thread
 from planner.solvers.engines.statuses import verdict
 from planner.solvers.engines.usage import record
 from planner.solvers.engines.versions import require
 
-_POLL_SECONDS = 0.02
-_NEAR_LIMIT = 0.9
-"""Share of a time limit from which a stop is attributed to that limit."""
-_EARLY_SECONDS = 0.05
-"""Further seconds by which a stop may precede the wall-clock limit."""
 _DEFAULT_WORKERS = 8
 """Independent of the cores: with few workers, CP-SAT may never prove an assignment optimal."""
 
@@ -105,8 +99,7 @@ def _solve(
     solver.best_bound_callback = relay.bound
     _set_parameters(solver.parameters, run, options)
 
-    with _stop_watcher(run, solver.stop_search):
-        code = solver.solve(model, _callback(relay))
+    code = search_in_thread(lambda: solver.solve(model, _callback(relay)), solver.stop_search, run)
 
     # `verdict` translates CP-SAT's code. For an error, it raises `BackendError` with the detail.
     error_detail = model.validate() if code == cp_model.MODEL_INVALID else tail.text
@@ -115,7 +108,8 @@ def _solve(
     if status is Status.INFEASIBLE:
         return replace(logged, status=status)
 
-    reason = _stopped_by(solver.response_proto, solver.parameters, run)
+    # CP-SAT does not say why it stopped, and may give up well before its limit on time or work.
+    reason = run.stopping() or "time"
     return _outcome(solver.response_proto, status, relay, replace(logged, stopped_by=reason), run)
 
 
@@ -191,7 +185,7 @@ def _set_parameters(parameters: Any, run: Run, options: Mapping[str, Any]) -> No
         "absolute_gap_limit": 0.0,
         "log_search_progress": True,
         "log_to_stdout": False,
-        "catch_sigint_signal": _gets_ctrl_c(),
+        "catch_sigint_signal": False,  # Its own handler would hide Ctrl-C from the run.
     }
     if workers == 1:
         # A single worker proves an assignment optimal only with the full LP relaxation.
@@ -207,13 +201,6 @@ def _set_parameters(parameters: Any, run: Run, options: Mapping[str, Any]) -> No
                 setattr(parameters, name, value)
         except (AttributeError, TypeError) as error:
             raise BackendError(f"CP-SAT rejects the parameter {name} = {value!r}") from error
-
-
-def _gets_ctrl_c() -> bool:
-    """Return whether CP-SAT should catch Ctrl-C; not in a worker process, which ignores SIGINT."""
-    # CP-SAT leaves Ctrl-C without a handler, and only the main thread can put one back.
-    is_main = threading.current_thread() is threading.main_thread()
-    return is_main and signal.getsignal(signal.SIGINT) is not signal.SIG_IGN
 
 
 def _outcome(
@@ -245,48 +232,5 @@ def _outcome(
     )
 
 
-def _stopped_by(response: Any, parameters: Any, run: Run) -> StopReason:
-    """Infer why the search ended, assuming that it ended early; CP-SAT does not report this."""
-    reason = run.stopping()
-    if reason is not None:
-        return reason
-
-    # If CP-SAT cannot have caught a Ctrl-C, the stop is attributed to time, however early it came:
-    # CP-SAT may give up well before its limit if its steps are long.
-    if not parameters.catch_sigint_signal:
-        return "time"
-
-    # CP-SAT stops a little before its own limits, which may be shorter than that of the run.
-    # Any earlier stop is taken for a Ctrl-C that CP-SAT caught.
-    # Deterministic time is CP-SAT's measure of work, which has a limit of its own.
-    wall_threshold = _NEAR_LIMIT * parameters.max_time_in_seconds - _EARLY_SECONDS
-    work_threshold = _NEAR_LIMIT * parameters.max_deterministic_time
-    if response.wall_time >= wall_threshold or response.deterministic_time >= work_threshold:
-        return "time"
-    return "interrupt"
-
-
 def _values(response: Any) -> FloatArray:
     return np.array(list(response.solution), np.float64)
-
-
-@contextmanager
-def _stop_watcher(run: Run, stop: Callable[[], None]) -> Iterator[None]:
-    """Poll the run from a thread, and call `stop` once it should end.
-
-    The call is repeated, because CP-SAT ignores a request made before its search begins.
-    """
-    done = threading.Event()
-
-    def watch() -> None:
-        while not done.wait(_POLL_SECONDS):
-            if run.stopping() is not None:
-                stop()
-
-    thread = threading.Thread(target=watch, name="planner-watch", daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        done.set()
-        thread.join()

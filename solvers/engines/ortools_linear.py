@@ -4,7 +4,6 @@ MathOpt is not used: in OR-Tools 9.15, it fails to register its interrupt with S
 errors.
 """
 
-from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import replace
 from typing import Any
 
@@ -17,11 +16,11 @@ from planner.solvers.engines.appraisal import Claim, appraise
 from planner.solvers.engines.linear import Linear, without_costs
 from planner.solvers.engines.outcome import Outcome, Status, gap_of_objective, settle_unbounded
 from planner.solvers.engines.scaling import scaling_for
+from planner.solvers.engines.search_thread import search_in_thread
 from planner.solvers.engines.statuses import verdict
 from planner.solvers.engines.usage import record
 from planner.solvers.engines.versions import require
 
-_POLL_SECONDS = 0.02
 _SCIP_INFINITY = 1e20
 _DUAL_NOISE = 1e-13
 """Share of the largest dual value below which GLOP's values are rounding errors for zero."""
@@ -135,17 +134,7 @@ def _run_solver(solver: Any, run: Run) -> Any:
     if (seconds := run.remaining()) is not None:
         solver.SetTimeLimit(max(1, round(1000 * seconds)))  # Zero would mean no limit.
 
-    # Python handles Ctrl-C only in the main thread, so that one must not block in native code.
-    with ThreadPoolExecutor(1) as pool:
-        solving = pool.submit(solver.Solve, parameters)
-        try:
-            while not solving.done() and not run.stopping():
-                wait([solving], _POLL_SECONDS)
-        finally:
-            while not solving.done():  # A request that precedes the search is ignored.
-                solver.InterruptSolve()
-                wait([solving], _POLL_SECONDS)
-        solving.result()
+    search_in_thread(lambda: solver.Solve(parameters), solver.InterruptSolve, run)
 
     response = MPSolutionResponse()
     solver.FillSolutionResponseProto(response)

@@ -30,9 +30,8 @@ BASE_OPTIONS = {
     "symmetry_level": 0,
     "max_presolve_iterations": 1,
     "use_disjunctive_constraint_in_cumulative": False,
-    # Each line of a log would wait for the interpreter, and two solvers cannot share a signal.
+    # Each line of a log would wait for the interpreter.
     "log_search_progress": False,
-    "catch_sigint_signal": False,
     "relative_gap_limit": 0.0,
 }
 CLIQUES = {"use_disjunctive_constraint_in_cumulative": True}

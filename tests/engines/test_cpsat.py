@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 from ortools.sat.python import cp_model
 
 from planner.models.base.errors import BackendError
-from planner.solvers.contract import Budget, Run
+from planner.solvers.contract import Budget, Run, StopReason
 from planner.solvers.engines.cpsat import _ScaledObjective, solve_cpsat
-from planner.solvers.engines.outcome import Status
+from planner.solvers.engines.outcome import Outcome, Status
 
 
 def single(limit: float | None = None) -> Run:
@@ -184,13 +184,53 @@ def test_cp_sats_pandas_functions_work_although_pandas_is_imported_lazily() -> N
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
-def test_giving_up_early_is_no_interrupt_where_ctrl_c_is_ignored() -> None:
-    """As in a worker. CP-SAT may end far before its time limit; here a conflict limit does that."""
+def test_giving_up_early_is_no_interrupt() -> None:
+    """CP-SAT may end far before its time limit; here a conflict limit does that."""
     options = {"max_number_of_conflicts": 10, "max_time_in_seconds": 100.0}
-    before = signal.signal(signal.SIGINT, signal.SIG_IGN)
+    outcome = solve_cpsat(to_cpsat(market_split(6, 50)), run=single(), options=options)
+    assert outcome.stopped_by == "time"
+
+
+class Pressed(Run):
+    """A run that gets Ctrl-C once CP-SAT has a solution, on a model that it cannot finish."""
+
+    has_solution = False
+
+    def stopping(self) -> StopReason | None:
+        if self.has_solution:
+            self.has_solution = False
+            signal.raise_signal(signal.SIGINT)
+        return super().stopping()
+
+    def solve(self) -> Outcome:
+        found = threading.Event()
+
+        def on_solution(*_: Any) -> None:
+            if not found.is_set():
+                found.set()
+                self.has_solution = True
+
+        return solve_cpsat(to_cpsat(cap_cover(5)), run=self, on_solution=on_solution)
+
+
+def test_ctrl_c_stops_the_run_and_keeps_the_solution() -> None:
+    run = Pressed(Budget(workers=1))
+    outcome = run.solve()
+    assert (outcome.status, outcome.stopped_by) == (Status.FEASIBLE, "interrupt")
+    assert run.stopping() == "interrupt"
+    assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
+
+
+def test_ctrl_c_on_a_run_that_is_stopped_already_is_raised() -> None:
+    run = Pressed(Budget(workers=1))
+
+    def stop_and_raise(*_: Any) -> None:
+        run.stop()
+        raise KeyboardInterrupt
+
+    before = signal.signal(signal.SIGINT, stop_and_raise)
     try:
-        model = to_cpsat(market_split(6, 50))
-        outcome = solve_cpsat(model, run=Run(Budget(workers=1)), options=options)
+        with pytest.raises(KeyboardInterrupt):
+            run.solve()
     finally:
         signal.signal(signal.SIGINT, before)
-    assert outcome.stopped_by == "time"

@@ -290,9 +290,7 @@ class Search:
         if self.is_closed():
             return replace(answer, stopped_by="gap" if bound < self._upper_bound else None)
 
-        # The run may not know why CP-SAT ended: it stops a little early, and catches Ctrl-C itself.
-        if self._run.budget.time_limit is None:
-            return replace(answer, stopped_by="interrupt")
+        # The run may not know why CP-SAT ended, since that stops a little before its limit.
         return replace(answer, stopped_by=self._run.stopping() or "time")
 
     def _seconds(self, share: float) -> float:

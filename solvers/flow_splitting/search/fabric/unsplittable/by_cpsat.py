@@ -63,11 +63,6 @@ def solve_by_cpsat(state: FabricState) -> None:
     state.record(outcome)
     state.is_deterministic &= run.budget.workers == 1
 
-    # CP-SAT does not say why it stopped, and an early stop is taken for an interrupt. If the run
-    # has a time limit and is not stopping, it is the step's share of the time that has run out.
-    if outcome.stopped_by == "interrupt" and run.stopping() is None and remaining is not None:
-        state.stopped_by = "time"
-
     if outcome.values is not None:
         on_solution(outcome.values)
     if outcome.bound is not None:
