@@ -6,7 +6,6 @@ equal, so EDF is list scheduling. It is run in two forms: on any qubits that are
 greedy start of an `AdmissionSearch`, and on qubits that are assigned beforehand.
 """
 
-from collections.abc import Iterator
 from heapq import nlargest
 
 from planner.models.entanglement_scheduling.costs.menus import Menus
@@ -33,8 +32,8 @@ def common_period_searches(menus: Menus) -> list[AdmissionSearch]:
     return searches
 
 
-def _options_by_period(menus: Menus) -> Iterator[dict[int, list[Option]]]:
-    """Yield for each common period each demand's shortest option, and that of least qubit time."""
+def _options_by_period(menus: Menus) -> list[dict[int, list[Option]]]:
+    """Return the options of each demand in each common period, including those on detours."""
     view = menus.view
     max_period = view.instance.limits.hyperperiod
     unclipped = (round(factor * menus.fast / view.slot) for factor in FACTORS)
@@ -44,15 +43,4 @@ def _options_by_period(menus: Menus) -> Iterator[dict[int, list[Option]]]:
     for j in menus.ranges:
         for option in options_of(view.network, view.demands[j], view.instance.protocols, periods):
             by_period[option.period].setdefault(j, []).append(option)
-
-    for by_demand in by_period.values():
-        yield {j: _shortest_and_lightest(options) for j, options in by_demand.items()}
-
-
-def _shortest_and_lightest(options: list[Option]) -> list[Option]:
-    def qubit_slots(option: Option) -> int:
-        return option.lanes * int((option.shape.end - option.shape.begin).sum())
-
-    shortest = min(options, key=lambda option: option.shape.length)
-    lightest = min(options, key=qubit_slots)
-    return [shortest] if lightest is shortest else [shortest, lightest]
+    return list(by_period.values())

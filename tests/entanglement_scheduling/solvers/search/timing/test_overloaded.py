@@ -78,6 +78,18 @@ def test_a_common_period_leaves_out_storage_that_is_scarce():
     assert admitted(storage=2) >= admitted(storage=0) > 0
 
 
+def test_a_common_period_uses_a_detour_around_a_full_hub():
+    """Each demand fills the hub, and the second has a slower route through another repeater."""
+    data = disjoint_pairs(qubits=2)
+    data["workload"]["demands"] = data["workload"]["demands"][:2]
+    data["topology"]["nodes"].append({"name": "bypass", "communication_qubits": 2})
+    data["topology"]["links"] += [link(user, "bypass", 0.99, 95) for user in ("user2", "user3")]
+
+    instance = pl.load(data)._with_chosen("hardware", link_success="fitted")
+    widened = instance._with_chosen("protocols", widened=True)
+    assert len(common_period_edf(widened).warm_start) == 2
+
+
 @pytest.mark.exhaustive
 def test_annealing_improves_a_small_timetable_with_a_common_period(monkeypatch):
     def throughput():
