@@ -49,6 +49,13 @@ METRICS = {
         label="dual-batch overlap from",
         is_main=True,
     ),
+    "server_period": Measure(
+        meaning="Time per layer in vLLM and SGLang: as halves from `halves_from`, but unsplit for "
+        "the estimate of a dense model.",
+        label="period in vLLM and SGLang",
+        unit=DURATION,
+        is_main=True,
+    ),
     "busy": Measure(
         meaning="Utilisation of each resource.", names=lambda instance: instance.resources
     ),
@@ -98,6 +105,7 @@ def evaluate(instance: Fields, plan: RhythmPlan) -> Evaluation:
         "speedup": fmean(unsplit_period.values()) / period,
         "split_from": _threshold(is_split),
         "halves_from": halves_from,
+        "server_period": instance.server_period(None if instance.is_dense else halves_from),
         "busy": (busy / period).tolist(),
     }
     # Only an instance whose times are estimated from data sheets describes its model and GPUs.
@@ -119,7 +127,7 @@ def evaluate(instance: Fields, plan: RhythmPlan) -> Evaluation:
         metrics=metrics,
         violations=tuple(violations),
         notes=tuple(notes),
-        warnings=tuple(warnings(instance, plan, halves_from)),
+        warnings=tuple(warnings(instance, plan)),
     )
 
 

@@ -74,10 +74,10 @@ class Fields(Instance):
     choices: Choices = Choices()
     """How a batch may be split."""
     slowdown: dict[Name, Annotated[float, Field(ge=1, le=100), NUMBER]] = Field(default={})
-    """Per resource, the slowdown factor while the batch is split; 1 by default."""
+    """Per resource, the slowdown factor while the batch is split; 1 for one that is not listed."""
     custom_runtime: bool = False
-    """Whether your runtime supports any split and order. If not, a plan that beats the dual-batch
-    overlap of vLLM and SGLang carries a warning.
+    """Whether your runtime supports any split and order. If not, the answer says where vLLM and
+    SGLang cannot follow the plan, and what they gain.
     """
 
     @cached_property
@@ -108,6 +108,12 @@ class Fields(Instance):
         for split in islice(self._all_splits(), MAX_SPLITS + 1):
             by_batch[sum(split)].append(split)
         return by_batch
+
+    @property
+    def is_dense(self) -> bool:
+        """Whether the model is known to have no experts; measured operations do not tell."""
+        model = self.estimate.model if self.estimate else None
+        return model is not None and model.active >= model.parameters
 
     def loads(self) -> dict[Split, float]:
         """Return for every split a lower bound on its period in seconds.

@@ -11,6 +11,7 @@ The base class `Fields` declares the input. It derives `batches`, the batch size
 from collections.abc import Iterator
 from typing import Any
 
+from planner.models.base.defaults import Default
 from planner.models.base.errors import Issue, repeated
 from planner.models.base.readable import counted
 from planner.models.batch_overlap.fields import MAX_SPLITS, MAX_TASKS, Fields
@@ -26,6 +27,9 @@ INPUT_ERRORS = {
 
 MAX_TIME_RATIO = 1e8
 """Longest over shortest operation time, above which a wrong unit is assumed."""
+T3_SLOWDOWN = {"compute": 1.21, "network": 1.07}
+"""What T3 (arXiv 2401.16677) implies for an all-reduce on a fifth of the GPU."""
+_T3_WORDS = "T3's " + " and ".join(f"{factor} for {name}" for name, factor in T3_SLOWDOWN.items())
 
 
 class BatchOverlap(Fields):
@@ -33,6 +37,20 @@ class BatchOverlap(Fields):
 
     Minimises `period`, the steady-state time per layer, averaged over the batch sizes.
     """
+
+    _defaults = (
+        Default(
+            path="slowdown",
+            value=lambda instance: dict(T3_SLOWDOWN) if instance.estimate else {},
+            meaning=f"{_T3_WORDS} with an `estimate`, and otherwise none",
+            matters=lambda _: False,  # A split batch without a slowdown has its own warning.
+        ),
+    )
+
+    def _question(self) -> Iterator[tuple[str, str]]:
+        yield from super()._question()
+        if self.slowdown and not self._is_written("slowdown"):
+            yield "assumed", f"`slowdown` is {_T3_WORDS}"
 
     def _named_figures(self) -> dict[str, Any]:
         """Return the fields that name catalog entries, with the entries' values instead.

@@ -6,11 +6,8 @@ either measured, or come from `instance.estimate`, a roofline model.
 """
 
 from collections.abc import Iterator
-from statistics import fmean
 
 from planner.models.base.evaluation import PlanWarning
-from planner.models.base.quantities import DURATION
-from planner.models.base.readable import readable
 from planner.models.batch_overlap.fields import Fields
 from planner.models.batch_overlap.plan import RhythmPlan
 from planner.models.batch_overlap.roofline import Estimate
@@ -37,25 +34,14 @@ WARNINGS = {
         "a split batch without `slowdown`",
         "Set `slowdown`.",
     ),
-    "runtime-assumed": (
-        "The plan needs a split or an order that vLLM and SGLang do not support.",
-        "1.81 ms, but 2.03 ms with dual-batch overlap",
-        "Solve with the method `halves`, or set `custom_runtime`.",
-    ),
 }
 
 NOTABLE_SHARE = 0.1
 """Prefill attention is mentioned if it would add at least this share to the counted FLOPs."""
-NOTABLE_SLOWDOWN = 1e-3
-"""Share by which vLLM or SGLang must be slower than the plan for a warning."""
 
 
-def warnings(instance: Fields, plan: RhythmPlan, halves_from: int | None) -> Iterator[PlanWarning]:
-    """Yield the warnings of a well-formed plan.
-
-    `halves_from` is the batch size from which two alternating halves are faster than the unsplit
-    batch, or `None` if there is no such size.
-    """
+def warnings(instance: Fields, plan: RhythmPlan) -> Iterator[PlanWarning]:
+    """Yield the warnings of a well-formed plan."""
     is_split = any(len(rhythm.tokens) > 1 for rhythm in plan.rhythms)
     if instance.estimate:
         yield from _roofline_warnings(instance.estimate, instance.batches[-1], is_split=is_split)
@@ -66,21 +52,6 @@ def warnings(instance: Fields, plan: RhythmPlan, halves_from: int | None) -> Ite
             field="slowdown",
             message="The gain is overestimated, because kernels that share a GPU slow each other "
             "down. Set `slowdown`; T3 measured 1.21 for compute and 1.07 for the network.",
-        )
-
-    # Both are means over the batch sizes. vLLM and SGLang run a batch unsplit below `halves_from`,
-    # and as halves from there on. Only a custom runtime can follow any other plan.
-    planned = fmean(rhythm.period for rhythm in plan.rhythms)
-    served = instance.server_period(halves_from)
-    if not instance.custom_runtime and served > planned * (1 + NOTABLE_SLOWDOWN):
-        method = "whole" if halves_from is None else "halves"
-        yield PlanWarning(
-            code="runtime-assumed",
-            field="custom_runtime",
-            message="vLLM and SGLang run a batch whole or as alternating halves, which with "
-            f"the given times takes {readable(served, DURATION)} per layer instead of "
-            f"{readable(planned, DURATION)}. Use the method `{method}`, or set "
-            "`custom_runtime: true` if your runtime can follow the plan.",
         )
 
 

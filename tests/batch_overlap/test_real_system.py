@@ -29,7 +29,7 @@ def period_on_streams(times, parts):
 
 
 @repeated("seed", SEEDS, quick=1, in_ci=ALL)
-def test_the_flags_reach_the_period_or_the_result_warns(seed, tmp_path):
+def test_the_flags_reach_the_period_or_the_headline_says_so(seed, tmp_path):
     rng = np.random.default_rng(seed)
     fixed = rng.integers(5, 60, 6)
     per_64 = rng.integers(1, 40, 6)
@@ -50,8 +50,47 @@ def test_the_flags_reach_the_period_or_the_result_warns(seed, tmp_path):
         assert periods[-1] <= sum(times[batch])
     ratio = np.mean(periods) * 1e-6 / result.value
     assert ratio > 1 - 1e-9
-    assert [each.code for each in result.warnings] == ["runtime-assumed"] * int(ratio > 1.001)
-    assert not pl.evaluate(data | {"custom_runtime": True}, result.plan).warnings
+    assert result.metrics["server_period"] == pytest.approx(np.mean(periods) * 1e-6)
+    assert ("needs a runtime such as NanoFlow" in result.headline) == (ratio > 1.001)
+    assert "NanoFlow" not in pl.solve(data | {"custom_runtime": True}).headline
+
+
+ESTIMATED = HEAD | {
+    "schema_version": 2,
+    "cluster": {"base": "dgx_a100", "nodes": 1},
+    "model": "llama-3-70b",
+    "job": {"prompt": 256, "output": 512},
+}
+
+
+def test_an_estimate_takes_the_slowdown_of_t3():
+    assumed = pl.solve(ESTIMATED)
+    stated = pl.solve(ESTIMATED | {"slowdown": {"compute": 1.21, "network": 1.07}})
+    without = pl.load(ESTIMATED | {"slowdown": {}})
+
+    assert assumed.value == stated.value > pl.solve(without).value
+    assert "`slowdown` is T3's" in str(assumed)
+    assert "`slowdown` is T3's" not in str(stated)
+    assert pl.load(without.data()) == without
+    assert pl.load(ESTIMATED | {"schema_version": 1}).slowdown == {}
+    assert pl.load(FOLDER / "threshold.yaml").slowdown == {}
+
+
+def test_the_servers_gain_nothing_on_a_dense_model():
+    result = pl.solve(ESTIMATED)
+    assert result.metrics["server_period"] == pytest.approx(pl.solve(ESTIMATED, "whole").value)
+    assert "needs a runtime such as NanoFlow" in result.headline.partition(". ")[0]
+    assert result.headline.endswith("vLLM and SGLang gain nothing on a dense model.")
+
+
+def test_the_servers_gain_what_halves_gain_on_a_mixture_of_experts():
+    data = ESTIMATED | {"model": "qwen3-30b-a3b"}
+    result = pl.solve(data)
+    halves = pl.solve(data, "halves").value
+    gain = 100 * (pl.solve(data, "whole").value / halves - 1)
+
+    assert result.metrics["server_period"] == pytest.approx(halves)
+    assert f"alternating halves, which are {gain:.2g} % faster than no split" in result.headline
 
 
 @repeated("seed", SEEDS, quick=1, in_ci=ALL)
