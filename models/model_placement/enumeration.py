@@ -89,7 +89,7 @@ def _node_contents(view: View, node: int) -> tuple[IntArray, FloatArray]:
     is_on_demand = state == ON_DEMAND
 
     capacity = view.capacity[node] * ROUNDING_FACTOR
-    fits = is_resident @ view.size <= capacity[MEMORY]
+    fits = is_resident @ view.loaded_size <= capacity[MEMORY]
     fits &= is_resident.sum(axis=1) <= capacity[SLOTS]
     fits &= is_on_demand @ view.size <= capacity[HOST]
     fits &= is_resident[:, view.pins[:, node]].all(axis=1)

@@ -15,6 +15,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from planner.models.base.quantities import RATE, SIZE
+from planner.models.base.readable import readable
 from planner.models.descriptions.cluster import Cluster, Pool
 from planner.models.descriptions.expansion import (
     Expansion,
@@ -25,10 +26,12 @@ from planner.models.descriptions.expansion import (
 )
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer
-from planner.models.model_placement.instance import MAX_NODES, Node
+from planner.models.model_placement.instance import MAX_NODES, Model, Node
 
 LOAD_BANDWIDTH = 25e9
 """The assumed bytes per second from host to GPU memory: 80 % of PCIe 4.0 x16."""
+SMALL_CACHE = 1e9
+"""Bytes beside its weights that a server needs to start, for its KV cache and activations."""
 
 
 def expand(
@@ -47,6 +50,8 @@ def expand(
         # A model without a `load_time` takes its size divided by the node's `load_bandwidth`.
         needs_bandwidth = any(given_at(entry, "load_time") is None for entry in entries)
         _add_nodes(expansion, cluster, job, given.get("nodes"), needs_bandwidth=needs_bandwidth)
+        if "nodes" in expansion.rewritten:
+            _add_caches(expansion, cluster, given, entries)
     return expansion
 
 
@@ -106,6 +111,54 @@ def _add_nodes(
     expansion.uses.add("cluster")
 
 
+def _add_caches(
+    expansion: Expansion, cluster: Cluster, given: Mapping[str, Any], entries: list[Any]
+) -> None:
+    """Give each of the `entries` of `models` that has a server of its own a default `cache`."""
+    overrides_by_pool = _overrides_by_pool(cluster, given.get("nodes")) or {}
+    pools = [overrides_by_pool.get(pool.name, {}) for pool in working_pools(cluster)]
+    if all("reserved" in overrides for overrides in pools):
+        return
+
+    has_slots = all(overrides.get("slots") for overrides in pools)
+    servers = [index for index, entry in enumerate(entries) if _needs_cache(entry, has_slots)]
+    if not servers:
+        return
+
+    cache = readable(SMALL_CACHE, SIZE)
+    if given.get("schema_version") == 1:
+        expansion.notes.append(
+            f"`schema_version: 1` keeps no memory for KV caches. For {cache} beside each loaded "
+            "model, write `schema_version: 2`."
+        )
+        return
+
+    models = expansion.rewritten.setdefault("models", list(entries))
+    for index in servers:
+        models[index] = models[index] | {"cache": quantity(SMALL_CACHE, SIZE)}
+    expansion.notes.append(
+        f"Each loaded model, but no adapter, is assumed to need {cache} for its KV cache. To "
+        "change that, set its `cache`, or give every pool a `reserved`."
+    )
+
+
+def _needs_cache(entry: Any, has_slots: bool) -> bool:
+    """Return whether an entry of `models` states no `cache`, and is not an adapter.
+
+    An adapter names no `model`. It is small, or the nodes have `slots`, as the exports assume.
+    """
+    if not isinstance(entry, dict) or "cache" in entry:
+        return False
+    if "model" in entry:
+        return True
+
+    try:
+        size = Model.model_validate(entry).size or 0
+    except ValidationError:
+        return False  # Validation reports the error later.
+    return size >= SMALL_CACHE and not has_slots
+
+
 def _overrides_by_pool(cluster: Cluster, given_nodes: Any) -> dict[str, dict[str, Any]] | None:
     """Return the user's fields for each pool, or `None` if the given `nodes` name no pool."""
     if given_nodes is None:
@@ -142,11 +195,6 @@ def _memory_fields(
         # `job.memory_share` is the share of a GPU's memory that may be filled.
         fields["reserved"] = quantity(round(pool.gpu.memory * (1 - job.memory_share)), SIZE)
         expansion.uses.add("job.memory_share")
-        if "memory_share" not in job.model_fields_set:
-            expansion.notes.append(
-                f"Weights may fill {job.memory_share:.0%} of a GPU, which leaves nothing for KV "
-                "cache. Lower `job.memory_share`, or give `reserved`."
-            )
     return fields
 
 

@@ -33,6 +33,9 @@ class Model(Record):
     """Name used in requests."""
     size: Size | None = None
     """GPU memory that it needs; optional if nodes have only `slots`."""
+    cache: AnySize = 0.0
+    """GPU memory beside `size` while it is loaded, for its server's KV cache and activations. A
+    `cluster` without `reserved` makes it 1 GB, except for adapters and in version 1."""
     rate: Annotated[float, Field(ge=0), Quantity(FREQUENCY)] | None = None
     """Requests per second; by default counted in the `trace`."""
     run_time: Duration = 0.0
@@ -45,6 +48,11 @@ class Model(Record):
     """Whether it is resident wherever it is served, and never evicted."""
     path: Text | None = None
     """Path from which servers load the adapter; by default its name."""
+
+    @property
+    def loaded_size(self) -> float:
+        """Bytes of GPU memory that it takes while it is loaded."""
+        return (self.size or 0) + self.cache
 
 
 class Node(Record):
@@ -116,6 +124,8 @@ class ModelPlacement(Instance):
     def _unused(self) -> Iterator[tuple[str, str]]:
         if all(model.load_time is not None for model in self.models):
             yield "nodes[*].load_bandwidth", "every model has its own `load_time`"
+        if not any(node.memory for node in self.nodes):
+            yield "models[*].cache", "no node has a `memory`"
 
     def summary(self) -> str:
         """Return one line: models, nodes and load."""
@@ -257,6 +267,7 @@ def compile_view(instance: ModelPlacement) -> View:
     size, rate, measured_load_time, run_time = np.array(
         [(model.size or 0, model.rate, model.load_time, model.run_time) for model in models], float
     ).T
+    loaded_size = np.array([model.loaded_size for model in models], float)
     trace = None
     if instance.trace is not None:
         trace, rate = read_requests(instance.trace, model_names, rate)
@@ -281,7 +292,8 @@ def compile_view(instance: ModelPlacement) -> View:
     load_time = np.where(is_unmeasured[:, None], transfer_time, measured_load_time[:, None])
 
     # A model can be loaded where it fits. One that fits nowhere is streamed, which any node can do.
-    is_loadable = size[:, None] <= np.array([kind.memory for kind in kinds]) * ROUNDING_FACTOR
+    memory = np.array([kind.memory for kind in kinds])
+    is_loadable = loaded_size[:, None] <= memory * ROUNDING_FACTOR
     is_loadable[~is_loadable.any(axis=1)] = True
     is_loadable[replicas > 0] = False  # Such a model is resident wherever it is served.
     waiting = rate[:, None] * load_time / (rate.sum() or 1.0)
@@ -290,6 +302,7 @@ def compile_view(instance: ModelPlacement) -> View:
         models=model_names,
         nodes=node_names,
         size=size,
+        loaded_size=loaded_size,
         rate=rate,
         work=rate * run_time,
         replicas=replicas,

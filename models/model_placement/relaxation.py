@@ -102,7 +102,7 @@ def _node_capacity(view: View, nodes: IntArray) -> FloatArray:
     capacity: FloatArray = view.capacity[nodes] * ROUNDING_FACTOR
 
     # A node holds the most models if it takes the smallest ones.
-    smallest_totals = np.sort(view.size).cumsum()
+    smallest_totals = np.sort(view.loaded_size).cumsum()
     max_models = np.searchsorted(smallest_totals, capacity[:, MEMORY], side="right")
     capacity[:, SLOTS] = np.minimum(view.capacity[nodes, SLOTS], max_models)
     return capacity
@@ -139,7 +139,7 @@ def _budget_of_each_use(
 def pinned_use(view: View) -> FloatArray:
     """Return the memory and slots [N, 2] that the pins take."""
     model, node = np.nonzero(view.pins)
-    memory = np.bincount(node, weights=view.size[model], minlength=len(view.nodes))
+    memory = np.bincount(node, weights=view.loaded_size[model], minlength=len(view.nodes))
     slots = np.bincount(node, minlength=len(view.nodes))
     return np.column_stack([memory, slots])
 

@@ -103,7 +103,7 @@ def _simulate_caches(
     """
     available, fits = beside_pinned(view, plan)
     free_memory, free_slots = available.T.tolist()
-    size = view.size[plan.model].tolist()
+    size = view.loaded_size[plan.model].tolist()
     node_of = plan.node.tolist()
 
     # The priority of each loaded copy, and a heap of (priority, copy) for each node. A heap keeps

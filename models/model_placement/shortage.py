@@ -54,7 +54,7 @@ def shortage(view: View) -> Reason:
     is_pinned = view.replicas[model] > 0
     capacity = view.capacity.sum(axis=0)
     demands = (
-        (MEMORY, "Pinned models", size @ is_pinned),
+        (MEMORY, "Pinned models", view.loaded_size[model] @ is_pinned),
         (SLOTS, "Pinned models", is_pinned.sum()),
         (HOST, "On-demand models", size.sum() - capacity[MEMORY]),
         (TIME, "The requests", view.work.sum()),

@@ -27,7 +27,9 @@ class View:
     models: list[str]
     nodes: list[str]
     size: FloatArray
-    """[M]: the memory of each model."""
+    """[M]: the weights of each model, which it takes in host memory."""
+    loaded_size: FloatArray
+    """[M]: weights and cache, which it takes in GPU memory."""
     rate: FloatArray
     """[M]: requests per second."""
     work: FloatArray
@@ -52,8 +54,7 @@ class View:
 
     def uses(self, model: IntArray, share: FloatArray, resident: IntArray | int) -> FloatArray:
         """Return the resources [copies, 4] that copies take; `resident` is 1 or 0."""
-        size = self.size[model]
         slots = np.broadcast_to(resident, model.shape)
-        memory = size * slots
-        host_memory = size * (1 - slots)
+        memory = self.loaded_size[model] * slots
+        host_memory = self.size[model] * (1 - slots)
         return np.column_stack([memory, slots, host_memory, self.work[model] * share])

@@ -119,7 +119,7 @@ def _suggested_spare(
         return f"{entry}.spare_slots", "1"
 
     view = instance.view
-    on_demand_sizes = view.size[plan.model[(plan.node == node) & (plan.resident == 0)]]
+    on_demand_sizes = view.loaded_size[plan.model[(plan.node == node) & (plan.resident == 0)]]
     is_loadable = on_demand_sizes <= view.available[node, MEMORY] * ROUNDING_FACTOR
     loadable_sizes = on_demand_sizes[is_loadable]
     largest = float(loadable_sizes.max(initial=1))  # At least a byte, for the logarithm.
@@ -132,7 +132,7 @@ def _suggested_spare(
 def _streamed_models(view: View) -> Iterator[PlanWarning]:
     """Warn of models that are larger than every node."""
     largest_node = view.available[:, MEMORY].max()
-    streamed = np.flatnonzero(view.size > largest_node * ROUNDING_FACTOR)
+    streamed = np.flatnonzero(view.loaded_size > largest_node * ROUNDING_FACTOR)
     if len(streamed):
         yield PlanWarning(
             code="model-streamed",
@@ -146,7 +146,7 @@ def _streamed_models(view: View) -> Iterator[PlanWarning]:
 def _blocked_loads(instance: ModelPlacement, plan: Placement) -> Iterator[PlanWarning]:
     """Warn of on-demand copies that do not fit beside the pinned (never evicted) models."""
     view = instance.view
-    is_streamed = view.size[plan.model] > view.available[:, MEMORY].max() * ROUNDING_FACTOR
+    is_streamed = view.loaded_size[plan.model] > view.available[:, MEMORY].max() * ROUNDING_FACTOR
     needs_loading = (plan.resident == 0) & (plan.traffic(view) > 0) & ~is_streamed
 
     # What the pinned models leave [node, resource], and whether each copy fits into that.
@@ -241,7 +241,7 @@ def _unreserved_cache(instance: ModelPlacement, plan: Placement) -> Iterator[Pla
     """Warn of the first node that models nearly fill, and that reserves nothing for KV cache."""
     view = instance.view
     resident_memory = plan.used(view)[:, MEMORY]
-    on_demand_size = view.size[plan.model] * (1 - plan.resident)
+    on_demand_size = view.loaded_size[plan.model] * (1 - plan.resident)
 
     # An on-demand copy is loaded beside the residents if it fits there, or else alone.
     peak_memory = resident_memory.copy()

@@ -67,6 +67,7 @@ else:
             *,
             name: str | int,
             size: _input.Quantity | None = ...,
+            cache: _input.Quantity = ...,
             rate: _input.Quantity | None = ...,
             run_time: _input.Quantity = ...,
             load_time: _input.Quantity | None = ...,

@@ -100,6 +100,7 @@ def complete(
         shares = shares_by_model[model]
         resident = resident_by_model[model]
         size = view.size[model]
+        loaded_size = view.loaded_size[model]
         work = view.work[model]
         replicas = min(view.replicas[model], len(view.nodes))
         unserved = 1.0 - sum(shares.values())
@@ -109,7 +110,7 @@ def complete(
             missing_replicas = replicas - len(shares)
             share = max(unserved, 0.0) / max(missing_replicas, 1)
 
-            fits_on_gpu = (free[MEMORY] >= size) & (free[SLOTS] >= 1)
+            fits_on_gpu = (free[MEMORY] >= loaded_size) & (free[SLOTS] >= 1)
             cost = np.where(free[HOST] >= size, on_demand_cost[model, view.kind], _BREAKS_A_LIMIT)
             cost[fits_on_gpu] = _FITS_RESIDENT_COPY
             if missing_replicas > 0:
@@ -137,7 +138,7 @@ def complete(
                 shares[node] = 0.0
                 resident[node] = int(fits_on_gpu[node])
                 if resident[node]:
-                    free[MEMORY, node] -= size
+                    free[MEMORY, node] -= loaded_size
                     free[SLOTS, node] -= 1
                 else:
                     free[HOST, node] -= size

@@ -183,7 +183,8 @@ def _constraint_matrix(view: View) -> Any:
         return sparse.kron([use_by_model], each_node), sparse.diags_array(-finite_capacity)
 
     size = view.size / GIGABYTE
-    memory_use, memory_limit = resource_blocks(size, view.capacity[:, MEMORY] / GIGABYTE)
+    loaded_size = view.loaded_size / GIGABYTE
+    memory_use, memory_limit = resource_blocks(loaded_size, view.capacity[:, MEMORY] / GIGABYTE)
     slot_use, slot_limit = resource_blocks(np.ones(models), view.capacity[:, SLOTS])
     host_use, host_limit = resource_blocks(size, view.capacity[:, HOST] / GIGABYTE)
     time_use, time_limit = resource_blocks(view.work, view.capacity[:, TIME])

@@ -317,7 +317,7 @@ class Packing:
 
         waiting_per_work = view.on_demand_waiting.max(axis=1) / view.work.clip(ROUNDING)
         costliest_first = np.argsort(-waiting_per_work, kind="stable")
-        largest_first = np.argsort(-view.size, kind="stable")
+        largest_first = np.argsort(-view.loaded_size, kind="stable")
         all_hosts_limited = bool(np.isfinite(view.capacity[:, HOST]).all())
 
         for_scarce_time = complete(

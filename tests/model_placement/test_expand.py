@@ -1,5 +1,7 @@
 """The nodes and sizes that the shared descriptions give."""
 
+import re
+
 import pytest
 
 import planner as pl
@@ -63,3 +65,57 @@ def test_one_error_in_the_users_own_place(fields, path):
     with pytest.raises(pl.InputError) as caught:
         pl.load(SHARED | fields)
     assert [found.path for found in caught.value.findings] == [path]
+
+
+def on_one_gpu(models, **pool_fields):
+    """Return data of version 2 for a GPU of 50 GB, of which 46 GB are usable."""
+    pool = POOL | {"hosts": "n1", "gpus_per_node": 1, "gpu": POOL["gpu"] | {"memory": "50 GB"}}
+    models = [{"name": f"m{index}", "rate": "1 Hz"} | model for index, model in enumerate(models)]
+    return HEAD | {
+        "schema_version": 2,
+        "cluster": {"pools": [pool]},
+        "nodes": [{"name": "p"} | pool_fields],
+        "models": models,
+    }
+
+
+@pytest.mark.parametrize(("size", "residents"), [("10.5 GB", 4), ("10.6 GB", 3)])
+@pytest.mark.parametrize("method", ["ilp", "fill", "popular_first"])
+def test_every_resident_server_has_a_cache_and_starts(size, residents, method, tmp_path, caplog):
+    result = pl.solve(on_one_gpu([{"size": size}] * 4), method)
+    assert not result.violations
+    assert result.plan.resident.sum() == residents
+
+    pl.export(result, "vllm-models", tmp_path / "serve.txt")
+    assert "may not start" not in caplog.text
+
+
+def test_a_cache_is_neither_loaded_nor_kept_in_host_memory():
+    result = pl.solve(on_one_gpu([{"size": "22.5 GB"}] * 2, host_memory="22.5 GB"))
+    assert result.value == pytest.approx(22.5 / 25 / 2)
+    assert result.metrics["plan_misses"] > 1000  # The two evict each other.
+
+
+def test_the_export_grants_each_server_its_own_cache(tmp_path):
+    result = pl.solve(on_one_gpu([{"size": "10 GB", "cache": "21 GB"}, {"size": "10 GB"}]))
+    (path,) = pl.export(result, "vllm-models", tmp_path / "serve.txt")
+    # The two share the 4 GB that are left.
+    assert re.findall(r"utilization (\S+)", path.read_text()) == ["0.66", "0.26"]
+
+
+@pytest.mark.parametrize(
+    ("model", "pool_fields", "version", "cache"),
+    [
+        ({"model": "gpt2"}, {"slots": 4}, 2, 1e9),
+        ({"size": "2 GB"}, {}, 2, 1e9),
+        ({"size": "2 GB", "cache": "0 B"}, {}, 2, 0),
+        ({"size": "2 GB"}, {"slots": 4}, 2, 0),
+        ({"size": "200 MB"}, {}, 2, 0),
+        ({"model": "gpt2"}, {"reserved": "0 B"}, 2, 0),
+        ({"model": "gpt2"}, {}, 1, 0),
+    ],
+)
+def test_the_default_cache(model, pool_fields, version, cache):
+    instance = pl.load(on_one_gpu([model], **pool_fields) | {"schema_version": version})
+    assert instance.models[0].cache == cache
+    assert pl.load(instance.data()) == instance

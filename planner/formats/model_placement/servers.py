@@ -60,13 +60,13 @@ class Server:
         # `slots` limits the models that are loaded at once, and `reserved` memory holds none. A
         # missing limit is infinite.
         usable_memory = ((self.node.memory or math.inf) - self.node.reserved) * ROUNDING_FACTOR
-        free_memory = usable_memory - (loaded.size or 0)
+        free_memory = usable_memory - loaded.loaded_size
         free_slots = (self.node.slots or math.inf) - 1
 
         staying = []
         for model in self.resident:
-            if (model.size or 0) <= free_memory and free_slots > 0:
-                free_memory -= model.size or 0
+            if model.loaded_size <= free_memory and free_slots > 0:
+                free_memory -= model.loaded_size
                 free_slots -= 1
                 staying.append(model)
             elif model.name in self.pinned:

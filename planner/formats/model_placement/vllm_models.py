@@ -30,6 +30,7 @@ from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import readable
+from planner.models.model_placement.expand import SMALL_CACHE
 from planner.models.model_placement.view import ROUNDING_FACTOR
 
 FORMAT = Format(
@@ -52,8 +53,6 @@ HEADROOM = 0.08
 """Share of the GPU left to CUDA contexts and sleeping servers, as by vLLM's default of 0.92."""
 MIN_CACHE = 100e6
 """Bytes beside the weights below which a server is refused: under 1,000 tokens of an 8B model."""
-SMALL_CACHE = 1e9
-"""Bytes beside the weights below which the export warns."""
 
 _LORA_FOOTER = ("Add --max-lora-rank if an adapter has a rank above 16.",)
 _SLEEP_FOOTER = (
@@ -183,13 +182,13 @@ def _sleep_flags(server: Server) -> Iterator[list[object] | str]:
 def _memory_shares(server: Server) -> dict[str, float]:
     """Return `--gpu-memory-utilization` by model; raises `CapabilityError`.
 
-    Servers that are awake together divide the free memory equally for their KV caches. The flag
-    is fixed at start-up, so each model takes its smallest part over all such groups.
+    Servers that are awake together get their `cache`, and divide the remaining memory equally. The
+    flag is fixed at start-up, so each model takes its smallest part over all such groups.
     """
     memory = server.node.memory or 0
     size = {}
     for model in server.models:
-        if not model.size or model.size > memory:
+        if not model.size or model.loaded_size > memory:
             raise CapabilityError(f"sleep mode needs `memory` that holds `{model.name}`")
         size[model.name] = model.size
 
@@ -201,8 +200,9 @@ def _memory_shares(server: Server) -> dict[str, float]:
     for awake in groups:
         free_memory = max(0, memory - sum(size[model.name] for model in awake))
         headroom = min(HEADROOM * memory, free_memory / 2)  # The caches get at least half.
+        unplanned = max(0, free_memory - headroom - sum(model.cache for model in awake))
         for model in awake:
-            cache[model.name] = min(cache[model.name], (free_memory - headroom) / len(awake))
+            cache[model.name] = min(cache[model.name], model.cache + unplanned / len(awake))
 
     _check_smallest_cache(server, cache)
 
