@@ -1,11 +1,11 @@
 """Lower bounds on the latency or the period of any split, and their verification.
 
-A split puts each layer of a neural network on the device or in the cloud. It has three times: on
-the device, on the link and in the cloud. The *period* is the largest of them. The *latency* is
-their sum, plus the link's own latency if the cloud is used.
+A split puts each layer of a neural network on the device or in the cloud. It has four times: on
+the device, on the uplink, in the cloud and on the downlink. The *period* is the largest of them.
+The *latency* is their sum, plus the link's own latency if the cloud is used.
 
 `network` builds a flow network in which each split is a cut, and the capacity of that cut is a
-weighted sum of the three times. No flow exceeds a cut, so any feasible flow bounds this sum for all
+weighted sum of the four times. No flow exceeds a cut, so any feasible flow bounds this sum for all
 splits. The other certificate states the optimum, and is verified by enumerating the splits.
 """
 
@@ -27,13 +27,15 @@ CLAIMS = {
 
 
 class FlowCertificate(Certificate):
-    """A flow whose value bounds a weighted sum of device, link and cloud time from below."""
+    """A flow whose value bounds a weighted sum of the four times from below."""
 
     kind: Literal["flow"] = "flow"
     flow: Floats
     """Seconds on each arc of `network`."""
     weights: tuple[float, float, float] = (1.0, 1.0, 1.0)
-    """The weights of the times on the device, on the link and in the cloud."""
+    """The weights of the times on the device, on the uplink and in the cloud."""
+    download_weight: float = 0.0
+    """The weight of the time on the downlink."""
 
 
 class EnumerationCertificate(Certificate):
@@ -56,14 +58,14 @@ def network(
     the source, and the nodes on its side of a cut are on the device.
 
     `must_stay` [n] marks the nodes that may not leave the device. `prices` has the cost of a
-    second on the device, of a byte on the link and of a second in the cloud. They apply to the
-    arrays [n] `view.device` and `view.cloud` (run times) and `view.output` (bytes of the tensor).
+    unit of each of the four `View.loads`.
     """
     n = len(view.names)
     nodes = np.arange(n)
     source, sink = 0, 2 * n
-    device_price, byte_price, cloud_price = prices
-    cloud_cost = np.where(must_stay, np.inf, cloud_price * view.cloud)
+    device_price, byte_price, cloud_price, download_price = prices
+    cloud_cost = cloud_price * view.cloud + download_price * view.download
+    cloud_cost[must_stay] = np.inf
     unlimited = np.full(len(view.tail), np.inf)
 
     # Each family of arcs is (tails, heads, capacities). The layer `view.head[e]` reads the output
@@ -73,7 +75,7 @@ def network(
         (nodes, np.full(n, sink), device_price * view.device),  # Cut if it is on the device.
         (nodes, n + nodes, byte_price * view.output),  # Cut if its output is sent.
         (n + view.tail, view.head, unlimited),  # A tensor that the cloud reads must be sent.
-        (view.head, view.tail, unlimited),  # Nothing comes back from the cloud.
+        (view.head, view.tail, unlimited),  # No layer on the device reads from the cloud.
     )
     tail, head, capacity = map(np.concatenate, zip(*families, strict=True))
 
@@ -87,7 +89,7 @@ def check_certificate(
 ) -> CheckedBound:
     """Return the lower bound that a certificate proves, rounded down."""
     if isinstance(proof, FlowCertificate):
-        return _check_flow(instance, proof.flow, np.array(proof.weights))
+        return _check_flow(instance, proof.flow, np.array([*proof.weights, proof.download_weight]))
 
     best_value = optimum(instance)
     if best_value is None:
@@ -100,12 +102,12 @@ def check_certificate(
 
 
 def _check_flow(instance: NetworkSplit, flow: FloatArray, weights: FloatArray) -> CheckedBound:
-    """Verify `flow` [arcs] for these `weights` of the three times, and return its bound."""
+    """Verify `flow` [arcs] for these `weights` of the four times, and return its bound."""
     # The rounding errors below are relative, so numbers that could underflow are refused.
     if weights.min() < 0 or not weights.any() or not keeps_digits(np.append(weights, flow)):
         return refused("certificate-price", "weights or flows")
 
-    # `pace` is (1, seconds per byte on the link, 1), so all capacities are weighted seconds.
+    # `pace` converts each load into seconds, so all capacities are weighted seconds.
     prices = weights * instance.pace
     tail, head, capacity = network(instance.view, must_stay=instance.must_stay, prices=prices)
     if len(flow) != len(tail):
@@ -136,12 +138,12 @@ def _check_flow(instance: NetworkSplit, flow: FloatArray, weights: FloatArray) -
 
 
 def _objective_bound(instance: NetworkSplit, weighted_sum: float, weights: FloatArray) -> float:
-    """Return the bound on the objective if no split has a lower weighted sum of its three times."""
+    """Return the bound on the objective if no split has a lower weighted sum of its four times."""
     if instance.objective_name == "period":
-        # The largest of the three times is at least their weighted mean.
+        # The largest of the four times is at least their weighted mean.
         bound = weighted_sum / weights.sum()
     else:
-        # The sum of the three times is at least the weighted sum over the largest weight. Every
+        # The sum of the four times is at least the weighted sum over the largest weight. Every
         # split also pays the link's latency, except the one with all layers on the device.
         with_cloud = weighted_sum / weights.max() + instance.uplink.latency
         bound = min(with_cloud, instance.view.device.sum())

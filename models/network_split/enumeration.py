@@ -38,14 +38,17 @@ def optimum(instance: NetworkSplit) -> float | None:
     if instance.must_stay.all():  # No layer may leave the device.
         return math.fsum(view.device)
 
-    # An output that no layer reads is never sent.
-    _, seconds_per_byte, _ = instance.pace
+    # An output that no layer reads is never uploaded.
+    _, seconds_per_byte, _, seconds_per_downloaded_byte = instance.pace
     is_read = np.isin(np.arange(n), view.tail)
     send_seconds = view.output * seconds_per_byte * is_read
+    download_seconds = view.download * seconds_per_downloaded_byte
     times, scale = _as_integers(
-        np.r_[view.device, send_seconds, view.cloud, instance.uplink.latency]
+        np.r_[view.device, send_seconds, view.cloud, download_seconds, instance.uplink.latency]
     )
-    device_times, send_times, cloud_times = times[:n], times[n : 2 * n], times[2 * n : 3 * n]
+    device_times, send_times, cloud_times, download_times = (
+        times[start : start + n] for start in range(0, 4 * n, n)
+    )
     link_latency = times[-1]
 
     inputs: list[list[int]] = [[] for _ in range(n)]
@@ -61,9 +64,10 @@ def optimum(instance: NetworkSplit) -> float | None:
     best = sum(device_times)
     work = 0
     all_nodes = (1 << n) - 1
-    stack = [(all_nodes, [0], 0, 0, sum(cloud_times))]  # Only node 0, the input, is ready.
+    # At first only node 0, the input, is ready.
+    stack = [(all_nodes, [0], 0, 0, sum(cloud_times), sum(download_times))]
     while stack:
-        in_cloud, ready, device_time, link_time, cloud_time = stack.pop()
+        in_cloud, ready, device_time, link_time, cloud_time, download_time = stack.pop()
         node, *ready = ready
 
         # The divisors estimate the work of operating on a bit mask and copying `ready`.
@@ -73,13 +77,14 @@ def optimum(instance: NetworkSplit) -> float | None:
 
         # First branch: the node stays in the cloud.
         if ready:
-            stack.append((in_cloud, ready, device_time, link_time, cloud_time))
+            stack.append((in_cloud, ready, device_time, link_time, cloud_time, download_time))
 
         # Second branch: the node moves to the device. Its output is now sent, and its inputs are
         # no longer sent unless the cloud has another reader of them.
         in_cloud ^= 1 << node
         device_time += device_times[node]
         cloud_time -= cloud_times[node]
+        download_time -= download_times[node]
         link_time += send_times[node]
         for tail in inputs[node]:
             if not reader_masks[tail] & in_cloud:
@@ -87,13 +92,13 @@ def optimum(instance: NetworkSplit) -> float | None:
 
         if not pinned_to_device & in_cloud:
             if is_period:
-                value = max(device_time, link_time, cloud_time)
+                value = max(device_time, link_time, cloud_time, download_time)
             else:
-                value = device_time + link_time + cloud_time + link_latency
+                value = device_time + link_time + cloud_time + download_time + link_latency
             best = min(best, value)
 
         # Further moves only add to the device's time, which thus bounds the rest of this branch.
         ready = ready + [head for head in readers[node] if not input_masks[head] & in_cloud]
         if ready and device_time < best:
-            stack.append((in_cloud, ready, device_time, link_time, cloud_time))
+            stack.append((in_cloud, ready, device_time, link_time, cloud_time, download_time))
     return best / scale

@@ -4,8 +4,9 @@ The graph's nodes are the input, which is node 0, and the layers. The mask `loca
 those on the device; the others run in the cloud. Edge e says that the layer `view.head[e]` reads
 the output of the node `view.tail[e]`.
 
-A split has three times: on the device, on the link and in the cloud. The *latency* is their sum,
-plus the link's own latency if the cloud is used. The *period* is the largest of the three.
+A split has four times: on the device, on the uplink, in the cloud and on the downlink. The
+*latency* is their sum, plus the link's own latency if the cloud is used. The *period* is the
+largest of the four.
 """
 
 from collections.abc import Iterator
@@ -34,27 +35,25 @@ VIOLATIONS = {
     "split-returns": ("A layer on the device reads from the cloud.", "b without a"),
     "split-leaves": ("A layer is in the cloud despite `on_device`, or with no link.", "0 Mbit/s"),
 }
-REASONS = {"slowest-side": ("Which of device, link and cloud takes longest.", "the link, 32 ms")}
+REASONS = {
+    "slowest-side": (
+        "Which of device, uplink, cloud and downlink takes longest.",
+        "the link, 32 ms",
+    )
+}
 WARNINGS = {
     "uplink-latency-zero": (
         "The split uses the cloud, and the link's latency counts as zero.",
         "`uplink: {bandwidth: 10 Mbit/s}`",
         "Set `uplink.latency`.",
     ),
-    "download-not-counted": (
-        "A large output is computed in the cloud, and its download is not counted.",
-        "a segmentation mask of 2 MB",
-        "Add the download to the layer's `cloud` time and set its `output` to 0 B.",
-    ),
 }
-NOTABLE_SHARE = 0.1
-"""A download gets a warning if it takes more than this share of the latency."""
 _MAX_LISTED = 20
 """Violations that are listed per code."""
 METRICS = {
     "latency": Measure(meaning="Time from an input to its output.", unit=DURATION, is_main=True),
     "period": Measure(
-        meaning="Time between outputs when device, link and cloud are pipelined.", unit=DURATION
+        meaning="Time between outputs when device, links and cloud are pipelined.", unit=DURATION
     ),
     "throughput": Measure(
         meaning="Inferences per second: one over the period.", unit=FREQUENCY, sense="max"
@@ -63,10 +62,15 @@ METRICS = {
         meaning="Compute time of the layers on the device.", unit=DURATION, is_main=True
     ),
     "link_time": Measure(
-        meaning="Transfer time: bytes sent divided by the bandwidth.", unit=DURATION, is_main=True
+        meaning="Upload time: bytes sent divided by the bandwidth.", unit=DURATION, is_main=True
     ),
     "cloud_time": Measure(
         meaning="Compute time of the layers in the cloud.", unit=DURATION, is_main=True
+    ),
+    "download_time": Measure(
+        meaning="Time to download the outputs that are made in the cloud.",
+        unit=DURATION,
+        is_main=True,
     ),
     "cut": Measure(meaning="Where the network is split.", is_main=True),
     "device_layers": Measure(meaning="Number of layers on the device."),
@@ -117,7 +121,7 @@ def evaluate(instance: NetworkSplit, plan: SplitPlan) -> Evaluation:
     if local.all() or (instance.uplink.bandwidth and not len(readers_of_cloud)):
         times = _times(instance, local)
 
-    _, bytes_sent, _ = view.loads(local)
+    _, bytes_sent, _, _ = view.loads(local)
     metrics: dict[str, Metric] = {
         "cut": cut_name(view, local),
         **times,
@@ -128,7 +132,7 @@ def evaluate(instance: NetworkSplit, plan: SplitPlan) -> Evaluation:
     objective = Objective(
         name=instance.objective_name, value=times.get(instance.objective_name), unit="s"
     )
-    warnings = () if objective.value is None else tuple(_warnings(instance, local, objective.value))
+    warnings = () if objective.value is None else tuple(_warnings(instance, local))
     return Evaluation(
         objectives=(objective,), metrics=metrics, violations=violations, warnings=warnings
     )
@@ -136,15 +140,15 @@ def evaluate(instance: NetworkSplit, plan: SplitPlan) -> Evaluation:
 
 def _times(instance: NetworkSplit, local: Mask) -> dict[str, float | None]:
     """Return the metrics that are times, and the throughput."""
-    # `loads` is (device seconds, bytes sent, cloud seconds), and `pace` is (1, 1 / bandwidth, 1).
-    device, link, cloud = (instance.view.loads(local) * instance.pace).tolist()
+    device, link, cloud, download = (instance.view.loads(local) * instance.pace).tolist()
     link_latency = 0 if local.all() else instance.uplink.latency
-    period = max(device, link, cloud)
+    period = max(device, link, cloud, download)
     return {
         "device_time": device,
         "link_time": link,
         "cloud_time": cloud,
-        "latency": device + link + cloud + link_latency,
+        "download_time": download,
+        "latency": device + link + cloud + download + link_latency,
         "period": period,
         "throughput": 1 / period if period else None,
     }
@@ -167,39 +171,15 @@ def _violations(
         yield Violation(code="split-leaves", constraint=field, where=names[node])
 
 
-def _warnings(instance: NetworkSplit, local: Mask, value: float) -> Iterator[PlanWarning]:
-    """Warn of the link costs that `value`, the objective in seconds, leaves out."""
-    if local.all():
-        return
-
-    view = instance.view
-    is_latency = instance.objective == "latency"
-    if is_latency and not instance.uplink.latency:
+def _warnings(instance: NetworkSplit, local: Mask) -> Iterator[PlanWarning]:
+    """Warn if the objective leaves out the latency of a link that the split uses."""
+    if instance.objective == "latency" and not instance.uplink.latency and not local.all():
         yield PlanWarning(
             code="uplink-latency-zero",
             field="uplink.latency",
             message="The link's latency counts as zero; the device alone takes "
-            f"{readable(view.device.sum(), DURATION)}. "
+            f"{readable(instance.view.device.sum(), DURATION)}. "
             "Set `uplink.latency` to the round-trip time.",
-        )
-
-    # The outputs that no layer reads are the network's results, which the device must download.
-    results_in_cloud = np.setdiff1d(np.flatnonzero(~local), view.tail)
-    size = view.output[results_in_cloud].sum()  # Bytes.
-    download = size / instance.uplink.bandwidth
-
-    # In a pipeline the download is a stage of its own, and matters only if it is the slowest.
-    threshold = NOTABLE_SHARE * value if is_latency else value
-    if download > threshold:
-        largest = view.names[results_in_cloud[view.output[results_in_cloud].argmax()]]
-        yield PlanWarning(
-            code="download-not-counted",
-            field="layers",
-            message=(
-                f"Downloading the output ({readable(size, SIZE)}) is not counted and takes "
-                f"{readable(download, DURATION)} at the uplink's bandwidth. In `layers`, add any "
-                f"download time to `cloud` of `{largest}` and set its `output` to 0 B."
-            ),
         )
 
 
@@ -212,11 +192,12 @@ def table(instance: NetworkSplit, plan: SplitPlan) -> Table:
         """Return the columns for some row numbers; `pick(texts, indices)` looks up texts."""
         nodes = rows + 1  # The input has no row.
         is_sent = np.isin(nodes, view.sent(local))
+        downloaded = np.where(local, 0.0, view.download)[nodes]
         return [
             Column("layer", pick(view.names, nodes)),
             Column("side", pick(("cloud", "device"), local[nodes].astype(np.int64))),
             Column("time", np.where(local, view.device, view.cloud)[nodes], DURATION),
-            Column("sends", np.where(is_sent, view.output[nodes], 0.0), SIZE),
+            Column("sends", np.where(is_sent, view.output[nodes], downloaded), SIZE),
         ]
 
     return Table("layers", len(local) - 1, make)
@@ -227,10 +208,10 @@ def explain(
 ) -> list[Reason]:
     """Return which side takes longest."""
     times = instance.view.loads(plan.local(instance.view)) * instance.pace
-    side = ("device", "uplink", "cloud")[times.argmax()]
+    side = ("device", "uplink", "cloud", "downlink")[times.argmax()]
     longest = readable(times.max(), DURATION)
     total = readable(times.sum(), DURATION)
 
-    field = "uplink.bandwidth" if side == "uplink" else "layers"
+    field = f"{side}.bandwidth" if side in ("uplink", "downlink") else "layers"
     message = f"The {side} takes {longest} of the {total} of work per input."
     return [Reason(code="slowest-side", constraint=field, where=side, message=message)]

@@ -21,7 +21,7 @@ from pydantic import BeforeValidator, Field
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import Issue
 from planner.models.base.instance import Instance
-from planner.models.base.quantities import LINK_RATE, AnySize, Duration, Quantity
+from planner.models.base.quantities import LINK_RATE, AnySize, Duration, LinkRate, Quantity
 from planner.models.base.readable import counted
 from planner.models.base.record import Name, Record
 from planner.models.base.rows import RowError, Rows, or_file
@@ -85,6 +85,13 @@ class Uplink(Record):
     output."""
 
 
+class Downlink(Record):
+    """The link from the cloud back to the device."""
+
+    bandwidth: LinkRate
+    """Bandwidth at which the device downloads outputs."""
+
+
 @dataclass(frozen=True, eq=False, slots=True)
 class View:
     """The graph as arrays. Node 0 is the input, and the layers follow in running order.
@@ -99,6 +106,8 @@ class View:
     """Seconds [nodes] in the cloud."""
     output: FloatArray
     """Bytes [nodes] of the output tensor."""
+    download: FloatArray
+    """Bytes [nodes] to download if the node is in the cloud: its output, if no layer reads it."""
     tail: IntArray
     head: IntArray
     """The edges: node `head[e]` reads the output of the earlier node `tail[e]`."""
@@ -110,9 +119,10 @@ class View:
         return np.unique(self.tail[local[self.tail] & ~local[self.head]])
 
     def loads(self, local: Mask) -> FloatArray:
-        """Return seconds on the device, bytes on the link and seconds in the cloud."""
-        sent = self.output[self.sent(local)].sum()
-        return np.array([self.device[local].sum(), sent, self.cloud[~local].sum()])
+        """Return seconds on the device, bytes uploaded, seconds in the cloud, bytes downloaded."""
+        uploaded = self.output[self.sent(local)].sum()
+        downloaded = self.download[~local].sum()
+        return np.array([self.device[local].sum(), uploaded, self.cloud[~local].sum(), downloaded])
 
 
 class NetworkSplit(Instance):
@@ -128,10 +138,12 @@ class NetworkSplit(Instance):
     input: AnySize
     """Size of the input, which originates on the device."""
     uplink: Uplink
-    """The link."""
+    """The link to the cloud."""
+    downlink: Downlink | None = None
+    """The link back, for outputs that are made in the cloud; by default as fast as the uplink."""
     objective: Literal["latency", "throughput"] = "latency"
-    """`latency` minimises the sum of device, link and cloud time; `throughput` minimises the
-    largest of the three (`period`)."""
+    """`latency` minimises the sum of device, upload, cloud and download time; `throughput`
+    minimises the largest of the four (`period`)."""
     on_device: Names = ()
     """Layers that must stay on the device, for example to keep the raw input private."""
 
@@ -153,11 +165,14 @@ class NetworkSplit(Instance):
             return np.array([value_of_input, *rows.columns[heading]])[order]
 
         names = sorted_column("layer", "input")
+        output = sorted_column("output", self.input)
+        is_read = np.isin(np.arange(len(names)), tail)
         return View(
             names=names.tolist(),
             device=sorted_column("device", 0.0),
             cloud=sorted_column("cloud", 0.0),
-            output=sorted_column("output", self.input),
+            output=output,
+            download=np.where(is_read, 0.0, output),
             tail=tail,
             head=head,
             pinned=np.append(True, np.isin(names[1:], self.on_device)),
@@ -175,10 +190,24 @@ class NetworkSplit(Instance):
 
     @property
     def pace(self) -> FloatArray:
-        """The factors that convert the three values of `View.loads` into seconds."""
+        """The factors that convert the four values of `View.loads` into seconds."""
         # Without a link nothing may be sent, so 0 serves as a placeholder.
         seconds_per_byte = 1 / self.uplink.bandwidth if self.uplink.bandwidth else 0.0
-        return np.array([1, seconds_per_byte, 1])
+        return self.pace_at(seconds_per_byte)
+
+    def pace_at(self, upload_seconds: float) -> FloatArray:
+        """Return `pace` for an uplink that takes so many seconds per byte."""
+        download_seconds = 1 / self.downlink.bandwidth if self.downlink else upload_seconds
+        return np.array([1, upload_seconds, 1, download_seconds])
+
+    def latency_line(self, local: Mask) -> tuple[float, float]:
+        """Return seconds and bytes such that a split's latency is seconds + bytes / uplink rate."""
+        loads = self.view.loads(local)
+        link_latency = 0 if local.all() else self.uplink.latency
+        fixed_pace = self.pace_at(0)
+        return float(loads @ fixed_pace + link_latency), float(
+            loads @ (self.pace_at(1) - fixed_pace)
+        )
 
     def summary(self) -> str:
         """Return one line that counts layers and edges."""

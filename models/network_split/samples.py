@@ -21,7 +21,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         }
         layers.append(layer)
 
-    return {
+    data = {
         "problem": "network_split",
         "schema_version": 1,
         "name": "random",
@@ -31,3 +31,6 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "objective": str(rng.choice(["latency", "throughput"])),
         "on_device": [name for name in names[1:] if rng.random() < 0.1],
     }
+    if rng.random() < 0.5:
+        data["downlink"] = {"bandwidth": f"{rng.integers(1, 30)} Mbit/s"}
+    return data

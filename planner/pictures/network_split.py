@@ -1,9 +1,9 @@
 """Plots of a neural network split between a device and the cloud: the cut and its latency.
 
 A split is a mask `local` over the graph's nodes, true for those on the device. Node 0 is the input,
-which is always there. `view.loads(local)` gives the seconds on the device, the bytes uploaded and
-the seconds in the cloud. For each node, `view.device` has its seconds on the device, and
-`view.output` the bytes of its output. An uplink bandwidth of 0 means that the device is offline.
+which is always there. `view.loads(local)` gives the seconds on the device, the bytes uploaded, the
+seconds in the cloud and the bytes downloaded. For each node, `view.device` has its seconds on the
+device, and `view.output` the bytes of its output. An uplink of 0 means that the device is offline.
 """
 
 from typing import cast
@@ -91,10 +91,8 @@ def _bandwidth(instance: NetworkSplit, plan: Mask, extremes: dict[str, Mask]) ->
 
     def latency(local: Mask) -> FloatArray:
         """Return the seconds that a split takes at each of the `rates`."""
-        device_time, uploaded, cloud_time = view.loads(local)
-        return np.asarray(
-            device_time + uploaded / rates + cloud_time + _link_latency(instance, local)
-        )
+        fixed_time, transferred = instance.latency_line(local)
+        return np.asarray(fixed_time + transferred / rates)
 
     latencies = {"best split": np.min([latency(local) for _, local in best_splits], axis=0)}
     latencies |= {name: latency(local) for name, local in extremes.items()}
@@ -112,7 +110,7 @@ def _bandwidth(instance: NetworkSplit, plan: Mask, extremes: dict[str, Mask]) ->
 
     table = []
     for rate, local in best_splits[:MOST_ROWS]:
-        _, uploaded, _ = view.loads(local)
+        _, uploaded, _, _ = view.loads(local)
         table.append(
             {
                 "from": text(rate, LINK_RATE),
@@ -130,10 +128,12 @@ def _bandwidth(instance: NetworkSplit, plan: Mask, extremes: dict[str, Mask]) ->
 @guarded
 def _times(instance: NetworkSplit, splits: dict[str, Mask]) -> Picture:
     """Draw the latency of each split as a stacked bar of its parts."""
-    # The loads are [splits, 3], and `pace` [3] has the seconds per unit of each load.
+    # The loads are [splits, 4], and `pace` [4] has the seconds per unit of each load.
     times = np.array([instance.view.loads(local) for local in splits.values()]) * instance.pace
-    parts = dict(zip(("device", "link", "cloud"), times.T, strict=True))
-    parts["link latency"] = [_link_latency(instance, local) for local in splits.values()]
+    parts = dict(zip(("device", "upload", "cloud", "download"), times.T, strict=True))
+    parts["link latency"] = [
+        0.0 if local.all() else instance.uplink.latency for local in splits.values()
+    ]
 
     figure, (axes,) = canvas(rows=len(splits))
     charts.stacked_bars(axes, list(splits), parts, ("latency", DURATION))
@@ -144,8 +144,3 @@ def _times(instance: NetworkSplit, splits: dict[str, Mask]) -> Picture:
     ]
     caption = f"Planned split: {cut_name(instance.view, splits['plan'])}."
     return Picture("times", "Latency breakdown", caption, figure, table)
-
-
-def _link_latency(instance: NetworkSplit, local: Mask) -> float:
-    """Return the link's fixed delay, which only a split that uses the cloud pays."""
-    return 0.0 if local.all() else instance.uplink.latency

@@ -21,6 +21,7 @@ else:
     import planner.results.result as _results
     from planner.models.base.sidecar import Sidecar as _Sidecar
     from planner.models.network_split.evaluate import SplitPlan as _SplitPlan
+    from planner.models.network_split.instance import Downlink as _Downlink
     from planner.models.network_split.instance import Layer as _Layer
     from planner.models.network_split.instance import NetworkSplit as _NetworkSplit
     from planner.models.network_split.instance import Uplink as _Uplink
@@ -33,6 +34,7 @@ else:
 
         layers: tuple[Layer, ...] | Sidecar
         uplink: Uplink
+        downlink: Downlink | None
 
         def __init__(
             self,
@@ -46,6 +48,7 @@ else:
             layers: _abc.Sequence[_Layer | _input.Fields] | _input.Array | _input.Network | _Sidecar | _input.Fields | str,
             input: _input.Quantity,
             uplink: _Uplink | _input.Fields,
+            downlink: _Downlink | _input.Fields | None = ...,
             objective: _typing.Literal["latency", "throughput"] = ...,
             on_device: _abc.Sequence[str | int] | _input.Array | str | int = ...,
         ) -> None: ...
@@ -83,6 +86,15 @@ else:
             *,
             bandwidth: _input.Quantity,
             latency: _input.Quantity = ...,
+        ) -> None: ...
+
+    class Downlink(_Downlink):
+        """The link from the cloud back to the device."""
+
+        def __init__(
+            self,
+            *,
+            bandwidth: _input.Quantity,
         ) -> None: ...
 
     class SplitPlan(_SplitPlan):

@@ -1,9 +1,9 @@
 """Baselines that put a prefix of the layers, in running order, on the device.
 
 A split is a mask [nodes] of the nodes on the device, where node 0 is the network's input. Its
-*loads* are the seconds on the device, the bytes on the link and the seconds in the cloud, and
-`instance.pace` converts them into three times. The objective is their maximum (the period) or their
-sum (the latency).
+*loads* are the seconds on the device, the bytes uploaded, the seconds in the cloud and the bytes
+downloaded, and `instance.pace` converts them into four times. The objective is their maximum (the
+period) or their sum (the latency).
 """
 
 from dataclasses import replace
@@ -31,7 +31,7 @@ def answer(instance: NetworkSplit, *splits: Mask) -> Answer:
 
 
 def prefix_loads(view: View) -> FloatArray:
-    """Return the loads [nodes, 3], where row k has the nodes 0 to k on the device."""
+    """Return the loads [nodes, 4], where row k has the nodes 0 to k on the device."""
     # An output that no layer reads counts as its own last reader.
     last_reader = np.arange(len(view.names))
     np.maximum.at(last_reader, view.tail, view.head)
@@ -42,7 +42,8 @@ def prefix_loads(view: View) -> FloatArray:
     bytes_sent = np.cumsum(view.output - no_longer_sent).clip(0)
 
     cloud_seconds = view.cloud.sum() - view.cloud.cumsum()
-    return np.column_stack([view.device.cumsum(), bytes_sent, cloud_seconds])
+    bytes_downloaded = view.download.sum() - view.download.cumsum()
+    return np.column_stack([view.device.cumsum(), bytes_sent, cloud_seconds, bytes_downloaded])
 
 
 def best_prefix(instance: NetworkSplit) -> Mask:

@@ -1,8 +1,8 @@
 """The integer program of a split as a PuLP model, for `planner.formulate`.
 
 `ilp.build_program` minimises the period. Its columns are `on_device` [n], `sent` [n] and the
-objective. Its first three rows say that the times of device, link and cloud are each at most the
-objective. For the latency, these rows are replaced by one that bounds their sum.
+objective. Its first four rows say that the times of device, uplink, cloud and downlink are each at
+most the objective. For the latency, these rows are replaced by one that bounds their sum.
 """
 
 from typing import Any
@@ -22,7 +22,7 @@ def _build(instance: NetworkSplit) -> Formulation:
     # Times are scaled by the objective of a quick heuristic, so that the optimum is near 1.
     time_unit = answer(instance, best_prefix(instance)).objective or 1.0
 
-    row_names = ["device_time", "uplink_time", "cloud_time"]
+    row_names = ["device_time", "uplink_time", "cloud_time", "downlink_time"]
     row_names += [f"no_return_{edge}" for edge in edges]
     row_names += [f"sends_{edge}" for edge in edges]
     problem, columns = to_pulp(build_program(instance, time_unit), "network_split", row_names)
@@ -61,18 +61,18 @@ def _build(instance: NetworkSplit) -> Formulation:
 def _for_latency(
     period_problem: Any, objective: Any, on_device: list[Any], link_latency: float
 ) -> Any:
-    """Return the program in which `objective` bounds the sum of the three times."""
+    """Return the program in which `objective` bounds the sum of the four times."""
     import pulp
 
-    device_row, uplink_row, cloud_row, *edge_rows = period_problem.constraints()
+    device_row, uplink_row, cloud_row, downlink_row, *edge_rows = period_problem.constraints()
     problem = pulp.LpProblem(period_problem.name, pulp.LpMinimize)
     problem += period_problem.objective
     uses_cloud = problem.add_variable("uses_cloud", 0, 1)
 
-    # Each of the three rows reads `time - objective <= 0`, so adding `objective` leaves the time.
+    # Each of the four rows reads `time - objective <= 0`, so adding `objective` leaves the time.
     times = [
         pulp.LpAffineExpression(row.items(), row.constant) + objective
-        for row in (device_row, uplink_row, cloud_row)
+        for row in (device_row, uplink_row, cloud_row, downlink_row)
     ]
     problem += pulp.lpSum(times) + link_latency * uses_cloud <= objective, "latency"
     for row in edge_rows:

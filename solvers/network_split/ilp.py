@@ -1,6 +1,6 @@
 """The split with the highest throughput, by an integer program.
 
-Device, link and cloud work as a pipeline, whose *period* T is the longest of their three times.
+Device, uplink, cloud and downlink form a pipeline, whose *period* T is the longest of their times.
 Minimising T is NP-hard: if tensors cost nothing to send, parallel layers pose the partition
 problem. With x_v = 1 for a node on the device, and s_v = 1 if its output is sent, the program is
 
@@ -8,6 +8,7 @@ problem. With x_v = 1 for a node on the device, and s_v = 1 if its output is sen
         sum of device_v x_v              <= T
         sum of output_v s_v / bandwidth  <= T
         sum of cloud_v (1 - x_v)         <= T
+        sum of download_v (1 - x_v)      <= T    (in seconds on the downlink)
         0 <= x_u - x_v <= s_u               for each layer v that reads the output of u.
 
 The solver's own bound cannot be verified, so the certificate is computed separately.
@@ -41,11 +42,12 @@ def solve(instance: NetworkSplit, run: Run) -> Answer:
     if enumerated_optimum is not None:
         proof = EnumerationCertificate(value=enumerated_optimum)
     else:
-        # The period is at least any weighted mean of the three times, and a minimum cut minimises
-        # such a mean. `pace` converts the load of device, link and cloud into seconds.
+        # The period is at least any weighted mean of the four times, and a minimum cut minimises
+        # such a mean. `pace` converts their loads into seconds.
         weights = _best_weights(program, run)
         local, flow = minimum_cut(instance.view, instance.must_stay, weights * instance.pace)
-        proof = FlowCertificate(flow=flow, weights=tuple(weights.tolist()))
+        *others, download_weight = weights.tolist()
+        proof = FlowCertificate(flow=flow, weights=tuple(others), download_weight=download_weight)
         splits.append(local)
     run.report("bound", answer=replace(answer(instance, *splits), certificate=proof))
 
@@ -68,19 +70,20 @@ def solve(instance: NetworkSplit, run: Run) -> Answer:
 
 
 def _best_weights(program: Linear, run: Run) -> FloatArray:
-    """Return positive weights [3] of the times: the duals of their rows in the LP relaxation."""
+    """Return positive weights [4] of the times: the duals of their rows in the LP relaxation."""
     relaxation = replace(program, integral=np.zeros_like(program.integral))
     duals = solve_linear(relaxation, run=run).duals
     if duals is None:
-        return np.ones(3)
-    return (-duals[:3]).clip(1e-12)
+        return np.ones(4)
+    return (-duals[:4]).clip(1e-12)
 
 
 def build_program(instance: NetworkSplit, time_unit: float) -> Linear:
     """Return the program with the columns x [n], s [n] and T, in multiples of `time_unit`."""
     view = instance.view
     n = len(view.names)
-    _, seconds_per_byte, _ = instance.pace
+    _, seconds_per_byte, _, seconds_per_downloaded_byte = instance.pace
+    download = view.download * seconds_per_downloaded_byte / time_unit
 
     # Row e of `crosses` is x_u - x_v for the edge e from u to v.
     identity = sparse.identity(n, format="csr")
@@ -90,10 +93,12 @@ def build_program(instance: NetworkSplit, time_unit: float) -> Linear:
         [view.device[None] / time_unit, None, minus_period],
         [None, view.output[None] * seconds_per_byte / time_unit, minus_period],
         [-view.cloud[None] / time_unit, None, minus_period],
+        [-download[None], None, minus_period],
         [-crosses, None, None],  # No layer on the device reads from the cloud.
         [crosses, -identity[view.tail], None],  # A tensor that crosses is sent.
     ]
-    row_upper = np.r_[0, 0, -view.cloud.sum() / time_unit, np.zeros(2 * len(view.tail))]
+    row_upper = np.zeros(4 + 2 * len(view.tail))
+    row_upper[2:4] = -view.cloud.sum() / time_unit, -download.sum()
 
     return make_linear(
         cost=np.r_[np.zeros(2 * n), 1],

@@ -5,7 +5,7 @@ layers, and a split is a mask [n], often called `local`, of those on the device.
 
 `network` builds a flow network of these n nodes, their n output tensors and a sink. The input, node
 0, is the source. The source's side of a cut runs on the device, and the cut's capacity is the time
-on device, link and cloud. That leaves out the link's fixed latency, which every split pays unless
+on device, links and cloud. That leaves out the link's fixed latency, which every split pays unless
 all layers are on the device.
 """
 
@@ -35,7 +35,7 @@ def solve(instance: NetworkSplit, run: Run) -> Answer:
     better_answer = answer(instance, all_on_device, local)
     return replace(
         better_answer,
-        certificate=FlowCertificate(flow=flow),
+        certificate=FlowCertificate(flow=flow, download_weight=1),
         backends={"scipy": scipy.__version__},
     )
 
@@ -44,7 +44,7 @@ def minimum_cut(view: View, must_stay: Mask, prices: FloatArray) -> tuple[Mask, 
     """Return the cheapest split, and a maximum flow [arcs] that proves its cost.
 
     `must_stay` [n] marks the nodes that may not leave the device. `prices` has the cost of a
-    second on the device, of a byte on the link and of a second in the cloud.
+    unit of each of the four `View.loads`.
 
     SciPy's maximum flow needs 32-bit integer capacities, so this uses capacity scaling: each round
     solves the residual network in a finer unit.
@@ -93,13 +93,8 @@ def by_bandwidth(instance: NetworkSplit) -> list[tuple[float, Mask]]:
     """
     view = instance.view
 
-    def fixed_time_and_bytes(local: Mask) -> tuple[float, float]:
-        device_time, bytes_sent, cloud_time = view.loads(local).tolist()
-        link_latency = 0 if local.all() else instance.uplink.latency
-        return device_time + cloud_time + link_latency, bytes_sent
-
     def best_split(seconds_per_byte: float) -> Mask:
-        local, _ = minimum_cut(view, view.pinned, np.array([1, seconds_per_byte, 1]))
+        local, _ = minimum_cut(view, view.pinned, instance.pace_at(seconds_per_byte))
         return local
 
     # Without bandwidth all layers run on the device. `pending` is a stack of splits that are best
@@ -108,8 +103,8 @@ def by_bandwidth(instance: NetworkSplit) -> list[tuple[float, Mask]]:
     pending = [best_split(0)]
     while pending:
         last_bandwidth, last_split = breakpoints[-1]
-        last_time, last_bytes = fixed_time_and_bytes(last_split)
-        next_time, next_bytes = fixed_time_and_bytes(pending[-1])
+        last_time, last_bytes = instance.latency_line(last_split)
+        next_time, next_bytes = instance.latency_line(pending[-1])
         if next_time >= last_time * (1 - 1e-12):  # No bandwidth makes the next split faster.
             pending.pop()
             continue
@@ -120,7 +115,7 @@ def by_bandwidth(instance: NetworkSplit) -> list[tuple[float, Mask]]:
         crossing = max(last_bandwidth, (next_bytes - last_bytes) / (last_time - next_time))
         if crossing:
             between = best_split(1 / crossing)
-            between_time, between_bytes = fixed_time_and_bytes(between)
+            between_time, between_bytes = instance.latency_line(between)
             latency_at_crossing = last_time + last_bytes / crossing
             if between_time + between_bytes / crossing < latency_at_crossing * (1 - 1e-9):
                 pending.append(between)

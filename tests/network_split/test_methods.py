@@ -76,7 +76,11 @@ def test_a_wide_graph_is_bounded_by_a_flow():
 
 @pytest.mark.parametrize(
     ("name", "times"),
-    [("chain", [49, 60, 486]), ("fan_out", [47, 56, 486]), ("two_towers", [123.2, 180, 500])],
+    [
+        ("chain", [49.8, 60, 486.8]),
+        ("fan_out", [47.8, 56, 486.8]),
+        ("two_towers", [124, 180, 500.8]),
+    ],
 )
 def test_baselines(name, times):
     found = [pl.solve(FOLDER / f"{name}.yaml", m) for m in ("single_cut", "device", "cloud")]
@@ -89,7 +93,7 @@ def test_offline_device_and_its_table_of_bandwidths(tmp_path):
     pl.export(result, "split-points", tmp_path / "s.json")
     cuts = json.loads((tmp_path / "s.json").read_text())["by_bandwidth"]
     assert [each["send"] for each in cuts] == [[], ["second"], ["first"], ["input"]]
-    rates = [0, 160e3 / 0.027, 640e3 / 0.018, 4e6 / 0.009]
+    rates = [0, (160e3 + 8e3) / 0.027, 640e3 / 0.018, 4e6 / 0.009]
     assert [each["from_bit_per_s"] for each in cuts] == pytest.approx(rates)
 
 
@@ -120,8 +124,9 @@ def test_a_split_against_on_device_is_not_exported(tmp_path):
 def test_broken_proofs_are_named():
     flow = pl.solve(CHAIN).certificate.flow
     for proof, said in [
-        (FlowCertificate(flow=flow * 1.01), "capacity"),
-        (FlowCertificate(flow=np.r_[flow[:-1], 1]), "conservation"),
+        (FlowCertificate(flow=flow * 1.01, download_weight=1), "capacity"),
+        (FlowCertificate(flow=flow), "capacity"),
+        (FlowCertificate(flow=np.r_[flow[:-1], 1], download_weight=1), "conservation"),
         (FlowCertificate(flow=flow[1:]), "arcs"),
         (FlowCertificate(flow=flow, weights=(1, -1, 1)), "weights"),
         (EnumerationCertificate(value=0.05), "claimed"),

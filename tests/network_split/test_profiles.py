@@ -19,9 +19,9 @@ def load(folder, text, **fields):
     [
         HEAD + "b,a,90,2,1\na,input,1.5,1,10",
         HEAD + '0,,1.5,1,10\n1,"0, 0",90,2,1',
-        HEAD + "input,,0,0,600\na,input,1.5,1,10\nb,a,90,2,0",
+        HEAD + "input,,0,0,600\na,input,1.5,1,10\nb,a,90,2,1",
         "\ufeffLayer;Device time (ms);Cloud [us];Output kB\r\na;1,5;1000;10\r\nb;90;2000;1\r\n",
-        ",layer,device,cloud,output_bytes,output_shape\n0,a,1.5 ms,0,1e4,x\n1,b,0.09 s,2ms,1,y",
+        ",layer,device,cloud,output_bytes,output_shape\n0,a,1.5 ms,0,1e4,x\n1,b,0.09 s,2ms,1e3,y",
         "layer,device,device_ms,cloud_ms,output_kB\na,cpu,1.5,1,10\nb,cpu,90,2,1",
         "layer,device_latency_ms,cloud/ms,output_kB\na,1.5,1,10\nb,90,2,1",
         HEAD + "1.1,,1.5,1,10\n1.10,1.1,90,2,1",
@@ -30,7 +30,7 @@ def load(folder, text, **fields):
     ],
 )
 def test_ordinary_tables_read_alike(tmp_path, text):
-    assert pl.solve(load(tmp_path, text)).value == pytest.approx(0.0115)
+    assert pl.solve(load(tmp_path, text)).value == pytest.approx(0.0123)
 
 
 @pytest.mark.parametrize(

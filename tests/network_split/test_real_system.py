@@ -28,7 +28,7 @@ def network(rng):
 
 
 def execute(instance, split, bandwidth):
-    """Return the seconds on device, link and cloud; every layer must find its inputs."""
+    """Return the seconds on device, uplink, cloud and downlink; each layer needs its inputs."""
     layers = {each.layer: each for each in instance.layers}
     assert sorted(split["device"] + split["cloud"]) == sorted(layers)
 
@@ -41,7 +41,9 @@ def execute(instance, split, bandwidth):
     on_device = {"input": instance.input}
     device_time = run("device", on_device)
     sent = {name: on_device[name] for name in split["send"]}
-    return device_time, sum(sent.values()) / bandwidth, run("cloud", sent)
+    read = {name for layer in layers.values() for name in layer.after}
+    downloaded = sum(layers[name].output for name in split["cloud"] if name not in read)
+    return device_time, sum(sent.values()) / bandwidth, run("cloud", sent), downloaded / bandwidth
 
 
 @pytest.mark.parametrize(
@@ -69,15 +71,30 @@ def test_the_export_runs_in_the_stated_time(seed, objective, tmp_path):
         slower = result.value
 
 
+def test_a_missing_latency_is_reported_if_the_link_is_used():
+    (warning,) = pl.solve(TEMPLATE, overrides=["uplink.latency=0 s"]).warnings
+    assert warning.field == "uplink.latency"
+    assert "84 ms" in warning.message
+    assert not pl.solve(TEMPLATE, "device", overrides=["uplink.latency=0 s"]).warnings
+
+
 @pytest.mark.parametrize(
-    ("change", "field", "figure"),
+    ("fields", "in_cloud", "best"),
     [
-        ("uplink.latency=0 s", "uplink.latency", "84 ms"),
-        ("layers[3].output=2 MB", "layers", "1.6 s"),
+        ({}, 0.1 + 0.02 + 0.005 + 2, 0.5),
+        ({"downlink": {"bandwidth": "40 MB/s"}}, 0.1 + 0.02 + 0.005 + 0.1, 0.225),
+        ({"objective": "throughput"}, 2, 0.5),
+        ({"objective": "throughput", "downlink": {"bandwidth": "20 MB/s"}}, 0.2, 0.2),
     ],
 )
-def test_free_link_costs_are_reported_if_the_link_is_used(change, field, figure):
-    (warning,) = pl.solve(TEMPLATE, overrides=[change]).warnings
-    assert warning.field == field
-    assert figure in warning.message
-    assert not pl.solve(TEMPLATE, "device", overrides=[change]).warnings
+def test_an_output_that_is_made_in_the_cloud_is_downloaded(fields, in_cloud, best):
+    layers = [
+        {"layer": "encode", "device": "200 ms", "cloud": "5 ms", "output": "1 MB"},
+        {"layer": "render", "device": "300 ms", "cloud": "15 ms", "output": "4 MB"},
+    ]
+    uplink = {"bandwidth": "2 MB/s", "latency": "5 ms"}
+    data = pl.load(TEMPLATE).data() | {"layers": layers, "input": "200 kB", "uplink": uplink}
+
+    assert pl.solve(data | fields, "cloud").value == pytest.approx(in_cloud)
+    result = pl.solve(data | fields)
+    assert (result.status, result.value) == ("optimal", pytest.approx(best))
