@@ -8,6 +8,6 @@ source: >-
   step time are made up
 
 model: {layers: 24, parameters: 1e9, step_time: 10 ms}
-link: {bandwidth: 80 Gbit/s, participants: 16}
+link: {bandwidth: 80 Gbit/s, participants: 16, latency: 0 s}
 choices: {schedules: [co2], inner_steps: [48], outer_bits: [16]}
 objective: utilisation

@@ -11,6 +11,7 @@ model:
   parameters: 1e10
   step_time: 800 ms
 
+link: {latency: 0 s}   # as in the paper's simulation
 choices:
   schedules: [dp, diloco, streaming, overlap]
   inner_steps: [100]

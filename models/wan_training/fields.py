@@ -136,7 +136,7 @@ class Fields(Instance):
     model: TrainedModel
     """The model to train."""
     link: Link = Link()
-    """The network between the sites; by default two sites and no latency."""
+    """The network between the sites; by default there are two."""
     choices: Choices = Choices()
     """The schedules to choose from: every combination of the lists, at most 2,000."""
     rules: Literal["table", "web_simulator"] = "table"

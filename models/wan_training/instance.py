@@ -2,10 +2,15 @@
 
 from collections.abc import Iterator
 
+from planner.models.base.defaults import Default
 from planner.models.base.errors import Issue
 from planner.models.wan_training.fields import Fields
 from planner.models.wan_training.plan import count_variants
 from planner.models.wan_training.validation import find_issues
+
+USUAL_LATENCY = 0.01
+"""Seconds of a round trip over 1,000 km of fibre, which each all-reduce is assumed to take."""
+_USUAL_LATENCY_WORDS = f"{1e3 * USUAL_LATENCY:g} ms, a round trip over 1,000 km of fibre"
 
 
 class WanTraining(Fields):
@@ -15,6 +20,18 @@ class WanTraining(Fields):
     The objective `utilisation` is the fraction of time spent computing at `link.bandwidth`. Ties
     are broken by memory overhead, then period, then staleness.
     """
+
+    _defaults = (
+        Default(path="link.latency", value=lambda _: USUAL_LATENCY, meaning=_USUAL_LATENCY_WORDS),
+    )
+
+    def _question(self) -> Iterator[tuple[str, str]]:
+        yield from super()._question()
+
+        # The `links` of a cluster may add up to the same latency.
+        is_stated = self._is_written("link.latency") or self._is_written("cluster.links")
+        if self.link.latency == USUAL_LATENCY and not is_stated:
+            yield "assumed", f"`link.latency` is {_USUAL_LATENCY_WORDS}"
 
     def summary(self) -> str:
         """Return one line: the model, the sites and the number of variants."""

@@ -55,7 +55,7 @@ def test_a_long_run_reaches_the_stated_utilisation(seed):
         ({"search__rule": "published"}, ["search.rule"]),
         ({"link__bandwidth": "1 Gbit/s"}, ["link.bandwidth"]),
         ({"link__bandwidth": "1 Gbit/s", "objective": "utilisation"}, ["link.bandwidth"]),
-        ({"link__latency": "0 s"}, ["link.latency"]),
+        ({"link__latency": "0 s"}, []),
     ],
 )
 def test_warnings(make, change, fields):
@@ -67,3 +67,19 @@ def test_warnings(make, change, fields):
         "link__latency": "1 ms",
     }
     assert [each.field for each in pl.solve(make(**sound | change)).warnings] == fields
+
+
+def test_version_2_assumes_a_latency_and_lists_it(make):
+    fields = {"choices__schedules": ["dp"], "schema_version": 2}
+    assumed = pl.solve(make(**fields))
+    stated = pl.solve(make(**fields, link__latency="10 ms"))
+    without = pl.solve(make(**fields, link__latency="0 s"))
+
+    assert assumed.value == stated.value < without.value
+    assert "`link.latency` is 10 ms" in str(assumed)
+    assert "`link.latency` is" not in str(stated)
+    assert pl.load(make(**fields, link__latency="0 s").data()).link.latency == 0
+
+    version_1 = pl.solve(make(choices__schedules=["dp"]))
+    assert version_1.value == without.value
+    assert "default-replaced" in [warning.code for warning in version_1.warnings]

@@ -58,7 +58,7 @@ def test_without_time_to_search_the_sites_reduce_as_listed():
 
 def test_a_ring_that_is_found_late_still_gets_its_schedule():
     assert solve(pl.load(FOUR), Run(Budget(time_limit=100), elapsed=60)).objective == pytest.approx(
-        0.5
+        6 / 12.01
     )
 
 
