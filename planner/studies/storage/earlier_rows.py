@@ -69,8 +69,9 @@ def _verified(row: Row, document: bytes | None, reader: SidecarReader) -> Row:
     # A recorded comparison stays, with a note, until the study runs its baselines again.
     performance = row.performance if row.has_earlier_baseline else figures_of(today)
 
-    # The row gains the metrics that its release did not have.
+    # The row gains the metrics that its release did not have, or left unknown.
     metrics = dict(row.metrics)
     for name, value in row_metrics(today, today.metrics).items():
-        metrics.setdefault(name, value)
+        if metrics.get(name) is None:
+            metrics[name] = value
     return replace(row, warnings=today.warnings, performance=performance, metrics=metrics)

@@ -10,6 +10,7 @@ random outcome of the hash, and a `Spread` has the mean and the standard error o
 draws.
 """
 
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -21,7 +22,7 @@ from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.flow_splitting.evaluation import fluid
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.plan import ExplicitPlan
+from planner.models.flow_splitting.plan import ExplicitPlan, FlowPlan
 from planner.models.flow_splitting.plans.hashing import MIN_SAMPLES, SAMPLING_WORK, sample_count
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import FailedLink, LeafSpine
@@ -265,6 +266,15 @@ def _tune_for_jobs(
 
 def ecmp_job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> FloatArray:
     """Return the mean time[job] under ECMP with `count` queue pairs, by fluid simulation."""
+    times = [fluid.job_times(instance, plan) for plan in ecmp_plans(instance, count, is_weighted)]
+    return np.asarray(np.mean(times, axis=0))
+
+
+def ecmp_plans(instance: FlowSplitting, count: int, is_weighted: bool) -> Iterator[FlowPlan]:
+    """Yield the plans over which simulations of jobs under ECMP are averaged.
+
+    Raises `CapabilityError` if `count` queue pairs are too many to simulate.
+    """
     (step,) = instance.view.steps
     (connections,) = ecmp.nccl_connections(instance)
     subflows = int(np.full(len(step.traffic), count * connections).sum())
@@ -273,17 +283,16 @@ def ecmp_job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> Fl
 
     plan = ecmp.as_plan(instance, {"queue_pairs": count, "weighted": is_weighted})
     if plan is not None:
-        return fluid.job_times(instance, plan)
+        yield plan
+        return
 
-    # No plan can express this hash, so draw the paths here and simulate each draw.
+    # No plan can express this hash, so draw the paths here.
     sampler = ecmp_sampling.Sampler(instance.view, step, is_weighted=is_weighted)
     steps = [(sampler, count * connections)]
     rng = Run().rng("ecmp")
-    times_by_sample = []
     for _ in fluid.samples_for(subflows):
         sample, _link_times = ecmp_sampling.sample_plan(instance, steps, rng)
-        times_by_sample.append(fluid.job_times(instance, sample))
-    return np.asarray(np.mean(times_by_sample, axis=0))
+        yield sample
 
 
 def format_time(instance: FlowSplitting, time: float) -> str:

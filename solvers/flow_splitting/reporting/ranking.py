@@ -7,14 +7,14 @@ in studies.
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Metric
 from planner.models.base.performance import Figure
+from planner.models.flow_splitting.evaluation.fluid import fluid_metrics, job_times
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.solvers.flow_splitting.baselines.ecmp import nccl_connections
-from planner.solvers.flow_splitting.baselines.queue_pairs import ecmp_job_times
+from planner.solvers.flow_splitting.baselines.queue_pairs import ecmp_plans
 from planner.solvers.flow_splitting.reporting.figures import is_ecmp_sample
 from planner.solvers.flow_splitting.reporting.job_times import jobs_makespan
 from planner.solvers.flow_splitting.reporting.replay import ecmp_options, plan_makespan
@@ -28,32 +28,35 @@ def makespan_figure(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -
         return None
 
     if instance.workload.jobs and is_ecmp_sample(plan, outcome):
-        mean_times = _mean_job_times(instance, outcome)
-        if mean_times is None:
+        times = [job_times(instance, sample) for sample in _new_samples(instance, outcome)]
+        if not times:
             return None
-        makespan = jobs_makespan(instance, mean_times)
+        makespan = jobs_makespan(instance, np.mean(times, axis=0))
     return Figure(name="replayed", label="replayed time", value=makespan, unit=instance.view.unit)
 
 
 def mean_lists(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> dict[str, Metric]:
-    """Return the jobs' mean times if the plan is one sample of ECMP; the slowdowns are unknown."""
+    """Return the jobs' mean times and slowdowns if the plan is one sample of ECMP."""
     if "job_times" not in outcome.metrics or not is_ecmp_sample(plan, outcome):
         return {}
 
-    mean_times = _mean_job_times(instance, outcome)
-    return {"job_times": None if mean_times is None else mean_times.tolist(), "job_slowdowns": None}
+    names = ("job_times", "job_slowdowns")
+    samples = [fluid_metrics(instance, sample) for sample in _new_samples(instance, outcome)]
+    if not samples:
+        return dict.fromkeys(names)
+    return {name: np.array([x[name] for x in samples]).mean(axis=0).tolist() for name in names}
 
 
-def _mean_job_times(instance: FlowSplitting, outcome: Outcome) -> FloatArray | None:
-    """Replay new samples with the options of the method `ecmp`; `None` if that is impossible."""
-    if not _splits_flows_like_nccl(instance, outcome):  # `ecmp_job_times` knows no other split.
-        return None
+def _new_samples(instance: FlowSplitting, outcome: Outcome) -> list[FlowPlan]:
+    """Return the plans to replay for the options of the method `ecmp`; none if there is no way."""
+    if not _splits_flows_like_nccl(instance, outcome):  # `ecmp_plans` knows no other split.
+        return []
 
     queue_pairs, is_weighted = ecmp_options(outcome)
     try:
-        return ecmp_job_times(instance, queue_pairs, is_weighted)
+        return list(ecmp_plans(instance, queue_pairs, is_weighted))
     except CapabilityError:  # There are too many queue pairs to simulate.
-        return None
+        return []
 
 
 def _splits_flows_like_nccl(instance: FlowSplitting, outcome: Outcome) -> bool:
