@@ -106,7 +106,7 @@ def test_a_sample_of_ecmp_gives_way_to_the_mean():
     study = pl.study(fabric(NEAR, pair), axes={SPINES: [2]}, methods=["ecmp"], seeds=2)
     run = study.run(1)
     assert all(3.5 < time < 5.5 for time in run.series("job_times.pair").values)
-    assert set(run.series("job_slowdowns.pair").values) == {None}
+    assert set(run.series("job_slowdowns.pair").values) == {1}
 
 
 def test_the_fewest_cables_within_a_limit_on_one_job():
@@ -287,3 +287,19 @@ def test_a_demand_that_only_a_cut_admits_gets_no_note():
 
     assert run.series("served.slow").values == [0, 0, 1]
     assert run.answer.item_notes == ["Demand `fast` is rejected with cut = hub - y."]
+
+
+def test_ecmp_is_chosen_by_the_slowdown_of_its_jobs():
+    pair = job("left", "30 GB", (0, 4)), job("right", "30 GB", (1, 5))
+    goal = {"minimise": "cables", "at_most": {"job_slowdowns": 1.5}}
+    study = pl.study(fabric(*pair), axes={SPINES: [1, 2]}, methods=["ecmp_tuned"], choose=goal)
+    run = study.run(1)
+
+    # One spine carries both jobs. Over two, hashing leaves some imbalance.
+    one_spine, two_spines = run.series("job_slowdowns").values
+    assert one_spine == pytest.approx(2)
+    assert 1 < two_spines < 1.5
+    assert run.headline.startswith("Use 2 spines")
+
+    # The proof is not about the slowdown that the table shows.
+    assert "optimal and verified for the transfer time" in " ".join(str(run).split())

@@ -68,7 +68,7 @@ def test_the_legend_of_a_trade_off_has_the_names_and_its_labels_the_numbers():
 
 def test_a_gap_names_its_metric():
     answer = sweep(row_of(100, status="feasible", gap=0.02), row_of(200))
-    assert "a gap of at most 2 % in the score" in dict(facts(answer, answer.sheet()))["proof"]
+    assert "a gap of at most 2 % for the score" in dict(facts(answer, answer.sheet()))["proof"]
 
 
 def test_the_example_of_failures_is_the_worst_even_if_it_misses_a_requirement():

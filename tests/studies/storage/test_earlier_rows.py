@@ -49,7 +49,9 @@ def test_recorded_values_are_marked_and_prove_nothing(stored):
     assert run.to_frame()["verified"].tolist() == [True, False, True]
     assert run.headline.startswith("The study is outdated. ")
     text = " ".join(str(run).split())
-    assert "2 of 3 plans are optimal and verified; 1 of 3 plans is outdated" in text
+    assert (
+        "2 of 3 plans are optimal and verified for the makespan; 1 of 3 plans is outdated" in text
+    )
     assert "Case 1: Release 0.10.3 recorded makespan 2 periods; by today's formulas" in text
     assert re.search(r"^ *1 .*outdated", str(run), re.MULTILINE)
     assert rows() == before
