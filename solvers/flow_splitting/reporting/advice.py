@@ -62,7 +62,6 @@ def with_advice(
     workload_gain = ecmp_time / (plan_time or 1.0)  # The time is 0 without traffic.
 
     jobs = job_times(instance, outcome, tuning)
-    summary = _with_slower_jobs(instance, summary, jobs)
     if _no_job_gains(instance, summary, jobs):
         return _advising_ecmp(instance, plan, replace(summary, reason=NO_JOB_GAINS), tuning)
 
@@ -186,7 +185,7 @@ def _advising_ecmp(
     return replace(summary, decision=decision, baselines=baselines, exports=exports)
 
 
-def _with_slower_jobs(instance: FlowSplitting, summary: Headline, jobs: list[JobTimes]) -> Headline:
+def with_slower_jobs(instance: FlowSplitting, summary: Headline, jobs: list[JobTimes]) -> Headline:
     """Name the job that loses most, if it loses 5 %, and count all that are slower."""
     losers = [job for job in jobs if job.gain < 1 and _differs(instance, job)]
     if len(jobs) < 2 or not losers:
@@ -196,8 +195,6 @@ def _with_slower_jobs(instance: FlowSplitting, summary: Headline, jobs: list[Job
     if worst.gain * NEGLIGIBLE_RATIO > 1:
         return summary
 
-    longer = f"{gain_text(1 / worst.gain)} longer than with {summary.baselines[0].name}"
-    remark = f"With this plan, the job `{worst.name}` takes {longer}."
-    if len(losers) > 1:
-        remark = f"This plan slows {len(losers):,} jobs. At worst, `{worst.name}` takes {longer}."
-    return with_remark(summary, remark)
+    slowed = "the job" if len(losers) == 1 else f"{len(losers):,} jobs, at worst"
+    loss = f"the plan slows {slowed} `{worst.name}` by {gain_text(1 / worst.gain)}"
+    return replace(summary, loss=loss)

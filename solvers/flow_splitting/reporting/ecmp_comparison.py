@@ -28,10 +28,14 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import (
     with_count_if_faster,
     without_slow_links,
 )
-from planner.solvers.flow_splitting.reporting.advice import with_advice, with_static_routes_advice
+from planner.solvers.flow_splitting.reporting.advice import (
+    with_advice,
+    with_slower_jobs,
+    with_static_routes_advice,
+)
 from planner.solvers.flow_splitting.reporting.deployment import sprays_packets
 from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows
-from planner.solvers.flow_splitting.reporting.job_times import job_rows
+from planner.solvers.flow_splitting.reporting.job_times import job_rows, job_times
 from planner.solvers.flow_splitting.reporting.replay import ecmp_makespan
 from planner.solvers.flow_splitting.reporting.replay_headline import with_pacing_remark, with_replay
 from planner.solvers.headline import Baseline, Headline, Outcome
@@ -75,6 +79,8 @@ def against_ecmp(
 
     changes = _change_rows(instance, outcome, tuning, is_replayed=tuned_makespan is not None)
     summary = replace(summary, details=[*summary.details, *changes])
+    if not is_tuned_ecmp:
+        summary = with_slower_jobs(instance, summary, job_times(instance, outcome, tuning))
 
     # InfiniBand has no ECMP, so the random paths that were sampled stand for static routes.
     if instance.is_infiniband:

@@ -5,7 +5,6 @@ from collections import Counter
 
 import numpy as np
 import pytest
-from answer_text import said
 from repeats import repeated
 
 import planner as pl
@@ -83,8 +82,10 @@ def test_the_advice_agrees_with_the_times_of_the_jobs(seed, protocol, routes):
     assert baseline.gain == pytest.approx(hashed.max() / planned.max(), rel=0.01)
     if (planned >= hashed).all():
         assert baseline.is_advised
-        assert result.headline.endswith("the plan makes no job faster.")
-    if count := re.search(r"plan slows (\d+) jobs", said(result)):
+        assert "the plan makes no job faster" in result.headline
+    if (planned / hashed).max() > 1.06:
+        assert "the plan slows" in result.headline
+    if count := re.search(r"plan slows (\d+) jobs", result.headline):
         assert int(count[1]) == (planned > hashed).sum()
 
     if (result.plan.spine >= 0).all():

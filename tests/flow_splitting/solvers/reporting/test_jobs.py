@@ -72,7 +72,7 @@ def test_ecmp_with_one_queue_pair_is_advised_for_a_latency_bound_job():
 def test_the_answer_names_a_job_that_is_slower_than_with_ecmp():
     five_on_four_links = job("short", 1, *((k, 8 + k) for k in range(5)))
     result = pl.solve(load(LONG, five_on_four_links, routes="per_target"))
-    assert re.search(r"the job `short` takes [23]\d % longer than with tuned ECMP", said(result))
+    assert re.search(r"the plan slows the job `short` by [23]\d %", result.headline)
     assert result.performance.baseline.is_advised
 
 
@@ -240,3 +240,18 @@ def test_a_slowdown_is_relative_to_the_job_alone():
         "Compared with its transfer alone on the same paths, `long` takes 25 % longer and "
         "`short` takes 2.0x longer."
     )
+
+
+def test_the_headline_states_a_loss_beside_the_gain():
+    fabric = {"leaves": 3, "spines": 2, "hosts_per_leaf": 4}
+    jobs = [job("a", 2, (1, 6)), job("b", 6, (2, 7)), job("c", 1, (3, 5))]
+    result = pl.solve(load(*jobs, topology=fabric, routes="per_flow"))
+
+    # The jobs `a` and `c` share one link, so `c` takes twice as long as alone.
+    row = dict(answer_of(result).metrics)["job c"]
+    planned, hashed = map(float, re.findall(r"([\d.]+) s\b", row))
+    assert planned == 2
+    loss = re.search(
+        r"faster than with tuned ECMP; the plan slows .*`c` by (\d+) %", result.headline
+    )
+    assert int(loss[1]) == pytest.approx(100 * (planned / hashed - 1), abs=1)
