@@ -73,12 +73,26 @@ class Exit(enum.IntEnum):
     INTERNAL = 1
     INPUT = 2
     INFEASIBLE = 3
-    STOPPED = 4  # The search ended without a plan.
-    REFUTED = 5  # A plan or a result failed verification.
-    OUTDATED = 6  # Today's formulas contradict a result of an earlier release.
+    STOPPED = 4
+    REFUTED = 5
+    OUTDATED = 6
     HUNG_UP = 129
     INTERRUPTED = 130
     TERMINATED = 143
+
+
+EXIT_MEANINGS = {
+    Exit.FINE: "success",
+    Exit.INTERNAL: "internal error",
+    Exit.INPUT: "invalid input or usage",
+    Exit.INFEASIBLE: "proved infeasible",
+    Exit.STOPPED: "stopped without a plan",
+    Exit.REFUTED: "verification failed",
+    Exit.OUTDATED: "outdated result of an earlier release",
+    Exit.HUNG_UP: "hung up",
+    Exit.INTERRUPTED: "interrupted",
+    Exit.TERMINATED: "terminated",
+}
 
 
 @contextmanager

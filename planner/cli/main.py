@@ -56,11 +56,8 @@ SECTIONS = {
 VERBS = {verb: entry for section in SECTIONS.values() for verb, entry in section.items()}
 """Verb -> (module in `planner.cli.verbs`, one-line help), in the order of the help page."""
 
-EPILOG = (
-    "Exit codes: 0 success; 1 internal error; 2 invalid input or usage; "
-    "3 proved infeasible; 4 stopped without a plan; 5 verification failed; 129 hung up, "
-    "130 interrupted, 143 terminated."
-)
+_EXIT_CODES = (f"{code.value} {failures.EXIT_MEANINGS[code]}" for code in failures.Exit)
+EPILOG = f"Exit codes: {'; '.join(_EXIT_CODES)}."
 
 
 class VerbGroup(click.Group):

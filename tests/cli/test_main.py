@@ -12,7 +12,7 @@ import click
 import pytest
 from repeats import repeated
 
-from planner.cli.failures import describe
+from planner.cli.failures import Exit, describe
 from planner.cli.main import VERBS, main
 
 SOLVERS = {"pulp", "ortools", "cvxpy", "highspy", "clarabel", "scs", "osqp"}
@@ -44,6 +44,12 @@ def verb(name: str) -> click.Command:
 
 def test_help_of_train_names_trainer_scripts(planner) -> None:
     assert "shell script or YAML of Trainer" in " ".join(planner("train", "--help").stdout.split())
+
+
+def test_help_lists_every_exit_code(planner) -> None:
+    listed = " ".join(planner("--help").stdout.split()).partition("Exit codes:")[2]
+    assert [int(code) for code in re.findall(r"\d+", listed)] == list(Exit)
+    assert "6 outdated result" in listed
 
 
 def test_help_lists_every_subcommand(planner) -> None:
