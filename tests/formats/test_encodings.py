@@ -60,6 +60,25 @@ def test_utf_8_with_a_wrong_declaration_is_told_to_correct_that(tmp_path):
     assert "declare `UTF-8`" in only_finding(pl.import_, tmp_path / "a.graphml").fix
 
 
+@pytest.mark.parametrize("text", [GRAPHML, SNDLIB], ids=["graphml", "sndlib"])
+@pytest.mark.parametrize("encoding", ["GB2312", "utf8", "Shift_JIS", "cp037", "none"])
+def test_an_unsupported_encoding_is_refused_with_the_fix(text, encoding, tmp_path):
+    (tmp_path / "network.xml").write_text(text.format(encoding), "utf-8")
+    assert "declare `UTF-8`" in only_finding(pl.import_, tmp_path / "network.xml").fix
+
+
+@pytest.mark.parametrize("text", [GRAPHML, SNDLIB], ids=["graphml", "sndlib"])
+def test_names_that_look_alike_are_one_node(text, tmp_path):
+    path = tmp_path / "network.xml"
+    composed = text.format("UTF-8")
+    path.write_text(composed, "utf-8")
+    clean = pl.import_(path)
+
+    for count in (1, 2):
+        path.write_text(composed.replace("ö", "o\N{COMBINING DIAERESIS}", count), "utf-8")
+        assert pl.import_(path) == clean
+
+
 def test_entities_are_refused_in_the_text_that_is_parsed(tmp_path):
     """Only the removal of the declaration completes this entity."""
     entity = '<!DOCTYPE graphml [<!ENT<?xml ?>ITY a "b">]>'

@@ -1,6 +1,7 @@
 """XML files as elements, found by their tags in whatever namespace."""
 
 import re
+import unicodedata
 from typing import TYPE_CHECKING
 
 from planner.formats.source import Source
@@ -9,9 +10,11 @@ from planner.loading.documents.text import decode
 if TYPE_CHECKING:
     from xml.etree.ElementTree import Element
 
+_USE_UTF8 = "save it as UTF-8, and declare `UTF-8`"
+
 
 def parse(file: Source, form: str) -> "Element":
-    """Return the root of an XML file; `form` says how the file should be written.
+    """Return the root of an XML file, in NFC; `form` says how the file should be written.
 
     Raises `InputError` (`import-syntax`) if the file is not XML, or if it declares entities, which
     can expand to any size.
@@ -30,16 +33,33 @@ def parse(file: Source, form: str) -> "Element":
     if "<!ENTITY" in text:
         file.stop("import-syntax", "XML entity declarations are not supported", form)
     try:
-        return ElementTree.fromstring(content)
+        root = ElementTree.fromstring(content)
     except ElementTree.ParseError as error:
         # A byte that is invalid in the declared encoding is reported as an invalid token.
-        causes = (errors.XML_ERROR_INVALID_TOKEN, errors.XML_ERROR_INCORRECT_ENCODING)
+        causes = (
+            errors.XML_ERROR_INVALID_TOKEN,
+            errors.XML_ERROR_INCORRECT_ENCODING,
+            errors.XML_ERROR_UNKNOWN_ENCODING,
+        )
         fix = form
         if errors.messages[error.code] in causes:
-            fix += " If the file declares a wrong encoding, save it as UTF-8, and declare `UTF-8`."
+            fix += f" If the file declares another encoding, {_USE_UTF8}."
         file.stop("import-syntax", f"this is not XML: {error}", fix, line=error.position[0])
-    except (LookupError, RecursionError, ValueError):
-        file.stop("import-syntax", "the XML has an unknown encoding or is nested too deeply", form)
+    except (LookupError, ValueError):
+        fix = f"Open the file in that encoding, {_USE_UTF8}."
+        file.stop("import-syntax", "the declared encoding is not supported", fix, line=1)
+
+    _normalise(root)
+    return root
+
+
+def _normalise(root: "Element") -> None:
+    """Put all texts into NFC, as other files are, so that names that look alike are equal."""
+    for element in root.iter():
+        if element.text:
+            element.text = unicodedata.normalize("NFC", element.text)
+        for name, value in element.items():
+            element.set(name, unicodedata.normalize("NFC", value))
 
 
 def children(element: "Element", tag: str) -> "list[Element]":
