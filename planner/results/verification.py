@@ -3,6 +3,7 @@
 from pydantic import PrivateAttr
 
 from planner.models.base.evaluation import BoundSource, Objective, PlanWarning, Violation
+from planner.models.base.performance import Figure
 from planner.models.base.record import Record
 from planner.results.field_names import FieldNames
 from planner.results.outline import Section
@@ -15,7 +16,7 @@ from planner.results.writing.notebook import HtmlWriter
 # `Verification.taken_on_trust`.
 UNDIGESTED_INPUT = "`instance.written`, which earlier versions stored without a digest"
 """Accepted so that older results keep passing."""
-PERFORMANCE = "the figures and the comparison under `performance`"
+PERFORMANCE = "the stored comparison with baselines, under `performance`"
 """Accepted because it claims nothing about feasibility or optimality."""
 
 WARNINGS_DIFFER = "the stored likely range or warnings differ from the recomputed ones"
@@ -42,6 +43,9 @@ class Verification(Record):
     """The status the result claims."""
     objective: Objective | None = None
     """The objective as recomputed."""
+    figures: tuple[Figure, ...] = ()
+    """The plan's row of the answer's table, as recomputed; empty unless the problem has figures of
+    its own and the plan is feasible."""
     objective_before: Objective | None = None
     """The objective as recorded."""
     bound: float | None = None

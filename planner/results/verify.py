@@ -17,15 +17,18 @@ from pathlib import Path
 from planner.catalog import get
 from planner.models.base.errors import AuditError, InputError
 from planner.models.base.evaluation import PlanWarning, Violation
+from planner.models.base.performance import Figure
 from planner.results import run_warnings
 from planner.results.audit import tolerance_of
 from planner.results.claims import range_differs
+from planner.results.comparison_values import table_figures
 from planner.results.document import UNREADABLE, document, read, seal
 from planner.results.field_names import names_of
 from planner.results.instance import reload_instance
 from planner.results.instance_digests import instance_mismatches
 from planner.results.outdated import judge_again
-from planner.results.reassessment import reassess, still_proves
+from planner.results.performance import declared_figures, declares_figures, uncompared
+from planner.results.reassessment import Reassessment, reassess, still_proves
 from planner.results.result import Result
 from planner.results.trusted_claims import relies_on_solver, trusted_claims
 from planner.results.verification import Verification
@@ -147,6 +150,7 @@ def _verify_content(
         plan_holds=None if evaluation is None else not evaluation.violations,
         bound_holds=None if checked is None else still_proves(result, checked, assessment.bound),
         objective=evaluation.objective if evaluation is not None else None,
+        figures=_figures(found),
         objective_before=result.objective,
         bound=assessment.bound,
         bound_source=assessment.bound_source,
@@ -164,6 +168,26 @@ def _verify_content(
 
     today = judge_again(result, found)
     return _as_outdated(verification, today) if found.contradictions else verification
+
+
+def _figures(found: Reassessment) -> tuple[Figure, ...]:
+    """Return the plan's row of the answer's table, from recomputed values only."""
+    evaluation = found.evaluation
+    if evaluation is None or evaluation.violations or evaluation.objective.value is None:
+        return ()
+    if not declares_figures(found.claims.problem):  # The table then shows the objective.
+        return ()
+
+    update = {
+        "objective": evaluation.objective,
+        "objectives": found.assessment.objectives,
+        "metrics": evaluation.metrics,
+        "baselines": {},
+    }
+    recomputed = found.claims.model_copy(update=update)
+    recomputed._instance = found.instance
+    declared = declared_figures(recomputed)
+    return table_figures(uncompared(recomputed, declared), declared)
 
 
 def _as_outdated(verification: Verification, today: Result) -> Verification:
