@@ -1,6 +1,6 @@
 study: 1
 name: Which link between the sites is worth doubling?
-description: Only the link between B and D, which raises the ring bandwidth from 4 to 5 Gbit/s and utilisation from 50 to 62.5 %.
+description: Only the link between B and D, which raises the ring bandwidth from 4 to 5 Gbit/s and utilisation from 50 to 62.4 %.
 instance: ../wan_training/four_sites.yaml
 axes:
   doubled:

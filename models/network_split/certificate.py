@@ -12,6 +12,7 @@ splits. The other certificate states the optimum, and is verified by enumerating
 from typing import Literal
 
 import numpy as np
+from pydantic import Field
 
 from planner.models.base.arrays import FloatArray, Floats, IntArray
 from planner.models.base.artefacts import Certificate
@@ -32,10 +33,8 @@ class FlowCertificate(Certificate):
     kind: Literal["flow"] = "flow"
     flow: Floats
     """Seconds on each arc of `network`."""
-    weights: tuple[float, float, float] = (1.0, 1.0, 1.0)
-    """The weights of the times on the device, on the uplink and in the cloud."""
-    download_weight: float = 0.0
-    """The weight of the time on the downlink."""
+    weights: tuple[float, ...] = Field(default=(1.0, 1.0, 1.0), min_length=3, max_length=4)
+    """The weights of the times on device, uplink, cloud and downlink; the last is 0 if omitted."""
 
 
 class EnumerationCertificate(Certificate):
@@ -89,7 +88,8 @@ def check_certificate(
 ) -> CheckedBound:
     """Return the lower bound that a certificate proves, rounded down."""
     if isinstance(proof, FlowCertificate):
-        return _check_flow(instance, proof.flow, np.array([*proof.weights, proof.download_weight]))
+        weights = np.pad(proof.weights, (0, 4 - len(proof.weights)))
+        return _check_flow(instance, proof.flow, weights)
 
     best_value = optimum(instance)
     if best_value is None:

@@ -46,8 +46,7 @@ def solve(instance: NetworkSplit, run: Run) -> Answer:
         # such a mean. `pace` converts their loads into seconds.
         weights = _best_weights(program, run)
         local, flow = minimum_cut(instance.view, instance.must_stay, weights * instance.pace)
-        *others, download_weight = weights.tolist()
-        proof = FlowCertificate(flow=flow, weights=tuple(others), download_weight=download_weight)
+        proof = FlowCertificate(flow=flow, weights=tuple(weights.tolist()))
         splits.append(local)
     run.report("bound", answer=replace(answer(instance, *splits), certificate=proof))
 

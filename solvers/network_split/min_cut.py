@@ -35,7 +35,7 @@ def solve(instance: NetworkSplit, run: Run) -> Answer:
     better_answer = answer(instance, all_on_device, local)
     return replace(
         better_answer,
-        certificate=FlowCertificate(flow=flow, download_weight=1),
+        certificate=FlowCertificate(flow=flow, weights=(1, 1, 1, 1)),
         backends={"scipy": scipy.__version__},
     )
 

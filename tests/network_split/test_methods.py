@@ -124,11 +124,18 @@ def test_a_split_against_on_device_is_not_exported(tmp_path):
 def test_broken_proofs_are_named():
     flow = pl.solve(CHAIN).certificate.flow
     for proof, said in [
-        (FlowCertificate(flow=flow * 1.01, download_weight=1), "capacity"),
+        (FlowCertificate(flow=flow * 1.01, weights=(1, 1, 1, 1)), "capacity"),
         (FlowCertificate(flow=flow), "capacity"),
-        (FlowCertificate(flow=np.r_[flow[:-1], 1], download_weight=1), "conservation"),
+        (FlowCertificate(flow=np.r_[flow[:-1], 1], weights=(1, 1, 1, 1)), "conservation"),
         (FlowCertificate(flow=flow[1:]), "arcs"),
         (FlowCertificate(flow=flow, weights=(1, -1, 1)), "weights"),
         (EnumerationCertificate(value=0.05), "claimed"),
     ]:
         assert said in check_certificate(pl.load(CHAIN), proof).violations[0].where
+
+
+def test_an_earlier_result_without_its_download_is_outdated_and_keeps_its_seal():
+    path = Path(__file__).parents[1] / "released/0.11.0/network_split/template.json"
+    verification = pl.verify(pl.Result.load(path))
+    assert verification.outdated
+    assert verification.bound_holds
