@@ -20,7 +20,12 @@ TEMPLATES = sorted(HERE.glob("*.*.*/*/template.yaml"))
 INSTANCES = sorted({*HERE.glob("*/*/*.yaml")} - {*TEMPLATES})
 INFEASIBLE_TODAY = "0b6399a/entanglement_scheduling/template"
 """Published rates of a 10 km link took the place of scaled ones, which were too high."""
-CORRECTED = ("entanglement_scheduling", "heterogeneous_training", "hierarchical_sharding")
+CORRECTED = (
+    "entanglement_scheduling",
+    "heterogeneous_training",
+    "hierarchical_sharding",
+    "network_split",
+)
 """The problems whose stored results may be outdated."""
 
 
