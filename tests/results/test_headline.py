@@ -214,7 +214,7 @@ def test_names_stay_text_and_views_lead_with_the_headline(tmp_path):
     headline = result.headline
     assert (
         headline
-        == f"Split after `{name}`: latency 44 ms, 91 % faster than all on the device (84 ms)."
+        == f"Split after `{name}`: latency 44.8 ms, 87 % faster than all on the device (84 ms)."
     )
     told = pl.explain(result)
     assert " ".join(str(told).split()).startswith(headline)
