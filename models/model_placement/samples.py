@@ -16,8 +16,8 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         if rng.random() < 0.2:
             pin[model] = f"n{rng.integers(node_count)}"
 
-    for model in models[::2]:
-        model["cache"] = f"{rng.integers(3)} GB"
+    for server in models[::2]:
+        server["cache"] = f"{rng.integers(3)} GB"
 
     return {
         "problem": "model_placement",

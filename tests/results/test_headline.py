@@ -220,7 +220,7 @@ def test_names_stay_text_and_views_lead_with_the_headline(tmp_path):
     assert " ".join(str(told).split()).startswith(headline)
     assert str(told).endswith(told.proof)
     for html in (result._repr_html_(), told._repr_html_()):
-        assert html.startswith(f"<p><b>Split after <code>{escape(name)}</code>: latency 44 ms")
+        assert html.startswith(f"<p><b>Split after <code>{escape(name)}</code>: latency 44.8 ms")
 
 
 def test_operator_table_names_the_strategy():
