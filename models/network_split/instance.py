@@ -205,9 +205,9 @@ class NetworkSplit(Instance):
         loads = self.view.loads(local)
         link_latency = 0 if local.all() else self.uplink.latency
         fixed_pace = self.pace_at(0)
-        return float(loads @ fixed_pace + link_latency), float(
-            loads @ (self.pace_at(1) - fixed_pace)
-        )
+        seconds = loads @ fixed_pace + link_latency
+        transferred = loads @ (self.pace_at(1) - fixed_pace)
+        return float(seconds), float(transferred)
 
     def summary(self) -> str:
         """Return one line that counts layers and edges."""

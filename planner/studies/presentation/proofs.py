@@ -56,14 +56,13 @@ def proof_summary(table: CaseTable) -> str:
     open_gaps = [row.gap for row in feasible_rows if row.status != "optimal"]
     known_gaps = [gap for gap in open_gaps if gap is not None]
     largest_gap = shown.percent(max(known_gaps, default=0))
+    reported_count = len(feasible_rows) - proved_count - len(open_gaps)
 
     # The table may show other metrics, of which nothing is proved.
     subject = f" for the {table.series().label}" if len(table.objectives) == 1 else ""
     counts = {
         f"optimal and verified{subject}": proved_count,
-        f"optimal{subject} by a solver-reported bound": len(feasible_rows)
-        - proved_count
-        - len(open_gaps),
+        f"optimal{subject} by a solver-reported bound": reported_count,
         f"feasible with a gap of at most {largest_gap}{subject}": len(known_gaps),
         "feasible without a bound": len(open_gaps) - len(known_gaps),
         "outdated": outdated_count,
