@@ -68,7 +68,7 @@ def _effective_attempts(shrinking: ShrinkingBurst) -> FloatArray:
         others = (shrinking.memories - 1) * math.exp(-hazards[-1])
         share = share_in_worst_burst(burst, clicks, 1 + others)
         hazards.append(hazards[-1] - step * math.log1p(-share * shrinking.chance))
-    return np.array(hazards) / hazards[1]
+    return np.array([hazard / hazards[1] for hazard in hazards])
 
 
 def kept_share(burst: Burst, clicks: float, memories: int, ahead: int = 0) -> float:
