@@ -46,8 +46,8 @@ def unmet_deepep_requirement(
 ) -> str | None:
     """Return what DeepEP needs and the group lacks, as a noun phrase, or `None` if it runs.
 
-    A server that `only_decodes` needs only the low-latency kernels, which take groups of any size
-    (DeepEP issue 90).
+    A server that `only_decodes` needs only the low-latency kernels, which take more sizes of
+    groups.
     """
     if is_amd(group.gpu_name) or group.link == "pcie":
         return "NVIDIA GPUs with NVLink"
@@ -60,7 +60,8 @@ def unmet_deepep_requirement(
         return "Ampere or newer GPUs"
 
     is_version_1 = caller != "torchtitan"
-    if is_version_1 and not only_decodes and (requirement := unmet_group_size(group.ranks)):
+    requirement = unmet_group_size(group.ranks, only_decodes=only_decodes)
+    if is_version_1 and requirement:
         return requirement
 
     nvlink_gpus = group.gpus_per_node if caller == "megatron" else group.gpus_per_domain
@@ -74,12 +75,23 @@ def unmet_deepep_requirement(
     return unmet_node_size(nvlink_gpus) if is_version_1 else None
 
 
-def unmet_group_size(ranks: int) -> str | None:
+def unmet_group_size(ranks: int, *, only_decodes: bool = False) -> str | None:
     """Return the sizes of groups that version 1 needs, unless `ranks` is one of them."""
+    if only_decodes:  # Its buffer asserts this in every mode.
+        is_allowed = ranks < _NVLINK_PEERS or ranks % _NVLINK_PEERS == 0
+        return None if is_allowed else f"fewer than {_NVLINK_PEERS} GPUs or a multiple of that"
+
     if ranks <= 1 or ranks in DEEPEP_RANKS:
         return None
     sizes = ", ".join(map(str, DEEPEP_RANKS[:-1]))
     return f"a group of {sizes} or {DEEPEP_RANKS[-1]} GPUs"
+
+
+def nearest_group_sizes(ranks: int) -> list[int]:
+    """Return the sizes just below and above `ranks` that version 1 takes in every mode."""
+    below = [size for size in DEEPEP_RANKS if size < ranks]
+    above = [size for size in DEEPEP_RANKS if size > ranks]
+    return below[-1:] + above[:1]
 
 
 def unmet_node_size(nvlink_gpus: int) -> str | None:

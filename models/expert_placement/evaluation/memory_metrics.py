@@ -4,9 +4,9 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Metric
-from planner.models.expert_placement.costs.objectives import (
-    moves,
-)
+from planner.models.expert_placement.costs.memory import catalog_model
+from planner.models.expert_placement.costs.objectives import moves
+from planner.models.expert_placement.costs.sglang_memory import Server, server_of
 from planner.models.expert_placement.view import View
 
 
@@ -33,10 +33,28 @@ def memory_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
         if view.may_replicate:
             extra_replicas = int((placed >= 0).sum()) - view.layers * view.experts
             metrics["replica_memory"] = extra_replicas * expert_bytes / view.gpus
+    metrics |= _server_metrics(server_of(view, metrics.get("memory_per_gpu")))
 
     if view.current is not None:
         metrics |= _migration_metrics(view, placed)
     return metrics
+
+
+def _server_metrics(server: Server) -> dict[str, Metric]:
+    """Return the weights and the capacity of the KV cache, each `None` if it is unknown."""
+    view = server.view
+    tokens_per_replica = None
+    if server.token_bytes and view.expert_bytes:
+        # A replica is on one GPU, but a cache is spread over the GPUs of its attention rank.
+        replica_bytes = view.layers * view.expert_bytes
+        tokens_per_replica = replica_bytes / (server.token_bytes * server.tensor_parallel)
+
+    return {
+        "weights_per_gpu": server.weights if catalog_model(view) else None,
+        "cache_tokens": server.cache_tokens,
+        "cache_requests": server.cache_requests(),
+        "cache_tokens_per_replica": tokens_per_replica,
+    }
 
 
 def _migration_metrics(view: View, placed: IntArray) -> dict[str, Metric]:

@@ -80,6 +80,21 @@ WARNINGS = {
         "DeepSeek-V3 on eight H100",
         "Use more GPUs or fewer slots, or set `model.bytes_per_weight` for quantised weights.",
     ),
+    "server-does-not-start": (
+        "The weights leave too little of a GPU for activations and a KV cache.",
+        "DeepSeek-V3 in BF16 on 32 H100",
+        "Use more GPUs or fewer slots, or set `model.bytes_per_weight` for quantised weights.",
+    ),
+    "load-exceeds-memory": (
+        "The KV cache or the largest batch holds fewer requests or tokens than are stated.",
+        "4,096 requests of 4,096 tokens for DeepSeek-V3 on 16 H100",
+        "Use more GPUs or fewer slots, or set `model.bytes_per_cached_value: 1`.",
+    ),
+    "requests-unchecked": (
+        "The capacity of the KV cache is unknown, so the requests may not fit.",
+        "`workload.requests` for a model with linear attention",
+        "Give a `cluster` and a model whose cache is known, or remove `workload.requests`.",
+    ),
 }
 
 

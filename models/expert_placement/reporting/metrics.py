@@ -123,6 +123,24 @@ METRICS = {
         unit=SIZE,
         limit_field=LimitField("limits.memory", unit=SIZE),
     ),
+    "weights_per_gpu": Measure(
+        meaning="All weights of that GPU, in the exported layout of attention.",
+        label="weights per GPU",
+        unit=SIZE,
+    ),
+    "cache_tokens": Measure(
+        meaning="Tokens that SGLang's KV caches hold together, with the exported flags.",
+        label="tokens in the KV cache",
+        sense="max",
+    ),
+    "cache_requests": Measure(
+        meaning="Requests of `workload.context` tokens that those caches hold.",
+        label="requests in the KV cache",
+        sense="max",
+    ),
+    "cache_tokens_per_replica": Measure(
+        meaning="The `cache_tokens` that one redundant expert per layer costs."
+    ),
     "replica_memory": Measure(
         meaning="Memory for the extra replicas, mean over the GPUs.",
         label="replica memory per GPU",

@@ -96,6 +96,8 @@ def _missing_inputs(fields: Fields) -> Iterator[Issue]:
         yield _missing_input("workload", "`trace`, `loads`, `transitions` or `synthetic`")
     if workload.cumulative and workload.loads is None:
         yield _missing_input("workload.cumulative", "`workload.loads`")
+    if workload.requests and not workload.context:
+        yield _missing_input("workload.requests", "`workload.context`")
 
     has_transitions = workload.trace is not None or workload.transitions is not None
     if fields.objective in ("affinity", "max_link") and not has_transitions:

@@ -33,5 +33,10 @@ PROBLEM = Problem(
     scenarios={
         name: f"planner.models.expert_placement.variants.scenarios:{name}" for name in _SCENARIOS
     },
-    shortfalls={"experts-exceed-memory": "exceeds the memory"},
+    shortfalls={
+        "experts-exceed-memory": "exceeds the memory",
+        "server-does-not-start": "does not start",
+        "load-exceeds-memory": "holds too few requests",
+        "requests-unchecked": "may not hold its requests",
+    },
 )

@@ -2,8 +2,8 @@
 
 The plan is first compared with its baselines, by load balance or by traffic as the objective says.
 This module adds what all objectives share: (label, text) rows on replicas and on the weights to
-copy, a warning if the experts do not fit in memory, and the export formats to offer. A text that is
-wrapped in `Aside` is left out of short answers.
+copy, the KV cache, the verdict if the server does not fit, and the export formats to offer. A text
+that is wrapped in `Aside` is left out of short answers.
 """
 
 from collections.abc import Iterator
@@ -13,12 +13,15 @@ import numpy as np
 
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import Aside, counted, readable
-from planner.models.expert_placement.costs.memory import memory_fix, memory_taken, missing_memory
+from planner.models.descriptions.deepep import nearest_group_sizes, unmet_group_size
+from planner.models.expert_placement.costs.memory_fix import memory_fix
 from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.costs.sglang_kernels import (
     can_decode_with_deepep,
     deepep_obstacle,
 )
+from planner.models.expert_placement.costs.sglang_memory import Server, server_of
+from planner.models.expert_placement.evaluation.memory_verdict import attention_layout, shortfall_of
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
@@ -34,7 +37,7 @@ _ALL_TO_ALL = "The times assume an all-to-all such as DeepEP."
 _WITHOUT_DEEPEP = "The times assume an all-to-all, but SGLang cannot run DeepEP here."
 _ONLY_DECODING = (
     "The times assume an all-to-all. SGLang can run DeepEP here only in a server for decoding "
-    "alone, with `--deepep-mode low_latency`."
+    "alone (`workload.phase: decode`)."
 )
 _NO_ENGINE = "Neither SGLang nor vLLM can load this plan."
 _SYNTHETIC = "The loads are synthetic; replace them with `workload.loads.file`."
@@ -65,17 +68,19 @@ def _completed(
     """Add the rows, remarks and exports that all objectives share."""
     view = instance.view
     overview = list(_overview_rows(view, plan, outcome))
-    details = [*_migration_rows(view, outcome), *parts.details]
+    server = server_of(view, outcome.metrics.get("memory_per_gpu"))
+    details = [*_cache_rows(server), *_migration_rows(view, outcome), *parts.details]
     parts = replace(parts, overview=overview, details=details)
 
     # `topology.gpu_memory` is not a constraint, so a feasible plan may exceed it.
-    memory = outcome.metrics.get("memory_per_gpu")
-    if missing_memory(view, memory) is not None:
+    if shortfall := shortfall_of(server):
         return replace(
             parts,
-            decision="The experts do not fit",
-            reason=f"they take {memory_taken(view, memory)}",
+            decision=shortfall.verdict,
+            reason=shortfall.reason,
+            alternative=None,
             remark=f"The table assumes enough memory. {memory_fix(view)}.",
+            shortfall="lacks memory",
             can_run=False,
         )
 
@@ -103,7 +108,33 @@ def _completed(
 def _all_to_all_remark(view: View) -> str:
     if not deepep_obstacle(view, view.gpus):
         return _ALL_TO_ALL
-    return _ONLY_DECODING if can_decode_with_deepep(view) else _WITHOUT_DEEPEP
+    if can_decode_with_deepep(view):
+        return _ONLY_DECODING
+
+    if unmet_group_size(view.gpus, only_decodes=True):
+        sizes = " or ".join(map(str, nearest_group_sizes(view.gpus)))
+        return f"{_WITHOUT_DEEPEP} DeepEP refuses {view.gpus} GPUs in every mode; it takes {sizes}."
+    return _WITHOUT_DEEPEP
+
+
+def _cache_rows(server: Server) -> Iterator[tuple[str, str]]:
+    """Yield the capacity of the KV cache, if it is known, and the settings that it assumes."""
+    if not server.cache_tokens:
+        return
+
+    view = server.view
+    capacity = counted(server.cache_tokens, "token")
+    requests = server.cache_requests()
+    if requests is not None:
+        context = counted(view.fields.workload.context or 0, "token")
+        capacity = f"{counted(requests, 'request')} of {context} ({capacity} in all)"
+
+    settings = f"a memory fraction of {server.share:g}"
+    if view.gpus > 1:
+        settings = f"{attention_layout(server)} and {settings}"
+    bits = 8 * view.model.bytes_per_cached_value
+    weights = f"{readable(server.weights, SIZE)} of weights per GPU"
+    yield "KV cache", f"{capacity}, in {bits} bits, beside {weights}; for SGLang with {settings}"
 
 
 def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[str, str]]:

@@ -1,0 +1,117 @@
+"""The verdict on a server that does not fit, worded for the answer, its warning and the exports."""
+
+from typing import NamedTuple
+
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.quantities import SIZE
+from planner.models.base.readable import counted, readable
+from planner.models.expert_placement.costs.memory import other_weights
+from planner.models.expert_placement.costs.sglang_memory import (
+    ADMISSION_TOKENS,
+    CACHE_MARGIN,
+    Server,
+    with_margin,
+)
+
+EXCEEDS_MEMORY = "experts-exceed-memory"
+_MARGIN = f"a margin of {100 * CACHE_MARGIN:g} %"
+
+
+class Shortfall(NamedTuple):
+    """How a server misses its requirements."""
+
+    verdict: str
+    """The start of a sentence."""
+    reason: str
+    """A clause with the amounts."""
+    warning: PlanWarning
+
+
+def shortfall_of(server: Server) -> Shortfall | None:
+    """Return why the server does not fit; `None` if it does, or the memory in use is unknown."""
+    view = server.view
+    if server.fits or not (view.fields.topology.gpu_memory and view.expert_bytes):
+        return None
+    if server.weights > server.memory:
+        return _weights_exceed_memory(server)
+    if not server.starts:
+        return _does_not_start(server)
+
+    requests = view.fields.workload.running_requests
+    admitted = server.admitted_requests
+    if requests and admitted is not None and admitted < with_margin(requests):
+        return _too_few_requests(server, requests, admitted)
+    return _too_small_pass(server)
+
+
+def attention_layout(server: Server) -> str:
+    """Return `tensor-parallel attention` or `data-parallel attention`."""
+    return f"{'tensor' if server.tensor_parallel > 1 else 'data'}-parallel attention"
+
+
+def _weights_exceed_memory(server: Server) -> Shortfall:
+    view = server.view
+    others = other_weights(view, server.tensor_parallel)
+    taken = readable(server.weights - (others or 0), SIZE)
+    if others:
+        taken += f" and the other weights {readable(others, SIZE)}"
+
+    # The weights outside the experts, such as attention, are counted only for a known model.
+    field = "model.bytes_per_weight"
+    uncounted = "the KV cache" if others else "attention and the KV cache"
+    message = (
+        f"A GPU lacks {readable(server.weights - server.memory, SIZE)} at "
+        f"`{field}: {view.model.bytes_per_weight:g}`, without counting {uncounted}."
+    )
+    return Shortfall(
+        "The experts do not fit",
+        f"they take {taken} of a GPU with {readable(server.memory, SIZE)}",
+        PlanWarning(code=EXCEEDS_MEMORY, field=field, message=message),
+    )
+
+
+def _does_not_start(server: Server) -> Shortfall:
+    layout = f"with {attention_layout(server)}, " if server.view.gpus > 1 else ""
+    reason = (
+        f"{layout}the weights take {readable(server.weights, SIZE)} of a GPU with "
+        f"{readable(server.memory, SIZE)}, and leave too little memory for activations and the "
+        "KV cache"
+    )
+    field = "model.bytes_per_weight"
+    message = (
+        f"A GPU lacks {readable(server.missing_bytes, SIZE)} at "
+        f"`{field}: {server.view.model.bytes_per_weight:g}`, even with the smallest batches."
+    )
+    warning = PlanWarning(code="server-does-not-start", field=field, message=message)
+    return Shortfall("The server does not start", reason, warning)
+
+
+def _too_few_requests(server: Server, requests: int, admitted: int) -> Shortfall:
+    workload = server.view.fields.workload
+    held = f"{counted(admitted, 'request')} of {counted(workload.context or 0, 'token')}"
+    if workload.phase == "decode":
+        held += f" with {ADMISSION_TOKENS} reserved for each"
+
+    needed = with_margin(requests)
+    reason = f"it holds {held}, but needs room for {needed:,} to run {requests:,} with {_MARGIN}"
+    message = (
+        f"The KV cache lacks room for {counted(needed - admitted, 'request')}, even at a memory "
+        f"fraction of {server.share:g}."
+    )
+    warning = PlanWarning(code="load-exceeds-memory", field="workload.requests", message=message)
+    return Shortfall("The KV cache is too small", reason, warning)
+
+
+def _too_small_pass(server: Server) -> Shortfall:
+    """Describe a prefill that exceeds the chunk or the cache, or a decoding batch the buffers."""
+    workload = server.view.fields.workload
+    if workload.phase == "prefill":
+        field, unit, stated = "workload.tokens_per_pass", "token", workload.tokens_per_pass or 0
+    else:
+        field, unit, stated = "workload.requests", "request", workload.running_requests or 0
+
+    held = round(server.held_share * stated)
+    reason = f"the server has room for {held:,} of its {counted(stated, unit)}"
+    message = f"A pass lacks room for {counted(stated - held, unit)}."
+    warning = PlanWarning(code="load-exceeds-memory", field=field, message=message)
+    return Shortfall("The pass is too large", reason, warning)
