@@ -4,19 +4,19 @@ import pytest
 
 import planner as pl
 from planner.formats.expert_placement.sglang_launch import launch_of
-from planner.formats.expert_placement.sglang_memory import _weights
 from planner.models.descriptions.number_formats import format_in_config
 from planner.models.expert_placement.costs.memory import (
     attention_width,
-    memory_fix,
-    missing_memory,
+    gpu_weights,
     other_weights,
 )
+from planner.models.expert_placement.costs.memory_fix import memory_fix
 from planner.models.expert_placement.costs.sglang_kernels import (
     missing_kernels,
     served_precision,
     shared_expert_divides,
 )
+from planner.models.expert_placement.costs.sglang_memory import server_of
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.input.fields import Model
 
@@ -43,17 +43,18 @@ def test_nvfp4_experts_that_fit_only_without_their_scales_do_not_fit():
     view = loaded("nvidia/DeepSeek-V3.1-NVFP4").view
     weights = 58 * 128 * 3 * 7168 * 2048
     assert expert_memory(view) == weights / 2 + weights / 16  # 184 GB
-    assert missing_memory(view, expert_memory(view))
+    assert gpu_weights(view, 2) > view.fields.topology.gpu_memory
 
 
 def test_awq_fits_with_its_quantised_attention():
     view = loaded("cognitivecomputations/DeepSeek-R1-AWQ", "L40S", 16).view
     # Of 17.12B other weights, 1.85B are the vocabulary, and 2.55B are sharded shared experts.
-    quantised = 17.12 - 1.85 - 2.55 * 15 / 16
-    assert other_weights(view, 16) == pytest.approx(
-        (2 * 1.85 + 0.5625 * quantised) * 1e9, rel=0.002
+    # The routers have 0.11B, and the matrices that expand the latent a copy of 1.02B.
+    quantised = 17.12 - 1.85 - 0.11 - 2.55 * 15 / 16
+    assert other_weights(view, 1) == pytest.approx(
+        (2 * (1.85 + 0.11 + 1.02) + 0.5625 * quantised) * 1e9, rel=0.002
     )
-    assert missing_memory(view, expert_memory(view)) is None
+    assert server_of(view).starts
 
 
 @pytest.mark.parametrize(
@@ -170,12 +171,12 @@ def test_a_4_bit_checkpoint_is_not_advised_another_width(name):
 @pytest.mark.parametrize("suffix", ["NVFP4", "MXFP4"])
 def test_the_export_counts_scales_once(suffix):
     view = loaded(f"me/Qwen3-30B-A3B-{suffix}").view
-    assert _weights(view) == expert_memory(view) + other_weights(view, 2)
+    assert gpu_weights(view, 2) == expert_memory(view) + other_weights(view, 2)
 
 
 def test_the_export_still_adds_the_scales_to_exactly_4_bits():
     bare = loaded("nvidia/DeepSeek-V3.1-NVFP4", bytes_per_weight=0.5).view
-    assert _weights(bare) == _weights(loaded("nvidia/DeepSeek-V3.1-NVFP4").view)
+    assert gpu_weights(bare, 2) == gpu_weights(loaded("nvidia/DeepSeek-V3.1-NVFP4").view, 2)
 
 
 def test_the_export_keeps_a_margin_for_unknown_other_weights():
@@ -186,7 +187,7 @@ def test_the_export_keeps_a_margin_for_unknown_other_weights():
 
 def test_the_export_never_lowers_a_stated_width():
     view = loaded("gpt-oss-20b", layers=1, bytes_per_weight=0.7).view
-    assert _weights(view) == expert_memory(view)
+    assert gpu_weights(view, 2) == expert_memory(view)
 
 
 def test_the_answer_states_no_width_for_attention_that_is_not_counted():

@@ -166,9 +166,9 @@ def test_a_port_of_deepep_keeps_its_own_runner():
 
 
 def test_large_weights_raise_the_memory_share():
-    """They take 129 of 151 GB, and the batches 12."""
+    """They take 129 of 151 GB, and the batches 12. The cache gets half of the rest."""
     flags, _ = launched(question("glm-5", 2, "H200", 16))
-    assert flags["mem-fraction-static"] == "0.9"
+    assert flags["mem-fraction-static"] == "0.909"
 
 
 def test_an_unknown_gpu_is_assumed_to_hold_the_weights():
@@ -318,7 +318,7 @@ def test_unequal_nodes_get_no_flags_but_the_groups_that_start(model, gpus, faile
         ("A100-80G", 4096, {}, False),
     ],
 )
-def test_decoding_alone_takes_a_group_of_any_size(gpu, tokens, fields, can_decode):
+def test_decoding_alone_takes_a_group_that_a_prefill_does_not(gpu, tokens, fields, can_decode):
     view = question("deepseek-v3", 1, gpu, 40, tokens, **fields).view
     assert deepep_obstacle(view, 40)
     assert can_decode_with_deepep(view) == can_decode

@@ -19,7 +19,6 @@ import pytest
 
 import planner as pl
 from planner.models.descriptions.number_formats import format_in_config
-from planner.models.expert_placement.costs.memory import other_weights
 from planner.models.expert_placement.input.engine_support import FAMILIES, SGLANG, VLLM
 
 pytest.importorskip("torch")
@@ -282,8 +281,7 @@ def planned_case(folder, question, gpu):
     family = next(name for name, each in FAMILIES.items() if instance.model.name in each.models)
     in_fp8 = FAMILIES[family].precision == "BF16" and instance.model.bytes_per_weight == 1
     case = small_case(family, *exported(folder, result)) | {"gpu": gpu, "in_fp8": in_fp8}
-    others = other_weights(instance.view, instance.view.gpus) or 0
-    return case, result.metrics["memory_per_gpu"] + others
+    return case, result.metrics["weights_per_gpu"] or result.metrics["memory_per_gpu"]
 
 
 @pytest.fixture(scope="module")
@@ -328,6 +326,58 @@ def test_sglang_starts_qwen3_30b_on_one_node(on_gpus, name):
     assert "error" not in found[name], found[name]["error"]
     assert found[name]["gpus_per_node"] == 8
     assert found[name]["static_bytes"] > 20e9  # The weights take up to 11 GB.
+
+
+PHASES = [
+    # Model, GPU, number of GPUs, phase, requests, bytes of a cached value, and the backend.
+    ("deepseek-v3", "H100", 40, "decode", 5120, 2, "deepep"),
+    ("deepseek-v3", "H100", 72, "decode", 25000, 1, "deepep"),
+    ("deepseek-v3", "H100", 32, "prefill", 64, 1, "deepep"),
+    ("deepseek-v3", "H100", 40, "prefill", 64, 2, "none"),
+    ("deepseek-v3", "H100", 40, "both", 6000, 2, "none"),
+    ("deepseek-v3", "H200", 8, "both", 1024, 2, "deepep"),
+    ("deepseek-v3.2", "B200", 16, "decode", 2048, 1, "deepep"),
+    ("glm-5", "H200", 16, "prefill", 64, 1, "deepep"),
+    ("kimi-k2.5", "B200", 8, "decode", 512, 2, "none"),
+    ("minimax-m2.5", "H200", 8, "decode", 1024, 1, "deepep"),
+    ("qwen3-235b", "H100", 8, "prefill", 64, 2, "deepep"),
+    ("qwen3-235b", "H100", 8, "decode", 256, 2, "deepep"),
+    ("qwen3-235b", "H100", 8, "both", 1024, 1, "deepep"),
+    ("qwen3-30b", "H200", 2, "both", 1400, 2, "deepep"),
+]
+
+
+@pytest.fixture(scope="module")
+def with_requests(run_worker, tmp_path_factory):
+    """Return SGLang's settings for each row of `PHASES`, whose requests have 1,024 tokens."""
+    cases = {}
+    for row in PHASES:
+        model, gpu, gpus, phase, requests, cached_bytes, _ = row
+        weight_bytes = 0.5625 if model == "kimi-k2.5" else 1
+        tokens = 16384 if phase == "prefill" else requests
+        question = timed_plan(model, weight_bytes, gpu, gpus, tokens)
+        question["model"]["bytes_per_cached_value"] = cached_bytes
+        question["workload"] |= {"phase": phase, "requests": requests, "context": 1024}
+        cases[str(row)], _ = planned_case(tmp_path_factory.mktemp("plan"), question, gpu)
+
+    # Control: 40 GPUs run DeepEP only with its decoding kernels.
+    cases["without the mode"] = without(cases[str(PHASES[0])], "--deepep-mode")
+    return outcomes(run_worker, "sglang_loader.py", cases, tmp_path_factory.mktemp("cases"))
+
+
+@pytest.mark.parametrize("row", PHASES, ids=str)
+def test_sglang_accepts_each_phase_and_admits_its_requests(with_requests, row):
+    *_, phase, requests, cached_bytes, backend = row
+    found = with_requests[str(row)]
+    assert "error" not in found, found["error"]
+    assert found["phase"] == {"both": "null"}.get(phase, phase)
+    assert found["backend"] == backend
+    assert found["requests"] >= requests
+    assert (found["cache_format"] == "fp8_e4m3") == (cached_bytes == 1)
+
+
+def test_sglang_decodes_on_40_gpus_only_in_the_low_latency_mode(with_requests):
+    assert "Unsupported number of EP ranks" in with_requests["without the mode"]["error"]
 
 
 @pytest.fixture(scope="module")

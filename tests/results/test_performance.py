@@ -154,7 +154,7 @@ def test_expert_balance_is_comparable_only_between_equal_gpu_counts():
         [("gpus", 2)],
         [("gpus", 4)],
     ]
-    assert "KV cache" in two.conditions[0].reason
+    assert "time of attention" in two.conditions[0].reason
 
 
 def test_layer_time_of_experts_on_one_gpu():

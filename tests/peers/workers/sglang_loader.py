@@ -160,13 +160,16 @@ def check_deepep(layer, settings, precision):
     assert major >= (10 if "FP4" in precision else 9), "DeepGEMM has no kernel"
     assert layer.num_local_experts <= 128, "too many experts for DeepEP"
     ranks = (2, 4, 8, 16, 24, 32, 48, 64, 96, 128, 144, 160)
-    assert settings.tp_size in ranks, "Unsupported number of EP ranks"
+    assert settings.tp_size < 8 or settings.tp_size % 8 == 0, "incomplete NVLink group"
+    if settings.deepep_mode != "low_latency":
+        assert settings.tp_size in ranks, "Unsupported number of EP ranks"
     if settings.deepep_mode == "normal":
         return
 
     # The GPUs of an attention rank divide its batch, and overlap halves it.
     capacity = envs.SGLANG_DEEPEP_NUM_MAX_DISPATCH_TOKENS_PER_RANK.get()
     assert capacity <= 1024
+    assert settings.tp_size * capacity % 4 == 0
     capacity *= settings.tp_size // settings.attn_dp_size
     if settings.enable_two_batch_overlap:
         capacity *= 2
@@ -212,6 +215,9 @@ def start(args, checkpoint, gpu):
         "gpus_per_node": settings.tp_size // settings.nnodes,
         "backend": settings.moe_a2a_backend,
         "runner": settings.moe_runner_backend,
+        "phase": settings.disaggregation_mode,
+        "cache_format": settings.kv_cache_dtype,
+        "requests": running_requests(settings) * settings.attn_dp_size,
     }
 
 

@@ -337,7 +337,7 @@ def test_a_decode_study_prefers_no_spare_slots_and_does_not_rank_gpu_counts(prel
     assert slots.rows[1].objective < slots.rows[0].objective
     width = pl.study(experts, axes={"cluster.nodes": [1, 2]}, methods="eplb").run(1)
     assert width.answer.case is None
-    assert "KV cache" in width.notes[0]
+    assert "time of attention" in width.notes[0]
 
 
 def test_a_column_has_one_unit():

@@ -12,7 +12,9 @@ from planner.catalog import get
 from planner.formats.applicable import main_export
 from planner.loading.shared.expand import descriptions_in
 from planner.models.descriptions.transformer import Transformer
-from planner.models.expert_placement.costs.memory import does_not_fit, other_weights
+from planner.models.expert_placement.costs.memory import default_tensor_parallel, other_weights
+from planner.models.expert_placement.costs.memory_fix import memory_fix
+from planner.models.expert_placement.costs.sglang_memory import server_of
 from planner.models.expert_placement.input.model_sizes import named_sizes
 from planner.results.comparison import comparison_table
 
@@ -61,7 +63,12 @@ def test_a_plan_whose_experts_exceed_gpu_memory_verifies_but_is_not_exported(mak
     for format in ("sglang", "vllm", "vllm-ascend", "trtllm", "eplb"):
         with pytest.raises(pl.CapabilityError, match="do not fit"):
             pl.export(result, format, tmp_path / "map.json")
-    assert main_export(placed(make, 2, 8, 24)).format == "sglang"
+
+    # Weights that leave no KV cache get no flags, but another engine may load their map.
+    crowded = placed(make, 2, 8, 24)
+    assert main_export(crowded) is None
+    assert pl.export(crowded, "eplb", tmp_path / "map.json")
+    assert main_export(placed(make, 2, 8, 32)).format == "sglang"
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -90,26 +97,31 @@ def served(make, name, gpus, width=2, memory=85.5, limits=None, failed_gpus=(), 
 
 def verdict(instance):
     view = instance.view
-    return does_not_fit(view, float(view.layers * view.slots * view.expert_bytes))
+    return None if server_of(view).fits else memory_fix(view)
 
 
 @pytest.mark.parametrize(
     ("name", "gpus", "width", "split", "gigabytes"),
     [
         # DeepSeek-V3 has 17.12B other weights: 2.55B in shared experts, 1.85B in the vocabulary.
-        ("deepseek-v3", 24, 2, "even", 2 * 17.12),
-        ("deepseek-v3", 24, 1, "even", 17.12 + 1.85),
-        ("deepseek-v3", 16, 2, "even", 2 * (17.12 - 2.55 * 15 / 16)),
-        ("deepseek-v3", 16, 2, "nearest", 2 * 17.12),
+        # The routers' 0.11B stay in BF16, and 1.02B that expand the latent have a copy in BF16.
+        ("deepseek-v3", 24, 2, "even", 2 * (17.12 + 1.02)),
+        ("deepseek-v3", 24, 1, "even", 17.12 + 1.85 + 0.11 + 2 * 1.02),
+        ("deepseek-v3", 16, 2, "even", 2 * (17.12 + 1.02 - 2.55 * 15 / 16)),
+        ("deepseek-v3", 16, 2, "nearest", 2 * (17.12 + 1.02)),
         # Tensor parallelism leaves 1.03B whole: the latent down-projections and the routers.
-        ("deepseek-v3", 8, 2, "even", 2 * (1.03 + 16.09 / 8)),
-        ("deepseek-v3", 16, 2, "by_rank", 2 * (1.03 + 2.55 / 16 + 13.54 / 4)),
-        ("kimi-k2-thinking", 24, 0.5, "even", 2 * 11.72),
+        ("deepseek-v3", 8, 2, "even", 2 * (1.03 + (16.09 + 1.02) / 8)),
+        ("deepseek-v3", 16, 2, "by_rank", 2 * (1.03 + 2.55 / 16 + (13.54 + 1.02) / 4)),
+        ("kimi-k2-thinking", 24, 0.5, "even", 2 * (11.72 + 0.51)),
+        # Of Qwen3-235B's 8.00B, the routers have 0.05B, and the keys and values of 4 heads 0.39B.
+        ("qwen3-235b", 8, 2, "even", 2 * (0.05 + 0.394 / 4 + 7.553 / 8)),
     ],
 )
 def test_non_expert_weight_memory_matches_a_hand_count(make, name, gpus, width, split, gigabytes):
     view = served(make, name, gpus, width, split=split).view
-    assert other_weights(view, gpus) == pytest.approx(gigabytes * GB, rel=0.002)
+    assert other_weights(view, default_tensor_parallel(view)) == pytest.approx(
+        gigabytes * GB, rel=0.002
+    )
 
 
 def test_other_weights_of_a_partial_model_are_unknown(make):
@@ -121,12 +133,12 @@ def test_other_weights_of_a_partial_model_are_unknown(make):
 def test_experts_that_fit_only_without_the_other_weights_are_not_exported(make):
     result = pl.solve(served(make, "deepseek-v3", 24), "contiguous")
     assert result.metrics["memory_per_gpu"] == 58 * 13 * 3 * 7168 * 2048 * 2
-    assert "66.4 GB and the other weights 34.2 GB of a GPU with 85.5 GB" in result.headline
+    assert "66.4 GB and the other weights 36.3 GB of a GPU with 85.5 GB" in result.headline
     assert main_export(result) is None
 
     (warning,) = (each for each in result.warnings if each.code == "experts-exceed-memory")
     assert str(warning) == (
-        "A GPU lacks 15.1 GB at `model.bytes_per_weight: 2`, without counting the KV cache."
+        "A GPU lacks 17.2 GB at `model.bytes_per_weight: 2`, without counting the KV cache."
     )
     assert "each with 13 slots per layer and 85.5 GB" in str(result)
 

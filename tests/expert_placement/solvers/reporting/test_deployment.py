@@ -231,4 +231,4 @@ def test_the_answer_names_the_mode_in_which_an_odd_group_decodes():
     workload = {"loads": [SKEWED], "tokens_per_pass": 64}
     data = {"model": MODEL, "cluster": {"pools": [pool]}, "workload": workload}
     result = pl.solve({"problem": "expert_placement", **data}, "quick")
-    assert "`--deepep-mode low_latency`" in comparison_table(result).note
+    assert "(`workload.phase: decode`)" in comparison_table(result).note
