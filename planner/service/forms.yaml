@@ -76,7 +76,7 @@ expert_placement:
   Spare slots: {path: limits.extra_slots, hint: "For replicas, per GPU and layer."}
   Tokens per pass: {path: workload.tokens_per_pass, hint: "Of one forward pass, over all GPUs; in decoding, the running requests."}
   Requests: {path: workload.requests, blank: optional, hint: "That run at once, over all GPUs. The KV cache must hold them."}
-  Request length: {path: workload.context, value: "4096", hint: Tokens of the prompt and the output.}
+  Request length: {path: workload.context, blank: such as 4096, hint: Tokens of the prompt and the output.}
   Load skew: {path: workload.synthetic.skew, hint: Standard deviation of the log load between experts; DeepSeek-V3 has about 0.7.}
   Load drift: {path: workload.synthetic.drift, hint: "The same between steps. To deploy a plan, drop a recording into the page."}
   Phase: {path: workload.phase, is_folded: true, choices: {Prefill and decoding: null, Decoding alone: decode, Prefill alone: prefill}}

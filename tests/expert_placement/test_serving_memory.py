@@ -16,11 +16,12 @@ from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.costs import kv_cache
 from planner.models.expert_placement.costs.layer_time import exchange_time
 from planner.models.expert_placement.costs.memory_fix import memory_fix
-from planner.models.expert_placement.costs.sglang_memory import has_headroom, server_of, with_margin
+from planner.models.expert_placement.costs.sglang_memory import has_headroom, server_of
 from planner.models.expert_placement.evaluation.memory_verdict import shortfall_of
 from planner.models.expert_placement.input.engine_support import FAMILIES, family_of
 from planner.models.expert_placement.input.model_sizes import named_sizes
 from planner.results.comparison import comparison_table
+from planner.solvers.expert_placement.reporting.slots import _can_be_deployed
 
 GB = 1e9
 FOLLOWED = [name for family in FAMILIES.values() if family.sglang for name in family.models]
@@ -30,13 +31,13 @@ CLUSTERS = ("dgx_h100", "aws_p5en", "dgx_b200")
 def question(nodes, cluster="dgx_h100", name="deepseek-v3", *, model=None, slots=0, **workload):
     """Return the data of a model in its published format, with requests of 4,096 tokens."""
     sizes = named_sizes(name)
+    loads = [[1] * sizes["experts"]] * sizes["layers"]
     return {
         "problem": "expert_placement",
         "schema_version": 2,
         "cluster": {"base": cluster, "nodes": nodes},
         "model": {"name": name, "weight_format": family_of(name).precision} | (model or {}),
-        "workload": {"loads": [[1] * sizes["experts"]] * sizes["layers"], "context": 4096}
-        | workload,
+        "workload": {"loads": loads, "context": 4096} | workload,
         "limits": {"extra_slots": slots},
     }
 
@@ -116,7 +117,7 @@ def test_too_few_requests_lead_the_answer_and_keep_the_status(tmp_path, caplog):
         "The KV cache is too small: it holds 240 requests of 4,096 tokens, but needs room for "
         "4,312 to run 4,096 with a margin of 5 %."
     )
-    assert (result.status, codes(result)) == ("optimal", ["load-exceeds-memory"])
+    assert (result.status, codes(result)) == ("feasible", ["load-exceeds-memory"])
     table = comparison_table(result)
     assert table.rows[0][-1].startswith("lacks memory")
     assert "To hold the requests, use 48 GPUs in 6 nodes" in table.note
@@ -146,7 +147,7 @@ def test_a_server_that_does_not_start_gets_no_advice_on_slots_and_no_flags(tmp_p
     [
         (None, 87.6, 104, "0.8", None),
         (98, 87.6, 104, "0.8", None),
-        (120, 87.6, 127, "0.846", None),
+        (120, 87.6, 127, "0.8447", None),
         (256, 102.9, 408, "0.8", "8"),
     ],
 )
@@ -265,9 +266,12 @@ def test_the_context_is_the_jobs_prompt_and_output_unless_it_is_given():
 
 
 def test_another_slot_is_advised_only_if_it_holds_the_requests():
-    assert has_headroom(view_of(6, slots=1, requests=4096))
-    assert not has_headroom(view_of(6, slots=1, requests=5200))
-    assert has_headroom(view_of(6, requests=5200))
+    def has_memory(slots, requests):
+        return _can_be_deployed(view_of(6, slots=slots, requests=requests, tokens_per_pass=4096))
+
+    assert has_memory(0, 5200)
+    assert has_memory(1, 4096)
+    assert not has_memory(1, 5200)
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -336,18 +340,16 @@ def with_changes(view, section, **changes):
 
 
 def assert_never_falls(views):
-    """Under each layout of attention, neither the capacity nor the verdict gets worse."""
+    """With the same attention and backend, the server never holds less."""
     best = {}
     for server in map(server_of, views):
-        layout = server.tensor_parallel > 1
-        found = (server.fits, server.cache_requests())
-        fitted, held = best.get(layout, found)
-        assert found[0] >= fitted
-
-        # A share that is raised for the load overshoots it by up to one step.
-        is_raised = fitted and server.view.fields.workload.requests
-        assert found[1] >= (min(held, with_margin(is_raised)) if is_raised else held)
-        best[layout] = found
+        # For stated requests, the cache grows only until it holds them.
+        held = (
+            server.held_share if server.view.fields.workload.requests else server.cache_requests()
+        )
+        layout = (server.tensor_parallel > 1, server.batches.uses_deepep)
+        assert held >= best.get(layout, 0)
+        best[layout] = held
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -168,7 +168,7 @@ def test_a_port_of_deepep_keeps_its_own_runner():
 def test_large_weights_raise_the_memory_share():
     """They take 129 of 151 GB, and the batches 12. The cache gets half of the rest."""
     flags, _ = launched(question("glm-5", 2, "H200", 16))
-    assert flags["mem-fraction-static"] == "0.909"
+    assert flags["mem-fraction-static"] == "0.9088"
 
 
 def test_an_unknown_gpu_is_assumed_to_hold_the_weights():

@@ -118,6 +118,14 @@ def test_a_form_gives_the_answer_of_the_command_line(page, tab, tmp_path, proble
 
 
 @pytest.mark.exhaustive
+def test_the_form_of_expert_placement_asks_for_the_requests(page):
+    page.click(".core button:has-text('MoE expert placement')")
+    fill(page, {"Spare slots": "0", "Requests": "4096", "Request length": "8192"})
+    click(page, "Solve")
+    assert see(page, ".answer h2:has-text('The KV cache is too small')")
+
+
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("problem", "common", "change", "verdicts"),
     [

@@ -46,8 +46,8 @@ _WORKSPACE = 8 * GIB
 _MAX_WORKSPACE_SHARE = 0.125
 _MIN_CACHE_SHARE = 0.015
 """For the smallest useful KV cache."""
-_SHARE_STEPS = 1000
-"""Shares are multiples of a thousandth, like SGLang's default."""
+_SHARE_STEPS = 10_000
+"""Shares have four decimals, so that their rounding seldom changes the requests in a cache."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -21,6 +21,11 @@
 - {set: {cluster.nodes: 3}, objective: falls, slow: true}
 - {set: {cluster.base: dgx_a100}, objective: rises, metric: compute_time, slow: true}
 - {set: {workload.tokens_per_pass: 512}, objective: falls, metric: layer_time, slow: true}
+- {set: {workload.phase: prefill}, objective: falls, metric: layer_time, slow: true}
+- {set: {workload.phase: decode}, objective: rises, metric: cache_tokens, slow: true}
+- {set: {workload.requests: 1024, workload.context: 4096}, objective: rises, metric: cache_tokens, slow: true}
+- {set: {workload.requests: 1024}, objective: refused, says: workload.context}
+- {set: {model.bytes_per_cached_value: 1}, objective: rises, metric: cache_tokens, slow: true}
 - {set: {job.parameter_bytes: 1}, objective: falls, metric: memory_per_gpu, slow: true}
 # Seven GPUs need 19 slots for the 128 experts.
 - {set: {topology.failed_gpus: [0], limits.extra_slots: 3}, objective: rises, slow: true}

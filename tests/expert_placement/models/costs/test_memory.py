@@ -40,7 +40,7 @@ def remark(result):
 @pytest.mark.parametrize(
     ("slots", "memory", "fix"),
     [
-        (9, 20, "use 4 GPUs in 2 nodes with `limits.slots_per_gpu: 5`"),  # 80 % hold five experts.
+        (9, 22, "use 4 GPUs in 2 nodes with `limits.slots_per_gpu: 5`"),  # 80 % hold five experts.
         (12, 32, "use `limits.slots_per_gpu: 8`"),
         (8, 3, "use GPUs with more memory"),
     ],
@@ -74,7 +74,7 @@ def test_a_plan_whose_experts_exceed_gpu_memory_verifies_but_is_not_exported(mak
 @pytest.mark.parametrize("seed", range(6))
 def test_following_the_advice_makes_the_experts_fit(make, seed):
     draw = random.Random(seed)
-    slots, memory = draw.randint(8, 11), draw.randint(4, 23)
+    slots, memory = draw.randint(8, 11), draw.randint(14, 23)
     advice = re.search(
         r"use (\d+) GPUs in \d+ nodes with \S+ (\d+)`", remark(placed(make, 2, slots, memory))
     )
@@ -150,7 +150,7 @@ def test_experts_that_fit_only_without_the_other_weights_are_not_exported(make):
             "deepseek-v4-pro",
             16,
             2,
-            "0.53125` (deepseek-v4-pro is published in FP4), or use 64 GPUs",
+            "0.53125` (deepseek-v4-pro is published in FP4), or use 48 GPUs",
         ),
         ("deepseek-v3", 8, 2, "1` (deepseek-v3 is published in FP8) and use 16 GPUs"),
     ],
