@@ -81,7 +81,7 @@ expert_placement:
   Load drift: {path: workload.synthetic.drift, hint: "The same between steps. To deploy a plan, drop a recording into the page."}
   Phase: {path: workload.phase, is_folded: true, choices: {Prefill and decoding: null, Decoding alone: decode, Prefill alone: prefill}}
   Weights: {path: model.weight_format, is_folded: true, choices: {BF16: null, FP8: FP8}}
-  KV cache: {path: model.bytes_per_cached_value, is_folded: true, choices: {BF16: null, FP8: 1}}
+  Cache format: {path: model.bytes_per_cached_value, is_folded: true, choices: {BF16: null, FP8: 1}}
 
 gossip_rates:
   Algorithm:

@@ -94,8 +94,9 @@ def _too_few_requests(server: Server, requests: int, admitted: int) -> Shortfall
 
     needed = with_margin(requests)
     reason = f"it holds {held}, but needs room for {needed:,} to run {requests:,} with {_MARGIN}"
+    missing = counted(needed - admitted, "more request")
     message = (
-        f"The KV cache lacks room for {counted(needed - admitted, 'request')}, even at a memory "
+        f"With {_MARGIN}, the KV cache needs room for {missing}, even at a memory "
         f"fraction of {server.share:g}."
     )
     warning = PlanWarning(code="load-exceeds-memory", field="workload.requests", message=message)
@@ -112,6 +113,6 @@ def _too_small_pass(server: Server) -> Shortfall:
 
     held = round(server.held_share * stated)
     reason = f"the server has room for {held:,} of its {counted(stated, unit)}"
-    message = f"A pass lacks room for {counted(stated - held, unit)}."
+    message = f"A pass needs room for {counted(stated - held, f'more {unit}')}."
     warning = PlanWarning(code="load-exceeds-memory", field=field, message=message)
     return Shortfall("The pass is too large", reason, warning)
