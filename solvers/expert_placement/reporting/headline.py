@@ -128,13 +128,13 @@ def _cache_rows(server: Server) -> Iterator[tuple[str, str]]:
     if requests is not None:
         context = counted(view.fields.workload.context or 0, "token")
         capacity = f"{counted(requests, 'request')} of {context} ({capacity} in all)"
+    yield "KV cache", f"{capacity} in SGLang, at a memory fraction of {server.share:g}"
 
-    settings = f"a memory fraction of {server.share:g}"
+    weights = f"{readable(server.weights, SIZE)} of weights"
     if view.gpus > 1:
-        settings = f"{attention_layout(server)} and {settings}"
-    bits = 8 * view.model.bytes_per_cached_value
-    weights = f"{readable(server.weights, SIZE)} of weights per GPU"
-    yield "KV cache", f"{capacity}, in {bits} bits, beside {weights}; for SGLang with {settings}"
+        weights += f" per GPU with {attention_layout(server)}"
+    settings = f"It has {8 * view.model.bytes_per_cached_value} bits per value, beside {weights}."
+    yield "", settings if requests is not None else Aside(settings)
 
 
 def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tuple[str, str]]:
@@ -151,7 +151,7 @@ def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tu
     replicated = np.count_nonzero(replicas)
     if replicated:
         per_layer = f"{replicated / view.layers:.3g} of the {view.experts:,} experts of a layer"
-        yield "replicated", per_layer if view.layers == 1 else f"{per_layer}, on average"
+        yield "replicated", per_layer if view.layers == 1 else Aside(f"{per_layer}, on average")
     if replicas.max() > 1:
         layer, expert = divmod(int(replicas.argmax()), view.experts)
         most = f"{replicas.max()} besides the original"
