@@ -107,7 +107,7 @@ class Server:
 
     @property
     def admitted_requests(self) -> int | None:
-        """The requests for which the scheduler finds room in the caches."""
+        """The requests that the scheduler admits to the caches."""
         only_decodes = self.view.fields.workload.phase == "decode"
         return self.cache_requests(ADMISSION_TOKENS if only_decodes else 0)
 
