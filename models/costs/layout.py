@@ -167,6 +167,11 @@ class Layout:
         """Whether Trainer shards the model with the first version of FSDP."""
         return self.uses_trainer_fsdp and self.recipe.fsdp_version == 1
 
+    @property
+    def is_unwrapped(self) -> bool:
+        """Whether FSDP1 holds the whole model as one unit; Trainer wraps any PEFT model."""
+        return self.uses_fsdp1 and not self.recipe.fsdp_wrap and self.recipe.adapter is None
+
     @cached_property
     def uses_autocast(self) -> bool:
         """Whether each matrix product casts its 32-bit trained weights and its input to 16 bits."""

@@ -96,3 +96,8 @@ def test_full_training_keeps_only_the_checkpoint_of_each_layer():
     models = [small_model(layers=layers, vocabulary=20) for layers in (40, 41)]
     fewer, more = (peak(each, 64, recompute="full").activations for each in models)
     assert more - fewer == 2 * 64 * 8
+
+
+def test_an_unwrapped_model_is_gathered_whole_beside_two_copies_of_its_gradient():
+    memory = peak(small_model(), fsdp_wrap=False)
+    assert (memory.buffers, memory.gradients) == (3 * 2 * 4160, 0)

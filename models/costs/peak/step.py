@@ -103,6 +103,8 @@ class TrainingStep:
         # Bytes that FSDP gathers for the unit of each table.
         if not self.has_units:
             self.gathered_embedding = self.gathered_head = 0.0
+        elif layout.is_unwrapped:  # The root unit holds the layers too.
+            self.gathered_embedding = self.gathered_head = self.unsharded_weights
         elif self.tables_share_unit:
             self.gathered_embedding = self.gathered_head = embedding.gathered + output.gathered
         else:
@@ -129,8 +131,9 @@ class TrainingStep:
         return only_if(layout.micro_batches > 1, COMPUTED_BYTES * self.trained_parameters)
 
     def gathered_layer(self, layer: State) -> Values:
-        """Return the bytes that FSDP gathers for a layer; 0 without FSDP."""
-        return layer.gathered if self.has_units else 0.0
+        """Return the bytes that FSDP gathers for a layer; 0 unless it is a unit of its own."""
+        is_unit = self.has_units and not self.layout.is_unwrapped
+        return layer.gathered if is_unit else 0.0
 
     def weight_copies(self, under_zero3: Values) -> Values:
         """Return the bytes of gathered or 16-bit weights between the two passes, without the head.
