@@ -62,6 +62,7 @@ OTHER_VALUES = {
     "fused_deltanet": False,
     "efficient_attention": True,
     "fsdp_version": 1,
+    "fsdp_wrap": False,
     "sync_each_batch": False,
 }
 RUN_VALUES = {"global_batch": 128, "tokens": 1e9, "samples": 5e4, "epochs": 2, "steps": 700}
@@ -90,6 +91,7 @@ EVERYWHERE = {
     "wide_adapters": "the export says that TRL casts them, which needs less memory",
     "efficient_attention": "applies only without `flash_attention`",
     "fsdp_version": "priced only for Trainer's FSDP, where the export notes it",
+    "fsdp_wrap": "priced only for FSDP1, which the export notes",
     "sync_each_batch": "priced only for Trainer's FSDP, where the export writes it",
     "fused_deltanet": "describes the installed packages",
     "loss_scaling": "restricts the search alone",
