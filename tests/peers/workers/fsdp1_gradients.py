@@ -30,7 +30,11 @@ ONE_PLAIN_STEP = (
 """This step subtracts the gradient from the weights. Liger's kernels need a GPU."""
 
 
-def pass_for_gpus():
+def has_offloaded_gradient(flat):
+    return flat.grad.data_ptr() == flat._cpu_grad.data_ptr()
+
+
+def pass_for_gpus(has_host_gradient=has_offloaded_gradient):
     """Let Accelerate and FSDP1 run their own code for a GPU and its host, in one memory."""
     training_args.is_torch_bf16_gpu_available = lambda: True
     os.environ["ACCELERATE_TORCH_DEVICE"] = "cpu"
@@ -43,7 +47,7 @@ def pass_for_gpus():
         """FSDP1 asks whether the old gradient is on another device, as an offloaded one is."""
         device, flat = handle.device, handle.flat_param
         has_old = handle._offload_params and flat.grad is not None
-        if has_old and flat.grad.data_ptr() == flat._cpu_grad.data_ptr():
+        if has_old and has_host_gradient(flat):
             handle.device = torch.device("cpu", 0)
             handle._check_on_compute_device = lambda _: None
         prepare(handle)

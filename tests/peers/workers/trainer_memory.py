@@ -25,6 +25,19 @@ ATTENTION = torch.ops.aten._scaled_dot_product_flash_attention_for_cpu.default
 ATTENTION_BACKWARD = torch.ops.aten._scaled_dot_product_flash_attention_for_cpu_backward.default
 
 
+def run_for_sizes(operation, args, kwargs):
+    """Return the result of an operation, or zeros of its shape if it is a product."""
+    if operation in PRODUCTS:
+        return args[-1].new_zeros(len(args[-2]), args[-1].shape[1])
+    if operation is torch.ops.aten.bmm.default:
+        return args[0].new_zeros(*args[0].shape[:2], args[1].shape[2])
+    if operation is ATTENTION:  # The output, and the log-sum-exp of each query's scores.
+        return torch.zeros_like(args[0]), torch.zeros(args[0].shape[:-1])
+    if operation is ATTENTION_BACKWARD:  # The gradients of queries, keys and values.
+        return tuple(map(torch.zeros_like, args[1:4]))
+    return operation(*args, **kwargs or {})
+
+
 class LiveBytes(TorchDispatchMode):
     """Adds up all live storages after each operation; FSDP2 frees some by resizing them."""
 
@@ -36,16 +49,7 @@ class LiveBytes(TorchDispatchMode):
     def __torch_dispatch__(self, operation, types, args=(), kwargs=None):
         if DTensor in types:
             return NotImplemented  # It comes back with the local shards.
-        if operation in PRODUCTS:
-            result = args[-1].new_zeros(len(args[-2]), args[-1].shape[1])
-        elif operation is torch.ops.aten.bmm.default:
-            result = args[0].new_zeros(*args[0].shape[:2], args[1].shape[2])
-        elif operation is ATTENTION:  # The output, and the log-sum-exp of each query's scores.
-            result = torch.zeros_like(args[0]), torch.zeros(args[0].shape[:-1])
-        elif operation is ATTENTION_BACKWARD:  # The gradients of queries, keys and values.
-            result = tuple(map(torch.zeros_like, args[1:4]))
-        else:
-            result = operation(*args, **kwargs or {})
+        result = run_for_sizes(operation, args, kwargs)
         for tensor in tree_leaves(result):
             if type(tensor) is torch.Tensor and not tensor.is_meta:
                 self.storages.add(tensor.untyped_storage())
