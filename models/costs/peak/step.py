@@ -75,6 +75,7 @@ class TrainingStep:
         # is "tied" if the model ties them, unless fine-tuning trains a separate copy of either.
         self.is_tied = "tied" in end_units(layout, is_tied=model.tied)
         self.head = embedding if self.is_tied else output
+        self.trained_tables = embedding.trained + only_if(not self.is_tied, output.trained)
 
         # A gradient has the format of its weight, normally 16 bits (`COMPUTED_BYTES`). Under
         # autocast, trained weights have 32 bits (`MASTER_BYTES`), and are cast for each product.
@@ -153,7 +154,4 @@ class TrainingStep:
         """Return the 16-bit copies of the layers' weights, which last through the forward pass."""
         if not self.layout.uses_autocast:
             return 0.0
-        in_tables = self.embedding.trained
-        if not self.is_tied:
-            in_tables = in_tables + self.head.trained
-        return COMPUTED_BYTES * (self.trained_parameters - in_tables)
+        return COMPUTED_BYTES * (self.trained_parameters - self.trained_tables)
