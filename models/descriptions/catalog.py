@@ -12,6 +12,7 @@ from typing import Any
 
 from planner.models.base.field_errors import field_error
 from planner.models.descriptions import names
+from planner.models.descriptions.encoders import encoder_parameters
 from planner.models.descriptions.tables import Edition, active, table
 
 INPUT_ERRORS = {
@@ -160,4 +161,6 @@ def model_fields_of(
         raise field_error("architecture-unknown", message, fix)
 
     fields = {field: value for field, value in entry.items() if field not in _NOT_FIELDS}
+    if encoder := encoder_parameters(key):
+        fields["vision_encoder"] = encoder
     return {"name": key, **copy.deepcopy(fields)}

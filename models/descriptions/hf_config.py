@@ -17,6 +17,7 @@ import difflib
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from planner.models.descriptions.encoders import encoder_parameters
 from planner.models.descriptions.hf_keys import Config, Fields, invalid, model_types, uncountable
 from planner.models.descriptions.hf_modules import NAMED_TYPES
 from planner.models.descriptions.hf_parts.attention import (
@@ -88,7 +89,9 @@ def _fields(config: Config) -> Fields:
         fields |= _PART_READERS[part](config, fields)
     fields["settings"] = read_settings(config, fields)
     fields["weight_format"] = _weight_format(config)
-    _note_omissions(config, fields["weight_format"])
+    if config.outer.get("vision_config"):
+        fields["vision_encoder"] = encoder_parameters(config.type)
+    _note_omissions(config, fields)
     return fields
 
 
@@ -168,10 +171,10 @@ _PART_READERS: Mapping[str, Callable[[Config, Fields], Fields]] = {
 """The reader of each name that `parts` in `hf_types.toml` can list."""
 
 
-def _note_omissions(config: Config, weight_format: WeightFormat | None) -> None:
+def _note_omissions(config: Config, fields: Fields) -> None:
     """Add a note for each thing that the file describes and that is not read."""
     for part in ("vision", "audio"):
-        if config.outer.get(f"{part}_config"):
+        if config.outer.get(f"{part}_config") and not fields.get(f"{part}_encoder"):
             config.notes.append(f"Only the language model is read; the {part} part is left out.")
 
     depth = config.optional("num_nextn_predict_layers", "mtp_num_hidden_layers", "num_mtp_modules")
@@ -180,7 +183,7 @@ def _note_omissions(config: Config, weight_format: WeightFormat | None) -> None:
             f"Multi-token prediction is left out; to train it, set `prediction_layers: {depth}`."
         )
 
-    if weight_format:
+    if weight_format := fields["weight_format"]:
         config.notes.append(
             f"`quantization_config` gives `weight_format: {weight_format}`, which counts only in "
             "`expert_placement`."

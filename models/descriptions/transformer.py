@@ -17,6 +17,7 @@ from pydantic import model_validator
 from planner.models.base.field_errors import field_error
 from planner.models.base.record import Count, Record, Text
 from planner.models.descriptions.catalog import model_fields_of
+from planner.models.descriptions.encoders import EncoderSize
 from planner.models.descriptions.number_formats import WeightFormat
 from planner.models.descriptions.settings import ModelSettings
 from planner.models.descriptions.tensors import Tensor, tensors_of
@@ -71,6 +72,9 @@ class _Dense(Record):
     """Whether all matrices and norms of the layers have biases, as in GPT-2."""
     positions: Count | None = None
     """Number of learned position embeddings."""
+    vision_encoder: EncoderSize | None = None
+    """Parameters of the checkpoint's vision encoder, which Trainer loads even to train on text.
+    They are not among the model's `parameters`."""
     weight_format: WeightFormat | None = None
     """Number format of the checkpoint's weights, such as `NVFP4`; only `expert_placement` uses it.
     A `config.json` gives it by its `quantization_config`."""
@@ -250,7 +254,15 @@ class Transformer(Variants, _Dense):
         return {name: feature for name, feature in FEATURES.items() if present[name]}
 
 
-_NOT_SHAPE = ("kind", "schema_version", "name", "source", "settings", "weight_format")
+_NOT_SHAPE = (
+    "kind",
+    "schema_version",
+    "name",
+    "source",
+    "settings",
+    "weight_format",
+    "vision_encoder",
+)
 """The fields in which a model may differ from its checkpoint, whose weights then still fit."""
 _BLOCK_SETTINGS = (
     "norm norm_placement qk_norm qkv_bias attention_output_bias feed_forward_bias attention_sinks "

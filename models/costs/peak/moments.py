@@ -39,7 +39,8 @@ def peak_memory(step: TrainingStep) -> tuple[Memory, Moment]:
 def _moments(step: TrainingStep) -> Moments:
     """Return each moment at which memory can peak, with all that the GPU holds then."""
     # The state is the GPU's weights, gradients and optimizer state.
-    state = step.state._replace(weights=step.state.weights + _other_model_bytes(step))
+    other_models = _encoder_bytes(step) + _reference_bytes(step)
+    state = step.state._replace(weights=step.state.weights + other_models)
     if step.layout.framework == "deepspeed":
         in_passes, update = _under_deepspeed(step, state)
     else:
@@ -57,11 +58,36 @@ def _moments(step: TrainingStep) -> Moments:
     return moments
 
 
-def _other_model_bytes(step: TrainingStep) -> Values:
-    """Return the bytes of a frozen vision encoder and of a separate reference model.
+def _encoder_bytes(step: TrainingStep) -> Values:
+    """Return the bytes of a vision encoder; Trainer loads the checkpoint's even for text."""
+    layout, state = step.layout, step.state
+    if layout.recipe.frozen_encoder:
+        return COMPUTED_BYTES * layout.recipe.frozen_encoder
+
+    parameters = step.model.vision_encoder
+    if not (parameters and layout.recipe.uses_trainer):
+        return 0.0
+    if layout.recipe.adapter:
+        return COMPUTED_BYTES * parameters
+
+    # Text gives the encoder no gradients, and so PyTorch's optimizer no state. Flat buffers cover
+    # it nevertheless: all state in DeepSpeed and FSDP1, and the buckets of DDP.
+    share = parameters / step.trained_parameters
+    if layout.framework == "deepspeed" or layout.uses_fsdp1:
+        return share * sum(state)
+    return share * (state.weights + _ddp_buckets(step))
+
+
+def _ddp_buckets(step: TrainingStep) -> Values:
+    """Return the buckets of DistributedDataParallel, which are a second copy of the gradients."""
+    has_buckets = (step.layout.sharding == "none") & (step.layout.replicas > 1)
+    return only_if(has_buckets, step.state.gradients)
+
+
+def _reference_bytes(step: TrainingStep) -> Values:
+    """Return the bytes of a separate reference model; 0 without one.
 
     Direct preference optimisation (DPO) compares the trained model with a frozen reference model.
-    The parameter counts `frozen_encoder` and `reference_parameters` are 0 if there is no such part.
     """
     layout = step.layout
 
@@ -71,9 +97,7 @@ def _other_model_bytes(step: TrainingStep) -> Values:
         # Under ZeRO-2, gathered 16-bit weights (`COMPUTED_BYTES` each) stay until the backward
         # pass. The reference model has no backward pass that would free them.
         per_parameter = per_parameter + COMPUTED_BYTES
-
-    encoder = COMPUTED_BYTES * layout.recipe.frozen_encoder
-    return encoder + per_parameter * step.reference_parameters
+    return per_parameter * step.reference_parameters
 
 
 def _under_pytorch(step: TrainingStep, state: Memory) -> tuple[Moments, Memory]:
@@ -83,9 +107,7 @@ def _under_pytorch(step: TrainingStep, state: Memory) -> tuple[Moments, Memory]:
         in_passes += in_layer(step, widths, layer)  # Each distinct kind of layer is taken once.
     in_passes.append(("backward", at_embedding(step)))
 
-    # The buckets of DistributedDataParallel are a second copy of the gradients.
-    has_buckets = (step.layout.sharding == "none") & (step.layout.replicas > 1)
-    buckets = only_if(has_buckets, state.gradients)
+    buckets = _ddp_buckets(step)
     in_passes = [(name, _with_buffers(memory, buckets)) for name, memory in in_passes]
     return in_passes, state._replace(buffers=buckets)
 

@@ -36,9 +36,12 @@ class ZeroBuffers:
         self._is_offloaded = recipe.offload != "none"
         self._gradient_bytes = FLOAT32 if layout.has_wide_zero3_adapters else recipe.gradient_bytes
 
-        # With 16-bit weights and 32-bit gradients, ZeRO-1 runs in `BF16_Optimizer`.
+        # With 16-bit weights and 32-bit gradients, ZeRO-1 runs in `BF16_Optimizer`, which cannot
+        # offload.
         has_wider_gradients = recipe.parameter_bytes < recipe.gradient_bytes
-        self._uses_bf16_optimizer = self._stage == 1 and has_wider_gradients
+        self._uses_bf16_optimizer = (
+            self._stage == 1 and has_wider_gradients and not self._is_offloaded
+        )
 
         # Sizes in parameters.
         self._bucket = recipe.bucket_parameters(step.model.hidden)

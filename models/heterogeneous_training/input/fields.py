@@ -27,6 +27,7 @@ from planner.models.base.quantities import AnySize, Duration, Rate
 from planner.models.base.record import ONE_OR_MORE, Count, Name, Record, Share, Text
 from planner.models.costs.layout import Sharding
 from planner.models.descriptions.attention_kernels import has_head_limit, has_wide_heads
+from planner.models.descriptions.encoders import EncoderSize
 from planner.models.descriptions.job import Dispatcher, Recipe, RunLength, Tokens
 from planner.models.descriptions.settings import merged
 from planner.models.descriptions.transformer import Transformer, model_fields_of
@@ -88,6 +89,8 @@ class _DenseModel(Preset):
     """Whether the input and output embeddings are tied."""
     positions: Count | None = None
     """Rows of a learned position embedding; too small to count in time and memory."""
+    vision_encoder: EncoderSize | None = None
+    """Parameters of the checkpoint's vision encoder, which Trainer loads even to train on text."""
 
     @classmethod
     def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:

@@ -147,7 +147,7 @@ def _flags(launch: Launch, job: TorchTitanJob, notes: list[str]) -> tuple[str, s
 
 def _base_recipe_note(model: "Transformer") -> str:
     """Return what the recipe that the flags override must build."""
-    labels = {"name", "source", "weight_format"}
+    labels = {"name", "source", "weight_format", "vision_encoder"}
     fields = model.model_dump(mode="json", exclude_defaults=True, exclude=labels)
     note = f"The flags hold no model. The recipe must build this one: {json.dumps(fields)}."
     if model.settings:  # RoPE, norms, biases, activation and router, where these are known.

@@ -190,7 +190,7 @@ def _samples(instance: HeterogeneousTraining) -> str:
 
 def _software(instance: HeterogeneousTraining, plan: object) -> Iterator[str]:
     """Yield the settings of the framework that decide time and memory."""
-    training = instance.view.training
+    training, model = instance.view.training, instance.model
     if training.uses_trainer:  # That is Hugging Face's Trainer.
         place = " on the host" if training.offload == "optimizer" else ""
         yield (
@@ -199,6 +199,9 @@ def _software(instance: HeterogeneousTraining, plan: object) -> Iterator[str]:
         )
         if size := training.frozen_encoder:  # Its number of parameters.
             yield f"A frozen encoder adds {size / 1e6:,.0f}M weights, but no time or activations."
+        elif model and model.vision_encoder:
+            millions = model.vision_encoder / 1e6
+            yield f"The checkpoint's vision encoder adds {millions:,.0f}M unused weights."
     else:
         yield from map(Aside, _optimisations(instance, plan))
 

@@ -14,7 +14,7 @@ Settings are looked up by *role*, since their names differ between programs: `na
 import re
 from typing import Any
 
-from planner.formats.frameworks.huggingface.settings import KEYS, Settings
+from planner.formats.frameworks.huggingface.settings import Settings
 from planner.models.costs.adapters import (
     adapted,
     adapts_experts,
@@ -22,6 +22,7 @@ from planner.models.costs.adapters import (
     trainable_parameters,
 )
 from planner.models.costs.widths import widths_of
+from planner.models.descriptions.encoders import encoder_parameters
 from planner.models.descriptions.job import Adapter, Recipe
 from planner.models.descriptions.module_patterns import checked_pattern
 from planner.models.descriptions.transformer import Transformer
@@ -154,10 +155,8 @@ def _target_modules(settings: Settings) -> list[str] | str:
 
 def _remark_on_vision_encoder(settings: Settings) -> None:
     # The model has a vision encoder if its name matches a known one, or a setting is about images.
-    model_name = (settings.value_for("model") or "").lower()
-    has_encoder = re.search("|".join(KEYS["encoders"]), model_name) or settings.enabled_for(
-        "images"
-    )
+    model_name = settings.value_for("model") or ""
+    has_encoder = encoder_parameters(model_name) or settings.enabled_for("images")
     if has_encoder and settings.traits.adapts_frozen_encoder:
         settings.remark("unpriced", "adapters on modules of a vision encoder, if the targets match")
 

@@ -15,8 +15,9 @@ Other programs have other names, so settings are looked up by their role, such a
 import re
 from typing import Any
 
-from planner.formats.frameworks.huggingface.settings import KEYS, Settings
+from planner.formats.frameworks.huggingface.settings import Settings
 from planner.formats.source import Source
+from planner.models.descriptions.encoders import encoder_parameters
 
 _TRAINER = r"(?<![a-z])(sft|dpo|orpo|cpo|simpo|kto|grpo|rloo|ppo|gkd|reward)(?![a-z])"
 """Matches a trainer's name that is not part of a longer word, as `dpo` in `llama_dpo_v2`."""
@@ -203,8 +204,4 @@ def _encoder_parameters(settings: Settings) -> float:
     name = settings.value_for("model") or ""
     if settings.supplied.model and settings.supplied.model.name:
         name = settings.supplied.model.name
-    name = name.lower().replace("_", "-").replace("qwen-", "qwen")
-
-    # The parameters of known encoders, by a regular expression for the model's name.
-    sizes: dict[str, float] = KEYS["encoders"]
-    return next((size for pattern, size in sizes.items() if re.search(pattern, name)), 0)
+    return encoder_parameters(name) or 0
