@@ -17,10 +17,11 @@ _PARAMETERS = {
     r"qwen3-vl": 576_000_000,
     r"qwen3[.-]5\b": 447_000_000,
     r"gemma-?3(-(4|12|27)b|$)": 423_000_000,
+    r"gemma-?4(-(26|31)b|$)": 576_000_000,
     r"\bllama-?4\b": 872_000_000,
 }
 """By the first pattern that a name matches. The sizes include the projector, and are those that
-`transformers` 5.27 builds from the config.json of one model of the family."""
+`transformers` builds from the config.json of one model of the family."""
 
 
 def encoder_parameters(name: str) -> int | None:

@@ -1,6 +1,6 @@
 """The memory that FSDP1 holds beyond FSDP2's in the backward pass, in bytes on one GPU.
 
-The gradients follow traces of Trainer with PyTorch 2.13; `tests/peers/test_trainer_memory.py` makes
+The gradients follow traces of Trainer with PyTorch 2.13; `tests/peers/test_fsdp1_traces.py` makes
 such traces.
 """
 

@@ -39,9 +39,11 @@ class ZeroBuffers:
         # With 16-bit weights and 32-bit gradients, ZeRO-1 runs in `BF16_Optimizer`, which cannot
         # offload.
         has_wider_gradients = recipe.parameter_bytes < recipe.gradient_bytes
-        self._uses_bf16_optimizer = (
-            self._stage == 1 and has_wider_gradients and not self._is_offloaded
-        )
+        is_wide_zero1 = self._stage == 1 and has_wider_gradients
+        self._uses_bf16_optimizer = is_wide_zero1 and not self._is_offloaded
+
+        # Offloading ZeRO still sums such gradients in a partition on the GPU.
+        self._sums_on_gpu = self._is_offloaded and has_wider_gradients
 
         # Sizes in parameters.
         self._bucket = recipe.bucket_parameters(step.model.hidden)
@@ -65,9 +67,12 @@ class ZeroBuffers:
         if self._stage == 3:
             return self._gathered_weights()
 
+        accumulates = self._step.layout.micro_batches > 1
+        if self._stage == 2:
+            return only_if(accumulates, self._offloaded_sums())
+
         # ZeRO-1 reduces only in the last micro-batch, and frees its buckets only then.
-        keeps_buckets = (self._stage == 1) & (self._step.layout.micro_batches > 1)
-        return only_if(keeps_buckets, self._buckets())
+        return only_if((self._stage == 1) & accumulates, self._buckets())
 
     def in_backward(self, tensor: Values) -> Values:
         """Return the further bytes while the gradient of `tensor` parameters is reduced."""
@@ -78,7 +83,8 @@ class ZeroBuffers:
         if self._stage == 3:
             return self._gathered_weights() + temporary
         if self._is_offloaded:
-            return self._buckets() + np.maximum(temporary, self._oversized_gradients())
+            temporary = np.maximum(temporary, self._oversized_gradients())
+            return self._buckets() + self._offloaded_sums() + temporary
 
         # The reduced gradients are assembled in a buffer that holds whole tensors.
         partition = self._gradient_bytes * np.maximum(self._owned, self._largest)
@@ -106,6 +112,10 @@ class ZeroBuffers:
             return 0.0
         count = 2 if self._step.layout.recipe.overlap_gradients else 1
         return count * self._gradient_bytes * self._bucket
+
+    def _offloaded_sums(self) -> Values:
+        """Return the partition of 32-bit gradients, until it goes to the host for the update."""
+        return only_if(self._sums_on_gpu, self._gradient_bytes * self._owned)
 
     def _flattened_bucket(self) -> Values:
         """Return the temporary copy in which a bucket is sent."""

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from planner.models.hierarchical_sharding.frameworks.peak_memory import fsdp2_saving
+from planner.models.hierarchical_sharding.input.training import Schedule
 from planner.models.hierarchical_sharding.view import TIE_RTOL, Layers, View
 
 
@@ -44,7 +45,12 @@ def smallest_memory(view: View) -> MemoryBreakdown:
 
     # A choice has one footprint per class. In a uniform plan, all classes use the same stage.
     choices = _best_per_buffer_size(footprints) if view.mixed else zip(*footprints, strict=True)
-    breakdowns = [_breakdown(view, choice) for choice in choices]
+
+    # A schedule is a choice of micro-batch size and recomputation. Among those with the same share
+    # for the loss, memory grows with the activations.
+    by_activations = sorted(view.schedules, key=lambda each: each.activations, reverse=True)
+    schedules = {each.loss_share: each for each in by_activations}.values()
+    breakdowns = [_breakdown(view, choice, each) for choice in choices for each in schedules]
     return min(breakdowns, key=lambda breakdown: breakdown.total)
 
 
@@ -121,8 +127,8 @@ def _best_per_buffer_size(
         yield tuple(choice)
 
 
-def _breakdown(view: View, choice: Sequence[_Footprint]) -> MemoryBreakdown:
-    """Return the memory of a device with one footprint per class and the least activations."""
+def _breakdown(view: View, choice: Sequence[_Footprint], schedule: Schedule) -> MemoryBreakdown:
+    """Return the memory of a device with one footprint per class."""
     terms = {
         "parameters": sum(option.parameters for option in choice),
         "gradients": sum(option.gradients for option in choice),
@@ -130,8 +136,7 @@ def _breakdown(view: View, choice: Sequence[_Footprint]) -> MemoryBreakdown:
         "kept": sum(option.kept for option in choice),
         "gather_buffer": max(option.gather for option in choice),
         "scatter_buffer": max(option.scatter for option in choice),
-        # A schedule is a choice of micro-batch size and recomputation.
-        "activations": min(schedule.activations for schedule in view.schedules),
+        "activations": schedule.activations,
         "reserve": view.reserved_memory,
     }
 
@@ -142,5 +147,5 @@ def _breakdown(view: View, choice: Sequence[_Footprint]) -> MemoryBreakdown:
         # The saving is computed from all kinds of memory. These include a second, more local copy
         # of the parameters (ZeRO++'s hpZ), which the smallest plan never has.
         without_secondary_copy = terms | {"secondary": 0.0}
-        terms["saved_by_FSDP2"] = -fsdp2_saving(view, without_secondary_copy)
+        terms["saved_by_FSDP2"] = -fsdp2_saving(view, schedule, without_secondary_copy)
     return MemoryBreakdown(terms)

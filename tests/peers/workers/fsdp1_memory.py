@@ -25,7 +25,7 @@ from two_memories import TwoMemories
 def offload_to(memories):
     """Make FSDP1's copies between a GPU and its host cross the two memories."""
     pass_for_gpus(lambda flat: memories.is_on_host(flat.grad))
-    torch.Tensor.pin_memory = lambda tensor: memories.to_host(tensor)  # noqa: PLW0108 (binds `tensor`)
+    torch.Tensor.pin_memory = lambda tensor: memories.to_host(tensor)
     cast_shard = FlatParamHandle._use_low_precision_shard
 
     def fetch_and_cast_shard(handle):
@@ -53,7 +53,11 @@ def arguments_of(case, folder):
     return transformers.TrainingArguments(
         folder,
         fsdp=" ".join(options),
-        fsdp_config={"version": 1, "sync_module_states": False, **case.get("fsdp_config", {})},
+        fsdp_config={
+            "version": 1,
+            "sync_module_states": False,
+            "backward_prefetch": case["prefetch"],
+        },
         accelerator_config={"gradient_accumulation_kwargs": accumulation},
         per_device_train_batch_size=case["micro_batch"],
         gradient_accumulation_steps=job["global_batch"] // (case["gpus"] * case["micro_batch"]),

@@ -3,6 +3,7 @@
 import weakref
 
 import torch
+from torch.distributed.tensor import DTensor
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 from trainer_memory import run_for_sizes
@@ -61,10 +62,14 @@ class TwoMemories(TorchDispatchMode):
         self.total -= self._gpu_bytes.pop(key) or 0
 
     def __torch_dispatch__(self, operation, types, args=(), kwargs=None):
+        if DTensor in types:
+            return NotImplemented  # It comes back with the local shards.
+
         result = run_for_sizes(operation, args, kwargs)
         first = next(filter(torch.is_tensor, tree_leaves(args)), None)
         names_device = (kwargs or {}).get("device") is not None
         stays_on_host = first is not None and not names_device and self.is_on_host(first)
-        for tensor in filter(torch.is_tensor, tree_leaves(result)):
-            self._count(tensor.untyped_storage(), is_on_host=stays_on_host)
+        for tensor in tree_leaves(result):
+            if torch.is_tensor(tensor) and not isinstance(tensor, DTensor) and not tensor.is_meta:
+                self._count(tensor.untyped_storage(), is_on_host=stays_on_host)
         return result
