@@ -26,6 +26,7 @@ ALL_OFFLOADED = OFFLOAD | {"offload_weights": True}
 OVERLAP = {"overlap_gradients": True}
 AUTO = {"reduce_bucket_size": "auto"}
 SWIFT = {"reduce_bucket_size": 200_000_000}
+WIDE = {"gradient_bytes": 4}
 FULL = {"recompute": "full"}
 TWICE = {"micro_batches": 2}
 
@@ -62,6 +63,9 @@ def saved(model, stage, gpus, fields):
         (2, 4, {}, 2 * 1600 + 2 * 100 + 8 * 4160 / 4),
         (2, 4, OVERLAP, 2 * 1600 + 4 * 100 + 8 * 4160 / 4),
         (2, 4, AUTO, 2 * 1600 + 2 * 8**2 + 8 * 4160 / 4),
+        # 32-bit gradients are summed in a partition, and not in `BF16_Optimizer`.
+        (1, 4, WIDE | TWICE, 2 * 1600 + 4 * 100 + 4 * 4160 / 4 + 8 * 4160 / 4),
+        (2, 4, WIDE, 2 * 1600 + 4 * 100 + 4 * 4160 / 4 + 8 * 4160 / 4),
         # The bucket, the whole gathered model, and a shard in 16 and in 64 bits.
         (3, 4, {}, 2 * 100 + 2 * SMALL.parameters + (2 + 8) * 1600 / 4),
     ],

@@ -2,6 +2,7 @@
 
 import pytest
 from flat_layouts import layout_of
+from fsdp1_traces import TRACES
 
 from planner.models.costs.activations.layer import whole_layer
 from planner.models.costs.compute import Device
@@ -19,6 +20,10 @@ FSDP1 = {"framework": "transformers", "sharding": "parameters", "data": 4, "fsdp
 OFFLOADED = {"offload": "optimizer", "offload_weights": True}
 UNSYNCED = {"micro_batches": 2, "sync_each_batch": False}
 LORA = {"adapter": Adapter(rank=2, targets=("q", "v"))}
+LAYERS, TABLES = 2 * 480, 2 * 1600
+"""Parameters of `small_model`."""
+SHARD = 4 / 4
+"""Bytes per parameter of a gradient on one of four GPUs."""
 
 
 def small_model(**changes):
@@ -41,21 +46,29 @@ def test_tied_tables_have_three_gradients():
 
 
 @pytest.mark.parametrize(
-    ("fields", "per_parameter"),
+    ("fields", "gradients"),
     [
-        ({"micro_batches": 2}, 4 / 4),
-        (UNSYNCED, 2),
-        (UNSYNCED | {"fsdp_version": 2}, 2),
-        (UNSYNCED | {"data": 2, "gradient_bytes": 8}, 8 / 2),
-        (OFFLOADED, 4 / 4),
-        (OFFLOADED | {"sync_each_batch": False}, 4 / 4),
-        (OFFLOADED | UNSYNCED, 2 + 4 / 4),
-        (OFFLOADED | {"micro_batches": 2}, 2 + 4 / 4),
+        ({}, SHARD * LAYERS),
+        ({"micro_batches": 2}, SHARD * 4160),
+        (UNSYNCED, SHARD * LAYERS + 2 * TABLES),
+        (UNSYNCED | {"micro_batches": 3}, 2 * 4160),
+        (UNSYNCED | {"fsdp_version": 2}, 2 * 4160),
+        (UNSYNCED | {"gradient_bytes": 12}, 12 / 4 * LAYERS + 2 * TABLES),
+        (OFFLOADED, SHARD * LAYERS),
+        (OFFLOADED | {"shard_group": 2}, 4 / 2 * LAYERS),
+        (OFFLOADED | UNSYNCED, SHARD * LAYERS + 2 * TABLES),
+        (OFFLOADED | {"micro_batches": 2}, SHARD * LAYERS + 2 * TABLES),
         (OFFLOADED | {"micro_batches": 2, "fsdp_version": 2}, 0),
     ],
 )
-def test_gradients_are_sharded_or_whole_or_both(fields, per_parameter):
-    assert peak(small_model(), **fields).gradients == per_parameter * 4160
+def test_the_gradients_while_the_tables_are_unfinished(fields, gradients):
+    assert peak(small_model(), **fields).gradients == gradients
+
+
+def test_a_pass_without_reductions_frees_no_weights_under_zero2():
+    fields = UNSYNCED | {"micro_batches": 3}
+    zero2, zero3 = (peak(small_model(), **fields, sharding=x) for x in ("gradients", "parameters"))
+    assert zero2.buffers - zero3.buffers == 2 * LAYERS
 
 
 def test_each_adapter_saves_its_own_input():
@@ -88,10 +101,6 @@ def test_the_peak_agrees_with_a_trace(name, sequence, fields, traced_gib):
     assert 0.97 <= sum(memory) / 2**30 / traced_gib <= 1.09
 
 
-def test_offloaded_gradients_are_sharded_within_a_shard_group():
-    assert peak(small_model(), **OFFLOADED, shard_group=2).gradients == 4 * 4160 / 2
-
-
 def test_full_training_keeps_only_the_checkpoint_of_each_layer():
     models = [small_model(layers=layers, vocabulary=20) for layers in (40, 41)]
     fewer, more = (peak(each, 64, recompute="full").activations for each in models)
@@ -101,3 +110,9 @@ def test_full_training_keeps_only_the_checkpoint_of_each_layer():
 def test_an_unwrapped_model_is_gathered_whole_beside_two_copies_of_its_gradient():
     memory = peak(small_model(), fsdp_wrap=False)
     assert (memory.buffers, memory.gradients) == (3 * 2 * 4160, 0)
+
+
+@pytest.mark.parametrize("trace", TRACES, ids=lambda trace: trace.model)
+def test_the_peak_agrees_with_traces_that_no_term_was_chosen_for(trace):
+    memory = peak(Transformer.named(trace.model), trace.sequence, loss="full", **trace.fields)
+    assert 0.95 <= sum(memory) / 2**30 / trace.gib <= 1.15

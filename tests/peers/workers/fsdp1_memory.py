@@ -1,6 +1,6 @@
 """Measures the peak bytes of live GPU tensors in two steps of Trainer under FSDP1, on a CPU.
 
-The argument is a JSON list of cases, as for `trainer_memory.py`; the peaks go to the same path with
+The argument is a JSON list of the cases of `test_fsdp1_traces.py`; the peaks go to that path with
 `.measured`. The process is one rank of a fake group. The delays of CUDA's streams and the waste of
 its allocator are missing.
 """
@@ -16,7 +16,6 @@ from pathlib import Path
 import torch
 import transformers
 from fsdp1_gradients import pass_for_gpus
-from peft import LoraConfig, get_peft_model
 from torch.distributed.fsdp._flat_param import FlatParamHandle
 from torch.testing._internal.distributed.fake_pg import FakeStore
 from two_memories import TwoMemories
@@ -40,16 +39,15 @@ def offload_to(memories):
 
 
 def arguments_of(case, folder):
-    job = case["job"]
     strategy = "full_shard" if case["sharding"] == "parameters" else "shard_grad_op"
     os.environ["FSDP_SHARDING_STRATEGY"] = strategy  # As Accelerate's launcher sets it.
     options = [strategy]
-    if job["fsdp_wrap"]:
+    if case["wrap"]:
         options.append("auto_wrap")
-    if job["offload"] != "none":
+    if case["offload"]:
         options.append("offload")
 
-    accumulation = {"sync_each_batch": job["sync_each_batch"]}
+    accumulation = {"sync_each_batch": case["sync_each_batch"]}
     return transformers.TrainingArguments(
         folder,
         fsdp=" ".join(options),
@@ -60,7 +58,7 @@ def arguments_of(case, folder):
         },
         accelerator_config={"gradient_accumulation_kwargs": accumulation},
         per_device_train_batch_size=case["micro_batch"],
-        gradient_accumulation_steps=job["global_batch"] // (case["gpus"] * case["micro_batch"]),
+        gradient_accumulation_steps=case["micro_batches"],
         gradient_checkpointing=case["recompute"] == "full",
         gradient_checkpointing_kwargs={"use_reentrant": False},
         bf16=True,
@@ -75,11 +73,7 @@ def arguments_of(case, folder):
 
 def build(case):
     config = transformers.AutoConfig.for_model(**case["config"], use_cache=False)
-    model = transformers.AutoModelForCausalLM.from_config(config, dtype=torch.bfloat16)
-    if adapter := case["job"]["adapter"]:
-        modules = [f"{target}_proj" for target in adapter["targets"]]
-        return get_peft_model(model, LoraConfig(r=adapter["rank"], target_modules=modules))
-    return model
+    return transformers.AutoModelForCausalLM.from_config(config, dtype=torch.bfloat16)
 
 
 class ForgetSetup(transformers.TrainerCallback):
@@ -94,18 +88,19 @@ class ForgetSetup(transformers.TrainerCallback):
 
 
 def measure(case):
-    gpus, job = case["gpus"], case["job"]
+    gpus = case["gpus"]
     os.environ |= {"RANK": "0", "LOCAL_RANK": "0"}
     os.environ |= {"WORLD_SIZE": str(gpus), "LOCAL_WORLD_SIZE": str(gpus)}
     torch.distributed.init_process_group("fake", rank=0, world_size=gpus, store=FakeStore())
     memories = TwoMemories()
-    if job["offload"] == "none":
-        pass_for_gpus()
-    else:
+    if case["offload"]:
         offload_to(memories)
+    else:
+        pass_for_gpus()
 
-    tokens = torch.zeros(job["sequence"], dtype=torch.long)
-    samples = [{"input_ids": tokens, "labels": tokens}] * 2 * job["global_batch"]
+    tokens = torch.zeros(case["sequence"], dtype=torch.long)
+    global_batch = gpus * case["micro_batch"] * case["micro_batches"]
+    samples = [{"input_ids": tokens, "labels": tokens}] * 2 * global_batch
     with tempfile.TemporaryDirectory() as folder, memories:
         arguments = arguments_of(case, folder)
         trainer = transformers.Trainer(build(case), arguments, train_dataset=samples)

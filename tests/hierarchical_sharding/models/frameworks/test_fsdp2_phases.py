@@ -6,7 +6,7 @@ from fsdp2_traces import TRACES
 import planner as pl
 from planner.models.hierarchical_sharding.frameworks.peak_memory import _fullest_fsdp2_phase
 from planner.models.hierarchical_sharding.proofs.memory_bound import smallest_memory
-from planner.models.hierarchical_sharding.reporting.question import question_rows
+from planner.results.instance import question_rows
 from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
 
 GIB = 2**30
