@@ -88,9 +88,9 @@ def test_adapters_retain_two_hidden_states_in_each_layer():
     ("name", "sequence", "fields", "traced_gib"),
     [
         ("qwen2.5-32b", 2048, OFFLOADED, 39.23),
-        ("qwen2.5-7b", 2048, OFFLOADED | UNSYNCED, 27.24),
+        ("qwen2.5-7b", 2048, OFFLOADED | UNSYNCED, 20.15),
         ("qwen2.5-7b", 2048, UNSYNCED | {"data": 8, "sharding": "gradients"}, 42.96),
-        ("qwen3-1.7b", 512, OFFLOADED | {"data": 2}, 5.53),
+        ("qwen3-1.7b", 512, OFFLOADED | {"data": 2}, 4.95),
         ("qwen3-4b", 2048, UNSYNCED | {"data": 8}, 17.72),
         ("qwen3-4b", 2048, UNSYNCED | {"data": 8, "fsdp_version": 2}, 17.72),
     ],
