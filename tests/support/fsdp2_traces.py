@@ -32,7 +32,7 @@ class Trace(NamedTuple):
 
 TRACES = [
     Trace("llama-3-70b", 64, 2048, "zero3", "4x1-full", 28.45),
-    Trace("llama-3.2-1b", 16, 4096, "mics", "2x2-full", 1),
-    Trace("qwen3-1.7b", 8, 512, "zero3", "4x1-full", 1),
-    Trace("llama-3-8b", 16, 2048, "shard_grad_op", "4x1-none", 1),
+    Trace("llama-3.2-1b", 16, 4096, "mics", "2x2-full", 15.28),
+    Trace("qwen3-1.7b", 8, 512, "zero3", "4x1-full", 5.71),
+    Trace("llama-3-8b", 16, 2048, "shard_grad_op", "4x1-none", 38.32),
 ]
