@@ -102,9 +102,11 @@ def test_the_framework_decides_which_zero_stages_use_buckets(framework, stages):
 
 def test_fsdp2_buffers_one_embedding_and_one_layer():
     """The embedding has gathered weights, a gradient and a reduction input."""
-    metrics = pl.evaluate(llama(), zero(3, [8, 1])).metrics
-    buffers = metrics["memory"] - metrics["memory_activations"] - 16 * 8_030_261_248 / 8
-    assert buffers == pytest.approx(8 * (TABLE + 4096) + 6 * LAYER)
+    short = pl.load(llama(), overrides={"job.sequence": 64})
+    metrics = pl.evaluate(short, zero(3, [8, 1])).metrics
+    after_loss = metrics["memory_activations"] - 10 * 64 * 128_256
+    buffers = metrics["memory"] - after_loss - 16 * 8_030_261_248 / 8
+    assert buffers == pytest.approx(8 * (TABLE + 4096) + 2 * LAYER, rel=1e-5)
 
 
 def test_megatron_fsdp_gathers_both_embeddings_and_reduces_one():

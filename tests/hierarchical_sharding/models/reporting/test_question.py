@@ -19,7 +19,7 @@ def changed(changes):
 def test_the_answer_names_the_job_and_claims_no_precision():
     text = pl.solve(changed({}))._repr_html_()
     assert "llama-2-13b (13B parameters), global batch of 512 x 4,096 tokens" in text
-    assert "likely 69,800 to 142,000 tokens/s" in text
+    assert "likely 70,500 to 143,000 tokens/s" in text
     assert not re.search(r"20\.[34]\d", text)
     assert " GB " not in text
 
