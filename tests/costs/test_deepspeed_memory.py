@@ -153,6 +153,7 @@ def test_frozen_matrices_of_zero3_save_their_inputs():
         ("llama-3.2-1b", 1, 8, 2048, SWIFT, 10.31),
         ("llama-3.2-1b", 1, 8, 1024, FULL | TWICE | lora(16, wide=False), 4.83),
         ("mistral-7b-v0.1", 1, 4, 8192, SWIFT, 85.94),
+        ("mistral-7b-v0.3", 1, 4, 1024, FULL | OFFLOAD | WIDE, 50.26),
         ("qwen2.5-7b", 2, 8, 4096, {"loss": "fused"}, 52.76),
         ("qwen2.5-14b", 2, 8, 512, TWICE | AUTO | OVERLAP, 61.96),
         ("qwen2.5-7b", 2, 1, 1024, FULL | TWICE | OFFLOAD, 21.42),
@@ -166,7 +167,7 @@ def test_frozen_matrices_of_zero3_save_their_inputs():
     ],
 )
 def test_peaks_follow_traces(model, stage, gpus, sequence, fields, traced_gib):
-    """The live tensors of DeepSpeed 0.20.3 and transformers 5.27, with `meta` as the GPU."""
+    """The live tensors of DeepSpeed 0.20.3 and transformers 5.27, without those of the host."""
     peak = costs(named(model), stage, gpus, fields, sequence).peak
     assert 0.985 < sum(peak) / GIB / traced_gib < 1.025
 
