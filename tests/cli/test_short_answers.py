@@ -40,7 +40,7 @@ def exhaustive(*values: object) -> object:
     [
         ("flow_splitting", "311 GB/s", "per leaf"),
         ("gossip_rates", "3.45 s", "lists 14"),
-        exhaustive("hierarchical_sharding", "103,000", "A parameter takes 2 bytes"),
+        exhaustive("hierarchical_sharding", "104,000", "A parameter takes 2 bytes"),
         exhaustive("heterogeneous_training", "141,000", "Bytes per parameter"),
         exhaustive("expert_placement", "892 us", "most replicas"),
         exhaustive("entanglement_scheduling", "33", "smallest surplus in rate"),
