@@ -53,7 +53,7 @@ def test_tied_tables_have_three_gradients():
         (UNSYNCED, SHARD * LAYERS + 2 * TABLES),
         (UNSYNCED | {"micro_batches": 3}, 2 * 4160),
         (UNSYNCED | {"fsdp_version": 2}, 2 * 4160),
-        (UNSYNCED | {"gradient_bytes": 12}, 12 / 4 * LAYERS + 2 * TABLES),
+        (UNSYNCED | {"data": 8}, 4 / 8 * LAYERS + 2 * TABLES),
         (OFFLOADED, SHARD * LAYERS),
         (OFFLOADED | {"shard_group": 2}, 4 / 2 * LAYERS),
         (OFFLOADED | UNSYNCED, SHARD * LAYERS + 2 * TABLES),
@@ -116,3 +116,10 @@ def test_an_unwrapped_model_is_gathered_whole_beside_two_copies_of_its_gradient(
 def test_the_peak_agrees_with_traces_that_no_term_was_chosen_for(trace):
     memory = peak(Transformer.named(trace.model), trace.sequence, loss="full", **trace.fields)
     assert 0.95 <= sum(memory) / 2**30 / trace.gib <= 1.15
+
+
+def test_zero2_copies_the_last_layers_gradient_before_it_frees_any_weights():
+    """A trace of Llama 2 7B with 8 layers peaks there, at 4.52 GiB."""
+    model = Transformer.named("llama-2-7b").model_copy(update={"layers": 8})
+    fields = OFFLOADED | {"data": 8, "sharding": "gradients", "recompute": "full", "loss": "full"}
+    assert sum(peak(model, 256, **fields)) / 2**30 == pytest.approx(4.52, rel=0.02)
