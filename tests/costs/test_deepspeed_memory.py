@@ -26,6 +26,7 @@ ALL_OFFLOADED = OFFLOAD | {"offload_weights": True}
 OVERLAP = {"overlap_gradients": True}
 AUTO = {"reduce_bucket_size": "auto"}
 SWIFT = {"reduce_bucket_size": 200_000_000}
+WIDE = {"gradient_bytes": 4}
 FULL = {"recompute": "full"}
 TWICE = {"micro_batches": 2}
 
@@ -62,6 +63,9 @@ def saved(model, stage, gpus, fields):
         (2, 4, {}, 2 * 1600 + 2 * 100 + 8 * 4160 / 4),
         (2, 4, OVERLAP, 2 * 1600 + 4 * 100 + 8 * 4160 / 4),
         (2, 4, AUTO, 2 * 1600 + 2 * 8**2 + 8 * 4160 / 4),
+        # 32-bit gradients are summed in a partition, and not in `BF16_Optimizer`.
+        (1, 4, WIDE | TWICE, 2 * 1600 + 4 * 100 + 4 * 4160 / 4 + 8 * 4160 / 4),
+        (2, 4, WIDE, 2 * 1600 + 4 * 100 + 4 * 4160 / 4 + 8 * 4160 / 4),
         # The bucket, the whole gathered model, and a shard in 16 and in 64 bits.
         (3, 4, {}, 2 * 100 + 2 * SMALL.parameters + (2 + 8) * 1600 / 4),
     ],
@@ -149,6 +153,7 @@ def test_frozen_matrices_of_zero3_save_their_inputs():
         ("llama-3.2-1b", 1, 8, 2048, SWIFT, 10.31),
         ("llama-3.2-1b", 1, 8, 1024, FULL | TWICE | lora(16, wide=False), 4.83),
         ("mistral-7b-v0.1", 1, 4, 8192, SWIFT, 85.94),
+        ("mistral-7b-v0.3", 1, 4, 1024, FULL | OFFLOAD | WIDE, 50.26),
         ("qwen2.5-7b", 2, 8, 4096, {"loss": "fused"}, 52.76),
         ("qwen2.5-14b", 2, 8, 512, TWICE | AUTO | OVERLAP, 61.96),
         ("qwen2.5-7b", 2, 1, 1024, FULL | TWICE | OFFLOAD, 21.42),
@@ -162,7 +167,7 @@ def test_frozen_matrices_of_zero3_save_their_inputs():
     ],
 )
 def test_peaks_follow_traces(model, stage, gpus, sequence, fields, traced_gib):
-    """The live tensors of DeepSpeed 0.20.3 and transformers 5.27, with `meta` as the GPU."""
+    """The live tensors of DeepSpeed 0.20.3 and transformers 5.27, without those of the host."""
     peak = costs(named(model), stage, gpus, fields, sequence).peak
     assert 0.985 < sum(peak) / GIB / traced_gib < 1.025
 

@@ -75,6 +75,7 @@ class TrainingStep:
         # is "tied" if the model ties them, unless fine-tuning trains a separate copy of either.
         self.is_tied = "tied" in end_units(layout, is_tied=model.tied)
         self.head = embedding if self.is_tied else output
+        self.trained_tables = embedding.trained + only_if(not self.is_tied, output.trained)
 
         # A gradient has the format of its weight, normally 16 bits (`COMPUTED_BYTES`). Under
         # autocast, trained weights have 32 bits (`MASTER_BYTES`), and are cast for each product.
@@ -103,6 +104,8 @@ class TrainingStep:
         # Bytes that FSDP gathers for the unit of each table.
         if not self.has_units:
             self.gathered_embedding = self.gathered_head = 0.0
+        elif layout.is_unwrapped:  # The root unit holds the layers too.
+            self.gathered_embedding = self.gathered_head = self.unsharded_weights
         elif self.tables_share_unit:
             self.gathered_embedding = self.gathered_head = embedding.gathered + output.gathered
         else:
@@ -129,8 +132,9 @@ class TrainingStep:
         return only_if(layout.micro_batches > 1, COMPUTED_BYTES * self.trained_parameters)
 
     def gathered_layer(self, layer: State) -> Values:
-        """Return the bytes that FSDP gathers for a layer; 0 without FSDP."""
-        return layer.gathered if self.has_units else 0.0
+        """Return the bytes that FSDP gathers for a layer; 0 unless it is a unit of its own."""
+        is_unit = self.has_units and not self.layout.is_unwrapped
+        return layer.gathered if is_unit else 0.0
 
     def weight_copies(self, under_zero3: Values) -> Values:
         """Return the bytes of gathered or 16-bit weights between the two passes, without the head.
@@ -150,7 +154,4 @@ class TrainingStep:
         """Return the 16-bit copies of the layers' weights, which last through the forward pass."""
         if not self.layout.uses_autocast:
             return 0.0
-        in_tables = self.embedding.trained
-        if not self.is_tied:
-            in_tables = in_tables + self.head.trained
-        return COMPUTED_BYTES * (self.trained_parameters - in_tables)
+        return COMPUTED_BYTES * (self.trained_parameters - self.trained_tables)
