@@ -177,6 +177,11 @@ class Layout:
         """Whether each matrix product casts its 32-bit trained weights and its input to 16 bits."""
         return self.recipe.uses_trainer and self.recipe.parameter_bytes == 4 and not self.uses_fsdp
 
+    @property
+    def casts_frozen_weights(self) -> bool:
+        """Whether autocast makes 16-bit copies of frozen weights; FSDP gathers them in 16 bits."""
+        return self.recipe.has_wide_frozen_weights and not self.uses_fsdp
+
     @cached_property
     def has_moving_peak(self) -> bool:
         """Whether peak memory is the maximum over the phases of a step, not the sum of all terms.

@@ -51,6 +51,8 @@ def product_seconds(setting: Setting, hidden: int, parameters: Values) -> Values
 def conversion_bytes(setting: Setting) -> float:
     """Return the memory traffic of converting a dense weight to 16 bits for one pass."""
     recipe = setting.layout.recipe
+    if setting.layout.casts_frozen_weights and not recipe.is_quantised:
+        return AUTOCAST_BYTES
     if recipe.adapter:
         return DEQUANTISATION_BYTES[recipe.frozen_precision]
     if setting.layout.framework == "transformers" and recipe.master_weights:

@@ -48,7 +48,7 @@ def sharded_memory(layout: Layout, weights: Weights, shards: Values, unit: Unit)
     keeps_gathered_weights = per_parameter.buffers > 0
     gathered_frozen = only_if(keeps_gathered_weights, weights.frozen)
     return Memory(
-        weights=weights.trained * per_parameter.weights + weights.frozen / frozen_shards,
+        weights=weights.trained * per_parameter.weights + weights.stored_frozen / frozen_shards,
         gradients=weights.trained * per_parameter.gradients,
         optimizer=weights.trained * per_parameter.optimizer,
         buffers=weights.trained * per_parameter.buffers + gathered_frozen,
@@ -87,10 +87,10 @@ def _unsharded_bytes(layout: Layout, unit: Unit) -> _ParameterBytes:
     # Under autocast, trained weights have 32 bits. With LoRA (`adapter`), the library peft widens
     # only the adapters, so the embedding and the output layer keep 2 bytes (`COMPUTED_BYTES`).
     stays_in_16_bits = unit != "layer" and recipe.adapter and layout.uses_autocast
-    if not stays_in_16_bits:
+    if not stays_in_16_bits or recipe.has_wide_frozen_weights:
         return _ParameterBytes(weight, gradient, optimizer)
 
-    moments_follow_weights = recipe.optimizer != "adamw_8bit"
+    moments_follow_weights = recipe.optimizer != "adamw_8bit" and not recipe.wide_moments
     if moments_follow_weights:
         optimizer /= 2
     return _ParameterBytes(COMPUTED_BYTES, COMPUTED_BYTES, optimizer)

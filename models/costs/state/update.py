@@ -68,9 +68,9 @@ def host_bytes(layout: Layout, trained: Values, dense: int = 0, routed: int = 0)
     # The host holds the optimizer state and a 32-bit gradient of each trained parameter.
     size = only_if(recipe.offload != "none", trained * (recipe.optimizer_bytes + MASTER_BYTES))
     if recipe.offload_weights:
-        # It also holds the weights themselves; `.frozen` is the bytes of the untrained ones.
-        size += trained * recipe.parameter_bytes + routed_weights(layout, routed).frozen
-        size += Weights.of(layout, dense, is_quantisable=True).frozen
+        # It also holds the weights themselves; those that are not trained are given in bytes.
+        size += trained * recipe.parameter_bytes + routed_weights(layout, routed).stored_frozen
+        size += Weights.of(layout, dense, is_quantisable=True).stored_frozen
     return size / layout.optimizer_shards
 
 

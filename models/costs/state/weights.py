@@ -30,6 +30,8 @@ class Weights(NamedTuple):
     """Number of trained parameters."""
     frozen: Values = 0.0
     """Bytes, not the number, of the frozen parameters."""
+    widening: Values = 0.0
+    """Further bytes of frozen parameters that are stored in 32 bits, but gathered in 16."""
 
     @classmethod
     def of(
@@ -39,7 +41,14 @@ class Weights(NamedTuple):
         if layout.recipe.adapter is None:
             return cls(parameters)
         precision = layout.recipe.frozen_precision if is_quantisable else "bf16"
-        return cls(adapters, parameters * FROZEN_BYTES[precision])
+        is_wide = precision == "bf16" and layout.recipe.has_wide_frozen_weights
+        widening = parameters * (MASTER_BYTES - COMPUTED_BYTES) if is_wide else 0.0
+        return cls(adapters, parameters * FROZEN_BYTES[precision], widening)
+
+    @property
+    def stored_frozen(self) -> Values:
+        """The bytes in which the frozen parameters are stored."""
+        return self.frozen + self.widening
 
     def gathered(self, layout: Layout) -> Values:
         """Return the bytes of their all-gather."""

@@ -76,12 +76,21 @@ def find_repair(
 ) -> Result | None:
     """Return a feasible plan that takes few edits of a file, or `None`.
 
-    In the order of preference, it is another layout with the same sharding, the file's layout with
-    fused kernels, or a layout with another sharding.
+    In the order of preference, it is the file's own layout, another layout with the same sharding,
+    the file's layout with fused kernels, or a layout with another sharding. Each of them has the
+    file's `memory_savings`.
 
     Unless `may_slow`, it must be no worse than the file's plan in any scenario of `caution`.
     """
     file_plan = caution.file_plan
+    if configuration.memory_savings:
+        savings = {f"job.{name}": value for name, value in configuration.memory_savings.items()}
+        with without_notes():
+            instance = load_instance(instance, overrides=savings)
+        own_layout = evaluate_widened(instance, file_plan)
+        if not own_layout.violations:
+            return own_layout
+
     repair = _nearest_feasible(instance, file_plan, run)
     if repair and not may_slow and caution.regret(repair) > 1:
         repair = None

@@ -57,12 +57,14 @@ _TRAINING_FIELDS = (
     "quantised_experts",
     "optimizer",
     "master_weights",
+    "wide_frozen_weights",
+    "wide_moments",
     "precision",
 )
 """The fields of a job that change the trained model, and not only time or memory."""
-_TRAINING_SETTINGS = re.compile("_len|dtype|adapter|^optim|[48]bit")
+_TRAINING_SETTINGS = re.compile("_len")
 """Matches those `Configuration.required` settings that change the trained model, such as
-`max_length` or `load_in_4bit`."""
+`max_length`."""
 
 
 class Remark(Record):
@@ -79,8 +81,6 @@ class Remark(Record):
     affects: tuple[Quantity, ...] = ()
     """What may be wrong by more than the model's error; the verdict then quotes this remark.
     With `memory`, no edit spends memory. With `time`, none is proposed for speed."""
-    memory_factors: tuple[tuple[str, float], ...] = ()
-    """Known errors: the multiple of a metric, such as `peak_memory`, that a run may need."""
     is_premise: bool = False
     """Whether it says which job is judged; the verdict quotes these too."""
     condition: str = ""
@@ -309,7 +309,10 @@ class Configuration:
     is_refused: Callable[[Layout], bool] = lambda _: False
     """Whether the program would stop if the file were edited to have a layout."""
     improvements: Mapping[str, Any] = field(default_factory=dict)
-    """Fields of `Job` for the recommended plan: switches that leave the training result alone."""
+    """Fields of `Job` for the recommended plan: switches that leave the training result alone,
+    and the `memory_savings`."""
+    memory_savings: Mapping[str, Any] = field(default_factory=dict)
+    """Fields of `Job` that end a waste of memory, such as FSDP1 without wrapping."""
     search: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `search` that keep the recommended plan to what `spell` can express."""
     sharded_job: Mapping[str, Any] = field(default_factory=dict)

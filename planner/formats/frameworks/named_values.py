@@ -48,7 +48,6 @@ class NamedValues(ABC):
         *,
         code: RemarkCode | None = None,
         affects: tuple[Quantity, ...] = (),
-        memory_factors: Mapping[str, float] | None = None,
     ) -> None:
         """Add a remark about a setting, a place or the whole file.
 
@@ -66,8 +65,6 @@ class NamedValues(ABC):
             Identifies a remark on which the answer depends.
         affects
             The predictions that may be wrong by more than the cost model's usual error.
-        memory_factors
-            For metrics such as `peak_memory`, the multiple of the prediction that a run may need.
         """
         if isinstance(about, str):
             text = f"{self.shown(about)}: {text}".removesuffix(": ")
@@ -77,13 +74,7 @@ class NamedValues(ABC):
 
         self.remarks.append(
             Remark(
-                kind=kind,
-                text=text,
-                code=code,
-                file=place.file,
-                line=place.line,
-                affects=affects,
-                memory_factors=tuple(memory_factors.items()) if memory_factors else (),
+                kind=kind, text=text, code=code, file=place.file, line=place.line, affects=affects
             )
         )
 

@@ -18,6 +18,7 @@ from planner.formats.frameworks.configuration import Configuration, Remark, Supp
 from planner.formats.frameworks.huggingface import config as hf_config
 from planner.formats.frameworks.huggingface.model import with_checkpoint
 from planner.formats.frameworks.huggingface.settings import KEYS, traits_of
+from planner.formats.frameworks.megatron.model import has_sinks
 from planner.formats.frameworks.rank_pools import pipeline_stages, pool_of_each_rank, spread_pools
 from planner.formats.frameworks.reader_choice import read_file
 from planner.loading.shared.sources import catalog_entry
@@ -73,6 +74,12 @@ def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, T
         text = f"{quote(checkpoint)} has the shape of {parent}; if not, give its config.json"
         remarks.append(Remark(kind="assumed", text=text))
 
+    # Attention with sinks changes the job, and the reader knows only the catalog's models.
+    if has_sinks(model) and "flash_attention" not in job and not supplied.model:
+        configuration, _ = read_configuration(path, replace(supplied, model=model))
+        job = dict(configuration.job)
+        remarks = list(dict.fromkeys([*configuration.remarks, *remarks]))
+
     if supplied.ignores_launcher:
         configuration = replace(configuration, batch_gpus=None)
     model = model.model_copy(update={"name": model.name or hf_config.name_of(Path(path.stem))})
@@ -125,6 +132,14 @@ def for_gpus(
     on_gpus = replace(supplied, gpus=gpus, gpus_per_node=gpus_per_node)
     configuration, _ = read_configuration(path, on_gpus)
     return configuration
+
+
+def without_flash_attention(found: Configuration) -> Configuration:
+    """Return a configuration for GPUs on which its program falls back to other attention."""
+    fallback = {"flash_attention": False}
+    return replace(
+        found, job={**found.job, **fallback}, improvements={**found.improvements, **fallback}
+    )
 
 
 def _parent_model(checkpoint: str) -> str | None:

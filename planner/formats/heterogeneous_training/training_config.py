@@ -69,6 +69,7 @@ def read(source: Path, options: Options) -> InstanceData:
     """Return an instance whose search holds only the file's layout; raises `InputError`."""
     from planner.formats.frameworks import reading
     from planner.loading.shared.gpus import cluster_of, read_gpus
+    from planner.models.descriptions.shipped import lacks_bf16
     from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
     supplied = _supplied(source, options)
@@ -93,6 +94,8 @@ def read(source: Path, options: Options) -> InstanceData:
     # Some defaults of a trainer depend on the GPU count, so the file may have to be read again.
     per_node = cluster["pools"][0]["gpus_per_node"]
     configuration = reading.for_gpus(configuration, source, supplied, gpus, per_node)
+    if any(lacks_bf16(pool["gpu"]) for pool in cluster["pools"]):  # They lack FlashAttention too.
+        configuration = reading.without_flash_attention(configuration)
 
     placed = reading.place(configuration, model, gpus_by_pool)
     job, plan = placed.job, placed.plan

@@ -105,6 +105,8 @@ def evaluate_file(
     configuration = reading.for_gpus(
         configuration, path, supplied, sum(pool_gpus.values()), per_node
     )
+    if _lacks_flash_attention(default_instance):
+        configuration = reading.without_flash_attention(configuration)
 
     # 1. The bare prediction.
     placed, predicted = _best_placement(configuration, model, pool_gpus, without_file_job)
@@ -138,6 +140,13 @@ def evaluate_file(
         logged_seconds=logged_seconds,
         has_all_overrides=shared_overrides == asked.changes,
     )
+
+
+def _lacks_flash_attention(instance: HeterogeneousTraining) -> bool:
+    """Return whether FlashAttention 2 does not run on one of the GPUs, for the job's model."""
+    is_megatron = instance.view.training.effective_framework == "megatron"
+    has_too_wide_heads = is_megatron and bool(instance._clusters_with_too_wide_heads())
+    return needs_fp16(instance.clusters) or has_too_wide_heads
 
 
 def _on_old_gpus(configuration: Configuration, instance: HeterogeneousTraining) -> list[Remark]:

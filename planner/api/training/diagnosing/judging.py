@@ -1,10 +1,8 @@
 """The decision of a `Verdict` from the `Findings` on a user's configuration."""
 
-from collections.abc import Iterable
 from typing import cast
 
-from planner.api.training.diagnosing.findings import Findings, Proposal, assumed_edits, named_remedy
-from planner.api.training.diagnosing.proposals import setup_of
+from planner.api.training.diagnosing.findings import Findings, assumed_edits, named_remedy
 from planner.api.training.diagnosing.result_values import (
     MEMORY_ERROR,
     USUAL_ERROR,
@@ -23,10 +21,9 @@ from planner.api.training.diagnosing.verdict import (
     Verdict,
 )
 from planner.api.training.summary.words import figure
-from planner.formats.frameworks.configuration import Change, Remark, find_remark
+from planner.formats.frameworks.configuration import Remark, find_remark
 from planner.formats.frameworks.huggingface.settings import traits_of
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
-from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results.result import Result
 
 
@@ -43,6 +40,7 @@ def judge(findings: Findings) -> Verdict:
     deciding_doubt = _deciding_doubt(findings)
     fit = _fit(findings, deciding_doubt)
     gain = _gain(findings) if fit is Fit.FITS else None
+    advice = _advice(findings, fit, gain)
     proposal = findings.recommended or named_remedy(findings)
 
     # A comparison on short samples is idle if the file cannot fit with samples of any length.
@@ -58,11 +56,10 @@ def judge(findings: Findings) -> Verdict:
     return Verdict(
         subject=_subject(findings),
         fit=fit,
-        advice=_advice(findings, fit, gain),
+        advice=advice,
         memory=memory,
         broken_rule=rules[0] if rules else None,
         overflow=overflow,
-        may_not_fit=fit is Fit.FITS and _known_errors_overflow(memory),
         ran_out_of_memory=findings.ran_out_of_memory,
         code_may_shrink_model=not traits_of(findings.program).has_fixed_code,
         proposal=proposal,
@@ -70,14 +67,12 @@ def judge(findings: Findings) -> Verdict:
         slowdown=slowdown,
         offloads_less=_offloads_less(findings),
         needs_host_memory=proposal is not None and bool(_offloaded(proposal.result)),
-        suggests_shorter_sequence=_suggests_shorter_sequence(fit, overflow),
+        suggests_shorter_sequence=_suggests_shorter_sequence(fit, advice, overflow),
         conditions=[remark.condition for remark in findings.remarks if remark.condition],
         premises=_premises(findings, deciding_doubt),
         pricing_doubts=_pricing_doubts(findings),
         code_doubt=find_remark(findings.remarks, "own-code"),
         assumed_edits=assumed_edits(findings),
-        needs_sync=_needs_sync(findings, proposal),
-        sync_spoils_training=_sync_spoils_training(findings),
         other_loss=other_loss,
     )
 
@@ -86,13 +81,9 @@ def _subject(findings: Findings) -> Subject:
     added = []
     if training_instance(findings.current).view.training.uses_trainer:
         added = [change for change in assumed_edits(findings) if change.new is not None]
-    ends_sync = _ends_sync(findings)
-    if ends_sync:
-        added = [change for change in added if not _edits_sync([change])]
     return Subject(
         file=findings.file,
         added_settings=added,
-        ends_sync=ends_sync,
         gpus=cast("PipelinePlan", findings.current.plan).gpus,
         unknown_settings=sum(remark.code == "unknown-setting" for remark in findings.remarks),
     )
@@ -128,22 +119,11 @@ def _deciding_doubt(findings: Findings) -> Remark | None:
 
 def _memory(findings: Findings) -> Memory:
     current = findings.current
-    peak = figure(current, "peak_memory")
-
-    # A remark may say that a run needs a multiple of one part of the predicted memory. A factor of
-    # 1.5 on a part of 4 GiB adds 2 GiB to the peak.
-    factors = [pair for remark in findings.remarks for pair in remark.memory_factors]
-    known_errors = sum((factor - 1) * figure(current, part) for part, factor in factors)
     return Memory(
-        peak=peak,
-        worst_peak=peak + known_errors,
+        peak=figure(current, "peak_memory"),
         limit=stage_costs(current)[0].memory_limit,
         state=state_bytes(current),
     )
-
-
-def _known_errors_overflow(memory: Memory | None) -> bool:
-    return memory is not None and memory.worst_peak > max(memory.peak, memory.limit)
 
 
 def _overflow(findings: Findings, excess: float) -> Overflow:
@@ -175,9 +155,11 @@ def _may_have_short_samples(findings: Findings) -> bool:
     return lacks_mean or bool(job.mean_sequence and not job.packing)
 
 
-def _suggests_shorter_sequence(fit: Fit, overflow: Overflow | None) -> bool:
+def _suggests_shorter_sequence(fit: Fit, advice: Advice, overflow: Overflow | None) -> bool:
     """Return whether the verdict rests on a predicted overflow that needs long samples."""
     if overflow is None or not overflow.short_samples_may_fit:
+        return False
+    if advice in (Advice.NEEDS_LAUNCHER, Advice.OFFLOADING_MAY_FIT):
         return False
     if fit is Fit.DEPENDS_ON_CODE:
         return True
@@ -248,40 +230,6 @@ def _offloaded(result: Result) -> set[str]:
 
 def _offloads_less(findings: Findings) -> bool:
     return bool(_offloaded(findings.current) - _offloaded(findings.summary.result))
-
-
-def _edits_sync(changes: Iterable[Change]) -> bool:
-    return any("sync_each_batch" in change.setting for change in changes)
-
-
-def _needs_sync(findings: Findings, proposal: Proposal | None) -> bool:
-    job = training_instance(findings.current).view.training
-    if job.effective_sync_each_batch and _edits_sync(assumed_edits(findings)):
-        return True
-    results = [findings.current, proposal.result] if proposal else [findings.current]
-    return any(map(_fits_only_with_sync, results))
-
-
-def _fits_only_with_sync(result: Result) -> bool:
-    if result.violations or not setup_of(result).layout.uses_trainer_fsdp:
-        return False
-
-    view = training_instance(result).view
-    unsynced_job = view.training.model_copy(update={"sync_each_batch": False})
-    plan = cast("PipelinePlan", result.plan)
-    stages = Iteration(view.with_fields(training=unsynced_job), plan, simulate=False).stages
-    return any(stage.memory > stage.memory_limit for stage in stages)
-
-
-def _ends_sync(findings: Findings) -> bool:
-    job = training_instance(findings.current).view.training
-    if not job.sync_each_batch or job.effective_sync_each_batch:
-        return False
-    return _edits_sync(assumed_edits(findings))
-
-
-def _sync_spoils_training(findings: Findings) -> bool:
-    return _ends_sync(findings) and setup_of(findings.current).layout.micro_batches > 1
 
 
 def _premises(findings: Findings, deciding_doubt: Remark | None) -> list[Remark]:

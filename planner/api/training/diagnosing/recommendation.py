@@ -30,7 +30,6 @@ from planner.api.training.train import Draft, save_text
 from planner.formats.frameworks.configuration import Configuration
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError
-from planner.models.heterogeneous_training.input.machines import needs_fp16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
@@ -66,12 +65,6 @@ def job_overrides(file_layout: FileLayout, job: Mapping[str, Any]) -> OverrideLi
     fields = {**job, **configuration.improvements}
     if "adapter" in job:  # `--lora` changes only the rank of the file's adapter.
         fields["adapter"] = configuration.job.get("adapter", {}) | job["adapter"]
-    is_megatron = defaults.training.effective_framework == "megatron"
-    has_too_wide_heads = (
-        is_megatron and file_layout.default_instance._clusters_with_too_wide_heads()
-    )
-    if needs_fp16(defaults.clusters) or has_too_wide_heads:  # FlashAttention 2 does not run.
-        fields["flash_attention"] = False
     overrides = overrides_of("job", fields) + overrides_of("search", configuration.search)
 
     # The search must be able to keep the file's micro-batch.

@@ -71,8 +71,12 @@ def read_adapter(
 
 
 def _frozen_precision(settings: Settings, *, is_quantised: bool) -> str:
-    if is_quantised or settings.is_on("nf4"):
+    if is_quantised:
         return "nf4"
+    if settings.is_on("nf4"):
+        if not (settings.program == "Axolotl" and settings.enabled_matching("adapter=lora")):
+            return "nf4"
+        settings.premise("Axolotl ignores `load_in_4bit` unless the file has `adapter: qlora`")
     return "int8" if settings.is_on("int8") else "bf16"
 
 

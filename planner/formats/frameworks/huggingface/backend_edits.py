@@ -10,6 +10,7 @@ Settings are looked up by *role*, since their names differ between programs: `mi
 """
 
 import json
+import re
 from dataclasses import replace
 from typing import Any
 
@@ -20,7 +21,9 @@ from planner.formats.frameworks.huggingface.edits import (
     backend_of,
     set_all,
 )
+from planner.formats.frameworks.huggingface.fsdp_versions import LAUNCHER_POLICY, has_own_switch
 from planner.formats.frameworks.huggingface.layout import (
+    WRAP_POLICY,
     buffer_sizes,
     deepspeed_settings,
     fsdp_settings,
@@ -148,23 +151,37 @@ def _differing_from(before: Edits, edits: Edits) -> Edits:
 
 
 def _edited_fsdp(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
-    """Change what FSDP shards or offloads. A file that stays with DDP gets no edits."""
+    """Change what FSDP shards, wraps or offloads. A file that stays with DDP gets no edits."""
     edits: Edits = {}
     if layout.recipe.offload_weights != file_layout.recipe.offload_weights:
         if layout.recipe.offload_weights:
             return _new_backend(settings, layout)
         edits = without_fsdp_offloading(settings)
+    if file_layout.is_unwrapped and not layout.is_unwrapped:
+        edits |= _wrapping(settings, options=edits.get("fsdp", settings.value("fsdp")))
 
     if layout.sharding == file_layout.sharding:
         return edits
-    if _uses_fsdp2(settings):
+    has_switch = settings.matching(".*reshard_after_forward=(true|false)")
+    if has_switch and not file_layout.uses_fsdp1:
         return edits | {settings.name_for("resharding"): layout.sharding == "parameters"}
     return _new_backend(settings, layout)
 
 
-def _uses_fsdp2(settings: Settings) -> bool:
-    """Recognise FSDP2 by its setting `reshard_after_forward`, which is true or false."""
-    return bool(settings.matching(".*reshard_after_forward=(true|false)"))
+def _wrapping(settings: Settings, options: str | list[str]) -> Edits:
+    """Return the edits that make FSDP1 wrap the layers; `options` is the value of `fsdp`."""
+    edits: Edits = dict.fromkeys(settings.matching(".*auto_wrap_policy=NO_WRAP"), WRAP_POLICY)
+    if not has_own_switch(settings):
+        return edits or {LAUNCHER_POLICY: WRAP_POLICY}
+    if settings.program == "Axolotl":
+        return edits | {"fsdp_config.auto_wrap_policy": WRAP_POLICY}
+    if settings.program == "ms-swift":  # Its `fsdp` names a file, and it wraps by default.
+        return edits
+
+    # Only this word wraps in all releases.
+    words = re.findall(r"\w+", str(options).replace("true", "full_shard"))
+    words = list(dict.fromkeys([*words, "auto_wrap"]))
+    return edits | {"fsdp": words if str(options).startswith("[") else " ".join(words)}
 
 
 def _new_backend(settings: Settings, layout: Layout) -> Edits:

@@ -19,7 +19,6 @@ from planner.formats.frameworks.huggingface.layout import (
 )
 from planner.formats.frameworks.huggingface.model import attention_kernel, lora_settings
 from planner.formats.frameworks.huggingface.settings import KEYS, Settings
-from planner.formats.frameworks.megatron.model import has_sinks
 from planner.models.base.errors import refuse
 from planner.models.costs.layout import Layout
 
@@ -35,8 +34,6 @@ def feature_edits(settings: Settings, file_layout: Layout, setup: Setup) -> Edit
     """Switch on the kernels, LoRA and quantisation that the plan has and the file lacks."""
     recipe = setup.layout.recipe
     edits = _kernels(settings, file_layout, setup.layout)
-    if recipe.flash_attention and has_sinks(setup.model):
-        edits |= sink_kernel(settings)
     if recipe.adapter and not file_layout.recipe.adapter:
         edits |= _lora(settings)
     edits |= _quantisation(settings, file_layout, setup.layout)
@@ -47,19 +44,6 @@ def feature_edits(settings: Settings, file_layout: Layout, setup: Setup) -> Edit
         "{dtype}": DTYPES[settings.precision],
     }
     return {name: placeholders.get(str(value), value) for name, value in edits.items()}
-
-
-def sink_kernel(settings: Settings) -> Edits:
-    """Return the edit that names a kernel for a model with attention sinks, unless one is named.
-
-    Such a model has no SDPA, so `transformers` would run eager attention.
-    """
-    program = settings.python_file
-    is_named = settings.enabled_for("attention_kernel") or (program and program.names_attention)
-    if is_named or settings.traits.has_sink_kernel:
-        return {}
-    edits: Edits = settings.program_table("edits")["flash_attention"]
-    return edits
 
 
 def _lora(settings: Settings) -> Edits:

@@ -42,6 +42,9 @@ def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str,
         note = f"check that {settings.program_name} then trains with LoRA"
         change = change.model_copy(update={"note": note})
 
+    if name == settings.name_for("sync") and change.new == "true":
+        change = change.model_copy(update={"note": "needs transformers 5.2 or later"})
+
     # In a script, a variable of the environment is exported.
     if command and (root == "env" or name.isupper()):
         return change.model_copy(update={"name": name.removeprefix("env.")})

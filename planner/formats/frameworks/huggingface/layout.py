@@ -8,6 +8,7 @@ if TYPE_CHECKING:
     from planner.models.costs.layout import Layout
 
 DTYPES = {"bf16": "bfloat16", "fp16": "float16"}
+WRAP_POLICY = "TRANSFORMER_BASED_WRAP"
 
 
 def is_mixed_precision(layout: "Layout") -> bool:
@@ -22,6 +23,8 @@ def loaded_dtype(layout: "Layout", precision: str) -> str:
     # weights are the master weights, unless they are frozen beneath an adapter.
     if layout.uses_autocast and not layout.recipe.adapter:
         return "float32"
+    if layout.recipe.has_wide_frozen_weights:
+        return "float32"
     return DTYPES[precision]
 
 
@@ -30,13 +33,15 @@ def optimizer_name(layout: "Layout") -> str:
     if layout.recipe.optimizer == "adamw_8bit":
         # The optimizer of bitsandbytes cannot update FSDP2's DTensors; torchao's can.
         return "adamw_torch_8bit" if layout.uses_trainer_fsdp else "adamw_bnb_8bit"
+    if layout.recipe.has_widened_moments and not layout.uses_trainer_fsdp:
+        return "paged_adamw_32bit"
     return "adamw_torch_fused" if layout.recipe.fused_optimizer else "adamw_torch"
 
 
 def fsdp_settings(layout: "Layout") -> dict[str, Any]:
     """Return the entries of `fsdp_config` that decide the sharding."""
     reshards = layout.sharding == "parameters"
-    return {"auto_wrap_policy": "TRANSFORMER_BASED_WRAP", "reshard_after_forward": reshards}
+    return {"auto_wrap_policy": WRAP_POLICY, "reshard_after_forward": reshards}
 
 
 def buffer_sizes(layout: "Layout") -> dict[str, Any]:

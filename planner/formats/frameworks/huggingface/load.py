@@ -10,7 +10,7 @@ The program is TRL, Axolotl, LLaMA-Factory, ms-swift, or "Trainer" for a user's 
 import re
 from pathlib import Path
 
-from planner.formats.frameworks.configuration import Supplied, Written
+from planner.formats.frameworks.configuration import Supplied
 from planner.formats.frameworks.huggingface.command import (
     COMMANDS,
     CONFIG,
@@ -254,6 +254,3 @@ def _unpack_fsdp(settings: Settings) -> None:
         for word, (name, value) in _FSDP_WORDS.items():
             if re.search(rf"\b{word}\b", options.value):
                 settings.written.setdefault(name, options._replace(value=value))
-
-    if settings.enabled_matching("fsdp"):
-        settings.written.setdefault("fsdp_config.fsdp_version", Written("2"))

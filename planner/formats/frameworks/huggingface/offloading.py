@@ -33,11 +33,7 @@ def lighter_jobs(settings: Settings, job: Recipe) -> list[dict[str, Any]]:
     jobs: list[dict[str, Any]] = []
     keeps_optimizer = "optimizer" in job.offloaded and needs_host_optimizer(settings)
     if job.offloaded and not keeps_optimizer:
-        on_gpus: dict[str, Any] = {"offload": "none", "offload_weights": False}
-        # FSDP1's offloading rules this setting out, and the user may have to offload again.
-        if job.sync_each_batch and not job.effective_sync_each_batch:
-            on_gpus["sync_each_batch"] = False
-        jobs.append(on_gpus)
+        jobs.append({"offload": "none", "offload_weights": False})
 
     offloads_both = len(job.offloaded) == 2
     if offloads_both and job.framework == "deepspeed":  # FSDP offloads both or nothing.

@@ -47,7 +47,7 @@ _DOUBTS = {
         "`--define {nf4}=true` (or `false`)", saving="quantisation", other_roles=("int8",)
     ),
     "deepspeed": _Doubt(
-        "`--define deepspeed=FILE` (or `--define fsdp=full_shard`, or `false`)",
+        "`--define deepspeed=FILE` (or `--define fsdp=auto_wrap`, or `false`)",
         saving="sharding",
         cost="sharding with master weights",
         other_roles=("fsdp",),
@@ -178,14 +178,14 @@ def _roles_usually_in_code(settings: Settings, layout: Layout) -> set[str]:
 
 
 def _may_train_16_bits(settings: Settings, layout: Layout) -> bool:
-    """Return whether the code may replace TRL's default of 32 bits for the trained weights."""
+    """Return whether the code may replace TRL's default of 32 bits for the weights."""
     program = settings.python_file
     if not (program and program.names_16_bits and settings.traits.is_trl):
         return False
 
-    # Sharding adds 32-bit master weights to any type, and frozen weights are priced in 16 bits.
-    trains_loaded_type = _is_plain_ddp(layout) and not layout.recipe.adapter
-    return trains_loaded_type and not _is_given(settings, "dtype")
+    # Sharding adds 32-bit master weights to any type, but not for frozen weights.
+    keeps_loaded_type = _is_plain_ddp(layout) or layout.recipe.has_wide_frozen_weights
+    return keeps_loaded_type and not _is_given(settings, "dtype")
 
 
 def _is_plain_ddp(layout: Layout) -> bool:

@@ -26,7 +26,6 @@ from planner.formats.frameworks.configuration import (
 from planner.formats.frameworks.huggingface.adapter import read_adapter
 from planner.formats.frameworks.huggingface.backend_edits import is_refused
 from planner.formats.frameworks.huggingface.data import data_fields
-from planner.formats.frameworks.huggingface.feature_edits import sink_kernel
 from planner.formats.frameworks.huggingface.flags import restyled
 from planner.formats.frameworks.huggingface.load import load_settings
 from planner.formats.frameworks.huggingface.offloading import (
@@ -40,9 +39,8 @@ from planner.formats.frameworks.huggingface.processes import process_fields
 from planner.formats.frameworks.huggingface.read_sharding import (
     deepspeed_fields,
     fallback_jobs,
-    fsdp1_fields,
+    fsdp_fields,
     has_master_weights,
-    offloaded_weights,
     read_shard_group,
     read_sharding,
     shards_within_nodes,
@@ -52,15 +50,15 @@ from planner.formats.frameworks.huggingface.read_sharding import (
 from planner.formats.frameworks.huggingface.remarks import (
     refuse_narrow_state_on_host,
     remark_on_keys,
-    remark_on_wide_tensors,
 )
 from planner.formats.frameworks.huggingface.settings import PREQUANTISED, Settings
-from planner.formats.frameworks.huggingface.spelling import Speller, priced_settings
+from planner.formats.frameworks.huggingface.spelling import Speller
 from planner.formats.frameworks.huggingface.trl_loss import (
     holds_full_logits,
     may_refuse_liger,
     remark_on_loss,
 )
+from planner.formats.frameworks.megatron.model import has_sinks
 from planner.models.costs.layout import Layout, Sharding
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.transformer import Transformer, model_fields_of
@@ -87,7 +85,6 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     model = supplied.model or catalog_model
     job, sharding = _job_and_sharding(settings, model, is_quantised=model_name != checkpoint)
     recipe = Job.model_validate(job)
-    remark_on_wide_tensors(settings, recipe)
     refuse_narrow_state_on_host(settings, recipe)
     layout = _layout(settings, recipe, sharding, read_shard_group(settings, job, sharding))
     if settings.program == "Trainer":
@@ -96,7 +93,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     remark_on_code(settings, layout)
     trl_versions = remark_on_loss(settings, job)
     processes = process_fields(settings, layout)
-    improvements = _improvements(settings, job)
+    memory_savings = _memory_savings(recipe)
 
     # The search keeps the file's sharding if another one would change the width of the weights,
     # or would stop the program.
@@ -108,13 +105,16 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
     keeps_sharding = loses_masters or gains_masters or refuses_sharding or needs_stage_3
 
     # The prediction assumes our values of these settings, whatever the file says.
-    roles = ("sync", "sequence", "micro_batch", "accumulation")
+    roles = ("sync", "fsdp_version", "sequence", "micro_batch", "accumulation")
     required = [settings.name_for(role) for role in roles]
     required += [*settings.enabled_for("deepspeed_batch"), OFFLOAD_DEVICE]
-    required += priced_settings(settings, layout).keys()
-    required += sink_kernel(settings).keys()
     harmful = [*settings.enabled_for("replica_batch"), settings.name_for("backend")]
     harmful += [*settings.enabled_for("launcher_accumulation"), OLDER_OFFLOAD]
+
+    # FSDP2 takes away Axolotl's master weights, and any optimizer of bitsandbytes.
+    changing_training = ["fsdp_version"] if loses_masters else []
+    if recipe.has_widened_moments:
+        changing_training.append(settings.name_for("optimizer"))
     return Configuration(
         program=settings.program,
         model=model_name if catalog_model else (checkpoint or None),
@@ -126,8 +126,9 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         files=settings.files,
         required=required,
         harmful=harmful,
-        changing_training=["fsdp_version"] if loses_masters else [],
-        improvements=improvements,
+        changing_training=changing_training,
+        improvements=_improvements(settings, job) | memory_savings,
+        memory_savings=memory_savings,
         search={"sharding": [sharding]} if keeps_sharding else {},
         sharded_job={"master_weights": True} if gains_masters else {},
         lighter_jobs=lighter_jobs(settings, recipe),
@@ -146,7 +147,7 @@ def _job_and_sharding(
 ) -> tuple[dict[str, Any], Sharding]:
     """Return the fields of `Job` and what is sharded, which depend on each other."""
     job: dict[str, Any] = {"framework": "transformers"}
-    if settings.is_on("eager_attention"):  # Left unset, the field depends on the GPU.
+    if _runs_eager_attention(settings, model):  # Left unset, the field depends on the GPU.
         job |= {"flash_attention": False, "efficient_attention": False}
     has_kernels = settings.is_on("fused_kernels") and not settings.obstacles_to("fused_kernels")
     job["kernels"] = "fused" if has_kernels else "eager"
@@ -159,9 +160,13 @@ def _job_and_sharding(
         job |= _for_pairs(settings, job)
 
     sharding = read_sharding(settings, job)
-    job |= fsdp1_fields(settings, job, sharding)
-    job |= offloaded_weights(settings, job, sharding)
+    job |= fsdp_fields(settings, job, sharding)
     job["master_weights"] = has_master_weights(settings, job, sharding)
+
+    # Under LoRA, `dtype` is the type of the frozen weights, which only DeepSpeed casts to 16 bits.
+    loads_32_bits = "dtype" in settings.roles and not settings.is_on("half_weights")
+    if "adapter" in job and loads_32_bits and job["framework"] != "deepspeed":
+        job["wide_frozen_weights"] = True
 
     has_quantised_weights = job.get("frozen_precision", "bf16") != "bf16"
     has_deepspeed_adapters = "adapter" in job and job["framework"] == "deepspeed"
@@ -172,6 +177,20 @@ def _job_and_sharding(
     if may_have_deltanet and not settings.traits.has_fused_deltanet:
         job["fused_deltanet"] = False
     return job, sharding
+
+
+def _runs_eager_attention(settings: Settings, model: Transformer | None) -> bool:
+    """Return whether the file selects it, or names no kernel for a model that has no SDPA."""
+    if settings.is_on("eager_attention"):
+        return True
+    if model is None or not has_sinks(model) or settings.traits.has_sink_kernel:
+        return False
+
+    program = settings.python_file
+    if settings.enabled_for("attention_kernel") or (program and program.names_attention):
+        return False
+    settings.premise("this model has no SDPA, so without a named kernel it runs eager attention")
+    return True
 
 
 def _casts_adapters(settings: Settings) -> bool:
@@ -197,6 +216,18 @@ def _layout(settings: Settings, recipe: Job, sharding: Sharding, shard_group: in
         recompute="full" if settings.is_on("checkpointing") or recomputes_by_default else "none",
         recipe=recipe,
     )
+
+
+def _memory_savings(recipe: Job) -> dict[str, Any]:
+    """Return the fields of `Job` that end a waste of memory in the file."""
+    savings: dict[str, Any] = {}
+    if not recipe.fsdp_wrap:
+        savings["fsdp_wrap"] = True
+    if recipe.wide_frozen_weights:
+        savings["wide_frozen_weights"] = False
+    if recipe.fsdp_version == 2 and not recipe.sync_each_batch:  # FSDP1 has `fallback_jobs`.
+        savings["sync_each_batch"] = True
+    return savings
 
 
 def _improvements(settings: Settings, job: dict[str, Any]) -> dict[str, Any]:
@@ -250,4 +281,7 @@ def _optimizer(settings: Settings) -> dict[str, Any]:
             kind, "only AdamW, 8-bit AdamW and Muon have costs", settings.name_for(role)
         )
     optimizer = "adamw_8bit" if name.endswith("8bit") else "adamw"
-    return {"optimizer": optimizer, "fused_optimizer": name != "adamw_torch"}
+    fields = {"optimizer": optimizer, "fused_optimizer": name != "adamw_torch"}
+    if name.endswith("32bit"):  # `paged_adamw_32bit`
+        fields["wide_moments"] = True
+    return fields

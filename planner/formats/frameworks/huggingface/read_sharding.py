@@ -13,6 +13,11 @@ import re
 from contextlib import suppress
 from typing import Any
 
+from planner.formats.frameworks.huggingface.fsdp_versions import (
+    may_offload_with_fsdp1,
+    priced_fsdp,
+    remark_on_release,
+)
 from planner.formats.frameworks.huggingface.settings import Settings
 from planner.models.costs.layout import ZERO_STAGES, Layout, Sharding
 from planner.models.descriptions.job import LIVE_PARAMETERS, MOST_PARAMETERS
@@ -22,6 +27,10 @@ _UNSHARDED = re.compile("no_shard|^3$")
 _HYBRID = re.compile("hybrid|^[45]$")
 _SHARDS_GRADIENTS = re.compile("false|grad_op|zero2|^[25]$")
 """`false` is the value of `reshard_after_forward`."""
+_SPOILED = (
+    "your file's own `sync_each_batch: true` spoils any gradient accumulation: with transformers "
+    "5.2 or later, it makes each step learn only from its last micro-batch wherever FSDP1 offloads"
+)
 
 
 def deepspeed_fields(settings: Settings) -> dict[str, Any]:
@@ -37,6 +46,9 @@ def deepspeed_fields(settings: Settings) -> dict[str, Any]:
         "offload": "optimizer" if settings.enabled_for("offload") else "none",
         "overlap_gradients": overlaps_by_default or settings.is_on("overlap"),
     }
+    # DeepSpeed ignores this setting below ZeRO-3.
+    if settings.enabled_for("offload_weights") and settings.count("stage", least=0, most=3) == 3:
+        fields["offload_weights"] = True
     if settings.is_on("wide_gradients"):
         fields["gradient_bytes"] = 4
     if settings.precision == "fp16":
@@ -111,17 +123,10 @@ def _fsdp_strategy(settings: Settings) -> str:
     return (settings.value_for("resharding") or "").lower()
 
 
-def _names_fsdp2(settings: Settings) -> bool:
-    version = settings.value_for("fsdp_version")
-    if version is None:  # The plain switch selects FSDP2 without naming a version.
-        return settings.value("fsdp") == "true"
-    return version == "2"
-
-
 def shards_within_nodes(settings: Settings) -> bool:
     """Return whether the file has a hybrid strategy of FSDP1; FSDP2 takes a device mesh instead."""
     is_hybrid = bool(_HYBRID.search(_fsdp_strategy(settings)))
-    return is_hybrid and settings.is_on("fsdp") and not _names_fsdp2(settings)
+    return is_hybrid and settings.is_on("fsdp") and priced_fsdp(settings).version == 1
 
 
 def read_shard_group(settings: Settings, job: dict[str, Any], sharding: Sharding) -> int | None:
@@ -137,12 +142,23 @@ def read_shard_group(settings: Settings, job: dict[str, Any], sharding: Sharding
     return math.gcd(gpus, per_node) if gpus and per_node and gpus > per_node else None
 
 
-def fsdp1_fields(settings: Settings, job: dict[str, Any], sharding: Sharding) -> dict[str, Any]:
-    """Return the fields of `Job` for a file that shards with FSDP, but does not name FSDP2."""
-    if job["framework"] == "deepspeed" or sharding == "none" or _names_fsdp2(settings):
+def fsdp_fields(settings: Settings, job: dict[str, Any], sharding: Sharding) -> dict[str, Any]:
+    """Return the fields of `Job` that FSDP decides; none if the job does not use it."""
+    if job["framework"] == "deepspeed" or sharding == "none":
         return {}
+    fsdp = priced_fsdp(settings)
+    remark_on_release(settings)
 
-    fields: dict[str, Any] = {"fsdp_version": 1, "sync_each_batch": settings.is_on("sync")}
+    fields: dict[str, Any] = {"sync_each_batch": settings.is_on("sync")}
+    if fsdp.offloads:  # FSDP offloads the optimizer together with the weights.
+        fields |= {"offload_weights": True, "offload": "optimizer"}
+    if fsdp.version == 2:
+        return fields
+
+    fields |= {"fsdp_version": 1, "fsdp_wrap": fsdp.wraps}
+    if fields["sync_each_batch"] and may_offload_with_fsdp1(settings):
+        fields["sync_each_batch"] = False  # Even the edits for the file's own layout turn it off.
+        settings.premise(_SPOILED)
     if job.get("frozen_precision") == "nf4" and settings.enabled_for("host_loading"):
         fields["sharded_loading"] = True
         settings.premise(
@@ -158,26 +174,14 @@ def fallback_jobs(settings: Settings, job: dict[str, Any], layout: Layout) -> li
         return []
 
     synced = {"sync_each_batch": True}
-    jobs: list[dict[str, Any]] = [] if job["sync_each_batch"] else [synced]
+    jobs: list[dict[str, Any]] = []
+    if not (job["sync_each_batch"] or may_offload_with_fsdp1(settings)):
+        jobs.append(synced)
     if not would_lose_master_weights(settings, job, layout):
         # Under FSDP2, only Axolotl's own switch shards quantised weights as they are loaded.
         is_sharded = job.get("sharded_loading", False) and not settings.enabled_for("host_loading")
         jobs.append({**synced, "fsdp_version": 2, "sharded_loading": is_sharded})
     return jobs
-
-
-def offloaded_weights(
-    settings: Settings, job: dict[str, Any], sharding: Sharding
-) -> dict[str, Any]:
-    """Return the fields of `Job` that keep the weights on the host."""
-    if job["framework"] == "deepspeed":
-        # DeepSpeed ignores the setting below ZeRO-3.
-        if sharding == "parameters" and settings.enabled_for("offload_weights"):
-            return {"offload_weights": True}
-    elif sharding != "none" and settings.enabled_for("fsdp_offload"):
-        # FSDP offloads the optimizer together with the weights.
-        return {"offload_weights": True, "offload": "optimizer"}
-    return {}
 
 
 def has_master_weights(settings: Settings, job: dict[str, Any], sharding: Sharding) -> bool:
@@ -194,8 +198,7 @@ def has_master_weights(settings: Settings, job: dict[str, Any], sharding: Shardi
         return True
 
     # Accelerate converts sharded weights to 32 bits, but Axolotl has its own set-up of FSDP2.
-    is_fsdp2 = settings.value_for("fsdp_version") == "2"
-    keeps_16_bits = is_fsdp2 and settings.traits.fsdp2_keeps_16_bits
+    keeps_16_bits = settings.traits.fsdp2_keeps_16_bits and job.get("fsdp_version") != 1
     return sharding != "none" and is_mixed_precision and not keeps_16_bits
 
 

@@ -97,23 +97,6 @@ def _remark_on_defaults(settings: Settings) -> None:
         settings.remark("assumed", f"the defaults of {settings.source_of_defaults}: {defaults}")
 
 
-def remark_on_wide_tensors(settings: Settings, job: Job) -> None:
-    """Name the tensors that the file keeps in 32 bits, but that are priced in 16."""
-
-    def remark(name: str, tensors: str, memory_factors: dict[str, float]) -> None:
-        text = f"its 32-bit {tensors} are priced in 16 bits, so the unchanged file needs more"
-        settings.remark("unpriced", text, name, affects=("memory",), memory_factors=memory_factors)
-
-    if job.moment_bytes == 2:
-        for name in settings.enabled_matching(r"optim\w*=.*32bit"):  # `optim: paged_adamw_32bit`
-            remark(name, "moments", {"memory_optimizer": 2.0})
-
-    # Under LoRA, `dtype` is the type of the frozen weights. Quantised ones do not double.
-    if job.adapter and "dtype" in settings.roles and not settings.is_on("half_weights"):
-        factors = {"memory_weights": 2.0} if job.frozen_precision == "bf16" else {}
-        remark(settings.name_for("dtype"), "frozen weights", factors)
-
-
 def refuse_narrow_state_on_host(settings: Settings, job: Job) -> None:
     """Raise `InputError` if the optimizer is offloaded, but is not AdamW with a 32-bit state."""
     conflicting = []

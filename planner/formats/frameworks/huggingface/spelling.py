@@ -18,8 +18,8 @@ from planner.formats.frameworks.configuration import Setup
 from planner.formats.frameworks.huggingface.backend_edits import backend_edits
 from planner.formats.frameworks.huggingface.edits import Edits, backend_of, set_all
 from planner.formats.frameworks.huggingface.feature_edits import adapter_edits, feature_edits
+from planner.formats.frameworks.huggingface.fsdp_versions import may_offload_with_fsdp1
 from planner.formats.frameworks.huggingface.layout import (
-    DTYPES,
     is_mixed_precision,
     loaded_dtype,
     optimizer_name,
@@ -27,28 +27,6 @@ from planner.formats.frameworks.huggingface.layout import (
 from planner.formats.frameworks.huggingface.settings import Settings, as_text
 from planner.models.costs.layout import Layout
 from planner.models.descriptions.job import Job
-
-
-def priced_settings(settings: Settings, file_layout: Layout) -> Edits:
-    """Return the edits that make a file run with the widths of tensors that we predict for it."""
-    recipe = file_layout.recipe
-    edits: Edits = {}
-
-    # Frozen weights are priced in 16 bits.
-    if "dtype" in settings.roles and recipe.adapter and not settings.is_on("half_weights"):
-        edits[settings.name_for("dtype")] = DTYPES[settings.precision]
-
-    # Axolotl ignores `load_in_4bit` beside `adapter: lora`.
-    if recipe.frozen_precision == "nf4" and settings.enabled_for("nf4"):
-        edits |= dict.fromkeys(settings.enabled_matching("adapter"), "qlora")
-
-    # Without mixed precision, weights and moments are priced in 16 bits. So replace an optimizer
-    # such as `paged_adamw_32bit`.
-    if not is_mixed_precision(file_layout):
-        edits |= dict.fromkeys(
-            settings.enabled_matching(r"optim\w*=.*32bit"), optimizer_name(file_layout)
-        )
-    return edits
 
 
 @dataclass(frozen=True)
@@ -61,8 +39,7 @@ class Speller:
     def __call__(self, setup: Setup) -> dict[str, str]:
         """Return all settings of the file, edited for a setup."""
         settings, layout = self.settings, setup.layout
-        edits = priced_settings(settings, self.file_layout)
-        edits |= self._batch(layout)
+        edits = self._batch(layout)
         edits |= self._sequence(setup.sequence)
         edits |= self._distributed_type(layout)
         edits |= backend_edits(settings, self.file_layout, layout)
@@ -148,17 +125,23 @@ class Speller:
         if backend_of(layout) != "fsdp":
             return {}
 
-        # Edits that write FSDP2 may keep FSDP1's price. There, the setting only saves memory.
+        settings = self.settings
+        name = settings.name_for("sync")
         accumulates = layout.micro_batches > 1
-        if layout.recipe.effective_sync_each_batch or self._writes_fsdp2(layout):
-            return {self.settings.name_for("sync"): True} if accumulates else {}
 
-        # Beside FSDP1's offloading, it would also spoil any accumulation that the user adds later.
-        if not accumulates and not layout.recipe.offloaded:
-            return {}
+        # Edits that write FSDP2 may keep FSDP1's price. There, the setting only saves memory.
+        if self._writes_fsdp2(layout):
+            return {name: True} if accumulates else {}
 
-        # A removal could leave inline JSON without a value.
-        return set_all(self.settings, "sync", value=False)
+        ends_offloading = self.file_layout.recipe.offload_weights and not layout.recipe.offloaded
+        may_spoil = may_offload_with_fsdp1(settings) and not ends_offloading
+        if not layout.recipe.sync_each_batch or (may_spoil and layout.uses_fsdp1):
+            return set_all(settings, "sync", value=False)  # A removal could leave JSON empty.
+
+        edits: Edits = {name: True} if accumulates else {}
+        if may_spoil and accumulates:  # Only an older release would run FSDP1, so rule that out.
+            edits[settings.name_for("fsdp_version")] = 2
+        return edits
 
     def _weights(self, layout: Layout) -> Edits:
         """Keep the planned width of the weights, which also depends on the back end."""
@@ -167,6 +150,7 @@ class Speller:
             backend_of(layout) == backend_of(old)
             and layout.recipe.master_weights == old.recipe.master_weights
             and layout.recipe.adapter == old.recipe.adapter
+            and layout.recipe.wide_frozen_weights == old.recipe.wide_frozen_weights
         )
 
         # Axolotl has no separate setting for the loaded type: its `bf16` decides that too.
@@ -204,7 +188,8 @@ class Speller:
 
     def _optimizer(self, layout: Layout) -> Edits:
         old, new = self.file_layout.recipe, layout.recipe
-        is_same = new.optimizer == old.optimizer and new.fused_optimizer == old.fused_optimizer
+        fields = ("optimizer", "fused_optimizer", "wide_moments")
+        is_same = all(getattr(new, name) == getattr(old, name) for name in fields)
 
         # No optimizer of bitsandbytes, such as `adamw_8bit`, runs under FSDP2.
         uses_bitsandbytes = self.settings.enabled_matching(r"optim\w*=.*bit")
