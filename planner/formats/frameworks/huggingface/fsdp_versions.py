@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from planner.formats.frameworks.huggingface.settings import Settings
+from planner.solvers.headline import joined
 
 LAUNCHER_POLICY = "accelerate.fsdp_config.fsdp_auto_wrap_policy"
 """The setting of Accelerate's launcher that turns wrapping on."""
@@ -146,14 +147,13 @@ def remark_on_release(settings: Settings) -> None:
     """Say what the priced release does against the file's appearance, and if the newest differs."""
     priced, newest = priced_fsdp(settings), _runs(settings)[-1]
     surprises = []
-    if not priced.wraps:
-        surprises.append("gathers the whole model at once, since nothing wraps its layers")
     if not priced.offloads and (ignored := settings.enabled_for("fsdp_offload")):
         surprises.append(f"ignores {settings.shown(ignored[0])}")
+    if not priced.wraps:
+        surprises.append("gathers the whole model at once, since nothing wraps the layers")
 
-    text = f"the file is priced as {priced.release} runs it, with FSDP{priced.version}"
-    if surprises:
-        text += f", which {' and '.join(surprises)}"
+    behaviour = joined([f"uses FSDP{priced.version}", *surprises])
+    text = f"the file is priced for {priced.release}, which {behaviour}"
 
     has_other_version = newest.version != priced.version
     if newest.refused:
