@@ -113,8 +113,10 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
 
     # FSDP2 takes away Axolotl's master weights, and any optimizer of bitsandbytes.
     changing_training = ["fsdp_version"] if loses_masters else []
+    fallbacks = fallback_jobs(settings, job, layout)
     if recipe.has_widened_moments:
         changing_training.append(settings.name_for("optimizer"))
+        fallbacks.append({"wide_moments": False})
     return Configuration(
         program=settings.program,
         model=model_name if catalog_model else (checkpoint or None),
@@ -132,7 +134,7 @@ def read(path: Path, supplied: Supplied, *, is_script: bool = False) -> Configur
         search={"sharding": [sharding]} if keeps_sharding else {},
         sharded_job={"master_weights": True} if gains_masters else {},
         lighter_jobs=lighter_jobs(settings, recipe),
-        fallback_jobs=fallback_jobs(settings, job, layout),
+        fallback_jobs=fallbacks,
         shards_within_nodes=shards_within_nodes(settings),
         is_refused=partial(is_refused, settings, layout),
         is_fp16=settings.precision == "fp16",
