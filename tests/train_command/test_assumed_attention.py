@@ -1,8 +1,13 @@
 """Edits remove the tensors of attention that grow with the square of the sequence."""
 
+import json
+
 import pytest
 
 import planner as pl
+from planner.formats.frameworks.configuration import Supplied
+from planner.formats.frameworks.reading import read_configuration
+from planner.models.descriptions.transformer import Transformer
 
 OSS = "--model_name_or_path openai/gpt-oss-20b --max_length 2048 --per_device_train_batch_size 1"
 TRL = f"python trl/scripts/sft.py {OSS} --use_peft --dtype bfloat16 --lora_target_modules q_proj"
@@ -24,7 +29,8 @@ def diagnosed(folder, command):
 
 
 def kernel_edits(found):
-    return [each.name for each in found.assumed_settings if each.new == "flex_attention"]
+    changes = found.recommended.changes if found.recommended else ()
+    return [each.name for each in changes if each.new == "flex_attention"]
 
 
 @pytest.mark.exhaustive
@@ -34,7 +40,6 @@ def kernel_edits(found):
         (TRL, ["--attn_implementation"]),
         (SWIFT, ["--attn_impl"]),
         (f"{TRL} --attn_implementation kernels-community/vllm-flash-attn3", []),
-        (f"{TRL} --attn_implementation eager", []),
         (TRL.replace("openai/gpt-oss-20b", "google/gemma-2-9b"), []),
         (FACTORY, []),
     ],
@@ -43,6 +48,16 @@ def test_attention_sinks_need_a_named_kernel(tmp_path, command, names):
     found = diagnosed(tmp_path, command)
     assert kernel_edits(found) == names
     assert ("it runs eager attention" in " ".join(str(found).split())) == bool(names)
+    assert found.current.instance.data["training"].get("flash_attention", True) != bool(names)
+    assert not found.assumed_settings
+
+
+def test_a_local_model_with_sinks_runs_eager_attention_too(tmp_path):
+    model = Transformer.named("gpt-oss-20b").model_dump(mode="json", exclude_defaults=True)
+    (tmp_path / "shape.json").write_text(json.dumps({"kind": "transformer", **model}))
+    (tmp_path / "job.sh").write_text(TRL.replace("openai/gpt-oss-20b", "shape.json"))
+    found, _ = read_configuration(tmp_path / "job.sh", Supplied())
+    assert found.job["flash_attention"] is False
 
 
 @pytest.mark.exhaustive

@@ -12,7 +12,7 @@ from planner.loading import load_instance
 GIB = 2**30
 SYNC = """ --accelerator_config '{"gradient_accumulation_kwargs": {"sync_each_batch": true}}'"""
 LORA = " --use_peft true --lora_r 16 --lora_target_modules all-linear"
-NEEDS_SYNC = "Without `sync_each_batch`, which needs transformers 5.2 or later, FSDP also holds"
+NEEDS_SYNC = "; needs transformers 5.2 or later"
 SPOILS = "makes each step learn only from its last micro-batch"
 AXOLOTL = (
     "base_model: Qwen/Qwen2.5-32B\nsequence_len: 2048\ngradient_checkpointing: true\n"
@@ -22,6 +22,7 @@ exhaustive = pytest.mark.exhaustive
 
 
 def script(folder, size="7B", gpus=2, fsdp="full_shard offload", batch=1, steps=4, more=""):
+    fsdp += " auto_wrap"
     path = folder / "job.sh"
     path.write_text(
         f"torchrun --nproc_per_node {min(gpus, 8)} --nnodes {max(gpus // 8, 1)} train.py "
@@ -59,7 +60,7 @@ def test_needless_offloading_ends_without_sync_each_batch(tmp_path):
     assert not sync_edits(found.recommended.changes)
     assert not job_of(found.result).offloaded
     assert "sync_each_batch" not in text_of(found)
-    assert "FSDP2" not in text_of(found)
+    assert job_of(found.result).fsdp_version == 1
 
 
 @exhaustive
@@ -79,7 +80,7 @@ def test_new_accumulation_ends_sync_each_batch_too(tmp_path):
     same_sharding = {"search.micro_batch": [1], "search.sharding": ["parameters"]}
     found = pl.diagnose(path, "A100-80G:2", overrides=same_sharding)
     assert sync_edits(found.recommended.changes) == [False]
-    assert "`sync_each_batch: true` would spoil any gradient accumulation" in text_of(found)
+    assert "`sync_each_batch: true` spoils any gradient accumulation" in text_of(found)
 
 
 @exhaustive
@@ -89,7 +90,7 @@ def test_sync_each_batch_ends_even_if_the_plan_does_not_accumulate(tmp_path):
     assert job_of(found.result).offloaded
     assert sync_edits(found.recommended.changes) == [False]
     assert "job.sh with `sync_each_batch` turned off" in text_of(found)
-    assert "Your file's own `sync_each_batch: true` spoils the training" in text_of(found)
+    assert "Your file's own `sync_each_batch: true` spoils any gradient" in text_of(found)
 
 
 @exhaustive
@@ -98,7 +99,7 @@ def test_a_spoiled_job_that_moves_to_fsdp2_keeps_sync_each_batch(tmp_path):
     found = pl.diagnose(path, "A100-40G:4", overrides={"search.micro_batch": [1]})
     assert not sync_edits(found.recommended.changes)
     assert SPOILS in text_of(found)
-    assert "Under FSDP2, or without offloading, it is safe" in text_of(found)
+    assert job_of(found.result).fsdp_version == 2
     assert NEEDS_SYNC not in text_of(found)
 
 
@@ -164,11 +165,30 @@ def test_a_hybrid_strategy_on_one_node_needs_no_edit(tmp_path):
 
 
 @exhaustive
-@pytest.mark.parametrize(("line", "version"), [("", 2), ("fsdp_config: {version: 1}", 1)])
-def test_a_named_version_overrides_the_plain_switch(tmp_path, line, version):
-    path = tmp_path / "sft.yaml"
-    path.write_text(f"model_name_or_path: Qwen/Qwen3-0.6B\nfsdp: true\n{line}")
-    assert job_of(pl.diagnose(path, "L40S:2").current).fsdp_version == version
+def test_the_smallest_repair_of_a_model_without_wrapping_wraps_it(tmp_path):
+    path = script(tmp_path, "14B", gpus=8, fsdp="full_shard", steps=1)
+    path.write_text(path.read_text().replace(" auto_wrap", ""))
+    found = pl.diagnose(path, "H100:8")
+    assert found.verdict.startswith("job.sh does not fit")
+    assert [each.setting for each in found.repair.changes] == ["--fsdp 'full_shard auto_wrap'"]
+    assert job_of(read_back(path, found, "H100:8").current).fsdp_wrap
+
+
+@exhaustive
+def test_llama_factory_gets_sync_each_batch_only_together_with_fsdp2(tmp_path):
+    (tmp_path / "launcher.yaml").write_text(
+        "distributed_type: FSDP\nnum_processes: 4\nfsdp_config:\n"
+        "  fsdp_offload_params: true\n  fsdp_auto_wrap_policy: TRANSFORMER_BASED_WRAP\n"
+    )
+    path = tmp_path / "job.yaml"
+    path.write_text(
+        "model_name_or_path: Qwen/Qwen3-8B\nstage: sft\nfinetuning_type: full\nbf16: true\n"
+        "per_device_train_batch_size: 1\ngradient_accumulation_steps: 64\nfsdp: true\n"
+    )
+    found = pl.diagnose(path, "RTX-4090:4", define={"accelerate_config": "launcher.yaml"})
+    edits = {each.name: each.new for each in found.recommended.changes}
+    assert edits["accelerator_config.gradient_accumulation_kwargs.sync_each_batch"] == "true"
+    assert json.loads(edits["fsdp_config"])["fsdp_version"] == 2
 
 
 @exhaustive

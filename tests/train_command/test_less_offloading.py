@@ -347,7 +347,7 @@ def test_fsdp_keeps_its_other_settings(tmp_path, options, switch, edits):
     config = {"fsdp_version": 2, "transformer_layer_cls_to_wrap": "Qwen3DecoderLayer"} | switch
     written(tmp_path, json.dumps(config), "fsdp.json")
     file = written(tmp_path, f"{TRL} --fsdp {options} --fsdp_config fsdp.json")
-    found = pl.diagnose(file, GPUS)
+    found = pl.diagnose(file, GPUS, define={"fsdp_version": 2})  # 5.6 ignores `cpu_offload`.
     assert offload_edits(found) == edits
     assert_edits_deliver(file, found)
     assert "Qwen3DecoderLayer" in (tmp_path / "fsdp.json").read_text()

@@ -62,7 +62,7 @@ def test_a_fit_without_logits_opens_with_the_version(diagnosed):
 @pytest.mark.parametrize(
     ("start", "flags", "opening"),
     [
-        ("trl sft", "--use_peft --packing", "As priced, "),
+        ("trl sft", "--use_peft --packing --dtype bfloat16 --torch_compile true", "As priced, "),
         ("python other.py", "--use_peft --dtype bfloat16", "Read as SFT, job.sh"),
     ],
 )

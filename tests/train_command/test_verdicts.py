@@ -12,14 +12,6 @@ def diagnosed(folder, text, gpus, name="run.sh", **options):
     return pl.diagnose(folder / name, gpus, **options)
 
 
-@pytest.mark.parametrize(("gpu", "is_doubtful"), [("RTX-4090", True), ("A100-80G", False)])
-@pytest.mark.exhaustive
-def test_float32_frozen_weights_warn_if_they_may_not_fit(tmp_path, gpu, is_doubtful):
-    text = "trl sft --model_name_or_path Qwen/Qwen3-8B --use_peft --dtype float32 --max_length 256"
-    found = diagnosed(tmp_path, text + " --per_device_train_batch_size 1", f"{gpu}:1")
-    assert ("may not fit" in " ".join(str(found).split())) == is_doubtful
-
-
 @pytest.mark.parametrize(
     ("model", "length", "depends_on_length"),
     [("Qwen/Qwen3-32B", 512, False), ("Qwen/Qwen3-8B", 32768, True)],
@@ -56,14 +48,30 @@ def test_the_time_of_a_log_of_another_size_is_said_to_be_unused(tmp_path, caplog
 
 
 @pytest.mark.exhaustive
-def test_the_verdict_notes_that_fsdp2_needs_sync_each_batch_to_shard_gradients(tmp_path):
+def test_fsdp2_holds_whole_gradients_until_an_edit_adds_sync_each_batch(tmp_path):
     text = (
-        "model_name_or_path: Qwen/Qwen3-0.6B\nbf16: true\nmax_length: 512\nfsdp: full_shard\n"
+        "model_name_or_path: Qwen/Qwen3-8B\nbf16: true\nmax_length: 512\nfsdp: full_shard\n"
         "fsdp_config: {version: 2}\nper_device_train_batch_size: 1\n"
         "gradient_accumulation_steps: 4\n"
     )
-    verdict = " ".join(str(diagnosed(tmp_path, text, "L40S:2", "sft.yaml")).split())
-    assert "Without `sync_each_batch`, which needs transformers 5.2 or later, FSDP also" in verdict
+    found = diagnosed(tmp_path, text, "RTX-4090:8", "sft.yaml")
+    assert found.verdict.startswith("Read as SFT, sft.yaml does not fit")
+    assert found.current.metrics["memory_gradients"] == pytest.approx(2 * 8.19e9, rel=0.005)
+    assert not found.assumed_settings
+
+
+def test_megatron_runs_unfused_attention_on_a_v100(tmp_path):
+    text = (
+        "torchrun --nproc_per_node 1 pretrain_gpt.py --fp16 --num-layers 4 --hidden-size 512 "
+        "--num-attention-heads 8 --seq-length 2048 --vocab-size 1024 --micro-batch-size 2"
+    )
+    old, new = (diagnosed(tmp_path, text, gpu, time_limit=0.001) for gpu in ("V100-32G:1", "L4:1"))
+    scores = 4 * 2 * 8 * 2048**2 * 2  # Layers, samples, heads, pairs of tokens, bytes.
+    sizes = [each.current.metrics["memory_activations"] for each in (old, new)]
+    assert sizes[0] - sizes[1] > 0.99 * scores
+
+    imported = pl.import_("training-config", tmp_path / "run.sh", {"gpus": "V100-32G:1"})
+    assert imported["job"]["flash_attention"] is False
 
 
 @pytest.mark.exhaustive

@@ -49,7 +49,9 @@ def priced(found):
 
 
 def setup_of(found):
-    return Setup(Transformer.named(MODEL), found.job["sequence"], replace(found.layout, data=4), [36])
+    return Setup(
+        Transformer.named(MODEL), found.job["sequence"], replace(found.layout, data=4), [36]
+    )
 
 
 @pytest.mark.parametrize(
@@ -89,6 +91,7 @@ def test_a_spelling_is_priced_as_it_runs_and_can_be_made_to_wrap(
 
     current = setup_of(found)
     assert not found.changes(current, current)
+    assert "unknown setting" not in str(found.remarks)
     wrapped = current._replace(layout=current.layout.with_recipe(fsdp_wrap=True))
     apply_changes(path, found.changes(current, wrapped))
     assert priced(read(path)) == (version, True, offloads)
@@ -105,7 +108,9 @@ def test_the_user_can_name_the_newer_release(tmp_path):
     remarks = str(read(path).remarks)
     assert "ignores `fsdp_config.cpu_offload: true`" in remarks
     assert "for transformers 5.27, give `--define fsdp_version=2`" in remarks
-    assert priced(read(path, fsdp_version="2")) == (2, True, True)
+    newer = read(path, fsdp_version="2")
+    assert priced(newer) == (2, True, True)
+    assert "fsdp" not in str(newer.remarks)
 
 
 @pytest.mark.parametrize(

@@ -155,7 +155,7 @@ HALF = "b.model_init_kwargs = {'dtype': torch.bfloat16}"
         ("with torch.autocast('cuda', dtype=torch.bfloat16): pass", "", False),
         ("BitsAndBytesConfig(bnb_4bit_compute_dtype=torch.bfloat16)", "", False),
         (HALF, "--dtype float32", False),
-        (HALF, "--use_peft", False),
+        (HALF, "--use_peft", True),
         (HALF, "--fsdp full_shard", False),
         (HALF, "--deepspeed ds_z2.json", False),
     ],

@@ -224,12 +224,12 @@ def test_the_default_accumulation_of_swift_follows_the_given_gpus(read, tmp_path
 
 
 @pytest.mark.exhaustive
-def test_the_verdict_names_a_missing_export_and_holds_no_json(read, tmp_path):
+def test_the_verdict_names_a_missing_export(read, tmp_path):
     read(f"NPROC_PER_NODE=2\n{SWIFT} --fsdp fsdp2 --prediction_loss_only true")
     verdict = pl.diagnose(tmp_path / "job.sh", "H100:2").verdict
     assert ". `NPROC_PER_NODE` has no effect without `export`" in verdict
     assert "with `export NPROC_PER_NODE=2` and " in verdict
-    assert " and `--accelerator_config` fits" in verdict
+    assert " and `--gradient_accumulation_steps 8` fits" in verdict
 
 
 def test_files_are_found_after_cd(read, tmp_path):

@@ -229,7 +229,9 @@ def test_edited_files_give_the_wanted_layout(read, tmp_path, text):
 
         # Any other sharding than the file's FSDP1 is written without it.
         if (wanted.sharding, wanted.framework) != (layout.sharding, layout.framework):
-            wanted = wanted.with_recipe(fsdp_version=2, sync_each_batch=True)
+            wanted = wanted.with_recipe(fsdp_version=2, fsdp_wrap=True, sync_each_batch=True)
+        if wanted.uses_trainer_fsdp and wanted.micro_batches == 1:  # Nothing is accumulated.
+            wanted = wanted.with_recipe(sync_each_batch=False)
         assert dict(edited.layout.recipe) == dict(wanted.recipe)
         assert replace(edited.layout, data=4, recipe=wanted.recipe) == wanted
 
@@ -306,18 +308,43 @@ def edits(proposal):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(
-    ("text", "setting"),
+    ("text", "gpu", "part", "setting"),
     [
-        (TRL + "use_peft: true", "dtype: bfloat16"),
-        (TRL + "use_peft: true\nfp16: true", "dtype: float16"),
-        (LORA + "load_in_4bit: true", "adapter: qlora"),
-        (AXOLOTL + "optimizer: paged_adamw_32bit", "optimizer: adamw_torch_fused"),
+        (TRL + "use_peft: true", "RTX-4090", "weights", "dtype: bfloat16"),
+        (TRL + "use_peft: true\nfp16: true", "RTX-4090", "weights", "dtype: float16"),
+        (
+            AXOLOTL + "optimizer: paged_adamw_32bit",
+            "H100",
+            "optimizer",
+            "optimizer: adamw_torch_fused",
+        ),
     ],
 )
-def test_the_verdict_names_the_precision_that_was_priced(diagnose, text, setting):
-    found = diagnose(text, "H100:1")
-    assert f"job.yaml with `{setting}` fits" in found.verdict
-    assert [each.setting for each in found.assumed_settings] == [setting]
+def test_32_bit_tensors_are_priced_as_written_and_an_edit_narrows_them(
+    diagnose, text, gpu, part, setting
+):
+    found = diagnose(text, f"{gpu}:1")
+    assert "job.yaml does not fit" in found.verdict
+    assert not found.assumed_settings
+
+    size = 8.19e9 * {"weights": 4, "optimizer": 8}[part]
+    assert found.current.metrics[f"memory_{part}"] == pytest.approx(size, rel=0.005)
+    assert [each.setting for each in found.recommended.changes if each.changes_training] == [
+        setting
+    ]
+
+
+def test_axolotl_quantises_only_with_the_adapter_qlora(read):
+    text = LORA + "load_in_4bit: true"
+    assert read(text).job["frozen_precision"] == "bf16"
+    assert "ignores `load_in_4bit`" in str(read(text).remarks)
+    assert read(text, adapter="qlora").job["frozen_precision"] == "nf4"
+
+
+def test_deepspeed_casts_frozen_weights_to_16_bits(read):
+    text = TRL + "use_peft: true\n"
+    assert read(text).layout.recipe.wide_frozen_weights
+    assert not read(text + "deepspeed: stage2.yaml").layout.recipe.wide_frozen_weights
 
 
 @pytest.mark.exhaustive

@@ -13,7 +13,7 @@ TRL = "model_name_or_path: Qwen/Qwen3-30B-A3B\ndtype: bfloat16\nuse_peft: true\n
 TRL_LORA = TRL + "lora_target_modules: [q_proj]\n"
 FACTORY = "model_name_or_path: Qwen/Qwen3-30B-A3B\nstage: sft\nbf16: true\n"
 AXOLOTL = "base_model: Qwen/Qwen3-30B-A3B\nadapter: lora\nlora_r: 4\nlora_target_linear: true\n"
-QLORA = AXOLOTL + "load_in_4bit: true\n"
+QLORA = AXOLOTL.replace(": lora", ": qlora") + "load_in_4bit: true\n"
 OFFLOADED = {"offload": "optimizer", "offload_weights": True}
 
 
@@ -123,6 +123,7 @@ def remarks_of(text, folder):
     [
         (TRL_LORA + "load_in_4bit: true", [2, 2, 4]),
         (TRL_LORA + "load_in_4bit: true\nfp16: true", [4, 4, 8]),
+        (TRL_LORA + "load_in_4bit: true\noptim: paged_adamw_32bit", [2, 2, 8]),
         (FACTORY + "quantization_bit: 4", [4, 4, 8]),
         (AXOLOTL + "load_in_8bit: true", [4, 4, 8]),
     ],
@@ -172,10 +173,10 @@ def test_a_removed_key_of_dpo_selects_the_old_loss(line, loss, tmp_path):
         (FACTORY + "finetuning_type: full\nref_model: Qwen/Qwen3-30B-A3B", False),
         (FACTORY + "finetuning_type: full\nref_model: Qwen/Qwen3-8B", True),
         (FACTORY + "ref_model: Qwen/Qwen3-30B-A3B", True),
-        (TRL_LORA.replace("bfloat16", "float32"), True),
+        (TRL_LORA.replace("bfloat16", "float32"), False),
         (TRL_LORA + "optim: paged_adamw_32bit", False),
-        (TRL_LORA + "optim: paged_adamw_32bit\nload_in_4bit: true", True),
-        ("base_model: qwen3-8b\noptimizer: paged_adamw_32bit", True),
+        (TRL_LORA + "optim: paged_adamw_32bit\nload_in_4bit: true", False),
+        ("base_model: qwen3-8b\noptimizer: paged_adamw_32bit", False),
     ],
 )
 def test_only_unmodelled_settings_get_a_remark_that_memory_may_differ(text, is_doubtful, tmp_path):

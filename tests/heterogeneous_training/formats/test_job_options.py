@@ -57,6 +57,8 @@ OTHER_VALUES = {
     "sharded_loading": True,
     "loss_scaling": True,
     "wide_adapters": True,
+    "wide_frozen_weights": True,
+    "wide_moments": True,
     "reduce_bucket_size": "auto",
     "live_parameters": 2 * 10**9,
     "fused_deltanet": False,
@@ -89,6 +91,8 @@ NO_SETTING = {
 
 EVERYWHERE = {
     "wide_adapters": "the export says that TRL casts them, which needs less memory",
+    "wide_frozen_weights": "applies only to LoRA in Trainer, where the export writes `dtype`",
+    "wide_moments": "applies only to 16-bit weights, where the export writes `optim`",
     "efficient_attention": "applies only without `flash_attention`",
     "fsdp_version": "priced only for Trainer's FSDP, where the export notes it",
     "fsdp_wrap": "priced only for FSDP1, which the export notes",

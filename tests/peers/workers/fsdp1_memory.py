@@ -25,7 +25,7 @@ from two_memories import TwoMemories
 def offload_to(memories):
     """Make FSDP1's copies between a GPU and its host cross the two memories."""
     pass_for_gpus(lambda flat: memories.is_on_host(flat.grad))
-    torch.Tensor.pin_memory = lambda tensor: memories.to_host(tensor)  # noqa: PLW0108 (binds `tensor`)
+    torch.Tensor.pin_memory = lambda tensor: memories.to_host(tensor)
     cast_shard = FlatParamHandle._use_low_precision_shard
 
     def fetch_and_cast_shard(handle):

@@ -276,6 +276,8 @@ class TrainerJob:
             notes.insert(0, f"First install {VOLTA_PYTORCH}; newer builds have no V100 kernels.")
         if self.is_quantised and self.recipe.wide_adapters and self.precision == "bf16":
             notes.append("The plan allows for 32-bit adapters; TRL casts them to bf16.")
+        if self.recipe.has_widened_moments and self.uses_fsdp:
+            notes.append("The plan allows for 32-bit moments, but under FSDP2 they have 16 bits.")
         if self.layout.uses_fsdp1:
             notes.append("The plan allows for the memory of FSDP1, but this file selects FSDP2.")
         for pool, variables in self.pool_variables.items():
