@@ -9,7 +9,6 @@ from config_edits import apply_changes
 import planner as pl
 from planner.loading import load_instance
 
-GIB = 2**30
 SYNC = """ --accelerator_config '{"gradient_accumulation_kwargs": {"sync_each_batch": true}}'"""
 LORA = " --use_peft true --lora_r 16 --lora_target_modules all-linear"
 NEEDS_SYNC = "; needs transformers 5.2 or later"
@@ -130,7 +129,7 @@ def test_the_move_to_fsdp2_keeps_the_word_offload(tmp_path, start):
 def test_a_job_whose_gradient_shards_overflow_moves_to_fsdp2(tmp_path, steps):
     path = script(tmp_path, "32B", gpus=4, steps=steps)
     found = pl.diagnose(path, "A100-40G:4", overrides={"search.micro_batch": [1]})
-    assert found.current.metrics["peak_memory"] > 39 * GIB
+    assert found.current.violations
 
     job = job_of(read_back(path, found, "A100-40G:4").current)
     assert (job.fsdp_version, job.offloaded) == (2, ["optimizer", "weights"])
@@ -186,7 +185,7 @@ def test_llama_factory_gets_sync_each_batch_only_together_with_fsdp2(tmp_path):
         "per_device_train_batch_size: 1\ngradient_accumulation_steps: 64\nfsdp: true\n"
     )
     found = pl.diagnose(path, "RTX-4090:4", define={"accelerate_config": "launcher.yaml"})
-    edits = {each.name: each.new for each in found.recommended.changes}
+    edits = {each.name: each.new for each in found.recommended.changes if not each.file}
     assert edits["accelerator_config.gradient_accumulation_kwargs.sync_each_batch"] == "true"
     assert json.loads(edits["fsdp_config"])["fsdp_version"] == 2
 

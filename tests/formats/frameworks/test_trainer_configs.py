@@ -220,7 +220,7 @@ def test_edited_files_give_the_wanted_layout(read, tmp_path, text):
     assert found.changes(current, current) == ()
     for variant in variants(layout):
         is_wide = variant.recipe.is_quantised and not found.program.startswith("TRL")
-        wanted = variant.with_recipe(wide_adapters=is_wide)
+        wanted = variant.with_recipe(wide_adapters=is_wide, fsdp_wrap=True)
         for path, original in originals.items():
             path.write_text(original)
         apply(found.changes(current, current._replace(layout=wanted)), tmp_path / "job.yaml")
@@ -229,7 +229,7 @@ def test_edited_files_give_the_wanted_layout(read, tmp_path, text):
 
         # Any other sharding than the file's FSDP1 is written without it.
         if (wanted.sharding, wanted.framework) != (layout.sharding, layout.framework):
-            wanted = wanted.with_recipe(fsdp_version=2, fsdp_wrap=True, sync_each_batch=True)
+            wanted = wanted.with_recipe(fsdp_version=2, sync_each_batch=True)
         if wanted.uses_trainer_fsdp and wanted.micro_batches == 1:  # Nothing is accumulated.
             wanted = wanted.with_recipe(sync_each_batch=False)
         assert dict(edited.layout.recipe) == dict(wanted.recipe)
