@@ -211,3 +211,15 @@ def test_the_answer_says_which_modules_the_adapter_parameter_count_excludes(tmp_
     assert "outside the vision encoder, not counting norms and biases" in text
     gemma = TRL_LORA.replace("Qwen/Qwen3-30B-A3B", "google/gemma-3-27b-it")
     assert "vision encoder" in str(remarks_of(gemma, tmp_path))
+
+
+@pytest.mark.parametrize(("checkpointing", "traced_gib"), [("true", 33.36), ("false", 52.58)])
+def test_lora_on_32_bit_weights_is_priced_as_traced(checkpointing, traced_gib, tmp_path):
+    # These are the peaks of live tensors in transformers 5.6 with peft 0.18, traced on a CPU.
+    text = (
+        f"{TRL.replace('bfloat16', 'float32')}lora_r: 16\nlora_dropout: 0\nmax_length: 1024\n"
+        "lora_target_modules: all-linear\nper_device_train_batch_size: 1\nfull_logits: true\n"
+        f"gradient_checkpointing: {checkpointing}"
+    )
+    found = diagnosed(text, "H100:1", tmp_path, "llama-3-8b", time_limit=0.001)
+    assert found.current.metrics["peak_memory"] / 2**30 == pytest.approx(traced_gib, rel=0.03)
