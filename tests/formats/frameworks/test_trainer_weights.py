@@ -13,7 +13,7 @@ TRL = "model_name_or_path: Qwen/Qwen3-30B-A3B\ndtype: bfloat16\nuse_peft: true\n
 TRL_LORA = TRL + "lora_target_modules: [q_proj]\n"
 FACTORY = "model_name_or_path: Qwen/Qwen3-30B-A3B\nstage: sft\nbf16: true\n"
 AXOLOTL = "base_model: Qwen/Qwen3-30B-A3B\nadapter: lora\nlora_r: 4\nlora_target_linear: true\n"
-QLORA = AXOLOTL + "load_in_4bit: true\n"
+QLORA = AXOLOTL.replace(": lora", ": qlora") + "load_in_4bit: true\n"
 OFFLOADED = {"offload": "optimizer", "offload_weights": True}
 
 
@@ -123,6 +123,7 @@ def remarks_of(text, folder):
     [
         (TRL_LORA + "load_in_4bit: true", [2, 2, 4]),
         (TRL_LORA + "load_in_4bit: true\nfp16: true", [4, 4, 8]),
+        (TRL_LORA + "load_in_4bit: true\noptim: paged_adamw_32bit", [2, 2, 8]),
         (FACTORY + "quantization_bit: 4", [4, 4, 8]),
         (AXOLOTL + "load_in_8bit: true", [4, 4, 8]),
     ],
@@ -172,10 +173,10 @@ def test_a_removed_key_of_dpo_selects_the_old_loss(line, loss, tmp_path):
         (FACTORY + "finetuning_type: full\nref_model: Qwen/Qwen3-30B-A3B", False),
         (FACTORY + "finetuning_type: full\nref_model: Qwen/Qwen3-8B", True),
         (FACTORY + "ref_model: Qwen/Qwen3-30B-A3B", True),
-        (TRL_LORA.replace("bfloat16", "float32"), True),
+        (TRL_LORA.replace("bfloat16", "float32"), False),
         (TRL_LORA + "optim: paged_adamw_32bit", False),
-        (TRL_LORA + "optim: paged_adamw_32bit\nload_in_4bit: true", True),
-        ("base_model: qwen3-8b\noptimizer: paged_adamw_32bit", True),
+        (TRL_LORA + "optim: paged_adamw_32bit\nload_in_4bit: true", False),
+        ("base_model: qwen3-8b\noptimizer: paged_adamw_32bit", False),
     ],
 )
 def test_only_unmodelled_settings_get_a_remark_that_memory_may_differ(text, is_doubtful, tmp_path):
@@ -210,3 +211,15 @@ def test_the_answer_says_which_modules_the_adapter_parameter_count_excludes(tmp_
     assert "outside the vision encoder, not counting norms and biases" in text
     gemma = TRL_LORA.replace("Qwen/Qwen3-30B-A3B", "google/gemma-3-27b-it")
     assert "vision encoder" in str(remarks_of(gemma, tmp_path))
+
+
+@pytest.mark.parametrize(("checkpointing", "traced_gib"), [("true", 33.36), ("false", 52.58)])
+def test_lora_on_32_bit_weights_is_priced_as_traced(checkpointing, traced_gib, tmp_path):
+    # These are the peaks of live tensors in transformers 5.6 with peft 0.18, traced on a CPU.
+    text = (
+        f"{TRL.replace('bfloat16', 'float32')}lora_r: 16\nlora_dropout: 0\nmax_length: 1024\n"
+        "lora_target_modules: all-linear\nper_device_train_batch_size: 1\nfull_logits: true\n"
+        f"gradient_checkpointing: {checkpointing}"
+    )
+    found = diagnosed(text, "H100:1", tmp_path, "llama-3-8b", time_limit=0.001)
+    assert found.current.metrics["peak_memory"] / 2**30 == pytest.approx(traced_gib, rel=0.03)
