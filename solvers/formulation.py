@@ -18,12 +18,13 @@ import pkgutil
 from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, Protocol
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.keyed import Keyed, keyed
+from planner.solvers.engines.outcome import Outcome
 from planner.solvers.engines.solutions import cpsat_values, cvxpy_values, pulp_values
 from planner.solvers.engines.versions import LINEAR_BACKENDS
 from planner.solvers.method import Method
@@ -48,6 +49,8 @@ If the model has a `bound_scope` as well, a result says "<bound_scope> and the a
 """
 BACKENDS = {"pulp": LINEAR_BACKENDS, "cvxpy": ("clarabel", "scs"), "cpsat": ("cpsat", "ortools")}
 """The solvers of each library's models, the default first."""
+BUILT_IN = "newton"
+"""The name of a model's `BuiltInSolver`."""
 
 _READERS = {"pulp": pulp_values, "cvxpy": cvxpy_values, "cpsat": cpsat_values}
 
@@ -85,6 +88,16 @@ class Limit(NamedTuple):
     that is fixed at zero and added to the expression that users get for t."""
 
 
+class BuiltInSolver(Protocol):
+    """A problem's own solver for its model, which is the default if it accepts the changes."""
+
+    def accepts(self, model: Any) -> bool:
+        """Return whether the model has its own objective, and only linear added rows."""
+
+    def solve(self, model: Any, run: Run) -> Outcome:
+        """Solve an accepted model, and leave the solution and the duals in it."""
+
+
 @dataclass(slots=True, kw_only=True, eq=False)  # Not frozen, for PuLP's `model += constraint`.
 class Formulation:
     """A solver model of an instance, to be extended, solved, and turned back into a plan."""
@@ -116,7 +129,7 @@ class Formulation:
     decode: Callable[[FloatArray], Plan] = field(repr=False)
     """Makes the plan from the values of all variables; call `plan` instead."""
     backends: tuple[str, ...] | None = None
-    """The solvers that can hold the model, the default first; `None` for all of its library."""
+    """The library's solvers that can hold the model, the default first; `None` for all."""
     agreement: Callable[[Any], Agreement] | None = None
     """Returns the `Agreement` with a given plan; `None` if the model cannot start from a plan."""
     limits: Mapping[str, Limit] = field(default_factory=dict)
@@ -129,6 +142,7 @@ class Formulation:
     Its argument is the plan of the changed model, or `None` if there is none."""
     _repair: Callable[[Any, Sequence[Any], Run], None] | None = None
     """Improves the start in a PuLP model's variables, given its plan and the rows to satisfy."""
+    _built_in: BuiltInSolver | None = None
     _is_too_large_to_search: bool = False
     """Whether branch and bound gains so rarely over a start that it needs a user's time limit."""
 

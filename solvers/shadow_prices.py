@@ -129,5 +129,7 @@ def _duals(formulation: Formulation, outcome: Outcome) -> Iterator[tuple[Any, st
     # CVXPY's dual value is the improvement of the objective, which is a decrease when minimising.
     sign = 1 if isinstance(formulation.model.objective, cp.Maximize) else -1
     for row in rows_of(formulation):
-        if isinstance(row, cp.constraints.Inequality | cp.constraints.Equality):
+        is_scalar_cone = isinstance(row, cp.constraints.Inequality | cp.constraints.Equality)
+        # A built-in solver gives no duals to auxiliary rows that it does not need.
+        if is_scalar_cone and row.dual_value is not None:
             yield row, row.label, sign * np.reshape(row.dual_value, row.shape)

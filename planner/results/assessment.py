@@ -82,6 +82,7 @@ def assess(
     solver_bound: float | None = None,
     solver_scope: str | None = None,
     claims_infeasible: bool = False,
+    is_extended: bool = False,
 ) -> Assessment:
     """Choose the bound to report, and derive the gap and the status.
 
@@ -97,6 +98,8 @@ def assess(
         A solver's reports, which cannot be verified: a bound, and that no plan exists.
     solver_scope
         The class of plans for which these reports are valid.
+    is_extended
+        Whether the solver's model had added constraints, which no certificate takes into account.
     """
     tolerance = min(tolerance, CLOSED)
     if evaluation is None:
@@ -119,7 +122,12 @@ def assess(
         solver_bound = None
 
     reported = _choose_bound(
-        primary, proof, value=value, solver_bound=solver_bound, tolerance=tolerance
+        primary,
+        proof,
+        value=value,
+        solver_bound=solver_bound,
+        tolerance=tolerance,
+        is_extended=is_extended,
     )
 
     status: Status
@@ -170,6 +178,7 @@ def _choose_bound(
     value: float | None,
     solver_bound: float | None,
     tolerance: float,
+    is_extended: bool,
 ) -> _ReportedBound:
     """Choose between the proven bound and the solver bound, for a plan with this `value`.
 
@@ -179,16 +188,22 @@ def _choose_bound(
         10              10          8, since only that is proven
         9               8           9, since it is tighter
         7               8           nothing
+
+    With added constraints, 9 is reported too: the gap to 8 would include what they cost.
     """
     proven_bound = None if proof is None else proof.bounds.get(objective.name)
     only_solver_has_bound = solver_bound is not None and proven_bound is None
     solver_closes_gap = _is_closed(value, solver_bound, tolerance)
     proof_closes_gap = _is_closed(value, proven_bound, tolerance)
-    if only_solver_has_bound or (solver_closes_gap and not proof_closes_gap):
+    is_tighter = solver_bound is not None and _is_tighter(
+        objective, solver_bound, than=proven_bound
+    )
+    improves_on_proof = solver_closes_gap or (is_extended and is_tighter)
+    if only_solver_has_bound or (improves_on_proof and not proof_closes_gap):
         return _ReportedBound(solver_bound, "solver", weaker_proven_bound=proven_bound)
 
     source = _proven_source(proof, proven_bound)
-    if solver_bound is not None and _is_tighter(objective, solver_bound, than=proven_bound):
+    if is_tighter:
         return _ReportedBound(proven_bound, source, tighter_solver_bound=solver_bound)
     return _ReportedBound(proven_bound, source)
 

@@ -39,6 +39,7 @@ from planner.results.run_warnings import failure_warnings, input_warnings, selec
 from planner.results.version import VERSION, build
 from planner.results.wording import source_words
 from planner.solvers.contract import Answer, Run, Spread
+from planner.solvers.formulation import EXTENDED
 
 CLAIMS = {
     "objective-mismatch": (
@@ -115,6 +116,7 @@ def judge(
         solver_bound=answer.solver_bound,
         solver_scope=answer.solver_scope,
         claims_infeasible=claims_infeasible,
+        is_extended=bool(about.options.get(EXTENDED)),
     )
     audit(
         problem,

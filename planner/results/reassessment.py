@@ -62,6 +62,7 @@ def reassess(result: Result, instance: Instance) -> Reassessment:
         solver_bound=solver_bound,
         solver_scope=solver_scope,
         claims_infeasible=result.status == "infeasible" and result.certificate is None,
+        is_extended=result.is_extended and result.bound_source == "solver",
     )
 
     claims = _claims(result, evaluation, checked, assessment)

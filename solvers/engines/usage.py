@@ -16,6 +16,7 @@ SOLVER_NAMES = {
     "cpsat": "CP-SAT",
     "clarabel": "Clarabel",
     "scs": "SCS",
+    "newton": "the built-in interior-point method",
 }
 
 _PROGRAMS: ContextVar[set[tuple[str, str]]] = ContextVar("programs")

@@ -26,11 +26,11 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.models.topologies.labels import EdgeMapping
 from planner.models.topologies.naming import Naming
 from planner.solvers.contract import Answer, Run
-from planner.solvers.formulation import Builder, Formulation, Limit
+from planner.solvers.formulation import Builder, BuiltInSolver, Formulation, Limit
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.limits import first_end_calls
 from planner.solvers.gossip_rates.formulation import decoding, sdp
-from planner.solvers.gossip_rates.formulation.refusals import refuses
+from planner.solvers.gossip_rates.formulation.refusals import general_backends, refuses
 from planner.solvers.gossip_rates.formulation.scaling import needs_scs
 
 _NOISE = 1e-6
@@ -52,17 +52,20 @@ _FIXED_EDGES = PlanWarning(
 
 Search = Callable[[GossipRates, Run], Answer]
 """A solve method. It only chooses which slow links to drop, and supplies a bound for SCS."""
+BuiltIn = Callable[[sdp.GossipSdp], BuiltInSolver]
 
 
-def sdp_builder(search: Search) -> Builder:
+def sdp_builder(search: Search, built_in: BuiltIn) -> Builder:
     """Return the builder of the SDP on the links that the plan of `search` keeps."""
     return Builder(
-        build=partial(_build, search), refuses=_refuses, certificate=partial(_certificate, search)
+        build=partial(_build, search, built_in),
+        refuses=_refuses,
+        certificate=partial(_certificate, search),
     )
 
 
 def _refuses(instance: GossipRates) -> str | None:
-    if (refusal := refuses(instance, may_use_scs=True)) is not None:
+    if (refusal := refuses(instance, needs_clarabel=False)) is not None:
         return refusal
     if prove_infeasible(instance) is not None:
         return "it has no plan; `planner explain` says why"
@@ -74,7 +77,9 @@ def _certificate(search: Search, instance: GossipRates) -> Certificate | None:
     return search(instance, Run()).certificate if needs_scs(instance.view) else None
 
 
-def _build(search: Search, instance: GossipRates, *, every_edge: bool = False) -> Formulation:
+def _build(
+    search: Search, built_in: BuiltIn, instance: GossipRates, *, every_edge: bool = False
+) -> Formulation:
     """Return the model of an instance; with `every_edge`, it keeps the slow links too."""
     dropped = NO_EDGES if every_edge else _links_to_drop(search, instance)
     view = subgraph(instance.view, dropped)  # Edges keep their numbers; dropped ones are unusable.
@@ -111,7 +116,8 @@ def _build(search: Search, instance: GossipRates, *, every_edge: bool = False) -
         scale=_objective_scale(view, program.unit),
         scope=scope,
         bound_scope=kept_edges if depends_on_kept_edges else None,
-        backends=("scs",) if needs_scs(view) else None,
+        backends=general_backends(view),
+        _built_in=built_in(program),
         decode=lambda _: _decode(program, dropped),
         _fixed_choices=lambda _: _FIXED_EDGES if depends_on_kept_edges else None,
     )

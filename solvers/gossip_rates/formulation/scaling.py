@@ -46,7 +46,8 @@ def zero_sum_basis(view: NetworkView) -> Any:
     """Return a basis of the vectors with sum zero, shape (n, n - 1), with few non-zero entries."""
     import networkx as nx
 
-    if view.nodes <= MAX_DENSE or needs_scs(view):
+    # The trace of the inverse Laplacian is the same only in an orthonormal basis.
+    if view.nodes <= MAX_DENSE or view.objective == "total_resistance" or needs_scs(view):
         return _haar_basis(view)
 
     # The incidence matrix of a spanning tree is sparsest, but too ill-conditioned for SCS.

@@ -51,9 +51,15 @@ from typing import Any
 
 import numpy as np
 
+from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.input.columns import NO_LIMIT
-from planner.models.gossip_rates.input.fields import SYNCHRONOUS
-from planner.models.gossip_rates.laplacian.matrices import incidence
+from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
+from planner.models.gossip_rates.laplacian.matrices import (
+    dense_laplacian,
+    edge_gram,
+    incidence,
+    pseudo_inverse,
+)
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.common.limits import (
     BudgetRow,
@@ -127,10 +133,13 @@ class GossipSdp:
         if view.clock is not None:
             # A worker with a clock wakes at a limited rate, and then calls one peer. The vector has
             # q_ij of each edge (i, j), followed by q_ji of each edge.
-            self.calls = cp.Variable(2 * len(self.used), nonneg=True, name="scaled_calls")
+            self.calls = cp.Variable(2 * len(self.used), name="scaled_calls")
         self.radius = cp.Variable(name="radius")
         self.connectivity = cp.Variable(name="connectivity")
         self.conductance = cp.Variable(name="conductance")
+        # Column e has the current between the ends of e, and its energy, on each edge f.
+        self.current = cp.Variable((len(self.used), len(self.used)), name="current")
+        self.energy = cp.Variable((len(self.used), len(self.used)), name="energy")
 
         # L and P are both singular along the constant vector. With B the (n, n - 1) basis of the
         # vectors with sum zero, they are replaced by B^T L B and B^T P B = B^T B, and b_e by B^T
@@ -163,6 +172,25 @@ class GossipSdp:
     def named(self, name: str) -> dict[int, Any]:
         """Return the constraints of a name by their index; empty if the program has none."""
         return self.constraints.get(name, {})
+
+    def put_rates(self, rate: FloatArray) -> None:
+        """Store values of `rate`, and the best values of the auxiliary variables for them."""
+        nodes, ends = self.view.nodes, self.view.ends[self.used]
+        self.rate.value = rate
+
+        # A Laplacian with negative weights need not have the constant vector's eigenvalue as its
+        # smallest, so that is moved to 1, where it does not affect the radius.
+        laplacian = dense_laplacian(nodes, ends, rate)
+        self.radius.value = np.abs(1 - np.linalg.eigvalsh(laplacian + 1 / nodes)).max()
+        self.connectivity.value = np.linalg.eigvalsh(laplacian)[1]
+
+        if self.view.objective in ACCELERATED:
+            # Entry (f, e) is the voltage across f under a unit current between the ends of e.
+            unit_voltage = edge_gram(pseudo_inverse(nodes, ends, rate), ends)
+            self.conductance.value = 1 / unit_voltage.diagonal().max()
+            voltage = self.conductance.value * unit_voltage
+            self.current.value = rate[:, None] * voltage
+            self.energy.value = self.current.value * voltage
 
 
 def objective(sdp: GossipSdp) -> Any:
@@ -221,10 +249,8 @@ def resistance(sdp: GossipSdp) -> None:
     """
     import cvxpy as cp
 
-    # Column e has the current between the ends of e, and its energy, on each edge f.
     edges = len(sdp.used)
-    current = cp.Variable((edges, edges), name="current")
-    energy = cp.Variable((edges, edges), name="energy")
+    current, energy = sdp.current, sdp.energy
 
     # Kirchhoff's law at the first worker follows from that at the others.
     grounded = sdp.incidence[1:]
@@ -263,6 +289,7 @@ def calls(sdp: GossipSdp) -> None:
         return
     edges = len(sdp.used)
     sdp.add("calls", sdp.rate == sdp.calls[:edges] + sdp.calls[edges:])
+    sdp.add("calls", sdp.calls >= 0, index=1)
 
 
 def clock(sdp: GossipSdp) -> None:

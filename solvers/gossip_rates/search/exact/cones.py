@@ -68,6 +68,13 @@ class Cone(ABC):
         A cone that stores its slacks as independent variables also advances them, by `primal`.
         """
 
+    @abstractmethod
+    def tangent(self, z: FloatArray) -> tuple[FloatArray, float]:
+        """Return the slope and the constant of a linear function that is >= 0 on the whole cone.
+
+        It is the sum of multiplier x slack, linearised at the current point z.
+        """
+
 
 class ScalarCone(Cone):
     """Scalar inequalities (the non-negative orthant); subclasses define the slack function.
@@ -132,6 +139,13 @@ class ScalarCone(Cone):
         """Advance the multipliers by the step length `dual`; `set_point` updates the slacks."""
         del primal
         self.dual = self.dual + dual * self.ddual
+
+    def tangent(self, z: FloatArray) -> tuple[FloatArray, float]:
+        """Return J^T y and its constant; a concave slack lies below its linearisation."""
+        slack = self.slack_at(z)
+        self.add_hessian(np.zeros((len(z), len(z))))  # A nonlinear cone computes J there.
+        slope = self.adjoint_times(self.dual)
+        return slope, float(self.dual @ slack - slope @ z)
 
 
 class VariableBounds(ScalarCone):

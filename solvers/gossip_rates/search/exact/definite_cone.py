@@ -174,6 +174,11 @@ class LaplacianLmi(Cone):
         mean = matrix.mean(axis=0)
         self.dual = matrix - mean - mean[:, None] + mean.mean()
 
+    def tangent(self, z: FloatArray) -> tuple[FloatArray, float]:
+        """Return <X, S>, which is linear in the variables."""
+        del z
+        return self.adjoint_times(self.dual), self.constant * float(np.trace(self.dual))
+
     def _matrix(self, z: FloatArray, constant: float) -> FloatArray:
         """Return S at a point z, or dS for a direction z and a `constant` of zero."""
         m = len(self.ends)

@@ -101,11 +101,7 @@ def weights_model(view: NetworkView) -> RateModel:
     ends = view.ends[used]  # The two nodes of each, shape (m, 2).
     m = len(used)
 
-    # `upper` is L + (r - 1) P >= 0, so no eigenvalue of P - L is above r. `lower` is
-    # -L + (r + 1) P >= 0, so none is below -r.
-    radius_slope = np.ones(1)
-    upper = LaplacianLmi(view.nodes, ends, radius_slope, sign=1.0, constant=-1.0)
-    lower = LaplacianLmi(view.nodes, ends, radius_slope, sign=-1.0, constant=1.0)
+    upper, lower = radius_constraints(view.nodes, ends)
     cones: list[Cone] = [upper, lower]
 
     # A Markov chain has non-negative weights, which sum to at most 1 at each node.
@@ -142,6 +138,16 @@ def weights_model(view: NetworkView) -> RateModel:
         budgets=node_limits,
         budget_names=names,
     )
+
+
+def radius_constraints(nodes: int, ends: IntArray) -> tuple[LaplacianLmi, LaplacianLmi]:
+    """Return the upper and the lower limit on the eigenvalues of P - L, by the radius r."""
+    # `upper` is L + (r - 1) P >= 0, so no eigenvalue of P - L is above r. `lower` is
+    # -L + (r + 1) P >= 0, so none is below -r.
+    radius_slope = np.ones(1)
+    upper = LaplacianLmi(nodes, ends, radius_slope, sign=1.0, constant=-1.0)
+    lower = LaplacianLmi(nodes, ends, radius_slope, sign=-1.0, constant=1.0)
+    return upper, lower
 
 
 def rates_model(
@@ -186,7 +192,7 @@ def rates_model(
     interior = interior_rates(rows, min_rate, max_rate, is_fixed)
     if perturbation is not None:
         interior = min_rate + perturbation[used] * (interior - min_rate)
-    start, eigenvalue, resistance, trace = _objective_constraints(view, used, interior)
+    start, eigenvalue, resistance, trace = objective_constraints(view, used, interior)
     variable_count = len(start)
 
     # The limits of an edge scale with tau too: tau * min_rate <= x <= tau * max_rate. In
@@ -220,7 +226,7 @@ def rates_model(
     )
 
 
-def _objective_constraints(
+def objective_constraints(
     view: NetworkView, used: IntArray, interior: FloatArray
 ) -> _ObjectiveConstraints:
     """Return the constraints of the objective, as in the table above, and a starting point.
