@@ -195,9 +195,7 @@ def _choose_bound(
     only_solver_has_bound = solver_bound is not None and proven_bound is None
     solver_closes_gap = _is_closed(value, solver_bound, tolerance)
     proof_closes_gap = _is_closed(value, proven_bound, tolerance)
-    is_tighter = solver_bound is not None and _is_tighter(
-        objective, solver_bound, than=proven_bound
-    )
+    is_tighter = _is_tighter(objective, solver_bound, than=proven_bound)
     improves_on_proof = solver_closes_gap or (is_extended and is_tighter)
     if only_solver_has_bound or (improves_on_proof and not proof_closes_gap):
         return _ReportedBound(solver_bound, "solver", weaker_proven_bound=proven_bound)
@@ -208,9 +206,9 @@ def _choose_bound(
     return _ReportedBound(proven_bound, source)
 
 
-def _is_tighter(objective: Objective, bound: float, *, than: float | None) -> bool:
+def _is_tighter(objective: Objective, bound: float | None, *, than: float | None) -> bool:
     """Return whether a bound is tighter than another: higher, if the objective is minimised."""
-    return is_better(objective, than, bound)
+    return bound is not None and is_better(objective, than, bound)
 
 
 def _conflicts(evaluation: Evaluation, proof: CheckedBound | None) -> Iterator[Violation]:

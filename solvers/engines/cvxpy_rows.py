@@ -23,6 +23,10 @@ def polytope_of(rows: Sequence[Any], variables: Sequence[Any]) -> Polytope:
     """Return linear constraints with one row per entry, over the concatenated vector variables."""
     import cvxpy as cp
 
+    if not rows:
+        columns = sum(variable.size for variable in variables)
+        return Polytope(np.zeros((0, columns)), np.zeros(0), np.zeros(0, bool))
+
     # CVXPY orders the columns by first appearance, which this objective decides. It would list
     # equations first, so they are compiled as inequalities.
     objective = cp.Minimize(cp.sum(cp.hstack(variables)))
@@ -31,7 +35,7 @@ def polytope_of(rows: Sequence[Any], variables: Sequence[Any]) -> Polytope:
 
     is_equation = [isinstance(row, cp.constraints.Equality) for row in rows]
     sizes = [row.size for row in rows]
-    return Polytope(data["A"].toarray(), data["b"], np.repeat(is_equation, sizes).astype(bool))
+    return Polytope(data["A"].toarray(), data["b"], np.repeat(is_equation, sizes))
 
 
 def put_duals(rows: Sequence[Any], duals: FloatArray) -> None:

@@ -75,8 +75,8 @@ class Outcome:
 
     @property
     def backends(self) -> dict[str, str]:
-        """A mapping from the backend's name to its version."""
-        return {self.backend: self.version}
+        """A mapping from the backend's name to its version; a built-in solver has none."""
+        return {self.backend: self.version} if self.version else {}
 
 
 def is_closed(objective: float, bound: float, gap: float = CLOSED, noise: float = 0.0) -> bool:

@@ -15,7 +15,6 @@ from typing import Any
 
 import numpy as np
 
-from planner import __version__
 from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.base.errors import CapabilityError, StoppedError
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
@@ -81,7 +80,7 @@ class LinearRowSolver:
 
     def solve(self, problem: Any, run: Run) -> Outcome:
         """Solve an accepted problem, and put the solution and the duals into it."""
-        blank = Outcome(status=Status.UNKNOWN, backend=BUILT_IN, version=__version__)
+        blank = Outcome(status=Status.UNKNOWN, backend=BUILT_IN, version="")
         polytope = self._polytope(problem)
         if self._has_relative_rates:  # The cost of the rates tau x is then tau.
             cost = self._view.cost[self._sdp.used] / self._view.cost.mean()
