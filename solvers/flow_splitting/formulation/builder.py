@@ -14,6 +14,7 @@ from functools import partial
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.rounding import agrees
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.proofs.certificate import BoundsCertificate
 from planner.models.flow_splitting.view import View
 from planner.solvers.engines.names import name_variables
@@ -29,6 +30,7 @@ from planner.solvers.flow_splitting.formulation.names import (
     named_shares,
     named_times,
 )
+from planner.solvers.flow_splitting.formulation.path_lp import with_merged_lanes
 from planner.solvers.flow_splitting.formulation.program import build_program
 from planner.solvers.flow_splitting.formulation.steps import step_model, time_units
 from planner.solvers.formulation import Accuracy, Builder, Formulation, too_large
@@ -41,8 +43,8 @@ def _refuses(instance: FlowSplitting) -> str | None:
         return "its next hops have no parallel links; set `workload.routes` to `per_flow`"
     if view.splitting == "equal":
         return "equal subflows have no linear model; set `workload.splitting` to `free` or `whole`"
-    if view.has_cores_or_planes:
-        return "it has no core switches or planes; describe the fabric as a graph"
+    if view.per_target and view.has_cores_or_planes:
+        return "its next hops have no core switches or planes; set `workload.routes` to `per_flow`"
 
     flows = sum(len(step.traffic) for step in view.steps)
     refusal = too_large(flows * _variables_per_flow(view), "merge flows into `demands`")
@@ -58,7 +60,11 @@ def _variables_per_flow(view: View) -> int:
         return len(view.network.rate)  # One for each arc of the graph.
 
     is_unsplittable = view.splitting == "whole"
-    if is_unsplittable and view.fabric.lanes > 1:
+    if not is_unsplittable:
+        return Routes(with_merged_lanes(view.fabric)).count
+    if view.has_cores_or_planes:
+        return Routes(view.fabric).count
+    if view.fabric.lanes > 1:
         # One variable for the spine, and one for each parallel link up to it and down from it.
         return view.fabric.spines * (1 + 2 * view.fabric.lanes)
     return view.fabric.spines

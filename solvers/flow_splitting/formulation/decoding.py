@@ -1,6 +1,6 @@
 """Reads subflows, paths and plans from the current values of a program's variables.
 
-There is one function for each model of a step: `fabric_lp`, `fabric_ilp` and `graph_ilp`. Their
+There is one function for each model of a step: `path_lp`, `fabric_ilp` and `graph_ilp`. Their
 `shares` say how much of a flow takes each spine or arc. They cover only the flows that leave their
 leaf or node. `flows.crossing_ids` lists these flows by number, and a *position* is an index into
 it.
@@ -12,7 +12,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Plan
-from planner.models.flow_splitting.network.routes import Routed
+from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.plans.graph_plans import aggregate_by_source, join_steps
@@ -20,12 +20,12 @@ from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.engines.pulp_arrays import values_of
 from planner.solvers.flow_splitting.common.flow_classes import subflows_of_counts
-from planner.solvers.flow_splitting.common.subflows import explicit_plan, on_paths
+from planner.solvers.flow_splitting.common.subflows import explicit_plan
 from planner.solvers.flow_splitting.common.trees import Paths
-from planner.solvers.flow_splitting.common.two_tier.load_problem import LoadProblem
 from planner.solvers.flow_splitting.formulation.decomposition import FlowDecomposer
 from planner.solvers.flow_splitting.formulation.fabric_ilp import FabricIlp, Variables
 from planner.solvers.flow_splitting.formulation.graph_ilp import GraphIlp
+from planner.solvers.flow_splitting.formulation.path_lp import PathLp
 
 _MIN_SHARE = 1e-9
 """Shares of a flow below this are rounding errors of the solver."""
@@ -42,27 +42,27 @@ def plan_of(view: View, routings: list[Any]) -> Plan:
     return join_steps(routings)
 
 
-def subflows_of_lp(fabric: Fabric, flows: Flows, problem: LoadProblem, shares: list[Any]) -> Routed:
-    """Return the subflows of `fabric_lp`; the `shares` are in the order of `problem.choices`."""
-    position, spine = problem.choices  # The flow and the spine of each variable.
-    share = values_of(shares)
-    used = np.flatnonzero(share > _MIN_SHARE)
-    position, spine, share = position[used], spine[used], share[used]
+def subflows_of_paths(fabric: Fabric, program: PathLp, *, is_unsplittable: bool) -> Routed:
+    """Return the subflows of `path_lp`, on the fabric's own routes."""
+    flows = program.routes.flows
+    share = values_of(program.paths)
+    used = np.flatnonzero(share > (0.5 if is_unsplittable else _MIN_SHARE))
+    flow, route, share = program.flow[used], program.route[used], share[used]
 
     # Rescale the remaining shares of each flow to sum to one.
-    flow = flows.crossing_ids[position]
-    total_share = np.bincount(position, share)
-    size = flows.size[flow] * share / total_share[position]
+    size = flows.size[flow] * (share / np.bincount(flow, share)[flow])
+    if program.routes.fabric.lanes == fabric.lanes:
+        return Routed(flow, route, size)
 
     # Parallel links carry the traffic of their spine in proportion to their rates.
+    _, spine, core, _ = program.routes.choices(route)
     up_rate = fabric.up[flows.source[flow], spine]  # By [subflow, lane], as is `down_rate`.
     down_rate = fabric.down[flows.target[flow], spine]
     weight = up_rate[:, :, None] * down_rate[:, None, :]  # By [subflow, lane up, lane down].
     subflow, up_lane, down_lane = np.nonzero(weight)
     fraction = weight[subflow, up_lane, down_lane] / weight.sum(axis=(1, 2))[subflow]
-    return on_paths(
-        fabric, flow[subflow], spine[subflow], size[subflow] * fraction, up_lane, down_lane
-    )
+    route = Routes(fabric).number(up_lane, spine[subflow], core[subflow], down_lane)
+    return Routed(flow[subflow], route, size[subflow] * fraction)
 
 
 def subflows_of_ilp(program: FabricIlp) -> Routed:

@@ -11,6 +11,7 @@ from typing import Any
 
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows, Step
 from planner.models.flow_splitting.view import View
 from planner.solvers.engines.names import name_variables
@@ -100,7 +101,11 @@ def named_link_rows(
     markers: dict[Any, Any] = {}
     for number, model in enumerate(models):
         for link, row in model.capacity.items():
-            key, rate = _link_name_and_rate(view, labels, arc_names, link)
+            if model.routes is None:
+                assert view.network is not None
+                key, rate = arc_names[link], view.network.rate[link]
+            else:
+                key, rate = _link_name_and_rate(model.routes, labels, link)
             if len(models) > 1:
                 key = (number, *key)
             rows[key] = row
@@ -156,26 +161,14 @@ def _added_slack(model: StepModel, row: Any, rate: float, added_rate: float) -> 
     return float(time_coefficient * added_rate / rate) * model.time
 
 
-def _link_name_and_rate(
-    view: View, labels: Labels, arc_names: list[tuple[Any, ...]], link: tuple[Any, ...]
-) -> tuple[tuple[Any, ...], float]:
-    """Return the name and the rate of a link, given its key in `StepModel.capacity`."""
-    if view.fabric is None:
-        assert view.network is not None
-        (arc,) = link
-        return arc_names[arc], view.network.rate[arc]
+def _link_name_and_rate(routes: Routes, labels: Labels, link: int) -> tuple[tuple[Any, ...], float]:
+    """Return the name and the rate of a fabric's link."""
+    tail, head, lane = labels.link(routes, link)
 
-    # A key without a lane stands for all parallel links together.
-    is_down, leaf, spine, *lane = link
-    rates = view.fabric.down if is_down else view.fabric.up  # By [leaf, spine, lane].
-    rate = rates[(leaf, spine, *lane)].sum()
-
-    name: tuple[Any, ...] = labels.ends[leaf], labels.spine_above(leaf, spine)
-    if is_down:
-        name = name[::-1]
-    if lane and lane[0] > 0:  # The second parallel link gets the suffix 2, and so on.
-        name = (*name, lane[0] + 1)
-    return name, rate
+    # The second parallel link gets the suffix 2, and so on. A plane is part of the switches' names.
+    has_suffix = lane > 0 and routes.fabric.port is None
+    name = (tail, head, lane + 1) if has_suffix else (tail, head)
+    return name, routes.rate[link]
 
 
 def _flow_names(flows: Flows) -> list[str]:

@@ -7,7 +7,8 @@ Sets
     e   directed links, of rate c[e]
 
 Variables
-    share[f, k]    the fraction of flow f on spine k; binary if flows are unsplittable
+    share[f, k]    the fraction of flow f on spine k; binary if flows are unsplittable. With core
+                   switches or planes, it is a sum of variables for the paths over k
     share[f, e]    the resulting fraction on link e; on a graph, this is the variable
     step_time[t]   the duration of step t, or `max_utilisation` for rates
 
@@ -28,7 +29,7 @@ A pinned flow has no share off its path, and a step lasts at least as long as it
 
 Only (4) couples the steps, and is added here. The others are in the model of each step:
 
-    fabric_lp.py    splittable flows on two tiers     (1), (2)
+    path_lp.py      fabrics in general                (1), (2)
     fabric_ilp.py   unsplittable flows on two tiers   (1), (2), (3)
     graph_ilp.py    any graph                         (2), (5)
 """
@@ -37,7 +38,7 @@ from typing import Any
 
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.network.routes import Routes
-from planner.models.flow_splitting.network.traffic import Flows, Step
+from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.plans.next_hops import targets
 from planner.models.flow_splitting.view import View
 from planner.solvers.flow_splitting.formulation.names import step_prefix
@@ -55,9 +56,6 @@ def build_program(
 
     problem = LpProblem("flows")
     for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
-        is_leaf_spine = view.fabric is not None
-        if is_leaf_spine:  # The model of a general graph already enforces its pins.
-            keep_pins(step.flows, model)
         is_splittable = view.splitting != "whole"
         if is_splittable:  # Only then is the model an LP, whose dual values this step protects.
             bound_by_nic_time(view, step, model, lower_bounds[number])
@@ -109,18 +107,6 @@ def add_next_hop(problem: Any, view: View, models: list[StepModel]) -> None:
             earlier = first_share.setdefault((leaf[flow], target[flow], spine), share)
             if earlier is not share:
                 problem += share == earlier, f"next_hop_{number}_{flow}_{spine}"
-
-
-def keep_pins(flows: Flows, model: StepModel) -> None:
-    """Forbid a flow that is pinned to a spine every other spine."""
-    if flows.pins is None:
-        return
-
-    # This is the spine of each flow that leaves its leaf, or -1 for a flow without a pin.
-    pinned = flows.pins.spine[flows.crossing_ids]
-    for (flow, spine), share in model.shares.items():
-        if pinned[flow] not in (-1, spine):
-            share.upBound = 0
 
 
 def bound_by_nic_time(view: View, step: Step, model: StepModel, lower_bound: float) -> None:

@@ -1,7 +1,7 @@
 """Builds the PuLP model of each step, in one form for all three kinds.
 
-The kinds are the LP of splittable flows on a leaf-spine fabric, the ILP of unsplittable flows on
-such a fabric, and the arc-flow program on a graph. Each measures time in multiples of a lower
+The kinds are the path LP on a fabric, the more compact ILP of unsplittable flows on two
+tiers, and the arc-flow program on a graph. Each measures time in multiples of a lower
 bound, which keeps its coefficients near one.
 
 Every crossing flow has its own variables, so that a user's constraint can single it out.
@@ -15,25 +15,22 @@ from typing import Any
 import numpy as np
 
 from planner.models.flow_splitting.costs.nic_time import nic_time
-from planner.models.flow_splitting.network.routes import Routed
+from planner.models.flow_splitting.network.routes import LEAF_DOWN, LEAF_UP, Routed, Routes
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
-from planner.solvers.engines.linear import make_linear
-from planner.solvers.engines.pulp_arrays import to_pulp
 from planner.solvers.flow_splitting.common.answer import simple_proofs
 from planner.solvers.flow_splitting.common.flow_classes import FlowClasses
 from planner.solvers.flow_splitting.common.subflows import no_subflows
-from planner.solvers.flow_splitting.common.two_tier.load_problem import LoadProblem
 from planner.solvers.flow_splitting.formulation.decoding import (
     paths_of,
     subflows_of_ilp,
-    subflows_of_lp,
+    subflows_of_paths,
 )
 from planner.solvers.flow_splitting.formulation.fabric_ilp import build_fabric_ilp
-from planner.solvers.flow_splitting.formulation.fabric_lp import build_fabric_lp
 from planner.solvers.flow_splitting.formulation.graph_ilp import build_graph_ilp
+from planner.solvers.flow_splitting.formulation.path_lp import build_path_lp
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,12 +45,12 @@ class StepModel:
 
     A flow is given by its position in `flows.crossing_ids`.
     """
-    capacity: Mapping[Any, Any]
-    """The row of each link. The key is (arc,) on a graph, and (is_down, leaf, spine) on a fabric.
-
-    For unsplittable flows it also ends with the lane, which is one of the parallel links."""
+    capacity: Mapping[int, Any]
+    """The row of each arc of a graph, or of each link that `routes` has numbered."""
     routing: Callable[[], Routed | ExplicitPathsPlan]
     """Decodes the current values of the variables."""
+    routes: Routes | None = None
+    """`None` on a graph."""
 
 
 def time_units(view: View) -> list[float]:
@@ -74,58 +71,44 @@ def step_model(view: View, flows: Flows, lower_bound: float) -> StepModel:
     if view.fabric is None:
         assert view.network is not None
         return _graph_model(view.network, flows, lower_bound, is_unsplittable=is_unsplittable)
-    if is_unsplittable:
+    if is_unsplittable and not view.has_cores_or_planes:
         return _unsplittable_model(view.fabric, flows, lower_bound)
-    return _splittable_model(view.fabric, flows, lower_bound)
+
+    program = build_path_lp(view.fabric, flows, lower_bound, is_unsplittable=is_unsplittable)
+    decode = partial(subflows_of_paths, view.fabric, program, is_unsplittable=is_unsplittable)
+    shares = program.spine_shares()
+    return StepModel(
+        program.problem, program.time, shares, program.capacity, decode, program.routes
+    )
 
 
 def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepModel:
-    """Return the ILP in which each flow takes one path through the fabric."""
+    """Return the ILP in which each flow takes one path through two tiers."""
     program = build_fabric_ilp(_one_per_flow(flows), fabric, lower_bound)
+    _keep_pins(flows, program.shares)
 
     # `program.capacity` holds the rows of the uplinks, and then those of the downlinks.
+    routes = Routes(fabric)
     capacity = {}
-    for is_down, row_of_link in enumerate(program.capacity):
-        for (leaf, spine, lane), row in row_of_link.items():
-            capacity[is_down, leaf, spine, lane] = row
+    for tier, row_of_link in zip((LEAF_UP, LEAF_DOWN), program.capacity, strict=True):
+        for place, row in row_of_link.items():
+            link = routes.tier_start[tier] + np.ravel_multi_index(place, fabric.up.shape)
+            capacity[int(link)] = row
 
     decode = partial(subflows_of_ilp, program) if len(flows.crossing_ids) else no_subflows
-    return StepModel(program.problem, program.time, program.shares, capacity, decode)
+    return StepModel(program.problem, program.time, program.shares, capacity, decode, routes)
 
 
-def _splittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepModel:
-    """Return the LP that divides each flow over the spines, converted from arrays to PuLP."""
-    load_problem = LoadProblem(*flows.crossing, fabric.up_bundle_rate, fabric.down_bundle_rate)
-    program = build_fabric_lp(load_problem, reference=lower_bound, lower_bound=lower_bound)
+def _keep_pins(flows: Flows, shares: Mapping[Any, Any]) -> None:
+    """Forbid a flow that is pinned to a spine every other spine."""
+    if flows.pins is None:
+        return
 
-    # There is a column for each flow and each spine that connects its two leaves.
-    flow, spine = load_problem.choices
-
-    # The last column is the time. It alone has a cost, and a lower limit of one instead of zero.
-    cost = np.append(np.zeros(len(flow)), 1.0)
-    column_lower = cost  # The same values: 0 for a share, and 1 for the time.
-    column_upper = np.full(len(cost), np.inf)
-    arrays = make_linear(
-        cost, program.matrix, program.lower, program.upper, column_lower, column_upper
-    )
-
-    # The assignment rows come first, and then one row for each link. `program.links` holds flat
-    # indices into [is_down, leaf, spine].
-    assignment_rows = len(flows.crossing_ids)
-    links = list(
-        zip(*np.unravel_index(program.links, (2, *fabric.up_bundle_rate.shape)), strict=True)
-    )
-    row_names = [f"assignment_{row}" for row in range(assignment_rows)]
-    for is_down, leaf, link_spine in links:
-        direction = "down" if is_down else "up"
-        row_names.append(f"capacity_{direction}_{leaf}_{link_spine}")
-    problem, (*share_variables, time) = to_pulp(arrays, "flows", row_names)
-
-    choices = zip(flow.tolist(), spine.tolist(), strict=True)
-    shares = dict(zip(choices, share_variables, strict=True))
-    capacity = dict(zip(links, problem.constraints()[assignment_rows:], strict=True))
-    decode = partial(subflows_of_lp, fabric, flows, load_problem, share_variables)
-    return StepModel(problem, time, shares, capacity, decode)
+    # This is the spine of each flow that leaves its leaf, or -1 for a flow without a pin.
+    pinned = flows.pins.spine[flows.crossing_ids]
+    for (flow, spine), share in shares.items():
+        if pinned[flow] not in (-1, spine):
+            share.upBound = 0
 
 
 def _graph_model(
@@ -137,9 +120,8 @@ def _graph_model(
         for variable in program.shares.values():
             variable.cat = "Continuous"
 
-    capacity = {(arc,): row for arc, row in program.capacity.items()}
     decode = partial(paths_of, program, flows, is_unsplittable=is_unsplittable)
-    return StepModel(program.problem, program.time, program.shares, capacity, decode)
+    return StepModel(program.problem, program.time, program.shares, program.capacity, decode)
 
 
 def _one_per_flow(flows: Flows) -> FlowClasses:
