@@ -2,10 +2,10 @@
 
 Solvers apply absolute tolerances to a scaled program, which may hide a violation of a row with
 small terms or a large constant. The tolerances here do not change if a row is multiplied by a
-factor. CP-SAT needs no such check, because its arithmetic is exact.
+factor. CP-SAT's solutions need no such check, because its arithmetic is exact.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -55,6 +55,49 @@ def first_violation(library: str, rows: Sequence[Any]) -> tuple[Any, float] | No
         if amount := violation_of(row):
             return row, amount
     return None
+
+
+def unmet_rows(library: str, rows: Sequence[Any], values: Sequence[tuple[Any, Any]]) -> list[Any]:
+    """Return the rows that arithmetic does not show to hold for the `values` of some variables.
+
+    These include the rows with any other variable. PuLP and CVXPY variables keep the values.
+    """
+    if library == "cpsat":
+        by_index = {variable.index: value for variable, value in values}
+        return [row for row in rows if not _holds_in_cpsat(row, by_index)]
+
+    attribute = "varValue" if library == "pulp" else "value"
+    for variable, value in values:
+        setattr(variable, attribute, value)
+
+    known = {id(variable) for variable, _ in values}
+    holds = _holds_in_pulp if library == "pulp" else _holds_in_cvxpy
+    return [row for row in rows if not holds(row, known)]
+
+
+def _holds_in_pulp(row: Any, known: set[int]) -> bool:
+    return known.issuperset(map(id, row.keys())) and not _linear_violation(row)
+
+
+def _holds_in_cvxpy(row: Any, known: set[int]) -> bool:
+    from cvxpy.constraints import Equality, Inequality
+
+    if not known.issuperset(map(id, row.variables())):
+        return False
+    if not isinstance(row, Equality | Inequality):
+        return bool(row.value())
+    return bool(np.isfinite(row.residual).all()) and not _conic_violation(row)
+
+
+def _holds_in_cpsat(row: Any, values: Mapping[int, int]) -> bool:
+    """Return whether a row is linear, and holds for the `values` by index of the variable."""
+    if not row.has_linear() or not values.keys() >= set(row.linear.vars):
+        return False
+
+    terms = zip(row.linear.vars, row.linear.coeffs, strict=True)
+    total = sum(coefficient * values[index] for index, coefficient in terms)
+    ends = list(row.linear.domain)  # The two ends of each interval that is allowed.
+    return any(low <= total <= high for low, high in zip(ends[::2], ends[1::2], strict=True))
 
 
 def _linear_violation(row: Any) -> float:

@@ -15,7 +15,7 @@ solution method. Nothing here imports a solver.
 
 import math
 import pkgutil
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any, Literal, NamedTuple
@@ -33,6 +33,8 @@ Library = Literal["pulp", "cvxpy", "cpsat"]
 Accuracy = Literal["exact", "restriction", "relaxation", "approximation"]
 Change = Literal["constraints", "objective"] | None
 """What a user has changed in a model. `objective` includes the case that both were changed."""
+Assignment = list[tuple[Any, Any]]
+"""Some variables of a model, each with a value."""
 
 MOST_VARIABLES = 200_000
 """The largest number of variables for which a PuLP model is built."""
@@ -127,6 +129,12 @@ class Formulation:
     """Warns if choices made in building the model, such as routes, may not suit the added rows.
 
     Its argument is the plan of the changed model, or `None` if there is none."""
+    _assignment: Callable[[Any], Assignment] = lambda plan: []
+    """Returns a plan's values of the variables that users constrain, as far as it has them."""
+    _neighbourhoods: Callable[[Any, Sequence[Any]], Iterable[Assignment]] | None = None
+    """Given a plan and the added rows that it may violate, yields ever fewer variables to fix."""
+    _omits_costs: bool = False
+    """Whether the model minimises only the changes to a plan, and `_repair` lowers the costs."""
     _repair: Callable[[Any, Sequence[Any], Run], None] | None = None
     """Improves the start in a PuLP model's variables, given its plan and the rows to satisfy."""
     _is_too_large_to_search: bool = False
@@ -192,8 +200,12 @@ class Builder:
     """Returns quickly why there is no such model of an instance, or `None`."""
     needs_plan: Callable[[Any], bool] = lambda instance: False
     """Whether the model fixes some decisions to those of a plan, `build`'s second argument."""
-    takes_plan: Literal["start", "mode"] | None = None
-    """The use of an optional plan: as a warm `start`, or to choose among the models (`mode`)."""
+    takes_plan: Literal["start", "mode", "fallback"] | None = None
+    """The use of an optional plan; see `planner.api.formulate`."""
+    in_its_mode: Callable[[Any], Any] = lambda instance: instance
+    """Returns the instance with only the kind of plan that this model has."""
+    is_in_its_mode: Callable[[Any], bool] = lambda plan: True
+    """Whether a plan is of that kind."""
     unpruned: Callable[[Any], Any] = lambda instance: instance
     """Returns the instance from which the model is built, with more candidates than usual.
 
@@ -237,11 +249,14 @@ def formulation_method(builders: Mapping[str, str]) -> Method:
     )
 
 
-def too_large(variables: float, advice: str = "use a smaller instance") -> str | None:
+def too_large(
+    variables: float, advice: str = "use a smaller instance", most: int | None = None
+) -> str | None:
     """Return why a PuLP model of so many variables is not built, or `None`."""
-    if variables <= MOST_VARIABLES:
+    most = most or MOST_VARIABLES
+    if variables <= most:
         return None
     return (
         f"it would have about {math.ceil(variables):,} variables, more than the limit of "
-        f"{MOST_VARIABLES:,}; {advice}"
+        f"{most:,}; {advice}"
     )

@@ -1,51 +1,87 @@
-"""MIP start from a plan: the solution that agrees with it most under the model's constraints.
+"""Fits a plan to the constraints that a user has added to a PuLP or CP-SAT model.
 
-The plan may violate constraints that the user has added to the model. Solvers discard such a hint,
-and find little without one. So the PuLP or CP-SAT model is solved in three steps:
+The plan may violate those constraints. Solvers discard such a hint, and find little without one.
+So a complete *first solution* is derived from the plan, in one of two ways:
 
-1. Maximise the *agreement*, a weighted sum of the variables that decide the plan, to find the
-   feasible solution that is nearest to the plan. The problem may repair it by local search.
-2. Fix those variables, and solve for the others. This gives a complete start.
-3. Solve the original model with that start as its hint, unless the start is final.
+- Maximise the *agreement*, a weighted sum of the variables that decide the plan, to find the
+  feasible solution that is nearest to the plan. Then fix those variables, and solve for the others.
+- Solve the model in ever larger *neighbourhoods*, outside of which the plan's values are fixed.
+
+The problem may repair that solution by local search. The whole model is then searched from it,
+unless it is final.
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Plan
+from planner.models.base.evaluation import Objective
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import CLOSED, OnSolution, Outcome, Status
-from planner.solvers.engines.pulp_arrays import sense_of, values_of
-from planner.solvers.formulation import Agreement, Formulation
+from planner.solvers.engines.pulp_arrays import sense_of, substituted, values_of
+from planner.solvers.formulation import Agreement, Assignment, Formulation
 
-_AGREEMENT_SHARE = 0.5
-"""Share of the remaining time for step 1, and then for its repair."""
+Solve = Callable[..., Outcome]
+"""Calls the solver, as `solve(model, run, report=None, hint=None)`."""
+
+_FIT_SHARE = 0.5
+"""Share of the remaining time to find a first solution, and then to repair it."""
+_PROBE_SHARE = 0.25
+"""Share of the remaining time after which a search ends, unless it has improved on its start."""
 _SETUP_FACTOR = 4
-"""Step 3 begins with a set-up that cannot be interrupted. Its duration is estimated as this
-multiple of the duration of step 2."""
+"""A search begins with a set-up that cannot be interrupted. Its duration is estimated as this
+multiple of the time in which the solver completes a solution."""
+
+
+class Start(NamedTuple):
+    """A plan within the instance's limits, from which a model is solved."""
+
+    plan: Plan
+    objective: Objective
+    unmet_rows: Sequence[Any]
+    """The added rows that the plan may violate."""
+    is_feasible: bool
+    """Whether the plan is known to satisfy all of the user's changes."""
+
+    @property
+    def value(self) -> float:
+        """The plan's objective value."""
+        assert self.objective.value is not None
+        return self.objective.value
+
+    def cost(self, value: float | None) -> float:
+        """Return an objective value with the sign that makes less better; `None` is the worst."""
+        if value is None:
+            return math.inf
+        return value if self.objective.sense == "min" else -value
+
+
+def is_integer(formulation: Formulation) -> bool:
+    """Return whether a model has integer variables."""
+    if formulation.library == "pulp":
+        return bool(formulation.model.isMIP())
+    return formulation.library == "cpsat"
 
 
 def solve_from(
-    plan: Plan | None,
+    start: Start | None,
     formulation: Formulation,
-    solve: Callable[..., Outcome],
+    solve: Solve,
     run: Run,
     report: OnSolution,
     why_final: Callable[[], str | None],
 ) -> tuple[Outcome, list[str]]:
-    """Solve a formulation, starting from a plan if there is one and the formulation can use it.
+    """Solve a formulation, from a start if there is one and the formulation can use it.
 
     Parameters
     ----------
-    solve
-        Calls the solver, as `solve(model, run, report=None, hint=None)`.
     report
-        Called with the start, and with each improving solution of the final search.
+        Called with the first solution, and with each improving solution of the final search.
     why_final
-        Returns a note on why no search follows the reported start, or `None`.
+        Returns a note on why no search follows the first solution, or `None`.
 
     Returns
     -------
@@ -53,59 +89,165 @@ def solve_from(
         The best outcome, and notes for the user on how much the solver improved on the start.
     """
     model = formulation.model
-    is_cp = formulation.library == "cpsat"
-    if plan is None or formulation.agreement is None:
+    if start is None or not is_integer(formulation):
         return solve(model, run, report), []
 
-    # Step 1. `run.part` gives it a share of the remaining time.
-    agreement = formulation.agreement(plan)
-    agreement_model = _agreement_model(model, agreement, is_cp=is_cp)
-    nearest = solve(agreement_model, run.part(_AGREEMENT_SHARE))
-    if nearest.values is None:
-        # Step 1 has a subset of the model's rows, so its infeasibility holds for the model too.
-        # Its bound is on the agreement, and is dropped.
-        return replace(nearest, bound=None), []
+    setup_seconds = 0.0
+    if formulation._neighbourhoods is not None:
+        first = _best_in_neighbourhoods(start, formulation, solve, run)
+    elif formulation.agreement is not None:
+        first, setup_seconds = _nearest(start.plan, formulation, solve, run)
+    elif start.is_feasible:
+        return _search(formulation, solve, run, report, start.value / formulation.scale), []
+    else:
+        return solve(model, run, report), []
 
-    repair_run = run.part(_AGREEMENT_SHARE)
-    if formulation._repair is not None:
-        formulation._repair(plan, agreement_model.constraints(), repair_run)
+    if first.values is None or first.objective is None:
+        if first.status is Status.INFEASIBLE or formulation._omits_costs or run.stopping():
+            return first, []
+        return solve(model, run, report), []
 
-    # Step 2. With the deciding variables fixed, presolve finds the others.
-    completion_began = run.elapsed()
-    start = solve(_fixed_model(model, agreement, nearest.values, is_cp=is_cp), run)
-    if start.has_solution and not is_cp:
-        # PuLP's copy lacks any variable that is no longer used, so its values may not line up with
-        # the model's variables. The two share their variables, so the values are read from those.
-        start = replace(start, values=values_of(model.variables()))
-    setup_seconds = _SETUP_FACTOR * (run.elapsed() - completion_began)
+    report(first.values, first.objective, None)
+    if note := why_final():
+        return first, [note]
 
-    # The bound of step 2 is dropped, since it holds only for the fixed values.
-    start = replace(start, bound=None, stopped_by=nearest.stopped_by or repair_run.ended_by)
-    if start.values is not None and start.objective is not None:
-        report(start.values, start.objective, None)
-        if note := why_final():
-            return replace(start, status=Status.FEASIBLE), [note]
+    best = replace(first, stopped_by=run.stopping() or "time")
+    if not run.part().lacks(setup_seconds):
+        found = _search(formulation, solve, run, report, first.objective, first.values)
+        best = _later_unless_worse(formulation, first, found)
 
-    # Step 3. Without time for it, the start is the result.
-    best = replace(start, status=Status.UNKNOWN, stopped_by=run.stopping() or "time")
-    has_time_for_setup = not run.part().lacks(setup_seconds)
-    if has_time_for_setup:
-        best = solve(model, run, report, start.values)
-    if start.objective is None:
-        return best, []
-
-    # Fall back on the start if step 3 found nothing, or something worse, which CP-SAT may return
-    # even with a complete hint. Multiplied by `sign`, a larger objective is worse.
-    sign = _objective_sign(model, is_cp=is_cp)
-    if best.objective is None or sign * best.objective > sign * start.objective:
-        best = replace(best, status=Status.FEASIBLE, objective=start.objective, values=start.values)
-
-    gain = abs((best.objective or 0.0) - start.objective) / (abs(start.objective) or 1.0)
+    gain = _gain(formulation, first.objective, best.objective)
     if gain > CLOSED:
         return best, [f"The solver gained {100 * gain:.2f} % over the model's first solution."]
     if best.status is Status.OPTIMAL:
         return best, ["The solver only confirmed its start, as the best solution of the model."]
     return best, ["The solver's search ended without improving on its start."]
+
+
+def _search(
+    formulation: Formulation,
+    solve: Solve,
+    run: Run,
+    report: OnSolution,
+    known: float,
+    hint: FloatArray | None = None,
+) -> Outcome:
+    """Search the whole model; use all the time only if a probe beats the objective `known`."""
+    probe = solve(formulation.model, run.part(_PROBE_SHARE), report, hint)
+    has_gained = _gain(formulation, known, probe.objective) > CLOSED
+    if probe.stopped_by != "time" or not has_gained or run.stopping():
+        return probe
+    found = solve(formulation.model, run, report, probe.values)
+    return _later_unless_worse(formulation, probe, found)
+
+
+def _gain(formulation: Formulation, before: float, after: float | None) -> float:
+    """Return by what fraction the model's objective has improved; negative if it is worse."""
+    if after is None:
+        return -math.inf
+    sign = _objective_sign(formulation.model, is_cp=formulation.library == "cpsat")
+    return sign * (before - after) / (abs(before) or 1.0)
+
+
+def _later_unless_worse(formulation: Formulation, earlier: Outcome, later: Outcome) -> Outcome:
+    """Return the `later` outcome, with the better solution; CP-SAT may ignore a complete hint."""
+    if earlier.objective is None or _gain(formulation, earlier.objective, later.objective) >= 0:
+        return later
+
+    is_tie = _gain(formulation, earlier.objective, later.objective) > -CLOSED
+    return replace(
+        later,
+        status=later.status if is_tie else Status.FEASIBLE,
+        objective=earlier.objective,
+        values=earlier.values,
+        bound=earlier.bound if later.bound is None else later.bound,
+    )
+
+
+def _nearest(plan: Plan, formulation: Formulation, solve: Solve, run: Run) -> tuple[Outcome, float]:
+    """Return the repaired solution of the highest agreement, and the seconds of a set-up."""
+    assert formulation.agreement is not None
+    model = formulation.model
+    is_cp = formulation.library == "cpsat"
+
+    agreement = formulation.agreement(plan)
+    agreement_model = _agreement_model(model, agreement, is_cp=is_cp)
+    nearest = solve(agreement_model, run.part(_FIT_SHARE))
+    if nearest.values is None:
+        # That model has a subset of the rows, so its infeasibility holds for the whole model too.
+        # Its bound is on the agreement, and is dropped.
+        return replace(nearest, bound=None), 0.0
+
+    repair_run = run.part(_FIT_SHARE)
+    if formulation._repair is not None:
+        formulation._repair(plan, agreement_model.constraints(), repair_run)
+
+    # With the deciding variables fixed, presolve finds the others.
+    deciding = []
+    for variable, _ in agreement.weights:
+        # PuLP keeps the last solution in the variables themselves.
+        value = nearest.values[variable.index] if is_cp else variable.varValue
+        deciding.append((variable, round(value)))
+    began = run.elapsed()
+    first = _solve_with_fixed(formulation, deciding, solve, run)
+
+    stopped_by = nearest.stopped_by or repair_run.ended_by or first.stopped_by
+    return replace(first, stopped_by=stopped_by), _SETUP_FACTOR * (run.elapsed() - began)
+
+
+def _best_in_neighbourhoods(
+    start: Start, formulation: Formulation, solve: Solve, run: Run
+) -> Outcome:
+    """Return the best solution in the neighbourhoods of a start, of which there is at least one."""
+    assert formulation._neighbourhoods is not None
+    best = None
+    for fixed in formulation._neighbourhoods(start.plan, start.unmet_rows):
+        has_solution = best is not None and best.has_solution
+        part = run.part(_PROBE_SHARE if has_solution else _FIT_SHARE)
+        found = _solve_with_fixed(formulation, fixed, solve, part)
+        best = found if best is None else _later_unless_worse(formulation, best, found)
+
+        if best.has_solution and formulation._omits_costs:
+            return _repaired(best, start.plan, formulation, run)
+        if run.stopping():
+            break
+
+    assert best is not None
+    return best
+
+
+def _repaired(outcome: Outcome, plan: Plan, formulation: Formulation, run: Run) -> Outcome:
+    """Return the outcome with the PuLP variables' solution after the problem's local search."""
+    assert formulation._repair is not None
+    model = formulation.model
+    repair_run = run.part()
+    formulation._repair(plan, model.constraints(), repair_run)
+    return replace(
+        outcome,
+        values=values_of(model.variables()),
+        objective=model.objective.value(),
+        stopped_by=outcome.stopped_by or repair_run.ended_by,
+    )
+
+
+def _solve_with_fixed(
+    formulation: Formulation, fixed: Assignment, solve: Solve, run: Run
+) -> Outcome:
+    """Solve the model with some variables fixed; keep only the claims that hold without that."""
+    model = formulation.model
+    if formulation.library == "cpsat":
+        restricted = model.clone()
+        for variable, value in fixed:
+            restricted.add(variable == value)
+        outcome = solve(restricted, run)
+    else:
+        outcome = solve(substituted(model, fixed), run)
+        if outcome.has_solution:  # The two models share their variables, which hold the values.
+            outcome = replace(outcome, values=values_of(model.variables()))
+
+    if outcome.has_solution:
+        return replace(outcome, status=Status.FEASIBLE, bound=None)
+    return replace(outcome, status=Status.UNKNOWN if fixed else outcome.status, bound=None)
 
 
 def _agreement_model(model: Any, agreement: Agreement, *, is_cp: bool) -> Any:
@@ -128,16 +270,6 @@ def _agreement_model(model: Any, agreement: Agreement, *, is_cp: bool) -> Any:
     copy = pulp.LpProblem("agreement", pulp.LpMaximize)
     copy.extend(row for row in model.constraints() if row.name not in agreement.cost_rows)
     copy.setObjective(pulp.lpSum(terms))
-    return copy
-
-
-def _fixed_model(model: Any, agreement: Agreement, values: FloatArray, *, is_cp: bool) -> Any:
-    """Return a copy in which the agreement's variables are fixed at their solution of step 1."""
-    copy = model.clone() if is_cp else model.copy()
-    for variable, _ in agreement.weights:
-        # PuLP keeps the last solution in the variables themselves.
-        value = values[variable.index] if is_cp else variable.varValue
-        copy.add(variable == round(value))
     return copy
 
 

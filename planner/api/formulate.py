@@ -1,11 +1,13 @@
 """`formulate`: the solver model of an instance, to add constraints or to use another solver.
 
-Each model has a *builder*, which declares how it uses an existing plan, the *base* plan:
+The default method finds the *base* plan, unless the user gives one, and the solver fits it to the
+added constraints. Each model has a *builder*, which declares how it uses that plan:
 
 - `needs_plan`: the model copies some decisions from the plan, such as the parallelism degrees, and
-  optimises only the rest. Unless the user gives a plan, the instance is solved first.
-- `takes_plan == "start"`: the plan is a warm start.
-- `takes_plan == "mode"`: the plan only selects the kind of model.
+  optimises only the rest.
+- `takes_plan == "start"`: the plan is a warm start, also for the method `formulation`.
+- `takes_plan == "mode"`: the plan is a warm start, and the user's also selects the kind of model.
+- `takes_plan == "fallback"`: a changed model returns no worse a plan, if this one is feasible.
 - `takes_plan is None`: the model has no use for an optional plan.
 """
 
@@ -26,8 +28,8 @@ from planner.api.sources import (
 )
 from planner.formats.formulations import builder_of
 from planner.loading.changes.overrides import Overrides
-from planner.models.base.artefacts import Certificate
-from planner.models.base.errors import CapabilityError, refuse
+from planner.models.base.artefacts import Certificate, Plan
+from planner.models.base.errors import AuditError, CapabilityError, refuse
 from planner.models.base.instance import Instance
 from planner.results.judge import Circumstances, judge
 from planner.results.result import Result
@@ -60,10 +62,10 @@ def formulate(
     kind
         Which model, where a problem has several; by default the first that supports the instance.
     around
-        For a model that leaves outer choices fixed, such as the parallelism degrees: a plan or
-        result to take them from. By default the instance is solved first. An expert model starts
-        from this plan, and a large one keeps its replica counts. A quantum model takes its mode
-        and its periods.
+        The plan or result to fit to the added constraints. By default, the instance of a core
+        problem is solved first, as by `solve` without a time limit. Some models also copy choices
+        from the plan: the parallelism degrees, the replica counts of a large expert model, and the
+        mode and periods of a quantum network.
     overrides
         Changes to the instance: values by path, or `path=value` texts; see `load`.
     options
@@ -87,39 +89,44 @@ def formulate(
     if around is not None:
         around = read_if_result(around)
         loaded, plan = prepared_with_plan(around, loaded)
-        # Evaluate the user's plan into a result. Violated limits are recorded, and are no error.
-        given = Answer(plan=plan, certificate=_certificate_for(loaded, around))
-        base = judge(loaded, given, Circumstances(method=GIVEN, may_break_limits=True))
+        base = _result_for(loaded, plan, _certificate_for(loaded, around))
 
     builder = builder_of(loaded, kind)
     _check_options(builder, options)
 
-    plan_arguments = []
-    if builder.needs_plan(loaded):
-        base = base or solve(loaded)
-        if base.plan is None:
-            raise CapabilityError(
-                f"the formulation of `{loaded.problem}` is built around a plan, and none was "
-                "found; `planner explain` says why"
-            )
-        loaded, base_plan = prepared_with_plan(base, loaded)
-        plan_arguments.append(base_plan)
-    elif base is not None and builder.takes_plan is None:
+    needs_plan = builder.needs_plan(loaded)
+    if needs_plan or builder.takes_plan is not None:
+        if base is None or not builder.is_in_its_mode(base.plan):
+            base = solve(builder.in_its_mode(loaded))
+    elif base is not None:
         raise CapabilityError("this formulation takes nothing from a plan; omit `around`")
+
+    base_plan = None
+    if base is not None and base.plan is not None:
+        loaded, base_plan = prepared_with_plan(base, loaded)
+    elif needs_plan:
+        raise CapabilityError(
+            f"the formulation of `{loaded.problem}` is built around a plan, and none was "
+            "found; `planner explain` says why"
+        )
 
     # Fill in the fields that need a search of their own, such as the periods of a timetable.
     loaded = loaded._prepared()
     # Added constraints may require candidates that our own search prunes, such as detours.
     loaded = builder.unpruned(loaded)
+    plan_arguments = [base_plan] if needs_plan else []
     built = builder.build(loaded, *plan_arguments, **options)
 
-    if builder.takes_plan == "mode":
-        if kind is None and base is None:
-            # The user has not chosen the kind of model, so a warning says which plans it omits.
-            # The argument is the model's objective value, which is not known yet.
-            for warning in built.warnings(None):
-                log.warning("%s", warning.message)
-        base = None  # Its plan may be of another kind than the model, and so is no warm start.
+    if base is None or base_plan is None:
+        base = None
+    elif base.instance.sha256 != loaded.sha256():
+        base = _result_for(loaded, base_plan, base.certificate, method=base.method)
+
+    if builder.takes_plan == "mode" and kind is None and around is None:
+        # The user has not chosen the kind of model, so a warning says which plans it omits.
+        # The argument is the model's objective value, which is not known yet.
+        for warning in built.warnings(None):
+            log.warning("%s", warning.message)
 
     # Record the model as it was built, so that `Formulation.solve` can tell what the user changes.
     origin = Origin(
@@ -131,6 +138,20 @@ def formulate(
     )
     attributes = {field.name: getattr(built, field.name) for field in fields(built)}
     return Formulation(**attributes, _origin=origin)
+
+
+def _result_for(
+    instance: Instance, plan: Plan, certificate: Certificate | None, method: str = GIVEN
+) -> Result:
+    """Evaluate a plan into a result, with the certificate if that holds for this instance.
+
+    Violated limits are recorded, and are no error.
+    """
+    about = Circumstances(method=method, may_break_limits=True)
+    try:
+        return judge(instance, Answer(plan=plan, certificate=certificate), about)
+    except AuditError:  # For example, the bound does not hold with detours.
+        return judge(instance, Answer(plan=plan), about)
 
 
 def _certificate_for(instance: Instance, source: PlanSource) -> Certificate | None:
@@ -158,7 +179,7 @@ def solve_formulation(instance: Instance, run: Run) -> Answer:
     base = None
     needs_plan = builder.needs_plan(instance)
     if needs_plan or builder.takes_plan == "start":
-        base = solve_by_auto(instance, run, is_in_worker=True)
+        base = solve_by_auto(instance, run)
         if base.value is not None:  # The objective value; `None` if `auto` found no plan.
             # A reported plan becomes the answer if the run is stopped before the solver has one.
             note = f"The solver found no plan, so this is that of `{base.method}`."

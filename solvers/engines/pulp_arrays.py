@@ -18,6 +18,9 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.solvers.engines.linear import Linear, make_linear
 
+_ROUNDING = 1e-9
+"""The violation of a row or a bound that is taken for a rounding error."""
+
 
 def to_linear(problem: Any) -> Linear:
     """Return a `pulp.LpProblem` as a minimisation over `problem.variables()`, in their order.
@@ -155,3 +158,39 @@ def put_values(problem: Any, values: FloatArray | None) -> None:
     new_values = [None] * len(variables) if values is None else values.tolist()
     for variable, value in zip(variables, new_values, strict=True):
         variable.varValue = value
+
+
+def substituted(problem: Any, fixed: Sequence[tuple[Any, float]]) -> Any:
+    """Return a copy of a PuLP problem with constants in place of the `fixed` variables.
+
+    Those variables get their values, and the others are shared with the copy.
+    """
+    import pulp
+
+    for variable, value in fixed:
+        variable.varValue = value
+    # A value outside its bounds is left to the solver, which then reports the infeasibility.
+    constants = {id(variable) for variable, _ in fixed if variable.valid(_ROUNDING)}
+
+    def reduced(expression: Any) -> Any:
+        terms = []
+        constant = expression.constant
+        for variable, coefficient in expression.items():
+            if id(variable) in constants:
+                constant += coefficient * variable.varValue
+            else:
+                terms.append((variable, coefficient))
+        return pulp.LpAffineExpression(terms, constant)
+
+    copy = pulp.LpProblem("substituted", problem.sense)
+    for row in problem.constraints():
+        rest = pulp.LpConstraint(reduced(row), row.sense)
+        if len(rest) or not rest.valid(_ROUNDING):
+            copy.add(rest)
+    for variable, value in fixed:
+        if id(variable) not in constants:
+            copy.add(variable == value)
+
+    # Solvers need a variable, even if all of the problem's are fixed.
+    copy.setObjective(reduced(problem.objective) + copy.add_variable("no_variable", 0, 0))
+    return copy

@@ -1,23 +1,58 @@
 """Snapshots of PuLP, CVXPY and CP-SAT models, which show whether a user has changed one."""
 
-from typing import Any
+from typing import Any, NamedTuple
 
 
-def snapshot(library: str, model: Any) -> tuple[object, object]:
-    """Return the objective and the feasible set, as values that are equal until they change."""
+class Snapshot(NamedTuple):
+    """The parts of a model, as values that are equal until the parts change."""
+
+    objective: object
+    rows: list[object]
+    domains: dict[int, object]
+    """The values that each variable may take, by its index or `id`."""
+    has_ordered_sets: bool = False
+
+    def extends(self, earlier: "Snapshot") -> bool:
+        """Return whether the model differs from an `earlier` one only by new rows and variables."""
+        return (
+            self.objective == earlier.objective
+            and self.has_ordered_sets == earlier.has_ordered_sets
+            and self.rows[: len(earlier.rows)] == earlier.rows
+            and self.domains.items() >= earlier.domains.items()
+        )
+
+
+def snapshot(library: str, model: Any) -> Snapshot:
+    """Return the present state of a model."""
     if library == "cvxpy":  # Its expressions are immutable.
         objective = type(model.objective), model.objective.expr.id
-        return objective, [row.id for row in model.constraints]
+        return Snapshot(objective, [row.id for row in model.constraints], domains={})
 
     if library == "cpsat":
-        # Looking at an objective that is not there would create an empty one.
         proto = model.proto
-        return proto.has_objective() and str(proto.objective), hash(str(proto))
+        return Snapshot(
+            # Looking at an objective that is not there would create an empty one.
+            objective=proto.has_objective() and str(proto.objective),
+            rows=[hash(str(row)) for row in proto.constraints],
+            domains=dict(enumerate(map(str, proto.variables))),
+        )
 
-    rows = [(row.sense, _terms(row)) for row in model.constraints()]
-    columns = [(var.lowBound, var.upBound, var.cat) for var in model.variables()]
     cost = None if model.objective is None else _terms(model.objective)
-    return (model.sense, cost), (rows, columns, bool(model.sos1 or model.sos2))
+    return Snapshot(
+        objective=(model.sense, cost),
+        rows=[(row.sense, _terms(row)) for row in model.constraints()],
+        domains={id(var): (var.lowBound, var.upBound, var.cat) for var in model.variables()},
+        has_ordered_sets=bool(model.sos1 or model.sos2),
+    )
+
+
+def rows_since(earlier: Snapshot, library: str, model: Any) -> list[Any]:
+    """Return the rows that follow those of an `earlier` snapshot; CP-SAT's as protocol buffers."""
+    first = len(earlier.rows)
+    if library == "cpsat":
+        rows = model.proto.constraints
+        return [rows[index] for index in range(first, len(rows))]
+    return list(model.constraints() if library == "pulp" else model.constraints)[first:]
 
 
 def _terms(expression: Any) -> object:

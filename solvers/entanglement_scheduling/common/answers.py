@@ -82,7 +82,12 @@ def starts_of(view: View, plan: Plan | None) -> Starts | None:
     """
     if not isinstance(plan, SchedulePlan):
         return None
+    starts = candidate_starts(view, plan)
+    return starts if len(starts) == len(plan.demand) else None
 
+
+def candidate_starts(view: View, plan: SchedulePlan) -> Starts:
+    """Return the schedule of those demands of a feasible plan that use a candidate protocol."""
     # A plan has a row for each admitted demand, whose index is in `plan.demand`. `plan.start` lists
     # the repetitions row by row. `plan.protocol` indexes `plan.protocols`, or is `None` for tasks.
     repetitions = view.hyperperiod // view.period[plan.demand]
@@ -96,7 +101,7 @@ def starts_of(view: View, plan: Plan | None) -> Starts | None:
             candidates = [candidate.protocol for candidate in view.candidates_of(demand)]
             protocol = plan.protocols[plan.protocol[row]]
             if protocol not in candidates:
-                return None
+                continue
             alternative = candidates.index(protocol)
         starts[demand] = (alternative, tuple(times.tolist()))
     return starts

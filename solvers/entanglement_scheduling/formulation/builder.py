@@ -29,6 +29,7 @@ from planner.solvers.entanglement_scheduling.common import sizes
 from planner.solvers.entanglement_scheduling.common.answers import other_mode_warnings, plan_of
 from planner.solvers.entanglement_scheduling.common.jobs import JobSet, jobs_of, max_overlap
 from planner.solvers.entanglement_scheduling.formulation import reservations
+from planner.solvers.entanglement_scheduling.formulation.fitting import ReservationFit, TimetableFit
 from planner.solvers.entanglement_scheduling.formulation.timetable import add_admission, build_model
 from planner.solvers.entanglement_scheduling.formulation.timetable_variables import IntervalModel
 from planner.solvers.formulation import Builder, Formulation
@@ -52,6 +53,8 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
         {"admitted": admitted, "protocol": protocol, "start": start_variables}
     )
 
+    fit = TimetableFit(view, cp, admitted)
+
     # A *rigid* workload has tasks with a fixed use of qubits, so the model covers all its plans.
     # Otherwise the model is a restriction to the candidate protocols.
     scope = "every schedule"
@@ -74,6 +77,8 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
         warnings=partial(other_mode_warnings, instance, "a timetable", "reservations"),
         # Warn if choices that preceded the model may not suit the user's constraints.
         _fixed_choices=partial(_warn_of_timetable_choices, instance),
+        _assignment=fit.assignment,
+        _neighbourhoods=fit.neighbourhoods,
     )
 
 
@@ -200,11 +205,19 @@ def _is_small_enough(view: View) -> bool:
     return intervals <= sizes.MAX_INTERVALS and pairs <= sizes.MAX_PAIRS
 
 
+def _in_mode(mode: str, instance: EntanglementScheduling) -> EntanglementScheduling:
+    """Return the instance with only one mode, if it allows both."""
+    allows_both = instance.mode == "auto" and instance._allows_reservations
+    return instance._with_fields(mode=mode) if allows_both else instance
+
+
 CP = Builder(
     build=_timetable_formulation,
     # The two wrappers also refuse instances that ask for no timetable, or have a qubit budget.
     refuses=sizes.timetables_only(sizes.refusing_budget(_refuses)),
     takes_plan="mode",  # A plan that the user passes selects `CP` or `ILP` by its kind.
+    in_its_mode=partial(_in_mode, "timetable"),
+    is_in_its_mode=lambda plan: isinstance(plan, SchedulePlan),
     unpruned=_with_detours,  # The user's constraints may make detours necessary.
 )
 
@@ -234,6 +247,7 @@ def reservation_formulation(instance: EntanglementScheduling) -> Formulation:
         ]
         return ReservationPlan(reservations=tuple(chosen))
 
+    fit = ReservationFit(view, ilp)
     routes = {key: _candidate_nodes(view, candidate) for key, candidate in candidates.items()}
     variables = name_variables(
         {"admitted": ilp.admitted, "candidate": ilp.candidate, "qubits": ilp.qubits}
@@ -253,6 +267,8 @@ def reservation_formulation(instance: EntanglementScheduling) -> Formulation:
         decode=decode,
         warnings=partial(other_mode_warnings, instance, "standing reservations", "cp"),
         _fixed_choices=partial(_warn_of_route_choices, instance),
+        _assignment=fit.assignment,
+        _neighbourhoods=fit.neighbourhoods,
     )
 
 
@@ -301,5 +317,7 @@ ILP = Builder(
     build=reservation_formulation,
     refuses=_refuses_reservations,
     takes_plan="mode",
+    in_its_mode=partial(_in_mode, "reservations"),
+    is_in_its_mode=lambda plan: isinstance(plan, ReservationPlan),
     omits=_warn_of_timetable,
 )

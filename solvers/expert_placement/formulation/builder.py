@@ -24,7 +24,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import PlanWarning
 from planner.models.expert_placement.costs.loads import slot_loads
-from planner.models.expert_placement.costs.replicas import sum_by_expert
+from planner.models.expert_placement.costs.replicas import replicas_by_gpu, sum_by_expert
 from planner.models.expert_placement.evaluation.metric_values import OBJECTIVES
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement, into_slots
@@ -41,7 +41,14 @@ from planner.solvers.expert_placement.formulation.load_ilp import (
 )
 from planner.solvers.expert_placement.formulation.scaled_program import has_integer_loads
 from planner.solvers.expert_placement.formulation.swap_repair import repair_by_swaps
-from planner.solvers.formulation import Agreement, Builder, Formulation, Library, too_large
+from planner.solvers.formulation import (
+    Agreement,
+    Assignment,
+    Builder,
+    Formulation,
+    Library,
+    too_large,
+)
 
 # Constants of `_agreement`, which scores how near a solution is to a given plan. A replica that
 # stays on its GPU scores 100 to 120, by its load. Each replica of an expert that the plan
@@ -274,7 +281,16 @@ def _formulation(
         scope="every placement within the limits",
         decode=decode,
         agreement=partial(_agreement, view, copies, cost_rows),
+        _assignment=partial(_assignment, view, copies),
     )
+
+
+def _assignment(view: View, copies: dict[tuple[int, int, int], Any], plan: Placement) -> Assignment:
+    """Return the value that a plan gives to each of the `copies`."""
+    counts = np.zeros((view.layers, view.working.max() + 1, view.experts), np.int64)
+    counts[:, view.working] = replicas_by_gpu(plan.by_gpu(view), view.experts)
+    listed = counts.tolist()
+    return [(count, listed[layer][gpu][expert]) for (layer, expert, gpu), count in copies.items()]
 
 
 def _agreement(

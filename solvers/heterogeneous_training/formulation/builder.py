@@ -32,7 +32,14 @@ from planner.models.heterogeneous_training.search_space.factory import PipelineF
 from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement
 from planner.models.heterogeneous_training.view import Configuration, View
 from planner.solvers.engines.names import name_variables
-from planner.solvers.formulation import MOST_VARIABLES, Accuracy, Agreement, Builder, Formulation
+from planner.solvers.formulation import (
+    MOST_VARIABLES,
+    Accuracy,
+    Agreement,
+    Assignment,
+    Builder,
+    Formulation,
+)
 
 _CUTOFF_FACTOR = 1e6
 """A multiple of the lower bound that exceeds the time of every plan, as a finite cutoff."""
@@ -43,6 +50,7 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
     from pulp import lpSum
 
     from planner.solvers.heterogeneous_training.formulation.decoding import chosen_layers
+    from planner.solvers.heterogeneous_training.formulation.layer_moves import repair_by_moves
     from planner.solvers.heterogeneous_training.formulation.layer_partition import partition_ilp
     from planner.solvers.heterogeneous_training.formulation.schedule import FULL
 
@@ -84,7 +92,17 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
         scope="; ".join([scope, *approximations]),
         decode=lambda _: pipeline.plan(np.array(chosen_layers(program))),
         agreement=partial(_partition_agreement, program.problem, has_layers),
+        _assignment=partial(_partition_assignment, has_layers),
+        _repair=partial(repair_by_moves, pipeline, program),
     )
+
+
+def _partition_assignment(has_layers: dict[tuple[int, int], Any], plan: PipelinePlan) -> Assignment:
+    """Return a plan's value of each binary; nothing if one of its layer counts has no binary."""
+    counts = {(index, stage.layers) for index, stage in enumerate(plan.stages)}
+    if not counts <= has_layers.keys():
+        return []
+    return [(binary, int(key in counts)) for key, binary in has_layers.items()]
 
 
 def _partition_agreement(
@@ -169,7 +187,28 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
         scope=scope,
         # A trail lists the chosen candidates of several plans; here it holds only plan 0.
         decode=lambda _: graph.plan(chosen_trail(program), 0),
+        _assignment=partial(_stage_assignment, view, binary_by_name),
     )
+
+
+def _stage_assignment(
+    view: View, binary_by_name: dict[tuple[Any, ...], Any], plan: PipelinePlan
+) -> Assignment:
+    """Return values that give each stage a plan's layers and clusters; nothing if there are none.
+
+    The public variables do not tell apart the candidates that agree in these, so any one serves.
+    """
+    candidates = {}
+    for (stage, clusters, first, end, _), binary in binary_by_name.items():
+        candidates[stage, clusters, end - first] = binary
+
+    picked = set()
+    for index, (stage, place) in enumerate(zip(plan.stages, view.places(plan), strict=True)):
+        clusters = ".".join(view.clusters[part.cluster].name for part in place.parts)
+        if (index, clusters, stage.layers) not in candidates:
+            return []
+        picked.add(id(candidates[index, clusters, stage.layers]))
+    return [(binary, int(id(binary) in picked)) for binary in binary_by_name.values()]
 
 
 def _full_stage_graph(view: View, around: PipelinePlan) -> StageGraph:

@@ -10,6 +10,7 @@ shardings, and decodes a solution into a plan.
 """
 
 import math
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -39,6 +40,7 @@ from planner.models.hierarchical_sharding.plan import (
     Sharding,
     ShardingPlan,
     Share,
+    UniformPlan,
 )
 from planner.models.hierarchical_sharding.proofs.lagrangian import (
     BufferSizes,
@@ -47,7 +49,14 @@ from planner.models.hierarchical_sharding.proofs.lagrangian import (
 )
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.engines.names import name_variables
-from planner.solvers.formulation import MOST_VARIABLES, Accuracy, Builder, Formulation, too_large
+from planner.solvers.formulation import (
+    MOST_VARIABLES,
+    Accuracy,
+    Assignment,
+    Builder,
+    Formulation,
+    too_large,
+)
 from planner.solvers.hierarchical_sharding.common.branches import initial_branch, total_time
 from planner.solvers.hierarchical_sharding.common.options import class_options, option_count
 from planner.solvers.hierarchical_sharding.formulation.columns import ClassColumns, class_columns
@@ -128,6 +137,13 @@ def _uniform_model(view: View) -> Formulation:
         state: program.of_chosen(math.prod(getattr(plan.sharding, state)) for plan in plans)
         for state in _STATES
     }
+
+    def assignment(plan: ShardingPlan) -> Assignment:
+        if plan not in variable_of:
+            return []
+        taken = variable_of[plan]
+        return [(variable, int(variable is taken)) for variable in program.z]
+
     return Formulation(
         library="pulp",
         model=program.problem,
@@ -141,6 +157,7 @@ def _uniform_model(view: View) -> Formulation:
         scale=time_unit,
         scope="every uniform sharding that fits in memory",
         decode=lambda _: max(plans, key=lambda plan: variable_of[plan].varValue),
+        _assignment=assignment,
     )
 
 
@@ -193,6 +210,12 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
                 shares.append(Share(layer=name, count=count, sharding=sharding))
         return MixedPlan(shares=tuple(shares), schedule=schedule)
 
+    def assignment(plan: ShardingPlan) -> Assignment:
+        counts = _layer_counts(view, plan)
+        if not counts.keys() <= layer_counts.keys():
+            return []
+        return [(variable, counts[key]) for key, variable in layer_counts.items()]
+
     restrictions = _restrictions(view, schedule)
     accuracy: Accuracy = "restriction" if restrictions else "exact"
     if overprices_uniform_plans(view):
@@ -209,7 +232,19 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
         accuracy=accuracy,
         scope=f"every per-layer sharding{restrictions}",
         decode=decode,
+        _assignment=assignment,
     )
+
+
+def _layer_counts(view: View, plan: ShardingPlan) -> Counter[tuple[str, Sharding]]:
+    """Return how many layers of each class have each sharding."""
+    if isinstance(plan, UniformPlan):
+        return Counter({(layer.name, plan.sharding): layer.count for layer in view.layers})
+
+    counts = Counter[tuple[str, Sharding]]()
+    for share in plan.shares:
+        counts[share.layer, share.sharding] += share.count
+    return counts
 
 
 def _average_terms(classes: Sequence[ClassColumns]) -> FloatArray:
@@ -256,4 +291,5 @@ LINEAR = Builder(
     build=_build,
     refuses=_refuses,
     needs_plan=lambda instance: instance.view.mixed and len(instance.view.schedules) > 1,
+    takes_plan="fallback",
 )

@@ -1,0 +1,70 @@
+"""Steepest descent on the MIP start of the layer partition, by moving one layer at a time.
+
+After a user has added constraints, the start is a feasible partition that is nearest to the default
+plan, which ignores the time. Branch and bound takes long to repair that, so moves are simulated.
+"""
+
+import itertools
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.rounding import CONTINUOUS
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline
+from planner.solvers.added_constraints import first_violation
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.formulation.decoding import chosen_layers
+from planner.solvers.heterogeneous_training.formulation.layer_partition import PartitionIlp
+
+_DERIVED_ROWS = ("duration_", "finish_", "layer_kinds_", "order_")
+"""The prefixes of the rows whose other variables follow from the layer counts."""
+
+
+def repair_by_moves(
+    pipeline: PlacedPipeline,
+    program: PartitionIlp,
+    _original: PipelinePlan,
+    rows: Sequence[Any],
+    run: Run,
+) -> None:
+    """Improve the partition in the program's binaries, such that the `rows` still hold."""
+    rows = [row for row in rows if not (row.name or "").startswith(_DERIVED_ROWS)]
+    layers = chosen_layers(program)
+
+    while not run.stopping():
+        for faster in _faster_partitions(pipeline, program, layers):
+            if _assign(program, faster) and first_violation("pulp", rows) is None:
+                layers = faster
+                break
+        else:
+            break
+    _assign(program, layers)
+
+
+def _faster_partitions(
+    pipeline: PlacedPipeline, program: PartitionIlp, layers: list[int]
+) -> list[list[int]]:
+    """Return the faster partitions that fit and differ by one move, the fastest first."""
+    partitions = [layers]
+    for source, target in itertools.permutations(range(len(layers)), 2):
+        moved = layers.copy()
+        moved[source] -= 1
+        moved[target] += 1
+        if all(moved[stage] in program.has_layers[stage] for stage in (source, target)):
+            partitions.append(moved)
+
+    costs = pipeline.stage_costs(np.array(partitions))
+    fits = (costs.excess_memory <= 0).all(axis=0)
+    times = np.where(fits, pipeline.simulate(costs), np.inf)
+    cutoff = times[0] * (1 - CONTINUOUS)
+    return [partitions[index] for index in times.argsort(kind="stable") if times[index] < cutoff]
+
+
+def _assign(program: PartitionIlp, layers: list[int]) -> bool:
+    """Store a partition in the binaries, and return whether they are within their bounds."""
+    for binaries, stage_layers in zip(program.has_layers, layers, strict=True):
+        for count, binary in binaries.items():
+            binary.varValue = int(count == stage_layers)
+    return all(binary.valid(0) for binaries in program.has_layers for binary in binaries.values())
