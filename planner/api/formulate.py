@@ -14,7 +14,7 @@ added constraints. Each model has a *builder*, which declares how it uses that p
 import inspect
 import logging
 from collections.abc import Mapping
-from dataclasses import fields
+from dataclasses import fields, replace
 from typing import Any
 
 from planner.api.formulation import Formulation, Origin, solve_built, solve_by_auto
@@ -196,4 +196,6 @@ def solve_formulation(instance: Instance, run: Run) -> Answer:
 
     plan_arguments = [base.plan] if base and needs_plan else []
     built = builder.build(instance, *plan_arguments)
+    if built.backends != ():  # This method is a cross-check, so it prefers an independent solver.
+        built = replace(built, _built_in=None)
     return solve_built(built, Origin(instance, builder, base), run)

@@ -32,7 +32,7 @@ from planner.solvers.flow_splitting.formulation.names import (
 )
 from planner.solvers.flow_splitting.formulation.path_lp import with_merged_lanes
 from planner.solvers.flow_splitting.formulation.program import build_program
-from planner.solvers.flow_splitting.formulation.steps import step_model, time_units
+from planner.solvers.flow_splitting.formulation.steps import plan_values, step_model, time_units
 from planner.solvers.formulation import Accuracy, Builder, Formulation, too_large
 
 
@@ -90,6 +90,8 @@ def _build(instance: FlowSplitting) -> Formulation:
     variables = name_variables({"share": shares})
     variables |= named_times(view, models, lower_bounds, link_times)
 
+    markers = [(marker, 0.0) for marker, _ in limit.markers.values()]
+
     accuracy: Accuracy = "exact"
     if instance.view.may_hash:
         accuracy = "restriction"
@@ -110,6 +112,10 @@ def _build(instance: FlowSplitting) -> Formulation:
         accuracy=accuracy,
         scope=_scope(view),
         decode=lambda _: plan_of(view, [model.routing() for model in models]),
+        _assignment=lambda plan: [
+            *plan_values(instance.view, models, lower_bounds, plan),
+            *markers,
+        ],
     )
 
 
@@ -143,4 +149,4 @@ def _certificate(instance: FlowSplitting) -> BoundsCertificate | None:
     return certificate_for(view, simple_proofs(view)) if view.may_hash else None
 
 
-LINEAR = Builder(build=_build, refuses=_refuses, certificate=_certificate)
+LINEAR = Builder(build=_build, refuses=_refuses, takes_plan="fallback", certificate=_certificate)

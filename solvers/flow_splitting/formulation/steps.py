@@ -17,7 +17,10 @@ import numpy as np
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.network.routes import LEAF_DOWN, LEAF_UP, Routed, Routes
 from planner.models.flow_splitting.network.traffic import Flows
-from planner.models.flow_splitting.plan import ExplicitPathsPlan
+from planner.models.flow_splitting.plan import ExplicitPathsPlan, FlowPlan, uses_ecmp
+from planner.models.flow_splitting.plans import hashing
+from planner.models.flow_splitting.plans.graph_plans import plan_of_step
+from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 from planner.solvers.flow_splitting.common.answer import simple_proofs
@@ -28,9 +31,11 @@ from planner.solvers.flow_splitting.formulation.decoding import (
     subflows_of_ilp,
     subflows_of_paths,
 )
+from planner.solvers.flow_splitting.formulation.encoding import arc_values, ilp_values, path_values
 from planner.solvers.flow_splitting.formulation.fabric_ilp import build_fabric_ilp
 from planner.solvers.flow_splitting.formulation.graph_ilp import build_graph_ilp
 from planner.solvers.flow_splitting.formulation.path_lp import build_path_lp
+from planner.solvers.formulation import Assignment
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +54,8 @@ class StepModel:
     """The row of each arc of a graph, or of each link that `routes` has numbered."""
     routing: Callable[[], Routed | ExplicitPathsPlan]
     """Decodes the current values of the variables."""
+    values: Callable[[Any], Assignment]
+    """Returns the values that such a routing gives to the variables, except the time."""
     routes: Routes | None = None
     """`None` on a graph."""
 
@@ -75,11 +82,43 @@ def step_model(view: View, flows: Flows, lower_bound: float) -> StepModel:
         return _unsplittable_model(view.fabric, flows, lower_bound)
 
     program = build_path_lp(view.fabric, flows, lower_bound, is_unsplittable=is_unsplittable)
-    decode = partial(subflows_of_paths, view.fabric, program, is_unsplittable=is_unsplittable)
-    shares = program.spine_shares()
     return StepModel(
-        program.problem, program.time, shares, program.capacity, decode, program.routes
+        problem=program.problem,
+        time=program.time,
+        shares=program.spine_shares(),
+        capacity=program.capacity,
+        routing=partial(subflows_of_paths, view.fabric, program, is_unsplittable=is_unsplittable),
+        values=partial(path_values, Routes(view.fabric, flows), program),
+        routes=program.routes,
     )
+
+
+def plan_values(
+    view: View, models: list[StepModel], lower_bounds: list[float], plan: FlowPlan
+) -> Assignment:
+    """Return a plan's shares and step times; nothing if it does not give each flow's paths."""
+    routings: list[Any] = []
+    if uses_ecmp(plan):  # Hashed flows have no shares, only a mean time.
+        busiest_link_times = list(hashing.link_times(view, plan).T)
+    elif isinstance(plan, FabricPlan):
+        assert view.fabric is not None
+        all_routes = [Routes(view.fabric, step.flows) for step in view.steps]
+        listed = zip(list_subflows(view, plan), all_routes, strict=True)
+        routings = [subflows.routed(routes) for subflows, routes in listed]
+        busiest_link_times = list(map(Routes.time, all_routes, routings))
+    elif isinstance(plan, ExplicitPathsPlan):
+        routings = [plan_of_step(plan, number) for number in range(len(models))]
+        busiest_link_times = [_busiest_arc_time(view, paths) for paths in routings]
+    else:
+        return []
+
+    values = []
+    for model, routing in zip(models, routings, strict=False):
+        values += model.values(routing)
+    for number, step in enumerate(view.steps):
+        time = np.maximum(busiest_link_times[number], nic_time(view, step) or 0.0).mean()
+        values.append((models[number].time, float(time) / (lower_bounds[number] or 1.0)))
+    return values
 
 
 def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepModel:
@@ -88,7 +127,7 @@ def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> Ste
     _keep_pins(flows, program.shares)
 
     # `program.capacity` holds the rows of the uplinks, and then those of the downlinks.
-    routes = Routes(fabric)
+    routes = Routes(fabric, flows)
     capacity = {}
     for tier, row_of_link in zip((LEAF_UP, LEAF_DOWN), program.capacity, strict=True):
         for place, row in row_of_link.items():
@@ -96,7 +135,10 @@ def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> Ste
             capacity[int(link)] = row
 
     decode = partial(subflows_of_ilp, program) if len(flows.crossing_ids) else no_subflows
-    return StepModel(program.problem, program.time, program.shares, capacity, decode, routes)
+    encode = partial(ilp_values, routes, program)
+    return StepModel(
+        program.problem, program.time, program.shares, capacity, decode, encode, routes
+    )
 
 
 def _keep_pins(flows: Flows, shares: Mapping[Any, Any]) -> None:
@@ -121,7 +163,17 @@ def _graph_model(
             variable.cat = "Continuous"
 
     decode = partial(paths_of, program, flows, is_unsplittable=is_unsplittable)
-    return StepModel(program.problem, program.time, program.shares, program.capacity, decode)
+    encode = partial(arc_values, flows, program)
+    return StepModel(
+        program.problem, program.time, program.shares, program.capacity, decode, encode
+    )
+
+
+def _busiest_arc_time(view: View, paths: ExplicitPathsPlan) -> float:
+    assert view.network is not None
+    rate = view.network.rate
+    load = np.bincount(paths.arcs, paths.size.repeat(np.diff(paths.path_start)), len(rate))
+    return float((load / rate).max())
 
 
 def _one_per_flow(flows: Flows) -> FlowClasses:

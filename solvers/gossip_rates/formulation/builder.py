@@ -16,7 +16,6 @@ from typing import Any, cast
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import PlanWarning
 from planner.models.gossip_rates.evaluation.slow_links import edge_scope, slow_sets, subgraph
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
@@ -26,12 +25,11 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.models.topologies.labels import EdgeMapping
 from planner.models.topologies.naming import Naming
 from planner.solvers.contract import Answer, Run
-from planner.solvers.formulation import Builder, BuiltInSolver, Formulation, Limit
+from planner.solvers.formulation import Assignment, Builder, BuiltInSolver, Formulation, Limit
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.limits import first_end_calls
 from planner.solvers.gossip_rates.formulation import decoding, sdp
 from planner.solvers.gossip_rates.formulation.refusals import general_backends, refuses
-from planner.solvers.gossip_rates.formulation.scaling import needs_scs
 
 _NOISE = 1e-6
 """Fraction of the highest rate below which a value of the interior-point solver counts as zero."""
@@ -51,17 +49,13 @@ _FIXED_EDGES = PlanWarning(
 
 
 Search = Callable[[GossipRates, Run], Answer]
-"""A solve method. It only chooses which slow links to drop, and supplies a bound for SCS."""
+"""A solve method. It only chooses which slow links to drop."""
 BuiltIn = Callable[[sdp.GossipSdp], BuiltInSolver]
 
 
 def sdp_builder(search: Search, built_in: BuiltIn) -> Builder:
     """Return the builder of the SDP on the links that the plan of `search` keeps."""
-    return Builder(
-        build=partial(_build, search, built_in),
-        refuses=_refuses,
-        certificate=partial(_certificate, search),
-    )
+    return Builder(build=partial(_build, search, built_in), refuses=_refuses, takes_plan="fallback")
 
 
 def _refuses(instance: GossipRates) -> str | None:
@@ -70,11 +64,6 @@ def _refuses(instance: GossipRates) -> str | None:
     if prove_infeasible(instance) is not None:
         return "it has no plan; `planner explain` says why"
     return None
-
-
-def _certificate(search: Search, instance: GossipRates) -> Certificate | None:
-    """Return the proof of `search` for a model that needs SCS, which reports no bound."""
-    return search(instance, Run()).certificate if needs_scs(instance.view) else None
 
 
 def _build(
@@ -119,6 +108,7 @@ def _build(
         backends=general_backends(view),
         _built_in=built_in(program),
         decode=lambda _: _decode(program, dropped),
+        _assignment=partial(_values_of, program),
         _fixed_choices=lambda _: _FIXED_EDGES if depends_on_kept_edges else None,
     )
 
@@ -227,6 +217,26 @@ def _limit_units(program: sdp.GossipSdp, names: Naming) -> dict[str, Limit]:
         # A maximum rate is not divided by its limit, but counted in multiples of `program.unit`.
         "max_rate": Limit(rate_unit, lambda _: 1 / program.unit),
     }
+
+
+def _values_of(program: sdp.GossipSdp, plan: RatesPlan) -> Assignment:
+    """Return the values that a plan gives to the model's variables; none if it has other edges."""
+    view = program.view
+    is_kept = np.ones(view.edges, bool)
+    is_kept[plan.dropped] = False
+    if plan.rate[~view.usable].any() or not is_kept[program.used].all():
+        return []
+
+    rate = plan.rate[program.used] / program.unit
+    if _has_relative_rates(view):  # The model scales them to one round of gradients.
+        program.put_rates(rate)
+        rate = rate / np.sqrt(program.connectivity.value * program.conductance.value)
+    values = [(program.rate, rate)]
+
+    if program.named("calls"):
+        first_calls = plan.calls[program.used] / program.unit
+        values.append((program.calls, np.concatenate([first_calls, rate - first_calls])))
+    return values
 
 
 def _decode(program: sdp.GossipSdp, dropped: IntArray) -> RatesPlan:

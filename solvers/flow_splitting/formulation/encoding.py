@@ -1,0 +1,49 @@
+"""The values that a plan gives to a program's variables; the inverse of `decoding`.
+
+With these, arithmetic shows whether the plan meets a user's constraints.
+"""
+
+import numpy as np
+
+from planner.models.flow_splitting.network.routes import Routed, Routes
+from planner.models.flow_splitting.network.traffic import Flows
+from planner.models.flow_splitting.plan import ExplicitPathsPlan
+from planner.solvers.flow_splitting.formulation.fabric_ilp import FabricIlp
+from planner.solvers.flow_splitting.formulation.graph_ilp import GraphIlp
+from planner.solvers.flow_splitting.formulation.path_lp import PathLp
+from planner.solvers.formulation import Assignment
+
+
+def path_values(routes: Routes, program: PathLp, subflows: Routed) -> Assignment:
+    """Return the shares of `path_lp`; `routes` numbers the routes of the subflows."""
+    up_lane, spine, core, down_lane = routes.choices(subflows.route)
+    lanes = program.routes.fabric.lanes  # This is 1 if parallel links were merged.
+    route = program.routes.number(up_lane % lanes, spine, core, down_lane % lanes)
+
+    share = np.zeros((len(routes.flows), program.routes.count))
+    np.add.at(share, (subflows.flow, route), subflows.size / routes.flows.size[subflows.flow])
+    return list(zip(program.paths, share[program.flow, program.route].tolist(), strict=True))
+
+
+def ilp_values(routes: Routes, program: FabricIlp, subflows: Routed) -> Assignment:
+    """Return the spines and lanes of `fabric_ilp`, which has a class for each crossing flow."""
+    position = np.searchsorted(routes.flows.crossing_ids, subflows.flow)
+    up_lane, spine, _, down_lane = routes.choices(subflows.route)
+
+    families = [program.shares, *program.lanes]
+    chosen = [(position, spine), (position, spine, up_lane), (position, spine, down_lane)]
+    values = []
+    for variables, columns in zip(families, chosen, strict=True):
+        keys = set(map(tuple, np.column_stack(columns).tolist()))
+        values += [(variable, int(key in keys)) for key, variable in variables.items()]
+    return values
+
+
+def arc_values(flows: Flows, program: GraphIlp, paths: ExplicitPathsPlan) -> Assignment:
+    """Return the shares of `graph_ilp`, which has a class for each crossing flow."""
+    hops = np.diff(paths.path_start)
+    position = np.searchsorted(flows.crossing_ids, paths.flow)
+    share = np.zeros((len(flows.crossing_ids), len(program.network.rate)))
+    path_share = paths.size / flows.size[paths.flow]
+    np.add.at(share, (position.repeat(hops), paths.arcs), path_share.repeat(hops))
+    return [(variable, float(share[key])) for key, variable in program.shares.items()]
