@@ -151,6 +151,8 @@ class Formulation:
     _repair: Callable[[Any, Sequence[Any], Run], None] | None = None
     """Improves the start in a PuLP model's variables, given its plan and the rows to satisfy."""
     _built_in: BuiltInSolver | None = None
+    _scs_options: Mapping[str, Any] | None = None
+    """Settings with which SCS is tried first, before its defaults."""
     _is_too_large_to_search: bool = False
     """Whether branch and bound gains so rarely over a start that it needs a user's time limit."""
 

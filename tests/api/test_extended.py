@@ -379,14 +379,15 @@ def test_an_infeasible_sharding_offers_no_fix_that_ignores_the_constraint():
 )
 def test_the_sdp_of_more_than_sixty_workers(graph):
     data = {"problem": "gossip_rates", "topology": graph, "algorithm": "dsgd"}
-    assert pl.formulate(data).solve().value == pytest.approx(pl.solve(data).value, rel=1e-6)
-    # A star of 62 workers is too dense for Clarabel, and goes to SCS.
+    by_clarabel = pl.formulate(data).solve(backend="clarabel")
+    assert by_clarabel.value == pytest.approx(pl.solve(data).value, rel=1e-6)
+    # A star of 62 workers is too dense for Clarabel.
     star = data | {"topology": nx.star_graph(61)}
     assert pl.formulate(star).solve().value == pytest.approx(pl.solve(star).value, rel=1e-6)
     with pytest.raises(pl.CapabilityError, match="too many"):
         pl.formulate(data | {"topology": nx.star_graph(400)})
-    with pytest.raises(pl.CapabilityError, match="too many"):
-        pl.formulate(RING | {"topology": graph, "objective": "total_resistance"})
+    resistive = RING | {"topology": graph, "objective": "total_resistance"}
+    assert pl.formulate(resistive).solve().value == pytest.approx(pl.solve(resistive).value)
 
 
 @pytest.mark.exhaustive

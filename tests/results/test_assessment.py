@@ -216,3 +216,21 @@ def test_scoped_infeasibility_does_not_conflict_with_a_plan_outside_the_scope() 
 def test_solver_reported_infeasibility_keeps_its_scope(scope: str | None) -> None:
     found = assess(None, None, tolerance=1e-6, solver_scope=scope, claims_infeasible=True)
     assert (found.status, found.verified, found.bound_scope) == ("infeasible", False, scope)
+
+
+@pytest.mark.parametrize(
+    ("is_extended", "solver_bound", "bound", "source"),
+    [(True, 9.0, 9.0, "solver"), (True, 7.0, 8.0, "certificate"), (False, 9.0, 8.0, "certificate")],
+)
+def test_with_added_constraints_the_gap_uses_the_tighter_bound(
+    is_extended: bool, solver_bound: float, bound: float, source: str
+) -> None:
+    found = assess(
+        plan(10.0),
+        proof(cost=8.0),
+        tolerance=1e-6,
+        solver_bound=solver_bound,
+        is_extended=is_extended,
+    )
+    assert (found.bound, found.bound_source) == (bound, source)
+    assert found.gap == pytest.approx(10 / bound - 1)

@@ -30,6 +30,7 @@ from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.limits import first_end_calls
 from planner.solvers.gossip_rates.formulation import decoding, sdp
 from planner.solvers.gossip_rates.formulation.refusals import general_backends, refuses
+from planner.solvers.gossip_rates.formulation.scaling import scs_options
 
 _NOISE = 1e-6
 """Fraction of the highest rate below which a value of the interior-point solver counts as zero."""
@@ -106,6 +107,7 @@ def _build(
         scope=scope,
         bound_scope=kept_edges if depends_on_kept_edges else None,
         backends=general_backends(view),
+        _scs_options=scs_options(view),
         _built_in=built_in(program),
         decode=lambda _: _decode(program, dropped),
         _assignment=partial(_values_of, program),

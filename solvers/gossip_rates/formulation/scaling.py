@@ -42,6 +42,17 @@ def needs_scs(view: NetworkView) -> bool:
     return bool(2 * max(width, degree) > MAX_DENSE)
 
 
+def scs_options(view: NetworkView) -> dict[str, Any] | None:
+    """Return settings for SCS where its adaptive step size keeps it from converging.
+
+    With these, random regular graphs of 120 and 160 workers took about 1,000 iterations. They do
+    not suit the weights of a mixing matrix.
+    """
+    if view.objective != "fastest_mixing" or not needs_scs(view):
+        return None
+    return {"adaptive_scale": False, "scale": 0.003, "max_iters": 4_000}
+
+
 def zero_sum_basis(view: NetworkView) -> Any:
     """Return a basis of the vectors with sum zero, shape (n, n - 1), with few non-zero entries."""
     import networkx as nx

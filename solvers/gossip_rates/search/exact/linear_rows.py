@@ -34,11 +34,13 @@ from planner.solvers.gossip_rates.search.exact.interior_point import (
     ConicProgram,
     follow_central_path,
 )
-from planner.solvers.gossip_rates.search.exact.iterates import ACCURACY
 from planner.solvers.gossip_rates.search.exact.programs import (
     objective_constraints,
     radius_constraints,
 )
+
+_ACCURACY = 1e-9
+"""Relative duality gap at which to stop. The tangents of resistances lose two or three digits."""
 
 
 class LinearRowSolver:
@@ -235,7 +237,7 @@ def _minimise(
     deadline = run.part()
 
     def is_done(z: FloatArray, mu: float) -> bool:
-        is_optimal = mu * program.barrier_degree <= ACCURACY * z[-1]
+        is_optimal = mu * program.barrier_degree <= _ACCURACY * z[-1]
         return bool(is_optimal or z[-1] <= target or deadline.is_late())
 
     return follow_central_path(program, is_done), deadline.ended_by
