@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 import planner as pl
+from planner.models.flow_splitting.plans.hashing import all_hashed
 
 TWO_TIERS = {"kind": "leaf_spine", "leaves": 4, "spines": 2, "hosts_per_leaf": 2, "link_rate": 4}
 TREE = TWO_TIERS | {"kind": "fat_tree", "pods": 2, "cores_per_spine": 2, "core_rate": 1}
@@ -88,7 +89,7 @@ def test_the_bound_on_unsplittable_flows_is_that_of_brute_force(limit):
 
 @pytest.mark.parametrize("topology", [TWO_TIERS, TREE])
 def test_a_pinned_flow_keeps_its_spine(topology):
-    pins = [{"flow": f"flow{flow}", "spine": "spine1"} for flow in range(3)]
+    pins = {f"flow{flow}": "spine1" for flow in range(3)}
     question = instance(topology, pin=pins)
     result = pl.formulate(question).solve()
     assert result.value == pytest.approx(pl.solve(question).value)
@@ -125,16 +126,10 @@ def test_without_time_the_default_plan_is_kept_exactly_if_it_meets_the_rows(name
 
 
 def test_a_plan_that_leaves_flows_to_ecmp_meets_a_limit_on_its_time():
-    question = pl.load(pl.new("flow_splitting"))
-    hashed = pl.solve(question, "ecmp")
+    question = pl.load(instance(TWO_TIERS), overrides={"workload.routes": "per_target_or_ecmp"})
+    hashed = pl.evaluate(question, all_hashed(question.view, queue_pairs=2))
     for factor, value in ((1.0, hashed.value), (0.99, None)):
         formulation = pl.formulate(question, around=hashed)
         [time] = formulation.variables["step_time"].values()
-        limit = factor * hashed.metrics["step_time"]
-        formulation.add(time <= limit)
+        formulation.add(time <= factor * hashed.value)
         assert formulation.solve(time_limit=1e-9).value == value
-
-
-def test_routes_per_target_on_a_fat_tree_are_refused_with_the_field():
-    with pytest.raises(pl.CapabilityError, match=r"set `workload\.routes` to `per_flow`"):
-        pl.formulate(instance(TREE, "whole"), overrides={"workload.routes": "per_target"})

@@ -80,7 +80,7 @@ def test_relative_rates_take_ratios_and_leave_constants_to_clarabel():
     assert result.provenance.solver == "the built-in interior-point method"
     assert result.value == pytest.approx(by_clarabel.value, rel=1e-5)
     assert price_of(formulation) == pytest.approx(price_of(reference), rel=1e-3)
-    assert solved(instance, "budget")[1].provenance.solver == "Clarabel"
+    assert "clarabel" in solved(instance, "budget")[1].provenance.backends
 
 
 @pytest.mark.parametrize("name", ["mixing", "dsgd"])
@@ -142,6 +142,17 @@ def test_infeasible_rows_are_named(name, rows, labels):
         formulation.add(row, label)
     assert formulation.solve().is_infeasible
     assert formulation.conflict.labels == labels
+
+
+def test_an_eigenvalue_limit_on_a_complete_graph():
+    """There, equal weights have the same effect as the limit of phase one."""
+    data = {"problem": "gossip_rates", "topology": nx.complete_graph(8), "min_eigenvalue": 0}
+    formulation = pl.formulate(data | {"objective": "fdla"})
+    weight = list(edge_variables(formulation).values())
+    formulation.add([weight[0] == 0.7 * weight[27] + 0.1 * weight[1], weight[2] == weight[7]])
+    result = formulation.solve()
+    assert result.is_optimal
+    assert result.value == pytest.approx(formulation.solve(backend="clarabel").value, rel=1e-5)
 
 
 def test_other_changes_go_to_clarabel():

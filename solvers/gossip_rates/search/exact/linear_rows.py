@@ -162,8 +162,11 @@ class LinearRowSolver:
         if self._view.min_eigenvalue is not None:
             # Phase one minimises a limit t on the eigenvalues of L, until it is low enough.
             largest = 1 - self._view.min_eigenvalue
+            start = above_spectrum(weight)
             below_t = LaplacianLmi(nodes, ends, np.ones(1), sign=-1.0)
-            phase_one = self._program(polytope, is_tight, [below_t], above_spectrum(weight))
+            # This keeps it bounded, and excludes only weights with which averaging diverges.
+            above_floor = LaplacianLmi(nodes, ends, np.zeros(1), constant=start[-1])
+            phase_one = self._program(polytope, is_tight, [below_t, above_floor], start)
             z, _ = _minimise(phase_one, run, target=0.9 * largest)
             run.check()
             if z[-1] >= largest:
