@@ -24,13 +24,15 @@ from typing import Any
 
 import numpy as np
 
-from planner.solvers.engines.outcome import Outcome, Status
+from planner.solvers.engines.outcome import Outcome, Status, is_closed
 from planner.solvers.formulation import Formulation, Limit
 
 UNLABELLED = "added"
 """The label of an added constraint that has none."""
 _ROW_UNIT = Limit("unit", lambda key: 1.0)
 """For rows without a declared limit: the price is per unit of the row's right-hand side."""
+_CONIC_GAP = 1e-4
+"""Relative gap up to which an SDP has prices; rounding may stop its solver short of the optimum."""
 Price = tuple[str, object, float, str]
 """The name of a family of rows, the row's key in it, the shadow price, and the price's unit."""
 
@@ -49,7 +51,11 @@ def why_no_prices(formulation: Formulation, outcome: Outcome) -> str | None:
     library = formulation.library
     if library == "cpsat" or (library == "pulp" and formulation.model.isMIP()):
         return "an integer model has no shadow prices, as its optimum changes in steps"
-    if outcome.status is not Status.OPTIMAL:
+
+    is_optimal = outcome.status is Status.OPTIMAL
+    if library == "cvxpy" and outcome.objective is not None and outcome.bound is not None:
+        is_optimal = is_optimal or is_closed(outcome.objective, outcome.bound, _CONIC_GAP)
+    if not is_optimal:
         return f"shadow prices need a proved optimum, and `{outcome.backend}` reported none"
     return None
 

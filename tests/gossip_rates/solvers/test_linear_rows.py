@@ -151,7 +151,7 @@ def test_an_eigenvalue_limit_on_a_complete_graph():
     weight = list(edge_variables(formulation).values())
     formulation.add([weight[0] == 0.7 * weight[27] + 0.1 * weight[1], weight[2] == weight[7]])
     result = formulation.solve()
-    assert result.is_optimal
+    assert result.gap < 1e-5 and formulation.shadow_prices().price.any()
     assert result.value == pytest.approx(formulation.solve(backend="clarabel").value, rel=1e-5)
 
 
