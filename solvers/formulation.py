@@ -24,6 +24,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.keyed import Keyed, keyed
+from planner.solvers.engines.outcome import Outcome
 from planner.solvers.engines.solutions import cpsat_values, cvxpy_values, pulp_values
 from planner.solvers.engines.versions import LINEAR_BACKENDS
 from planner.solvers.method import Method
@@ -133,8 +134,8 @@ class Formulation:
     """Returns a plan's values of the variables that users constrain, as far as it has them."""
     _neighbourhoods: Callable[[Any, Sequence[Any]], Iterable[Assignment]] | None = None
     """Given a plan and the added rows that it may violate, yields ever fewer variables to fix."""
-    _omits_costs: bool = False
-    """Whether the model minimises only the changes to a plan, and `_repair` lowers the costs."""
+    _fit: Callable[[Any, Any, Run], Outcome] | None = None
+    """Solves a `model` that has only the user's rows, as `_fit(engine, model, run)`."""
     _repair: Callable[[Any, Sequence[Any], Run], None] | None = None
     """Improves the start in a PuLP model's variables, given its plan and the rows to satisfy."""
     _is_too_large_to_search: bool = False
@@ -182,12 +183,12 @@ class Formulation:
 
 def _family_summary(name: str, family: Any) -> str:
     """Return the name, followed by the size and the first key if the family is a dict."""
-    if not isinstance(family, Keyed):
+    is_expression = isinstance(family, dict) and not isinstance(family, Keyed)  # As in PuLP.
+    if is_expression or not isinstance(family, Mapping):
         return name
-    keys = list(family)
-    if not keys:
+    if not family:
         return f"{name}: none"
-    return f"{name}: {len(keys):,}, such as {keys[0]!r}"
+    return f"{name}: {len(family):,}, such as {next(iter(family))!r}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -198,6 +199,8 @@ class Builder:
     """`(instance, **options)`; the keyword-only parameters are the options."""
     refuses: Callable[[Any], str | None] = lambda instance: None
     """Returns quickly why there is no such model of an instance, or `None`."""
+    refuses_file: Callable[[Any], str | None] = lambda instance: None
+    """Returns why the model, although it exists, is of no use to another solver, or `None`."""
     needs_plan: Callable[[Any], bool] = lambda instance: False
     """Whether the model fixes some decisions to those of a plan, `build`'s second argument."""
     takes_plan: Literal["start", "mode", "fallback"] | None = None
@@ -249,14 +252,11 @@ def formulation_method(builders: Mapping[str, str]) -> Method:
     )
 
 
-def too_large(
-    variables: float, advice: str = "use a smaller instance", most: int | None = None
-) -> str | None:
+def too_large(variables: float, advice: str = "use a smaller instance") -> str | None:
     """Return why a PuLP model of so many variables is not built, or `None`."""
-    most = most or MOST_VARIABLES
-    if variables <= most:
+    if variables <= MOST_VARIABLES:
         return None
     return (
         f"it would have about {math.ceil(variables):,} variables, more than the limit of "
-        f"{most:,}; {advice}"
+        f"{MOST_VARIABLES:,}; {advice}"
     )

@@ -62,7 +62,7 @@ class Start(NamedTuple):
 def is_integer(formulation: Formulation) -> bool:
     """Return whether a model has integer variables."""
     if formulation.library == "pulp":
-        return bool(formulation.model.isMIP())
+        return formulation._fit is not None or bool(formulation.model.isMIP())
     return formulation.library == "cpsat"
 
 
@@ -89,6 +89,8 @@ def solve_from(
         The best outcome, and notes for the user on how much the solver improved on the start.
     """
     model = formulation.model
+    if formulation._fit is not None:
+        return formulation._fit(solve, model, run), []
     if start is None or not is_integer(formulation):
         return solve(model, run, report), []
 
@@ -103,7 +105,7 @@ def solve_from(
         return solve(model, run, report), []
 
     if first.values is None or first.objective is None:
-        if first.status is Status.INFEASIBLE or formulation._omits_costs or run.stopping():
+        if first.status is Status.INFEASIBLE or run.stopping():
             return first, []
         return solve(model, run, report), []
 
@@ -206,28 +208,11 @@ def _best_in_neighbourhoods(
         part = run.part(_PROBE_SHARE if has_solution else _FIT_SHARE)
         found = _solve_with_fixed(formulation, fixed, solve, part)
         best = found if best is None else _later_unless_worse(formulation, best, found)
-
-        if best.has_solution and formulation._omits_costs:
-            return _repaired(best, start.plan, formulation, run)
         if run.stopping():
             break
 
     assert best is not None
     return best
-
-
-def _repaired(outcome: Outcome, plan: Plan, formulation: Formulation, run: Run) -> Outcome:
-    """Return the outcome with the PuLP variables' solution after the problem's local search."""
-    assert formulation._repair is not None
-    model = formulation.model
-    repair_run = run.part()
-    formulation._repair(plan, model.constraints(), repair_run)
-    return replace(
-        outcome,
-        values=values_of(model.variables()),
-        objective=model.objective.value(),
-        stopped_by=outcome.stopped_by or repair_run.ended_by,
-    )
 
 
 def _solve_with_fixed(

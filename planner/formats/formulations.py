@@ -95,8 +95,15 @@ def target(name: str) -> Target:
 
 def needs_result(instance: "Instance") -> bool:
     """Return whether the linear model of an instance fixes some decisions to those of a plan."""
-    kind = get(instance.problem).linear
-    return instance.problem in PROBLEMS and builder_of(instance, kind).needs_plan(instance)
+    return instance.problem in PROBLEMS and _file_builder(instance).needs_plan(instance)
+
+
+def _file_builder(instance: "Instance") -> "Builder":
+    """Return the builder of the linear model; raises `CapabilityError` if no file can hold it."""
+    builder = builder_of(instance, get(instance.problem).linear)
+    if refusal := builder.refuses_file(instance):
+        raise CapabilityError(refusal)
+    return builder
 
 
 def check(result: "Result | None", instance: "Instance") -> None:
@@ -116,7 +123,7 @@ def named_program(result: "Result | None", instance: "Instance", options: Option
     user_scale = options.positive("scale", 1.0)
     check(result, instance)
 
-    builder = builder_of(instance, get(instance.problem).linear)
+    builder = _file_builder(instance)
     if result is not None and needs_result(instance):
         formulation = builder.build(instance, result.plan)
     else:

@@ -192,5 +192,6 @@ def substituted(problem: Any, fixed: Sequence[tuple[Any, float]]) -> Any:
             copy.add(variable == value)
 
     # Solvers need a variable, even if all of the problem's are fixed.
-    copy.setObjective(reduced(problem.objective) + copy.add_variable("no_variable", 0, 0))
+    objective = 0 if problem.objective is None else reduced(problem.objective)
+    copy.setObjective(objective + copy.add_variable("no_variable", 0, 0))
     return copy

@@ -9,6 +9,7 @@ A load objective (`balances`) minimises the *peak* of each layer, the load of it
 `affinity` minimises the cost of the tokens that change GPU between consecutive layers.
 
 If the PuLP model of a load objective would be too large, it keeps the replica counts of a plan.
+If it is still too large, it also omits the loads; see `fewest_moves`.
 
 Each `_refuses_...` function returns why an instance has no such model, or `None` if it has one.
 """
@@ -25,6 +26,7 @@ from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import PlanWarning
 from planner.models.expert_placement.costs.loads import slot_loads
 from planner.models.expert_placement.costs.replicas import replicas_by_gpu, sum_by_expert
+from planner.models.expert_placement.evaluate import evaluate
 from planner.models.expert_placement.evaluation.metric_values import OBJECTIVES
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement, into_slots
@@ -34,6 +36,7 @@ from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.names import name_variables
 from planner.solvers.expert_placement.formulation.decoding import chosen_parts, load_placement
+from planner.solvers.expert_placement.formulation.lazy_copies import Index
 from planner.solvers.expert_placement.formulation.load_ilp import (
     PRICING_CONSTRAINTS,
     add_served,
@@ -79,13 +82,29 @@ def _refuses_linear(instance: ExpertPlacement) -> str | None:
         return _refuses_affinity(instance.view)
     if not instance.balances:
         return "it supports the objectives load, step_load, activated_experts and affinity"
-    return _refuses_load(instance.view, has_given_counts=_keeps_counts(instance))
+    return None
 
 
 def _keeps_counts(instance: ExpertPlacement) -> bool:
     """Return whether the PuLP model takes the replica counts from a plan, to be smaller."""
+    return instance.balances and _refuses_load(instance.view) is not None
+
+
+def _omits_loads(instance: ExpertPlacement) -> bool:
+    """Return whether the PuLP model is too large for load rows, even with given replica counts."""
+    if not _keeps_counts(instance):
+        return False
     view = instance.view
-    return instance.balances and _has_even_shares(view) and _refuses_load(view) is not None
+    return not _has_even_shares(view) or _refuses_load(view, has_given_counts=True) is not None
+
+
+def _refuses_file(instance: ExpertPlacement) -> str | None:
+    if not _omits_loads(instance):
+        return None
+    return (
+        "at this size the model has no loads, so another solver could not balance them; "
+        "use `pl.formulate` and its `solve`"
+    )
 
 
 def _has_even_shares(view: View) -> bool:
@@ -164,13 +183,16 @@ def _linear(instance: ExpertPlacement, around: Placement | None = None) -> Formu
 
     if not _is_complete(view, around):
         raise CapabilityError("`around` must fill every slot of this instance, with every expert")
+    if _omits_loads(instance):
+        return _moves_formulation(instance, around)
+
     replicas = sum_by_expert(around.by_gpu(view), view.experts).astype(np.int64)
     return replace(
         _load_formulation(view, "pulp", replicas),
         accuracy="restriction",
         scope="every placement with the replica counts of one plan",
         bound_scope="the given replica counts",
-        _fixed_choices=lambda plan: _GIVEN_COUNTS if plan is None else None,
+        _fixed_choices=_warn_of_counts,
         _is_too_large_to_search=True,
     )
 
@@ -214,6 +236,51 @@ def _load_formulation(
     if library == "pulp" and _has_even_shares(view):
         built._repair = partial(repair_by_swaps, view, program, counts)
     return built
+
+
+def _moves_formulation(instance: ExpertPlacement, around: Placement) -> Formulation:
+    """Return the model without loads, whose `solve` moves few replicas of the plan `around`."""
+    # That module loads PuLP, which a refusal does not need.
+    from planner.solvers.expert_placement.formulation.fewest_moves import FewestMoves
+
+    view = instance.view
+    if evaluate(instance, around).violations:
+        raise CapabilityError("at this size, `around` must keep the limits of the instance")
+
+    moves = FewestMoves(view, around, _unmoved_weights(view, around))
+    given = "replica counts and nodes of groups" if view.confined_groups else "replica counts"
+    return Formulation(
+        library="pulp",
+        model=moves.copies.model,
+        variables={"copies": moves.copies},
+        objective=view.fields.objective,
+        unit=str(OBJECTIVES[view.fields.objective].unit),
+        accuracy="restriction",
+        scope=(
+            f"every placement with the {given} of one plan, but `model` has only the added "
+            "constraints and no loads: `solve` moves few replicas, and then balances by swaps"
+        ),
+        bound_scope=f"the given {given}",
+        decode=lambda values: _plan(view, moves.placement(values)),
+        _fixed_choices=_warn_of_counts,
+        _assignment=moves.assignment,
+        _fit=moves.solve,
+        _is_too_large_to_search=True,
+    )
+
+
+def _warn_of_counts(plan: Placement | None) -> PlanWarning | None:
+    return _GIVEN_COUNTS if plan is None else None
+
+
+def _plan(view: View, placed: IntArray) -> Placement:
+    """Return the plan with the experts `placed` [L, G, c], and the best shares if they are free."""
+    shares = None
+    if view.fields.balances and view.fields.split == "uneven":
+        from planner.solvers.expert_placement.common.shares import best_shares
+
+        shares = best_shares(view, placed, Run())
+    return Placement(experts=placed.reshape(view.layers, -1), shares=shares)
 
 
 def _affinity_formulation(view: View) -> Formulation:
@@ -260,16 +327,6 @@ def _formulation(
     cost_rows
         Names of the rows that exclude no plan, and only compute its objective.
     """
-
-    def decode(values: FloatArray) -> Placement:
-        placed = placement(values)
-        shares = None
-        if view.fields.balances and view.fields.split == "uneven":
-            from planner.solvers.expert_placement.common.shares import best_shares
-
-            shares = best_shares(view, placed, Run())
-        return Placement(experts=placed.reshape(view.layers, -1), shares=shares)
-
     objective = view.fields.objective
     return Formulation(
         library=library,
@@ -279,7 +336,7 @@ def _formulation(
         unit=str(OBJECTIVES[objective].unit),
         scale=scale,
         scope="every placement within the limits",
-        decode=decode,
+        decode=lambda values: _plan(view, placement(values)),
         agreement=partial(_agreement, view, copies, cost_rows),
         _assignment=partial(_assignment, view, copies),
     )
@@ -300,31 +357,42 @@ def _agreement(
 
     Maximising it gives the solver an initial solution if a user's constraints exclude the plan.
     """
-    placed = plan.by_gpu(view)
-    loads = slot_loads(view.profile.loads, placed, None)  # [layer, GPU, slot], with equal shares.
-    is_replicated = sum_by_expert(placed, view.experts) > 1  # [layer, expert]
-
-    # A replica counts if it stays on its GPU, and counts more if it is heavy.
-    unmoved_weights: dict[Any, int] = {}
-    for layer, gpu, slot in np.ndindex(placed.shape):
-        expert = int(placed[layer, gpu, slot])
-        relative_load = float(loads[layer, gpu, slot] / (loads[layer].max() or 1.0))
-        bonus = round(_HEAVIEST_BONUS * relative_load)
-        unmoved_weights[layer, expert, view.working[gpu]] = _UNMOVED_WEIGHT + bonus
+    is_replicated = sum_by_expert(plan.by_gpu(view), view.experts) > 1  # [layer, expert]
+    unmoved_weights = _unmoved_weights(view, plan)
+    position_of = {gpu: position for position, gpu in enumerate(view.working.tolist())}
 
     # Every replica of an expert that the plan replicates also counts, on whichever GPU.
     weights = []
     for (layer, expert, gpu), variable in copies.items():
-        weight = unmoved_weights.get((layer, expert, gpu), 0)
+        weight = unmoved_weights.get((layer, position_of[gpu], expert), 0)
         if is_replicated[layer, expert]:
             weight += _REPLICATED_WEIGHT
         weights.append((variable, weight))
     return Agreement(weights, cost_rows)
 
 
+def _unmoved_weights(view: View, plan: Placement) -> dict[Index, int]:
+    """Return what each replica of a plan scores if it stays on its GPU; more if it is heavy."""
+    placed = plan.by_gpu(view)
+    loads = slot_loads(view.profile.loads, placed, None)  # [layer, GPU, slot], with equal shares.
+    heaviest = loads.max(axis=(1, 2))
+
+    weights = {}
+    for layer, gpu, slot in np.ndindex(placed.shape):
+        expert = int(placed[layer, gpu, slot])
+        relative_load = float(loads[layer, gpu, slot] / (heaviest[layer] or 1.0))
+        bonus = round(_HEAVIEST_BONUS * relative_load)
+        weights[layer, gpu, expert] = _UNMOVED_WEIGHT + bonus
+    return weights
+
+
 # With `takes_plan="start"`, a plan that the user passes becomes the solver's warm start.
 LINEAR = Builder(
-    build=_linear, refuses=_refuses_linear, needs_plan=_keeps_counts, takes_plan="start"
+    build=_linear,
+    refuses=_refuses_linear,
+    needs_plan=_keeps_counts,
+    takes_plan="start",
+    refuses_file=_refuses_file,
 )
 CP = Builder(
     build=lambda instance: _load_formulation(instance.view, "cpsat"),

@@ -2,23 +2,31 @@
 
 After a user has added constraints, the start is the feasible placement that is nearest to the
 default plan, which ignores the loads. On a large model, branch and bound does not repair that.
-The search needs even shares. It keeps the replica counts, and the user's own variables.
+The search keeps the replica counts, each replica's share of the tokens, and the user's own
+variables.
 """
 
 import itertools
 from collections import defaultdict
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import CONTINUOUS
+from planner.models.expert_placement.costs.loads import shares_of, slot_loads
+from planner.models.expert_placement.costs.replicas import replicas_by_gpu
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.proofs.peaks.layers import step_weights
 from planner.models.expert_placement.view import View
+from planner.solvers.added_constraints import first_violation
 from planner.solvers.contract import Run
 from planner.solvers.engines.solutions import TOLERANCE
+from planner.solvers.expert_placement.common.shares import best_shares
+from planner.solvers.expert_placement.common.swap_ranges import swap_ranges
+from planner.solvers.expert_placement.formulation.decoding import load_placement
+from planner.solvers.expert_placement.formulation.lazy_copies import Index
 from planner.solvers.expert_placement.formulation.load_ilp import MOVE_CONSTRAINTS, Copies
 from planner.solvers.expert_placement.formulation.scaled_program import ScaledProgram
 
@@ -35,26 +43,72 @@ def repair_by_swaps(
 
     Layers that equal the `original` plan stay as they are.
     """
-    # The rows on moves have variables that a swap does not update, so moves are counted directly.
-    move_rows = program.row_names(MOVE_CONSTRAINTS)
-    search = _SwapSearch(view, copies, [row for row in rows if row.name not in move_rows])
+    variables = {
+        (layer, gpu, expert): copies[layer][gpu][expert]
+        for layer, gpu, expert in np.ndindex(view.layers, view.gpus, view.experts)
+    }
+    placed = load_placement(program, copies, np.empty(0))
 
-    steps = step_weights(view, view.profile.step_count)  # [step, L, E]
-    for layer, counts in enumerate(search.counts):
-        holds = original.by_gpu(view)[layer, :, :, None] == np.arange(view.experts)  # [G, c, E]
-        if (counts != holds.sum(axis=1)).any():
-            search.descend(layer, (steps[:, layer] / counts.sum(axis=0)).T, run)
+    # Every swap keeps the counts of slots and replicas. The rows on moves have variables that a
+    # swap does not update, so moves are counted directly.
+    skipped = program.row_names(("slots", "given_count", *MOVE_CONSTRAINTS))
+    checked_rows = [row for row in rows if row.name not in skipped]
+    balance_by_swaps(view, placed, original, variables, checked_rows, run)
+
+
+def balance_by_swaps(
+    view: View,
+    placed: IntArray,
+    original: Placement,
+    variables: Mapping[Index, Any],
+    rows: Sequence[Any],
+    run: Run,
+    most: IntArray | None = None,
+) -> IntArray:
+    """Improve and return the layers of `placed` [L, G, c] that differ from the `original` plan.
+
+    The PuLP `variables` are kept equal to the replica counts, and the `rows` on them keep holding.
+    `most` [L, G, E] limits the counts, if not all of them have a variable.
+    """
+    search = _SwapSearch(view, placed, variables, rows, most, run)
+
+    # The layers take turns, so that a time limit leaves none of them unbalanced.
+    is_changed = search.counts != replicas_by_gpu(original.by_gpu(view), view.experts)
+    layers = np.flatnonzero(is_changed.any(axis=(1, 2))).tolist()
+    while layers:
+        layers = [layer for layer in layers if search.sweep(layer, run)]
+    return search.placed
+
+
+class _Swap(NamedTuple):
+    """An exchange of the replicas in two slots of a layer."""
+
+    gpus: tuple[int, int]
+    slots: tuple[int, int]
 
 
 class _SwapSearch:
-    """The replica `counts` [L, G, E] of a solution, which are kept equal to its variables."""
+    """A placement [L, G, c] with its slots' shares; the variables are kept equal to it."""
 
-    def __init__(self, view: View, copies: list[Copies], rows: Sequence[Any]) -> None:
+    def __init__(
+        self,
+        view: View,
+        placed: IntArray,
+        variables: Mapping[Index, Any],
+        rows: Sequence[Any],
+        most: IntArray | None,
+        run: Run,
+    ) -> None:
         self.view = view
-        self.copies = copies
-        self.counts = np.zeros((view.layers, view.gpus, view.experts), np.int64)
-        for layer, gpu in np.ndindex(view.layers, view.gpus):
-            self.counts[layer, gpu] = [round(variable.varValue) for variable in copies[layer][gpu]]
+        self.placed = placed
+        self.variables = variables
+        self.most = most
+
+        planned = best_shares(view, placed, run) if view.fields.split == "uneven" else None
+        one_token = np.ones((view.layers, view.experts))
+        self.shares = slot_loads(one_token, placed, shares_of(view, placed, planned))
+        self.counts = replicas_by_gpu(placed, view.experts)  # [L, G, E]
+        self.steps = step_weights(view, view.profile.step_count)  # [step, L, E]
 
         # Short rows come first, since they reject a swap most cheaply.
         self.rows_of: dict[int, list[Any]] = defaultdict(list)
@@ -62,63 +116,98 @@ class _SwapSearch:
             for variable in row:
                 self.rows_of[id(variable)].append(row)
 
-    def descend(self, layer: int, tokens: FloatArray, run: Run) -> None:
-        """Make the best feasible swap between each pair of GPUs in turn, until none gains.
+    def sweep(self, layer: int, run: Run) -> bool:
+        """Make each GPU's best feasible swap, the busiest GPU first; return whether any gained."""
+        has_gained = False
+        busy_time = self._tokens(layer).sum(axis=(1, 2)) / self.view.speed
+        for gpu in np.argsort(-busy_time, kind="stable").tolist():
+            if run.stopping():
+                return False
+            for swap in self._gaining_swaps(layer, gpu):
+                experts = self.placed[layer, swap.gpus, swap.slots].tolist()
+                self._apply(layer, swap)
+                if self._is_feasible(layer, swap.gpus, experts):
+                    has_gained = True
+                    break
+                self._apply(layer, swap)  # Undo it.
+        return has_gained
 
-        `tokens` [E, step] is the load of one replica of each expert.
-        """
-        has_gained = True
-        while has_gained and not run.stopping():
-            has_gained = False
-            for gpus in itertools.combinations(range(self.view.gpus), 2):
-                for experts in self._gaining_swaps(layer, gpus, tokens):
-                    self._swap(layer, gpus, experts, 1)
-                    if self._is_feasible(layer, gpus, experts):
-                        has_gained = True
-                        break
-                    self._swap(layer, gpus, experts, -1)
+    def _tokens(self, layer: int) -> FloatArray:
+        """Return the load of each slot, as [G, c, step]."""
+        of_experts = self.steps[:, layer].T[self.placed[layer]]
+        return np.asarray(of_experts * self.shares[layer, ..., None])
 
-    def _gaining_swaps(
-        self, layer: int, gpus: tuple[int, int], tokens: FloatArray
-    ) -> list[tuple[int, int]]:
-        """Return the experts of two GPUs whose swap lowers the objective, the best pair first."""
+    def _gaining_swaps(self, layer: int, gpu: int) -> Iterator[_Swap]:
+        """Yield the swaps with one of a GPU's replicas that lower the objective, the best first."""
         view = self.view
-        first, second = gpus
-        counts = self.counts[layer]
-        on_first = np.flatnonzero(counts[first])[:, None]
-        on_second = np.flatnonzero(counts[second])
+        tokens = self._tokens(layer)
+        times = tokens.sum(axis=1) / view.speed[:, None]  # [G, step]
+        is_ever_busiest = gpu in times.argmax(axis=0)
+        if view.gpus == 1 or not (is_ever_busiest or view.move_price):
+            return
 
-        times = counts @ tokens / view.speed[:, None]  # [G, step]
-        shift = tokens[on_first] - tokens[on_second]  # [expert of first, expert of second, step]
-        pair_peak = np.maximum(
-            times[first] - shift / view.speed[first], times[second] + shift / view.speed[second]
-        )
-        other_peak = np.delete(times, gpus, axis=0).max(axis=0, initial=0)
-        cost = np.maximum(pair_peak, other_peak).sum(axis=2)
+        # [partner, step]: the peak of the GPUs that take no part in the swap.
+        others = times.copy()
+        others[gpu] = 0
+        runner_up, busiest = np.sort(others, axis=0)[-2:]
+        other_peak = np.where(others == busiest, runner_up, busiest)
 
+        # The axes are [own slot, partner, partner's slot, step].
+        shift = tokens[gpu][:, None, None] - tokens
+        own_time = times[gpu] - shift / view.speed[gpu]
+        partner_time = times[:, None] + shift / view.speed[:, None, None]
+        cost = np.maximum(np.maximum(own_time, partner_time), other_peak[:, None]).sum(axis=3)
+        cost[:, gpu] = np.inf
+
+        placed = self.placed[layer]
+        partners = np.arange(view.gpus)[:, None]
+        own_experts = placed[gpu][:, None, None]
         if view.counts_moves:
-            # [E]: the further moves if a replica goes from the first GPU to the second.
-            extra_moves = view.held_now[layer, first].astype(int) - view.held_now[layer, second]
-            cost += view.move_price * (extra_moves[on_first] - extra_moves[on_second])
+            # [partner, E]: the further moves if a replica goes from this GPU to the partner.
+            extra_moves = view.held_now[layer, gpu].astype(int) - view.held_now[layer]
+            outgoing = extra_moves[partners, own_experts]
+            cost += view.move_price * (outgoing - extra_moves[partners, placed])
 
-        i, j = np.nonzero(cost < times.max(axis=0).sum() * (1 - CONTINUOUS))
-        order = np.argsort(cost[i, j], kind="stable")
-        return list(zip(on_first[i[order], 0].tolist(), on_second[j[order]].tolist(), strict=True))
+        if view.planning_rule is not None:
+            # Shares change if a replica leaves its range, or joins another of its expert.
+            (ranges,) = swap_ranges(view.planning_rule, placed[None], None)
+            lowest, highest = ranges[..., 0], ranges[..., 1]
+            own_lowest, own_highest = ranges[gpu].T[..., None, None]
+            cannot_leave = (partners < own_lowest) | (partners > own_highest)
+            cannot_come = (gpu < lowest) | (gpu > highest)
+            counts = self.counts[layer]
+            joins = (counts[partners, own_experts] > 0) | (counts[gpu, placed] > 0)
+            cost[cannot_leave | cannot_come | joins] = np.inf
 
-    def _swap(self, layer: int, gpus: tuple[int, int], experts: tuple[int, int], sign: int) -> None:
-        """Send each GPU's expert to the other GPU; a `sign` of -1 undoes that."""
-        for expert, source, target in zip(experts, gpus, reversed(gpus), strict=True):
-            for gpu, change in ((source, -sign), (target, sign)):
+        gaining = np.argwhere(cost < times.max(axis=0).sum() * (1 - CONTINUOUS))
+        order = np.argsort(cost[tuple(gaining.T)], kind="stable")
+        for slot, partner, partner_slot in gaining[order].tolist():
+            yield _Swap(gpus=(gpu, partner), slots=(slot, partner_slot))
+
+    def _apply(self, layer: int, swap: _Swap) -> None:
+        """Exchange the two replicas, with their shares."""
+        where = layer, swap.gpus, swap.slots
+        experts = self.placed[where].tolist()
+        for expert, source, target in zip(experts, swap.gpus, reversed(swap.gpus), strict=True):
+            for gpu, change in ((source, -1), (target, 1)):
                 self.counts[layer, gpu, expert] += change
-                self.copies[layer][gpu][expert].varValue += change
+                if (layer, gpu, expert) in self.variables:
+                    self.variables[layer, gpu, expert].varValue += change
+        self.placed[where] = experts[::-1]
+        self.shares[where] = self.shares[where][::-1]
 
-    def _is_feasible(self, layer: int, gpus: tuple[int, int], experts: tuple[int, int]) -> bool:
+    def _is_feasible(self, layer: int, gpus: tuple[int, int], experts: list[int]) -> bool:
         """Return whether the solution is within all limits after a swap."""
         for gpu, expert in itertools.product(gpus, experts):
-            variable = self.copies[layer][gpu][expert]
+            index = layer, gpu, expert
+            if self.most is not None and self.counts[index] > self.most[index]:
+                return False
+            variable = self.variables.get(index)
+            if variable is None:
+                continue
             if not variable.valid(TOLERANCE):
                 return False
-            if not all(row.valid(TOLERANCE) for row in self.rows_of[id(variable)]):
+            if first_violation("pulp", self.rows_of[id(variable)]):
                 return False
         if not self.view.counts_moves:
             return True

@@ -13,11 +13,11 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.expert_placement.view import holdings
-from planner.solvers.expert_placement.search.load.packing_batch import PackingBatch
-from planner.solvers.expert_placement.search.load.replica_layout.swap_ranges import (
+from planner.solvers.expert_placement.common.swap_ranges import (
     out_of_range,
     swap_ranges,
 )
+from planner.solvers.expert_placement.search.load.packing_batch import PackingBatch
 
 PARTNER_SLOTS = 128
 """Number of slots, on the lightest GPUs, with which the busiest GPU may swap."""

@@ -1,1 +1,1 @@
-"""Search under an engine's replica rule: `replication`, `node_packing` and `swap_ranges`."""
+"""Search under an engine's replica rule: `replication` and `node_packing`."""
