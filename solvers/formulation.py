@@ -18,7 +18,7 @@ import pkgutil
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, Protocol
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate, Plan
@@ -51,6 +51,8 @@ If the model has a `bound_scope` as well, a result says "<bound_scope> and the a
 """
 BACKENDS = {"pulp": LINEAR_BACKENDS, "cvxpy": ("clarabel", "scs"), "cpsat": ("cpsat", "ortools")}
 """The solvers of each library's models, the default first."""
+BUILT_IN = "newton"
+"""The name of a model's `BuiltInSolver`."""
 
 _READERS = {"pulp": pulp_values, "cvxpy": cvxpy_values, "cpsat": cpsat_values}
 
@@ -88,6 +90,16 @@ class Limit(NamedTuple):
     that is fixed at zero and added to the expression that users get for t."""
 
 
+class BuiltInSolver(Protocol):
+    """A problem's own solver for its model, which is the default if it accepts the changes."""
+
+    def accepts(self, model: Any) -> bool:
+        """Return whether the model has its own objective, and only linear added rows."""
+
+    def solve(self, model: Any, run: Run) -> Outcome:
+        """Solve an accepted model, and leave the solution and the duals in it."""
+
+
 @dataclass(slots=True, kw_only=True, eq=False)  # Not frozen, for PuLP's `model += constraint`.
 class Formulation:
     """A solver model of an instance, to be extended, solved, and turned back into a plan."""
@@ -119,7 +131,7 @@ class Formulation:
     decode: Callable[[FloatArray], Plan] = field(repr=False)
     """Makes the plan from the values of all variables; call `plan` instead."""
     backends: tuple[str, ...] | None = None
-    """The solvers that can hold the model, the default first; `None` for all of its library."""
+    """The library's solvers that can hold the model, the default first; `None` for all."""
     agreement: Callable[[Any], Agreement] | None = None
     """Returns the `Agreement` with a given plan; `None` if the model cannot start from a plan."""
     limits: Mapping[str, Limit] = field(default_factory=dict)
@@ -138,6 +150,7 @@ class Formulation:
     """Solves a `model` that has only the user's rows, as `_fit(engine, model, run)`."""
     _repair: Callable[[Any, Sequence[Any], Run], None] | None = None
     """Improves the start in a PuLP model's variables, given its plan and the rows to satisfy."""
+    _built_in: BuiltInSolver | None = None
     _is_too_large_to_search: bool = False
     """Whether branch and bound gains so rarely over a start that it needs a user's time limit."""
 
