@@ -290,7 +290,9 @@ def test_the_size_limit_of_an_expert_placement_model_counts_its_variables():
     assert LINEAR.needs_plan(pl.load(template, overrides=wide))
     # With given replica counts: 48 layers, each with 128 x 64 counts and a peak.
     wider = pl.load(template, overrides={"cluster.nodes": 8, "objective": "load"})
-    assert f"{48 * (128 * 64 + 1):,} variables" in LINEAR.refuses(wider)
+    assert LINEAR.refuses(wider) is None
+    assert "no loads" in LINEAR.refuses_file(wider)
+    assert LINEAR.refuses_file(pl.load(template, overrides=wide)) is None
 
 
 def test_formulate_takes_the_quantum_mode_from_a_reference_result_and_otherwise_warns(caplog):

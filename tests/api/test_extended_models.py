@@ -156,7 +156,7 @@ def test_a_cap_on_gossip_weights_between_racks_gives_the_known_optimum_and_shado
 def test_the_refusal_of_a_large_expert_model_names_what_works():
     large = {"model.base": "deepseek-v3", "cluster.nodes": 4}
     with pytest.raises(pl.CapabilityError, match=r"`pin`.*`topology.failed_gpus`.*`pl.evaluator`"):
-        pl.formulate(pl.new("expert_placement"), overrides=large)
+        pl.formulate(pl.new("expert_placement"), "cp", overrides=large)
 
 
 @pytest.mark.exhaustive

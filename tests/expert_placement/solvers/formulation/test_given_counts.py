@@ -128,9 +128,9 @@ def test_a_reference_plan_that_omits_an_expert_is_refused(always_large):
         )
 
 
-def test_a_model_that_is_still_too_large_is_refused_with_the_field():
+def test_a_cp_model_that_is_too_large_is_refused_with_the_field():
     with pytest.raises(pl.CapabilityError, match="`pin`"):
-        pl.formulate(pl.new("expert_placement"), overrides={"cluster.nodes": 4})
+        pl.formulate(pl.new("expert_placement"), "cp", overrides={"cluster.nodes": 4})
 
 
 @pytest.mark.slow

@@ -16,6 +16,7 @@ from planner.models.heterogeneous_training.variants.samples import draw
 from planner.solvers.contract import Budget, Run
 from planner.solvers.engines.pulp_engine import solve_pulp
 from planner.solvers.heterogeneous_training.formulation import schedule
+from planner.solvers.run import Part
 
 SHAPE = {"layers": 10, "hidden": 1024, "heads": 8, "sequence": 1024, "vocabulary": 8192}
 UNEQUAL = SHAPE | {
@@ -121,6 +122,41 @@ def test_the_optimum_under_a_constraint_is_that_of_brute_force(case):
     expected = min(time for layers, time in times if layers[1] > best[1])
     assert optimum(formulation) == pytest.approx(expected, rel=1e-6)
     assert pl.evaluate(instance, formulation.plan()).value == pytest.approx(expected, rel=1e-6)
+
+
+@repeated(
+    "case", ["blocking", "interleaved", "unequal layers"], quick=["unequal layers"], in_ci=ALL
+)
+@pytest.mark.parametrize("by_bounds", [False, True])
+def test_no_feasible_move_of_a_layer_improves_the_start(case, by_bounds, monkeypatch):
+    instance, around = job(**CASES[case])
+    formulation = pl.formulate(instance, around=around)
+    if by_bounds:
+        for (stage, count), binary in formulation.variables["has_layers"].items():
+            binary.upBound = int(stage > 0 or count <= 3)
+    else:
+        formulation.add(formulation.variables["layers"][0] <= 3)
+    monkeypatch.setattr(Part, "lacks", lambda *_: True)  # No time is left after the start.
+    result = formulation.solve()
+
+    found = np.array([stage.layers for stage in result.plan.stages])
+    allowed = [(layers, time) for layers, time in splits(instance, around) if layers[0] <= 3]
+    fastest = min(time for layers, time in allowed if abs(found - layers).sum() <= 2)
+    assert found[0] <= 3
+    assert result.value == pytest.approx(fastest, rel=1e-6)
+
+
+@repeated("case", ["blocking", "profiles"], quick=["profiles"], in_ci=ALL)
+def test_a_plan_that_meets_the_constraints_needs_no_time(case):
+    instance, around = job(**CASES[case])
+    formulation = pl.formulate(instance, around=around)
+    formulation.add(formulation.variables["layers"][0] == 4)
+    if "on_cluster" in formulation.variables:
+        formulation.add(formulation.variables["on_cluster"][1, "b"] == 1)
+    assert formulation.solve(time_limit=1e-9).plan == around
+
+    formulation.add(formulation.variables["layers"][1] >= 4)
+    assert formulation.solve(time_limit=1e-9).plan is None
 
 
 @pytest.mark.exhaustive

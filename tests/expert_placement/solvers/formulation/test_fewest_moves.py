@@ -1,0 +1,162 @@
+"""The expert model without loads, against all placements with the same replica counts."""
+
+import itertools
+
+import numpy as np
+import pytest
+from repeats import repeated
+
+import planner as pl
+from planner.solvers.expert_placement.formulation import builder
+
+SLOTS = [0, 1, 0, 2, 3, 4, 0, 5]
+"""Four GPUs with two slots each."""
+AROUND = {"kind": "placement", "experts": [SLOTS]}
+evaluate = pl.catalog.get("expert_placement").model.evaluate
+
+
+@pytest.fixture
+def always_large(monkeypatch):
+    monkeypatch.setattr(builder, "_refuses_load", lambda view, **_: "it is too large")
+
+
+def question(seed=0, limits=None, **fields):
+    rng = np.random.default_rng(seed)
+    loads = rng.poisson(rng.lognormal(4, 0.7, 6) * rng.lognormal(0, 0.3, (3, 1, 6)))
+    data = {
+        "problem": "expert_placement",
+        "objective": "step_load",
+        "topology": {"gpus": 4, "nodes": 2},
+        "workload": {"loads": loads.tolist()},
+        "limits": {"slots_per_gpu": 2, **(limits or {})},
+    }
+    return pl.load(data | fields)
+
+
+def counts_of(slots):
+    """Return the replicas by GPU and expert."""
+    return (np.reshape(slots, (4, 2, 1)) == np.arange(6)).sum(axis=1)
+
+
+def value_of(instance, slots):
+    """Return the objective of a placement, or `None` if it violates a limit."""
+    plan = pl.catalog.get("expert_placement").model.plans[0](experts=np.array([slots]))
+    evaluation = evaluate(instance, plan)
+    return None if evaluation.violations else evaluation.objective.value
+
+
+FIELDS = {
+    "even": {},
+    "nearest": {"split": "nearest"},
+    "shared_gpus": {"limits": {"distinct_gpus": False}},
+    "pin": {"pin": {"expert_1": ["gpu_0", "gpu_1"], "expert_4": "gpu_2"}},
+    "moves": {"migration": {"placement": [SLOTS]}, "limits": {"moves": 2}},
+    "moves_per_gpu": {"migration": {"placement": [SLOTS]}, "limits": {"moves_per_gpu": 1}},
+    "price": {"migration": {"placement": [SLOTS], "price": 20}},
+}
+
+
+@repeated("seed", range(20), quick=2, in_ci=6)
+@pytest.mark.parametrize("name", FIELDS)
+def test_random_rows_are_met_whenever_some_placement_meets_them(always_large, name, seed):
+    instance = question(seed, **FIELDS[name])
+    factors = np.random.default_rng(seed).choice([-1, 0, 0, 1], (3, 4, 6))
+    caps = (factors * counts_of(SLOTS)).sum(axis=(1, 2)) - [1 + seed % 3, seed % 2, 0]
+
+    def meets_rows(slots):
+        return ((factors * counts_of(slots)).sum(axis=(1, 2)) <= caps).all()
+
+    model = pl.formulate(instance, around=AROUND)
+    copies = model.variables["copies"]
+    for row, cap in zip(factors, caps.tolist(), strict=True):
+        terms = [int(row[gpu, e]) * copies[0, e, gpu] for gpu, e in np.argwhere(row)]
+        model.add(sum(terms) <= cap)
+    result = model.solve()
+
+    in_order = {each for each in itertools.permutations(SLOTS) if each[0] <= each[1]}
+    placements = (each for each in in_order if each[2] <= each[3] and each[4] <= each[5])
+    exists = any(meets_rows(each) and value_of(instance, each) for each in placements)
+    assert (result.has_plan, result.is_infeasible) == (exists, not exists)
+    if not exists:
+        return
+
+    slots = result.plan.experts[0]
+    assert meets_rows(slots)
+    assert pl.verify(result).ok
+    assert result.solver_bound is None
+    for i, j in itertools.combinations(range(8), 2):
+        swapped = slots.copy()
+        swapped[[i, j]] = slots[[j, i]]
+        may_change_shares = name == "nearest" and 0 in slots[[i, j]]
+        if meets_rows(swapped) and not may_change_shares:
+            assert (value_of(instance, swapped) or np.inf) >= result.value * (1 - 1e-6)
+
+
+def test_groups_stay_on_their_nodes(always_large):
+    instance = question(model={"groups": 2}, limits={"groups_on_nodes": True})
+    around = {"kind": "placement", "experts": [[0, 1, 0, 2, 3, 4, 3, 5]]}
+    model = pl.formulate(instance, around=around)
+    copies = model.variables["copies"]
+    model.add(copies[0, 1, 0] == 0, "first")
+    assert model.solve().plan.experts[0, :4].tolist() == [0, 2, 0, 1]
+
+    model.add(copies[0, 4, 3] == 1, "harmless")
+    model.add(copies[0, 1, 1] == 0, "second")
+    result = model.solve()
+    assert result.bound_scope.startswith("the given replica counts and nodes of groups")
+    assert model.conflict == (("first", "second"), True, None)
+
+
+def test_uneven_shares_are_planned_for_the_fitted_placement(always_large):
+    model = pl.formulate(question(split="uneven"), around=AROUND)
+    model.add(model.variables["copies"][0, 1, 0] == 0)
+    result = model.solve()
+    assert 1 not in result.plan.experts[0, :2]
+    assert result.value < value_of(question(), result.plan.experts[0])
+
+
+def test_bounds_and_objectives_apply_to_variables_that_are_in_no_constraint(always_large):
+    model = pl.formulate(question(), around=AROUND)
+    copies = model.variables["copies"]
+    copies[0, 1, 0].upBound = 0
+    assert 1 not in model.solve().plan.experts[0, :2]
+
+    model.model.setObjective(-copies[0, 0, 2] - copies[0, 5, 2])
+    assert sorted(model.solve().plan.experts[0, 4:6]) == [0, 5]
+
+
+def test_the_keys_number_failed_gpus_too(always_large):
+    instance = question(topology={"gpus": 5, "failed_gpus": [1]})
+    model = pl.formulate(instance, around=AROUND)
+    copies = model.variables["copies"]
+    assert set(copies) == set(itertools.product([0], range(6), [0, 2, 3, 4]))
+    assert "copies: 24, such as (0, 0, 0)" in repr(model)
+    with pytest.raises(KeyError, match=r"up to \(0, 5, 4\)"):
+        copies[0, 0, 1]
+
+    model.add(copies[0, 1, 4] == 1)
+    assert 1 in model.solve().plan.experts[0, 6:]
+
+
+def test_other_solvers_are_refused(always_large, tmp_path):
+    model = pl.formulate(question(), around=AROUND)
+    model.add(model.variables["copies"][0, 1, 0] == 0)
+    assert "no loads" in model.scope
+    with pytest.raises(pl.CapabilityError, match="use its `solve`"):
+        model.plan({"copies(0,1,0)": 0})
+    for format in ("mps", "lp"):
+        with pytest.raises(pl.CapabilityError, match="no loads"):
+            pl.export(question(), format, tmp_path / "model")
+
+
+def test_a_plan_that_violates_a_limit_is_refused(always_large):
+    with pytest.raises(pl.CapabilityError, match="must keep the limits"):
+        pl.formulate(question(pin={"expert_1": "gpu_3"}), around=AROUND)
+
+
+@pytest.mark.exhaustive
+def test_the_method_returns_the_default_plan_of_a_large_model():
+    overrides = {"model.base": "deepseek-v3", "model.layers": 4, "cluster.nodes": 4}
+    overrides |= {"model.bytes_per_weight": 1, "split": "nearest", "objective": "load"}
+    instance = pl.load(pl.new("expert_placement"), overrides=overrides)
+    assert pl.solve(instance, "formulation").value == pl.solve(instance).value
