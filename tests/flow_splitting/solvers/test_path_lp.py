@@ -44,7 +44,8 @@ def link_loads(result):
 def test_the_model_has_the_optimum_of_the_default_method(name, splitting):
     question = instance(TOPOLOGIES[name], splitting)
     result = pl.formulate(question).solve()
-    assert result.is_optimal and pl.verify(result).ok
+    assert result.is_optimal
+    assert pl.verify(result).ok
     assert result.value == pytest.approx(pl.solve(question).value)
 
 

@@ -65,7 +65,8 @@ CASES += [case for case in itertools.product(list(QUESTIONS)[:-1], ROWS) if case
 def test_the_optimum_is_that_of_clarabel_and_the_price_a_finite_difference(name, row):
     instance = question(name)
     formulation, result = solved(instance, row)
-    assert result.is_optimal and pl.verify(result).ok
+    assert result.is_optimal
+    assert pl.verify(result).ok
     assert result.provenance.solver == "the built-in interior-point method"
     assert result.value == pytest.approx(solved(instance, row, backend="clarabel")[1].value, 1e-5)
 
@@ -151,7 +152,8 @@ def test_an_eigenvalue_limit_on_a_complete_graph():
     weight = list(edge_variables(formulation).values())
     formulation.add([weight[0] == 0.7 * weight[27] + 0.1 * weight[1], weight[2] == weight[7]])
     result = formulation.solve()
-    assert result.gap < 1e-5 and formulation.shadow_prices().price.any()
+    assert result.gap < 1e-5
+    assert formulation.shadow_prices().price.any()
     assert result.value == pytest.approx(formulation.solve(backend="clarabel").value, rel=1e-5)
 
 
