@@ -33,6 +33,8 @@ _ROW_UNIT = Limit("unit", lambda key: 1.0)
 """For rows without a declared limit: the price is per unit of the row's right-hand side."""
 _CONIC_GAP = 1e-4
 """Relative gap up to which an SDP has prices; rounding may stop its solver short of the optimum."""
+_CONIC_NOISE = 1e-8
+"""The same as an absolute gap, for an optimum of zero."""
 Price = tuple[str, object, float, str]
 """The name of a family of rows, the row's key in it, the shadow price, and the price's unit."""
 
@@ -54,7 +56,9 @@ def why_no_prices(formulation: Formulation, outcome: Outcome) -> str | None:
 
     is_optimal = outcome.status is Status.OPTIMAL
     if library == "cvxpy" and outcome.objective is not None and outcome.bound is not None:
-        is_optimal = is_optimal or is_closed(outcome.objective, outcome.bound, _CONIC_GAP)
+        is_optimal = is_optimal or is_closed(
+            outcome.objective, outcome.bound, _CONIC_GAP, _CONIC_NOISE
+        )
     if not is_optimal:
         return f"shadow prices need a proved optimum, and `{outcome.backend}` reported none"
     return None

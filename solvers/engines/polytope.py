@@ -17,6 +17,7 @@ _MIN_SLACK = 1e-8
 """Distance from a row below which a point lies on it, for variables of about one."""
 _ROUNDING = 1e-11
 """Size below which a pivot, a multiplier or an entry of a direction is rounding error."""
+_MAX_CENTRING_STEPS = 50
 _LP_TOLERANCES = {"primal_feasibility_tolerance": 1e-9, "dual_feasibility_tolerance": 1e-9}
 
 
@@ -71,6 +72,29 @@ def relative_interior(polytope: Polytope, run: Run) -> tuple[FloatArray, BoolArr
         # By complementary slackness, no point has slack in a row with a multiplier.
         assert outcome.duals is not None
         is_tight |= np.abs(outcome.duals[:-1]) > _ROUNDING
+
+
+def centred(polytope: Polytope, point: FloatArray, is_tight: BoolArray) -> FloatArray:
+    """Move a point of `relative_interior` near the analytic centre of a bounded polytope.
+
+    That centre maximises the sum of the slacks' logarithms, here by damped Newton steps.
+    """
+    basis = np.eye(len(point))
+    if is_tight.any():
+        basis = null_space((polytope.matrix / polytope.row_scales()[:, None])[is_tight])
+    matrix, limit = polytope.matrix[~is_tight], polytope.limit[~is_tight]
+    slopes = matrix @ basis
+
+    for _ in range(_MAX_CENTRING_STEPS):
+        relative_slopes = slopes / (limit - matrix @ point)[:, None]
+        hessian = relative_slopes.T @ relative_slopes
+        direction = np.linalg.solve(hessian, -relative_slopes.sum(axis=0))
+
+        slack_used = relative_slopes @ direction  # The share of each slack that a full step takes.
+        point = point + basis @ direction / (1 + slack_used.max(initial=0.0))
+        if np.linalg.norm(slack_used) < 1:
+            break
+    return point
 
 
 def null_space(matrix: FloatArray) -> FloatArray:

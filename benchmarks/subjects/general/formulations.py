@@ -7,7 +7,8 @@ constraint that this plan meets, and once with one that it violates.
 
 In the second, 120 workers form a random 4-regular graph, and the four busiest links share a budget
 of half their sum. topoplan's time includes loading, the default solve, and verification. The
-hand-written model gets the same arrays, and CVXPY's default solver and settings.
+hand-written model gets the same arrays, and CVXPY's default solver, SCS. For fastest mixing, SCS
+is stopped after 10,000 iterations, and runs again with a fixed step size that suits this graph.
 
 The third table solves each template unchanged, and the fourth times the refusals of larger models.
 """
@@ -54,10 +55,13 @@ TOO_LARGE: dict[str, dict[str, Any]] = {
 
 TIME_LIMIT = 20.0
 WORKERS = 120
-GOSSIP = {
-    "fastest mixing": {"objective": "fastest_mixing", "budget": {"node": 1}},
-    "`dsgd`": {"algorithm": "dsgd"},
-}
+MIXING = {"objective": "fastest_mixing", "budget": {"node": 1}}
+GOSSIP: tuple[tuple[str, dict[str, Any], dict[str, Any]], ...] = (
+    ("`dsgd`", {"algorithm": "dsgd"}, {}),
+    ("fastest mixing", MIXING, {"max_iters": 10_000}),
+    ("fastest mixing, tuned SCS", MIXING, {"adaptive_scale": False, "scale": 0.003}),
+)
+"""Each comparison's name, the instance's fields, and the settings of the hand-written model."""
 
 Rows = Callable[[pl.Formulation, pl.Result, bool], list[Any]]
 """Returns constraints for a model; its default result violates them if the flag is set."""
@@ -244,7 +248,7 @@ def by_topoplan(data: Mapping[str, Any], cable: list[int], limit: float) -> tupl
     return value, model.shadow_prices().set_index("constraint").price["cable"]
 
 
-def by_hand(view: Any, cable: list[int], limit: float) -> tuple[float, float]:
+def by_hand(view: Any, cable: list[int], limit: float, **settings: Any) -> tuple[float, float]:
     """Return the same as `by_topoplan`, from the textbook SDP."""
     incidence = np.zeros((view.nodes, view.edges))
     for sign, end in zip((1, -1), view.ends.T, strict=True):
@@ -254,22 +258,24 @@ def by_hand(view: Any, cable: list[int], limit: float) -> tuple[float, float]:
 
     rate, level = cp.Variable(view.edges), cp.Variable()
     laplacian = incidence @ cp.diag(rate) @ incidence.T
-    budget = cp.sum(rate[cable]) <= limit
     if view.objective == "fastest_mixing":
-        busy_share = abs(incidence) @ cp.multiply(view.duration, rate)
-        rows = [laplacian >> level * (identity - mean), rate >= 0, busy_share <= 1]
-        value = cp.Problem(cp.Maximize(level), [*rows, budget]).solve()
-        return value, float(budget.dual_value)
+        unit = 1 / (4 * view.duration.mean())  # SCS needs rates near one.
+        budget = cp.sum(rate[cable]) <= limit / unit
+        busy_share = abs(incidence) @ cp.multiply(unit * view.duration, rate)
+        rows = [laplacian + mean >> level * (identity - mean), rate >= 0, busy_share <= 1]
+        value = cp.Problem(cp.Maximize(level), [*rows, budget]).solve(**settings)
+        return unit * value, float(budget.dual_value)
 
+    budget = cp.sum(rate[cable]) <= limit
     error = identity - mean - laplacian
     rows = [error << level * identity, error >> -level * identity]
-    value = cp.Problem(cp.Minimize(level), [*rows, budget]).solve()
+    value = cp.Problem(cp.Minimize(level), [*rows, budget]).solve(**settings)
     return value, -float(budget.dual_value)
 
 
 def gossip_rows() -> Iterator[str]:
     """Yield the optimum, price and time of both models, and the ratio of their times."""
-    for name, fields in GOSSIP.items():
+    for name, fields, settings in GOSSIP:
         data = regular_graph(WORKERS, fields)
         rate = pl.solve(data).plan.rate
         cable = np.argsort(-rate)[:4].tolist()
@@ -281,7 +287,7 @@ def gossip_rows() -> Iterator[str]:
         by_hand(pl.load(small).view, [0], limit)
 
         ours, our_seconds = cpu_timed(by_topoplan, data, cable, limit)
-        theirs, their_seconds = cpu_timed(by_hand, pl.load(data).view, cable, limit)
+        theirs, their_seconds = cpu_timed(by_hand, pl.load(data).view, cable, limit, **settings)
         figures = [f"{value:.6g}, {price:.4g}" for value, price in (ours, theirs)]
         ratio = f"{their_seconds / our_seconds:.1f}"
         yield table_row(name, figures[0], our_seconds, figures[1], their_seconds, ratio)

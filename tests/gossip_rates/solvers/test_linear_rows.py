@@ -1,6 +1,7 @@
 """Linear added constraints: optimum, bound and prices of the built-in interior-point method."""
 
 import itertools
+import random
 
 import cvxpy as cp
 import networkx as nx
@@ -182,3 +183,16 @@ def test_the_solution_satisfies_the_whole_model():
     formulation, result = solved(question("dadao"), "budget")
     assert max(np.max(row.violation()) for row in formulation.model.constraints) < 1e-6
     assert pl.evaluate(question("dadao"), formulation.plan()).value == pytest.approx(result.value)
+
+
+@repeated("seed", [3, 24, 27], quick=1)
+def test_a_tree_of_unequal_links_is_solved_to_the_end(seed):
+    """These need a central start, and the higher accuracy of the total resistance."""
+    rng = random.Random(seed)
+    edges = [
+        {"a": f"w{a}", "b": f"w{b}", "latency": f"{rng.choice([1, rng.randint(1, 200)])} ms"}
+        for a, b in nx.random_labeled_tree(16, seed=seed).edges
+    ]
+    topology = {"kind": "graph", "bandwidth": "10 Gbit/s", "edges": edges}
+    data = {"problem": "gossip_rates", "message_size": "4 MB", "topology": topology}
+    assert pl.formulate(data | QUESTIONS["resistance"]).solve().gap < 1e-8

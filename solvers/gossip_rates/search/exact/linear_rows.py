@@ -22,7 +22,7 @@ from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.engines.cvxpy_rows import is_linear_in, polytope_of, put_duals
 from planner.solvers.engines.outcome import Outcome, Status, grade
-from planner.solvers.engines.polytope import Polytope, null_space, relative_interior
+from planner.solvers.engines.polytope import Polytope, centred, null_space, relative_interior
 from planner.solvers.engines.solutions import cvxpy_values
 from planner.solvers.engines.threads import blas_threads
 from planner.solvers.formulation import BUILT_IN
@@ -41,6 +41,8 @@ from planner.solvers.gossip_rates.search.exact.programs import (
 
 _ACCURACY = 1e-9
 """Relative duality gap at which to stop. The tangents of resistances lose two or three digits."""
+_SMOOTH_ACCURACY = 1e-12
+"""The same for the total resistance, whose tangent loses more because its optimum is flat."""
 
 
 class LinearRowSolver:
@@ -51,6 +53,8 @@ class LinearRowSolver:
         self._view = sdp.view
         self._is_synchronous = sdp.view.objective in SYNCHRONOUS
         self._has_relative_rates = sdp.view.objective == "fewest_messages"
+        is_smooth = sdp.view.objective == "total_resistance"
+        self._accuracy = _SMOOTH_ACCURACY if is_smooth else _ACCURACY
 
         # With clocks, the variables x are the calls of both ends, whose sum is an edge's rate.
         self._variables = [sdp.rate]
@@ -94,7 +98,7 @@ class LinearRowSolver:
                 if started is None:
                     return replace(blank, status=Status.INFEASIBLE)
                 program, cones = started
-                z, stopped_by = _minimise(program, run)
+                z, stopped_by = _minimise(program, run, self._accuracy)
         except StoppedError:
             return replace(blank, stopped_by=run.stopping())
 
@@ -140,6 +144,8 @@ class LinearRowSolver:
         if self._is_synchronous:
             return self._start_weights(polytope, point, is_tight, run)
 
+        # From a vertex of an LP, the method may stall on the constraints of resistances.
+        point = centred(polytope, point, is_tight)
         try:
             start, *optional = objective_constraints(self._view, self._edge_of_variable, point)
         except CapabilityError:  # The rates that may be positive do not connect the workers.
@@ -167,7 +173,7 @@ class LinearRowSolver:
             # This keeps it bounded, and excludes only weights with which averaging diverges.
             above_floor = LaplacianLmi(nodes, ends, np.zeros(1), constant=start[-1])
             phase_one = self._program(polytope, is_tight, [below_t, above_floor], start)
-            z, _ = _minimise(phase_one, run, target=0.9 * largest)
+            z, _ = _minimise(phase_one, run, _ACCURACY, target=0.9 * largest)
             run.check()
             if z[-1] >= largest:
                 return None
@@ -234,13 +240,13 @@ class LinearRowSolver:
 
 
 def _minimise(
-    program: ConicProgram, run: Run, target: float = 0.0
+    program: ConicProgram, run: Run, accuracy: float, target: float = 0.0
 ) -> tuple[FloatArray, StopReason | None]:
     """Return the last iterate and the limit that ended the run; stop early at a `target`."""
     deadline = run.part()
 
     def is_done(z: FloatArray, mu: float) -> bool:
-        is_optimal = mu * program.barrier_degree <= _ACCURACY * z[-1]
+        is_optimal = mu * program.barrier_degree <= accuracy * z[-1]
         return bool(is_optimal or z[-1] <= target or deadline.is_late())
 
     return follow_central_path(program, is_done), deadline.ended_by
