@@ -27,8 +27,10 @@ from planner.solvers.formulation import Agreement, Assignment, Formulation
 Solve = Callable[..., Outcome]
 """Calls the solver, as `solve(model, run, report=None, hint=None)`."""
 
-_FIT_SHARE = 0.5
-"""Share of the remaining time to find a first solution, and then to repair it."""
+_FIT_SHARE = 0.75
+"""Share of the remaining time to find a first solution."""
+_REPAIR_SHARE = 0.5
+"""Share of the remaining time to improve it by local search."""
 _PROBE_SHARE = 0.25
 """Share of the remaining time after which a search ends, unless it has improved on its start."""
 _SETUP_FACTOR = 4
@@ -180,7 +182,7 @@ def _nearest(plan: Plan, formulation: Formulation, solve: Solve, run: Run) -> tu
         # Its bound is on the agreement, and is dropped.
         return replace(nearest, bound=None), 0.0
 
-    repair_run = run.part(_FIT_SHARE)
+    repair_run = run.part(_REPAIR_SHARE)
     if formulation._repair is not None:
         formulation._repair(plan, agreement_model.constraints(), repair_run)
 

@@ -1,7 +1,8 @@
 """A plan as values of a quantum model's variables, and the neighbourhoods in which it is changed.
 
 To fit a plan to added constraints, the solver may first only drop demands, and then also change
-their protocols. The search of the whole model, which moves start times too, comes last.
+protocols: those of the demands in violated rows, and then all. The search of the whole model, which
+moves start times too, comes last.
 
 A plan may use a protocol that is no candidate. The choices of that demand then get no values.
 """
@@ -36,16 +37,31 @@ class TimetableFit:
         return _admissions(self.admitted, plan) + self._protocols(plan) + starts
 
     def neighbourhoods(self, plan: SchedulePlan, unmet_rows: Sequence[Any]) -> Iterator[Assignment]:
-        """Fix the starts and the unused protocols, and then only the starts."""
-        # Even a dropped demand must meet a row on its starts, so those are never fixed.
+        """Fix the starts and the unused protocols; free those of ever more demands."""
         constrained = {index for row in unmet_rows if row.has_linear() for index in row.linear.vars}
+
+        # Even a dropped demand must meet a row on its starts, so those are never fixed.
         starts = []
         for of_demand in self._starts(plan):
             if constrained.isdisjoint(variable.index for variable, _ in of_demand):
                 starts += of_demand
 
-        yield starts + _unused(self._protocols(plan))
-        yield starts
+        unused = _unused(self._protocols(plan))
+        yield starts + unused
+
+        # CP-SAT needs much longer to find any solution if all demands may change their protocols.
+        admitted = list(self.admitted.values())
+        freed = set()
+        for job, literals in zip(self.cp.jobs.jobs, self.cp.admit, strict=True):
+            indices = {literal.index for literal in (admitted[job.demand], *literals)}
+            if not constrained.isdisjoint(indices):
+                freed |= indices
+        of_others = [(literal, value) for literal, value in unused if literal.index not in freed]
+        if 0 < len(of_others) < len(unused):
+            yield starts + of_others
+
+        if unused:
+            yield starts
 
     def _protocols(self, plan: SchedulePlan) -> Assignment:
         known = candidate_starts(self.view, plan)
