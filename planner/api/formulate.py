@@ -98,6 +98,8 @@ def formulate(
     if needs_plan or builder.takes_plan is not None:
         if base is None or not builder.is_in_its_mode(base.plan):
             base = solve(builder.in_its_mode(loaded))
+            if base.stopped_by == "interrupt":  # The caller has not asked for that plan.
+                raise KeyboardInterrupt
     elif base is not None:
         raise CapabilityError("this formulation takes nothing from a plan; omit `around`")
 

@@ -209,3 +209,18 @@ def test_a_search_gets_all_the_time_only_after_it_has_gained(around, searches, m
     monkeypatch.setattr(by_formulation, "_run_engine", unfinished)
     assert pl.formulate(EXPERTS, around=around).solve(time_limit=1e6).value == 10
     assert limits == pytest.approx([0.25e6, 1e6][:searches], rel=0.01)
+
+
+def test_ctrl_c_during_the_default_solve_ends_formulate(monkeypatch):
+    interrupted = pl.solve(EXPERTS).model_copy(update={"stopped_by": "interrupt"})
+    monkeypatch.setattr("planner.api.formulate.solve", lambda _: interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        pl.formulate(EXPERTS)
+
+
+def test_a_start_that_meets_the_constraints_and_its_bound_needs_no_solver(monkeypatch):
+    model = pl.formulate(EXPERTS | {"workload": {"loads": [[1, 2, 3, 4]]}})
+    model.add(model.variables["copies"][0, 0, 0] <= 1)
+    monkeypatch.setattr(by_formulation, "_run_engine", None)
+    result = model.solve()
+    assert (result.value, result.status, result.bound_verified) == (5, "optimal", True)

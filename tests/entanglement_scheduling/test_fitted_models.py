@@ -109,3 +109,26 @@ def test_a_model_starts_from_a_plan_of_its_own_mode(kind, plan):
     timetable = pl.solve(data, overrides={"mode": "timetable"})
     for around in (None, timetable):
         assert pl.formulate(data, kind, around=around).solve(time_limit=0.2).plan.kind == plan
+
+
+@pytest.mark.exhaustive
+def test_the_bound_holds_for_the_detours_that_the_model_adds():
+    """The direct link is slow, so the least latency of the shortest route is no bound."""
+    slow, fast = ({"fidelity": 0.99, "rate": f"{rate} Hz"} for rate in (100, 1000))
+    links = [
+        {"a": "a", "b": "c", **slow},
+        {"a": "a", "b": "b", **fast},
+        {"a": "b", "b": "c", **fast},
+    ]
+    data = {
+        "problem": "entanglement_scheduling",
+        "mode": "timetable",
+        "objective": "latency",
+        "topology": {"links": links},
+        "workload": {"demands": [{"from": "a", "to": "c", "min_fidelity": 0.8, "rate": "2 Hz"}]},
+    }
+    model = pl.formulate(data)
+    model.add(model.variables["admitted"]["demand0"] == 1)
+    result = model.solve(workers=1)
+    assert result.bound <= result.value <= pl.solve(data).value
+    assert pl.verify(result).ok

@@ -100,7 +100,7 @@ class FewestMoves:
         if model.objective is None:
             is_held = self.counts > 0
             is_suspect = self._suspects(model)
-            on_suspect_gpu = is_suspect.any(axis=2, keepdims=True)
+            on_suspect_gpu = np.asarray(is_suspect.any(axis=2, keepdims=True))
             in_layer = is_suspect.any(axis=(1, 2), keepdims=True)
 
             # A suspect goes to a partner GPU, and any replica from there takes its slot.
@@ -149,7 +149,7 @@ class FewestMoves:
         fixed = [(created[at], int(self.counts[at])) for at in created if not is_free[at]]
         program = substituted(model, fixed)
 
-        free = {}
+        free: dict[Index, Any] = {}
         sums = defaultdict(list)  # The free counts of each expert, and of each GPU.
         for layer, gpu, expert in np.argwhere(is_free).tolist():
             index = layer, gpu, expert

@@ -160,7 +160,7 @@ class _SwapSearch:
         cost[:, gpu] = np.inf
 
         placed = self.placed[layer]
-        partners = np.arange(view.gpus)[:, None]
+        partners = np.arange(view.gpus).reshape(-1, 1)
         own_experts = placed[gpu][:, None, None]
         if view.counts_moves:
             # [partner, E]: the further moves if a replica goes from this GPU to the partner.

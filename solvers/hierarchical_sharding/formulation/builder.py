@@ -139,7 +139,7 @@ def _uniform_model(view: View) -> Formulation:
     }
 
     def assignment(plan: ShardingPlan) -> Assignment:
-        if plan not in variable_of:
+        if not isinstance(plan, UniformPlan) or plan not in variable_of:
             return []
         taken = variable_of[plan]
         return [(variable, int(variable is taken)) for variable in program.z]
