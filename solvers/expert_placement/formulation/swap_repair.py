@@ -150,7 +150,7 @@ class _SwapSearch:
         others = times.copy()
         others[gpu] = 0
         runner_up, busiest = np.sort(others, axis=0)[-2:]
-        other_peak = np.where(others == busiest, runner_up, busiest)
+        other_peak: FloatArray = np.where(others == busiest, runner_up, busiest)
 
         # The axes are [own slot, partner, partner's slot, step].
         shift = tokens[gpu][:, None, None] - tokens
@@ -160,7 +160,7 @@ class _SwapSearch:
         cost[:, gpu] = np.inf
 
         placed = self.placed[layer]
-        partners = np.arange(view.gpus).reshape(-1, 1)
+        partners = np.arange(view.gpus)[:, None]
         own_experts = placed[gpu][:, None, None]
         if view.counts_moves:
             # [partner, E]: the further moves if a replica goes from this GPU to the partner.
