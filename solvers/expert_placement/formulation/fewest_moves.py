@@ -118,7 +118,8 @@ class FewestMoves:
 
     def _suspects(self, model: Any) -> BoolArray:
         """Return the plan's replicas whose move may satisfy a violated row or bound."""
-        too_high, too_low = set(), set()  # The `id` of variables.
+        too_high: set[int] = set()  # The `id` of variables, as in the next set.
+        too_low: set[int] = set()
         for row in unmet_rows("pulp", model.constraints(), self.assignment(self.plan)):
             # PuLP's sense is -1 for `<=`, 1 for `>=`, and 0 for an equation.
             direction = row.sense or -(row.value() or 0)
