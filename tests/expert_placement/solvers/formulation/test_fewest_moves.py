@@ -7,7 +7,10 @@ import pytest
 from repeats import repeated
 
 import planner as pl
+from planner.models.expert_placement.plan import Placement
+from planner.solvers.contract import Run
 from planner.solvers.expert_placement.formulation import builder
+from planner.solvers.expert_placement.formulation.swap_repair import balance_by_swaps
 
 SLOTS = [0, 1, 0, 2, 3, 4, 0, 5]
 """Four GPUs with two slots each."""
@@ -40,8 +43,7 @@ def counts_of(slots):
 
 def value_of(instance, slots):
     """Return the objective of a placement, or `None` if it violates a limit."""
-    plan = pl.catalog.get("expert_placement").model.plans[0](experts=np.array([slots]))
-    evaluation = evaluate(instance, plan)
+    evaluation = evaluate(instance, Placement(experts=np.array([slots])))
     return None if evaluation.violations else evaluation.objective.value
 
 
@@ -160,3 +162,29 @@ def test_the_method_returns_the_default_plan_of_a_large_model():
     overrides |= {"model.bytes_per_weight": 1, "split": "nearest", "objective": "load"}
     instance = pl.load(pl.new("expert_placement"), overrides=overrides)
     assert pl.solve(instance, "formulation").value == pl.solve(instance).value
+
+
+def test_the_moves_of_the_plan_count_against_the_limit(always_large):
+    """The plan has made both moves that are allowed, in a layer that no constraint names."""
+    workload = {"loads": [[5, 4, 3, 2, 1, 6]] * 2}
+    migration = {"placement": [SLOTS, SLOTS]}
+    instance = question(
+        limits={"moves": 2}, objective="load", workload=workload, migration=migration
+    )
+    around = {"kind": "placement", "experts": [SLOTS, [0, 2, 0, 1, 3, 4, 0, 5]]}
+    model = pl.formulate(instance, around=around)
+    model.add(model.variables["copies"][0, 1, 0] == 0)
+    assert model.solve().plan.experts[1].tolist() == SLOTS
+
+
+@repeated("seed", range(10), quick=1, in_ci=5)
+def test_swaps_change_no_share_under_a_replica_rule(seed):
+    view = question(seed, split="nearest", limits={"distinct_gpus": False}).view
+    original = Placement(experts=np.array([sorted(SLOTS)]))
+    placed = np.random.default_rng(seed).permutation(SLOTS).reshape(1, 4, 2)
+
+    def shares(placed):
+        return sorted(view.rule.shares(placed)[placed == 0].tolist())
+
+    before = shares(placed)
+    assert shares(balance_by_swaps(view, placed, original, {}, [], Run())) == pytest.approx(before)
