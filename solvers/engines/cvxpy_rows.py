@@ -30,10 +30,10 @@ def polytope_of(rows: Sequence[Any], variables: Sequence[Any]) -> Polytope:
     # CVXPY orders the columns by first appearance, which this objective decides. It would list
     # equations first, so they are compiled as inequalities.
     objective = cp.Minimize(cp.sum(cp.hstack(variables)))
-    problem = cp.Problem(objective, [row.expr <= 0 for row in rows])
-    data, _, _ = problem.get_problem_data(cp.SCS)
-
     is_equation = [isinstance(row, cp.constraints.Equality) for row in rows]
+    inequalities = [row.expr <= 0 for row in rows]
+    data, _, _ = cp.Problem(objective, inequalities).get_problem_data(cp.SCS, ignore_dpp=True)
+
     sizes = [row.size for row in rows]
     return Polytope(data["A"].toarray(), data["b"], np.repeat(is_equation, sizes))
 

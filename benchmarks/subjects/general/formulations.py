@@ -2,7 +2,7 @@
 
 All times are CPU seconds, except for the share of the time limit.
 
-The first table passes the default plan as `around`, and solves with a limit of 20 s: once with a
+The first table passes the default plan as `around`, and solves with a limit of 60 s: once with a
 constraint that this plan meets, and once with one that it violates.
 
 In the second, 120 workers form a random 4-regular graph, and the four busiest links share a budget
@@ -53,7 +53,7 @@ TOO_LARGE: dict[str, dict[str, Any]] = {
     "entanglement_scheduling": {"workload.demands": DEMANDS, "mode": "timetable"},
 }
 
-TIME_LIMIT = 20.0
+TIME_LIMIT = 60.0
 WORKERS = 120
 MIXING = {"objective": "fastest_mixing", "budget": {"node": 1}}
 GOSSIP: tuple[tuple[str, dict[str, Any], dict[str, Any]], ...] = (
@@ -114,8 +114,9 @@ def drained_link(model: pl.Formulation, default: pl.Result, is_binding: bool) ->
 
 
 def lighter_stage(model: pl.Formulation, default: pl.Result, is_binding: bool) -> list[Any]:
-    """Take a layer off the first stage."""
-    return [model.variables["layers"][0] <= default.plan.stages[0].layers - int(is_binding)]
+    """Take a layer off the fullest stage."""
+    layers = [stage.layers for stage in default.plan.stages]
+    return [model.variables["layers"][int(np.argmax(layers))] <= max(layers) - int(is_binding)]
 
 
 def less_memory(model: pl.Formulation, default: pl.Result, is_binding: bool) -> list[Any]:
