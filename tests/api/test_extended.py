@@ -165,15 +165,18 @@ def test_a_solver_stopped_by_the_time_limit_gives_a_feasible_result_with_its_bou
     def stopped(*arguments, **options):
         found = solve(*arguments, **options)
         ended = {"backend": "highs", "version": found.version, "stopped_by": "time"}
-        return Outcome(status=Status.FEASIBLE, values=found.values, bound=found.bound / 2, **ended)
+        return Outcome(status=Status.FEASIBLE, values=found.values, bound=0.9 * found.bound, **ended)
 
     monkeypatch.setattr(by_formulation, "solve_pulp", stopped)
     result = apart().solve()
     assert (result.status, result.stopped_by, result.bound) == (
         "feasible",
         "time",
-        pytest.approx(4),
+        pytest.approx(7.2),
     )
+    # The default plan's certificate ignores the added constraints.
+    assert (result.bound_source, result.checked_bound) == ("solver", pytest.approx(6))
+    assert pl.verify(result).ok
 
 
 def test_a_constraint_that_only_a_cycle_or_idle_time_meets_gives_no_plan():
