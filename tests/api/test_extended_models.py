@@ -138,7 +138,7 @@ def test_a_stalled_sdp_has_a_bound_if_its_dual_is_feasible(residual, status, mon
 
     monkeypatch.setattr(clarabel, "DefaultSolver", Stalling)
     data = {"problem": "gossip_rates", "topology": nx.cycle_graph(5), "algorithm": "dsgd"}
-    assert pl.formulate(data).solve().status == status
+    assert pl.formulate(data).solve(backend="clarabel").status == status
 
 
 @pytest.mark.slow
