@@ -8,7 +8,7 @@ constraint that this plan meets, and once with one that it violates.
 In the second, 120 workers form a random 4-regular graph, and the four busiest links share a budget
 of half their sum. topoplan's time includes loading, the default solve, and verification. The
 hand-written model gets the same arrays, and CVXPY's default solver, SCS. For fastest mixing, SCS
-is stopped after 10,000 iterations, and runs again with a fixed step size that suits this graph.
+has not converged after 10,000 iterations, so it runs again with a step size tuned to this graph.
 
 The third table solves each template unchanged, and the fourth times the refusals of larger models.
 """
