@@ -17,6 +17,8 @@ _MIN_SLACK = 1e-8
 """Distance from a row below which a point lies on it, for variables of about one."""
 _ROUNDING = 1e-11
 """Size below which a pivot, a multiplier or an entry of a direction is rounding error."""
+_MAX_LIMIT = 1e8
+"""A row's limit, relative to its coefficients, that variables of about one cannot reach."""
 _MAX_CENTRING_STEPS = 50
 _LP_TOLERANCES = {"primal_feasibility_tolerance": 1e-9, "dual_feasibility_tolerance": 1e-9}
 
@@ -37,6 +39,14 @@ class Polytope(NamedTuple):
         """Return the largest coefficient of each row, or 1 if it has none."""
         largest = np.abs(self.matrix).max(axis=1)
         return np.where(largest > 0, largest, 1.0)
+
+    def without_remote_limits(self) -> "Polytope":
+        """Return the polytope with 0 <= 1 or 0 <= -1 for the rows with unreachable limits."""
+        is_remote = np.abs(self.limit) > _MAX_LIMIT * self.row_scales()
+        matrix = np.where(is_remote[:, None], 0.0, self.matrix)
+        return self._replace(
+            matrix=matrix, limit=np.where(is_remote, np.sign(self.limit), self.limit)
+        )
 
     def minimise(self, cost: FloatArray, run: Run) -> Outcome:
         """Solve the linear program over the polytope."""

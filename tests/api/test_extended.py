@@ -165,7 +165,9 @@ def test_a_solver_stopped_by_the_time_limit_gives_a_feasible_result_with_its_bou
     def stopped(*arguments, **options):
         found = solve(*arguments, **options)
         ended = {"backend": "highs", "version": found.version, "stopped_by": "time"}
-        return Outcome(status=Status.FEASIBLE, values=found.values, bound=0.9 * found.bound, **ended)
+        return Outcome(
+            status=Status.FEASIBLE, values=found.values, bound=0.9 * found.bound, **ended
+        )
 
     monkeypatch.setattr(by_formulation, "solve_pulp", stopped)
     result = apart().solve()

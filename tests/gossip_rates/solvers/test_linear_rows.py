@@ -196,3 +196,12 @@ def test_a_tree_of_unequal_links_is_solved_to_the_end(seed):
     topology = {"kind": "graph", "bandwidth": "10 Gbit/s", "edges": edges}
     data = {"problem": "gossip_rates", "message_size": "4 MB", "topology": topology}
     assert pl.formulate(data | QUESTIONS["resistance"]).solve().gap < 1e-8
+
+
+@pytest.mark.parametrize(("name", "limit"), [("mixing", np.inf), ("dsgd", 1e18)])
+def test_an_infinite_limit_has_no_price(name, limit):
+    formulation, result = solved(question(name), "budget", limit)
+    assert result.is_optimal
+    assert price_of(formulation) == 0
+    assert "SDP, by the built-in interior-point method" in " ".join(str(result).split())
+    assert solved(question(name), "budget", -limit)[1].is_infeasible

@@ -121,6 +121,7 @@ class LinearRowSolver:
     def _polytope(self, problem: Any) -> Polytope:
         """Return the linear constraints over the variables x."""
         polytope = polytope_of(self._linear_rows(problem), self._variables)
+        polytope = polytope.without_remote_limits()
         if len(self._variables) == 1:
             return polytope
         on_rates, on_calls = np.hsplit(polytope.matrix, [len(self._sdp.used)])
