@@ -130,19 +130,23 @@ def test_the_optimum_under_a_constraint_is_that_of_brute_force(case):
 @pytest.mark.parametrize("by_bounds", [False, True])
 def test_no_feasible_move_of_a_layer_improves_the_start(case, by_bounds, monkeypatch):
     instance, around = job(**CASES[case])
+    times = list(splits(instance, around))
+    best, _ = min(times, key=lambda each: each[1])
+    cap = best[0] - 1
+
     formulation = pl.formulate(instance, around=around)
     if by_bounds:
         for (stage, count), binary in formulation.variables["has_layers"].items():
-            binary.upBound = int(stage > 0 or count <= 3)
+            binary.upBound = int(stage > 0 or count <= cap)
     else:
-        formulation.add(formulation.variables["layers"][0] <= 3)
+        formulation.add(formulation.variables["layers"][0] <= cap)
     monkeypatch.setattr(Part, "lacks", lambda *_: True)  # No time is left after the start.
     result = formulation.solve()
 
     found = np.array([stage.layers for stage in result.plan.stages])
-    allowed = [(layers, time) for layers, time in splits(instance, around) if layers[0] <= 3]
+    allowed = [(layers, time) for layers, time in times if layers[0] <= cap]
     fastest = min(time for layers, time in allowed if abs(found - layers).sum() <= 2)
-    assert found[0] <= 3
+    assert found[0] <= cap
     assert result.value == pytest.approx(fastest, rel=1e-6)
 
 
