@@ -15,15 +15,16 @@ solution method. Nothing here imports a solver.
 
 import math
 import pkgutil
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, Protocol
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.keyed import Keyed, keyed
+from planner.solvers.engines.outcome import Outcome
 from planner.solvers.engines.solutions import cpsat_values, cvxpy_values, pulp_values
 from planner.solvers.engines.versions import LINEAR_BACKENDS
 from planner.solvers.method import Method
@@ -33,6 +34,8 @@ Library = Literal["pulp", "cvxpy", "cpsat"]
 Accuracy = Literal["exact", "restriction", "relaxation", "approximation"]
 Change = Literal["constraints", "objective"] | None
 """What a user has changed in a model. `objective` includes the case that both were changed."""
+Assignment = list[tuple[Any, Any]]
+"""Some variables of a model, each with a value."""
 
 MOST_VARIABLES = 200_000
 """The largest number of variables for which a PuLP model is built."""
@@ -48,6 +51,8 @@ If the model has a `bound_scope` as well, a result says "<bound_scope> and the a
 """
 BACKENDS = {"pulp": LINEAR_BACKENDS, "cvxpy": ("clarabel", "scs"), "cpsat": ("cpsat", "ortools")}
 """The solvers of each library's models, the default first."""
+BUILT_IN = "newton"
+"""The name of a model's `BuiltInSolver`."""
 
 _READERS = {"pulp": pulp_values, "cvxpy": cvxpy_values, "cpsat": cpsat_values}
 
@@ -85,6 +90,16 @@ class Limit(NamedTuple):
     that is fixed at zero and added to the expression that users get for t."""
 
 
+class BuiltInSolver(Protocol):
+    """A problem's own solver for its model, which is the default if it accepts the changes."""
+
+    def accepts(self, model: Any) -> bool:
+        """Return whether the model has its own objective, and only linear added rows."""
+
+    def solve(self, model: Any, run: Run) -> Outcome:
+        """Solve an accepted model, and leave the solution and the duals in it."""
+
+
 @dataclass(slots=True, kw_only=True, eq=False)  # Not frozen, for PuLP's `model += constraint`.
 class Formulation:
     """A solver model of an instance, to be extended, solved, and turned back into a plan."""
@@ -116,7 +131,7 @@ class Formulation:
     decode: Callable[[FloatArray], Plan] = field(repr=False)
     """Makes the plan from the values of all variables; call `plan` instead."""
     backends: tuple[str, ...] | None = None
-    """The solvers that can hold the model, the default first; `None` for all of its library."""
+    """The library's solvers that can hold the model, the default first; `None` for all."""
     agreement: Callable[[Any], Agreement] | None = None
     """Returns the `Agreement` with a given plan; `None` if the model cannot start from a plan."""
     limits: Mapping[str, Limit] = field(default_factory=dict)
@@ -127,8 +142,17 @@ class Formulation:
     """Warns if choices made in building the model, such as routes, may not suit the added rows.
 
     Its argument is the plan of the changed model, or `None` if there is none."""
+    _assignment: Callable[[Any], Assignment] = lambda plan: []
+    """Returns a plan's values of the variables that users constrain, as far as it has them."""
+    _neighbourhoods: Callable[[Any, Sequence[Any]], Iterable[Assignment]] | None = None
+    """Given a plan and the added rows that it may violate, yields ever fewer variables to fix."""
+    _fit: Callable[[Any, Any, Run], Outcome] | None = None
+    """Solves a `model` that has only the user's rows, as `_fit(engine, model, run)`."""
     _repair: Callable[[Any, Sequence[Any], Run], None] | None = None
     """Improves the start in a PuLP model's variables, given its plan and the rows to satisfy."""
+    _built_in: BuiltInSolver | None = None
+    _scs_options: Mapping[str, Any] | None = None
+    """Settings with which SCS is tried first, before its defaults."""
     _is_too_large_to_search: bool = False
     """Whether branch and bound gains so rarely over a start that it needs a user's time limit."""
 
@@ -174,12 +198,12 @@ class Formulation:
 
 def _family_summary(name: str, family: Any) -> str:
     """Return the name, followed by the size and the first key if the family is a dict."""
-    if not isinstance(family, Keyed):
+    is_expression = isinstance(family, dict) and not isinstance(family, Keyed)  # As in PuLP.
+    if is_expression or not isinstance(family, Mapping):
         return name
-    keys = list(family)
-    if not keys:
+    if not family:
         return f"{name}: none"
-    return f"{name}: {len(keys):,}, such as {keys[0]!r}"
+    return f"{name}: {len(family):,}, such as {next(iter(family))!r}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -190,10 +214,16 @@ class Builder:
     """`(instance, **options)`; the keyword-only parameters are the options."""
     refuses: Callable[[Any], str | None] = lambda instance: None
     """Returns quickly why there is no such model of an instance, or `None`."""
+    refuses_file: Callable[[Any], str | None] = lambda instance: None
+    """Returns why the model, although it exists, is of no use to another solver, or `None`."""
     needs_plan: Callable[[Any], bool] = lambda instance: False
     """Whether the model fixes some decisions to those of a plan, `build`'s second argument."""
-    takes_plan: Literal["start", "mode"] | None = None
-    """The use of an optional plan: as a warm `start`, or to choose among the models (`mode`)."""
+    takes_plan: Literal["start", "mode", "fallback"] | None = None
+    """The use of an optional plan; see `planner.api.formulate`."""
+    in_its_mode: Callable[[Any], Any] = lambda instance: instance
+    """Returns the instance with only the kind of plan that this model has."""
+    is_in_its_mode: Callable[[Any], bool] = lambda plan: True
+    """Whether a plan is of that kind."""
     unpruned: Callable[[Any], Any] = lambda instance: instance
     """Returns the instance from which the model is built, with more candidates than usual.
 

@@ -24,13 +24,17 @@ from typing import Any
 
 import numpy as np
 
-from planner.solvers.engines.outcome import Outcome, Status
+from planner.solvers.engines.outcome import Outcome, Status, is_closed
 from planner.solvers.formulation import Formulation, Limit
 
 UNLABELLED = "added"
 """The label of an added constraint that has none."""
 _ROW_UNIT = Limit("unit", lambda key: 1.0)
 """For rows without a declared limit: the price is per unit of the row's right-hand side."""
+_CONIC_GAP = 1e-4
+"""Relative gap up to which an SDP has prices; rounding may stop its solver short of the optimum."""
+_CONIC_NOISE = 1e-8
+"""The same as an absolute gap, for an optimum of zero."""
 Price = tuple[str, object, float, str]
 """The name of a family of rows, the row's key in it, the shadow price, and the price's unit."""
 
@@ -49,7 +53,13 @@ def why_no_prices(formulation: Formulation, outcome: Outcome) -> str | None:
     library = formulation.library
     if library == "cpsat" or (library == "pulp" and formulation.model.isMIP()):
         return "an integer model has no shadow prices, as its optimum changes in steps"
-    if outcome.status is not Status.OPTIMAL:
+
+    is_optimal = outcome.status is Status.OPTIMAL
+    if library == "cvxpy" and outcome.objective is not None and outcome.bound is not None:
+        is_optimal = is_optimal or is_closed(
+            outcome.objective, outcome.bound, _CONIC_GAP, _CONIC_NOISE
+        )
+    if not is_optimal:
         return f"shadow prices need a proved optimum, and `{outcome.backend}` reported none"
     return None
 
@@ -129,5 +139,7 @@ def _duals(formulation: Formulation, outcome: Outcome) -> Iterator[tuple[Any, st
     # CVXPY's dual value is the improvement of the objective, which is a decrease when minimising.
     sign = 1 if isinstance(formulation.model.objective, cp.Maximize) else -1
     for row in rows_of(formulation):
-        if isinstance(row, cp.constraints.Inequality | cp.constraints.Equality):
+        is_scalar_cone = isinstance(row, cp.constraints.Inequality | cp.constraints.Equality)
+        # A built-in solver gives no duals to auxiliary rows that it does not need.
+        if is_scalar_cone and row.dual_value is not None:
             yield row, row.label, sign * np.reshape(row.dual_value, row.shape)

@@ -165,15 +165,20 @@ def test_a_solver_stopped_by_the_time_limit_gives_a_feasible_result_with_its_bou
     def stopped(*arguments, **options):
         found = solve(*arguments, **options)
         ended = {"backend": "highs", "version": found.version, "stopped_by": "time"}
-        return Outcome(status=Status.FEASIBLE, values=found.values, bound=found.bound / 2, **ended)
+        return Outcome(
+            status=Status.FEASIBLE, values=found.values, bound=0.9 * found.bound, **ended
+        )
 
     monkeypatch.setattr(by_formulation, "solve_pulp", stopped)
     result = apart().solve()
     assert (result.status, result.stopped_by, result.bound) == (
         "feasible",
         "time",
-        pytest.approx(4),
+        pytest.approx(7.2),
     )
+    # The default plan's certificate ignores the added constraints.
+    assert (result.bound_source, result.checked_bound) == ("solver", pytest.approx(6))
+    assert pl.verify(result).ok
 
 
 def test_a_constraint_that_only_a_cycle_or_idle_time_meets_gives_no_plan():
@@ -290,7 +295,9 @@ def test_the_size_limit_of_an_expert_placement_model_counts_its_variables():
     assert LINEAR.needs_plan(pl.load(template, overrides=wide))
     # With given replica counts: 48 layers, each with 128 x 64 counts and a peak.
     wider = pl.load(template, overrides={"cluster.nodes": 8, "objective": "load"})
-    assert f"{48 * (128 * 64 + 1):,} variables" in LINEAR.refuses(wider)
+    assert LINEAR.refuses(wider) is None
+    assert "no loads" in LINEAR.refuses_file(wider)
+    assert LINEAR.refuses_file(pl.load(template, overrides=wide)) is None
 
 
 def test_formulate_takes_the_quantum_mode_from_a_reference_result_and_otherwise_warns(caplog):
@@ -379,14 +386,15 @@ def test_an_infeasible_sharding_offers_no_fix_that_ignores_the_constraint():
 )
 def test_the_sdp_of_more_than_sixty_workers(graph):
     data = {"problem": "gossip_rates", "topology": graph, "algorithm": "dsgd"}
-    assert pl.formulate(data).solve().value == pytest.approx(pl.solve(data).value, rel=1e-6)
-    # A star of 62 workers is too dense for Clarabel, and goes to SCS.
+    by_clarabel = pl.formulate(data).solve(backend="clarabel")
+    assert by_clarabel.value == pytest.approx(pl.solve(data).value, rel=1e-6)
+    # A star of 62 workers is too dense for Clarabel.
     star = data | {"topology": nx.star_graph(61)}
     assert pl.formulate(star).solve().value == pytest.approx(pl.solve(star).value, rel=1e-6)
     with pytest.raises(pl.CapabilityError, match="too many"):
         pl.formulate(data | {"topology": nx.star_graph(400)})
-    with pytest.raises(pl.CapabilityError, match="too many"):
-        pl.formulate(RING | {"topology": graph, "objective": "total_resistance"})
+    resistive = RING | {"topology": graph, "objective": "total_resistance"}
+    assert pl.formulate(resistive).solve().value == pytest.approx(pl.solve(resistive).value)
 
 
 @pytest.mark.exhaustive

@@ -138,7 +138,7 @@ def test_a_stalled_sdp_has_a_bound_if_its_dual_is_feasible(residual, status, mon
 
     monkeypatch.setattr(clarabel, "DefaultSolver", Stalling)
     data = {"problem": "gossip_rates", "topology": nx.cycle_graph(5), "algorithm": "dsgd"}
-    assert pl.formulate(data).solve().status == status
+    assert pl.formulate(data).solve(backend="clarabel").status == status
 
 
 @pytest.mark.slow
@@ -156,7 +156,7 @@ def test_a_cap_on_gossip_weights_between_racks_gives_the_known_optimum_and_shado
 def test_the_refusal_of_a_large_expert_model_names_what_works():
     large = {"model.base": "deepseek-v3", "cluster.nodes": 4}
     with pytest.raises(pl.CapabilityError, match=r"`pin`.*`topology.failed_gpus`.*`pl.evaluator`"):
-        pl.formulate(pl.new("expert_placement"), overrides=large)
+        pl.formulate(pl.new("expert_placement"), "cp", overrides=large)
 
 
 @pytest.mark.exhaustive
