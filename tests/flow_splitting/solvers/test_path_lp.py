@@ -134,3 +134,13 @@ def test_a_plan_that_leaves_flows_to_ecmp_meets_a_limit_on_its_time():
         [time] = formulation.variables["step_time"].values()
         formulation.add(time <= factor * hashed.value)
         assert formulation.solve(time_limit=1e-9).value == value
+
+
+@pytest.mark.parametrize(("link", "is_unused"), [((), True), ((2,), False)])
+def test_a_given_plan_loads_only_its_own_parallel_link(link, is_unused):
+    question = instance(TOPOLOGIES["parallel links"], "whole")
+    plan = {"kind": "explicit", "step": [0] * 4, "flow": [0, 1, 2, 3], "size": SIZES[:4]}
+    plan |= {"spine": [0] * 4, "up_lane": [0] * 4, "down_lane": [1] * 4}
+    formulation = pl.formulate(question, around=plan)
+    formulation.add(formulation.variables["link_time"]["spine0", "leaf2", *link] <= 0)
+    assert formulation.solve(time_limit=1e-9).has_plan == is_unused
