@@ -201,3 +201,13 @@ def test_the_review_keeps_the_objective_and_the_restrictions(changes):
     assert not result.violations
     assert result.value <= unreviewed.value * (1 + 1e-8)
     assert_not_beaten(result.metrics["job_times"], unreviewed.metrics["job_times"])
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("seed", "is_graph", "last_end"), [(128, False, 1.0), (137, True, 0.4)])
+def test_repeated_rounds_of_moves_end_the_last_job_sooner(seed, is_graph, last_end):
+    """The best starting plans end after 1.18 s and 0.45 s."""
+    data = concurrent_jobs(seed)
+    if is_graph:
+        data["topology"] = as_graph(data["topology"])
+    assert max(pl.solve(data).metrics["job_times"]) <= 1.03 * last_end
