@@ -147,7 +147,7 @@ def _with_fluid_metrics(
 def _next_hop_conflicts(context: EvaluationContext, plan: FlowPlan) -> tuple[Violation, ...]:
     """Return a violation for each switch with two next hops for a target, if that is forbidden."""
     # Under `per_target`, a switch forwards by destination alone, so it has one next hop per target.
-    # The check applies to a `FabricPlan`, which routes on a leaf-spine fabric of two tiers.
+    # The check applies to a `FabricPlan`, which routes on a leaf-spine fabric or a fat-tree.
     if not context.view.per_target or not isinstance(plan, FabricPlan):
         return ()
     if is_mod_k(plan):  # Under destination-mod-k, the target alone decides the spine.

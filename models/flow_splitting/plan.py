@@ -152,9 +152,10 @@ def uses_ecmp(plan: object) -> TypeGuard[ExplicitPlan]:
 def pinned_part(plan: ExplicitPlan) -> ExplicitPlan:
     """Return the plan without the flows that it leaves to ECMP."""
     is_pinned = plan.spine != LEFT_TO_ECMP
-    columns = {}
-    for name in ("step", "flow", "spine", "size", "up_lane", "down_lane"):
-        column = getattr(plan, name)
-        # The columns of lanes are empty on a fabric without parallel links.
-        columns[name] = column[is_pinned] if len(column) else column
-    return ExplicitPlan(**columns)
+    # The columns of lanes are empty on a fabric without parallel links.
+    columns = {
+        name: column[is_pinned]
+        for name, column in plan
+        if isinstance(column, np.ndarray) and len(column)
+    }
+    return plan.model_copy(update=columns | {"queue_pairs": 0, "hashed": False})

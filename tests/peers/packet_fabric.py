@@ -1,4 +1,4 @@
-"""A leaf-spine fabric of Linux network namespaces that carries TCP over rate-limited links.
+"""A Clos fabric of Linux network namespaces that carries TCP over rate-limited links.
 
 The namespaces have no link to the machine's own network, and are deleted at the end. Every node
 has one IPv4 address. Routes are static ECMP groups, or come from FRR over unnumbered eBGP.
@@ -22,10 +22,9 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-import numpy as np
 import pytest
 
-from planner.models.topologies.fabrics.arrays import compile_fabric
+from planner.models.topologies.fabrics.cabling import compile_cabling
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
 TARGET_PORT = 4791
@@ -90,14 +89,17 @@ class Run(NamedTuple):
 
 
 class PacketFabric:
-    """The hosts, switches and working links of a topology without planes or a third tier."""
+    """The hosts, switches and working links of a topology without planes."""
 
     def __init__(self, topology: LeafSpine, cleanup: contextlib.ExitStack) -> None:
-        arrays, hosts = compile_fabric(topology), list(topology.host_names())
-        self.leaves, self.spines = list(topology.leaf_names()), list(topology.spine_names())
-        self.switches = self.leaves + self.spines
+        cabling, hosts = compile_cabling(topology), list(topology.host_names())
+        self.switches, self.leaves = list(cabling.switches), list(topology.leaf_names())
+        spines = getattr(topology, "pods", 1) * len(topology.spine_names())
+        self.spines = self.switches[len(self.leaves) :][:spines]
+        self._tier = dict.fromkeys(self.switches, 2)
+        self._tier |= dict.fromkeys(self.leaves, 0) | dict.fromkeys(self.spines, 1)
         self.leaf_of = {
-            host: self.leaves[leaf] for host, leaf in zip(hosts, arrays.host_leaf, strict=True)
+            host: self.leaves[leaf] for host, leaf in zip(hosts, cabling.host_switch, strict=True)
         }
         self.addresses = {host: f"198.18.0.{n}" for n, host in enumerate(hosts, 1)}
         self.prefixes = dict(self.addresses)
@@ -121,19 +123,20 @@ class PacketFabric:
             self._add_cable(up, topology.nic_rate, topology.nic_rate)
             self.ip(host, f"route add 198.18.0.0/16 {self._via(up)}")
             self.ip(leaf, f"route add {self.addresses[host]} dev {self.interfaces[down]}")
-        for leaf, spine, lane in np.argwhere(arrays.up).tolist():
-            link = Link(self.leaves[leaf], self.spines[spine], lane)
-            self._add_cable(link, arrays.up[leaf, spine, lane], arrays.down[leaf, spine, lane])
+        ends = zip(cabling.tail, cabling.head, cabling.lane.tolist(), cabling.rate, strict=True)
+        rate = {Link(self.switches[a], self.switches[b], lane): x for a, b, lane, x in ends}
+        for link in filter(self._leads_up, rate):
+            self._add_cable(link, rate[link], rate[Link(link.head, link.tail, link.lane)])
 
     def ip(self, node: str, *lines: str, program: str = "ip") -> str:
         """Run commands of `ip` or `tc` on a node."""
-        return _run(program, "-n", self._prefix + node, "-batch", "-", text="\n".join(lines))
+        return _run(program, "-n", self._namespace(node), "-batch", "-", text="\n".join(lines))
 
     def vtysh(self, switch: str, *arguments: str | Path) -> str:
         """Run FRR's shell on a switch."""
         folder = self._frr_folders[switch]
         shell = ["vtysh", "--vty_socket", folder, "--config_dir", folder]
-        printed = _run("ip", "netns", "exec", self._prefix + switch, *shell, *arguments)
+        printed = _run("ip", "netns", "exec", self._namespace(switch), *shell, *arguments)
         # Other lines with a `%` are errors.
         return printed.replace("% Configuration applied with notes", "")
 
@@ -142,12 +145,16 @@ class PacketFabric:
         return [link for link in self.interfaces if not {link.tail, link.head} & set(self.leaf_of)]
 
     def shortest_next_hops(self, switch: str, target: str) -> set[Link]:
-        """Return the ECMP group towards a host of another leaf."""
+        """Return the ECMP group towards a host of another leaf, on paths that go up, then down."""
         links = self.switch_links()
-        last_hops = {link for link in links if link.head == self.leaf_of[target]}
-        spines = {link.tail for link in last_hops}
-        uplinks = {link for link in links if link.head in spines}
-        return {link for link in last_hops | uplinks if link.tail == switch}
+        groups = {self.leaf_of[target]: set()}
+        for leads_up in (False, False, True, True):  # Backwards along the path.
+            reached = set(groups)
+            for link in links:
+                is_new = link.head in reached and link.tail not in reached
+                if is_new and self._leads_up(link) == leads_up:
+                    groups.setdefault(link.tail, set()).add(link)
+        return groups.get(switch, set())
 
     def ecmp_groups(self) -> dict[tuple[str, str], set[Link]]:
         """Return that group for each switch and target that has one."""
@@ -207,7 +214,7 @@ class PacketFabric:
 
     def log_routes(self, switch: str, path: Path) -> None:
         """Write every further change of a switch's kernel routes to a file."""
-        command = ["ip", "-n", self._prefix + switch, "monitor", "route"]
+        command = ["ip", "-n", self._namespace(switch), "monitor", "route"]
         with path.open("w") as log:
             self._cleanup.callback(_stop, subprocess.Popen(command, stdout=log))
 
@@ -244,7 +251,7 @@ class PacketFabric:
         """Send a short transfer alone, and return the links between switches that carried it."""
         carried = self.send([Transfer(source, target, _TRACE_BYTES, port)], rest=0).link_bytes
         links = [link for link, size in carried.items() if size > _TRACE_BYTES / 2]
-        return tuple(sorted(links, key=lambda link: link.tail in self.spines))
+        return tuple(sorted(links, key=self._position_in_path))
 
     def send(self, transfers: Sequence[Transfer], rest: float = 0.1) -> Run:
         """Start the transfers together, after `rest` seconds in which the token buckets fill."""
@@ -271,9 +278,18 @@ class PacketFabric:
             after = self._payload_counters()
         return Run(end - start, {link: after[link] - before[link] for link in after})
 
+    def _leads_up(self, link: Link) -> bool:
+        return self._tier[link.tail] < self._tier[link.head]
+
+    def _position_in_path(self, link: Link) -> int:
+        return self._tier[link.tail] if self._leads_up(link) else 4 - self._tier[link.tail]
+
+    def _namespace(self, node: str) -> str:
+        return self._prefix + node.replace("/", "-")
+
     def _add_node(self, node: str) -> None:
-        _run("ip", "netns", "add", self._prefix + node)
-        self._cleanup.callback(_run, "ip", "netns", "delete", self._prefix + node)
+        _run("ip", "netns", "add", self._namespace(node))
+        self._cleanup.callback(_run, "ip", "netns", "delete", self._namespace(node))
         with self._inside(node):
             for name, value in _KERNEL_SETTINGS.items():
                 Path("/proc/sys/net", name).write_text(str(value))
@@ -284,7 +300,7 @@ class PacketFabric:
         back = Link(link.head, link.tail, link.lane)
         for end in (link, back):
             self.interfaces[end] = f"swp{len(self._links_by_interface(end.tail)) + 1}"
-        peer = f"peer name {self.interfaces[back]} netns {self._prefix}{link.head}"
+        peer = f"peer name {self.interfaces[back]} netns {self._namespace(link.head)}"
         self.ip(link.tail, f"link add {self.interfaces[link]} type veth {peer}")
         for end, payload_rate in ((link, rate), (back, return_rate)):
             name = self.interfaces[end]
@@ -308,7 +324,7 @@ class PacketFabric:
         # mgmtd's sockets and history have fixed paths. `ip netns exec` keeps these mounts private.
         script = 'mount -n --bind "$0" /run && mount -n --bind "$0" /var/lib && exec "$@"'
         daemon = subprocess.Popen(
-            ["ip", "netns", "exec", self._prefix + switch, "sh", "-c", script, folder, *command],
+            ["ip", "netns", "exec", self._namespace(switch), "sh", "-c", script, folder, *command],
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
@@ -323,7 +339,7 @@ class PacketFabric:
 
     def _next_hops(self, switch: str) -> dict[str, set[Link | None]]:
         links = self._links_by_interface(switch)
-        show = ["ip", "-n", self._prefix + switch, "-json", "route", "show", "table", "all"]
+        show = ["ip", "-n", self._namespace(switch), "-json", "route", "show", "table", "all"]
         routes = json.loads(_run(*show))
         return {
             route["dst"]: {links.get(hop.get("dev")) for hop in route.get("nexthops", [route])}
@@ -362,7 +378,7 @@ class PacketFabric:
         """Move this thread into the network namespace of a node."""
         with (
             Path("/proc/thread-self/ns/net").open() as home,
-            Path("/run/netns", self._prefix + node).open() as namespace,
+            Path("/run/netns", self._namespace(node)).open() as namespace,
         ):
             _enter(namespace.fileno())
             try:

@@ -18,7 +18,11 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.evaluation.labels import name_each
-from planner.models.flow_splitting.evaluation.loads import BusiestLink, busiest_link, subflow_loads
+from planner.models.flow_splitting.evaluation.loads import (
+    busiest_link,
+    busiest_route_link,
+    subflow_loads,
+)
 from planner.models.flow_splitting.evaluation.outcome import EvaluationContext, StepOutcome
 from planner.models.flow_splitting.evaluation.subflows import (
     SubflowCounts,
@@ -91,17 +95,12 @@ def evaluate_tiered(
     counts = _count_and_check(subflows, routes.flows, routes.flows_to_route, route)
 
     load = routes.loads(Routed(subflows.flow, route, subflows.size))
-    times = routes.times(load)  # By link; infinite for a failed link that has a load.
-    absent = np.flatnonzero(np.isinf(times))
+    absent = np.flatnonzero((load > 0) & (routes.rate == 0))
     subflows.violations += name_each(
         "link-absent", "topology", absent, link_name, load[absent], context.unit
     )
 
-    theta = None if len(absent) else float(times.max())
-    if theta:  # No link is named if traffic is on a failed link (`None`), or all are idle (0).
-        busiest = BusiestLink(theta, link_name(int(times.argmax())), float(load.max()), load)
-    else:
-        busiest = BusiestLink(theta, link=None, load=float(load.max()))
+    busiest = busiest_route_link(routes, load, context.labels)
     return StepOutcome(busiest, counts, tuple(subflows.violations))
 
 

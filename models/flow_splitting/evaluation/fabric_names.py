@@ -74,7 +74,7 @@ class FabricNames:
         # down at the leaves, then at the core switches (if `fabric.core` is given), then at the
         # ports.
         fabric = routes.fabric
-        tier = int(np.searchsorted(routes.tier_start, link, side="right")) - 1
+        tier = routes.tier_of(link)
         index = np.unravel_index(link - routes.tier_start[tier], routes.tiers[tier].shape)
         *position, lane = map(int, index)
 

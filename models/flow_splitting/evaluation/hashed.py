@@ -13,13 +13,13 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.flow_splitting.costs.nic_time import nic_time
-from planner.models.flow_splitting.evaluation.explicit import evaluate_explicit
-from planner.models.flow_splitting.evaluation.loads import Loads, busiest_link
+from planner.models.flow_splitting.evaluation.explicit import evaluate_explicit, evaluate_tiered
+from planner.models.flow_splitting.evaluation.loads import Loads, busiest_link, busiest_route_link
 from planner.models.flow_splitting.evaluation.outcome import EvaluationContext, StepOutcome
 from planner.models.flow_splitting.evaluation.steps import rows_by_step
 from planner.models.flow_splitting.evaluation.subflows import count_subflows
 from planner.models.flow_splitting.network.routes import Routes
-from planner.models.flow_splitting.plan import LEFT_TO_ECMP, ExplicitPlan
+from planner.models.flow_splitting.plan import LEFT_TO_ECMP, ExplicitPlan, TieredPlan
 from planner.models.flow_splitting.plans.ecmp_step import Forwarding
 from planner.models.flow_splitting.plans.hashing import forwarding, sample_count
 from planner.models.flow_splitting.plans.next_hops import targets
@@ -38,7 +38,10 @@ def hashed_violations(context: EvaluationContext, plan: ExplicitPlan) -> list[Vi
     # failed links, so `link-absent` is reported only for the flows without any path (`cut_off`).
     unsplit = plan.model_copy(update={"spine": np.where(plan.spine == LEFT_TO_ECMP, 0, plan.spine)})
     for step, routes in enumerate(steps):
-        outcome = evaluate_explicit(context, unsplit, step, rows[step], routes.flows)
+        if isinstance(unsplit, TieredPlan):
+            outcome = evaluate_tiered(context, unsplit, step, rows[step])
+        else:
+            outcome = evaluate_explicit(context, unsplit, step, rows[step], routes.flows)
         violations += [
             violation for violation in outcome.violations if violation.code != "link-absent"
         ]
@@ -86,7 +89,10 @@ def evaluate_hashed(context: EvaluationContext, plan: ExplicitPlan) -> Iterator[
     for step, forwarded in zip(view.steps, forwarding(view, plan), strict=True):
         # The busiest link differs between samples, so theta does not follow from the mean loads.
         link_times = forwarded.times(samples)  # The theta of each sample.
-        busiest = busiest_link(context.fabric, expected_loads(forwarded), context.labels)
+        if isinstance(plan, TieredPlan):
+            busiest = busiest_route_link(forwarded.routes, forwarded.mean_loads(), context.labels)
+        else:
+            busiest = busiest_link(context.fabric, expected_loads(forwarded), context.labels)
         busiest = replace(busiest, theta=float(link_times.mean()))
 
         # Each queue pair of a hashed flow is a subflow, and every other flow counts as one.
@@ -102,7 +108,7 @@ def evaluate_hashed(context: EvaluationContext, plan: ExplicitPlan) -> Iterator[
 
 
 def expected_loads(step: Forwarding) -> Loads:
-    """Return the loads of a step's uplinks and downlinks, as means over the hash."""
+    """Return the loads of a step's uplinks and downlinks on two tiers, as means over the hash."""
     routes = step.routes
     # `Routes` numbers the uplinks from `tier_start[0]` on, and then the downlinks. Lower numbers
     # are placeholders that stand for no link.

@@ -11,6 +11,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.costs.cuts import load_over_rate
 from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
 
@@ -93,6 +94,19 @@ def busiest_link(fabric: Fabric, loads: Loads, labels: Labels) -> BusiestLink:
     else:
         name = labels.downlink(*_argmax_link(down_times))
     return BusiestLink(theta=theta, link=name, load=max_load, all_loads=loads)
+
+
+def busiest_route_link(routes: Routes, load: FloatArray, labels: Labels) -> BusiestLink:
+    """Return the same for load[link] as `routes` numbers the links, in any tier."""
+    times = routes.times(load)  # Infinite for a failed link that has a load.
+    max_load = float(load.max())
+    if np.isinf(times).any():
+        return BusiestLink(theta=None, link=None, load=max_load)
+    if not times.any():
+        return BusiestLink(theta=0.0, link=None, load=max_load)
+
+    name = labels.link(routes, int(times.argmax())).text
+    return BusiestLink(theta=float(times.max()), link=name, load=max_load, all_loads=load)
 
 
 def _argmax_link(times: FloatArray) -> tuple[int, int, int]:

@@ -12,6 +12,7 @@ Every link has an *end*: the leaf, pod or host at its lower side. Within a tier,
 end have consecutive numbers.
 """
 
+import functools
 import math
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -76,22 +77,35 @@ class Routes:
 
         self.tiers = [fabric.up, fabric.down]
         """By tier: rate[end, ...] of its links, whose lower end is a leaf, a pod or a host."""
-        self.ends = _crossing_ends(flows.source, flows.target)
-        """By tier: the end[flow] whose links a flow needs on every route, or else -1."""
         if fabric.core is not None:
             self.tiers += [fabric.core] * 2
-            self.ends += _crossing_ends(fabric.pod(flows.source), fabric.pod(flows.target))
         if fabric.port is not None:
             self.tiers += [fabric.port] * 2
-            self.ends += flows.nics
 
         # The links 0 and 1 are the placeholders, so tier 0 starts at 2.
         self.tier_start = np.cumsum([2, *(tier.size for tier in self.tiers)])
         """Number of the first link of each tier, followed by the number of links."""
         self.rate = np.concatenate([[np.inf, 0.0], *(tier.ravel() for tier in self.tiers)])
         """Rate[link], beginning with the two placeholders; 0 for a link that is down."""
-        self.flows_to_route = np.flatnonzero(np.max(self.ends, axis=0) >= 0)
+
+    @functools.cached_property
+    def ends(self) -> list[IntArray]:
+        """By tier: the end[flow] whose links a flow needs on every route, or else -1."""
+        fabric, flows = self.fabric, self.flows
+        ends = _crossing_ends(flows.source, flows.target)
+        if fabric.core is not None:
+            pod_of_leaf = fabric.pod(np.arange(fabric.leaves))
+            ends += _crossing_ends(pod_of_leaf[flows.source], pod_of_leaf[flows.target])
+        if fabric.port is not None:
+            ends += flows.nics
+        return ends
+
+    @functools.cached_property
+    def flows_to_route(self) -> IntArray:
         """The flows that use a link, and therefore appear in a plan."""
+        if self.fabric.port is None:
+            return self.flows.crossing_ids
+        return np.flatnonzero(np.max(self.ends, axis=0) >= 0)
 
     def number(self, up: IntArray, spine: IntArray, core: IntArray, down: IntArray) -> IntArray:
         """Return the routes with the given uplink lane, spine, core switch and downlink lane."""
@@ -101,9 +115,9 @@ class Routes:
 
     def choices(self, route: IntArray) -> tuple[IntArray, IntArray, IntArray, IntArray]:
         """Return the uplink lane, spine, core switch and downlink lane; the inverse of `number`."""
-        rest, down = np.divmod(route, self._down_lanes)
-        rest, core = np.divmod(rest, self.cores)
-        up, spine = np.divmod(rest, self.fabric.spines)
+        rest, down = _last_digit(route, self._down_lanes)
+        rest, core = _last_digit(rest, self.cores)
+        up, spine = _last_digit(rest, self.fabric.spines)
         return up, spine, core, up if self.fabric.has_separate_planes else down
 
     def links(self, flow: IntArray, route: IntArray) -> IntArray:
@@ -161,6 +175,16 @@ class Routes:
         if fabric.port is not None:  # A host has one port in each plane.
             offsets += [up, down]
         return offsets
+
+    def tier_of(self, link: int) -> int:
+        """Return the tier of a link that is no placeholder."""
+        return int(self.tier_start.searchsorted(link, side="right")) - 1
+
+    def links_of_end(self, tier: int, end: int) -> IntArray:
+        """Return the links of a leaf, pod or host in a tier, in the shape of their rates."""
+        rates = self.tiers[tier][end]
+        first = self.tier_start[tier] + end * rates.size
+        return np.arange(first, first + rates.size).reshape(rates.shape)
 
     def every(self, flow: IntArray) -> IntArray:
         """Return link[tier, flow, route] of all routes."""
@@ -249,6 +273,12 @@ class Routes:
         # With all lengths 0, a distance is 0 if there is a working path, and otherwise infinite.
         distance = self.distances(suspects, np.zeros(len(self.rate)))
         return np.asarray(suspects[np.isinf(distance)])
+
+
+def _last_digit(number: IntArray, base: int) -> tuple[IntArray, IntArray]:
+    """Return `np.divmod(number, base)`, which is several times slower on large arrays."""
+    rest = number // base
+    return rest, number - rest * base
 
 
 def _pair_key(first: IntArray, second: IntArray, base: int | np.int64) -> IntArray:

@@ -1,8 +1,8 @@
 """Monte Carlo model of ECMP beside pinned routes in one step: paths, link loads and times.
 
 A plan may pin the next hop of a switch for a target, which is the NIC or leaf at which a flow ends.
-On a two-tier fabric, a switch takes this pinned hop if it works. Otherwise it hashes each queue
-pair (RDMA connection) uniformly over its next hops on working shortest paths.
+A switch takes this pinned hop if it still leads to the target. Otherwise it hashes each queue pair
+(RDMA connection) uniformly over its next hops on working shortest paths.
 
 A hashed flow is divided equally among its queue pairs, which are its subflows. One sample draws a
 path for every such subflow of a step. The time of the sample is the largest load / rate of a link.
@@ -11,14 +11,30 @@ The random bits come from a counter-based generator, so any sample can be drawn 
 results are verified with these samples, so the order of the counters must never change.
 """
 
+import copy
 from collections.abc import Iterator
+from typing import NamedTuple, Self
 
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.grouping import sum_by
-from planner.models.flow_splitting.network.routes import Routed, Routes
+from planner.models.flow_splitting.network.routes import (
+    CORE_DOWN,
+    CORE_UP,
+    LEAF_DOWN,
+    LEAF_UP,
+    NO_LINK,
+    Routed,
+    Routes,
+)
 from planner.models.flow_splitting.network.traffic import PerFlow, count_of
+from planner.models.flow_splitting.plans.hop_choice import (
+    HOP_BITS,
+    HOP_MASK,
+    HopChoice,
+    is_pinned_hop,
+)
 from planner.models.flow_splitting.plans.next_hops import NextHops, targets
 from planner.models.flow_splitting.plans.splitmix import random_bits
 
@@ -26,13 +42,15 @@ BATCH_WORK = 30_000
 """Subflows and links that are sampled at a time, so that the arrays stay in the cache."""
 STREAM_LENGTH = 2**40
 """Counters of each step, so that the steps are sampled independently."""
-HOP_BITS = 31
-"""Random bits that choose one next hop."""
-HOP_MASK = 2**HOP_BITS - 1
 
-# A path has one link in each tier. Only a fabric with planes (parallel copies) has tiers 2 and 3,
-# which are the ports of the sending and the receiving NIC.
-UPLINK_TIER, DOWNLINK_TIER, SENDING_PORT_TIER = 0, 1, 2
+
+class _Paths(NamedTuple):
+    """A drawn path for each [sample, hashed subflow]; see the notes of `Forwarding`."""
+
+    in_pods: IntArray
+    """The flat index of [group, port, uplink, downlink]."""
+    core_up: IntArray | None
+    """The flat index of [group, port, uplink, link of the spine]; `None` on two tiers."""
 
 
 class Forwarding:
@@ -54,9 +72,10 @@ class Forwarding:
     Notes
     -----
     A *group* is the hashed traffic from one leaf (with planes: from one NIC) to one target. Its
-    NIC chooses a port (the only one, without planes), the leaf an uplink, and the spine one of its
-    parallel downlinks. A *path* is a tuple (group, port, uplink, downlink), and is numbered by its
-    flat index in an array of that shape.
+    NIC chooses a port (the only one, without planes), the leaf an uplink, and the last spine one of
+    its parallel downlinks. Between pods, the first spine also chooses a core switch. All of these
+    lead to the same last spine, so the choices of core and downlink are independent, and their
+    combinations need not be listed.
     """
 
     def __init__(
@@ -65,9 +84,13 @@ class Forwarding:
         self.routes = routes
         self._first_counter = stream * STREAM_LENGTH
 
-        # A route's width is the rate of its slowest link.
-        is_working = routes.width(pinned.flow, pinned.route) > 0
-        self.pinned = pinned.take(np.flatnonzero(is_working))
+        self.pinned = pinned
+        self._pinned_load = routes.loads(pinned)
+        if self._pinned_load[routes.rate == 0].any():
+            # A route's width is the rate of its slowest link.
+            self.pinned = pinned.take(np.flatnonzero(routes.width(pinned.flow, pinned.route)))
+            self._pinned_load = routes.loads(self.pinned)
+
         self.hashed = np.setdiff1d(routes.flows_to_route, self.pinned.flow, assume_unique=True)
         """The flows that are hashed."""
         self.subflows = np.broadcast_to(count_of(subflows, self.hashed), self.hashed.shape)
@@ -78,65 +101,84 @@ class Forwarding:
         representative, group_of_flow = routes.commodities(target, among=self.hashed)
         self._group = group_of_flow[self.hashed]
 
-        # All flows of a group have the same paths, so list those of its representative flow.
-        has_ports = routes.fabric.port is not None
-        self._ports = routes.fabric.lanes if has_ports else 1
-        uplinks = routes.fabric.up[0].size // self._ports
-        *_, self._parallel_downlinks = routes.shape
-        shape = (len(representative), self._ports, uplinks, self._parallel_downlinks)
-        links = routes.every(representative).reshape(len(routes.tiers), *shape)
-        self._links = links.reshape(len(links), -1)  # [tier, path]
+        # All flows of a group have the same paths, so list those of its representative flow that
+        # pass the first core switch.
+        lanes, spines, _, down_lanes = routes.shape
+        ports = lanes if routes.fabric.port is not None else 1
+        up_lane, spine, down_lane = np.indices((lanes, spines, down_lanes)).reshape(3, -1)
+        self._route = routes.number(up_lane, spine, np.zeros_like(spine), down_lane)
+        shape = (len(representative), ports, lanes * spines // ports, down_lanes)
+        links = routes.links(representative[:, None], self._route).reshape(
+            len(routes.tiers), *shape
+        )
 
-        # Each hop prefers a pinned link (rank 1) to another (0), and that to a failed path (-1).
-        is_pinned = _is_pinned_hop(links, target[representative], hops, len(routes.rate))
-        works = routes.rate[links].min(axis=0) > 0  # [group, port, uplink, downlink]
-        port_rank = np.where(works, is_pinned[SENDING_PORT_TIER] if has_ports else 0, -1)
-        uplink_rank = np.where(works, is_pinned[UPLINK_TIER], -1)
-        downlink_rank = np.where(works, is_pinned[DOWNLINK_TIER], -1)
+        self._core = None
+        pod_links = links
+        if routes.fabric.core is not None:
+            self._core = _CoreHops(routes, links[..., 0], target[representative], hops)
+            pod_links = np.delete(links, [CORE_UP, CORE_DOWN], axis=0)
+        self._links = pod_links.reshape(len(pod_links), -1)  # By [tier, path within the pods].
 
-        self._takes_port = _is_highest(port_rank.max(axis=(2, 3)))
-        """[group, port]: whether the NIC hashes the group over this port."""
-        self._takes_up = _is_highest(uplink_rank.max(axis=3))
-        """[group, port, uplink]: whether the leaf then hashes it over this uplink."""
-        self._takes_down = _is_highest(downlink_rank)
-        """[group, port, uplink, downlink]: whether the spine then hashes it over this downlink."""
+        works = routes.rate[pod_links].min(axis=0) > 0  # By [group, port, uplink, downlink].
+        if self._core is not None:
+            works &= self._core.works[..., None]
+
+        def choice(works: BoolArray, next_links: IntArray) -> HopChoice:
+            return HopChoice(works, is_pinned_hop(next_links, target[representative], hops))
+
+        # The ports, up and down, are the last two tiers. Without them, any link stands for the one.
+        self._port = choice(works.any(axis=(2, 3)), links[-2, :, :, 0, 0])
+        self._downlink = choice(works, links[LEAF_DOWN])
+        # A flow within one leaf has an uplink only on the paths on which it changes planes.
+        is_pinned_uplink = is_pinned_hop(links[LEAF_UP], target[representative], hops)
+        self._uplink = HopChoice(works.any(axis=3), (is_pinned_uplink & works).any(axis=3))
+        self._group_count = len(representative)
+
+    def with_subflows(self, subflows: PerFlow) -> Self:
+        """Return the same routing with other numbers of subflows."""
+        other = copy.copy(self)
+        other.subflows = np.broadcast_to(count_of(subflows, self.hashed), self.hashed.shape)
+        return other
 
     def mean_loads(self) -> FloatArray:
         """Return the expected load[link]."""
-        # Each hop spreads what it receives evenly over its eligible links, which adds an axis.
-        path_load = sum_by(self._group, self.routes.flows.size[self.hashed], len(self._takes_port))
-        for takes in self._takes_port, self._takes_up, self._takes_down:
-            path_load = path_load[..., None] * (takes / takes.sum(axis=-1, keepdims=True))
+        group_load = sum_by(self._group, self.routes.flows.size[self.hashed], self._group_count)
+        uplink_load = self._uplink.spread(self._port.spread(group_load))
+        path_load = self._downlink.spread(uplink_load)
 
-        load = self.routes.loads(self.pinned)
+        load = self._pinned_load.copy()
         for links in self._links:  # One tier at a time.
-            load += sum_by(links, path_load.ravel(), len(load))
+            load += sum_by(links, path_load, len(load))
+        if self._core is not None:
+            load += self._core.mean_loads(uplink_load)
+        load[NO_LINK] = 0.0
         return load
 
     def times(self, samples: int, first: int = 0) -> FloatArray:
         """Return the busiest link's time[sample], from the sample `first` on."""
         # Failed links carry nothing. An infinite rate gives them the time 0 instead of 0 / 0.
         rate = np.where(self.routes.rate > 0, self.routes.rate, np.inf)
-        pinned_load = self.routes.loads(self.pinned)
         size = self._subflow_sizes()
 
         times = []
-        for path in self._draw_paths(samples, first):
+        for paths in self._draw_paths(samples, first):
             # Each sample of the batch has its own copy of the links: the load is [sample, link].
-            batch = len(path)
+            batch = len(paths.in_pods)
             sizes = np.tile(size, batch)
             offset = len(rate) * np.arange(batch)[:, None]
-            load = pinned_load
-            for links in self._links:
-                load = load + sum_by((links[path] + offset).ravel(), sizes, batch, len(rate))
+            load = self._pinned_load
+            for links in self._links_of(paths):
+                load = load + sum_by((links + offset).ravel(), sizes, batch, len(rate))
             times.append((load / rate).max(axis=1))
         return np.concatenate(times)
 
     def sample(self, number: int) -> Routed:
         """Return the pinned and the hashed subflows of one sample."""
-        route_count = self.routes.count
-        (path,) = next(self._draw_paths(1, number))
-        route = path % route_count  # A route is a path without its group.
+        paths = next(self._draw_paths(1, number))
+        route = self._route[paths.in_pods[0] % len(self._route)]  # The path without its group.
+        if self._core is not None:
+            up_lane, spine, _, down_lane = self.routes.choices(route)
+            route = self.routes.number(up_lane, spine, self._core.choice(paths)[0], down_lane)
         flow = self.hashed.repeat(self.subflows)
         size = self._subflow_sizes()
 
@@ -149,11 +191,16 @@ class Forwarding:
     def _subflow_sizes(self) -> FloatArray:
         return np.repeat(self.routes.flows.size[self.hashed] / self.subflows, self.subflows)
 
-    def _draw_paths(self, samples: int, first: int) -> Iterator[IntArray]:
-        """Yield path[sample, hashed subflow] in batches of samples, from the sample `first` on."""
-        group = self._group.repeat(self.subflows)
+    def _links_of(self, paths: _Paths) -> Iterator[IntArray]:
+        """Yield link[sample, hashed subflow] for each tier."""
+        for links in self._links:
+            yield links[paths.in_pods]
+        if self._core is not None:
+            yield from self._core.links_of(paths)
 
-        ports, uplinks, downlinks = map(_Hop, (self._takes_port, self._takes_up, self._takes_down))
+    def _draw_paths(self, samples: int, first: int) -> Iterator[_Paths]:
+        """Yield the paths in batches of samples, from the sample `first` on."""
+        group = self._group.repeat(self.subflows)
 
         batch = 1 + BATCH_WORK // (len(group) + len(self.routes.rate))
         for start in range(first, first + samples, batch):
@@ -162,49 +209,54 @@ class Forwarding:
             counter = self._first_counter + start * len(group)
             bits = random_bits(counter, count * len(group)).reshape(count, -1)
 
-            # The high half of the bits chooses the port and the uplink, the low half the downlink.
-            path = group
-            high_bits = bits >> HOP_BITS
-            if self._ports > 1:
-                path = ports.choose(group, high_bits)
-                # The fractional part of that choice is uniform again, and independent of it.
-                high_bits = (high_bits * ports.count[group]) & HOP_MASK
-            path = uplinks.choose(path, high_bits)
-            if self._parallel_downlinks > 1:
-                path = downlinks.choose(path, bits & HOP_MASK)
-            yield path
+            # The high half of the bits chooses the port and the uplink, the low half the rest.
+            port, high_bits = self._port.choose(group, bits >> HOP_BITS)
+            uplink, _ = self._uplink.choose(port, high_bits)
+            uplink = np.broadcast_to(uplink, bits.shape)  # The hops so far may have had no choice.
+            in_pods, low_bits = self._downlink.choose(uplink, bits & HOP_MASK)
+
+            core_up = None
+            if self._core is not None:
+                core_up, _ = self._core.up.choose(uplink, low_bits)
+            yield _Paths(in_pods, core_up)
 
 
-class _Hop:
-    """A uniform choice of the next link, among those that `takes[..., link]` marks.
+class _CoreHops:
+    """The hops from a spine through a core switch, for each [group, port, uplink].
 
-    A partial path is a flat index into the leading axes. With its next link, it is one into all.
+    `first_links` is link[tier, group, port, uplink] of the paths over the first core switch.
     """
 
-    def __init__(self, takes: BoolArray) -> None:
-        self.count = takes.sum(axis=-1).ravel()
-        """The number of eligible links of each partial path."""
-        self._first = np.cumsum(self.count) - self.count
-        self._eligible = np.flatnonzero(takes)
+    def __init__(
+        self, routes: Routes, first_links: IntArray, target_of_group: IntArray, hops: NextHops
+    ) -> None:
+        assert routes.fabric.core is not None
+        _, _, self._links_per_spine, planes = routes.fabric.core.shape
+        self._link_count = len(routes.rate)
 
-    def choose(self, path: IntArray, bits: IntArray) -> IntArray:
-        """Return each partial path extended by the link that its random bits select."""
-        # The bits x stand for the fraction x / 2**HOP_BITS in [0, 1), so (x * n) >> HOP_BITS is
-        # uniform over 0, ..., n - 1.
-        choice = (bits * self.count[path]) >> HOP_BITS
-        return np.asarray(self._eligible[self._first[path] + choice])
+        # A spine's links are `planes` apart. Within a pod, they all stay `NO_LINK`.
+        first_up, first_down = first_links[CORE_UP, ..., None], first_links[CORE_DOWN, ..., None]
+        offset = (first_up != NO_LINK) * (planes * np.arange(self._links_per_spine))
+        up_links, down_links = first_up + offset, first_down + offset
+        self._up_links, self._down_links = up_links.ravel(), down_links.ravel()
 
+        is_up = routes.rate > 0
+        works = is_up[up_links] & is_up[down_links]
+        self.works = works.any(axis=-1)
+        """By [group, port, uplink]: whether the spine has a way to the target's pod."""
+        self.up = HopChoice(works, is_pinned_hop(up_links, target_of_group, hops))
 
-def _is_pinned_hop(
-    links: IntArray, target_of_group: IntArray, hops: NextHops, link_count: int
-) -> BoolArray:
-    """Return which `links[tier, group, ...]` are pinned for their group's target."""
-    # Each pair (target, link) is encoded as one integer.
-    pairs = target_of_group[:, None, None, None] * link_count + links
-    pinned_pairs = hops.target * link_count + hops.link
-    return np.isin(pairs, pinned_pairs)
+    def mean_loads(self, uplink_load: FloatArray) -> FloatArray:
+        """Return the expected load[link] of the core links."""
+        load = self.up.spread(uplink_load)
+        up_load = sum_by(self._up_links, load, self._link_count)
+        return up_load + sum_by(self._down_links, load, self._link_count)
 
+    def links_of(self, paths: _Paths) -> tuple[IntArray, IntArray]:
+        """Return the link up to the core switch, and the one down from it."""
+        return self._up_links[paths.core_up], self._down_links[paths.core_up]
 
-def _is_highest(rank: IntArray) -> BoolArray:
-    """Mark the maxima along the last axis; the ranks [-1, 0, 0] give [False, True, True]."""
-    return np.asarray(rank == rank.max(axis=-1, keepdims=True))
+    def choice(self, paths: _Paths) -> IntArray:
+        """Return the choice `core` of `Routes`."""
+        stays_in_pod = self._up_links[paths.core_up] == NO_LINK
+        return np.where(stays_in_pod, 0, paths.core_up % self._links_per_spine)

@@ -6,14 +6,14 @@ for every such subflow. The time of a plan is a mean over its samples. Verifying
 draws them again, so their number must never change.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.network.routes import Routes
-from planner.models.flow_splitting.plan import LEFT_TO_ECMP, ExplicitPlan, pinned_part
+from planner.models.flow_splitting.plan import LEFT_TO_ECMP, ExplicitPlan, TieredPlan, pinned_part
 from planner.models.flow_splitting.plans.ecmp_step import Forwarding
 from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.models.flow_splitting.plans.next_hops import next_hops
@@ -34,7 +34,7 @@ def all_hashed(view: View, queue_pairs: int) -> ExplicitPlan:
     # Without parallel links, the plan's columns for lanes are empty.
     has_parallel_links = view.fabric is not None and view.fabric.lanes > 1
     lane = np.zeros(len(step_of_row) if has_parallel_links else 0, dtype=np.int64)
-    return ExplicitPlan(
+    plan = ExplicitPlan(
         step=step_of_row,
         flow=np.concatenate([flows.crossing_ids for flows in steps]),
         spine=np.full(len(step_of_row), LEFT_TO_ECMP),
@@ -43,6 +43,10 @@ def all_hashed(view: View, queue_pairs: int) -> ExplicitPlan:
         down_lane=lane,
         queue_pairs=queue_pairs,
     )
+    if view.fabric is None or view.fabric.core is None:
+        return plan
+    columns = {name: column for name, column in plan if name != "kind"}
+    return TieredPlan(core=np.zeros_like(step_of_row), **columns)
 
 
 def sample_count(view: View, plan: ExplicitPlan) -> int:
@@ -86,7 +90,15 @@ def forwarding(view: View, plan: ExplicitPlan) -> Iterator[Forwarding]:
         yield Forwarding(routes, pinned.routed(routes), hops, subflows, stream=step)
 
 
-def link_times(view: View, plan: ExplicitPlan) -> FloatArray:
-    """Return the time of the busiest link, by [sample, step]."""
+def link_times(
+    view: View, plan: ExplicitPlan, steps: Iterable[Forwarding] | None = None
+) -> FloatArray:
+    """Return the time of the busiest link, by [sample, step].
+
+    `steps` may give the `forwarding` of a plan that differs only in its queue pairs.
+    """
     samples = sample_count(view, plan)
-    return np.column_stack([step.times(samples) for step in forwarding(view, plan)])
+    times = []
+    for step, routing in zip(view.steps, steps or forwarding(view, plan), strict=True):
+        times.append(routing.with_subflows(plan.queue_pairs * step.connections).times(samples))
+    return np.column_stack(times)

@@ -1,8 +1,8 @@
 """Destination-based forwarding: the next hop of each switch for each target NIC under a plan.
 
 A plan can be loaded into the switches as routes only if each switch sends all traffic for a target
-over one link. `next_hops` collects the pairs (target, link) that a plan uses on a two-tier fabric,
-and finds the conflicts.
+over one link. `next_hops` collects the pairs (target, link) that a plan uses, and finds the
+conflicts.
 
 Links are numbered by `Routes`, whose numbers up to `NO_PATH` are placeholders for no link.
 """
@@ -10,14 +10,14 @@ Links are numbered by `Routes`, whose numbers up to `NO_PATH` are placeholders f
 from dataclasses import dataclass
 
 import numpy as np
-from numpy.typing import ArrayLike
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.flow_splitting.network.routes import NO_PATH, Routes
+from planner.models.flow_splitting.network.routes import NO_PATH, Routed, Routes
 from planner.models.flow_splitting.plan import RulePlan, pinned_part, uses_ecmp
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import Fabric
 
 
 @dataclass(frozen=True, eq=False)
@@ -42,27 +42,56 @@ def targets(routes: Routes) -> IntArray:
     return np.where(flows.target_host >= 0, flows.target_host, hosts + flows.target)
 
 
+def table_keys(routes: Routes) -> IntArray:
+    """Return for each flow the flat index of [target, sender].
+
+    The sender is a leaf, or a NIC if that chooses among its ports. Leaves are numbered first.
+    """
+    fabric = routes.fabric
+    sender = routes.flows.source
+    if fabric.port is not None:  # NICs have several ports.
+        source_nic, _ = routes.flows.nics
+        sender = np.where(source_nic >= 0, fabric.leaves + source_nic, sender)
+    return targets(routes) * _sender_count(fabric) + sender
+
+
+def sender_of(fabric: Fabric, key: int) -> int:
+    """Return the sender of one of the `table_keys`."""
+    return key % _sender_count(fabric)
+
+
+def _sender_count(fabric: Fabric) -> int:
+    return fabric.leaves + len(fabric.host_leaf)
+
+
 def link_tails(routes: Routes) -> IntArray:
     """Return node[link]: a number for the switch or NIC that sends on it; -1 for no link.
 
-    Each plane has its own copy of a leaf, and of a spine unless the planes share those. A NIC with
-    several ports counts as a switch, because it needs a route to choose its port.
+    Each plane has its own copy of a leaf, and of a spine or core switch unless the planes share
+    those. A NIC with several ports counts as a switch, because it needs a route to choose its port.
     """
     fabric = routes.fabric
     has_planes = fabric.port is not None
+    pods = 1 if fabric.core is None else len(fabric.core)
 
-    # Leaves are numbered first, then spines, then NICs. Switch i has the number i * lanes, or
-    # i * lanes + p for its copy in plane p. The arrays are [leaf, spine, lane], like the links.
+    # Leaves are numbered first, then the spines pod by pod, then core switches, then NICs. Switch i
+    # has the number i * lanes, or i * lanes + p for its copy in plane p. The arrays have the shapes
+    # of the tiers, and are in their order: placeholders, uplinks, downlinks, core links and ports.
     leaf, spine, lane = np.indices(fabric.up.shape)
     leaf_copy = leaf * fabric.lanes + (lane if has_planes else 0)
     spine_plane = lane if fabric.has_separate_planes else 0
-    spine_copy = (fabric.leaves + spine) * fabric.lanes + spine_plane
+    spine_switch = fabric.leaves + fabric.pod(leaf) * fabric.spines + spine
+    tails = [np.full(NO_PATH + 1, -1), leaf_copy, spine_switch * fabric.lanes + spine_plane]
 
-    # In the order of `Routes`: placeholders, uplinks, downlinks, and the ports up and down.
-    tails: list[ArrayLike] = [np.full(NO_PATH + 1, -1), leaf_copy, spine_copy]
+    if fabric.core is not None:
+        pod, spine, core, plane = np.indices(fabric.core.shape)
+        spine_switch = fabric.leaves + pod * fabric.spines + spine
+        core_switch = fabric.leaves + pods * fabric.spines + spine * routes.cores + core
+        tails += [spine_switch * fabric.lanes + plane, core_switch * fabric.lanes + plane]
+
     if fabric.port is not None:
         host, plane = np.indices(fabric.port.shape)
-        nic = spine_copy.max() + 1 + host
+        nic = tails[-1].max() + 1 + host
         leaf_of_port = fabric.host_leaf[host] * fabric.lanes + plane
         tails += [nic, leaf_of_port]
     return np.concatenate([np.ravel(tail) for tail in tails])
@@ -84,10 +113,10 @@ def is_mod_k(plan: FabricPlan) -> bool:
 def next_hops(view: View, plan: FabricPlan) -> NextHops:
     """Return the next hops that a valid plan prescribes, over all steps and jobs.
 
-    Raises `CapabilityError` for graphs, fat-trees, and steps with too many flows to list.
+    Raises `CapabilityError` for graphs, and for steps with too many flows to list.
     """
-    if view.fabric is None or view.fabric.core is not None:
-        raise CapabilityError("routes per target need a leaf-spine fabric with two tiers")
+    if view.fabric is None:
+        raise CapabilityError("routes per target need a leaf-spine fabric or a fat-tree")
     tail = link_tails(Routes(view.fabric))
     link_count = len(tail)
 
@@ -98,10 +127,11 @@ def next_hops(view: View, plan: FabricPlan) -> NextHops:
     pairs = []
     for subflows in list_subflows(view, without_ecmp):
         routes = Routes(view.fabric, subflows.flows)
-        # `links` has a row for each hop of a path (uplink, downlink, and any ports), with a
+        flow, route = _distinct_paths(routes, subflows.routed(routes))
+        # `links` has a row for each hop of a path (uplink, downlink, core links, ports), with a
         # placeholder where the path skips that hop.
-        links = routes.links(subflows.flow, subflows.routed(routes).route)
-        pair = targets(routes)[subflows.flow] * link_count + links  # [hop, subflow]
+        links = routes.links(flow, route)
+        pair = targets(routes)[flow] * link_count + links  # [hop, subflow]
         is_real_link = links > NO_PATH
         pairs.append(pair[is_real_link])
     target, link = np.divmod(np.unique(np.concatenate(pairs)), link_count)
@@ -111,3 +141,10 @@ def next_hops(view: View, plan: FabricPlan) -> NextHops:
     target, link = target[order], link[order]
     is_repeated = (np.diff(target) == 0) & (np.diff(tail[link]) == 0)
     return NextHops(target, link, np.flatnonzero(is_repeated))
+
+
+def _distinct_paths(routes: Routes, subflows: Routed) -> tuple[IntArray, IntArray]:
+    """Return the flow and the route of one subflow for each sender, target and route."""
+    flow, route, _ = subflows
+    _, first = np.unique(table_keys(routes)[flow] * routes.count + route, return_index=True)
+    return flow[first], route[first]

@@ -6,9 +6,10 @@ The columns determine the kind of plan. On a graph, `path` gives a plan of paths
 rows are amounts per source and link. On a fabric:
 
 - `from leaf` gives an aggregated plan, with amounts per pair of leaves and spine;
-- `queue pairs`, or the spine `ECMP`, gives a plan that leaves flows to hashing;
 - `path` gives a tiered plan, for a fat-tree or planes;
 - any other table gives an explicit plan, with one spine per subflow.
+
+With `queue pairs`, or with `ECMP` in place of a spine, the last two leave flows to hashing.
 
 `uplink` and `downlink` choose the lane: one of the parallel links, or the plane.
 """
@@ -81,29 +82,31 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
         if column in table:
             subflows[field] = table.integers(column)
 
-    if "queue pairs" in table or (view.may_hash and ECMP_NAME in table.texts("spine")):
+    kind = ExplicitPlan
+    if "path" in table:
+        kind = TieredPlan
+        subflows["spine"], subflows["core"] = _switches(table, labels)
+        # The paths are checked before rows are merged, while each subflow still matches its row.
+        _check_paths(instance, table, TieredPlan.model_validate({**subflows, "size": size}))
+    elif "queue pairs" in table or (view.may_hash and ECMP_NAME in table.texts("spine")):
         # `LEFT_TO_ECMP` is -1, so the shift maps the first name to it and the spines to 0, 1, ...
         subflows["spine"] = table.positions("spine", [ECMP_NAME, *labels.spines]) + LEFT_TO_ECMP
-        return ExplicitPlan.model_validate(
-            {**subflows, "size": size, "queue_pairs": _queue_pairs(table)}
-        )
-
-    if "path" not in table:
+    else:
         subflows["spine"] = table.positions("spine", labels.spines)
-        return ExplicitPlan.model_validate(_merge_duplicates(subflows, size))
 
-    # The paths are checked before rows are merged, while each subflow still matches its row.
-    subflows["spine"], subflows["core"] = _switches(table, labels)
-    _check_paths(instance, table, TieredPlan.model_validate({**subflows, "size": size}))
-    return TieredPlan.model_validate(_merge_duplicates(subflows, size))
+    hashed_rows = np.flatnonzero(subflows["spine"] == LEFT_TO_ECMP)
+    if "queue pairs" in table or len(hashed_rows):
+        queue_pairs = _queue_pairs(table, hashed_rows)
+        return kind.model_validate({**subflows, "size": size, "queue_pairs": queue_pairs})
+    return kind.model_validate(_merge_duplicates(subflows, size))
 
 
-def _queue_pairs(table: EditedTable) -> int:
+def _queue_pairs(table: EditedTable, hashed_rows: IntArray) -> int:
     """Return the queue pairs per connection, which NCCL sets for a whole job."""
     if "queue pairs" not in table:
-        row = table.texts("spine").index(ECMP_NAME)
+        column = "path" if "path" in table else "spine"
         fix = "Add the column, with 16 in every row."
-        raise table.error(row, "spine", "a hashed flow needs `queue pairs`", fix)
+        raise table.error(int(hashed_rows[0]), column, "a hashed flow needs `queue pairs`", fix)
 
     counts = table.integers("queue pairs").tolist()
     for row, count in enumerate(counts):
@@ -156,7 +159,9 @@ def _switches(table: EditedTable, labels: Labels) -> tuple[IntArray, IntArray]:
     core = np.zeros(len(table), dtype=np.int64)
     for row, hops in enumerate(_hops(table)):
         # The spine is the second switch. An unknown name gives 0, which `_check_paths` refuses.
-        if len(hops) > 1:
+        if hops[1:-1] == [ECMP_NAME]:
+            spine[row] = LEFT_TO_ECMP
+        elif len(hops) > 1:
             spine_name = _PLANE_AND_POD.sub("", hops[1])
             spine[row] = labels.spines.find(spine_name) or 0
 

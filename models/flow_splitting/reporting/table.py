@@ -132,9 +132,13 @@ def _tiered_paths(
 
         # `number` encodes a path's two lanes, its spine and its core switch as one integer.
         routes = Routes(fabric, instance.view.steps[step].flows)
-        route = routes.number(up, plan.spine[selected], plan.core[selected], down)
+        spine = plan.spine[selected]
+        route = routes.number(up, spine.clip(min=0), plan.core[selected], down)
         switches = labels.paths(routes, plan.flow[selected], route)
-        paths[in_step] = [" > ".join(path) for path in switches]
+        paths[in_step] = [
+            " > ".join((path[0], ECMP_NAME, path[-1]) if is_hashed else path)
+            for path, is_hashed in zip(switches, spine == LEFT_TO_ECMP, strict=True)
+        ]
     return paths
 
 

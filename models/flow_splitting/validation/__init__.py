@@ -48,9 +48,9 @@ def find_issues(
         return  # Checking the workload would build the fabric's arrays.
 
     # Any other value of `routes` asks for one next hop per target, as in a forwarding table.
-    if workload.routes != "per_flow" and topology.kind != "leaf_spine":
-        message = f"routes per target need a `leaf_spine` topology, and this is a `{topology.kind}`"
-        fix = "Remove `routes`, or describe the fabric (or one pod of it) as a `leaf_spine`."
+    if workload.routes != "per_flow" and isinstance(topology, Graph):
+        message = "routes per target need a `leaf_spine` or a `fat_tree`, and this is a `graph`"
+        fix = "Remove `routes`, or describe the fabric as one of these kinds."
         yield Issue(code="out-of-range", loc=("workload", "routes"), message=message, fix=fix)
 
     has_training = workload.training or any(job.training for job in workload.jobs)

@@ -216,7 +216,7 @@ def _connection_warnings(instance: FlowSplitting, run: Run) -> tuple[PlanWarning
         return ()
 
     fix = "give the option `queue_pairs=1`"
-    if instance.topology.kind == "leaf_spine":
+    if instance.view.fabric is not None:
         fix = f"write `workload.routes: per_target_or_ecmp`, or {fix}"
     message = f"Each flow is hashed once, but NCCL opens several connections. To count them, {fix}."
     return (PlanWarning(code="ecmp-single-connection", field="workload.routes", message=message),)

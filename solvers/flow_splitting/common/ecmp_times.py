@@ -7,14 +7,21 @@ from planner.models.flow_splitting.costs.nic_time import host_time, nic_time
 from planner.models.flow_splitting.evaluation.startup import startup_time
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import ExplicitPlan
+from planner.models.flow_splitting.plans.ecmp_step import Forwarding
 from planner.models.flow_splitting.plans.hashing import link_times
 from planner.solvers.contract import Answer, Spread
 from planner.solvers.flow_splitting.common.answer import answer_for, simple_proofs
 
 
-def hashed_answer(instance: FlowSplitting, plan: ExplicitPlan) -> Answer:
-    """Return a plan that leaves flows to ECMP, with its mean time and the spread of the samples."""
-    spread = statistics(instance, link_times(instance.view, plan), seed=0)["completion_time"]
+def hashed_answer(
+    instance: FlowSplitting, plan: ExplicitPlan, steps: list[Forwarding] | None = None
+) -> Answer:
+    """Return a plan that leaves flows to ECMP, with its mean time and the spread of the samples.
+
+    `steps` may give the `forwarding` of a plan that differs only in its queue pairs.
+    """
+    link_time = link_times(instance.view, plan, steps)
+    spread = statistics(instance, link_time, seed=0)["completion_time"]
     proofs = simple_proofs(instance.view)
     spreads = {"completion_time": spread}
     return answer_for(instance, plan, proofs, objective=spread.mean, statistics=spreads)

@@ -35,8 +35,8 @@ def with_deployment(
 
     The plan must fix the path of every flow, and leave none to ECMP's hash.
     """
-    # Only plans on two tiers can be exported as routes.
-    if not isinstance(plan, FabricPlan) or instance.topology.kind != "leaf_spine":
+    # Only plans on a fabric can be exported as routes.
+    if not isinstance(plan, FabricPlan):
         if instance.pin:  # The user has fixed some paths, which tuned ECMP cannot keep.
             return _if_paths_can_be_chosen(summary, "Stock NCCL cannot follow the plan.")
         instruction = _lower_first(ecmp_instruction(tuning))

@@ -1,4 +1,4 @@
-"""Monte Carlo estimate of the completion time after the worst failure of one leaf-spine link.
+"""Monte Carlo estimate of the completion time after the worst failure of one link.
 
 Nothing is replanned: flows that lose their path are hashed onto the remaining ones by ECMP.
 `worst_failure` has three steps:
@@ -7,7 +7,8 @@ Nothing is replanned: flows that lose their path are hashed onto the remaining o
 2. Sample the time after the failure of each, for as many links as the work limit allows.
 3. Sample the worst link again, for an unbiased mean.
 
-A link fails in both directions. It is numbered by its flat index in [leaf, spine, parallel link].
+A link fails in both directions. It joins two switches, and has the number that `Routes` gives to
+its upward direction.
 """
 
 from dataclasses import replace
@@ -15,9 +16,10 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import rank_by
 from planner.models.flow_splitting.costs.nic_time import nic_time
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.routes import CORE_UP, LEAF_UP, Routes
 from planner.models.flow_splitting.network.traffic import PerFlow
 from planner.models.flow_splitting.plan import pinned_part, uses_ecmp
 from planner.models.flow_splitting.plans.ecmp_step import Forwarding
@@ -113,13 +115,18 @@ def worst_failure(
     """
     failures = _FailureSampler(view, plan, subflow_counts, follows_plan=follows_plan)
     link_load, hashed_subflows = failures.intact_loads()
-    links = _links_by_risk(failures.fabric, link_load)
+    tiers = [LEAF_UP] if failures.fabric.core is None else [LEAF_UP, CORE_UP]
+    by_tier = [_links_by_risk(failures.routes, link_load, tier) for tier in tiers]
+
+    # The tiers take turns, since the estimate compares only links of one tier well.
+    tier_of_link = np.repeat(tiers, [len(links) for links in by_tier])
+    links = np.concatenate(by_tier)[np.argsort(rank_by(tier_of_link), kind="stable")]
 
     # The work limit pays for `total_samples`. These are divided among the riskiest links, which are
     # as many as can get about `MIN_SAMPLES` each.
     total_samples = 1 + MAX_WORK // failures.work_per_sample(hashed_subflows)
-    tried = links[: 1 + total_samples // MIN_SAMPLES]
-    samples_per_link = min(MAX_SAMPLES, total_samples // len(tried))
+    tried = links[: max(len(tiers), 1 + total_samples // MIN_SAMPLES)]
+    samples_per_link = min(MAX_SAMPLES, max(1, total_samples // len(tried)))
     worst = max(tried, key=lambda link: failures.mean_time(link, samples_per_link))
 
     # The largest of many noisy means is too high, so that link is sampled afresh, with a quarter
@@ -143,28 +150,24 @@ class _FailureSampler:
         self._rng = np.random.default_rng(0)
 
         self._next_hops = next_hops(view, plan)
-        self._routes = Routes(self.fabric)
+        self.routes = Routes(self.fabric)
         listings = list_subflows(view, pinned_part(plan) if uses_ecmp(plan) else plan)
-        self._pinned = [listing.routed(self._routes) for listing in listings]
+        self._pinned = [listing.routed(self.routes) for listing in listings]
         """For each step, the subflows to which the plan gives a fixed path."""
 
     def intact_loads(self) -> tuple[FloatArray, int]:
         """Return the plan's mean loads without a failure, and the number of its hashed subflows.
 
-        The loads are summed over all steps, and are by [up or down, leaf, link of the leaf].
+        The loads are summed over all steps, and are by link.
         """
-        routes = self._routes
-        load = np.zeros(len(routes.rate))
+        load = np.zeros(len(self.routes.rate))
         hashed_subflows = 0
         for step, pinned, count in zip(self._view.steps, self._pinned, self._counts, strict=True):
             # `Forwarding` keeps the pinned paths that work, and hashes every other flow.
             intact = Forwarding(Routes(self.fabric, step.flows), pinned, self._next_hops, count)
             load += step.repeat * intact.mean_loads()
             hashed_subflows += int(intact.subflows.sum())
-
-        # Tiers 0 and 1 are the uplinks and the downlinks of the leaves.
-        leaf_links = load[routes.tier_start[0] : routes.tier_start[2]]
-        return leaf_links.reshape(2, self.fabric.leaves, -1), hashed_subflows
+        return load, hashed_subflows
 
     def work_per_sample(self, hashed_subflows: int) -> int:
         """Estimate the links and subflows that one sample of all steps visits."""
@@ -179,7 +182,12 @@ class _FailureSampler:
             # The flows that lose their path are estimated as those of one leaf.
             displaced_subflows = int(np.max(count)) * flows // self.fabric.leaves
             work += flows + displaced_subflows + self.fabric.up.size
-        return work
+        # Core switches double the links of a path.
+        return (
+            work
+            if self.fabric.core is None
+            else 2 * (work + len(self._counts) * self.fabric.core.size)
+        )
 
     def mean_time(self, link: int, samples: int, first_sample: int = 0) -> float:
         """Return the mean completion time without a link; infinite if a flow then has no path.
@@ -209,8 +217,14 @@ class _FailureSampler:
 
     def _without_link(self, link: int) -> Fabric:
         """Return the fabric in which a link is down in both directions."""
+        tier_start = self.routes.tier_start
+        if self.fabric.core is not None and link >= tier_start[CORE_UP]:
+            core = self.fabric.core.copy()
+            core.flat[link - tier_start[CORE_UP]] = 0.0
+            return replace(self.fabric, core=core)
+
         rate = np.array([self.fabric.up, self.fabric.down])
-        leaf, spine, parallel_link = np.unravel_index(link, self.fabric.up.shape)
+        leaf, spine, parallel_link = np.unravel_index(link - tier_start[LEAF_UP], rate[0].shape)
         rate[:, leaf, spine, parallel_link] = 0.0
 
         # On a plain leaf-spine fabric, the ECMP `Sampler` expects the working lanes to come first.
@@ -221,21 +235,24 @@ class _FailureSampler:
         return replace(self.fabric, up=up, down=down)
 
 
-def _links_by_risk(fabric: Fabric, load: FloatArray) -> IntArray:
-    """Return the working links, the riskiest first, from load[up or down, leaf, link of the leaf].
+def _links_by_risk(routes: Routes, link_load: FloatArray, tier: int) -> IntArray:
+    """Return the working links of an upward tier, the riskiest first.
 
-    A failure hurts most where the link is busy and its leaf has little capacity left. The risk is
-    the time of the link plus that of its leaf without it, in the worse direction.
+    A failure hurts most where the link is busy and its *end*, a leaf or a pod, has little capacity
+    left. The risk is the time of the link plus that of its end without it, in the worse direction.
     """
-    rate = np.reshape([fabric.up, fabric.down], load.shape)
-    leaf_load = load.sum(axis=2, keepdims=True)
+    both_directions = slice(routes.tier_start[tier], routes.tier_start[tier + 2])
+    shape = (2, len(routes.tiers[tier]), -1)  # [up or down, end, link of the end]
+    load = link_load[both_directions].reshape(shape)
+    rate = routes.rate[both_directions].reshape(shape)
+
+    end_load = load.sum(axis=2, keepdims=True)
     remaining_rate = rate.sum(axis=2, keepdims=True) - rate
     with np.errstate(divide="ignore", invalid="ignore"):
         link_time = load / rate
-        leaf_time_without_link = leaf_load / remaining_rate
-        up_risk, down_risk = link_time + leaf_time_without_link
+        end_time_without_link = end_load / remaining_rate
+        up_risk, down_risk = link_time + end_time_without_link
     risk = np.fmax(up_risk, down_risk).ravel()
 
-    links = np.argsort(-risk, kind="stable")
-    is_working = fabric.up.flat[links] > 0
-    return np.asarray(links[is_working])
+    links = routes.tier_start[tier] + np.argsort(-risk, kind="stable")
+    return np.asarray(links[routes.rate[links] > 0])

@@ -1,10 +1,12 @@
-"""Writes the planned next hops of a leaf-spine fabric as route maps for the routing suite FRR.
+"""Writes the planned next hops of a Clos fabric as route maps for the routing suite FRR.
 
-The maps only break BGP's ties between equal paths. Leaves set a route's origin attribute, and
-spines its MED. Both are compared after local preference and AS path length, so a drained spine or a
-detour never wins. Spines cannot use the origin, since it is advertised onwards and would attract
-the unplanned traffic of all leaves. The MED ranks the routes of one neighbouring AS, which suffices
-for a spine's choice among its parallel links to a leaf.
+The maps only break BGP's ties between equal paths. A switch chooses its uplink by a route's origin
+attribute, and its downlink by the MED. Both are compared after local preference and AS path length,
+so a drained spine or a detour never wins. The MED ranks only the routes of one neighbouring AS,
+which suffices for a choice among parallel downlinks.
+
+The origin is advertised onwards, so a spine that pins a core switch would attract or repel the
+hashed traffic of its leaves. These therefore give all their routes to such a prefix one origin.
 """
 
 # A prefix is pinned if the plan chooses its next hop. These lines of a leaf pin one to `swp1`:
@@ -34,6 +36,7 @@ from planner.formats.flow_splitting.plans.bgp_sessions import Pins, pins_by_swit
 from planner.formats.options import Options
 from planner.loading.output import write_files
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.topologies.fabrics.leaf_spine import FatTree
 from planner.results.result import Result
 
 IP_KEYWORD = {4: "ip", 6: "ipv6"}
@@ -54,7 +57,7 @@ Only if neither the neighbour nor its peer group has an inbound route map (for I
     router bgp
      address-family ipv4 unicast
       neighbor NEIGHBOUR_OR_GROUP route-map TOPOPLAN-IN in
-Cover every session between leaves and spines. About 5 s after loading a plan,
+Cover every session between {switches}. About 5 s after loading a plan,
 `show ip route PREFIX` must list one next hop for each prefix in the switch's file.
 Graceful shutdown and prepending drain a spine as usual. Before a drain by MED, remove the plan.
 Neither the set-up nor a plan is saved. Repeat both after FRR restarts or reloads its configuration.
@@ -77,7 +80,10 @@ def write_policy(
     notes += [f"The routes take effect only after the set-up in {path.name!r}."]
     logging.getLogger(__name__).warning("%s", "\n".join(notes))
 
-    files = {path: _comments([*notes, SET_UP])}
+    switches = "leaves and spines"
+    if isinstance(instance.topology, FatTree):
+        switches = "switches, and load the files of every tier"
+    files = {path: _comments([*notes, SET_UP.format(switches=switches)])}
     for switch, pins in pins_of.items():
         remove, load = _called_map(pins)
         title = TITLE.format(switch=switch, job=instance.name)
@@ -92,7 +98,6 @@ def _called_map(pins: Pins) -> tuple[str, str]:
     Each neighbour with pinned prefixes gets two entries: the first prefers its own routes to these
     prefixes, and the second avoids everyone else's.
     """
-    prefer, avoid = _actions(pins)
     entry_numbers = itertools.count(1)
     remove = EMPTY_POLICY
     load = ""
@@ -102,18 +107,29 @@ def _called_map(pins: Pins) -> tuple[str, str]:
             remove += f"no {ip} prefix-list {name}\n"
 
             if prefix_list := _prefix_list(name, version, prefixes):
+                prefer, avoid = _actions(pins, neighbour)
                 match = f"match {ip} address prefix-list {name}"
                 load += prefix_list
                 load += _entry(
                     "TOPOPLAN", next(entry_numbers), match, f"match peer {neighbour}", prefer
                 )
                 load += _entry("TOPOPLAN", next(entry_numbers), match, avoid)
+
+        if pins.pinned_above is not None:
+            name = f"TOPOPLAN-ECMP-V{version}"
+            remove += f"no {ip} prefix-list {name}\n"
+            if prefix_list := _prefix_list(name, version, pins.pinned_above):
+                match = f"match {ip} address prefix-list {name}"
+                load += prefix_list
+                load += _entry("TOPOPLAN", next(entry_numbers), match, "set origin incomplete")
     return remove, load
 
 
-def _actions(pins: Pins) -> tuple[str, str]:
+def _actions(pins: Pins, neighbour: str) -> tuple[str, str]:
     """Return the action on a prefix from its planned neighbour, and from any other."""
-    if pins.among_parallel_links:  # A spine; FRR calls the MED `metric`, and the lowest one wins.
+    if (
+        neighbour in pins.among_parallel_links
+    ):  # FRR calls the MED `metric`, and the lowest one wins.
         return "", "set metric +1"
     return "set origin igp", "set origin incomplete"
 

@@ -99,8 +99,12 @@ def tier_loads(
     working_links = [link for link in np.flatnonzero(numbering.rate).tolist() if link != NO_LINK]
     names = {link: labels.link(numbering, link) for link in working_links}
 
-    for step, subflows in enumerate(list_subflows(instance.view, plan)):
-        routes = Routes(fabric, subflows.flows)
-        load = routes.loads(subflows.routed(routes))
+    if uses_ecmp(plan):
+        loads = (step.mean_loads() for step in forwarding(instance.view, plan))
+    else:
+        steps = list_subflows(instance.view, plan)
+        loads = (Routes(fabric, step.flows).loads(step.routed(numbering)) for step in steps)
+
+    for step, load in enumerate(loads):
         for link, (source, target, lane) in names.items():
-            yield step, source, target, lane, float(load[link]), float(routes.rate[link])
+            yield step, source, target, lane, float(load[link]), float(numbering.rate[link])

@@ -1,4 +1,4 @@
-"""Finds the BGP session of each link between a leaf and a spine.
+"""Finds the BGP session of each link between two switches.
 
 FRR knows a session by its *neighbour*, which is a local interface or the peer's address. The names
 come from `topology.interfaces`, and from the CSV file of the option `neighbours`, which overrides
@@ -25,7 +25,7 @@ from planner.loading.words import choices
 from planner.models.flow_splitting.evaluation.fabric_names import LinkLabel
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.routes import LEAF_DOWN, LEAF_UP, Routes
+from planner.models.flow_splitting.network.routes import CORE_DOWN, LEAF_DOWN, LEAF_UP, Routes
 
 _INTERFACE = re.compile(r"[A-Za-z][\w.-]{0,14}", re.ASCII)
 NEIGHBOUR = re.compile(_INTERFACE.pattern + r"|\d+(\.\d+){3}|[\dA-Fa-f]+:[\dA-Fa-f:]+", re.ASCII)
@@ -46,22 +46,22 @@ class Sessions(NamedTuple):
     """The neighbours that are only ports of `topology.interfaces`, and so assume unnumbered BGP."""
 
 
-def leaf_spine_links(instance: FlowSplitting, routes: Routes) -> dict[int, LinkLabel]:
-    """Return the switch, peer and lane of each uplink and downlink, by its number in `routes`."""
+def switch_links(instance: FlowSplitting, routes: Routes) -> dict[int, LinkLabel]:
+    """Return the switch, peer and lane of each link between switches, by its number in `routes`."""
     labels = Labels(instance)
-    # The two tiers are consecutive: from leaves up to spines, and from spines down to leaves.
-    links = range(routes.tier_start[LEAF_UP], routes.tier_start[LEAF_DOWN + 1])
+    last_tier = LEAF_DOWN if routes.fabric.core is None else CORE_DOWN
+    links = range(routes.tier_start[LEAF_UP], routes.tier_start[last_tier + 1])
     return {link: labels.link(routes, link) for link in links}
 
 
 def is_downlink(routes: Routes, link: int) -> bool:
-    """Return whether one of the `leaf_spine_links` leads down; the uplinks are numbered first."""
-    return bool(link >= routes.tier_start[LEAF_DOWN])
+    """Return whether one of the `switch_links` leads down."""
+    return routes.tier_of(link) in (LEAF_DOWN, CORE_DOWN)
 
 
 def find_sessions(instance: FlowSplitting, routes: Routes, options: Options) -> Sessions:
-    """Return the sessions of all leaves, and of the spines that have a choice of downlinks."""
-    link_ends = leaf_spine_links(instance, routes)
+    """Return the sessions of all uplinks, and of the downlinks among which a switch chooses."""
+    link_ends = switch_links(instance, routes)
     interfaces = getattr(instance.topology, "interfaces", {})
     listed = _listed_neighbours(link_ends, options)
     with_choice = _switches_with_choice_of_lane(routes, link_ends)
@@ -91,18 +91,17 @@ def find_sessions(instance: FlowSplitting, routes: Routes, options: Options) -> 
 
 
 def _switches_with_choice_of_lane(routes: Routes, link_ends: dict[int, LinkLabel]) -> set[str]:
-    """Return the leaves and spines that may send on a working link beyond the first lane."""
+    """Return the switches that may send on a working downlink beyond the first lane."""
     # No switch joins the planes, so none can choose between them.
     if routes.fabric.has_separate_planes:
         return set()
-    working = [ends for link, ends in link_ends.items() if routes.rate[link] > 0]
-    return {ends.tail for ends in working if ends.lane > 0}
+    working = [link for link in link_ends if routes.rate[link] > 0 and is_downlink(routes, link)]
+    return {link_ends[link].tail for link in working if link_ends[link].lane > 0}
 
 
 def _position_in_row(routes: Routes, lane: int) -> int:
     """Return the position of a link among the neighbours in the row of its switch and peer."""
-    # No fabric here has cores.
-    has_planes = routes.fabric.has_cores_or_planes
+    has_planes = routes.fabric.port is not None
     if has_planes:
         return 0  # Each plane has its own leaves, so only one link leads to a peer.
     return lane

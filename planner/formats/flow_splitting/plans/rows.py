@@ -191,7 +191,7 @@ def _ecmp_rows(instance: FlowSplitting, step: int, routing: Forwarding) -> Itera
     listed = routing.routes.flows_to_route
     route = np.zeros(len(flows), dtype=np.int64)
     route[routing.pinned.flow] = routing.pinned.route
-    up_lane, spine, _, down_lane = routing.routes.choices(route[listed])
+    up_lane, spine, core, down_lane = routing.routes.choices(route[listed])
     unsplit = ListedSubflows(
         flows,
         flow=listed,
@@ -199,6 +199,7 @@ def _ecmp_rows(instance: FlowSplitting, step: int, routing: Forwarding) -> Itera
         size=flows.size[listed],
         up_lane=up_lane,
         down_lane=down_lane,
+        core=core,
     )
 
     # Split each hashed flow equally over its queue pairs, whose spines are not known.

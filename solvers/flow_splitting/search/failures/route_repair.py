@@ -20,7 +20,8 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP, uses_ecmp
 from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.plans.listing import FabricPlan
-from planner.models.flow_splitting.plans.route_table import route_table, table_keys
+from planner.models.flow_splitting.plans.next_hops import table_keys
+from planner.models.flow_splitting.plans.route_table import route_table
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
 from planner.solvers.flow_splitting.common.queue_pairs import usable_counts

@@ -19,10 +19,10 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP, ExplicitPlan, uses_ecmp
-from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
+from planner.models.flow_splitting.plans.hashing import all_hashed, forwarding, sample_count
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
-from planner.solvers.flow_splitting.common.answer import simple_proofs
+from planner.solvers.flow_splitting.common.answer import completion_time, simple_proofs
 from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
 from planner.solvers.flow_splitting.common.queue_pairs import usable_counts
 from planner.solvers.flow_splitting.search.routes.link_packing import LinkPacking
@@ -61,21 +61,27 @@ def hash_remainder(
 
     queue_pair_counts, _ = usable_counts(instance)  # The numbers of queue pairs worth trying.
 
-    def try_plan(plan: ExplicitPlan) -> float:
-        """Return the time of a plan, and keep it if it is the best."""
+    def try_plan(plan: ExplicitPlan, cutoff: float) -> float:
+        """Return the time of a plan, and keep it if it is the best; infinite if above `cutoff`."""
         nonlocal best
         sampled_plan = _with_most_queue_pairs(view, plan, queue_pair_counts)
         if sampled_plan is None:
             return math.inf
 
-        answer = hashed_answer(instance, sampled_plan)
+        # The busiest link takes no less on average than the largest mean load does.
+        steps = list(forwarding(view, sampled_plan))
+        mean_load_times = [step.routes.times(step.mean_loads()).max() for step in steps]
+        if completion_time(view, mean_load_times) > cutoff:
+            return math.inf
+
+        answer = hashed_answer(instance, sampled_plan, steps)
         if time_of(answer) * NOISE_FACTOR < time_of(best):
             best = answer
             run.report("hashing the remainder", answer=best)
         return time_of(answer)
 
     plain_ecmp = all_hashed(view, queue_pairs=1)
-    try_plan(plain_ecmp)
+    try_plan(plain_ecmp, cutoff=time_of(best))
 
     # As the level is lowered, the time first falls, and then rises towards that of plain ECMP.
     plans = _plans_by_level(search, step_bound, plain_ecmp)
@@ -84,7 +90,7 @@ def hash_remainder(
         plan = next(plans, None)
         if plan is None:
             break
-        time = try_plan(plan)
+        time = try_plan(plan, cutoff=NOISE_FACTOR * previous_time)
         if time > NOISE_FACTOR * previous_time:
             break
         previous_time = time
@@ -112,10 +118,15 @@ def _with_most_queue_pairs(
 
 def _with_fewer_queue_pairs(instance: FlowSplitting, best: Answer, run: Run) -> Answer:
     """Halve the queue pairs of a plan for as long as it is not measurably slower than at first."""
+    plan = best.plan
+    if not uses_ecmp(plan):
+        return best
+
     max_time = NOISE_FACTOR * time_of(best)
-    while uses_ecmp(best.plan) and best.plan.queue_pairs > 1 and run.stopping() is None:
-        halved = best.plan.model_copy(update={"queue_pairs": best.plan.queue_pairs // 2})
-        answer = hashed_answer(instance, halved)
+    steps = list(forwarding(instance.view, plan))
+    while plan.queue_pairs > 1 and run.stopping() is None:
+        plan = plan.model_copy(update={"queue_pairs": plan.queue_pairs // 2})
+        answer = hashed_answer(instance, plan, steps)
         if time_of(answer) > max_time:
             break
         best = answer
@@ -154,8 +165,10 @@ def _plans_by_level(
 def with_routes(plan: ExplicitPlan, routes: Routes, route: IntArray) -> ExplicitPlan:
     """Return the plan in which each flow takes route[flow], which may be `LEFT_TO_ECMP`."""
     # `LEFT_TO_ECMP` is negative and cannot be decoded, so route 0 stands in for it.
-    up_lane, spine, _, down_lane = routes.choices(route.clip(0))
+    up_lane, spine, core, down_lane = routes.choices(route.clip(0))
     columns = {"spine": np.where(route == LEFT_TO_ECMP, LEFT_TO_ECMP, spine)}
     if routes.fabric.lanes > 1:
         columns |= {"up_lane": up_lane, "down_lane": down_lane}
+    if routes.fabric.core is not None:
+        columns["core"] = core
     return plan.model_copy(update=columns)

@@ -26,13 +26,19 @@ def mod_k_routes(routes: Routes) -> IntArray:
 
     # Consecutive indices take the spines in turn, and each full turn takes the next lane. If the
     # fabric has planes, these are the lanes, and the sender's index shifts them too.
-    plane_offset = index_on_leaf[flows.source_host] if fabric.has_cores_or_planes else 0
+    plane_offset = index_on_leaf[flows.source_host] if fabric.port is not None else 0
     lane = (shifted_index // fabric.spines + plane_offset) % fabric.lanes
     spine = (shifted_index + lane) % fabric.spines
 
+    # The core switch depends on the target alone, so each spine has one for it. Consecutive targets
+    # that share a spine take its core switches in turn.
+    target_number = hosts_per_leaf * flows.target + index_on_leaf[flows.target_host]
+    core = target_number // min(hosts_per_leaf, fabric.spines) % routes.cores
+
     # A route has the number 0 for a switch that it skips.
+    core = np.where(fabric.pod(flows.source) != fabric.pod(flows.target), core, 0)
     spine = np.where(flows.source != flows.target, spine, 0)
-    return routes.number(up=lane, spine=spine, core=np.zeros_like(lane), down=lane)
+    return routes.number(up=lane, spine=spine, core=core, down=lane)
 
 
 def coloured_routes(routes: Routes, first_flow: IntArray, step_of_group: IntArray) -> IntArray:

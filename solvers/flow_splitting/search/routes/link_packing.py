@@ -1,12 +1,12 @@
 """Packs groups of flows onto links of limited capacity: largest first, then by ejection moves.
 
-A group is either pinned to a route, which is an uplink and a downlink, or left to ECMP.
-The aim is to pin as much traffic as possible while the pinned load of every link stays within a
-given time in each step:
+A group is either pinned to a route, which leads up and then down, or left to ECMP. The aim is to
+pin as much traffic as possible while the pinned load of every link stays within a given time in
+each step:
 
 1. Groups keep the routes of a fully pinned plan, largest first, as far as they fit.
-2. Each hashed group tries a route on which one link has enough free capacity. On the other link it
-   may eject a group that is no larger, which then tries the same.
+2. Each hashed group tries a route with enough free capacity in one direction, up or down. On one
+   link of the other direction it may eject a group that is no larger, which then tries the same.
 
 For equal flows this is partial edge colouring, and the ejections follow its alternating paths.
 """
@@ -18,7 +18,7 @@ from collections import defaultdict
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.network.routes import NO_LINK
+from planner.models.flow_splitting.network.routes import LEAF_DOWN, NO_LINK
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP
 from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
@@ -30,8 +30,8 @@ PATIENCE = 4
 MAX_ATTEMPTS = 100_000
 """Most attempts to pin a group; a permutation of 10,240 NICs needs about this many."""
 
-UPLINK, DOWNLINK = 0, 1
-"""The tiers: the positions of the two links in a path."""
+UPWARDS, DOWNWARDS = slice(0, None, 2), slice(1, None, 2)
+"""The tiers of each direction, as positions in a path."""
 
 
 class LinkPacking:
@@ -56,15 +56,17 @@ class LinkPacking:
         finite_rate = np.where(np.isfinite(routes.rate), routes.rate, 0)
         self._free_capacity = np.outer(finite_rate, time * TIME_SLACK)
         """Free bytes[link, step]."""
+        self._free_capacity[NO_LINK] = np.inf
         self._groups_on: dict[int, set[int]] = defaultdict(set)
         """The pinned groups on each link."""
         self._path = routes.links(search.first_flow, search.best_route).T
         """Link[group, tier] of the route that a group has, or had last."""
 
-        # `switch_of_link` is the switch that sends on a link, which for a downlink is its spine.
-        shape = (search.target.max() + 1, search.switch_of_link.max() + 1)
-        self._downlink = np.zeros(shape, dtype=np.int32)
-        """By [target, spine]: the downlink on which the spine forwards to the target.
+        # `switch_of_link` is the switch that sends on a link, or -1 for a tier that a path skips.
+        # An extra last column takes these.
+        shape = (search.target.max() + 1, search.switch_of_link.max() + 2)
+        self._next_hop = np.zeros(shape, dtype=np.int32)
+        """By [target, switch above the leaves]: the link on which it forwards to the target.
 
         It is `NO_LINK`, which is 0, until a pinned group chooses one."""
 
@@ -75,8 +77,8 @@ class LinkPacking:
     def improve(self) -> IntArray:
         """Pin further groups by ejection moves, and return route[group].
 
-        The search runs in *phases*. In each, a group may only take a route whose link in one tier,
-        `free_tier`, has enough free capacity. Any ejection is then in the other tier.
+        The search runs in *phases*. In each, a group may only take a route whose links in one
+        direction, `free_tiers`, have enough free capacity. Any ejection is then in the other one.
         """
         hashed = self._largest_first[self.route[self._largest_first] == LEFT_TO_ECMP].tolist()
         attempts_left = MAX_ATTEMPTS
@@ -84,11 +86,11 @@ class LinkPacking:
 
         # One more group is pinned only when a free uplink and a free downlink meet at one spine. A
         # link on which a group is ejected is refilled at once, so a phase moves only the free
-        # capacity of `free_tier`. The tiers take turns: if the free capacity of both moved at once,
-        # they could keep missing each other.
-        tiers = itertools.cycle((DOWNLINK, UPLINK))
+        # capacity of `free_tiers`. The directions take turns: if the free capacity of both moved at
+        # once, they could keep missing each other.
+        directions = itertools.cycle((DOWNWARDS, UPWARDS))
         while failed_phases < PATIENCE:
-            free_tier = next(tiers)
+            free_tiers = next(directions)
             hashed_count = len(hashed)
 
             for _ in range(SWEEPS):
@@ -96,24 +98,24 @@ class LinkPacking:
                     return self.route
                 attempted = hashed[:attempts_left]
                 attempts_left -= len(attempted)
-                hashed = self._sweep(attempted, free_tier)
+                hashed = self._sweep(attempted, free_tiers)
                 if hashed == attempted:  # Nothing was pinned or ejected.
                     break
 
             failed_phases = 0 if len(hashed) < hashed_count else failed_phases + 1
         return self.route
 
-    def _sweep(self, groups: list[int], free_tier: int) -> list[int]:
+    def _sweep(self, groups: list[int], free_tiers: slice) -> list[int]:
         """Try to pin each group; return the groups that failed or were ejected."""
         hashed = []
         for group in groups:
-            left_over = self._insert(group, free_tier)
+            left_over = self._insert(group, free_tiers)
             if left_over is not None:
                 hashed.append(left_over)
         return hashed
 
-    def _insert(self, group: int, free_tier: int) -> int | None:
-        """Try to pin a group on a route whose link in `free_tier` has enough free capacity.
+    def _insert(self, group: int, free_tiers: slice) -> int | None:
+        """Try to pin a group on a route whose links in `free_tiers` have enough free capacity.
 
         Returns the group itself if that fails, the ejected group if there is one, and else `None`.
         """
@@ -123,23 +125,26 @@ class LinkPacking:
         # A link fits if it has enough free capacity in every step, which is the last axis.
         fits = (self._free_capacity[links] >= size[group]).all(axis=2)  # By [tier, route].
 
-        # All groups with one target must leave a spine on the same one of its parallel links.
-        downlink = links[DOWNLINK]
-        next_hop = self._downlink[search.target[group], search.switch_of_link[downlink]]
-        keeps_next_hop = (next_hop == NO_LINK) | (next_hop == downlink)
+        # All groups with one target must leave a spine or a core switch on the same link.
+        later_links = links[LEAF_DOWN:]
+        next_hop = self._next_hop[search.target[group], search.switch_of_link[later_links]]
+        keeps_next_hops = ((next_hop == NO_LINK) | (next_hop == later_links)).all(axis=0)
         is_working = search.routes.rate[links].all(axis=0)  # A link that is down has the rate 0.
-        is_eligible = is_working & keeps_next_hop & fits[free_tier]
+        full_links = len(fits) - fits.sum(axis=0)
+        is_eligible = (
+            is_working & keeps_next_hops & fits[free_tiers].all(axis=0) & (full_links <= 1)
+        )
         if not is_eligible.any():
             return group
 
-        # An eligible route scores 1 or 2, the number of its links that fit. A random number below 1
+        # An eligible route scores 1, or 2 if all its links fit. A random number below 1
         # breaks ties. The path that the group had last gets none, so it loses every tie.
-        fitting_links = np.where(is_eligible, fits.sum(axis=0), 0)
+        score = np.where(is_eligible, 2 - full_links, 0)
         is_new = (links != self._path[group, :, None]).any(axis=0)  # By [route].
         tie_break = np.where(is_new, search.rng.random(len(is_new)), 0.0)
-        route = int(np.argmax(fitting_links + tie_break))
+        route = int(np.argmax(score + tie_break))
 
-        # The link in `free_tier` fits, so at most one link is full and one group is ejected.
+        # At most one link is full, so at most one group is ejected.
         ejected = None
         for full_link in links[~fits[:, route], route].tolist():
             others = np.fromiter(self._groups_on[full_link], dtype=np.int64)
@@ -159,7 +164,8 @@ class LinkPacking:
         search = self.search
         self.route[group] = route
         self._path[group] = path
-        self._downlink[search.target[group], search.switch_of_link[path[DOWNLINK]]] = path[DOWNLINK]
+        later_links = path[LEAF_DOWN:]
+        self._next_hop[search.target[group], search.switch_of_link[later_links]] = later_links
 
         self._free_capacity[path] -= search.size[group]
         for link in path.tolist():
@@ -169,4 +175,4 @@ class LinkPacking:
         self.route[group] = LEFT_TO_ECMP
         self._free_capacity[self._path[group]] += self.search.size[group]
         for link in self._path[group].tolist():
-            self._groups_on[link].remove(group)
+            self._groups_on[link].discard(group)  # A path may have `NO_LINK` twice.

@@ -71,8 +71,8 @@ def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     view = instance.view
     plan = answer.plan
 
-    # Routes per target are sought only on two tiers. A mod-k plan is such a routing already.
-    if not isinstance(plan, FabricPlan) or is_mod_k(plan) or instance.topology.kind != "leaf_spine":
+    # Routes per target are sought only on a fabric. A mod-k plan is such a routing already.
+    if not isinstance(plan, FabricPlan) or is_mod_k(plan):
         return answer
 
     # Keep the plan if the user has pinned flows to paths, or gives only totals between leaves
