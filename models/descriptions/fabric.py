@@ -197,6 +197,7 @@ class Switches(BaseModel, defer_build=True):
     pods: Count = 1
     """Groups of leaves and spines that core switches connect; 1 unless it is a fat tree."""
     cores_per_spine: Count | None = None
+    core_parallel_links: Count = 1
     core_rate: LinkRate | None = None
 
     def tiers(self, job: list[int], nodes: int, nics: int) -> Iterator[CrossedTier]:
@@ -242,7 +243,7 @@ class Switches(BaseModel, defer_build=True):
             # Joined planes share their spines.
             spine_copies = 1 if self.planes and self.planes.joined else planes
             spines = spine_copies * sum(group.count for group in self.spine_groups)
-            pod_uplinks = spines * self.cores_per_spine * self.core_rate
+            pod_uplinks = spines * self.cores_per_spine * self.core_parallel_links * self.core_rate
             yield CrossedTier("pod", nodes_per_pod, [pod_uplinks] * len(job))
 
 

@@ -57,7 +57,8 @@ class TieredPlan(ExplicitPlan):
 
     kind: Literal["tiered"] = "tiered"  # type: ignore[assignment]
     core: Integers
-    """Which of the core switches of the spine."""
+    """Which of the core switches of the spine. With n `core_parallel_links`, it is
+    (switch * n + lane up) * n + lane down."""
 
 
 class AggregatedPlan(Plan):

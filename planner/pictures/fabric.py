@@ -34,7 +34,7 @@ MAX_MARKED_FAILURES = 200
 """With more failed links, a matrix only leaves their cells empty."""
 TIER_NAMES = {2: "NIC and leaf", 3: "leaf and spine", 4: "spine and core"}
 """A tier is recognised by the number of axes of its array of link rates: [host, plane],
-[leaf, spine, lane] or [pod, spine, core, plane]. Lanes are parallel links."""
+[leaf, spine, lane] or [pod, spine, link, plane]. Lanes are parallel links."""
 
 
 @guarded

@@ -241,6 +241,7 @@ else:
             pods: int,
             cores_per_spine: int,
             core_rate: _input.Quantity,
+            core_parallel_links: int = ...,
             failed_core_links: _abc.Sequence[_FailedCoreLink | _input.Fields] | _input.Array = ...,
         ) -> None: ...
 
@@ -254,6 +255,7 @@ else:
             spine: str | int,
             core: int,
             plane: int | None = ...,
+            links: int | None = ...,
         ) -> None: ...
 
     class Graph(_Graph):

@@ -17,7 +17,7 @@ from planner.models.flow_splitting.plans.hashing import forwarding
 from planner.solvers.flow_splitting.reporting.link_failure import worst_failure
 from planner.solvers.isolation import run_within
 
-CORE_LANES = [1]
+CORE_LANES = [1, 2]
 TREE = {"kind": "fat_tree", "pods": 2, "leaves": 2, "spines": 2, "hosts_per_leaf": 4}
 TREE |= {"cores_per_spine": 2, "link_rate": 4, "core_rate": 1, "nic_rate": 4}
 ACROSS = [{"from": f"host{host}", "to": f"host{host + 4}", "size": 6} for host in range(4)]
@@ -26,7 +26,12 @@ FAILED_CORE = {"failed_core_links": [{"pod": 0, "spine": "spine0", "core": 0}]}
 
 def question(tree, flows, routes="per_target_or_ecmp", **workload):
     workload |= {"flows": flows, "routes": routes}
-    return {"problem": "flow_splitting", "units": "normalised", "topology": tree, "workload": workload}
+    return {
+        "problem": "flow_splitting",
+        "units": "normalised",
+        "topology": tree,
+        "workload": workload,
+    }
 
 
 def seeded(seed, core_lanes, count):

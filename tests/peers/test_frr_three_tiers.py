@@ -12,7 +12,10 @@ from .test_frr import JOBS, apply, configure, export, set_ups, solved, transfers
 pytestmark = pytest.mark.slow
 
 TREE = {"kind": "fat_tree", "pods": 2, "spines": 2, "hosts_per_leaf": 2, "core_rate": "20 Mbit/s"}
-CORES = {"two cores": {"cores_per_spine": 2}}
+CORES = {
+    "two cores": {"cores_per_spine": 2},
+    "parallel links": {"cores_per_spine": 1, "core_parallel_links": 2},
+}
 RANKS = [f"host{host}" for host in (0, 4, 1, 6, 2, 5, 3, 7)]  # Every hop changes pods.
 RING = {"collective": JOBS["ring"][1]["collective"] | {"size": "16 MB", "ranks": RANKS}}
 del RING["collective"]["placement"]
@@ -20,7 +23,7 @@ del RING["collective"]["placement"]
 
 def planned_links(row):
     up_lane, down_lane = row.lanes
-    lanes = (up_lane, 0, 0, down_lane)
+    lanes = (up_lane, *row.core_lanes, down_lane)
     return tuple(map(Link, row.path, row.path[1:], lanes))
 
 

@@ -70,9 +70,9 @@ class FabricNames:
     def link(self, routes: Routes, link: int) -> LinkLabel:
         """Return the ends and the lane of a link that `routes` has numbered."""
         # Links are numbered tier by tier, from `routes.tier_start[tier]` on. Within a tier they
-        # follow the array `routes.tiers[tier]`, whose last axis is the lane. The tiers are up and
-        # down at the leaves, then at the core switches (if `fabric.core` is given), then at the
-        # ports.
+        # follow the array `routes.tiers[tier]`, whose last axis is the lane or plane. The tiers
+        # are up and down at the leaves, then at the core switches (if `fabric.core` is given), then
+        # at the ports.
         fabric = routes.fabric
         tier = routes.tier_of(link)
         index = np.unravel_index(link - routes.tier_start[tier], routes.tiers[tier].shape)
@@ -83,12 +83,15 @@ class FabricNames:
             lower = self._leaf(fabric, leaf, lane)
             upper = self._spine(fabric, leaf, spine, lane)
         elif fabric.core is not None and tier in (CORE_UP, CORE_DOWN):
-            pod, spine, core = position
+            pod, spine, link_of_spine = position
+            core, core_lane = divmod(link_of_spine, fabric.core_lanes)
             pod_count = len(fabric.core)
             first_leaf = pod * fabric.leaves // pod_count  # Pods are equal runs of leaves.
             plane = self._spine_plane(fabric, first_leaf, lane)
             lower = plane + self._pod(pod) + self.spines[spine]
             upper = f"{plane}{self.spines[spine]}/core{core}"
+            if fabric.core_lanes > 1:
+                lane = core_lane
         else:  # The port of a NIC.
             (host,) = position
             lower = self.hosts[host]

@@ -111,8 +111,11 @@ class Labels:
         names = []
         for up, spine, core, down in zip(*routes.choices(np.arange(routes.count)), strict=True):
             name = self.spines[spine]
+            core_switch, core_up, core_down = routes.core_choices(core)
             if routes.cores > 1:
-                name += f"/core{core}"
+                name += f"/core{core_switch}"
+            if routes.fabric.core_lanes > 1:
+                name += f" core lanes {core_up}, {core_down}"
             if self._lanes > 1:
                 name += f" lanes {up}, {down}"
             names.append(name)

@@ -36,7 +36,8 @@ def network_size(topology: LeafSpine | Graph, nic_rate: str = "") -> str:
         count = sum(failed.links or 1 for failed in topology.failed_links)
         sizes.append(counted(count, "failed link"))
     if isinstance(topology, FatTree) and topology.failed_core_links:
-        sizes.append(counted(len(topology.failed_core_links), "failed core link"))
+        count = sum(failed.links or 1 for failed in topology.failed_core_links)
+        sizes.append(counted(count, "failed core link"))
     if isinstance(topology, LeafSpine) and topology.planes and topology.planes.failed_ports:
         sizes.append(counted(len(topology.planes.failed_ports), "failed port"))
     return ", ".join(sizes)

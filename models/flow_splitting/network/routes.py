@@ -1,8 +1,9 @@
 """Integer numbering of the paths and links of a Clos fabric, with vectorised link loads.
 
 A path goes from the source leaf up to a spine, between pods on to a core switch, and down again to
-the target leaf. A route is the number of a path's four choices: uplink lane, spine, core switch and
-downlink lane. All flows share the same route numbers.
+the target leaf. A route is the number of a path's four choices: uplink lane, spine, core and
+downlink lane. With parallel links to the core switches, the choice `core` also has the lanes to and
+from its switch. All flows share the same route numbers.
 
 Tiers 0 and 1 are the uplinks and downlinks of the leaves. The core links (up, down) and the hosts'
 ports (up, down) follow if the fabric has them. A path uses at most one link of each tier, so paths
@@ -67,8 +68,8 @@ class Routes:
         self._pinned_spine = flows.pins.spine if keeps_pins and flows.pins is not None else None
         """Spine[flow], or -1 for a flow that may take any; `None` if no pins apply."""
 
-        self.cores = 1 if fabric.core is None else fabric.core.shape[2]
-        """Core switches above each spine."""
+        self.cores = fabric.core_switches * fabric.core_lanes**2
+        """Ways through the core above each spine: a switch, a lane up to it, and a lane down."""
         # Separate planes never meet, so a path goes down in the lane in which it went up.
         self._down_lanes = 1 if fabric.has_separate_planes else fabric.lanes
         self.shape = (fabric.lanes, fabric.spines, self.cores, self._down_lanes)
@@ -120,6 +121,22 @@ class Routes:
         up, spine = _last_digit(rest, self.fabric.spines)
         return up, spine, core, up if self.fabric.has_separate_planes else down
 
+    def core_number(self, switch: IntArray, up: IntArray, down: IntArray) -> IntArray:
+        """Return the choice `core` of a core switch, and of the lanes up to it and down from it."""
+        lanes = self.fabric.core_lanes
+        return (switch * lanes + up) * lanes + down
+
+    def core_choices(self, core: IntArray) -> tuple[IntArray, IntArray, IntArray]:
+        """Return the core switch, the lane up and the lane down; the inverse of `core_number`."""
+        rest, down = _last_digit(core, self.fabric.core_lanes)
+        switch, up = _last_digit(rest, self.fabric.core_lanes)
+        return switch, up, down
+
+    def core_of_link(self, link: IntArray) -> IntArray:
+        """Return the choice `core` that takes a spine's link up, and the same lane down."""
+        switch, lane = _last_digit(link, self.fabric.core_lanes)
+        return self.core_number(switch, lane, lane)
+
     def links(self, flow: IntArray, route: IntArray) -> IntArray:
         """Return link[tier, ...] of the given flows on the given routes, which are broadcast.
 
@@ -165,12 +182,18 @@ class Routes:
         fabric = self.fabric
         offsets = [spine * fabric.lanes + up, spine * fabric.lanes + down]  # [spine, lane]
 
-        if fabric.core is not None:  # A pod's links are [spine, core, plane].
-            core_offset = spine * self.cores + core
-            core_planes = fabric.core.shape[3]
-            if core_planes > 1:  # Each plane has its own core switches.
-                core_offset = core_offset * core_planes + up
-            offsets += [core_offset, core_offset]
+        if fabric.core is not None:  # A pod's links are [spine, link of the spine, plane].
+            _, _, links_per_spine, core_planes = fabric.core.shape
+            core_links = [core, core]
+            if fabric.core_lanes > 1:
+                switch, *lanes = self.core_choices(core)
+                core_links = [switch * fabric.core_lanes + lane for lane in lanes]
+
+            for link in core_links:  # Up, then down.
+                core_offset = spine * links_per_spine + link
+                if core_planes > 1:  # Each plane has its own core switches.
+                    core_offset = core_offset * core_planes + up
+                offsets.append(core_offset)
 
         if fabric.port is not None:  # A host has one port in each plane.
             offsets += [up, down]

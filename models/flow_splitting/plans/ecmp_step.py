@@ -49,8 +49,9 @@ class _Paths(NamedTuple):
 
     in_pods: IntArray
     """The flat index of [group, port, uplink, downlink]."""
-    core_up: IntArray | None
-    """The flat index of [group, port, uplink, link of the spine]; `None` on two tiers."""
+    in_core: tuple[IntArray, ...]
+    """For the links up to a core switch and down from it, the flat index of [group, port, uplink,
+    core switch, lane]; empty on two tiers."""
 
 
 class Forwarding:
@@ -73,9 +74,9 @@ class Forwarding:
     -----
     A *group* is the hashed traffic from one leaf (with planes: from one NIC) to one target. Its
     NIC chooses a port (the only one, without planes), the leaf an uplink, and the last spine one of
-    its parallel downlinks. Between pods, the first spine also chooses a core switch. All of these
-    lead to the same last spine, so the choices of core and downlink are independent, and their
-    combinations need not be listed.
+    its parallel downlinks. Between pods, the first spine also chooses a link to a core switch,
+    and that switch a link down. All of these lead to the same last spine, so these choices are
+    independent of its downlink, and the combinations need not be listed.
     """
 
     def __init__(
@@ -215,10 +216,8 @@ class Forwarding:
             uplink = np.broadcast_to(uplink, bits.shape)  # The hops so far may have had no choice.
             in_pods, low_bits = self._downlink.choose(uplink, bits & HOP_MASK)
 
-            core_up = None
-            if self._core is not None:
-                core_up, _ = self._core.up.choose(uplink, low_bits)
-            yield _Paths(in_pods, core_up)
+            in_core = () if self._core is None else self._core.choose(uplink, low_bits)
+            yield _Paths(in_pods, in_core)
 
 
 class _CoreHops:
@@ -231,32 +230,55 @@ class _CoreHops:
         self, routes: Routes, first_links: IntArray, target_of_group: IntArray, hops: NextHops
     ) -> None:
         assert routes.fabric.core is not None
-        _, _, self._links_per_spine, planes = routes.fabric.core.shape
-        self._link_count = len(routes.rate)
+        _, _, links_per_spine, planes = routes.fabric.core.shape
+        self._routes = routes
+        self._lanes = routes.fabric.core_lanes
 
         # A spine's links are `planes` apart. Within a pod, they all stay `NO_LINK`.
         first_up, first_down = first_links[CORE_UP, ..., None], first_links[CORE_DOWN, ..., None]
-        offset = (first_up != NO_LINK) * (planes * np.arange(self._links_per_spine))
-        up_links, down_links = first_up + offset, first_down + offset
+        offset = (first_up != NO_LINK) * (planes * np.arange(links_per_spine))
+        up_links = first_up + offset
+        by_switch = (*offset.shape[:-1], routes.fabric.core_switches, self._lanes)
+        down_links = (first_down + offset).reshape(by_switch)
         self._up_links, self._down_links = up_links.ravel(), down_links.ravel()
 
+        # A spine's link leads on if it works, and its core switch has a working link down.
         is_up = routes.rate > 0
-        works = is_up[up_links] & is_up[down_links]
-        self.works = works.any(axis=-1)
+        down_works = is_up[down_links]
+        up_works = is_up[up_links] & down_works.any(axis=-1).repeat(self._lanes, axis=-1)
+        self.works = up_works.any(axis=-1)
         """By [group, port, uplink]: whether the spine has a way to the target's pod."""
-        self.up = HopChoice(works, is_pinned_hop(up_links, target_of_group, hops))
+        self._up = HopChoice(up_works, is_pinned_hop(up_links, target_of_group, hops))
+        self._down = None
+        if self._lanes > 1:
+            self._down = HopChoice(down_works, is_pinned_hop(down_links, target_of_group, hops))
+
+    def choose(self, uplink: IntArray, bits: IntArray) -> tuple[IntArray, IntArray]:
+        """Return `_Paths.in_core` of the partial paths that have chosen their uplink."""
+        up, bits = self._up.choose(uplink, bits)
+        if self._down is None:
+            return up, up
+        down, _ = self._down.choose(up // self._lanes, bits)
+        return up, down
 
     def mean_loads(self, uplink_load: FloatArray) -> FloatArray:
         """Return the expected load[link] of the core links."""
-        load = self.up.spread(uplink_load)
-        up_load = sum_by(self._up_links, load, self._link_count)
-        return up_load + sum_by(self._down_links, load, self._link_count)
+        up_load = down_load = self._up.spread(uplink_load)
+        if self._down is not None:
+            down_load = self._down.spread(up_load.reshape(-1, self._lanes).sum(axis=1))
+
+        link_count = len(self._routes.rate)
+        load = sum_by(self._up_links, up_load, link_count)
+        return load + sum_by(self._down_links, down_load, link_count)
 
     def links_of(self, paths: _Paths) -> tuple[IntArray, IntArray]:
         """Return the link up to the core switch, and the one down from it."""
-        return self._up_links[paths.core_up], self._down_links[paths.core_up]
+        up, down = paths.in_core
+        return self._up_links[up], self._down_links[down]
 
     def choice(self, paths: _Paths) -> IntArray:
         """Return the choice `core` of `Routes`."""
-        stays_in_pod = self._up_links[paths.core_up] == NO_LINK
-        return np.where(stays_in_pod, 0, paths.core_up % self._links_per_spine)
+        up, down = paths.in_core
+        switch = up // self._lanes % self._routes.fabric.core_switches
+        core = self._routes.core_number(switch, up % self._lanes, down % self._lanes)
+        return np.where(self._up_links[up] == NO_LINK, 0, core)

@@ -61,11 +61,13 @@ def sample_count(view: View, plan: ExplicitPlan) -> int:
     subflows = plan.queue_pairs * int(hashed_flows @ connections)
 
     # Estimate the groups, which are pairs of a source leaf and a target (a NIC or a leaf). A step
-    # has no more groups than hashed flows, and each group has `routes.count` paths.
+    # has no more groups than hashed flows, and `Forwarding` lists the paths of each, apart from
+    # their lanes down from a core switch.
+    paths_per_group = routes.count // view.fabric.core_lanes
     target_count = len(view.fabric.host_leaf) + leaves
     groups_per_step = hashed_flows.clip(max=leaves * target_count)
     groups = groups_per_step.sum()
-    if subflows > MAX_SUBFLOWS or groups * routes.count > MAX_PATHS:
+    if subflows > MAX_SUBFLOWS or groups * paths_per_group > MAX_PATHS:
         return 0
 
     link_count = len(routes.rate)

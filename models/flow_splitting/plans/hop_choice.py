@@ -35,8 +35,8 @@ class HopChoice:
         if self._takes.shape[1] == 1:
             return path, bits
 
-        # The bits x stand for the fraction x / 2**HOP_BITS in [0, 1), so n times that has an integer
-        # part that is uniform over 0, ..., n - 1, and an independent, uniform fractional part.
+        # The bits x stand for the fraction x / 2**HOP_BITS in [0, 1), so n times that has an
+        # integer part that is uniform over 0, ..., n - 1, and an independent fractional part.
         scaled = bits * self._count[path]
         return self._eligible[self._first[path] + (scaled >> HOP_BITS)], scaled & HOP_MASK
 

@@ -84,9 +84,10 @@ def link_tails(routes: Routes) -> IntArray:
     tails = [np.full(NO_PATH + 1, -1), leaf_copy, spine_switch * fabric.lanes + spine_plane]
 
     if fabric.core is not None:
-        pod, spine, core, plane = np.indices(fabric.core.shape)
+        pod, spine, link, plane = np.indices(fabric.core.shape)
+        core = spine * fabric.core_switches + link // fabric.core_lanes
         spine_switch = fabric.leaves + pod * fabric.spines + spine
-        core_switch = fabric.leaves + pods * fabric.spines + spine * routes.cores + core
+        core_switch = fabric.leaves + pods * fabric.spines + core
         tails += [spine_switch * fabric.lanes + plane, core_switch * fabric.lanes + plane]
 
     if fabric.port is not None:

@@ -11,7 +11,8 @@ rows are amounts per source and link. On a fabric:
 
 With `queue pairs`, or with `ECMP` in place of a spine, the last two leave flows to hashing.
 
-`uplink` and `downlink` choose the lane: one of the parallel links, or the plane.
+`uplink` and `downlink` choose the lane: one of the parallel links, or the plane. `core uplink` and
+`core downlink` choose among the parallel links of a core switch.
 """
 
 import re
@@ -24,6 +25,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.edited_table import EditedTable, only_a_summary
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import (
     ECMP_NAME,
@@ -39,7 +41,7 @@ from planner.models.flow_splitting.plan import (
 )
 from planner.models.flow_splitting.reporting.metrics import size_unit
 from planner.models.flow_splitting.reporting.table import table as table_of
-from planner.models.topologies.fabrics.arrays import ArcNetwork
+from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
 _PLANE_AND_POD = re.compile(r"^(plane\d+/)?(pod\d+/)?")
 _CORE = re.compile(r"/core(\d{1,9})$")
@@ -85,7 +87,10 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
     kind = ExplicitPlan
     if "path" in table:
         kind = TieredPlan
-        subflows["spine"], subflows["core"] = _switches(table, labels)
+        assert view.fabric is not None
+        subflows["spine"], core_switch = _switches(table, labels)
+        lanes = (_core_lanes(table, name, view.fabric) for name in ("core uplink", "core downlink"))
+        subflows["core"] = Routes(view.fabric).core_number(core_switch, *lanes)
         # The paths are checked before rows are merged, while each subflow still matches its row.
         _check_paths(instance, table, TieredPlan.model_validate({**subflows, "size": size}))
     elif "queue pairs" in table or (view.may_hash and ECMP_NAME in table.texts("spine")):
@@ -170,6 +175,18 @@ def _switches(table: EditedTable, labels: Labels) -> tuple[IntArray, IntArray]:
         if match:
             core[row] = int(match[1])
     return spine, core
+
+
+def _core_lanes(table: EditedTable, column: str, fabric: Fabric) -> IntArray:
+    """Return a column of lanes, which a table has only if the core has parallel links."""
+    if fabric.core_lanes == 1:
+        return np.zeros(len(table), dtype=np.int64)
+
+    lanes = table.integers(column)
+    for row in np.flatnonzero((lanes < 0) | (lanes >= fabric.core_lanes)).tolist():
+        fix = f"Write a number from 0 to {fabric.core_lanes - 1}."
+        raise table.error(row, column, f"there is no parallel link {lanes[row]}", fix)
+    return lanes
 
 
 def _check_paths(instance: FlowSplitting, table: EditedTable, plan: TieredPlan) -> None:

@@ -113,6 +113,9 @@ def _explicit_rows(instance: FlowSplitting, plan: ExplicitPlan, labels: Labels) 
         for name, lane in (("uplink", plan.up_lane), ("downlink", plan.down_lane)):
             if len(lane):
                 columns.append(Column(name, lane[rows]))
+        if isinstance(plan, TieredPlan) and fabric is not None and fabric.core_lanes > 1:
+            _, core_up, core_down = Routes(fabric).core_choices(plan.core[rows])
+            columns += [Column("core uplink", core_up), Column("core downlink", core_down)]
         return columns
 
     return make

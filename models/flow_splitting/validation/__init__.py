@@ -22,7 +22,7 @@ from planner.models.topologies.fabrics.validation.training import check_training
 BUNDLES_NEED_STRIPES = Issue(
     code="one-of",
     loc=("topology", "planes"),
-    message="a plan that chooses among planes cannot also choose among `parallel_links`",
+    message="a plan that chooses among planes cannot also choose among parallel links",
     fix=(
         "Set `workload.chooses_ports: false`, without `striped: false`. "
         "Or write parallel links as one link with their total rate."
@@ -31,7 +31,9 @@ BUNDLES_NEED_STRIPES = Issue(
 
 
 def has_bundles(topology: LeafSpine | Graph) -> bool:
-    """Return whether some leaf and spine are joined by a bundle of parallel links."""
+    """Return whether some switches are joined by a bundle of parallel links."""
+    if isinstance(topology, FatTree) and topology.core_parallel_links > 1:
+        return True
     return isinstance(topology, LeafSpine) and topology.widest_bundle > 1
 
 

@@ -20,6 +20,7 @@ from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.validation import has_bundles
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.leaf_spine_arrays import link_rates
@@ -122,7 +123,7 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
         if rates is fabric.port:
             yield from _nic_ports(links)
         elif rates is fabric.core:
-            yield from _core_links(links, labels, has_core_per_plane=fabric.has_separate_planes)
+            yield from _core_links(links, labels, fabric)
         elif topology.planes:
             yield from _leaf_cables_in_planes(links, labels, topology, topology.planes.count)
         else:
@@ -144,12 +145,14 @@ def _nic_ports(links: _TierLinks) -> Iterator[_Link]:
         yield _Link((host, leaf), "planes.failed_ports", {"host": host, "plane": plane})
 
 
-def _core_links(links: _TierLinks, labels: Labels, *, has_core_per_plane: bool) -> Iterator[_Link]:
+def _core_links(links: _TierLinks, labels: Labels, fabric: Fabric) -> Iterator[_Link]:
     """Yield the links from spines to core switches."""
-    for ends, (pod, spine, core, plane) in links:
-        entry = {"pod": pod, "spine": labels.spines[spine], "core": core}
-        if has_core_per_plane:
+    for ends, (pod, spine, link, plane) in links:
+        entry = {"pod": pod, "spine": labels.spines[spine], "core": link // fabric.core_lanes}
+        if fabric.has_separate_planes:
             entry["plane"] = plane
+        if fabric.core_lanes > 1:
+            entry["links"] = 1
         yield _Link(ends, "failed_core_links", entry)
 
 

@@ -1,7 +1,7 @@
 """Compiles a topology into the arrays that evaluators and methods compute with.
 
 A leaf-spine fabric or fat-tree becomes a `Fabric`, and a general graph an `ArcNetwork`. A *lane* is
-one of the parallel links between a leaf and a spine. A *plane* is one of the copies of the fabric
+one of the parallel links between two switches. A *plane* is one of the copies of the fabric
 to which the ports of a multi-port NIC connect; where there are planes, each plane is one lane.
 Planes are *joined* if they share their spines and core switches, and otherwise never meet.
 """
@@ -49,8 +49,10 @@ class Fabric:
     latency: float
     """Seconds per link."""
     core: FloatArray | None = None
-    """Rate[pod, spine, core, plane] per direction in a fat-tree. Joined planes share these links,
-    so the last axis then has the length 1."""
+    """Rate[pod, spine, link of the spine, plane] per direction in a fat-tree. Joined planes share
+    these links, so the last axis then has the length 1."""
+    core_lanes: int = 1
+    """Parallel links from a spine to each core switch; link i leads to the switch i // this."""
     port: FloatArray | None = None
     """Rate[host, plane] of each NIC port per direction; `None` without planes."""
     has_separate_planes: bool = False
@@ -87,6 +89,17 @@ class Fabric:
     def lanes(self) -> int:
         """Most parallel links between a leaf and a spine."""
         return int(self.up.shape[2])
+
+    @property
+    def core_switches(self) -> int:
+        """Core switches above each spine; 1 on two tiers, where a path has no such choice."""
+        return 1 if self.core is None else self.core.shape[2] // self.core_lanes
+
+    @property
+    def core_bundles(self) -> FloatArray:
+        """Rate[pod, spine, core switch, lane] of a fat-tree whose paths choose no plane."""
+        assert self.core is not None
+        return self.core.reshape(len(self.core), self.spines, self.core_switches, self.core_lanes)
 
     @functools.cached_property
     def up_bundle_rate(self) -> FloatArray:
@@ -164,6 +177,7 @@ def compile_fabric(topology: LeafSpine) -> Fabric:
         nic=topology.nic_rate,
         latency=topology.latency,
         core=core_rates(topology, core_planes),
+        core_lanes=getattr(topology, "core_parallel_links", 1),
         port=port_rates(topology),
         has_separate_planes=has_separate_planes,
         host_rate=host_rates(topology) if topology.host_rates else None,

@@ -153,13 +153,14 @@ def _of_fabric(topology: LeafSpine) -> Cabling:
     ]
 
     if fabric.core is not None:
-        # A fat-tree also has the rates [pod, spine, core of that spine, plane]. `check_cabling`
-        # refuses several planes, so the last index is always 0, and can serve as the lane.
-        pods, _, cores, _ = fabric.core.shape
-        pod, spine, core, lane = np.nonzero(fabric.core)
+        # A fat-tree also has the rates [pod, spine, link of that spine, plane]. `check_cabling`
+        # refuses several planes.
+        pod, spine, link, _ = np.nonzero(fabric.core)
+        core, lane = np.divmod(link, fabric.core_lanes)
         spine_switch = fabric.leaves + pod * fabric.spines + spine
-        core_switch = fabric.leaves + pods * fabric.spines + spine * cores + core
-        rate = fabric.core[pod, spine, core, lane]
+        first_core = fabric.leaves + len(fabric.core) * fabric.spines
+        core_switch = first_core + spine * fabric.core_switches + core
+        rate = fabric.core[pod, spine, link, 0]
         tiers.append(_Links(spine_switch, core_switch, lane, rate))
         tiers.append(_Links(core_switch, spine_switch, lane, rate))
 

@@ -26,10 +26,11 @@ class Inventory(NamedTuple):
 def inventory_of(topology: LeafSpine) -> Inventory:
     """Return the parts of a validated fabric."""
     pods = 1
-    cores_per_spine = 0
+    cores_per_spine = core_lanes = 0
     if isinstance(topology, FatTree):
         pods = topology.pods
         cores_per_spine = topology.cores_per_spine
+        core_lanes = topology.core_parallel_links
 
     planes = topology.planes.count if topology.planes else 1
     planes_per_spine = planes if topology.planes and topology.planes.joined else 1
@@ -39,7 +40,7 @@ def inventory_of(topology: LeafSpine) -> Inventory:
 
     links = installed_links(topology)  # [leaf, spine]
     switches = planes * len(links) + spines + cores
-    cables = planes * int(links.sum()) + spines * cores_per_spine
+    cables = planes * int(links.sum()) + spines * cores_per_spine * core_lanes
 
     hosts = _hosts_by_leaf(topology)
     if not hosts.any():
@@ -47,8 +48,8 @@ def inventory_of(topology: LeafSpine) -> Inventory:
 
     leaf_ports = (hosts + links.sum(axis=1)).max()
     downlinks = links.reshape(pods, -1, links.shape[1]).sum(axis=1)  # [pod, spine]
-    spine_ports = planes_per_spine * downlinks.max() + cores_per_spine
-    core_ports = pods if cores else 0
+    spine_ports = planes_per_spine * downlinks.max() + cores_per_spine * core_lanes
+    core_ports = pods * core_lanes
     return Inventory(switches, cables, switch_ports=int(max(leaf_ports, spine_ports, core_ports)))
 
 

@@ -242,6 +242,8 @@ class FailedCoreLink(Record):
     """Which of the core switches of that spine, from 0."""
     plane: Index | None = None
     """With `planes` that are not joined: the plane, from 0; every plane if not given."""
+    links: Count | None = None
+    """How many of the parallel links are down, the last ones first; all of them if not given."""
 
 
 class FatTree(LeafSpine):
@@ -260,5 +262,7 @@ class FatTree(LeafSpine):
     """Core switches above each spine."""
     core_rate: LinkRate
     """Rate of a link between a spine and a core switch, per direction."""
+    core_parallel_links: Count = 1
+    """Links between a spine and each of its core switches."""
     failed_core_links: tuple[FailedCoreLink, ...] = ()
     """Links to the core that are down."""

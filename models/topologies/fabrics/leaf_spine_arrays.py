@@ -83,18 +83,24 @@ def host_rates(topology: LeafSpine) -> FloatArray:
 
 
 def core_rates(topology: LeafSpine, planes: int) -> FloatArray | None:
-    """Return rate[pod, spine, core, plane] of a fat-tree; `None` for two tiers."""
+    """Return rate[pod, spine, link of the spine, plane] of a fat-tree; `None` for two tiers.
+
+    The parallel links to one core switch are consecutive. If k have failed, they are the last k.
+    """
     if not isinstance(topology, FatTree):
         return None
 
     spines = topology.spine_names()
-    shape = (topology.pods, len(spines), topology.cores_per_spine, planes)
-    rate = np.full(shape, topology.core_rate)
-
+    lanes = topology.core_parallel_links
+    link_count = np.full((topology.pods, len(spines), topology.cores_per_spine, planes), lanes)
     for link in topology.failed_core_links:
         plane = slice(None) if link.plane is None else link.plane
-        rate[link.pod, spines.position(link.spine), link.core, plane] = 0.0
-    return rate
+        link_count[link.pod, spines.position(link.spine), link.core, plane] -= link.links or lanes
+
+    # By [pod, spine, core, lane, plane].
+    is_present = np.arange(lanes)[:, None] < link_count[:, :, :, None]
+    rate = np.where(is_present, topology.core_rate, 0.0)
+    return rate.reshape(topology.pods, len(spines), -1, planes)
 
 
 def port_rates(topology: LeafSpine) -> FloatArray | None:

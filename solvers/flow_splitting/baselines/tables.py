@@ -168,11 +168,16 @@ def _as_routes(fabric: Fabric, cabling: Cabling, flows: Flows, paths: IntArray) 
     uplink = paths[:, 0]
     downlink = paths[np.arange(len(paths)), hops - 1]
     spine = (cabling.head[uplink] - fabric.leaves) % fabric.spines
+    routes = Routes(fabric)
     core = np.zeros_like(spine)
-    if fabric.core is not None:  # Only a fat-tree has core links.
-        pods, spines, cores, _ = fabric.core.shape
-        core_switch = cabling.head[paths[changes_pod, 1]]  # Where the second link ends.
-        core[changes_pod] = (core_switch - fabric.leaves - pods * spines) % cores
+    if changes_pod.any():
+        assert fabric.core is not None
+        core_up, core_down = paths[changes_pod, 1], paths[changes_pod, 2]
+        first_core = fabric.leaves + len(fabric.core) * fabric.spines
+        switch = (cabling.head[core_up] - first_core) % fabric.core_switches
+        core[changes_pod] = routes.core_number(
+            switch, cabling.lane[core_up], cabling.lane[core_down]
+        )
 
-    route = Routes(fabric).number(cabling.lane[uplink], spine, core, cabling.lane[downlink])
+    route = routes.number(cabling.lane[uplink], spine, core, cabling.lane[downlink])
     return Routed(flows.crossing_ids, route, size)

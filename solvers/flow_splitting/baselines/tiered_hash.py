@@ -38,6 +38,8 @@ def _smallest_working_block(routes: Routes, flow: IntArray, route: IntArray) -> 
     # All core switches of a spine lead to the same spine above the target. The choices of core and
     # lane down are thus independent, and can be repeated together.
     sizes = {cores * down_lanes}
+    if routes.fabric.core_lanes > 1:  # The core switch chooses its lane down after the spine.
+        sizes.add(routes.fabric.core_lanes * down_lanes)
     if routes.fabric.port is not None:  # A bond chooses the plane before the leaf chooses a spine.
         sizes.add(spines * cores * down_lanes)
 

@@ -18,11 +18,13 @@ FABRIC = {"kind": "leaf_spine", "leaves": 2, "spines": 3, "hosts_per_leaf": 2, "
 TREE = FABRIC | {"kind": "fat_tree", "leaves": 4, "spines": 2, "pods": 2}
 TREE |= {"cores_per_spine": 3, "core_rate": "100G"}
 DOWN = [{"leaf": "leaf0", "spine": "spine1"}]
+CORE_DOWN = [{"pod": 1, "spine": "spine0", "core": 1, "links": 1}]
 PLANES = {"count": 2, "failed_ports": [{"host": "host2", "plane": 1}]}
 TOPOLOGIES = {
     "failed link": FABRIC | {"failed_links": DOWN},
     "parallel links": FABRIC | {"parallel_links": 2, "failed_links": [DOWN[0] | {"links": 1}]},
     "fat-tree": TREE,
+    "parallel core links": TREE | {"core_parallel_links": 2, "failed_core_links": CORE_DOWN},
     "planes": FABRIC | {"nic_rate": "100G", "planes": PLANES},
     "joined planes": FABRIC | {"nic_rate": "100G", "planes": PLANES | {"joined": True}},
 }
@@ -41,7 +43,7 @@ def instance_on(topology):
 
 def hashed_path(paths, value):
     """Return the one of `paths` that the switches choose; each is a tuple of their choices."""
-    for hop in range(3):
+    for hop in range(len(paths[0])):
         next_hops = sorted({path[hop] for path in paths})
         paths = [path for path in paths if path[hop] == next_hops[value % len(next_hops)]]
         value = (value >> 6) | (value % 64) << 26
@@ -54,6 +56,8 @@ def first_port(routes, subflow, addresses):
 
     def choices(route):
         up, spine, core, down = routes.choices(route)
+        if routes.fabric.core_lanes > 1:
+            return (spine, up), *divmod(core, routes.fabric.core_lanes), down
         return (spine, up), core, down
 
     every = np.arange(routes.count)

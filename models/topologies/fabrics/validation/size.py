@@ -41,7 +41,7 @@ def _counts(fabric: LeafSpine) -> Iterator[tuple[str, int, int]]:
     spines = len(fabric.spine_names())
     links = leaves * spines * fabric.widest_bundle  # The arrays pad every bundle to the widest.
     if isinstance(fabric, FatTree):
-        links += fabric.pods * spines * fabric.cores_per_spine
+        links += fabric.pods * spines * fabric.cores_per_spine * fabric.core_parallel_links
     yield "links", links, MOST_LINKS
 
     # This comes last, because listing the hosts visits every leaf.

@@ -48,7 +48,7 @@ def _route_count(fabric: LeafSpine) -> int:
         if fabric.planes.joined:  # A path may come down in another plane than it went up.
             routes *= fabric.planes.count
     if isinstance(fabric, FatTree):
-        routes *= fabric.cores_per_spine
+        routes *= fabric.cores_per_spine * fabric.core_parallel_links**2
     return routes
 
 
@@ -104,6 +104,10 @@ def _check_core(tree: FatTree) -> Iterator[Issue]:
             yield from _among((*loc, field), getattr(link, field), count)
         if tree.spine_names().find(link.spine) is None:
             yield unknown_node(("topology", *loc, "spine"), link.spine, "spine", tree.spine_names())
+        if (link.links or 0) > tree.core_parallel_links:
+            message = f"{link.links} links are down, but there are {tree.core_parallel_links}"
+            fix = "Give at most `core_parallel_links`, or remove `links` to fail all."
+            yield _issue("out-of-range", (*loc, "links"), message, fix)
 
 
 def _among(loc: Loc, number: int | None, count: int) -> Iterator[Issue]:

@@ -1,9 +1,10 @@
 """UDP source ports that steer each subflow onto its path, if ECMP hashes with a known CRC.
 
 The assumed switches hash source address, target address, protocol, source port and target port, in
-network order. A path has up to three choices: the uplink of its leaf, the core switch, and the lane
-(parallel link) down to the target's leaf. For each choice, a switch takes the hash modulo the
-number of its working next hops. The hash is rotated right between two choices.
+network order. A path has up to three choices: the uplink of its leaf, that of its spine, and the
+lane (parallel link) down to the target's leaf. A core switch with parallel links makes a fourth.
+For each choice, a switch takes the hash modulo the number of its working next hops. The hash is
+rotated right between two choices.
 
 CRCs are affine: the hash with source port p is the hash with port 0, XOR a value that depends only
 on p. One table of these values therefore serves all addresses (Zhang et al., USENIX ATC 2021,
@@ -127,7 +128,7 @@ def _no_port_error(subflow: PartRow) -> MissingOptionError:
 
 
 def _choices(routes: Routes, subflows: list[PartRow]) -> list[_Choice]:
-    """Return the choices of uplink, core switch and lane down, for the subflows of one step."""
+    """Return the choices of the switches along a path, for the subflows of one step."""
     flow = np.array([subflow.flow for subflow in subflows])
     up_lane, spine, core, down_lane = routes.choices(np.array([each.route for each in subflows]))
     leaves_its_leaf = np.array([len(subflow.path) > 1 for subflow in subflows])
@@ -157,8 +158,13 @@ def _choices(routes: Routes, subflows: list[PartRow]) -> list[_Choice]:
 
     # Where a path cannot change its lane, there is one choice downwards.
     down_choice = down_lane % works.shape[4]
-    return [
-        uplink,
-        choice(core_works[commodity, up_lane, spine], core),
-        choice(works[commodity, up_lane, spine, core], down_choice),
-    ]
+    downlink = choice(works[commodity, up_lane, spine, core], down_choice)
+
+    # The choice `core` is the flat index of [link of the spine, lane down from the core switch].
+    lanes = routes.fabric.core_lanes
+    core_link, core_lane = np.divmod(core, lanes)
+    lane_works = core_works[commodity, up_lane, spine].reshape(len(flow), -1, lanes)
+    in_core = [choice(lane_works.any(axis=2), core_link)]
+    if lanes > 1:
+        in_core.append(choice(lane_works[np.arange(len(flow)), core_link], core_lane))
+    return [uplink, *in_core, downlink]

@@ -39,6 +39,8 @@ PORTS = range(49_152, 65_536)
 """The dynamic UDP ports, from which the source ports are taken."""
 MOST_PATHS = 1_000_000
 """The most paths, over all pairs, that are listed."""
+SWITCHES_IN_POD = 3
+"""Those on a path that passes no core switch: a leaf, a spine and a leaf."""
 RISK = 0.01
 """Accepted probability that the probes miss the path of some subflow."""
 COLUMNS = {
@@ -161,8 +163,9 @@ def _working_paths(instance: FlowSplitting, pairs: list[Pair]) -> dict[Pair, dic
     bottleneck_rate = routes.width(np.arange(len(pairs))[:, None], np.arange(routes.count))
     flow, route = bottleneck_rate.nonzero()  # One entry per working path.
 
-    # A *lane* is one of the parallel links between a leaf and a spine. Planes have only one.
-    up_lane, _spine, _core, down_lane = routes.choices(route)
+    # A *lane* is one of the parallel links between two switches. Planes have only one.
+    up_lane, _spine, core, down_lane = routes.choices(route)
+    _, core_up_lane, core_down_lane = routes.core_choices(core)
     has_planes = fabric.port is not None
     if has_planes:
         up_lane = down_lane = np.zeros_like(route)
@@ -170,7 +173,10 @@ def _working_paths(instance: FlowSplitting, pairs: list[Pair]) -> dict[Pair, dic
     interfaces = getattr(instance.topology, "interfaces", {})
     paths: defaultdict[Pair, dict[int, NamedPath]] = defaultdict(dict)
     for index, switches in enumerate(Labels(instance).paths(routes, flow, route)):
-        path = _with_interfaces(switches, interfaces, up_lane[index], down_lane[index])
+        lanes = [up_lane[index], down_lane[index]]
+        if len(switches) > SWITCHES_IN_POD:
+            lanes[1:1] = core_up_lane[index], core_down_lane[index]
+        path = _with_interfaces(switches, interfaces, lanes)
         paths[pairs[flow[index]]][int(route[index])] = path
     return paths
 
@@ -178,19 +184,11 @@ def _working_paths(instance: FlowSplitting, pairs: list[Pair]) -> dict[Pair, dic
 def _with_interfaces(
     switches: Sequence[str],
     interfaces: Mapping[str, Mapping[str, Sequence[str]]],
-    up_lane: int,
-    down_lane: int,
+    lanes: Sequence[int],
 ) -> NamedPath:
-    """Return a path, given its switches and interfaces[switch][peer][lane]."""
-    source_leaf, target_leaf = switches[0], switches[-1]
-    path = [source_leaf]
-    for switch, peer in itertools.pairwise(switches):
-        if switch == source_leaf:
-            lane = up_lane
-        elif peer == target_leaf:
-            lane = down_lane
-        else:  # A link to or from a core switch.
-            lane = 0
+    """Return a path, given its switches, interfaces[switch][peer][lane] and each hop's lane."""
+    path = [switches[0]]
+    for (switch, peer), lane in zip(itertools.pairwise(switches), lanes, strict=False):
         names = interfaces.get(switch, {}).get(peer, ())
         path += [names[lane] if lane < len(names) else "", peer]
     return path

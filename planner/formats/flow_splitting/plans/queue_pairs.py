@@ -29,6 +29,7 @@ from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import AllPairs, Step
+from planner.models.topologies.fabrics.arrays import Fabric
 from planner.results.result import Result
 
 FIRST_ASSUMED_ADDRESS = IPv4Address("10.0.0.1")
@@ -47,7 +48,7 @@ def write_qp_table(
 
     columns = ["leaf", "spine", "target_leaf"] if is_plain_leaf_spine else ["path"]
     if fabric is not None:
-        columns += ["up_lane", "down_lane"]
+        columns += ["up_lane", "down_lane", *_core_lane_columns(fabric)]
     elif has_parallel_links(instance):
         columns.append("lanes")
     if base_port is not None:
@@ -56,7 +57,7 @@ def write_qp_table(
     def cells(row: PartRow) -> list[object]:
         values: list[object] = [*row.path] if is_plain_leaf_spine else [">".join(row.path)]
         if fabric is not None:
-            values += row.lanes
+            values += [*row.lanes, *_core_lane_cells(fabric, row)]
         elif "lanes" in columns:
             values.append(">".join(map(str, row.lanes)))
         if base_port is not None:
@@ -67,6 +68,15 @@ def write_qp_table(
     # Write a size of 3.0 as `3`.
     rows = (row._replace(size=int(row.size)) if row.size % 1 == 0 else row for row in rows)
     return _write_table(path, instance, rows, columns, cells)
+
+
+def _core_lane_columns(fabric: Fabric) -> tuple[str, ...]:
+    """Return the columns that a table has only if the core has parallel links."""
+    return ("core_up_lane", "core_down_lane") if fabric.core_lanes > 1 else ()
+
+
+def _core_lane_cells(fabric: Fabric, row: PartRow) -> tuple[int, ...]:
+    return row.core_lanes if fabric.core_lanes > 1 else ()
 
 
 def _base_port(instance: FlowSplitting, options: Options) -> int | None:
@@ -90,8 +100,8 @@ def write_source_routes(
 ) -> list[Path]:
     """Write `source-routes`; a choice that a path skips, such as the core within a pod, is 0.
 
-    `path_id` has the core in its high and the uplink in its low byte, as Ethereal packs them
-    (arXiv 2407.00550); it is empty where one of them needs more.
+    `path_id` has the spine's uplink in its high and the leaf's in its low byte, as Ethereal packs
+    them (arXiv 2407.00550); it is empty where one of them needs more.
     """
     fabric = instance.view.fabric
     if fabric is None:
@@ -111,13 +121,16 @@ def write_source_routes(
             nic_port = max(sender, 0) // nic_count
 
         path_id = None
-        if max(row.core, uplink) < 256:
-            path_id = (row.core << 8) | uplink
+        core_up_lane, _ = row.core_lanes
+        spine_uplink = row.core * fabric.core_lanes + core_up_lane
+        if max(spine_uplink, uplink) < 256:
+            path_id = (spine_uplink << 8) | uplink
         _, down_lane = row.lanes
-        return ">".join(row.path), nic_port, uplink, row.core, down_lane, path_id
+        choices = (nic_port, uplink, row.core, down_lane, path_id, *_core_lane_cells(fabric, row))
+        return ">".join(row.path), *choices
 
     columns = ("segments", "nic_port", "uplink", "core", "down_lane", "path_id")
-    return _write_table(path, instance, rows, columns, cells)
+    return _write_table(path, instance, rows, columns + _core_lane_columns(fabric), cells)
 
 
 def host_queue_pairs(result: Result, instance: FlowSplitting) -> Iterable[PartRow]:

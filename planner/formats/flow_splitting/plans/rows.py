@@ -55,8 +55,10 @@ class PartRow(NamedTuple):
     """Which of the parallel links are taken: up and down, or at each hop on a graph."""
     core: int = 0
     """The index of the core switch among those above the spine; 0 on two tiers."""
+    core_lanes: tuple[int, int] = (0, 0)
+    """Which of the parallel links are taken to the core switch, and from it."""
     route: int = 0
-    """The number that encodes the spine, the core and both lanes; 0 on a graph."""
+    """The number that encodes the spine, the core and all lanes; 0 on a graph."""
     nics: tuple[int, int] = (-1, -1)
     """The hosts whose NICs send and receive; -1 for none."""
 
@@ -150,9 +152,10 @@ def _fabric_rows(instance: FlowSplitting, step: int, subflows: ListedSubflows) -
         labels.paths(routes, subflows.flow, route_numbers) if fabric.has_cores_or_planes else None
     )
 
-    up_lanes, spines, cores, down_lanes = (
-        column.tolist() for column in routes.choices(route_numbers)
-    )
+    up_lane_column, spine_column, core, down_lane_column = routes.choices(route_numbers)
+    up_lanes, spines = up_lane_column.tolist(), spine_column.tolist()
+    down_lanes = down_lane_column.tolist()
+    cores, core_ups, core_downs = (column.tolist() for column in routes.core_choices(core))
     parts = subflows.number_in_flow().tolist()
     senders, receivers = flows.nics
 
@@ -178,6 +181,7 @@ def _fabric_rows(instance: FlowSplitting, step: int, subflows: ListedSubflows) -
             path_number=spine * fabric.lanes + up_lane,
             lanes=(up_lane, down_lanes[index]),
             core=cores[index],
+            core_lanes=(core_ups[index], core_downs[index]),
             route=route_numbers.item(index),
             nics=(int(senders[flow]), int(receivers[flow])),
         )

@@ -43,7 +43,7 @@ def serves_every_flow(routes: Routes, subflows: Routed) -> bool:
 def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
     """Split each flow into pieces[flow] equal subflows, and balance them as if no link were down.
 
-    The subflows choose a lane, then a spine, then a core switch. A choice among n options is made
+    The subflows choose a lane, then a spine, then its core link. A choice among n options is made
     one prime factor of n at a time: for 6 spines, first among 2 halves, then among 3 spines of the
     half. Each of these decisions is one edge colouring (see `_colour_subflows`).
     """
@@ -56,13 +56,14 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
     size = size[largest_first]
 
     lane_tiers, spine_tiers, core_tiers = _tiers_by_choice(routes)
-    lanes, spines, cores, _ = routes.shape  # The options: lane up, spine, core and lane down.
+    lanes, spines, _, _ = routes.shape  # The options: lane up, spine, core and lane down.
+    core_links = routes.fabric.core_switches * routes.fabric.core_lanes  # Those of one spine.
 
     # Subflows are in the same group while all their decisions agree, and each decision is balanced
     # within every group. Each decision appends a digit: half 1 and then spine 2 of 3 is spine 5.
     group = np.zeros_like(flow)
     choices = []
-    for tiers, options in (lane_tiers, lanes), (spine_tiers, spines), (core_tiers, cores):
+    for tiers, options in (lane_tiers, lanes), (spine_tiers, spines), (core_tiers, core_links):
         choice = np.zeros_like(flow)
         for prime in _prime_factors(options):
             decision = _colour_subflows(routes, flow, group, tiers, prime)
@@ -71,7 +72,8 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
         choices.append(choice)
 
     # `number` encodes the four choices as a route. A subflow goes down in the lane that it went up.
-    lane, spine, core = choices
+    lane, spine, core_link = choices
+    core = routes.core_of_link(core_link)
     return Routed(flow, routes.number(lane, spine, core, lane), size)
 
 

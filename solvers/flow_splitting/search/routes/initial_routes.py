@@ -30,10 +30,11 @@ def mod_k_routes(routes: Routes) -> IntArray:
     lane = (shifted_index // fabric.spines + plane_offset) % fabric.lanes
     spine = (shifted_index + lane) % fabric.spines
 
-    # The core switch depends on the target alone, so each spine has one for it. Consecutive targets
-    # that share a spine take its core switches in turn.
+    # The core link depends on the target alone, so each spine has one for it. Consecutive targets
+    # that share a spine take its core links in turn.
     target_number = hosts_per_leaf * flows.target + index_on_leaf[flows.target_host]
-    core = target_number // min(hosts_per_leaf, fabric.spines) % routes.cores
+    turn = target_number // min(hosts_per_leaf, fabric.spines)
+    core = routes.core_of_link(turn % (fabric.core_switches * fabric.core_lanes))
 
     # A route has the number 0 for a switch that it skips.
     core = np.where(fabric.pod(flows.source) != fabric.pod(flows.target), core, 0)

@@ -28,7 +28,10 @@ SWEEPS = 12
 PATIENCE = 4
 """Phases in a row that pin no further group, after which the search ends."""
 MAX_ATTEMPTS = 100_000
-"""Most attempts to pin a group; a permutation of 10,240 NICs needs about this many."""
+"""Most attempts to pin a group; a permutation of 10,240 NICs needs about this many. Parallel
+core links add routes to each attempt, and divide this."""
+MAX_CACHED_ROUTES = 4_000_000
+"""Routes, over all groups, whose links are kept in memory."""
 
 UPWARDS, DOWNWARDS = slice(0, None, 2), slice(1, None, 2)
 """The tiers of each direction, as positions in a path."""
@@ -50,7 +53,8 @@ class LinkPacking:
         self._total_size = search.size @ search.repeat
         """The bytes of each group in all steps and their repeats."""
         self._largest_first = np.argsort(-self._total_size, kind="stable")
-        self._links_of_all_routes = functools.cache(search.links_of_all_routes)
+        cache = functools.lru_cache(maxsize=MAX_CACHED_ROUTES // routes.count)
+        self._links_of_all_routes = cache(search.links_of_all_routes)
 
         # Only the placeholder `NO_LINK` has an infinite rate.
         finite_rate = np.where(np.isfinite(routes.rate), routes.rate, 0)
@@ -81,7 +85,7 @@ class LinkPacking:
         direction, `free_tiers`, have enough free capacity. Any ejection is then in the other one.
         """
         hashed = self._largest_first[self.route[self._largest_first] == LEFT_TO_ECMP].tolist()
-        attempts_left = MAX_ATTEMPTS
+        attempts_left = MAX_ATTEMPTS // self.search.routes.fabric.core_lanes
         failed_phases = 0
 
         # One more group is pinned only when a free uplink and a free downlink meet at one spine. A
