@@ -57,11 +57,12 @@ OSPF_NOTE = "Link costs are inverse to the rates, as in OSPF; hop counts give a 
 
 
 def can_weight(instance: FlowSplitting) -> bool:
-    """Return whether weighted ECMP applies: two tiers of Ethernet, with paths of unequal speed."""
+    """Return whether weighted ECMP applies: an Ethernet fabric with paths of unequal speed."""
     fabric = instance.view.fabric
-    if fabric is None or fabric.has_cores_or_planes or instance.is_infiniband:
+    if fabric is None or fabric.port is not None or instance.is_infiniband:
         return False
-    return has_unequal_paths(fabric)
+    has_lost_core_link = fabric.core is not None and not fabric.core.all()
+    return has_lost_core_link or has_unequal_paths(fabric)
 
 
 def nccl_connections(instance: FlowSplitting) -> list[PerFlow]:
@@ -238,6 +239,6 @@ def _weighted_option(instance: FlowSplitting, run: Run) -> bool:
         message = f"{value!r} is not a truth value"
         raise refuse("option-value", message, "Give `true` or `false`.", "options.weighted")
     if value and not can_weight(instance):
-        message = "weights need two tiers of Ethernet without planes, and paths of different speeds"
+        message = "weights need an Ethernet fabric without planes, and paths of different speeds"
         raise refuse("option-value", message, "Remove the option.", "options.weighted")
     return value

@@ -23,7 +23,7 @@ from planner.solvers.flow_splitting.baselines.leaf_spine_hash import (
     draw_times,
     hash_of,
 )
-from planner.solvers.flow_splitting.baselines.tiered_hash import hashed_routes
+from planner.solvers.flow_splitting.baselines.tiered_hash import TieredHash
 from planner.solvers.flow_splitting.common.heuristics import construction
 from planner.solvers.flow_splitting.common.subflows import explicit_plan, max_link_time, on_paths
 
@@ -36,12 +36,12 @@ CALL_WORK = 4_000
 class Sampler:
     """Monte Carlo samples of one step (a set of concurrent flows) under ECMP.
 
-    `subflows` is one number for all flows, or one for each. With `is_weighted`, a leaf of a
-    two-tier fabric hashes in proportion to the bandwidths of its paths to the target leaf.
+    `subflows` is one number for all flows, or one for each. With `is_weighted`, the switches of
+    a fabric hash in proportion to the bandwidths of their paths to the target leaf.
     """
 
     def __init__(self, view: View, step: Step, *, is_weighted: bool = False) -> None:
-        self.hashed: LeafSpineHash | HashedHops | Routes
+        self.hashed: LeafSpineHash | HashedHops | TieredHash
         """The paths on two tiers, on a graph, or on a fat-tree or parallel networks (planes)."""
         self._flows = len(step.traffic)
 
@@ -49,7 +49,7 @@ class Sampler:
             assert view.network is not None
             self.hashed = HashedHops(view.network, step.flows)
         elif view.fabric.has_cores_or_planes:
-            self.hashed = Routes(view.fabric, step.flows)
+            self.hashed = TieredHash(Routes(view.fabric, step.flows), is_weighted=is_weighted)
         else:
             self.hashed = hash_of(view.fabric, step, is_weighted=is_weighted)
 
@@ -59,6 +59,8 @@ class Sampler:
             random_numbers = replace(self.hashed, subflows=subflows).work
             uplinks = self.hashed.fabric.up.size
             return random_numbers + uplinks
+        if isinstance(self.hashed, TieredHash):
+            return ROUTED_WORK * self.hashed.numbers_drawn(subflows) + CALL_WORK
         return ROUTED_WORK * round(self._flows * float(np.mean(subflows))) + CALL_WORK
 
     def times(self, subflows: PerFlow, draws: int, rng: np.random.Generator) -> FloatArray:
@@ -68,7 +70,7 @@ class Sampler:
             return draw_times(replace(hashed, subflows=subflows), draws, rng)
         if isinstance(hashed, HashedHops):
             return np.array([hashed.draw_time(subflows, rng) for _ in range(draws)])
-        return np.array([hashed.time(hashed_routes(hashed, rng, subflows)) for _ in range(draws)])
+        return hashed.times(subflows, draws, rng)
 
 
 def sample_plan(
@@ -89,11 +91,11 @@ def sample_plan(
         if isinstance(hashed, HashedHops):
             paths, time = hashed.draw_plan(subflows, rng, merge=merge)
             graph_steps.append(paths)
-        elif isinstance(hashed, Routes):
-            sample = hashed_routes(hashed, rng, subflows)
+        elif isinstance(hashed, TieredHash):
+            sample = hashed.draw(subflows, rng)
             if merge:
                 sample = construction.merge_subflows(sample)
-            time = hashed.time(sample)
+            time = hashed.routes.time(sample)
             fabric_steps.append(sample)
         else:
             sample = draw_plan(replace(hashed, subflows=subflows), rng, merge=merge)

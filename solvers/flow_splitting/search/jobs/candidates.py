@@ -6,19 +6,18 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.costs.cuts import cut_times
 from planner.models.flow_splitting.costs.nic_time import host_time, job_floors
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.routes import Routed, Routes
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import ExplicitPathsPlan, ExplicitPlan
 from planner.models.flow_splitting.plans.graph_plans import step_column
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.even_subflows import with_even_subflows
-from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK, merge_subflows
-from planner.solvers.flow_splitting.common.heuristics.mcnaughton import wrap_around
+from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
+from planner.solvers.flow_splitting.common.heuristics.proportional import divide_by_weight
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
 from planner.solvers.flow_splitting.common.trees import Paths, concatenate_paths
 
@@ -128,16 +127,4 @@ def spread_phases(view: View, *, by_flow: bool) -> ExplicitPlan | None:
 
     width = routes.rate[routes.every(flow[first])].min(axis=0)  # By [group, route].
     weight = width if view.splitting == "free" else np.sign(width)
-    group_size = sum_by(group, flows.size[flow], len(first))
-    amount = group_size[:, None] * weight / weight.sum(axis=1, keepdims=True)
-    group_of_path, route = np.nonzero(amount)
-
-    by_group = np.argsort(group, kind="stable")
-    position, path, size = wrap_around(
-        item_group=group[by_group],
-        item_size=flows.size[flow[by_group]],
-        bin_group=group_of_path,
-        bin_capacity=amount[group_of_path, route],
-    )
-    subflows = merge_subflows(Routed(flow[by_group[position]], route[path], size))
-    return explicit_plan(view.fabric, [subflows])
+    return explicit_plan(view.fabric, [divide_by_weight(routes, group, weight)])
