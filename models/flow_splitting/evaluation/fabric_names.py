@@ -12,7 +12,7 @@ switches have the prefix of a plane only if the planes are separate.
 """
 
 import functools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 import numpy as np
@@ -53,6 +53,7 @@ class FabricNames:
         self.hosts = topology.host_names()
         self.spines = topology.spine_names() or Naming(["no spine"], "")  # Or a placeholder.
         self._pods_per_plane = getattr(topology, "pods", 1)
+        self._real_names: Mapping[str, str] = getattr(topology, "switch_names", {})
         self._leaves_per_plane: int | None = None
         """Set if the planes are unfolded and separate; their leaves then follow each other."""
 
@@ -65,7 +66,9 @@ class FabricNames:
 
     def spine_above(self, leaf: int, spine: int) -> str:
         """Return the name of a spine, with the leaf's plane if planes are unfolded and separate."""
-        return self._plane_of_leaf(leaf) + self.spines[spine]
+        pod = leaf * self._pods_per_plane // (self._leaves_per_plane or len(self.leaves))
+        name = self._real_names.get(self._pod(pod) + self.spines[spine], self.spines[spine])
+        return self._plane_of_leaf(leaf) + name
 
     def link(self, routes: Routes, link: int) -> LinkLabel:
         """Return the ends and the lane of a link that `routes` has numbered."""
@@ -88,8 +91,8 @@ class FabricNames:
             pod_count = len(fabric.core)
             first_leaf = pod * fabric.leaves // pod_count  # Pods are equal runs of leaves.
             plane = self._spine_plane(fabric, first_leaf, lane)
-            lower = plane + self._pod(pod) + self.spines[spine]
-            upper = f"{plane}{self.spines[spine]}/core{core}"
+            lower = plane + self._real_name(self._pod(pod) + self.spines[spine])
+            upper = plane + self._real_name(f"{self.spines[spine]}/core{core}")
             if fabric.core_lanes > 1:
                 lane = core_lane
         else:  # The port of a NIC.
@@ -127,7 +130,10 @@ class FabricNames:
     def _spine(self, fabric: Fabric, leaf: int, spine: int, lane: int) -> str:
         """Return the name of a spine above a leaf, with its plane and pod."""
         pod = "" if fabric.core is None else self._pod(int(fabric.pod(np.array(leaf))))
-        return self._spine_plane(fabric, leaf, lane) + pod + self.spines[spine]
+        return self._spine_plane(fabric, leaf, lane) + self._real_name(pod + self.spines[spine])
+
+    def _real_name(self, position: str) -> str:
+        return self._real_names.get(position, position)
 
     def _spine_plane(self, fabric: Fabric, leaf: int, lane: int) -> str:
         """Return the plane prefix of the spines above a leaf; empty unless planes are separate."""

@@ -43,7 +43,7 @@ from planner.models.flow_splitting.reporting.metrics import size_unit
 from planner.models.flow_splitting.reporting.table import table as table_of
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
-_PLANE_AND_POD = re.compile(r"^(plane\d+/)?(pod\d+/)?")
+_PLANE, _POD = re.compile(r"^plane\d+/"), re.compile(r"^pod\d+/")
 _CORE = re.compile(r"/core(\d{1,9})$")
 
 
@@ -88,7 +88,7 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
     if "path" in table:
         kind = TieredPlan
         assert view.fabric is not None
-        subflows["spine"], core_switch = _switches(table, labels)
+        subflows["spine"], core_switch = _switches(instance, table, labels)
         lanes = (_core_lanes(table, name, view.fabric) for name in ("core uplink", "core downlink"))
         subflows["core"] = Routes(view.fabric).core_number(core_switch, *lanes)
         # The paths are checked before rows are merged, while each subflow still matches its row.
@@ -158,16 +158,23 @@ def _hops(table: EditedTable) -> list[list[str]]:
     return [[hop.strip() for hop in path.split(" > ")] for path in table.texts("path")]
 
 
-def _switches(table: EditedTable, labels: Labels) -> tuple[IntArray, IntArray]:
+def _switches(
+    instance: FlowSplitting, table: EditedTable, labels: Labels
+) -> tuple[IntArray, IntArray]:
     """Return the spine and the core of each path; 0 for a tier that it does not reach."""
     spine = np.zeros(len(table), dtype=np.int64)
     core = np.zeros(len(table), dtype=np.int64)
-    for row, hops in enumerate(_hops(table)):
+    real_names = getattr(instance.topology, "switch_names", {})
+    position_of = {name: position for position, name in real_names.items()}
+    for row, names in enumerate(_hops(table)):
+        in_plane = [_PLANE.sub("", name) for name in names]
+        hops = [position_of.get(name, name) for name in in_plane]
+
         # The spine is the second switch. An unknown name gives 0, which `_check_paths` refuses.
         if hops[1:-1] == [ECMP_NAME]:
             spine[row] = LEFT_TO_ECMP
         elif len(hops) > 1:
-            spine_name = _PLANE_AND_POD.sub("", hops[1])
+            spine_name = _POD.sub("", hops[1])
             spine[row] = labels.spines.find(spine_name) or 0
 
         # A core switch can only be the middle one.

@@ -86,13 +86,11 @@ def switch_names(topology: LeafSpine | Graph) -> Naming:
         hosts = set(topology.hosts)
         return Naming([node for node in topology.node_names() if node not in hosts], "switch")
 
-    spines = list(topology.spine_names())
     if not isinstance(topology, FatTree):
-        return Naming([*topology.leaf_names(), *spines], "switch")
+        return Naming([*topology.leaf_names(), *topology.spine_names()], "switch")
 
-    pod_spines = [f"pod{pod}/{spine}" for pod in range(topology.pods) for spine in spines]
-    cores = [f"{spine}/core{k}" for spine in spines for k in range(topology.cores_per_spine)]
-    return Naming([*topology.leaf_names(), *pod_spines, *cores], "switch")
+    upper = [topology.switch_names.get(place, place) for place in topology.upper_positions()]
+    return Naming([*topology.leaf_names(), *upper], "switch")
 
 
 def check_cabling(topology: LeafSpine | Graph) -> Iterator[Issue]:

@@ -266,3 +266,14 @@ class FatTree(LeafSpine):
     """Links between a spine and each of its core switches."""
     failed_core_links: tuple[FailedCoreLink, ...] = ()
     """Links to the core that are down."""
+    switch_names: Mapping[NodeName, NodeName] = {}
+    """Real names of spines and core switches, by position: `pod0/spine1: agg-a2` or
+    `spine1/core0: core-3`. Answers, exports, `interfaces` and `forwarding` use these names.
+    Failures and overrides name a spine by its position in the pod."""
+
+    def upper_positions(self) -> list[str]:
+        """Return the positions of the spines, pod by pod, and then of the core switches."""
+        spines = list(self.spine_names())
+        in_pods = [f"pod{pod}/{spine}" for pod in range(self.pods) for spine in spines]
+        cores = [f"{spine}/core{core}" for spine in spines for core in range(self.cores_per_spine)]
+        return in_pods + cores

@@ -39,6 +39,8 @@ _SWITCH_NAME = re.compile(
 """Matches names such as `leaf01`, `rack3-sw` and `t1-04`, but not the `tor` in `storage`."""
 _SWITCH_PORT = re.compile(r"swp\d|[Ee]thernet-?\d|e\d+-\d|(et|xe|ge)-\d")
 """Port names that only switches use, such as `swp1`, `Ethernet1/1` and `et-0/0/1`."""
+_SURE_SWITCH_PORT = re.compile(r"swp\d|[Ee]thernet-?\d+/\d|(et|xe|ge)-\d")
+"""Those of them that no server has even in a typed sheet, where `Ethernet1` may be its NIC."""
 
 
 def port_of(device: str, port: str, place: object = "") -> End:
@@ -113,7 +115,7 @@ def ethernet_data(
     )
 
 
-def _ends(cables: Sequence[Link]) -> list[End]:
+def _ends(cables: Collection[Link]) -> list[End]:
     return [end for link in cables for end in (link.near, link.far)]
 
 
@@ -132,10 +134,13 @@ def _guess_switches(cables: Collection[Link], is_switch: Mapping[str, bool]) -> 
         cables_by_peer[link.near.device][link.far.device] += 1
         cables_by_peer[link.far.device][link.near.device] += 1
 
+    # A core switch is cabled like a server on rails, so only its name or its ports can tell.
+    has_switch_ports = {end.device for end in _ends(cables) if _SURE_SWITCH_PORT.match(end.port)}
     named_switches = set()
-    for device in cables_by_peer:
-        has_switch_name = _SWITCH_NAME.search(device) is not None
-        if is_switch.get(device, has_switch_name):
+    for device, peers in cables_by_peer.items():
+        looks_like_switch = _SWITCH_NAME.search(device) is not None
+        looks_like_switch |= device in has_switch_ports and len(peers) > 1
+        if is_switch.get(device, looks_like_switch):
             named_switches.add(device)
 
     # A name from the management network, such as `mgmt1` or `oob2`, may be that of a switch or of a

@@ -1,4 +1,4 @@
-"""Turns any wiring into a topology: a leaf-spine fabric where that is exact, else a graph."""
+"""Turns any wiring into a topology: a leaf-spine fabric or fat-tree if exact, else a graph."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -8,6 +8,7 @@ from itertools import combinations_with_replacement, groupby
 from operator import attrgetter
 
 from planner.formats.accounting import note
+from planner.formats.fabrics.fat_tree import NotFatTree, recognise_fat_tree
 from planner.formats.fabrics.leaf_spine import recognise
 from planner.formats.fabrics.two_tiers import NotLeafSpine
 from planner.formats.fabrics.units import rate_text, time_text
@@ -16,12 +17,17 @@ from planner.loading.words import choices
 
 
 def shape_of(
-    wiring: Wiring, *, name: Callable[[int], str] | None = None, has_detours: bool = False
+    wiring: Wiring,
+    *,
+    name: Callable[[int], str] | None = None,
+    has_detours: bool = False,
+    why_no_fat_tree: str = "",
 ) -> Shape:
-    """Return the wiring as a leaf-spine fabric, or else as a graph with the reason as a note.
+    """Return the wiring as a leaf-spine fabric or fat-tree, or else as a graph with the reason.
 
     `has_detours` says that routes cross more than one switch between two leaves, which only a
     graph can express. `name` gives a graph's node names by device number, if the wiring has none.
+    `why_no_fat_tree` is any reason other than the cables why three tiers must become a graph.
     """
     try:
         shape = recognise(wiring)
@@ -30,6 +36,17 @@ def shape_of(
         why_graph = "Written as a graph, because the forwarding tables take detours through leaves."
     except NotLeafSpine as reason:
         why_graph = f"Not a leaf-spine fabric: {reason}."
+
+        # A simulator's input, which has no names, gives each link its own latency.
+        try:
+            tree = recognise_fat_tree(wiring) if wiring.names else None
+            if tree is not None and why_no_fat_tree:
+                raise NotFatTree(why_no_fat_tree)
+            if tree is not None:
+                return tree
+        except NotFatTree as obstacle:
+            why_graph = f"Written as a graph and not as a `fat_tree`, because {obstacle}."
+            note(why_graph)
 
     graph = as_graph(wiring, name=name, notes=(why_graph,))
 

@@ -2,7 +2,7 @@
 
 1. The devices are named and numbered. Each port of a server becomes one *host*.
 2. The cabling is checked, and the findings form the header of the imported file.
-3. The wiring becomes a leaf-spine topology, or else a graph, with any forwarding tables.
+3. The wiring becomes a leaf-spine fabric, a fat-tree or else a graph, with any forwarding tables.
 4. With the option `workload` or `problem`, traffic is added to make an instance. Otherwise the
    servers are grouped into the pools of a cluster description.
 """
@@ -101,16 +101,20 @@ def fabric_data(
     origin = {"name": file.path.stem, "source": file.name}
     routing = {}
     has_detours = False
+    why_no_fat_tree = ""
+    if _has_too_many_flows(fabric, workload):
+        why_no_fat_tree = "that kind holds flows between all pairs of at most 2,000 ranks"
     if "tables" in options:
         path = Path(options.text("tables", ""))
         tables = read_tables(path, fabric)
         routing["forwarding"] = tables.forwarding
         # A detour crosses more than one switch between two leaves, which only a graph can express.
         has_detours = tables.has_detours
+        why_no_fat_tree = "forwarding tables on three tiers may take detours"
         findings += tables.findings
         origin["source"] += f", {path.name}"
 
-    shape = shape_of(fabric.wiring, has_detours=has_detours)
+    shape = shape_of(fabric.wiring, has_detours=has_detours, why_no_fat_tree=why_no_fat_tree)
     topology = {**shape.topology, **routing, **_rail_fields(fabric, workload)}
     topology |= _protocol_fields(fabric, shape, protocol)
 
@@ -181,10 +185,10 @@ def _report(fabric: Inventory, shape: Shape, findings: Sequence[Finding]) -> lis
 
 
 def _protocol_fields(fabric: Inventory, shape: Shape, protocol: str) -> dict[str, object]:
-    """Return `protocol` for InfiniBand, and the switch ports' names for leaf-spine Ethernet."""
+    """Return `protocol` for InfiniBand, and the switch ports' names for an Ethernet Clos fabric."""
     if protocol == "ib":
         return {"protocol": protocol}
-    if shape.topology["kind"] == "leaf_spine" and (interfaces := fabric.interfaces()):
+    if shape.topology["kind"] != "graph" and (interfaces := fabric.interfaces()):
         return {"interfaces": interfaces}
     return {}
 
@@ -202,11 +206,7 @@ def _rail_fields(fabric: Inventory, workload: str | None) -> dict[str, object]:
     if not _is_rail_optimised(leaves_of, ports_per_server):
         return {}
 
-    # With `rails`, flows between all pairs of ranks must be listed, and at most `LISTABLE` can be.
-    job_servers = fabric.selected or list(leaves_of)  # The user's selection, or else all servers.
-    ranks = sum(len(leaves_of[server]) for server in job_servers)
-    has_flow_per_pair = workload in ("all_to_all", "direct")
-    if has_flow_per_pair and ranks * (ranks - 1) > LISTABLE:
+    if _has_too_many_flows(fabric, workload):
         note("NCCL's PXN is not modelled for so many ranks; select up to 2,000 with `hosts`.")
         return {}
 
@@ -214,6 +214,14 @@ def _rail_fields(fabric: Inventory, workload: str | None) -> dict[str, object]:
     by_first_leaf = sorted(port_names, key=lambda server: min(leaves_of[server]))
     servers = {server: port_names[server] for server in by_first_leaf}
     return {"servers": servers, "rails": {"count": ports_per_server}}
+
+
+def _has_too_many_flows(fabric: Inventory, workload: str | None) -> bool:
+    """Return whether the flows cannot be listed one by one, as `rails` and a fat-tree need."""
+    servers = fabric.wiring.servers
+    ranks = sum(len(servers[server]) for server in fabric.selected or servers)
+    has_flow_per_pair = workload in ("all_to_all", "direct")
+    return has_flow_per_pair and ranks * (ranks - 1) > LISTABLE
 
 
 def _is_rail_optimised(leaves_of: Mapping[str, Sequence[int]], ports_per_server: int) -> bool:

@@ -21,7 +21,11 @@ from planner.formats.fabrics.wiring import Shape, Wiring, most_common, ranges
 def recognise(wiring: Wiring) -> Shape:
     """Return the wiring as a leaf-spine topology; raises `NotLeafSpine` with the reason."""
     tiers = find_tiers(wiring)
-    names = _device_names(wiring, tiers)
+    return leaf_spine_shape(wiring, tiers, _device_names(wiring, tiers))
+
+
+def leaf_spine_shape(wiring: Wiring, tiers: Tiers, names: Mapping[int, str]) -> Shape:
+    """Return the topology of these tiers, whose devices have the given names."""
     usual_bundles = _usual_bundles(tiers, has_names=bool(wiring.names))
 
     topology: dict[str, object] = {"kind": "leaf_spine", "leaves": len(tiers.leaves)}

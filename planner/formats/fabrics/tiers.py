@@ -69,8 +69,12 @@ class Switches:
 
     def by_pod(self, leaves: set[int]) -> list[int]:
         """Return these leaves and their spines, pod by pod."""
-        spines = {spine for leaf in leaves for spine in self.neighbours[leaf]}
-        return [switch for pod in _components(leaves | spines, self.neighbours) for switch in pod]
+        return [switch for pod in self.with_their_spines(leaves) for switch in pod]
+
+    def with_their_spines(self, outer: set[int]) -> list[list[int]]:
+        """Return the connected components of some leaves, or cores, and their neighbours."""
+        spines = {spine for switch in outer for spine in self.neighbours[switch]}
+        return list(_components(outer | spines, self.neighbours))
 
     def pattern(self, component: Sequence[int]) -> Pattern:
         """Return the blocks of a connected component, and its misplugged cables."""

@@ -25,7 +25,7 @@ class NotLeafSpine(Exception):
 
 
 class Bundle(NamedTuple):
-    """The parallel links between a leaf and a spine."""
+    """The parallel links between two switches."""
 
     rate: Fraction
     """The bit/s of one link."""
@@ -52,13 +52,13 @@ def find_tiers(wiring: Wiring) -> Tiers:
     are ordered by number.
     """
     is_real_fabric = bool(wiring.names)
-    hosts_by_leaf, host_rates, switch_cables = _attach_hosts(wiring)
+    hosts_by_leaf, host_rates, switch_cables = attach_hosts(wiring)
 
     leaves = tuple(hosts_by_leaf)
     if is_real_fabric:
         leaves = _with_idle_leaves(wiring.switches, hosts_by_leaf.keys(), switch_cables)
     spines = tuple(sorted(set(wiring.switches) - set(leaves)))
-    bundles = _bundles(switch_cables, set(leaves), hosts_by_leaf.keys(), wiring.names)
+    bundles = find_bundles(switch_cables, set(leaves), hosts_by_leaf.keys(), wiring.names)
 
     # In a rail-only fabric, port k of every server goes to leaf k, and no cables join the switches.
     is_rail_only = is_real_fabric and not switch_cables and len(leaves) > 1
@@ -71,7 +71,7 @@ def find_tiers(wiring: Wiring) -> Tiers:
     return Tiers(leaves, spines, hosts_by_leaf, host_rates, bundles)
 
 
-def _attach_hosts(wiring: Wiring) -> tuple[dict[int, list[int]], dict[int, Fraction], list[Cable]]:
+def attach_hosts(wiring: Wiring) -> tuple[dict[int, list[int]], dict[int, Fraction], list[Cable]]:
     """Return the hosts of each leaf, the rate of each host, and the cables between switches."""
     hosts = set(wiring.hosts)
     leaf_of: dict[int, int] = {}
@@ -118,7 +118,7 @@ def _with_idle_leaves(
     )
 
 
-def _bundles(
+def find_bundles(
     switch_cables: Sequence[Cable],
     leaves: set[int],
     with_hosts: Collection[int],

@@ -59,7 +59,7 @@ class Shape:
     @property
     def runs_collectives(self) -> bool:
         """Whether the topology has hosts; the nodes of a graph that declares none all forward."""
-        return self.topology["kind"] == "leaf_spine" or "hosts" in self.topology
+        return self.topology["kind"] != "graph" or "hosts" in self.topology
 
 
 def most_common(values: Sequence[Value], preferred: Value | None = None) -> Value:

@@ -308,7 +308,8 @@ def test_three_tiers_are_checked_pod_by_pod(read):
         peer, port, _ = node.cables.popitem()[1]
         del peer.cables[port]
     data = read(fabric.blocks(), **RING)
-    assert pl.load(data).topology.kind == "graph"
+    tree = pl.load(data).topology
+    assert (len(tree.failed_links), len(tree.failed_core_links)) == (1, 1)
     assert list(reported(data).values()) == [2, 1]
 
 

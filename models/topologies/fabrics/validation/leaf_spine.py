@@ -40,6 +40,9 @@ def _check_links(
             # Unless it is a bare number, the name may be left over from a fabric of another size.
             if not str(name).isdigit():
                 fix += f" If you resized the fabric, set its `{loc[-1]}=[]` (`[[]]` in --vary)."
+            for place, real_name in getattr(fabric, "switch_names", {}).items():
+                if end == "spine" and real_name == name and place.startswith("pod"):
+                    fix = f"Write `{place.partition('/')[2]}`, its position in the pod."
             message = f"there is no {end} `{name}`"
             yield Issue(code="unknown-node", loc=(*loc, position, end), message=message, fix=fix)
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from planner.models.base.errors import Issue
 from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 from planner.models.topologies.fabrics.validation.links import Loc
-from planner.models.topologies.naming import unknown_node
+from planner.models.topologies.naming import Naming, unknown_node
 
 MOST_ROUTES = 16_384
 """Limit on the paths between two hosts of a fat-tree or of planes."""
@@ -32,6 +32,7 @@ def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
         yield from _check_planes(fabric)
     if isinstance(fabric, FatTree):
         yield from _check_core(fabric)
+        yield from _check_switch_names(fabric)
 
     routes = _route_count(fabric)
     if routes > MOST_ROUTES and (planes or isinstance(fabric, FatTree)):
@@ -108,6 +109,23 @@ def _check_core(tree: FatTree) -> Iterator[Issue]:
             message = f"{link.links} links are down, but there are {tree.core_parallel_links}"
             fix = "Give at most `core_parallel_links`, or remove `links` to fail all."
             yield _issue("out-of-range", (*loc, "links"), message, fix)
+
+
+def _check_switch_names(tree: FatTree) -> Iterator[Issue]:
+    """Check that each name is for a position that exists, and that no two switches share one."""
+    if not tree.switch_names:
+        return
+
+    positions = Naming(tree.upper_positions(), "switch")
+    taken = {*tree.leaf_names(), *tree.host_names(), *positions} - tree.switch_names.keys()
+    for position, name in tree.switch_names.items():
+        loc = ("switch_names", position)
+        if positions.find(position) is None:
+            yield unknown_node(("topology", *loc), position, "switch", positions)
+        elif name in taken:
+            message = f"`{name}` is the name of another switch or of a host"
+            yield _issue("name-repeated", loc, message, "Give each its own name.")
+        taken.add(name)
 
 
 def _among(loc: Loc, number: int | None, count: int) -> Iterator[Issue]:
