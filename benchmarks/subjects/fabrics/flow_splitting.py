@@ -231,7 +231,7 @@ def _plain_routes(data: dict[str, Any]) -> Figure:
             for spine, taken in routes[key].items():
                 for link in (("up", a, spine), ("down", b, spine)):
                     loads[link].append(round(flows.size[flow] / unit) * taken)
-        nic = round(nic_load(flows, len(view.fabric.host_leaf)) / unit)
+        nic = round(nic_load(flows) / unit)
         times.append(model.new_int_var(nic, 10**6, ""))
         for load in loads.values():
             model.add(sum(load) <= times[-1])

@@ -64,7 +64,7 @@ def host_time(view: View, step: Step) -> float | None:
     if fabric.host_rate is not None:  # The NICs differ in their rates.
         busiest_nic = float(host_times(step.traffic, fabric.host_rate).max())
     else:
-        busiest_nic = nic_load(step.traffic, len(fabric.host_leaf)) / fabric.nic
+        busiest_nic = nic_load(step.traffic) / fabric.nic
     return max(step.scale_up_time, busiest_nic)
 
 

@@ -82,6 +82,11 @@ class Flows:
         receiver = np.where(within_server, -1, self.target_host)
         return sender, receiver
 
+    @functools.cached_property
+    def busiest_nic_load(self) -> float:
+        """The most bytes that one NIC sends or receives."""
+        return float(max(load.max(initial=0.0) for load in host_loads(self, hosts=0)))
+
     def scale_up(self) -> tuple[IntArray, IntArray]:
         """Return the hosts between which each flow moves within a server; -1 for none."""
         relay = self.source_host if self.relay is None else self.relay
@@ -303,11 +308,11 @@ def leaf_demand(traffic: Traffic, leaves: int) -> FloatArray:
     return demand
 
 
-def nic_load(traffic: Traffic, hosts: int) -> float:
+def nic_load(traffic: Traffic) -> float:
     """Return the most bytes that one NIC sends or receives, including flows within its leaf."""
     if isinstance(traffic, AllPairs):
         return float(traffic.nic_loads().max())
-    return float(max(load.max(initial=0.0) for load in host_loads(traffic, hosts)))
+    return traffic.busiest_nic_load
 
 
 def host_loads(flows: Flows, hosts: int) -> tuple[FloatArray, FloatArray]:

@@ -19,11 +19,17 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP, ExplicitPlan, uses_ecmp
-from planner.models.flow_splitting.plans.hashing import all_hashed, forwarding, sample_count
+from planner.models.flow_splitting.plans.ecmp_step import Forwarding
+from planner.models.flow_splitting.plans.hashing import (
+    all_hashed,
+    forwarding,
+    link_times,
+    sample_count,
+)
 from planner.models.flow_splitting.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.common.answer import completion_time, simple_proofs
-from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
+from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer, statistics
 from planner.solvers.flow_splitting.common.queue_pairs import usable_counts
 from planner.solvers.flow_splitting.search.routes.link_packing import LinkPacking
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
@@ -60,10 +66,11 @@ def hash_remainder(
         return best
 
     queue_pair_counts, _ = usable_counts(instance)  # The numbers of queue pairs worth trying.
+    best_steps: list[Forwarding] = []
 
     def try_plan(plan: ExplicitPlan, cutoff: float) -> float:
         """Return the time of a plan, and keep it if it is the best; infinite if above `cutoff`."""
-        nonlocal best
+        nonlocal best, best_steps
         sampled_plan = _with_most_queue_pairs(view, plan, queue_pair_counts)
         if sampled_plan is None:
             return math.inf
@@ -76,7 +83,7 @@ def hash_remainder(
 
         answer = hashed_answer(instance, sampled_plan, steps)
         if time_of(answer) * NOISE_FACTOR < time_of(best):
-            best = answer
+            best, best_steps = answer, steps
             run.report("hashing the remainder", answer=best)
         return time_of(answer)
 
@@ -98,7 +105,7 @@ def hash_remainder(
     # With several jobs, fewer queue pairs could slow a shorter one without changing the objective.
     if len(instance.workload.jobs) > 1:
         return best
-    return _with_fewer_queue_pairs(instance, best, run)
+    return _with_fewer_queue_pairs(instance, best, best_steps, run)
 
 
 def _with_most_queue_pairs(
@@ -116,21 +123,25 @@ def _with_most_queue_pairs(
     return None
 
 
-def _with_fewer_queue_pairs(instance: FlowSplitting, best: Answer, run: Run) -> Answer:
-    """Halve the queue pairs of a plan for as long as it is not measurably slower than at first."""
+def _with_fewer_queue_pairs(
+    instance: FlowSplitting, best: Answer, steps: list[Forwarding], run: Run
+) -> Answer:
+    """Halve the queue pairs of a plan for as long as it is not measurably slower than at first.
+
+    `steps` is its `forwarding`; empty if that is not known.
+    """
     plan = best.plan
     if not uses_ecmp(plan):
         return best
 
     max_time = NOISE_FACTOR * time_of(best)
-    steps = list(forwarding(instance.view, plan))
     while plan.queue_pairs > 1 and run.stopping() is None:
-        plan = plan.model_copy(update={"queue_pairs": plan.queue_pairs // 2})
-        answer = hashed_answer(instance, plan, steps)
-        if time_of(answer) > max_time:
+        halved = plan.model_copy(update={"queue_pairs": plan.queue_pairs // 2})
+        link_time = link_times(instance.view, halved, steps)
+        if statistics(instance, link_time, seed=0)["completion_time"].mean > max_time:
             break
-        best = answer
-    return best
+        plan = halved
+    return best if plan is best.plan else hashed_answer(instance, plan, steps)
 
 
 def _plans_by_level(

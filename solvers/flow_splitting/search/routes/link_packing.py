@@ -128,6 +128,9 @@ class LinkPacking:
         links = self._links_of_all_routes(group)  # By [tier, route].
         # A link fits if it has enough free capacity in every step, which is the last axis.
         fits = (self._free_capacity[links] >= size[group]).all(axis=2)  # By [tier, route].
+        fits_one_way = fits[free_tiers].all(axis=0)
+        if not fits_one_way.any():
+            return group
 
         # All groups with one target must leave a spine or a core switch on the same link.
         later_links = links[LEAF_DOWN:]
@@ -135,9 +138,7 @@ class LinkPacking:
         keeps_next_hops = ((next_hop == NO_LINK) | (next_hop == later_links)).all(axis=0)
         is_working = search.routes.rate[links].all(axis=0)  # A link that is down has the rate 0.
         full_links = len(fits) - fits.sum(axis=0)
-        is_eligible = (
-            is_working & keeps_next_hops & fits[free_tiers].all(axis=0) & (full_links <= 1)
-        )
+        is_eligible = is_working & keeps_next_hops & fits_one_way & (full_links <= 1)
         if not is_eligible.any():
             return group
 

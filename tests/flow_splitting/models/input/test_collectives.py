@@ -97,7 +97,7 @@ def test_all_pairs_matches_its_list(build, fabric):
     ends = [traffic.ranks_of(flow) for flow in range(len(flows))]
     assert ends == list(zip(flows.source_host.tolist(), flows.target_host.tolist(), strict=True))
     assert Counter(flows.source_host.tolist()) == Counter({host: 5 for host in range(6)})
-    assert nic_load(traffic, 6) == nic_load(flows, 6) == 5.0
+    assert nic_load(traffic) == nic_load(flows) == 5.0
 
 
 def test_matrix_diagonal_and_zeros_are_no_flows(build, fabric):
