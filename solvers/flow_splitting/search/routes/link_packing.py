@@ -17,8 +17,8 @@ from collections import defaultdict
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.network.routes import LEAF_DOWN, NO_LINK
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.flow_splitting.network.routes import CORE_DOWN, CORE_UP, LEAF_DOWN, NO_LINK
 from planner.models.flow_splitting.plan import LEFT_TO_ECMP
 from planner.solvers.flow_splitting.common.heuristics.construction import TIME_SLACK
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
@@ -112,8 +112,9 @@ class LinkPacking:
     def _sweep(self, groups: list[int], free_tiers: slice) -> list[int]:
         """Try to pin each group; return the groups that failed or were ejected."""
         hashed = []
-        for group in groups:
-            left_over = self._insert(group, free_tiers)
+        # Above an oversubscribed core, most attempts would be in vain.
+        for group, is_in_vain in zip(groups, self._has_full_pod(groups, free_tiers), strict=True):
+            left_over = group if is_in_vain else self._insert(group, free_tiers)
             if left_over is not None:
                 hashed.append(left_over)
         return hashed
@@ -129,8 +130,6 @@ class LinkPacking:
         # A link fits if it has enough free capacity in every step, which is the last axis.
         fits = (self._free_capacity[links] >= size[group]).all(axis=2)  # By [tier, route].
         fits_one_way = fits[free_tiers].all(axis=0)
-        if not fits_one_way.any():
-            return group
 
         # All groups with one target must leave a spine or a core switch on the same link.
         later_links = links[LEAF_DOWN:]
@@ -164,6 +163,20 @@ class LinkPacking:
 
         self._pin(group, route, links[:, route])
         return ejected
+
+    def _has_full_pod(self, groups: list[int], free_tiers: slice) -> BoolArray:
+        """Return by group whether its pod has no core link left for it in this direction."""
+        routes = self.search.routes
+        if routes.fabric.core is None:
+            return np.zeros(len(groups), dtype=bool)
+
+        tier = CORE_UP if free_tiers == UPWARDS else CORE_DOWN
+        free_capacity = self._free_capacity[routes.tier_start[tier] : routes.tier_start[tier + 1]]
+        by_pod = free_capacity.reshape(len(routes.fabric.core), -1, free_capacity.shape[1])
+        most_free = by_pod.max(axis=1)  # By [pod, step].
+
+        pod = routes.ends[tier][self.search.first_flow[groups]]
+        return np.asarray((pod >= 0) & (most_free[pod] < self.search.size[groups]).any(axis=1))
 
     def _pin(self, group: int, route: int, path: IntArray) -> None:
         search = self.search
