@@ -1,8 +1,9 @@
 """Integer numbering of the paths and links of a Clos fabric, with vectorised link loads.
 
 A path goes from the source leaf up to a spine, between pods on to a core switch, and down again to
-the target leaf. A route is the number of a path's four choices: uplink lane, spine, core switch and
-downlink lane. All flows share the same route numbers.
+the target leaf. A route is the number of a path's four choices: uplink lane, spine, core and
+downlink lane. With parallel links to the core switches, the choice `core` also has the lanes to and
+from its switch. All flows share the same route numbers.
 
 Tiers 0 and 1 are the uplinks and downlinks of the leaves. The core links (up, down) and the hosts'
 ports (up, down) follow if the fabric has them. A path uses at most one link of each tier, so paths
@@ -12,6 +13,7 @@ Every link has an *end*: the leaf, pod or host at its lower side. Within a tier,
 end have consecutive numbers.
 """
 
+import functools
 import math
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -66,8 +68,8 @@ class Routes:
         self._pinned_spine = flows.pins.spine if keeps_pins and flows.pins is not None else None
         """Spine[flow], or -1 for a flow that may take any; `None` if no pins apply."""
 
-        self.cores = 1 if fabric.core is None else fabric.core.shape[2]
-        """Core switches above each spine."""
+        self.cores = fabric.core_switches * fabric.core_lanes**2
+        """Ways through the core above each spine: a switch, a lane up to it, and a lane down."""
         # Separate planes never meet, so a path goes down in the lane in which it went up.
         self._down_lanes = 1 if fabric.has_separate_planes else fabric.lanes
         self.shape = (fabric.lanes, fabric.spines, self.cores, self._down_lanes)
@@ -76,22 +78,35 @@ class Routes:
 
         self.tiers = [fabric.up, fabric.down]
         """By tier: rate[end, ...] of its links, whose lower end is a leaf, a pod or a host."""
-        self.ends = _crossing_ends(flows.source, flows.target)
-        """By tier: the end[flow] whose links a flow needs on every route, or else -1."""
         if fabric.core is not None:
             self.tiers += [fabric.core] * 2
-            self.ends += _crossing_ends(fabric.pod(flows.source), fabric.pod(flows.target))
         if fabric.port is not None:
             self.tiers += [fabric.port] * 2
-            self.ends += flows.nics
 
         # The links 0 and 1 are the placeholders, so tier 0 starts at 2.
         self.tier_start = np.cumsum([2, *(tier.size for tier in self.tiers)])
         """Number of the first link of each tier, followed by the number of links."""
         self.rate = np.concatenate([[np.inf, 0.0], *(tier.ravel() for tier in self.tiers)])
         """Rate[link], beginning with the two placeholders; 0 for a link that is down."""
-        self.flows_to_route = np.flatnonzero(np.max(self.ends, axis=0) >= 0)
+
+    @functools.cached_property
+    def ends(self) -> list[IntArray]:
+        """By tier: the end[flow] whose links a flow needs on every route, or else -1."""
+        fabric, flows = self.fabric, self.flows
+        ends = _crossing_ends(flows.source, flows.target)
+        if fabric.core is not None:
+            pod_of_leaf = fabric.pod(np.arange(fabric.leaves))
+            ends += _crossing_ends(pod_of_leaf[flows.source], pod_of_leaf[flows.target])
+        if fabric.port is not None:
+            ends += flows.nics
+        return ends
+
+    @functools.cached_property
+    def flows_to_route(self) -> IntArray:
         """The flows that use a link, and therefore appear in a plan."""
+        if self.fabric.port is None:
+            return self.flows.crossing_ids
+        return np.flatnonzero(np.max(self.ends, axis=0) >= 0)
 
     def number(self, up: IntArray, spine: IntArray, core: IntArray, down: IntArray) -> IntArray:
         """Return the routes with the given uplink lane, spine, core switch and downlink lane."""
@@ -101,10 +116,26 @@ class Routes:
 
     def choices(self, route: IntArray) -> tuple[IntArray, IntArray, IntArray, IntArray]:
         """Return the uplink lane, spine, core switch and downlink lane; the inverse of `number`."""
-        rest, down = np.divmod(route, self._down_lanes)
-        rest, core = np.divmod(rest, self.cores)
-        up, spine = np.divmod(rest, self.fabric.spines)
+        rest, down = _last_digit(route, self._down_lanes)
+        rest, core = _last_digit(rest, self.cores)
+        up, spine = _last_digit(rest, self.fabric.spines)
         return up, spine, core, up if self.fabric.has_separate_planes else down
+
+    def core_number(self, switch: IntArray, up: IntArray, down: IntArray) -> IntArray:
+        """Return the choice `core` of a core switch, and of the lanes up to it and down from it."""
+        lanes = self.fabric.core_lanes
+        return (switch * lanes + up) * lanes + down
+
+    def core_choices(self, core: IntArray) -> tuple[IntArray, IntArray, IntArray]:
+        """Return the core switch, the lane up and the lane down; the inverse of `core_number`."""
+        rest, down = _last_digit(core, self.fabric.core_lanes)
+        switch, up = _last_digit(rest, self.fabric.core_lanes)
+        return switch, up, down
+
+    def core_of_link(self, link: IntArray) -> IntArray:
+        """Return the choice `core` that takes a spine's link up, and the same lane down."""
+        switch, lane = _last_digit(link, self.fabric.core_lanes)
+        return self.core_number(switch, lane, lane)
 
     def links(self, flow: IntArray, route: IntArray) -> IntArray:
         """Return link[tier, ...] of the given flows on the given routes, which are broadcast.
@@ -151,16 +182,32 @@ class Routes:
         fabric = self.fabric
         offsets = [spine * fabric.lanes + up, spine * fabric.lanes + down]  # [spine, lane]
 
-        if fabric.core is not None:  # A pod's links are [spine, core, plane].
-            core_offset = spine * self.cores + core
-            core_planes = fabric.core.shape[3]
-            if core_planes > 1:  # Each plane has its own core switches.
-                core_offset = core_offset * core_planes + up
-            offsets += [core_offset, core_offset]
+        if fabric.core is not None:  # A pod's links are [spine, link of the spine, plane].
+            _, _, links_per_spine, core_planes = fabric.core.shape
+            core_links = [core, core]
+            if fabric.core_lanes > 1:
+                switch, *lanes = self.core_choices(core)
+                core_links = [switch * fabric.core_lanes + lane for lane in lanes]
+
+            for link in core_links:  # Up, then down.
+                core_offset = spine * links_per_spine + link
+                if core_planes > 1:  # Each plane has its own core switches.
+                    core_offset = core_offset * core_planes + up
+                offsets.append(core_offset)
 
         if fabric.port is not None:  # A host has one port in each plane.
             offsets += [up, down]
         return offsets
+
+    def tier_of(self, link: int) -> int:
+        """Return the tier of a link that is no placeholder."""
+        return int(self.tier_start.searchsorted(link, side="right")) - 1
+
+    def links_of_end(self, tier: int, end: int) -> IntArray:
+        """Return the links of a leaf, pod or host in a tier, in the shape of their rates."""
+        rates = self.tiers[tier][end]
+        first = self.tier_start[tier] + end * rates.size
+        return np.arange(first, first + rates.size).reshape(rates.shape)
 
     def every(self, flow: IntArray) -> IntArray:
         """Return link[tier, flow, route] of all routes."""
@@ -249,6 +296,12 @@ class Routes:
         # With all lengths 0, a distance is 0 if there is a working path, and otherwise infinite.
         distance = self.distances(suspects, np.zeros(len(self.rate)))
         return np.asarray(suspects[np.isinf(distance)])
+
+
+def _last_digit(number: IntArray, base: int) -> tuple[IntArray, IntArray]:
+    """Return `np.divmod(number, base)`, which is several times slower on large arrays."""
+    rest = number // base
+    return rest, number - rest * base
 
 
 def _pair_key(first: IntArray, second: IntArray, base: int | np.int64) -> IntArray:

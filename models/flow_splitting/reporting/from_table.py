@@ -6,11 +6,13 @@ The columns determine the kind of plan. On a graph, `path` gives a plan of paths
 rows are amounts per source and link. On a fabric:
 
 - `from leaf` gives an aggregated plan, with amounts per pair of leaves and spine;
-- `queue pairs`, or the spine `ECMP`, gives a plan that leaves flows to hashing;
 - `path` gives a tiered plan, for a fat-tree or planes;
 - any other table gives an explicit plan, with one spine per subflow.
 
-`uplink` and `downlink` choose the lane: one of the parallel links, or the plane.
+With `queue pairs`, or with `ECMP` in place of a spine, the last two leave flows to hashing.
+
+`uplink` and `downlink` choose the lane: one of the parallel links, or the plane. `core uplink` and
+`core downlink` choose among the parallel links of a core switch.
 """
 
 import re
@@ -23,6 +25,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.edited_table import EditedTable, only_a_summary
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import (
     ECMP_NAME,
@@ -38,9 +41,9 @@ from planner.models.flow_splitting.plan import (
 )
 from planner.models.flow_splitting.reporting.metrics import size_unit
 from planner.models.flow_splitting.reporting.table import table as table_of
-from planner.models.topologies.fabrics.arrays import ArcNetwork
+from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
-_PLANE_AND_POD = re.compile(r"^(plane\d+/)?(pod\d+/)?")
+_PLANE, _POD = re.compile(r"^plane\d+/"), re.compile(r"^pod\d+/")
 _CORE = re.compile(r"/core(\d{1,9})$")
 
 
@@ -81,29 +84,34 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
         if column in table:
             subflows[field] = table.integers(column)
 
-    if "queue pairs" in table or (view.may_hash and ECMP_NAME in table.texts("spine")):
+    kind = ExplicitPlan
+    if "path" in table:
+        kind = TieredPlan
+        assert view.fabric is not None
+        subflows["spine"], core_switch = _switches(instance, table, labels)
+        lanes = (_core_lanes(table, name, view.fabric) for name in ("core uplink", "core downlink"))
+        subflows["core"] = Routes(view.fabric).core_number(core_switch, *lanes)
+        # The paths are checked before rows are merged, while each subflow still matches its row.
+        _check_paths(instance, table, TieredPlan.model_validate({**subflows, "size": size}))
+    elif "queue pairs" in table or (view.may_hash and ECMP_NAME in table.texts("spine")):
         # `LEFT_TO_ECMP` is -1, so the shift maps the first name to it and the spines to 0, 1, ...
         subflows["spine"] = table.positions("spine", [ECMP_NAME, *labels.spines]) + LEFT_TO_ECMP
-        return ExplicitPlan.model_validate(
-            {**subflows, "size": size, "queue_pairs": _queue_pairs(table)}
-        )
-
-    if "path" not in table:
+    else:
         subflows["spine"] = table.positions("spine", labels.spines)
-        return ExplicitPlan.model_validate(_merge_duplicates(subflows, size))
 
-    # The paths are checked before rows are merged, while each subflow still matches its row.
-    subflows["spine"], subflows["core"] = _switches(table, labels)
-    _check_paths(instance, table, TieredPlan.model_validate({**subflows, "size": size}))
-    return TieredPlan.model_validate(_merge_duplicates(subflows, size))
+    hashed_rows = np.flatnonzero(subflows["spine"] == LEFT_TO_ECMP)
+    if "queue pairs" in table or len(hashed_rows):
+        queue_pairs = _queue_pairs(table, hashed_rows)
+        return kind.model_validate({**subflows, "size": size, "queue_pairs": queue_pairs})
+    return kind.model_validate(_merge_duplicates(subflows, size))
 
 
-def _queue_pairs(table: EditedTable) -> int:
+def _queue_pairs(table: EditedTable, hashed_rows: IntArray) -> int:
     """Return the queue pairs per connection, which NCCL sets for a whole job."""
     if "queue pairs" not in table:
-        row = table.texts("spine").index(ECMP_NAME)
+        column = "path" if "path" in table else "spine"
         fix = "Add the column, with 16 in every row."
-        raise table.error(row, "spine", "a hashed flow needs `queue pairs`", fix)
+        raise table.error(int(hashed_rows[0]), column, "a hashed flow needs `queue pairs`", fix)
 
     counts = table.integers("queue pairs").tolist()
     for row, count in enumerate(counts):
@@ -150,14 +158,23 @@ def _hops(table: EditedTable) -> list[list[str]]:
     return [[hop.strip() for hop in path.split(" > ")] for path in table.texts("path")]
 
 
-def _switches(table: EditedTable, labels: Labels) -> tuple[IntArray, IntArray]:
+def _switches(
+    instance: FlowSplitting, table: EditedTable, labels: Labels
+) -> tuple[IntArray, IntArray]:
     """Return the spine and the core of each path; 0 for a tier that it does not reach."""
     spine = np.zeros(len(table), dtype=np.int64)
     core = np.zeros(len(table), dtype=np.int64)
-    for row, hops in enumerate(_hops(table)):
+    real_names = getattr(instance.topology, "switch_names", {})
+    position_of = {name: position for position, name in real_names.items()}
+    for row, names in enumerate(_hops(table)):
+        in_plane = [_PLANE.sub("", name) for name in names]
+        hops = [position_of.get(name, name) for name in in_plane]
+
         # The spine is the second switch. An unknown name gives 0, which `_check_paths` refuses.
-        if len(hops) > 1:
-            spine_name = _PLANE_AND_POD.sub("", hops[1])
+        if hops[1:-1] == [ECMP_NAME]:
+            spine[row] = LEFT_TO_ECMP
+        elif len(hops) > 1:
+            spine_name = _POD.sub("", hops[1])
             spine[row] = labels.spines.find(spine_name) or 0
 
         # A core switch can only be the middle one.
@@ -165,6 +182,18 @@ def _switches(table: EditedTable, labels: Labels) -> tuple[IntArray, IntArray]:
         if match:
             core[row] = int(match[1])
     return spine, core
+
+
+def _core_lanes(table: EditedTable, column: str, fabric: Fabric) -> IntArray:
+    """Return a column of lanes, which a table has only if the core has parallel links."""
+    if fabric.core_lanes == 1:
+        return np.zeros(len(table), dtype=np.int64)
+
+    lanes = table.integers(column)
+    for row in np.flatnonzero((lanes < 0) | (lanes >= fabric.core_lanes)).tolist():
+        fix = f"Write a number from 0 to {fabric.core_lanes - 1}."
+        raise table.error(row, column, f"there is no parallel link {lanes[row]}", fix)
+    return lanes
 
 
 def _check_paths(instance: FlowSplitting, table: EditedTable, plan: TieredPlan) -> None:

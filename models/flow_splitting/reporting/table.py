@@ -113,6 +113,9 @@ def _explicit_rows(instance: FlowSplitting, plan: ExplicitPlan, labels: Labels) 
         for name, lane in (("uplink", plan.up_lane), ("downlink", plan.down_lane)):
             if len(lane):
                 columns.append(Column(name, lane[rows]))
+        if isinstance(plan, TieredPlan) and fabric is not None and fabric.core_lanes > 1:
+            _, core_up, core_down = Routes(fabric).core_choices(plan.core[rows])
+            columns += [Column("core uplink", core_up), Column("core downlink", core_down)]
         return columns
 
     return make
@@ -132,9 +135,13 @@ def _tiered_paths(
 
         # `number` encodes a path's two lanes, its spine and its core switch as one integer.
         routes = Routes(fabric, instance.view.steps[step].flows)
-        route = routes.number(up, plan.spine[selected], plan.core[selected], down)
+        spine = plan.spine[selected]
+        route = routes.number(up, spine.clip(min=0), plan.core[selected], down)
         switches = labels.paths(routes, plan.flow[selected], route)
-        paths[in_step] = [" > ".join(path) for path in switches]
+        paths[in_step] = [
+            " > ".join((path[0], ECMP_NAME, path[-1]) if is_hashed else path)
+            for path, is_hashed in zip(switches, spine == LEFT_TO_ECMP, strict=True)
+        ]
     return paths
 
 

@@ -22,7 +22,7 @@ from planner.models.topologies.fabrics.validation.training import check_training
 BUNDLES_NEED_STRIPES = Issue(
     code="one-of",
     loc=("topology", "planes"),
-    message="a plan that chooses among planes cannot also choose among `parallel_links`",
+    message="a plan that chooses among planes cannot also choose among parallel links",
     fix=(
         "Set `workload.chooses_ports: false`, without `striped: false`. "
         "Or write parallel links as one link with their total rate."
@@ -31,7 +31,9 @@ BUNDLES_NEED_STRIPES = Issue(
 
 
 def has_bundles(topology: LeafSpine | Graph) -> bool:
-    """Return whether some leaf and spine are joined by a bundle of parallel links."""
+    """Return whether some switches are joined by a bundle of parallel links."""
+    if isinstance(topology, FatTree) and topology.core_parallel_links > 1:
+        return True
     return isinstance(topology, LeafSpine) and topology.widest_bundle > 1
 
 
@@ -48,9 +50,9 @@ def find_issues(
         return  # Checking the workload would build the fabric's arrays.
 
     # Any other value of `routes` asks for one next hop per target, as in a forwarding table.
-    if workload.routes != "per_flow" and topology.kind != "leaf_spine":
-        message = f"routes per target need a `leaf_spine` topology, and this is a `{topology.kind}`"
-        fix = "Remove `routes`, or describe the fabric (or one pod of it) as a `leaf_spine`."
+    if workload.routes != "per_flow" and isinstance(topology, Graph):
+        message = "routes per target need a `leaf_spine` or a `fat_tree`, and this is a `graph`"
+        fix = "Remove `routes`, or describe the fabric as one of these kinds."
         yield Issue(code="out-of-range", loc=("workload", "routes"), message=message, fix=fix)
 
     has_training = workload.training or any(job.training for job in workload.jobs)

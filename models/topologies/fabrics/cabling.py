@@ -86,13 +86,11 @@ def switch_names(topology: LeafSpine | Graph) -> Naming:
         hosts = set(topology.hosts)
         return Naming([node for node in topology.node_names() if node not in hosts], "switch")
 
-    spines = list(topology.spine_names())
     if not isinstance(topology, FatTree):
-        return Naming([*topology.leaf_names(), *spines], "switch")
+        return Naming([*topology.leaf_names(), *topology.spine_names()], "switch")
 
-    pod_spines = [f"pod{pod}/{spine}" for pod in range(topology.pods) for spine in spines]
-    cores = [f"{spine}/core{k}" for spine in spines for k in range(topology.cores_per_spine)]
-    return Naming([*topology.leaf_names(), *pod_spines, *cores], "switch")
+    upper = [topology.switch_names.get(place, place) for place in topology.upper_positions()]
+    return Naming([*topology.leaf_names(), *upper], "switch")
 
 
 def check_cabling(topology: LeafSpine | Graph) -> Iterator[Issue]:
@@ -153,13 +151,14 @@ def _of_fabric(topology: LeafSpine) -> Cabling:
     ]
 
     if fabric.core is not None:
-        # A fat-tree also has the rates [pod, spine, core of that spine, plane]. `check_cabling`
-        # refuses several planes, so the last index is always 0, and can serve as the lane.
-        pods, _, cores, _ = fabric.core.shape
-        pod, spine, core, lane = np.nonzero(fabric.core)
+        # A fat-tree also has the rates [pod, spine, link of that spine, plane]. `check_cabling`
+        # refuses several planes.
+        pod, spine, link, _ = np.nonzero(fabric.core)
+        core, lane = np.divmod(link, fabric.core_lanes)
         spine_switch = fabric.leaves + pod * fabric.spines + spine
-        core_switch = fabric.leaves + pods * fabric.spines + spine * cores + core
-        rate = fabric.core[pod, spine, core, lane]
+        first_core = fabric.leaves + len(fabric.core) * fabric.spines
+        core_switch = first_core + spine * fabric.core_switches + core
+        rate = fabric.core[pod, spine, link, 0]
         tiers.append(_Links(spine_switch, core_switch, lane, rate))
         tiers.append(_Links(core_switch, spine_switch, lane, rate))
 
