@@ -51,18 +51,41 @@ def subflows_of_paths(fabric: Fabric, program: PathLp, *, is_unsplittable: bool)
 
     # Rescale the remaining shares of each flow to sum to one.
     size = flows.size[flow] * (share / np.bincount(flow, share)[flow])
-    if program.routes.fabric.lanes == fabric.lanes:
-        return Routed(flow, route, size)
+    subflows = Routed(flow, route, size)
+    routes = Routes(fabric, flows)
+    if routes.count == program.routes.count:
+        return subflows
+    return _spread_over_lanes(routes, program.routes, subflows)
 
-    # Parallel links carry the traffic of their spine in proportion to their rates.
-    _, spine, core, _ = program.routes.choices(route)
-    up_rate = fabric.up[flows.source[flow], spine]  # By [subflow, lane], as is `down_rate`.
-    down_rate = fabric.down[flows.target[flow], spine]
-    weight = up_rate[:, :, None] * down_rate[:, None, :]  # By [subflow, lane up, lane down].
-    subflow, up_lane, down_lane = np.nonzero(weight)
-    fraction = weight[subflow, up_lane, down_lane] / weight.sum(axis=(1, 2))[subflow]
-    route = Routes(fabric).number(up_lane, spine[subflow], core[subflow], down_lane)
-    return Routed(flow[subflow], route, size[subflow] * fraction)
+
+def _spread_over_lanes(routes: Routes, merged: Routes, subflows: Routed) -> Routed:
+    """Split subflows of `merged` routes, so that parallel links share them by their rates.
+
+    The links of each bundle on a path divide the interval [0, 1]. Each piece between any two such
+    cuts becomes a subflow, so there are no more pieces than links.
+    """
+    fabric = routes.fabric
+    _, spine, core, _ = merged.choices(subflows.route)
+    source, target = routes.flows.source[subflows.flow], routes.flows.target[subflows.flow]
+
+    # The rates of the bundles by [subflow, lane]. A path that skips the core has its lane 0.
+    core_up, core_down = np.zeros((2, len(spine), fabric.core_lanes))
+    core_up[:, 0] = core_down[:, 0] = 1.0
+    if fabric.core is not None:
+        crosses = fabric.pod(source) != fabric.pod(target)
+        core_up[crosses] = fabric.core_bundles[fabric.pod(source), spine, core][crosses]
+        core_down[crosses] = fabric.core_bundles[fabric.pod(target), spine, core][crosses]
+    bundles = fabric.up[source, spine], core_up, core_down, fabric.down[target, spine]
+
+    lane_ends = [rates.cumsum(axis=1) / rates.sum(axis=1, keepdims=True) for rates in bundles]
+    cuts = np.sort(np.hstack(lane_ends), axis=1)
+    fraction = np.diff(cuts, axis=1, prepend=0.0)
+    subflow, piece = np.nonzero(fraction > _MIN_SHARE)
+    middle = (cuts - fraction / 2)[subflow, piece]
+    up, *core_lanes, down = ((ends[subflow] < middle[:, None]).sum(axis=1) for ends in lane_ends)
+
+    route = routes.number(up, spine[subflow], routes.core_number(core[subflow], *core_lanes), down)
+    return Routed(subflows.flow[subflow], route, subflows.size[subflow] * fraction[subflow, piece])
 
 
 def subflows_of_ilp(program: FabricIlp) -> Routed:

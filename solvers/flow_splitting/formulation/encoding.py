@@ -16,9 +16,12 @@ from planner.solvers.formulation import Assignment
 
 def path_values(routes: Routes, program: PathLp, subflows: Routed) -> Assignment:
     """Return the shares of `path_lp`; `routes` numbers the routes of the subflows."""
-    up_lane, spine, core, down_lane = routes.choices(subflows.route)
-    lanes = program.routes.fabric.lanes  # This is 1 if parallel links were merged.
-    route = program.routes.number(up_lane % lanes, spine, core, down_lane % lanes)
+    route = subflows.route
+    if program.routes.count < routes.count:  # Parallel links were merged.
+        _, spine, core, _ = routes.choices(route)
+        core_switch, _, _ = routes.core_choices(core)
+        only_lane = np.zeros_like(spine)
+        route = program.routes.number(only_lane, spine, core_switch, only_lane)
 
     share = np.zeros((len(routes.flows), program.routes.count))
     np.add.at(share, (subflows.flow, route), subflows.size / routes.flows.size[subflows.flow])

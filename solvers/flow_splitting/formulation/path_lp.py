@@ -16,7 +16,7 @@ Constraints, numbered as in `program.py`
     (1) assignment   sum over p of path[f, p] = 1                                     for each f
     (2) capacity     sum over (f, p) on e of D[f] path[f, p] / (c[e] R) <= step_time  for each e
 
-For splittable flows, the parallel links between a leaf and a spine count as one link.
+For splittable flows, the parallel links between two switches count as one link.
 """
 
 from collections import defaultdict
@@ -64,11 +64,15 @@ class PathLp:
 
 
 def with_merged_lanes(fabric: Fabric) -> Fabric:
-    """Return the fabric with one link for all parallel links of a leaf; planes stay apart."""
+    """Return the fabric with one link for each bundle of parallel links; planes stay apart."""
     if fabric.port is not None:
         return fabric
     return replace(
-        fabric, up=fabric.up_bundle_rate[..., None], down=fabric.down_bundle_rate[..., None]
+        fabric,
+        up=fabric.up_bundle_rate[..., None],
+        down=fabric.down_bundle_rate[..., None],
+        core=None if fabric.core is None else fabric.core_bundles.sum(axis=3, keepdims=True),
+        core_lanes=1,
     )
 
 

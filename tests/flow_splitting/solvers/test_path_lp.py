@@ -11,15 +11,23 @@ from planner.models.flow_splitting.plans.hashing import all_hashed
 
 TWO_TIERS = {"kind": "leaf_spine", "leaves": 4, "spines": 2, "hosts_per_leaf": 2, "link_rate": 4}
 TREE = TWO_TIERS | {"kind": "fat_tree", "pods": 2, "cores_per_spine": 2, "core_rate": 1}
+BUNDLED = TREE | {
+    "parallel_links": 2,
+    "core_parallel_links": 3,
+    "failed_core_links": [{"pod": 0, "spine": "spine0", "core": 0, "links": 1}],
+}
+STRIPED = {"nic_rate": 8, "planes": {"count": 2, "striped": True}}
 TOPOLOGIES = {
     "two tiers": TWO_TIERS,
     "parallel links": TWO_TIERS | {"parallel_links": 2},
     "tree": TREE,
     "tree with parallel links": TREE | {"parallel_links": 2},
+    "tree with parallel core links": BUNDLED,
+    "striped with parallel core links": BUNDLED | STRIPED,
     "planes": TREE | {"nic_rate": 8, "planes": {"count": 2, "striped": False}},
     "joined": TWO_TIERS
     | {"nic_rate": 20, "planes": {"count": 2, "joined": True, "striped": False}},
-    "striped": TREE | {"nic_rate": 8, "planes": {"count": 2}},
+    "striped": TREE | STRIPED,
 }
 PAIRS = [(0, 4), (1, 6), (2, 5), (3, 0), (0, 1)]
 SIZES = [7, 5, 3, 4, 2]
@@ -31,6 +39,8 @@ def instance(topology, splitting="free", **fields):
         for (a, b), size in zip(PAIRS, SIZES, strict=True)
     ]
     workload = {"flows": flows, "splitting": splitting, "routes": "per_flow"}
+    if topology.get("planes", {}).get("striped"):
+        workload["chooses_ports"] = False
     data = {"problem": "flow_splitting", "units": "normalised", "workload": workload}
     return pl.load(data | {"topology": topology} | fields)
 
@@ -68,6 +78,30 @@ def test_prices_on_a_fat_tree_are_finite_differences():
     is_core_link = prices.key.astype(str).str.contains("core")
     faster = drained(TREE | {"core_rate": 1.001}, limit=1)[1].value
     assert prices.price[is_core_link].sum() == pytest.approx(1e3 * (faster - 14 / 3), rel=2e-3)
+
+
+@pytest.mark.parametrize("limit", [0, 1])
+def test_parallel_core_links_count_as_one_link(limit):
+    """Of the 15 units, the limited bundle carries 3 x `limit`, and 8 links carry the rest."""
+    _, result = drained(BUNDLED, limit)
+    assert result.value == pytest.approx((15 - 3 * limit) / 8)
+    assert pl.verify(result).ok
+
+    plan = result.plan
+    is_on_bundle = (plan.flow < 3) & (plan.spine == 0) & (plan.core // 3**2 == 1)
+    assert plan.size[is_on_bundle].sum() == pytest.approx(3 * limit)
+
+
+def test_a_bundle_of_equal_links_needs_one_subflow_for_each():
+    _, result = drained(TREE | {"parallel_links": 3, "core_parallel_links": 3}, limit=0)
+    plan = result.plan
+    paths = set(zip(plan.flow, plan.spine, plan.core // 3**2, strict=True))
+    assert len(plan.flow) == 3 * len(paths)
+
+
+def test_routes_per_target_on_a_fat_tree_are_refused_with_the_field_to_change():
+    with pytest.raises(pl.CapabilityError, match="`workload.routes` to `per_flow`"):
+        pl.formulate(instance(TREE), overrides={"workload.routes": "per_target"})
 
 
 @pytest.mark.parametrize("limit", [0, 3, 5])
