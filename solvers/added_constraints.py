@@ -84,6 +84,9 @@ def _holds_in_cvxpy(row: Any, known: set[int]) -> bool:
 
     if not known.issuperset(map(id, row.variables())):
         return False
+    # CVXPY also evaluates a function outside its domain, such as `inv_pos` of a negative number.
+    if not all(limit.value() for side in row.args for limit in side.domain):
+        return False
     if not isinstance(row, Equality | Inequality):
         return bool(row.value())
     return bool(np.isfinite(row.residual).all()) and not _conic_violation(row)
@@ -134,9 +137,17 @@ def _conic_violation(row: Any) -> float:
 
     # If both sides are near zero, so is that tolerance. Allow for noise in the variables too.
     if (amount > tolerance).any():
-        for variable, gradient in row.expr.grad.items():
+        for variable, gradient in _gradients(row.expr).items():
             if gradient is not None:
                 noise = _CONIC_NOISE * np.abs(variable.value).max(initial=1.0)
                 sensitivity = np.ravel(np.sum(abs(gradient), axis=0))
                 tolerance += noise * sensitivity
     return float(amount[amount > tolerance].max(initial=0.0))
+
+
+def _gradients(expression: Any) -> Mapping[Any, Any]:
+    """Return a CVXPY expression's gradient by variable; that of `norm_inf` is taken to be 1."""
+    try:
+        return dict(expression.grad)
+    except NotImplementedError:
+        return {variable: np.ones((1, expression.size)) for variable in expression.variables()}

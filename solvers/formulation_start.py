@@ -75,6 +75,8 @@ def solve_from(
     run: Run,
     report: OnSolution,
     why_final: Callable[[], str | None],
+    *,
+    has_own_objective: bool,
 ) -> tuple[Outcome, list[str]]:
     """Solve a formulation, from a start if there is one and the formulation can use it.
 
@@ -84,6 +86,8 @@ def solve_from(
         Called with the first solution, and with each improving solution of the final search.
     why_final
         Returns a note on why no search follows the first solution, or `None`.
+    has_own_objective
+        Whether the user has replaced the objective, for which the start is then no good solution.
 
     Returns
     -------
@@ -117,7 +121,10 @@ def solve_from(
 
     best = replace(first, stopped_by=run.stopping() or "time")
     if not run.part().lacks(setup_seconds):
-        found = _search(formulation, solve, run, report, first.objective, first.values)
+        if has_own_objective:
+            found = solve(model, run, report, first.values)
+        else:
+            found = _search(formulation, solve, run, report, first.objective, first.values)
         best = _later_unless_worse(formulation, first, found)
 
     gain = _gain(formulation, first.objective, best.objective)

@@ -198,7 +198,7 @@ def solve_formulation(instance: Instance, run: Run) -> Answer:
 
     plan_arguments = [base.plan] if base and needs_plan else []
     built = builder.build(instance, *plan_arguments)
-    # This method is a cross-check, so it prefers an independent solver that gives a bound.
-    if "clarabel" in (built.backends or ()):
+    # This method is a cross-check, so it takes Clarabel where that can hold the model.
+    if built.backends is None:
         built = replace(built, _built_in=None)
     return solve_built(built, Origin(instance, builder, base), run)

@@ -211,6 +211,22 @@ def test_a_search_gets_all_the_time_only_after_it_has_gained(around, searches, m
     assert limits == pytest.approx([0.25e6, 1e6][:searches], rel=0.01)
 
 
+def test_a_search_for_the_users_objective_gets_all_the_time_at_once(monkeypatch):
+    engine = by_formulation._run_engine
+    limits = []
+
+    def recorded(formulation, backend, model, run, report=None, hint=None):
+        if hint is not None:
+            limits.append(run.remaining())
+        return engine(formulation, backend, model, run, report, hint)
+
+    monkeypatch.setattr(by_formulation, "_run_engine", recorded)
+    model = pl.formulate(EXPERTS, around=BEST)
+    model.model.setObjective(model.variables["copies"][0, 0, 0])
+    assert 0 in model.solve(time_limit=1e6).plan.experts[0, 2:]
+    assert limits == pytest.approx([1e6], rel=0.01)
+
+
 def test_ctrl_c_during_the_default_solve_ends_formulate(monkeypatch):
     interrupted = pl.solve(EXPERTS).model_copy(update={"stopped_by": "interrupt"})
     monkeypatch.setattr("planner.api.formulate.solve", lambda _: interrupted)

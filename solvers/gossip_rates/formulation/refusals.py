@@ -19,15 +19,15 @@ def refuses(instance: GossipRates, *, needs_clarabel: bool = True) -> str | None
         return "rounds of matchings are for `matching_rounds`"
 
     is_large = view.nodes > MAX_NODES or view.edges > MAX_EDGES
-    if is_large or (needs_clarabel and "clarabel" not in general_backends(view)):
+    if is_large or (needs_clarabel and general_backends(view) is not None):
         return f"{view.nodes} nodes and {view.edges} edges are too many; use `newton`"
     return None
 
 
-def general_backends(view: NetworkView) -> tuple[str, ...]:
-    """Return the solvers of CVXPY that can hold the program, the default first."""
+def general_backends(view: NetworkView) -> tuple[str, ...] | None:
+    """Return the solvers of CVXPY that can hold the program; `None` for both Clarabel and SCS."""
     if view.objective in ACCELERATED and view.edges > MAX_RESISTANCES:
         return ()
     if view.objective == "total_resistance" and view.nodes > MAX_DENSE:
         return ()
-    return ("scs",) if needs_scs(view) else ("clarabel", "scs")
+    return ("scs",) if needs_scs(view) else None

@@ -33,7 +33,7 @@ def test_a_random_regular_graph_agrees_with_newton():
 
 
 def test_a_sparse_graph_keeps_clarabel():
-    assert pl.formulate(graph("path", [62])).backends == ("clarabel", "scs")
+    assert pl.formulate(graph("path", [62])).backends is None
 
 
 def test_a_model_too_large_for_cvxpy_refuses_a_nonlinear_constraint_at_once():

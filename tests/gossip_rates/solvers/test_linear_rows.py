@@ -175,6 +175,22 @@ def test_other_changes_go_to_clarabel():
         formulation.solve(backend="newton")
 
 
+def test_a_norm_without_a_gradient_limits_all_rates():
+    formulation = pl.formulate(question("mixing"))
+    rates = cp.hstack(list(edge_variables(formulation).values()))
+    formulation.add(cp.norm(rates, "inf") <= 0.02)
+    assert formulation.solve().plan.rate.max() == pytest.approx(0.02, rel=1e-4)
+
+
+def test_a_plan_outside_the_domain_of_a_constraint_does_not_meet_it():
+    instance = question("mixing")
+    least = 1.1 * pl.solve(instance).plan.rate[0] + 0.01
+    formulation = pl.formulate(instance)
+    first, *_ = edge_variables(formulation).values()
+    formulation.add(cp.inv_pos(first - least) <= 100)
+    assert formulation.solve().plan.rate[0] == pytest.approx(least + 0.01, rel=1e-3)
+
+
 def test_the_method_formulation_stays_an_independent_check():
     assert pl.solve(question("mixing"), "formulation").provenance.solver == "Clarabel"
 
