@@ -150,6 +150,18 @@ def test_no_feasible_move_of_a_layer_improves_the_start(case, by_bounds, monkeyp
     assert result.value == pytest.approx(fastest, rel=1e-6)
 
 
+def test_the_start_takes_two_moves_where_an_equation_forbids_one(monkeypatch):
+    instance, around = job(**CASES["blocking"])
+    formulation = pl.formulate(instance, around=around)
+    layers = formulation.variables["layers"]
+    formulation.add(layers[1] == layers[2])
+    monkeypatch.setattr(Part, "lacks", lambda *_: True)
+
+    fastest = min(time for split, time in splits(instance, around) if split[1] == split[2])
+    assert fastest < pl.evaluate(instance, around).value
+    assert formulation.solve().value == pytest.approx(fastest, rel=1e-6)
+
+
 @repeated("case", ["blocking", "profiles"], quick=["profiles"], in_ci=ALL)
 def test_a_plan_that_meets_the_constraints_needs_no_time(case):
     instance, around = job(**CASES[case])
