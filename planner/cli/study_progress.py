@@ -21,12 +21,12 @@ REDRAW_SECONDS = 0.1
 
 
 @contextmanager
-def study_progress(kind: str) -> "Iterator[Callable[[Tally], None] | None]":
+def study_progress(kind: str, first_text: str) -> "Iterator[Callable[[Tally], None] | None]":
     """Yield the progress listener for a value of `--progress`; `None` if no progress is shown."""
     if kind == "json":
         yield _json_listener()
     elif kind == "line" or (kind == "auto" and sys.stderr.isatty()):
-        with _progress_bar() as listener:
+        with _progress_bar(first_text) as listener:
             yield listener
     else:
         yield None
@@ -51,7 +51,7 @@ def _json_listener() -> "Callable[[Tally], None]":
 
 
 @contextmanager
-def _progress_bar() -> "Iterator[Callable[[Tally], None]]":
+def _progress_bar(first_text: str) -> "Iterator[Callable[[Tally], None]]":
     """Show a progress bar on stderr while the block runs, and yield its listener."""
     from rich import progress
     from rich.console import Console
@@ -66,19 +66,26 @@ def _progress_bar() -> "Iterator[Callable[[Tally], None]]":
         auto_refresh=False,
     ) as bar:
         drawn_at = 0.0
-        task = bar.add_task("checking the cases", total=None)
+        task = bar.add_task(first_text, total=None)
 
         def draw(tally: "Tally") -> None:
             nonlocal drawn_at
-            # Cached cases are left out of the rate; those answered by another case's plan count.
-            rate = (tally.solved + tally.offered) / tally.seconds
-            text = (
-                f"{tally.done:,} of {tally.total:,}, {rate:.3g}/s, "
-                f"{tally.reused:,} cached, {tally.failed:,} failed"
-            )
-            bar.update(task, description=text, completed=tally.done, total=tally.total)
+            if tally.baselines_left:
+                bar.update(task, description=f"running baselines: {tally.baselines_left:,} left")
+            else:
+                text = _cases_so_far(tally)
+                bar.update(task, description=text, completed=tally.done, total=tally.total)
             if tally.seconds > drawn_at + REDRAW_SECONDS:
                 drawn_at = tally.seconds
                 bar.refresh()
 
         yield draw
+
+
+def _cases_so_far(tally: "Tally") -> str:
+    # Cached cases are left out of the rate; those answered by another case's plan count.
+    rate = (tally.solved + tally.offered) / tally.seconds
+    return (
+        f"{tally.done:,} of {tally.total:,}, {rate:.3g}/s, "
+        f"{tally.reused:,} cached, {tally.failed:,} failed"
+    )

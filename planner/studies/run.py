@@ -140,7 +140,7 @@ class StudyRun:
         # A baseline solves a case by current practice, such as ECMP, for comparison. Baselines run
         # only when the table first needs them.
         baselines = Baselines(store, study._batch(), study._baseline_workers)
-        performances = StoredPerformances(study.cases, rows, baselines, tally)
+        performances = StoredPerformances(study.cases, rows, baselines, tally, study._display)
         self.table = CaseTable(
             study,
             self._entries,

@@ -380,3 +380,31 @@ def test_booleans_are_read_as_spreadsheets_write_them(load):
     rows = "".join(f"x,y,0.7,1,{cell}\n" for cell in cells)
     instance = load(data, demands=f"from,to,min_fidelity,rate (Hz),mandatory\n{rows}")
     assert [demand.mandatory for demand in instance.workload.demands] == [True, False] * 3
+
+
+@pytest.mark.parametrize(
+    ("section", "field", "header"),
+    [("topology", "links", "a,b,rate"), ("workload", "flows", "from,to,size")],
+)
+def test_a_needed_file_with_only_a_header_is_said_to_have_no_rows(tmp_path, section, field, header):
+    (tmp_path / "links.csv").write_text(LINKS)
+    (tmp_path / "empty.csv").write_text(f"{header}\n")
+    path = tmp_path / "wan.json"
+    path.write_text(json.dumps(WAN | {section: {field: {"file": "empty.csv"}}}))
+
+    with pytest.raises(pl.InputError) as caught:
+        pl.load(path)
+    (found,) = caught.value.findings
+    assert (found.path, found.message) == (f"{section}.{field}", "`empty.csv` has no rows")
+
+
+def test_a_file_that_may_be_empty_is_not_blamed_for_another_error(tmp_path):
+    (tmp_path / "empty.csv").write_text("leaf,spine\n")
+    topology = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "hosts_per_leaf": 2}
+    topology |= {"nic_rate": "400G", "failed_links": {"file": "empty.csv"}}
+    workload = {"collective": {"operation": "all_to_all", "size": "1 GB"}}
+    path = tmp_path / "fabric.json"
+    path.write_text(json.dumps(WAN | {"topology": topology, "workload": workload}))
+
+    with pytest.raises(pl.InputError, match="`link_rate`"):
+        pl.load(path)

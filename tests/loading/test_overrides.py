@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import planner as pl
 from planner.loading import load_instance, override, replace
 from planner.loading.documents.paths import format_path, parse_path
 from planner.models.base.errors import Finding, InputError
@@ -154,3 +155,16 @@ def test_replace_raises_an_input_error_for_invalid_paths_and_values(
 @given(st.lists(st.integers(0, 999_999_999) | st.text(min_size=1, max_size=90), min_size=1))
 def test_paths_round_trip_through_text(path: list[str | int]) -> None:
     assert parse_path(format_path(tuple(path)) + "=x") == (tuple(path), "=x")
+
+
+def test_a_misspelt_override_of_a_description_suggests_the_field_that_is_given():
+    fabric = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "link_rate": "400 Gbit/s"}
+    nics = [{"fabric": "eth", "profile": "RoCE-400", "count": 8}]
+    pool = {"name": "gpus", "nodes": 2, "gpu": "H100", "nics": nics}
+    data = {
+        "problem": "flow_splitting",
+        "cluster": {"pools": [pool], "fabrics": {"eth": fabric}},
+        "workload": {"collective": {"operation": "all_reduce", "size": "1 GB"}},
+    }
+    with pytest.raises(pl.InputError, match="Did you mean `spines`"):
+        pl.load(data, overrides={"cluster.fabrics.eth.spine": 4})

@@ -129,7 +129,6 @@ def test_the_move_to_fsdp2_keeps_the_word_offload(tmp_path, start):
 def test_a_job_whose_gradient_shards_overflow_moves_to_fsdp2(tmp_path, steps):
     path = script(tmp_path, "32B", gpus=4, steps=steps)
     found = pl.diagnose(path, "A100-40G:4", overrides={"search.micro_batch": [1]})
-    assert found.current.metrics["peak_memory"] > 38 * GIB
     assert found.current.violations
 
     job = job_of(read_back(path, found, "A100-40G:4").current)

@@ -10,7 +10,8 @@ from dataclasses import replace
 
 from planner.models.base.errors import Issue
 from planner.models.flow_splitting.input.workload import Workload
-from planner.models.flow_splitting.validation.collective import check_collective
+from planner.models.flow_splitting.network.traffic import LISTABLE
+from planner.models.flow_splitting.validation.collective import all_pairs_flows, check_collective
 from planner.models.flow_splitting.validation.workload import check_workload
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import compile_hosts
@@ -61,7 +62,11 @@ def find_issues(
 
     is_listed = _lists_all_flows(topology, workload, is_valid_topology=not topology_issues)
     yield from _check_traffic(workload, topology, normalised=normalised, is_listed=is_listed)
-    yield from _check_jobs(workload, topology, normalised=normalised)
+
+    job_issues = list(_check_jobs(workload, topology, normalised=normalised))
+    yield from job_issues
+    if not job_issues:
+        yield from _check_flows_of_all_jobs(workload, topology)
 
 
 def _lists_all_flows(
@@ -112,6 +117,19 @@ def _check_jobs(
                 yield replace(issue, loc=loc + issue.loc[1:])
             else:
                 yield issue
+
+
+def _check_flows_of_all_jobs(workload: Workload, topology: LeafSpine | Graph) -> Iterator[Issue]:
+    """Limit the flows of valid jobs in total, since they are merged into one listed step."""
+    collectives = [job.collective for job in workload.jobs if job.collective]
+    flows = sum(all_pairs_flows(collective, topology) for collective in collectives)
+    if flows > LISTABLE:
+        yield Issue(
+            code="collective-ranks",
+            loc=("workload", "jobs"),
+            message=f"the jobs have at least {flows:,} flows in all, and the limit is {LISTABLE:,}",
+            fix="Use fewer jobs or ranks, or give `demands` between leaves.",
+        )
 
 
 def _check_traffic(

@@ -83,7 +83,7 @@ def check_collective(
         )
 
     ranks = _number_of_ranks(collective, topology)
-    if is_listed and collective.algorithm == "direct" and ranks * (ranks - 1) > LISTABLE:
+    if is_listed and all_pairs_flows(collective, topology) > LISTABLE:
         causes = "a fat-tree, planes, rails"
         if isinstance(topology, Graph):
             causes = "rails, `whole` or `equal` splitting, hosts without exactly one cable"
@@ -115,6 +115,14 @@ def check_collective(
                 message=f"there is no step {collective.step}: the collective has {count}",
                 fix=f"Use a step from 0 to {count - 1}, or leave `step` out for all of them.",
             )
+
+
+def all_pairs_flows(collective: Collective, topology: LeafSpine | Graph) -> int:
+    """Return the flows of a collective in which every rank sends to every other; otherwise 0."""
+    if collective.algorithm != "direct":
+        return 0
+    ranks = _number_of_ranks(collective, topology)
+    return ranks * (ranks - 1)
 
 
 def _number_of_ranks(collective: Collective, topology: LeafSpine | Graph) -> int:

@@ -6,6 +6,7 @@ the subcommands `check`, `run`, `show` and `export`.
 """
 
 import re
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -136,7 +137,8 @@ def run(
     if options["store"]:
         study_arguments += ["--store", options["store"]]
 
-    with study_progress(progress) as listener:
+    study._display = partial(study_progress, progress, "running baselines")
+    with study_progress(progress, "checking the cases") as listener:
         study_run = study.run(jobs, offers=not no_offers, progress=listener, **options)
 
     resume = show.command("study", "run", *study_arguments)
@@ -195,7 +197,9 @@ def show_(
     if options["pareto"] and not (x_metric and y_metric):
         raise click.UsageError("--pareto takes two metrics, as in memory,step_time.")
 
-    study_run = pl.study(file).results(store)
+    study = pl.study(file)
+    study._display = partial(study_progress, "auto", "running baselines")
+    study_run = study.results(store)
     answer = Answer(study_run.table, value)
     table = study_run.table
     sheet_makers = {

@@ -19,7 +19,7 @@ from planner.loading.documents.places import Place, Reading, Spot
 from planner.loading.documents.tree import at, put, remove
 from planner.loading.documents.values import check_values, plain
 from planner.loading.limits import DOCUMENT_BYTES, MAX_FINDINGS, TOML_BYTES
-from planner.loading.words import printable, shorten
+from planner.loading.words import printable, quote, shorten
 from planner.models.base.derivation import Derivation, RowFile
 from planner.models.base.errors import Finding, InputError, Issue
 
@@ -124,6 +124,11 @@ class Document:
         self, code: str, path: Path, message: str, fix: str, *, at_key: bool = False
     ) -> Finding:
         """Return a finding that names the file and the place of `path`."""
+        if empty := self._empty_file_behind(code, path):
+            code, path = "sidecar-table", empty.path
+            message = f"{quote(empty.file)} has no rows"
+            fix = "Add a row for each entry below its header."
+
         # A derived value is reported at the field from which it was derived.
         source = self.source_of(path) if self.source_of is not None else None
         if source is not None:
@@ -166,6 +171,19 @@ class Document:
             if _starts_with(path, prefix):
                 key_index = len(prefix) - 1  # The prefix ends in the other document's key.
                 return other, path[key_index:]
+        return None
+
+    def _empty_file_behind(self, code: str, path: Path) -> RowFile | None:
+        """Return the CSV file without rows that causes an error. Other lists may well be empty."""
+        for row_file in self.row_files:
+            if row_file.lines:
+                continue
+            parent = row_file.path[:-1]
+            is_needed_choice = code == "one-of" and path == parent
+            # A graph that lists no nodes takes them from its links.
+            implies_nodes = code == "missing-key" and path == (*parent, "nodes")
+            if path == row_file.path or is_needed_choice or implies_nodes:
+                return row_file
         return None
 
     def _csv_row_of(self, path: Path) -> tuple[str, int] | None:

@@ -43,6 +43,10 @@ DESCRIPTIVE_FIELDS = ("name", "description", "source")
 """The fields of an instance that only describe it, and change no result."""
 NO_SEED = "-"
 """The label on the axis `seed` of a case whose method uses none."""
+MAX_VARIANTS_COUNTED = 50
+"""A scenario that may run on more instances than this has its number of levels estimated first."""
+PROBE_POSITIONS = (0.0, 0.5, 1.0)
+"""That estimate tries the first, the middle and the last level of every axis."""
 
 
 @dataclass(eq=False)
@@ -196,19 +200,46 @@ def all_cases(
                     for seed in method_seeds:
                         yield variant, method, seed
 
-    # This count is a lower bound: a scenario's levels are not known yet, and count as one.
-    count = len(bases) * sum(map(len, seeds.values()))
-    count *= math.prod(len(axis.levels) or 1 for axis in axes)
-
-    generated: list[tuple[Variant, str, int | None]] = []
-    if count <= max_cases:
-        generated = list(itertools.islice(combinations(), max_cases + 1))
-        count = max(count, len(generated))
-    if count > max_cases:
-        message = f"the study has at least {count:,} cases, and the limit is {max_cases:,}"
+    def too_many(count: str) -> InputError:
+        message = f"the study has {count} cases, and the limit is {max_cases:,}"
         fix = "Use fewer values, or raise `limits.cases`."
-        raise document.error("cases-too-many", ("axes",), message, fix)
+        return document.error("cases-too-many", ("axes",), message, fix)
+
+    # This count is a lower bound: a scenario's levels are not known yet, and count as one.
+    cases_per_variant = sum(map(len, seeds.values()))
+    count = len(bases) * cases_per_variant * math.prod(len(axis.levels) or 1 for axis in axes)
+    if count > max_cases:
+        raise too_many(f"at least {count:,}")
+
+    # To count a scenario's levels exactly, every variant before it would have to be loaded.
+    if count > MAX_VARIANTS_COUNTED and any(axis.scenario for axis in axes):
+        estimates = (_estimated_variants(base, axes, max_cases) for base in bases.values())
+        count = cases_per_variant * sum(estimates)
+        if count > max_cases:
+            raise too_many(f"about {count:,}")
+
+    generated = list(itertools.islice(combinations(), max_cases + 1))
+    if len(generated) > max_cases:
+        raise too_many(f"at least {len(generated):,}")
     return [Case(number, *combination) for number, combination in enumerate(generated)]
+
+
+def _estimated_variants(base: Base, axes: Sequence[Axis], max_levels: int) -> int:
+    """Return a low estimate of the number of variants of a base (Knuth's estimator of tree size).
+
+    A probe takes one level of each axis, and multiplies the numbers of levels that it has seen.
+    """
+    estimates = []
+    for position in PROBE_POSITIONS:
+        variant = Variant(0, {})
+        estimate = 1
+        for axis in axes:
+            levels = list(itertools.islice(_levels_of(axis, base, variant), max_levels + 1))
+            estimate *= len(levels)
+            level = levels[round(position * (len(levels) - 1))]
+            variant = Variant(0, {**variant.levels, axis.name: level})
+        estimates.append(estimate)
+    return min(estimates)
 
 
 def labels_by_axis(cases: Sequence[Case], ordered_as: Sequence[Case] = ()) -> dict[str, list[str]]:

@@ -22,7 +22,14 @@ from planner.loading.words import quote
 from planner.models.base.field_errors import field_error
 from planner.models.base.measures import Unit
 from planner.models.base.numbers import NUMBER, SHARE
-from planner.models.base.quantities import LINK_RATE, PERCENT, Dimension, dimension_of, parse
+from planner.models.base.quantities import (
+    FREQUENCY,
+    LINK_RATE,
+    PERCENT,
+    Dimension,
+    dimension_of,
+    parse,
+)
 from planner.results import shown
 
 RANGE_KEYS = frozenset(("from", "to", "step", "factor", "points"))
@@ -32,6 +39,8 @@ _NUMBERS: tuple[TypeAdapter[float], ...] = (
     TypeAdapter(Annotated[float, SHARE]),
 )
 """Parsers of values without a dimension: plain numbers, and shares such as `40 %`."""
+_COUNTS_PER_SECOND = ("ebit/s", "1/s")
+"""Units of metrics whose limits may also be written in Hz."""
 _NUMBER_AND_UNIT = re.compile(r"\s*([+-]?(?:\d[\d_]*\.?\d*|\.\d+)(?:[eE][+-]?\d{1,2})?)(\D*)")
 """A number, and the unit after it: `1.5e3 GB` gives `1.5e3` and ` GB`."""
 _FLOAT_DIGITS = Context(prec=15)
@@ -102,7 +111,8 @@ def threshold(written: Any, unit: Unit) -> float:
         text = text.removesuffix(str(unit).removeprefix("1")).strip()
 
     number = magnitude(text)
-    if number is None or number.dimension is not None:
+    accepted_dimensions = (None, FREQUENCY) if unit in _COUNTS_PER_SECOND else (None,)
+    if number is None or number.dimension not in accepted_dimensions:
         fix = "Write it as in `150000`, `1.5e5` or `40 %`."
         raise field_error("quantity-syntax", f"{quote(written)} is not a plain number", fix)
     return number.value

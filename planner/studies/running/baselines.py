@@ -7,7 +7,7 @@ before its baselines run, so a baseline that crashes or hangs loses no plan.
 import logging
 import os
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 
 from planner.models.base.performance import Performance
@@ -35,6 +35,11 @@ class Comparison:
         time_limit = max(MIN_TIME_LIMIT, batch.budget.time_limit or 0.0)
         self._batch = replace(batch, budget=replace(batch.budget, time_limit=time_limit))
         self._cases = {row.id: (case, row) for case, row in cases}
+
+    @property
+    def cases_left(self) -> int:
+        """The number of cases that have had no reply."""
+        return len(self._cases) - len(self.performances)
 
     def batches(self, workers: int) -> Iterator[Batch]:
         """Yield the work for so many workers; results are read from the store as they are sent."""
@@ -70,14 +75,21 @@ class Baselines:
     workers: int | None
     """`None` uses every core. 0 uses this process, for a caller that is a worker itself."""
 
-    def compare(self, cases: Iterable[tuple[Case, Row]]) -> dict[str, Performance | None]:
-        """Run and store the baselines of some cases; return `Comparison.performances`."""
+    def compare(
+        self, cases: Iterable[tuple[Case, Row]], report: Callable[[int], None]
+    ) -> dict[str, Performance | None]:
+        """Run and store the baselines of some cases; return `Comparison.performances`.
+
+        `report` gets the number of cases left, after each one and a few times a second.
+        """
         comparison = Comparison(self.store, self.batch, cases)
         stop = threading.Event()
         try:
             with self.store.reading():
-                for reply in filter(None, self._replies(comparison, stop)):
-                    comparison.keep(reply)
+                for reply in self._replies(comparison, stop):
+                    if reply is not None:
+                        comparison.keep(reply)
+                    report(comparison.cases_left)
         finally:
             stop.set()  # After Ctrl-C, this ends the workers that are still busy.
         return comparison.performances

@@ -4,7 +4,9 @@ The performance of a case has two parts. Its figures, such as the throughput, fo
 and are cheap. Its comparison with current practice needs the baselines to run, which can be slow.
 """
 
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 
 from planner.models.base.performance import Performance
@@ -12,6 +14,9 @@ from planner.studies.definition.cases import Case
 from planner.studies.running.baselines import Baselines
 from planner.studies.running.schedule import Tally
 from planner.studies.storage.rows import Row
+
+ProgressDisplay = Callable[[], AbstractContextManager[Callable[[Tally], None] | None]]
+"""Opens a display of progress, and yields its listener if it has one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +27,7 @@ class StoredPerformances:
     rows: Sequence[Row | None]
     baselines: Baselines
     tally: Tally | None
+    display: ProgressDisplay
 
     @property
     def was_stopped(self) -> bool:
@@ -36,5 +42,23 @@ class StoredPerformances:
             row.id: None for row in rows.values() if row.is_outdated
         }
         pending = [(self.cases[case], row) for case, row in rows.items() if not row.is_outdated]
-        by_id |= self.baselines.compare(pending)
+        with self._counted_in_run() as report:
+            by_id |= self.baselines.compare(pending, report)
         return {case: by_id[row.id] for case, row in rows.items() if row.id in by_id}
+
+    @contextmanager
+    def _counted_in_run(self) -> Iterator[Callable[[int], None]]:
+        """Yield a function that shows the cases left, and adds the time so far to the run's."""
+        tally = self.tally or Tally(total=len(self.cases))
+        start = time.monotonic() - tally.seconds
+
+        with self.display() as listener:
+
+            def report(cases_left: int) -> None:
+                tally.baselines_left = cases_left
+                tally.seconds = time.monotonic() - start
+                if listener is not None:
+                    listener(tally)
+
+            yield report
+        tally.baselines_left = 0

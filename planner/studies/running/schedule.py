@@ -55,6 +55,8 @@ class Tally:
     failed: int = 0
     seconds: float = 0.0
     stopped_by: Literal["time", "interrupt"] | None = None
+    baselines_left: int = 0
+    """Cases whose baselines a table is waiting for."""
 
     @property
     def done(self) -> int:
@@ -152,7 +154,7 @@ class Schedule:
         intact_cases = self._failure_round.failures_by_intact_case.keys()
         self._needed_later = {*leaders, *intact_cases}
 
-        with held(stop.set):  # Ctrl-C sets `stop` instead of raising an exception.
+        with held(stop.set) as presses:  # Ctrl-C sets `stop` instead of raising an exception.
             try:
                 for batches, store_row in self._rounds(executor.workers, cases_with_baselines):
                     for row in executor.rows(batches, stop):
@@ -167,9 +169,11 @@ class Schedule:
                 stop.set()
                 raise
 
-        # A run counts as stopped only if work is left.
+        # Unless the user pressed Ctrl-C, a run counts as stopped only if work is left.
         self.tally.seconds = time.monotonic() - self._start
-        if self._backlog.needs or self._failure_round.pending:
+        if presses:
+            self.tally.stopped_by = "interrupt"
+        elif self._backlog.needs or self._failure_round.pending:
             self.tally.stopped_by = self.tally.stopped_by or "interrupt"
         else:
             self.tally.stopped_by = None

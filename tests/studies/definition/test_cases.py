@@ -9,7 +9,9 @@ from hypothesis import strategies as st
 from repeats import ALL, all_but, repeated
 
 import planner as pl
-from planner.studies.definition.values import expand_range
+from planner.studies.definition import cases
+from planner.studies.definition.cases import Base
+from planner.studies.definition.values import expand_range, threshold
 
 INSTANCES = Path(__file__).parents[3] / "instances"
 SITES = INSTANCES / "wan_training" / "three_sites.yaml"
@@ -96,6 +98,51 @@ def test_too_many_cases_are_refused_before_they_are_made():
     wide = {"from": 1, "to": 1000}
     with pytest.raises(pl.InputError, match="at least 1,000,000,000 cases"):
         pl.study(SITES, axes={"model.layers": wide, "link.participants": wide, "name": wide})
+
+
+def _fabric(spines):
+    topology = {"kind": "leaf_spine", "leaves": 4, "spines": spines, "hosts_per_leaf": 2}
+    return {
+        "problem": "flow_splitting",
+        "topology": topology | {"link_rate": "400G", "nic_rate": "400G"},
+        "workload": {"collective": {"operation": "all_to_all", "size": "1 GB"}},
+    }
+
+
+def test_too_many_cases_of_a_scenario_are_refused_after_three_instances(monkeypatch):
+    loads = []
+    changed = Base.changed
+    monkeypatch.setattr(Base, "changed", lambda *given: loads.append(1) or changed(*given))
+    sizes = {"from": "1 MB", "to": "9000 MB", "step": "1 MB"}
+    axes = {"workload.collective.size": sizes, "cut": {"scenario": "single_link_failures"}}
+
+    # Each size has the intact fabric, and 4 x 3 links that fail.
+    with pytest.raises(pl.InputError, match="about 117,000 cases"):
+        pl.study(_fabric(3), axes=axes)
+    assert len(loads) == 3
+
+
+@pytest.mark.parametrize("spines", [[9, *range(2, 9)], [*range(2, 10)], [2, 3, 4, 5, 9, 6, 7, 8]])
+def test_a_study_at_its_limit_is_not_refused_for_its_largest_instances(spines, monkeypatch):
+    monkeypatch.setattr(cases, "MAX_VARIANTS_COUNTED", 1)
+    axes = {"topology.spines": spines, "cut": {"scenario": "single_link_failures"}}
+    count = sum(1 + 4 * each for each in spines)
+    assert len(pl.study(_fabric(3), axes=axes, limits={"cases": count})) == count
+    with pytest.raises(pl.InputError, match=f"at least {count} cases"):
+        pl.study(_fabric(3), axes=axes, limits={"cases": count - 1})
+
+
+@pytest.mark.parametrize(
+    ("written", "per_second"), [("2 Hz", 2), ("1.5 kHz", 1500), ("3 ebit/s", 3), (4, 4)]
+)
+def test_a_limit_on_pairs_per_second_may_be_in_hertz(written, per_second):
+    assert threshold(written, "ebit/s") == per_second
+
+
+@pytest.mark.parametrize(("written", "unit"), [("2 Hz", "periods"), ("2 GB", "ebit/s")])
+def test_a_limit_in_another_dimension_is_refused(written, unit):
+    with pytest.raises(ValueError, match="is not a plain number"):
+        threshold(written, unit)
 
 
 def test_seeds_multiply_only_methods_that_use_them(write):

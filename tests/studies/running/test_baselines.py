@@ -1,12 +1,17 @@
 """The main process loads each case once, and leaves the baselines to workers."""
 
 import json
+import signal
 from collections import Counter
+from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
+from click.testing import CliRunner
 
 import planner as pl
+from planner.cli import study_progress
+from planner.cli.main import main
 from planner.results import performance
 from planner.studies.definition.cases import Base
 from planner.studies.running import baselines, local
@@ -81,3 +86,45 @@ def test_baselines_use_no_more_workers_than_their_run(study, monkeypatch):
     monkeypatch.setattr(baselines, "Local", counting)
     study.run(1).series("gain")
     assert counts == [1]
+
+
+def test_baselines_show_their_progress_and_count_in_the_time(study):
+    seen = []
+
+    @contextmanager
+    def display():
+        yield lambda tally: seen.append((tally.baselines_left, tally.seconds))
+
+    study._display = display
+    run = study.run(1)
+    seconds_of_cases = run.tally.seconds
+    run.answer.sheet()
+
+    assert {2, 1, 0} <= {left for left, _ in seen}
+    assert all(seconds >= seconds_of_cases for _, seconds in seen)
+    assert run.tally.seconds == seen[-1][1] > seconds_of_cases
+
+
+def test_the_command_reports_the_baselines_that_are_left(preloaded_workers, tmp_path, monkeypatch):
+    monkeypatch.setattr(study_progress, "JSON_PROGRESS_SECONDS", 0)
+    path = tmp_path / "study.json"
+    path.write_text(
+        json.dumps({"study": 1, "instance": FABRIC, "axes": {"topology.spines": [2, 3]}})
+    )
+
+    answer = CliRunner().invoke(main, ["study", "run", str(path), "-j", "1", "--progress", "json"])
+    lines = [json.loads(line) for line in answer.stderr.splitlines() if line.startswith("{")]
+    assert 1 in {line["baselines_left"] for line in lines}
+
+
+def test_ctrl_c_as_the_last_case_ends_stops_the_run(study):
+    presses = []
+
+    def press_at_the_end(tally):
+        if tally.done == tally.total and not presses:
+            presses.append(1)
+            signal.raise_signal(signal.SIGINT)
+
+    run = study.run(1, progress=press_at_the_end)
+    assert (run.tally.solved, run.tally.stopped_by) == (3, "interrupt")
+    assert "no baselines, because the run was stopped" in " ".join(str(run).split())

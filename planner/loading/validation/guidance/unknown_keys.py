@@ -13,7 +13,7 @@ from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, format_path
 from planner.loading.documents.tree import at, exists, put, remove
 from planner.loading.shared.keys import shared_paths
-from planner.loading.validation.synonyms import advice_on_key, unit_in
+from planner.loading.validation.synonyms import advice_on_key, meant_field, unit_in
 from planner.loading.validation.template import DERIVED_FROM, Template
 from planner.loading.words import choices, quote
 from planner.models.base.errors import Finding
@@ -33,6 +33,12 @@ def correct_unknown_key(
     data = document.data
     message = f"there is no field {quote(path[-1])} here"
     meant = template.meant(path, data)
+
+    # Unlike a key in the file, an override may mean a field that is already given.
+    if path in document.touched:
+        parent = path[:-1]
+        if sibling := meant_field(path, template.fields(parent, data)):
+            meant = (*parent, sibling)
 
     # A job needs the model's layers, so renaming a key to `parameters` would not help. The search
     # for further errors goes on with the template's model.

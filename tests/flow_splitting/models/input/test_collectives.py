@@ -5,6 +5,8 @@ from collections import Counter
 import numpy as np
 import pytest
 
+import planner as pl
+from planner.models.flow_splitting import validation
 from planner.models.flow_splitting.input.collectives import distinct_phases, phases
 from planner.models.flow_splitting.input.ranks import rank_hosts
 from planner.models.flow_splitting.input.workload import Collective
@@ -128,3 +130,20 @@ def test_flow_ends_may_be_hosts_or_leaves(build, fabric):
     assert traffic.source_host.tolist() == [3, -1]
     assert traffic.target_host.tolist() == [-1, 0]
     assert traffic.names == ("first", "flow1")
+
+
+@pytest.mark.parametrize(("limit", "is_refused"), [(24, False), (23, True)])
+def test_the_flows_of_concurrent_jobs_are_limited_in_total(monkeypatch, limit, is_refused):
+    monkeypatch.setattr(validation, "LISTABLE", limit)
+    topology = {"kind": "leaf_spine", "leaves": 4, "spines": 2, "hosts_per_leaf": 2}
+    topology |= {"link_rate": "400G", "nic_rate": "400G"}
+    # Each job has 4 ranks, and so 4 x 3 flows.
+    collective = {"operation": "all_to_all", "size": "1 GB", "stride": 2}
+    jobs = [{"name": f"job{n}", "collective": collective | {"offset": n}} for n in (0, 1)]
+    data = {"problem": "flow_splitting", "topology": topology, "workload": {"jobs": jobs}}
+
+    if is_refused:
+        with pytest.raises(pl.InputError, match="at least 24 flows in all, and the limit is 23"):
+            pl.load(data)
+    else:
+        assert len(pl.load(data).workload.jobs) == 2
