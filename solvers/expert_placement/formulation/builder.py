@@ -25,7 +25,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import PlanWarning
 from planner.models.expert_placement.costs.loads import slot_loads
-from planner.models.expert_placement.costs.replicas import replicas_by_gpu, sum_by_expert
+from planner.models.expert_placement.costs.replicas import sum_by_expert
 from planner.models.expert_placement.evaluate import evaluate
 from planner.models.expert_placement.evaluation.metric_values import OBJECTIVES
 from planner.models.expert_placement.instance import ExpertPlacement
@@ -35,8 +35,8 @@ from planner.models.expert_placement.proofs.peaks.layers import layer_bounds
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.names import name_variables
+from planner.solvers.expert_placement.formulation.copies import Index, counts_of_plan
 from planner.solvers.expert_placement.formulation.decoding import chosen_parts, load_placement
-from planner.solvers.expert_placement.formulation.lazy_copies import Index
 from planner.solvers.expert_placement.formulation.load_ilp import (
     PRICING_CONSTRAINTS,
     add_served,
@@ -44,14 +44,7 @@ from planner.solvers.expert_placement.formulation.load_ilp import (
 )
 from planner.solvers.expert_placement.formulation.scaled_program import has_integer_loads
 from planner.solvers.expert_placement.formulation.swap_repair import repair_by_swaps
-from planner.solvers.formulation import (
-    Agreement,
-    Assignment,
-    Builder,
-    Formulation,
-    Library,
-    too_large,
-)
+from planner.solvers.formulation import Agreement, Builder, Formulation, Library, too_large
 
 # Constants of `_agreement`, which scores how near a solution is to a given plan. A replica that
 # stays on its GPU scores 100 to 120, by its load. Each replica of an expert that the plan
@@ -221,20 +214,16 @@ def _load_formulation(
     if replicas is None:
         add_served(program, counts)
 
-    # `counts` holds the replica variables as [layer][working GPU][expert]. Users number the GPUs
-    # including failed ones, and `view.working` gives these numbers.
-    copies = {}
-    for layer, by_gpu in enumerate(counts):
-        for gpu, on_gpu in zip(view.working.tolist(), by_gpu, strict=True):
-            for expert, count in enumerate(on_gpu):
-                copies[layer, expert, gpu] = count
-
+    copies = {
+        (layer, gpu, expert): counts[layer][gpu][expert]
+        for layer, gpu, expert in np.ndindex(view.layers, view.gpus, view.experts)
+    }
     placement = partial(load_placement, program, counts)
     scale = 1 / program.scale
     cost_rows = program.row_names(PRICING_CONSTRAINTS)
     built = _formulation(view, library, program.model, copies, scale, placement, cost_rows)
     if library == "pulp" and _has_even_shares(view):
-        built._repair = partial(repair_by_swaps, view, program, counts)
+        built._repair = partial(repair_by_swaps, view, program, placement, copies)
     return built
 
 
@@ -263,7 +252,7 @@ def _moves_formulation(instance: ExpertPlacement, around: Placement) -> Formulat
         bound_scope=f"the given {given}",
         decode=lambda values: _plan(view, moves.placement(values)),
         _fixed_choices=_warn_of_counts,
-        _assignment=moves.assignment,
+        _assignment=partial(counts_of_plan, view, moves.copies.created),
         _fit=moves.solve,
         _is_too_large_to_search=True,
     )
@@ -293,8 +282,7 @@ def _affinity_formulation(view: View) -> Formulation:
     problem, on_gpu = build_affinity_ilp(view, *costs)
 
     copies = {
-        (layer, expert, int(view.working[gpu])): binary
-        for (layer, expert, gpu), binary in np.ndenumerate(on_gpu)
+        (layer, gpu, expert): binary for (layer, expert, gpu), binary in np.ndenumerate(on_gpu)
     }
 
     def placement(_: FloatArray) -> IntArray:
@@ -307,7 +295,7 @@ def _formulation(
     view: View,
     library: Library,
     model: Any,
-    copies: dict[tuple[int, int, int], Any],
+    copies: dict[Index, Any],
     scale: float,
     placement: Callable[[FloatArray], IntArray],
     cost_rows: Set[str] = frozenset(),
@@ -319,7 +307,7 @@ def _formulation(
     view, library, model
         The instance as arrays, and its model in that solver library.
     copies
-        The model's variables by layer, expert and GPU.
+        The model's variables by layer, working GPU and expert.
     scale
         Factor from the model's objective to the instance's objective.
     placement
@@ -327,31 +315,29 @@ def _formulation(
     cost_rows
         Names of the rows that exclude no plan, and only compute its objective.
     """
+    # Users number the GPUs including failed ones.
+    number_of = view.working.tolist()
+    by_key = {
+        (layer, expert, number_of[gpu]): count for (layer, gpu, expert), count in copies.items()
+    }
+
     objective = view.fields.objective
     return Formulation(
         library=library,
         model=model,
-        variables=name_variables({"copies": copies}),
+        variables=name_variables({"copies": by_key}),
         objective=objective,
         unit=str(OBJECTIVES[objective].unit),
         scale=scale,
         scope="every placement within the limits",
         decode=lambda values: _plan(view, placement(values)),
         agreement=partial(_agreement, view, copies, cost_rows),
-        _assignment=partial(_assignment, view, copies),
+        _assignment=partial(counts_of_plan, view, copies),
     )
 
 
-def _assignment(view: View, copies: dict[tuple[int, int, int], Any], plan: Placement) -> Assignment:
-    """Return the value that a plan gives to each of the `copies`."""
-    counts = np.zeros((view.layers, view.working.max() + 1, view.experts), np.int64)
-    counts[:, view.working] = replicas_by_gpu(plan.by_gpu(view), view.experts)
-    listed = counts.tolist()
-    return [(count, listed[layer][gpu][expert]) for (layer, expert, gpu), count in copies.items()]
-
-
 def _agreement(
-    view: View, copies: dict[tuple[int, int, int], Any], cost_rows: Set[str], plan: Placement
+    view: View, copies: dict[Index, Any], cost_rows: Set[str], plan: Placement
 ) -> Agreement:
     """Return a weighted sum of the `copies` that measures how near a solution is to `plan`.
 
@@ -359,12 +345,11 @@ def _agreement(
     """
     is_replicated = sum_by_expert(plan.by_gpu(view), view.experts) > 1  # [layer, expert]
     unmoved_weights = _unmoved_weights(view, plan)
-    position_of = {gpu: position for position, gpu in enumerate(view.working.tolist())}
 
     # Every replica of an expert that the plan replicates also counts, on whichever GPU.
     weights = []
-    for (layer, expert, gpu), variable in copies.items():
-        weight = unmoved_weights.get((layer, position_of[gpu], expert), 0)
+    for (layer, gpu, expert), variable in copies.items():
+        weight = unmoved_weights.get((layer, gpu, expert), 0)
         if is_replicated[layer, expert]:
             weight += _REPLICATED_WEIGHT
         weights.append((variable, weight))

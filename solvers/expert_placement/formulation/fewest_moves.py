@@ -30,9 +30,8 @@ from planner.solvers.added_constraints import unmet_rows
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import Outcome, Status
 from planner.solvers.engines.pulp_arrays import substituted, values_of
-from planner.solvers.expert_placement.formulation.lazy_copies import Index, LazyCopies
+from planner.solvers.expert_placement.formulation.copies import Index, LazyCopies, counts_of_plan
 from planner.solvers.expert_placement.formulation.swap_repair import balance_by_swaps
-from planner.solvers.formulation import Assignment
 
 _ILP_SHARE = 0.75
 """Share of the remaining time for an ILP; the swaps need the rest."""
@@ -55,11 +54,6 @@ class FewestMoves:
         if view.confined_groups:
             is_allowed &= self._in_same_node(self.counts > 0)
         self.most = np.where(is_allowed, self.copies.most, 0)
-
-    def assignment(self, plan: Placement) -> Assignment:
-        """Return a plan's values of the variables that the user has used."""
-        counts = replicas_by_gpu(plan.by_gpu(self.view), self.view.experts)
-        return [(variable, int(counts[index])) for index, variable in self.copies.created.items()]
 
     def placement(self, _: FloatArray) -> IntArray:
         """Return the experts [L, G, c] of the last solve, if the variables still agree with it."""
@@ -120,7 +114,8 @@ class FewestMoves:
         """Return the plan's replicas whose move may satisfy a violated row or bound."""
         too_high: set[int] = set()  # The `id` of variables, as in the next set.
         too_low: set[int] = set()
-        for row in unmet_rows("pulp", model.constraints(), self.assignment(self.plan)):
+        values = counts_of_plan(self.view, self.copies.created, self.plan)
+        for row in unmet_rows("pulp", model.constraints(), values):
             # PuLP's sense is -1 for `<=`, 1 for `>=`, and 0 for an equation.
             direction = row.sense or -(row.value() or 0)
             too_high |= {id(term) for term, factor in row.items() if direction * factor <= 0}

@@ -8,7 +8,7 @@ variables.
 
 import itertools
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -25,35 +25,29 @@ from planner.solvers.contract import Run
 from planner.solvers.engines.solutions import TOLERANCE
 from planner.solvers.expert_placement.common.shares import best_shares
 from planner.solvers.expert_placement.common.swap_ranges import swap_ranges
-from planner.solvers.expert_placement.formulation.decoding import load_placement
-from planner.solvers.expert_placement.formulation.lazy_copies import Index
-from planner.solvers.expert_placement.formulation.load_ilp import MOVE_CONSTRAINTS, Copies
+from planner.solvers.expert_placement.formulation.copies import Index
+from planner.solvers.expert_placement.formulation.load_ilp import MOVE_CONSTRAINTS
 from planner.solvers.expert_placement.formulation.scaled_program import ScaledProgram
 
 
 def repair_by_swaps(
     view: View,
     program: ScaledProgram,
-    copies: list[Copies],
+    placement: Callable[[FloatArray], IntArray],
+    copies: Mapping[Index, Any],
     original: Placement,
     rows: Sequence[Any],
     run: Run,
 ) -> None:
     """Improve the solution in the PuLP variables `copies`, such that the `rows` still hold.
 
-    Layers that equal the `original` plan stay as they are.
+    `placement` reads it from them. Layers that equal the `original` plan stay as they are.
     """
-    variables = {
-        (layer, gpu, expert): copies[layer][gpu][expert]
-        for layer, gpu, expert in np.ndindex(view.layers, view.gpus, view.experts)
-    }
-    placed = load_placement(program, copies, np.empty(0))
-
     # Every swap keeps the counts of slots and replicas. The rows on moves have variables that a
     # swap does not update, so moves are counted directly.
     skipped = program.row_names(("slots", "given_count", *MOVE_CONSTRAINTS))
     checked_rows = [row for row in rows if row.name not in skipped]
-    balance_by_swaps(view, placed, original, variables, checked_rows, run)
+    balance_by_swaps(view, placement(np.empty(0)), original, copies, checked_rows, run)
 
 
 def balance_by_swaps(

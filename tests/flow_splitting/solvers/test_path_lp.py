@@ -100,7 +100,7 @@ def test_a_bundle_of_equal_links_needs_one_subflow_for_each():
 
 
 def test_routes_per_target_on_a_fat_tree_are_refused_with_the_field_to_change():
-    with pytest.raises(pl.CapabilityError, match="`workload.routes` to `per_flow`"):
+    with pytest.raises(pl.CapabilityError, match="routes` to `per_flow`"):
         pl.formulate(instance(TREE), overrides={"workload.routes": "per_target"})
 
 

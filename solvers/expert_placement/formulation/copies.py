@@ -1,16 +1,26 @@
-"""The variables `copies` of a large expert model, each of which is created on first use.
+"""The variables `copies`, which count the replicas of an expert on a GPU.
 
-DeepSeek-V3 on 32 GPUs has 475,136 of them, and a user's constraints mention few.
+A large model creates each on first use: DeepSeek-V3 on 32 GPUs has 475,136 of them, and a user's
+constraints mention few.
 """
 
 import itertools
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from planner.models.expert_placement.costs.replicas import replicas_by_gpu
+from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
+from planner.solvers.formulation import Assignment
 
 Index = tuple[int, int, int]
 """A layer, a working GPU and an expert, as in the arrays [L, G, E]."""
+
+
+def counts_of_plan(view: View, copies: Mapping[Index, Any], plan: Placement) -> Assignment:
+    """Return the value that a plan gives to each of some `copies`."""
+    counts = replicas_by_gpu(plan.by_gpu(view), view.experts)
+    return [(variable, int(counts[index])) for index, variable in copies.items()]
 
 
 class LazyCopies(Mapping[tuple[int, int, int], Any]):
