@@ -63,9 +63,14 @@ class Start(NamedTuple):
 
 def is_integer(formulation: Formulation) -> bool:
     """Return whether a model has integer variables."""
-    if formulation.library == "pulp":
-        return formulation._fit is not None or bool(formulation.model.isMIP())
-    return formulation.library == "cpsat"
+    if formulation.library != "pulp":
+        return formulation.library == "cpsat"
+    if formulation._fit is not None:
+        return True
+
+    # PuLP's `isMIP` first sorts all variables, which takes long in a large model.
+    expressions = [*formulation.model.constraints(), formulation.model.objective or ()]
+    return any(variable.isInteger() for expression in expressions for variable in expression)
 
 
 def solve_from(

@@ -26,6 +26,7 @@ import numpy as np
 
 from planner.solvers.engines.outcome import Outcome, Status, is_closed
 from planner.solvers.formulation import Formulation, Limit
+from planner.solvers.formulation_start import is_integer
 
 UNLABELLED = "added"
 """The label of an added constraint that has none."""
@@ -50,12 +51,12 @@ def rows_of(formulation: Formulation) -> list[Any]:
 
 def why_no_prices(formulation: Formulation, outcome: Outcome) -> str | None:
     """Return why a solver's outcome gives no shadow prices, or `None`."""
-    library = formulation.library
-    if library == "cpsat" or (library == "pulp" and formulation.model.isMIP()):
+    if is_integer(formulation):
         return "an integer model has no shadow prices, as its optimum changes in steps"
 
     is_optimal = outcome.status is Status.OPTIMAL
-    if library == "cvxpy" and outcome.objective is not None and outcome.bound is not None:
+    is_conic = formulation.library == "cvxpy"
+    if is_conic and outcome.objective is not None and outcome.bound is not None:
         is_optimal = is_optimal or is_closed(
             outcome.objective, outcome.bound, _CONIC_GAP, _CONIC_NOISE
         )

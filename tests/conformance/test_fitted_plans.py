@@ -240,3 +240,11 @@ def test_a_start_that_meets_the_constraints_and_its_bound_needs_no_solver(monkey
     monkeypatch.setattr(by_formulation, "_run_engine", None)
     result = model.solve()
     assert (result.value, result.status, result.bound_verified) == (5, "optimal", True)
+
+
+def test_without_time_a_start_that_meets_the_constraints_is_returned_at_once(monkeypatch):
+    model = pl.formulate(EXPERTS, around=WORST)
+    model.add(model.variables["copies"][0, 0, 0] <= 1)
+    monkeypatch.setattr(by_formulation, "_run_engine", None)
+    result = model.solve(time_limit=1e-9)
+    assert (result.value, result.stopped_by) == (14, "time")
