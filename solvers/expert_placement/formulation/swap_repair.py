@@ -144,7 +144,7 @@ class _SwapSearch:
         others = times.copy()
         others[gpu] = 0
         runner_up, busiest = np.sort(others, axis=0)[-2:]
-        other_peak: FloatArray = np.where(others == busiest, runner_up, busiest)
+        other_peak = np.asarray(np.where(others == busiest, runner_up, busiest))
 
         # The axes are [own slot, partner, partner's slot, step].
         shift = tokens[gpu][:, None, None] - tokens
