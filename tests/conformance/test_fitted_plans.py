@@ -248,3 +248,9 @@ def test_without_time_a_start_that_meets_the_constraints_is_returned_at_once(mon
     monkeypatch.setattr(by_formulation, "_run_engine", None)
     result = model.solve(time_limit=1e-9)
     assert (result.value, result.stopped_by) == (14, "time")
+
+
+@pytest.mark.parametrize("kind", ["linear", "cp"])
+def test_the_keys_of_copies_number_failed_gpus_too(kind):
+    model = pl.formulate(EXPERTS | {"topology": {"gpus": 3, "failed_gpus": [1]}}, kind)
+    assert {gpu for _, _, gpu in model.variables["copies"]} == {0, 2}

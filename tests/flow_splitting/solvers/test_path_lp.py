@@ -80,10 +80,11 @@ def test_prices_on_a_fat_tree_are_finite_differences():
     assert prices.price[is_core_link].sum() == pytest.approx(1e3 * (faster - 14 / 3), rel=2e-3)
 
 
-@pytest.mark.parametrize("limit", [0, 1])
-def test_parallel_core_links_count_as_one_link(limit):
+@pytest.mark.parametrize(("limit", "pod"), [(0, 0), (1, 1)])
+def test_parallel_core_links_count_as_one_link(limit, pod):
     """Of the 15 units, the limited bundle carries 3 x `limit`, and 8 links carry the rest."""
-    _, result = drained(BUNDLED, limit)
+    failed = [{"pod": pod, "spine": "spine0", "core": 0, "links": 1}]
+    _, result = drained(BUNDLED | {"failed_core_links": failed}, limit)
     assert result.value == pytest.approx((15 - 3 * limit) / 8)
     assert pl.verify(result).ok
 
