@@ -296,6 +296,8 @@ class View(Record):
     verified: bool
     on_trust: bool
     """Whether the bound, or the infeasibility, is solver-reported and not verified."""
+    missed_requirement: str | None = None
+    """How a plan fails although its status is feasible or optimal, such as `does not start`."""
     method: str
     seconds: float | None
     notes: tuple[str, ...]

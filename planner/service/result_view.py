@@ -7,6 +7,7 @@ from planner.api.advice import skip_advice
 from planner.api.answer import answer_of
 from planner.api.explain import explain
 from planner.api.training.narrowed import is_narrowed
+from planner.catalog import get
 from planner.formats.applicable import main_export
 from planner.loading import override
 from planner.loading.changes.written import unabridged
@@ -69,6 +70,7 @@ def view(solved: Solved, with_advice: bool = True) -> View:
         verified=result.verified,
         # A bound or an infeasibility is taken on trust if only the solver reports it.
         on_trust=result.bound_source == "solver" or (result.is_infeasible and not result.verified),
+        missed_requirement=get(result.problem).missed_requirement(result.warnings),
         method=result.method,
         seconds=seconds,
         notes=result.provenance.notes,

@@ -20,6 +20,7 @@ from planner.models.expert_placement.costs.sglang_memory import has_headroom, se
 from planner.models.expert_placement.evaluation.memory_verdict import shortfall_of
 from planner.models.expert_placement.input.engine_support import FAMILIES, family_of
 from planner.models.expert_placement.input.model_sizes import named_sizes
+from planner.models.expert_placement.reporting.engine_advice import sglang_refusal
 from planner.results.comparison import comparison_table
 from planner.solvers.expert_placement.reporting.slots import _can_be_deployed
 
@@ -203,6 +204,13 @@ def test_deepep_decodes_at_most_1024_requests_per_gpu():
     assert "has room for 16,384 of its 20,000 requests" in result.headline
 
 
+def test_the_verdict_states_no_more_requests_than_the_flags_run():
+    view = with_changes(view_of(1, "aws_p5en", requests=3000), "topology", gpu_memory=162 * GB)
+    server = server_of(view)
+    assert (server.cache_requests(), launched(view)[0]["max-running-requests"]) == (1136, "1024")
+    assert "room for 1,024 of its 3,000 requests" in shortfall_of(server).reason
+
+
 @pytest.mark.parametrize("phase", ["both", "decode"])
 def test_deepep_refuses_twelve_gpus(phase):
     result = solved(3, "gb200_nvl72", phase=phase, requests=1536, tokens_per_pass=1536)
@@ -308,16 +316,17 @@ def sweep(name, cluster):
         view = view_of(nodes, cluster, name, phase=phase, requests=1024, tokens_per_pass=1024)
         server = server_of(view)
         launch = launch_of(view, family_of(name), uses_lp=False)
-        assert (shortfall_of(server) is None) == server.fits
+        shortfall = shortfall_of(server)
 
-        if not server.starts:
+        if shortfall and shortfall.warning.code != "load-exceeds-memory":
             assert not launch.flags
             outcomes["does not start"] += 1
-        elif not server.fits:
+            continue
+
+        assert launch.flags
+        assert not sglang_refusal(view)
+        if shortfall:
             outcomes["holds too few"] += 1
-        elif launch.obstacle:
-            assert "memory" not in launch.obstacle
-            outcomes["lacks kernels"] += 1
         else:
             assert_flags_hold_the_requests(view, launched(view)[0])
             outcomes["fits" if server.token_bytes else "unchecked"] += 1
@@ -326,6 +335,50 @@ def sweep(name, cluster):
 
 def test_verdict_and_export_of_deepseek_agree():
     assert sweep("deepseek-v3", "dgx_h100") == {"does not start": 3, "holds too few": 3, "fits": 21}
+
+
+def test_verdict_and_export_agree_where_sglang_refuses_the_size():
+    # Its 128 experts need replicas except on 1, 2, 4 and 8 nodes.
+    assert sweep("glm-4.5-air", "dgx_b200") == {"does not start": 15, "fits": 12}
+
+
+@pytest.mark.parametrize(
+    ("nodes", "cluster", "name", "cause"),
+    [
+        (5, "dgx_b200", "glm-4.5", "cannot divide the shared expert over 40 GPUs"),
+        (3, "dgx_b200", "glm-4.5", "168 slots for 160 experts"),
+        (2, "dgx_b200", "mixtral-8x7b", "on more GPUs than its 8 experts"),
+        (4, "dgx_a100", "deepseek-v3", "need Ada or newer GPUs"),
+    ],
+)
+def test_a_load_does_not_fit_a_server_that_sglang_cannot_run(nodes, cluster, name, cause):
+    result = solved(nodes, cluster, name, requests=8)
+    assert result.headline.startswith("The server does not start: no flags of SGLang")
+    assert comparison_table(result).rows[0][-1].startswith("does not start")
+    assert (result.status, codes(result)[0]) == ("feasible", "server-does-not-start")
+    assert cause in result.warnings[0].message
+    assert result.metrics["cache_requests"] is None
+
+
+def test_without_a_load_the_map_may_be_for_another_engine():
+    result = solved(4, "dgx_a100")
+    assert "server-does-not-start" not in codes(result)
+    assert result.metrics["cache_tokens"] is None
+    assert "No flags are known to start SGLang" in str(result)
+
+    assert shortfall_of(server_of(view_of(4, "dgx_a100", phase="decode")))
+    for_ascend = pl.load(question(4, "dgx_a100", requests=8) | {"split": "by_rank"})
+    assert shortfall_of(server_of(for_ascend.view)) is None
+
+
+def test_a_load_does_not_fit_unequal_nodes():
+    data = question(4, slots=1, requests=8) | {"topology": {"failed_gpus": [3]}}
+    assert "needs equal nodes" in shortfall_of(server_of(pl.load(data).view)).warning.message
+
+
+def test_the_advice_skips_sizes_that_sglang_refuses():
+    assert server_of(view_of(3, "dgx_b200", "glm-4.5", requests=1200)).starts
+    assert "use 32 GPUs in 4 nodes" in memory_fix(view_of(2, "dgx_b200", "glm-4.5", requests=1200))
 
 
 @pytest.mark.slow

@@ -237,7 +237,9 @@ def test_flags_for_unnamed_gpus_say_that_they_assume_hopper(hardware, is_assumed
 @pytest.mark.parametrize("port", [{}, {"runs_deepep": True}])
 def test_other_gpus_get_deepep_only_as_a_declared_port(generation, port, tmp_path, caplog):
     data = small(topology={"gpus": 8, "gpu_generation": generation} | port, split="nearest")
-    assert ("--moe-a2a-backend deepep" in exported(data, tmp_path, caplog)) == bool(port)
+    text = exported(data, tmp_path, caplog)
+    assert ("--moe-a2a-backend deepep" in text) == bool(port)
+    assert ("--max-running-requests 1024" in text) == bool(port)  # What its buffers hold.
 
 
 @pytest.mark.parametrize("port", [{}, {"runs_deepep": True}])

@@ -156,7 +156,7 @@ def test_page_shows_warnings_and_the_notes_of_an_export(tab, client):
 
     solve(OVERLOADED)
     assert "150 %" in page.wait_for_selector(".compared + .warning").text_content()
-    assert page.query_selector(".badge.optimal.warned")
+    assert page.query_selector(".badge.warned:text-is('overloads a link')")
     solve(experts)
     page.wait_for_selector("h1:has-text('experts')")
     assert "job.prompt" in page.wait_for_selector(".answer .note").text_content()

@@ -123,6 +123,7 @@ def test_the_form_of_expert_placement_asks_for_the_requests(page):
     fill(page, {"Spare slots": "0", "Requests": "4096", "Request length": "8192"})
     click(page, "Solve")
     assert see(page, ".answer h2:has-text('The KV cache is too small')")
+    assert page.locator(".answer .badge").all_inner_texts() == ["holds too few requests"]
 
 
 @pytest.mark.exhaustive

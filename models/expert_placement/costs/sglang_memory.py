@@ -22,6 +22,11 @@ from planner.models.expert_placement.costs.sglang_batches import (
     halved,
     planned_batches,
 )
+from planner.models.expert_placement.costs.sglang_obstacles import (
+    size_obstacle,
+    sizes_sglang,
+    start_obstacle,
+)
 from planner.models.expert_placement.view import View
 
 GIB = 2**30
@@ -62,7 +67,8 @@ class Server:
     weights: float
     """A GPU's bytes of the weights whose sizes are known."""
     token_bytes: float | None
-    """A GPU's bytes for each token of its cache; `None` if the model or the GPU is unknown."""
+    """A GPU's bytes for each token of its cache; `None` if the model or the GPU is unknown, or if
+    SGLang cannot run the server."""
     batches: Batches
     share: float
 
@@ -150,12 +156,10 @@ def server_of(view: View, expert_memory: object = None) -> Server:
 
     `expert_memory` is a plan's bytes of routed experts on the fullest GPU; by default all slots.
     """
-    workload = view.fields.workload
     degrees = [default_tensor_parallel(view)]
 
     # Data-parallel attention takes more weights, but stores no token twice.
-    has_load = workload.running_requests or workload.phase == "prefill"
-    if has_load and degrees != [1] and view.fields.split != "by_rank":
+    if sizes_sglang(view) and degrees != [1]:
         degrees.append(1)
 
     servers = []
@@ -171,6 +175,9 @@ def server_of(view: View, expert_memory: object = None) -> Server:
 
 def has_headroom(view: View) -> bool:
     """Return whether the server fits with its weights in `USUAL_SHARE`, as advice requires."""
+    if sizes_sglang(view) and size_obstacle(view):
+        return False
+
     server = server_of(view)
     is_known = view.fields.topology.gpu_memory and view.expert_bytes
     return not is_known or (server.fits and server.weights <= USUAL_SHARE * server.memory)
@@ -181,7 +188,7 @@ def _largest_server(view: View, tensor_parallel: int, weights: float, batches: B
     memory = view.fields.topology.gpu_memory
     model = catalog_model(view)
     token_bytes = None
-    if memory and model:
+    if memory and model and not start_obstacle(view):
         value_bytes = view.model.bytes_per_cached_value
         token_bytes = kv_cache.token_bytes(model, value_bytes, tensor_parallel)
 

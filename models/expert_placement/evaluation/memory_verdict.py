@@ -12,6 +12,7 @@ from planner.models.expert_placement.costs.sglang_memory import (
     Server,
     with_margin,
 )
+from planner.models.expert_placement.costs.sglang_obstacles import sizes_sglang, start_obstacle
 
 EXCEEDS_MEMORY = "experts-exceed-memory"
 _MARGIN = f"a margin of {100 * CACHE_MARGIN:g} %"
@@ -25,21 +26,26 @@ class Shortfall(NamedTuple):
     reason: str
     """A clause with the amounts."""
     warning: PlanWarning
+    is_of_memory: bool = True
 
 
 def shortfall_of(server: Server) -> Shortfall | None:
-    """Return why the server does not fit; `None` if it does, or the memory in use is unknown."""
+    """Return why the server does not start or hold its load; `None` if nothing is known to fail."""
     view = server.view
-    if server.fits or not (view.fields.topology.gpu_memory and view.expert_bytes):
-        return None
-    if server.weights > server.memory:
+    is_memory_known = view.fields.topology.gpu_memory and view.expert_bytes
+    if is_memory_known and server.weights > server.memory:
         return _weights_exceed_memory(server)
-    if not server.starts:
+    if is_memory_known and not server.starts:
         return _does_not_start(server)
+    if sizes_sglang(view) and (obstacle := start_obstacle(view)):
+        return _no_known_flags(server, obstacle)
+    if server.fits or not is_memory_known:
+        return None
 
+    # If both the cache and the largest batch are too small, the smaller one is the limit.
     requests = view.fields.workload.running_requests
     admitted = server.admitted_requests
-    if requests and admitted is not None and admitted < with_margin(requests):
+    if requests and admitted is not None and admitted / with_margin(requests) == server.held_share:
         return _too_few_requests(server, requests, admitted)
     return _too_small_pass(server)
 
@@ -84,6 +90,15 @@ def _does_not_start(server: Server) -> Shortfall:
     )
     warning = PlanWarning(code="server-does-not-start", field=field, message=message)
     return Shortfall("The server does not start", reason, warning)
+
+
+def _no_known_flags(server: Server, obstacle: str) -> Shortfall:
+    reason = (
+        f"no flags of SGLang are known for this model on {counted(server.view.gpus, 'such GPU')}"
+    )
+    message = f"SGLang cannot run this plan: {obstacle}."
+    warning = PlanWarning(code="server-does-not-start", field="", message=message)
+    return Shortfall("The server does not start", reason, warning, is_of_memory=False)
 
 
 def _too_few_requests(server: Server, requests: int, admitted: int) -> Shortfall:

@@ -81,7 +81,8 @@ WARNINGS = {
         "Use more GPUs or fewer slots, or set `model.bytes_per_weight` for quantised weights.",
     ),
     "server-does-not-start": (
-        "The weights leave too little of a GPU for activations and a KV cache.",
+        "The weights leave too little of a GPU for activations and a KV cache, or a load is stated "
+        "and SGLang cannot run the model on these GPUs.",
         "DeepSeek-V3 in BF16 on 32 H100",
         "Use more GPUs or fewer slots, or set `model.bytes_per_weight` for quantised weights.",
     ),

@@ -12,6 +12,7 @@ export function Comparison({ jobs, view, before }) {
   const conditions = view.conditions.filter(({ name, value }) =>
     before.conditions.some((old) => old.name === name && old.value !== value),
   );
+  const missed = [before.missed_requirement, view.missed_requirement];
   const figures = paired(before.compared, view.compared);
   const isFigure = (metric) => view.compared.some(({ name }) => name === metric.name);
   const metrics = paired(before.figures, view.figures).filter(
@@ -31,7 +32,7 @@ export function Comparison({ jobs, view, before }) {
         <tbody class="key">
           ${figures.map((pair) => html`<${Pair} ...${pair} isComparable=${conditions.length === 0} />`)}
           ${before.method !== view.method && row("method", before.method, view.method)}
-          ${jobs.some((job) => job.status !== "optimal") && row("status", ...jobs.map((job) => html`<${Status} job=${job} />`))}
+          ${jobs.some((job, at) => job.status !== "optimal" || missed[at]) && row("status", ...jobs.map((job, at) => html`<${Status} job=${job} missed=${missed[at]} />`))}
         </tbody>
       </table>
     </div>

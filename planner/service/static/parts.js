@@ -72,7 +72,8 @@ export const Warnings = ({ list = [] }) =>
     return warning(isComplete ? message : `${message} See \`${field}\`.`);
   });
 
-export function Status({ job, warnings = [] }) {
+export function Status({ job, warnings = [], missed }) {
+  if (missed) return html`<span class="badge warned">${missed}</span>`;
   const ended = job.status ?? (job.stopped_by ? "stopped" : "finished");
   const name = job.state === "finished" ? ended : job.state;
   return html`<span class="badge ${name} ${warnings.length ? "warned" : ""}">${name === "unknown" ? "no plan" : name.replace("_", " ")}</span>`;

@@ -40,8 +40,5 @@ def evaluate_failover(failover: Failover | None, failed: Instance) -> Running:
         if figure.value is not None:
             values[figure.name] = figure.value
 
-    shortfalls = get(result.problem).shortfalls
-    missed = (shortfalls[each.code] for each in result.warnings if each.code in shortfalls)
-    return Running(
-        values=values, assumption=failover.assumption, missed_requirement=next(missed, "")
-    )
+    missed = get(result.problem).missed_requirement(result.warnings) or ""
+    return Running(values=values, assumption=failover.assumption, missed_requirement=missed)

@@ -21,6 +21,7 @@ from planner.models.expert_placement.costs.sglang_kernels import (
     deepep_obstacle,
 )
 from planner.models.expert_placement.costs.sglang_memory import Server, server_of
+from planner.models.expert_placement.costs.sglang_obstacles import start_obstacle
 from planner.models.expert_placement.evaluation.memory_verdict import attention_layout, shortfall_of
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.instance import ExpertPlacement
@@ -74,13 +75,16 @@ def _completed(
 
     # `topology.gpu_memory` is not a constraint, so a feasible plan may exceed it.
     if shortfall := shortfall_of(server):
+        note, remark = "does not start", "The table assumes an engine that runs this plan."
+        if shortfall.is_of_memory:
+            note, remark = "lacks memory", f"The table assumes enough memory. {memory_fix(view)}."
         return replace(
             parts,
             decision=shortfall.verdict,
             reason=shortfall.reason,
             alternative=None,
-            remark=f"The table assumes enough memory. {memory_fix(view)}.",
-            shortfall="lacks memory",
+            remark=remark,
+            shortfall=note,
             can_run=False,
         )
 
@@ -102,6 +106,8 @@ def _completed(
     if refusal:
         details.append(("engines", refusal))
         parts = replace(parts, remark=f"{_NO_ENGINE} {parts.remark}".strip())
+    elif obstacle := start_obstacle(view):
+        details.append(("engines", f"No flags are known to start SGLang: {obstacle}."))
     return replace(parts, details=details, exports=["sglang", "eplb"])
 
 
