@@ -205,7 +205,8 @@ def test_deepep_decodes_at_most_1024_requests_per_gpu():
 
 
 def test_the_verdict_states_no_more_requests_than_the_flags_run():
-    view = with_changes(view_of(1, "aws_p5en", requests=3000), "topology", gpu_memory=162 * GB)
+    view = view_of(1, requests=3000, tokens_per_pass=1024)
+    view = with_changes(view, "topology", gpu_memory=162 * GB)
     server = server_of(view)
     assert (server.cache_requests(), launched(view)[0]["max-running-requests"]) == (1136, "1024")
     assert "room for 1,024 of its 3,000 requests" in shortfall_of(server).reason
