@@ -169,8 +169,8 @@ class Layout:
 
     @property
     def is_unwrapped(self) -> bool:
-        """Whether FSDP1 holds the whole model as one unit; Trainer wraps any PEFT model."""
-        return self.uses_fsdp1 and not self.recipe.fsdp_wrap and self.recipe.adapter is None
+        """Whether FSDP holds the whole model as one unit; Trainer wraps any PEFT model."""
+        return self.uses_trainer_fsdp and not self.recipe.fsdp_wrap and self.recipe.adapter is None
 
     @cached_property
     def uses_autocast(self) -> bool:

@@ -312,7 +312,7 @@ class Configuration:
     """Fields of `Job` for the recommended plan: switches that leave the training result alone,
     and the `memory_savings`."""
     memory_savings: Mapping[str, Any] = field(default_factory=dict)
-    """Fields of `Job` that end a waste of memory, such as FSDP1 without wrapping."""
+    """Fields of `Job` that end a waste of memory, such as FSDP without wrapping."""
     search: Mapping[str, Any] = field(default_factory=dict)
     """Fields of `search` that keep the recommended plan to what `spell` can express."""
     sharded_job: Mapping[str, Any] = field(default_factory=dict)

@@ -60,9 +60,9 @@ def setup_of(found):
         ("LLaMA-Factory", True, None, OFFLOADING_LAUNCHER, 1, True, True),
         ("LLaMA-Factory", True, {"cpu_offload": True}, None, 1, False, False),
         ("LLaMA-Factory", "full_shard", {"auto_wrap_policy": WRAP}, None, 1, False, False),
-        ("LLaMA-Factory", "full_shard offload", {"version": 2}, None, 2, True, True),
+        ("LLaMA-Factory", "full_shard offload", {"version": 2}, None, 2, False, True),
         ("LLaMA-Factory", "full_shard auto_wrap", None, {"fsdp_version": 2}, 1, True, False),
-        ("LLaMA-Factory", None, None, {"fsdp_version": 2}, 2, True, False),
+        ("LLaMA-Factory", None, None, {"fsdp_version": 2}, 2, False, False),
         ("Axolotl", None, {"reshard_after_forward": True}, None, 2, True, False),
         ("Axolotl", None, {"fsdp_offload_params": True}, None, 2, True, True),
         ("Axolotl", None, {"cpu_offload": True}, None, 2, True, False),
@@ -78,7 +78,7 @@ def setup_of(found):
         ("Trainer", "full_shard auto_wrap offload", None, None, 1, True, True),
         ("Trainer", None, None, {}, 1, False, False),
         ("Trainer", None, None, {"fsdp_auto_wrap_policy": "NO_WRAP"}, 1, False, False),
-        ("Trainer", None, None, {"fsdp_auto_wrap_policy": "SIZE_BASED_WRAP"}, 1, True, False),
+        ("Trainer", True, {"version": 2, "auto_wrap_policy": "NO_WRAP"}, None, 2, False, False),
     ],
 )
 def test_a_spelling_is_priced_as_it_runs_and_can_be_made_to_wrap(
@@ -95,6 +95,17 @@ def test_a_spelling_is_priced_as_it_runs_and_can_be_made_to_wrap(
     wrapped = current._replace(layout=current.layout.with_recipe(fsdp_wrap=True))
     apply_changes(path, found.changes(current, wrapped))
     assert priced(read(path)) == (version, True, offloads)
+
+
+def test_wrapping_by_size_is_an_unknown_setting_since_it_may_wrap_no_layer(tmp_path):
+    launcher = {"fsdp_auto_wrap_policy": "SIZE_BASED_WRAP"}
+    found = read(written(tmp_path, "Trainer", launcher=launcher))
+    assert priced(found) == (1, True, False)
+    assert "SIZE_BASED_WRAP`: unknown setting" in str(found.remarks)
+
+
+def test_trls_own_launcher_for_fsdp2_wraps(tmp_path):
+    assert priced(read(written(tmp_path, "TRL"), accelerate_config="fsdp2")) == (2, True, False)
 
 
 def test_trainer_wraps_a_model_with_adapters_itself(tmp_path):

@@ -95,7 +95,7 @@ EVERYWHERE = {
     "wide_moments": "applies only to 16-bit weights, where the export writes `optim`",
     "efficient_attention": "applies only without `flash_attention`",
     "fsdp_version": "priced only for Trainer's FSDP, where the export notes it",
-    "fsdp_wrap": "priced only for FSDP1, which the export notes",
+    "fsdp_wrap": "priced only for Trainer's FSDP, where the export notes it",
     "sync_each_batch": "priced only for Trainer's FSDP, where the export writes it",
     "fused_deltanet": "describes the installed packages",
     "loss_scaling": "restricts the search alone",

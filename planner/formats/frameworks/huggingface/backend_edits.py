@@ -169,7 +169,7 @@ def _edited_fsdp(settings: Settings, file_layout: Layout, layout: Layout) -> Edi
 
 
 def _wrapping(settings: Settings, options: str | list[str]) -> Edits:
-    """Return the edits that make FSDP1 wrap the layers; `options` is the value of `fsdp`."""
+    """Return the edits that make FSDP wrap the layers; `options` is the value of `fsdp`."""
     edits: Edits = dict.fromkeys(settings.matching(".*auto_wrap_policy=NO_WRAP"), WRAP_POLICY)
     if not has_own_switch(settings):
         return edits or {LAUNCHER_POLICY: WRAP_POLICY}

@@ -4,7 +4,7 @@ The same settings mean different things in different releases. `fsdp: true` is F
 wrapping in transformers 5.6, and FSDP2 with wrapping in 5.27. `RELEASES` states what each release
 does with each spelling, and `PROGRAMS` says which releases can run a program's file.
 
-*Wrapping* makes each layer a unit of its own. Without it, FSDP1 gathers the whole model at once.
+*Wrapping* makes each layer a unit of its own. Without it, FSDP gathers the whole model at once.
 A *pattern* is a list of regular expressions for `name` or `name=value`, as in `Settings.matching`.
 """
 
@@ -114,7 +114,7 @@ class Fsdp(NamedTuple):
     version: int
     offloads: bool
     wraps: bool
-    """Whether the price is that of wrapped layers, as it always is for FSDP2 and for LoRA."""
+    """Whether the price is that of wrapped layers, as it always is for LoRA."""
     refused: list[str]
     """The settings on which it raises an error."""
 
@@ -125,6 +125,10 @@ def priced_fsdp(settings: Settings) -> Fsdp:
     started = [run for run in runs if not run.refused] or runs
     if settings.program in PROGRAMS or _user_names_fsdp2(settings):
         return started[-1]
+
+    # A file that names FSDP2 is taken to wrap as in the newest release, for which we export it.
+    newest = started[-1]
+    started = [run._replace(wraps=newest.wraps) if run.version == 2 else run for run in started]
     return min(reversed(started), key=lambda run: (run.offloads, run.wraps, run.version))
 
 
@@ -189,7 +193,7 @@ def _run(settings: Settings, name: str) -> Fsdp:
         release=name,
         version=version,
         offloads=bool(settings.enabled_matching(release.offloads)),
-        wraps=wraps or version == 2 or settings.is_on("lora"),
+        wraps=wraps or settings.is_on("lora"),
         refused=settings.matching(release.refuses.get(version, "")),
     )
 

@@ -152,10 +152,12 @@ def fsdp_fields(settings: Settings, job: dict[str, Any], sharding: Sharding) -> 
     fields: dict[str, Any] = {"sync_each_batch": settings.is_on("sync")}
     if fsdp.offloads:  # FSDP offloads the optimizer together with the weights.
         fields |= {"offload_weights": True, "offload": "optimizer"}
+    if not fsdp.wraps:
+        fields["fsdp_wrap"] = False
     if fsdp.version == 2:
         return fields
 
-    fields |= {"fsdp_version": 1, "fsdp_wrap": fsdp.wraps}
+    fields["fsdp_version"] = 1
     if fields["sync_each_batch"] and may_offload_with_fsdp1(settings):
         fields["sync_each_batch"] = False  # Even the edits for the file's own layout turn it off.
         settings.premise(_SPOILED)

@@ -280,6 +280,8 @@ class TrainerJob:
             notes.append("The plan allows for 32-bit moments, but under FSDP2 they have 16 bits.")
         if self.layout.uses_fsdp1:
             notes.append("The plan allows for the memory of FSDP1, but this file selects FSDP2.")
+        if self.layout.is_unwrapped:
+            notes.append("The plan allows for unwrapped layers, but this file wraps them.")
         for pool, variables in self.pool_variables.items():
             if variables:
                 notes.append(f"In pool {pool}, set {assigned(variables)}")
