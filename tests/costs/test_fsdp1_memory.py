@@ -112,6 +112,27 @@ def test_an_unwrapped_model_is_gathered_whole_beside_two_copies_of_its_gradient(
     assert (memory.buffers, memory.gradients) == (3 * 2 * 4160, 0)
 
 
+def test_unwrapped_fsdp2_ends_with_two_copies_of_its_gradient_and_their_shard():
+    memory = peak(small_model(), fsdp_version=2, fsdp_wrap=False)
+    assert (memory.buffers, memory.gradients) == ((2 + 1 / 4) * 2 * 4160, 0)
+
+
+@pytest.mark.parametrize(
+    ("name", "sequence", "fields", "traced_gib"),
+    [
+        ("qwen2.5-7b", 2048, {"data": 8}, 42.38),
+        ("qwen2.5-7b", 2048, UNSYNCED, 67.22),
+        ("qwen3-1.7b", 512, {"data": 2, "micro_batches": 2}, 20.85),
+        ("qwen3-4b", 4096, {}, 32.83),
+        ("mistral-7b-v0.3", 1024, {"data": 16}, 32.68),
+    ],
+)
+def test_unwrapped_fsdp2_agrees_with_traces_of_trainer(name, sequence, fields, traced_gib):
+    unwrapped = {"fsdp_version": 2, "fsdp_wrap": False, "loss": "full", "recompute": "full"}
+    memory = peak(Transformer.named(name), sequence, **unwrapped | fields)
+    assert sum(memory) / 2**30 == pytest.approx(traced_gib, rel=0.02)
+
+
 @pytest.mark.parametrize("trace", TRACES, ids=lambda trace: trace.model)
 def test_the_peak_agrees_with_traces_that_no_term_was_chosen_for(trace):
     memory = peak(Transformer.named(trace.model), trace.sequence, loss="full", **trace.fields)
