@@ -113,8 +113,9 @@ def test_an_unwrapped_model_is_gathered_whole_beside_two_copies_of_its_gradient(
 
 
 def test_unwrapped_fsdp2_ends_with_two_copies_of_its_gradient_and_their_shard():
-    memory = peak(small_model(), fsdp_version=2, fsdp_wrap=False)
-    assert (memory.buffers, memory.gradients) == ((2 + 1 / 4) * 2 * 4160, 0)
+    model = small_model(layers=40, vocabulary=20)
+    memory = peak(model, fsdp_version=2, fsdp_wrap=False, recompute="full")
+    assert (memory.buffers, memory.gradients) == ((2 + 1 / 4) * 2 * (40 * 480 + 2 * 160), 0)
 
 
 @pytest.mark.parametrize(
