@@ -29,7 +29,7 @@ def axes_of(varied: list[str], cases: list[Case], instances: list[Any]) -> dict[
 
         for case, value in zip(cases, values, strict=True):
             axes[label][case[label]][format_path(path)] = value
-    return {_in_sentence(label): axis for label, axis in axes.items()}
+    return {axis_name(label): axis for label, axis in axes.items()}
 
 
 def _deciding_field(varied: list[str], cases: list[Case], values: list[Any]) -> str | None:
@@ -44,12 +44,12 @@ def _deciding_field(varied: list[str], cases: list[Case], values: list[Any]) -> 
 
 def _joint_axis(varied: list[str], cases: list[Case], instances: list[Any]) -> dict[str, Any]:
     """Return a single axis, by treating the varied fields as one field."""
-    joint_label = ", ".join(map(_in_sentence, varied))
+    joint_label = ", ".join(map(axis_name, varied))
     joint_cases = [{joint_label: ", ".join(case[label] for label in varied)} for case in cases]
     return axes_of([joint_label], joint_cases, instances)
 
 
-def _in_sentence(label: str) -> str:
+def axis_name(label: str) -> str:
     """Return a label as it stands within a sentence: `Nodes` becomes `nodes`, `GPU type` stays."""
     return re.sub(r"^[A-Z][a-z]+\b", lambda word: word[0].lower(), label)
 

@@ -24,6 +24,7 @@ from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.base.record import Record
 from planner.service.bodies import Files, Filled, InstanceBody, SolveBody, UploadBody
 from planner.service.form_axes import axes_of
+from planner.service.form_choice import choose_of
 from planner.service.form_training import TRAINING, arguments, form_fix, training_data
 from planner.service.forms import Case, FormField, cases_of, example, forms, visible
 from planner.service.intake import StudyBody, load
@@ -64,19 +65,38 @@ def posed(problem: str, body: FormBody) -> Posed:
 
     built = _build_cases(problem, cases, varied, body.files)
     first, notes = built[0]
+    axes = axes_of(varied, cases, [data for data, _ in built])
+    choose = choose_of(problem, _goal_and_limits(problem, filled), varied, axes)
     if isinstance(first, StudyBody):  # A sizing.
         return Posed(request=first.model_copy(update={"form": filled}))
     if not varied:
         return Posed(request=SolveBody(instance=instance_text(first), form=filled), notes=notes)
 
-    axes = axes_of(varied, cases, [data for data, _ in built])
     name = f"Comparison by {' and '.join(axes)}"
     study = {"study": 1, "name": name, "instance": first, "axes": axes}
+    if choose:
+        study["choose"] = choose
     return Posed(request=StudyBody(study=study_text(study), form=filled))
 
 
 def _is_sizing(problem: str, case: Case, files: Files) -> bool:
     return bool(_values_by_path(problem, case, files).get("is_sizing"))
+
+
+def _goal_and_limits(problem: str, filled: Filled) -> dict[str, Any]:
+    """Return the values of the filled fields that decide among the cases, by label."""
+    given = {}
+    for label, field in forms()[problem].items():
+        if not field.decides or label not in filled:
+            continue
+
+        text, *others = filled[label]
+        if others:
+            raise refuse("axis-form", "a goal or a limit cannot vary", "Give one value.", label)
+        value = _read_field(field, label, text, files={})
+        if value not in (None, ""):
+            given[label] = value
+    return given
 
 
 def _distinct_values(problem: str, body: FormBody) -> Filled:
@@ -107,6 +127,9 @@ def _values_by_path(problem: str, case: Case, files: Files) -> dict[str, Any]:
     values = {}
     for label, text in visible(problem, case).items():
         field = forms()[problem][label]
+        if field.decides:
+            continue
+
         value = _read_field(field, label, text, files)
         if value not in (None, ""):
             values[field.path] = value

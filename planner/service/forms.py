@@ -35,7 +35,7 @@ class FormField(Record):
     """A field of a form."""
 
     path: str
-    """What it sets in the problem's example, as in `--set`."""
+    """What it sets in the problem's example, as in `--set`; or in the `choose` of a study."""
     value: str
     """What it starts with: unless declared, the first choice or the example's value."""
     choices: dict[str, Any] = Field(default={})
@@ -49,6 +49,15 @@ class FormField(Record):
     is_folded: bool = False
     takes_file: bool = False
     """Whether an uploaded `config.json` is a further choice."""
+    unit: str = "1"
+    """The base unit of a limit."""
+    is_adverse: bool = False
+    """Whether nobody can choose among its values, so that a goal takes the worst of them."""
+
+    @property
+    def decides(self) -> bool:
+        """Whether it is the goal or a limit of a study, and so no part of an instance."""
+        return self.path.startswith("choose")
 
 
 def example(problem: str) -> dict[str, Any]:
@@ -118,8 +127,10 @@ def cases_of(filled: Filled) -> list[Case]:
     return [dict(zip(filled, values, strict=True)) for values in combinations]
 
 
-def form_of_case(filled: Filled, number: int) -> Filled:
-    """Return the form with only the values of case `number`; it is empty if there is none."""
+def form_of_case(problem: str, filled: Filled, number: int) -> Filled:
+    """Return the form of case `number`, without a goal or limits; it is empty if there is none."""
+    deciding = {label for label, field in forms().get(problem, {}).items() if field.decides}
+    filled = {label: values for label, values in filled.items() if label not in deciding}
     combinations = itertools.product(*filled.values())
     chosen = next(itertools.islice(combinations, number, None), ())
     return {label: [value] for label, value in zip(filled, chosen, strict=False)}

@@ -1,4 +1,5 @@
 # The form of each core problem, by label. `forms.FormField` documents the keys.
+# A goal names a metric or the label of a field. Its text has the metric's label in a study's table.
 flow_splitting:
   Servers: {path: "cluster.pools[0].nodes", hint: Each has 8 GPUs.}
   NICs per server: {path: "cluster.pools[0].nics[0].count"}
@@ -17,12 +18,22 @@ flow_splitting:
     choices: {None: null, One per NIC: true}
   Failed links:
     path: cluster.fabrics.eth.failed_links
+    is_adverse: true
     choices:
       None: null
       One: [[leaf0, spine0]]
       Two on one leaf: [[leaf0, spine0], [leaf0, spine1]]
       Two on different leaves: [[leaf0, spine0], [leaf1, spine1]]
   Routing: {path: workload.routes, choices: {BGP routes and ECMP: per_target_or_ecmp, One route per NIC (BGP): per_target, Split flows: per_flow}}
+  Goal:
+    path: choose
+    choices: {None: null, Fewest cables: {minimise: cables}, Fewest switches: {minimise: switches},
+      Highest bus bandwidth: {maximise: bus_bandwidth}}
+    hint: Each design is judged by the worst of its failed links.
+  Total time at most: {path: choose.at_most.alpha_beta_time, unit: s, blank: such as 12 ms}
+  Bus bandwidth at least: {path: choose.at_least.bus_bandwidth, unit: B/s, blank: such as 200 GB/s}
+  Cables at most: {path: choose.at_most.cables, blank: optional, hint: Between leaves and spines.}
+  Switch ports at most: {path: choose.at_most.switch_ports, blank: such as 64, hint: Of the largest switch.}
 
 heterogeneous_training:  # These paths name the arguments of `form_training`.
   Question: {path: is_sizing, choices: {Plan for my GPUs: null, "Which GPUs, how many?": true}}
@@ -58,6 +69,14 @@ heterogeneous_training:  # These paths name the arguments of `form_training`.
   Third GPU type: {path: gpu3, is_folded: true, choices: {None: null}, catalog: gpus, unless: *one_type}
   GPUs of third type: {path: count3, is_folded: true, value: "16", unless: &two_types {Third GPU type: [None]}}
   Price of third type: {path: price3, is_folded: true, blank: optional, unless: *two_types}
+  Goal:
+    path: choose
+    choices: {None: null, Lowest cost: {minimise: cost}, Fewest GPU-hours: {minimise: gpu_hours},
+      Shortest duration: {minimise: duration}, Fewest GPUs: {minimise: gpus}}
+    hint: Duration and GPU-hours need Training tokens, and the cost also needs prices.
+  Duration at most: {path: choose.at_most.duration, unit: s, blank: such as 30 d}
+  Cost at most: {path: choose.at_most.cost, blank: optional, hint: In the currency of the prices.}
+  Step time at most: {path: choose.at_most.iteration_time, unit: s, blank: such as 10 s}
 
 hierarchical_sharding:
   Model: {path: model, catalog: models}
@@ -68,6 +87,12 @@ hierarchical_sharding:
   Framework:
     path: policy.frameworks
     choices: {The fastest: [fsdp2, deepspeed, megatron_fsdp], FSDP2: [fsdp2], DeepSpeed: [deepspeed], Megatron-FSDP: [megatron_fsdp]}
+  Goal:
+    path: choose
+    choices: {None: null, Fewest nodes: {minimise: Nodes}, Highest throughput: {maximise: tokens_per_second}}
+  Throughput at least: {path: choose.at_least.tokens_per_second, unit: tokens/s, blank: such as 50000 tokens/s}
+  Step time at most: {path: choose.at_most.step_time, unit: s, blank: such as 10 s}
+  Memory at most: {path: choose.at_most.memory, unit: B, blank: such as 60 GiB, hint: Per GPU.}
 
 expert_placement:
   Model: {path: model.base, catalog: moe_models}
@@ -82,6 +107,11 @@ expert_placement:
   Phase: {path: workload.phase, is_folded: true, choices: {Prefill and decoding: null, Decoding alone: decode, Prefill alone: prefill}}
   Weights: {path: model.weight_format, is_folded: true, choices: {BF16: null, FP8: FP8}}
   Cache format: {path: model.bytes_per_cached_value, is_folded: true, choices: {BF16: null, FP8: 1}}
+  Goal:
+    path: choose
+    choices: {None: null, Fewest nodes: {minimise: Nodes}, Fewest spare slots: {minimise: Spare slots}}
+  Max/mean load at most: {path: choose.at_most.max_to_mean, blank: such as 1.2}
+  Tokens in the KV cache at least: {path: choose.at_least.cache_tokens, blank: optional}
 
 gossip_rates:
   Algorithm:
@@ -104,6 +134,11 @@ gossip_rates:
   Link latency: {path: topology.latency, value: 1 ms, unless: {Network: [Abilene backbone]}}
   Message size: {path: message_size, hint: The model's weights; ResNet-18 has 47 MB in FP32.}
   Concurrent exchanges: {path: budget.node, hint: Per worker., unless: {Algorithm: [D-SGD, Gradient tracking, DIMAT]}}
+  Goal:
+    path: choose
+    choices: {None: null, Lowest link bandwidth: {minimise: Link bandwidth},
+      Shortest time to agree: {minimise: consensus_time}}
+  Time to agree at most: {path: choose.at_most.consensus_time, unit: s, blank: such as 2 s}
 
 entanglement_scheduling:
   Network:
@@ -124,3 +159,10 @@ entanglement_scheduling:
   Sharing: {path: mode, choices: {Whichever serves more: auto, Timetable: timetable, Reservations: reservations}, unless: *random}
   Communication coherence time: {path: hardware.communication_time, value: 1.46 s, unless: *random}
   Storage coherence time: {path: hardware.storage_time, hint: Only timetables use storage qubits., unless: {Sharing: [Reservations]}}
+  Goal:
+    path: choose
+    choices: {None: null, Fewest communication qubits: {minimise: Communication qubits},
+      Fewest memories: {minimise: Memories}, Longest link length: {maximise: Link length}}
+  Throughput at least: {path: choose.at_least.throughput, unit: ebit/s, blank: such as 30 ebit/s, unless: *random}
+  Admitted demands at least: {path: choose.at_least.admitted, blank: 7 for all, unless: *random}
+  Grants at least: {path: choose.at_least.grants, unit: requests/h, blank: such as 500 requests/h, unless: *steady}

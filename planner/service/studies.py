@@ -287,7 +287,9 @@ def case(studied: Studied, number: int) -> Adopted | None:
     needs_files = base.sidecars or body.form
 
     # The form is filled in with this case's values. A sizing's cases come from its search instead.
-    form = form_of_case(body.form, number) if body.form and not body.sizing else None
+    form = None
+    if body.form and not body.sizing:
+        form = form_of_case(result.problem, body.form, number)
 
     # A study's options cover all its methods; keep those that this one has used.
     options = {

@@ -15,6 +15,7 @@ from planner.studies.presentation.pictures import pictures
 FLOWS, TRAINING, SHARDING, EXPERTS, GOSSIP, QUANTUM = forms()
 SIZING = {"Question": "Which GPUs, how many?"}
 TWO_TYPES = {"Second GPU type": "A100-80G"}
+SPINES = {"Spines": ["4", "8"]}
 TWINS = ("llama-13b", "lumi", "aws_p5", "azure_nd_h100_v5")
 """They have the figures of an example's model or cluster."""
 PREREQUISITES = {"Deadline": {"Training tokens": "1B"}, "Cluster": {"Nodes": "2"}}
@@ -24,6 +25,11 @@ OPTIONAL = {"Deadline": "9 d", "Rate per demand": "2 Hz", "Minimum fidelity": "0
 def request(problem, values):
     lists = {key: [value] if isinstance(value, str) else value for key, value in values.items()}
     return posed(problem, FormBody(values=lists)).request
+
+
+def fields_of(problem):
+    """Return the fields that edit the instance."""
+    return {label: field for label, field in forms()[problem].items() if not field.decides}
 
 
 def content(instance):
@@ -66,7 +72,7 @@ def test_with_a_second_gpu_type_the_training_form_has_the_pools_of_its_example()
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("problem", forms())
 def test_every_value_changes_the_instance_or_gets_one_error_at_its_field(problem):
-    fields = forms()[problem]
+    fields = fields_of(problem)
     switches = {label for field in fields.values() for label in field.unless}
     contexts = [{label: x} for label in switches for x in list(fields[label].choices)[:6]]
     if problem == TRAINING:  # A third type needs a second one.
@@ -89,7 +95,7 @@ def test_every_value_changes_the_instance_or_gets_one_error_at_its_field(problem
 @pytest.mark.parametrize("problem", [FLOWS, GOSSIP, QUANTUM])
 def test_every_combination_of_form_options_loads_and_shows_no_unused_field(problem):
     fields = forms()[problem]
-    choices = {label: field.choices for label, field in fields.items() if field.choices}
+    choices = {label: field.choices for label, field in fields_of(problem).items() if field.choices}
     for values in itertools.product(*choices.values()):
         case = visible(problem, dict(zip(choices, values, strict=True)))
         unused = tuple(path for path, _ in load(request(problem, case))[0]._unused())
@@ -116,7 +122,8 @@ def checked_study(problem, values):
     study = study_of(body, Settings(data="unused"))
     study.check()
     for case in study.cases:
-        own = {label: value for label, (value,) in form_of_case(body.form, case.number).items()}
+        filled = form_of_case(problem, body.form, case.number)
+        own = {label: value for label, (value,) in filled.items()}
         expected = asked(problem, visible(problem, own))
         assert content(study._instance_of(case.variant)) == expected, own
     return study
@@ -134,8 +141,8 @@ def test_form_fields_become_study_axes_and_interdependent_ones_share_an_axis():
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("problem", forms())
 def test_two_values_in_each_of_two_adjacent_form_fields_give_four_cases(problem):
-    labels = [x for x in visible(problem, {}) if x not in {*SIZING, *TWO_TYPES}]
-    fields = forms()[problem]
+    fields = fields_of(problem)
+    labels = [x for x in visible(problem, {}) if x in fields.keys() - {*SIZING, *TWO_TYPES}]
     for pair in itertools.pairwise(labels):
         if pair == ("Optimizer", "Precision"):  # No framework has 8-bit AdamW and FP8.
             continue
@@ -160,6 +167,12 @@ def test_two_values_in_each_of_two_adjacent_form_fields_give_four_cases(problem)
         (SHARDING, {"Model": "config.json"}, "Model"),
         (TRAINING, {**SIZING, "Sequence length": ["512", "1024"]}, "Sequence length"),
         (TRAINING, {"Global batch size": "0.5"}, "Global batch size"),
+        (FLOWS, {"Goal": "Fewest cables"}, "Goal"),
+        (FLOWS, SPINES | {"Goal": ["Fewest cables", "Fewest switches"]}, "Goal"),
+        (FLOWS, SPINES | {"Total time at most": "12"}, "Total time at most"),
+        (FLOWS, SPINES | {"Bus bandwidth at least": "200 ms"}, "Bus bandwidth at least"),
+        (FLOWS, SPINES | {"Cables at most": "1,024"}, "Cables at most"),
+        (SHARDING, {"Sequence length": ["512", "1024"], "Goal": "Fewest nodes"}, "Goal"),
     ],
 )
 def test_one_error_names_its_field(problem, values, label):

@@ -63,7 +63,7 @@ function press(event) {
   const search = document.querySelector("[type=search]");
   if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
     event.preventDefault();
-    (event.target.closest("form.solves") ?? document.querySelector("form.solves"))?.requestSubmit();
+    (event.target.closest("form") ?? document.querySelector("form.solves"))?.requestSubmit();
   } else if (event.key === "/" && search && !isTyping(event)) {
     event.preventDefault();
     search.focus();

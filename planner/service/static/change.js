@@ -3,12 +3,13 @@ import { html, useLayoutEffect, useMemo, useRef, useState } from "./vendor/htm-p
 import { api, limits, useCheck } from "./api.js";
 import { newDraft, submit, useRemembered } from "./drafts.js";
 import { Form } from "./form.js";
-import { counted, duration, spaced, Trouble, useAction, words } from "./parts.js";
+import { capital, counted, duration, spaced, Trouble, useAction, words } from "./parts.js";
 import { Variant } from "./summary.js";
 import { AMOUNT, rangeOf, valuesOf } from "./values.js";
 
 const LISTED = 100;
 const split = (change) => change.split(/=(.*)/s);
+const titleOf = (field) => (field.isScenario ? field.path.replaceAll("_", " ") : field.path);
 const shown = (field) => (field.value === "null" ? "" : field.value);
 
 export function Change({ job, problem, request, draft, view, summary, isEdited }) {
@@ -73,7 +74,7 @@ export function Change({ job, problem, request, draft, view, summary, isEdited }
       html`<ul class="fields">
       ${found.slice(0, LISTED).map(
         (each, at) => html`<li><button tabindex=${at ? -1 : 0} onClick=${() => pick(each)}>
-        <span>${each.isScenario ? each.path.replaceAll("_", " ") : each.path} <small>${each.entry}</small></span>
+        <span>${titleOf(each)} <small>${each.entry}</small></span>
         ${each.isScenario ? html`<span class="badge">scenario</span>` : html`<span class=${each.is_default ? "faint" : "given"}>${shown(each) || "not set"}</span>`}
       </button></li>`,
       )}
@@ -136,7 +137,7 @@ function Value({ field, job, draft, view, close, edited, setEdited }) {
   const mode = (value, label) =>
     html`<button type="button" aria-pressed=${isMany === value} onClick=${() => change({ isMany: value })}>${label}</button>`;
   return html`<form ref=${input} class="solves" onSubmit=${send} onInput=${action.clear}>
-    <h3><code>${field.path}</code> <small>${field.entry}</small></h3>
+    <h3>${field.isScenario ? capital(titleOf(field)) : html`<code>${field.path}</code>`} <small>${field.entry}</small></h3>
     <p class="faint">${words(field.meaning)} ${shown(field) && html`Now <strong>${field.value}</strong>.`}</p>
     ${
       !field.isScenario &&
@@ -188,7 +189,7 @@ function studyOf(draft, job, field, values) {
   ];
   const lines = [
     "study: 1",
-    `name: ${quoted(`${job.name} by ${field.path}`)}`,
+    `name: ${quoted(`${job.name} by ${titleOf(field)}`)}`,
     `instance: ${quoted(file)}`,
     "axes:",
     ...draft.changes.map(split).map(([path, value]) => `  ${quoted(path)}:\n    - ${value}`),

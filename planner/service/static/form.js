@@ -25,6 +25,9 @@ function withModelFile({ values, files }, { name, text }) {
   return { values: { ...values, Model: [label] }, files: { [label]: text } };
 }
 
+/** Whether a field is the goal or a limit of a study. */
+const decides = (field) => field.path.startsWith("choose");
+
 /** Return the values of the fields that apply to at least one case. */
 export function visible(fields, values) {
   const found = {};
@@ -44,9 +47,11 @@ export function Form({ problem, job, request }) {
   const { run, error: actionError, isBusy, clear } = useAction();
   const error = actionError ?? fileCheck.error;
   const shown = visible(fields, form.values);
-  const labels = Object.keys(shown);
   const typed = (text) => rangeOf(text) ?? valuesOf(text);
   const read = (label) => (Object.keys(fields[label].choices).length ? shown[label] : typed(shown[label].join(", ")));
+  const asking = Object.keys(shown).filter((label) => !decides(fields[label]));
+  const isStudy = asking.some((label) => read(label).length !== 1);
+  const labels = isStudy ? Object.keys(shown) : asking;
   const values = Object.fromEntries(labels.map((label) => [label, read(label)]));
   async function pose(signal) {
     for (const path of labels) {
@@ -93,14 +98,17 @@ export function Form({ problem, job, request }) {
   const field = (label) => html`<${Field} key=${label} label=${label} field=${fields[label]} texts=${shown[label]} read=${values[label]}
     files=${form.files} error=${label === faulty && error} onChange=${(texts) => change({ ...form.values, [label]: texts })} />`;
   const folded = labels.filter((label) => fields[label].is_folded);
-  const isStudy = Object.values(values).some((each) => each.length !== 1);
+  const deciding = labels.filter((label) => decides(fields[label]));
   return labels.length > 0 && html`<form class="ask solves" onSubmit=${send}>
-    <p class="faint">To compare, give any field several values: <code>4, 8, 16</code>, or + for another choice.</p>
-    <div class="options">${labels.filter((label) => !folded.includes(label)).map(field)}</div>
+    <p class="faint">To compare, give any field several values: <code>4, 8, 16</code>, or + for another choice. You can then set a goal and limits.</p>
+    <div class="options">${asking.filter((label) => !folded.includes(label)).map(field)}</div>
     ${folded.length > 0 && html`<details ref=${(box) => box && folded.includes(faulty) && (box.open = true)}>
       <summary>More: ${folded.slice(0, 3).join(", ").toLowerCase()} …</summary>
       <div class="options">${folded.map(field)}</div>
     </details>`}
+    ${isStudy && html`<h3>Goal and limits</h3>
+      <p class="faint">With these, the answer recommends one case. In YAML, they are under <code>choose</code>.</p>
+      <div class="options">${deciding.map(field)}</div>`}
     ${fileCheck.notes?.map((note) => html`<p class="warning">${words(note)}</p>`)}
     <${Trouble} error=${!labels.includes(faulty) && error} />
     <div class="buttons">
@@ -121,8 +129,8 @@ function Field({ label, field, texts, read, files, error, onChange }) {
     <select ...${at ? { "aria-label": `${label} ${at + 1}` } : described} value=${text} onInput=${(event) => onChange(texts.with(at, event.target.value))}>
       ${choices.map((each) => html`<option key=${each} value=${each}>${each}</option>`)}
     </select>
-    <button type="button" class="quiet" aria-label=${at ? `Remove ${text}` : `Add a value to ${label}`} disabled=${!at && !next}
-      onClick=${() => onChange(at ? texts.toSpliced(at, 1) : [...texts, next])}>${at ? "×" : "+"}</button>
+    ${!decides(field) && html`<button type="button" class="quiet" aria-label=${at ? `Remove ${text}` : `Add a value to ${label}`} disabled=${!at && !next}
+      onClick=${() => onChange(at ? texts.toSpliced(at, 1) : [...texts, next])}>${at ? "×" : "+"}</button>`}
   </div>`;
   return html`<div>
     <label for=${id}>${label}</label>

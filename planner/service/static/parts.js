@@ -101,7 +101,7 @@ export function Table({ table, label, opener }) {
     const cell = (text, at) =>
       open && !at
         ? html`<button class="quiet">Open ${text}</button>`
-        : text;
+        : words(text);
     return html`<tr class=${open && "opens"} aria-current=${position === table.chosen || null} onClick=${open}>
       ${row.map((text, at) => html`<td class=${kinds[at]} data-label=${at > 3 ? table.head[at] : null}>${cell(text, at)}</td>`)}
     </tr>`;

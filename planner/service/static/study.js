@@ -37,6 +37,7 @@ export function Study({ job, path }) {
   const open = (number) =>
     run(async () => go(pathOf(await api(`${path}/cases/${number}`, { method: "POST" }))));
   const opener = (row) => (row.includes("not run") ? undefined : () => open(parseInt(row[0])));
+  const more = ({ rows }) => total > limit && rows.length >= limit && (() => setLimit(limit * 10));
   const warnings = (first.data ?? cases.data)?.warnings;
   const counts =
     job.state === "queued"
@@ -57,7 +58,7 @@ export function Study({ job, path }) {
         }
       </div>
       ${!isOver && html`<progress max=${total} value=${done} aria-label="Cases done"></progress>`}
-      ${first.data && !isStale && html`<${Answers} table=${{ ...first.data, chosen }} opener=${opener} />`}
+      ${first.data && !isStale && html`<${Answers} table=${{ ...first.data, chosen }} opener=${opener} showMore=${more(first.data)} />`}
       <${Warnings} list=${warnings} />
       ${first.data?.question_title && html`<h3>${first.data.question_title}</h3>`}
       ${first.data && html`<${Facts} rows=${first.data.question} />`}
@@ -70,19 +71,19 @@ export function Study({ job, path }) {
       ${!pictures.data && !pictures.error && html`<div class="blank"><${Waiting}>Plotting<//></div>`}
       <div class="pair plots" aria-busy=${isOver && pictures.isOld}>${pictures.data?.map((drawing) => html`<${Picture} key=${drawing.name} drawing=${drawing} />`)}</div>
       <div aria-busy=${!!isBusy || isStale}>
-        ${isPartial && cases.data && html`<h3>Cases</h3><${Answers} table=${cases.data} opener=${opener} />`}
-        ${failures.data && html`<h3>Failed cases</h3><${Answers} table=${failures.data} />`}
+        ${isPartial && cases.data && html`<h3>Cases</h3><${Answers} table=${cases.data} opener=${opener} showMore=${more(cases.data)} />`}
+        ${failures.data && html`<h3>Failed cases</h3><${Answers} table=${failures.data} showMore=${more(failures.data)} />`}
       </div>
       <${Trouble} error=${error ?? first.error} />
-      ${total > limit && html`<button onClick=${() => setLimit(limit * 10)}>Show more rows</button>`}
     </section>`
     }`;
 }
 
 /** A table above its title and what its rows share; a row that is a case opens it. */
-function Answers({ table, opener }) {
+function Answers({ table, opener, showMore }) {
   const note = table.title ? `${capital(table.title)}. ${table.note}` : table.note;
   return html`<${Table} table=${{ ...table, note }} label=${table.title || "all cases"} opener=${table.head[0] === "case" ? opener : null} />
+    ${showMore && html`<p><button onClick=${showMore}>Show more rows</button></p>`}
     ${table.facts.length > 0 && html`<${Facts} rows=${table.facts} />`}`;
 }
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from planner.loading.documents.document import Document
 from planner.models.base.errors import refuse
-from planner.models.base.gains import gain_text, signed_gain
+from planner.models.base.gains import NEGLIGIBLE, gain_text, signed_gain
 from planner.results import shown
 from planner.studies.definition.cases import resolved
 from planner.studies.presentation import ranking
@@ -128,6 +128,10 @@ def _change_words(series: Series, difference: float | None, share: float | None)
         return "same"
 
     verdict = "worse" if series.sign * difference > 0 else "better"
-    if share is None or share <= -1:
+    if share is None or share < -1:
         return verdict
-    return f"{gain_text(1 + share)} {verdict}"
+
+    # A fall is a percentage however large it is, as in the other tables and on the plot's axis.
+    is_fall = share < -NEGLIGIBLE
+    amount = signed_gain(1 + share).removeprefix("-") if is_fall else gain_text(1 + share)
+    return f"{amount} {verdict}"

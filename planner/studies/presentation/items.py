@@ -4,13 +4,13 @@ The figure of concurrent jobs is the end of the last one, so it stays the same w
 takes four times as long. An *item* is a job or a demand, and `job_times.wide` is a series of one.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from planner.models.base.measures import Itemised, split_item
 from planner.studies.presentation.conclusion import Conclusion
 from planner.studies.presentation.naming import sentence
-from planner.studies.presentation.points import relative_range
+from planner.studies.presentation.points import relative_range, severity
 from planner.studies.presentation.ranking import TIE_TOLERANCE, is_tie
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import Column
@@ -113,15 +113,56 @@ def item_column(table: CaseTable, series: Series) -> Column:
     if itemised is None or not itemised.if_zero:
         return series.column()
 
+    zeros = _zero_items(table, metric)
+    return replace(series.column(), label=itemised.if_zero, words=lambda case: _names(zeros(case)))
+
+
+def loss_note(table: CaseTable, series: Series, main: Conclusion | None) -> str:
+    """Return the items with a zero at the first loss of a sweep, or else in the worst case.
+
+    It is empty unless the series consists of zeros and ones, and each point is a single case.
+    """
+    metric, _, itemised = _declaration(table, series)
+    if main is None or itemised is None or not itemised.if_zero or table.seed_axes:
+        return ""
+
+    zeros = _zero_items(table, metric)
+    points = sorted(main.points, key=severity, reverse=True)
+    unaffected = min(points, key=lambda point: len(zeros(point.case)), default=None)
+    axis = next(iter(main.sweeps), None)
+    is_sweep = axis is not None and table.is_numeric(axis) and not table.intact_labels
+    if axis is not None and is_sweep:
+        # Walk along the axis from its better end.
+        positions = table.axis_series(axis).values
+        points = sorted(main.sweeps[axis], key=lambda point: positions[point.case])
+        if points[-1].cost < points[0].cost:
+            points.reverse()
+        unaffected = points[0]
+
+    always = set(zeros(unaffected.case)) if unaffected else set()
+    case = next((point.case for point in points if set(zeros(point.case)) - always), None)
+    if case is None:
+        return ""
+
+    names = [f"`{name}`" for name in zeros(case)]
+    subject = f"{itemised.noun}s {_names(names)} are"
+    if len(names) == 1:
+        subject = f"{itemised.noun} {names[0]} is"
+    clause = f"{subject} {itemised.if_zero} with {table.name_of(case, main.axes)}"
+    return sentence(f"at the first loss, {clause}" if is_sweep else clause)
+
+
+def _zero_items(table: CaseTable, metric: str) -> Callable[[int], list[str]]:
+    """Return a function that lists the items with a zero in a case."""
     # The items that are zero only in some cases come first.
     all_series = _item_series(table, metric)
     all_series.sort(key=lambda each: not any(_known(table, each)))
 
-    def words(case: int) -> str:
-        zeros = [each.name for each in all_series if each.values[case] == 0]
-        return _names([name.removeprefix(f"{metric}.") for name in zeros])
+    def zeros(case: int) -> list[str]:
+        names = [each.name for each in all_series if each.values[case] == 0]
+        return [name.removeprefix(f"{metric}.") for name in names]
 
-    return replace(series.column(), label=itemised.if_zero, words=words)
+    return zeros
 
 
 def _names(items: Sequence[str]) -> str:

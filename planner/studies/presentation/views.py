@@ -19,7 +19,7 @@ from planner.studies.presentation.columns import keys_and_status, stored_column
 from planner.studies.presentation.differences import difference_columns, reference_cases
 from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.pivots import pivot_sheet
-from planner.studies.presentation.sheet import Sheet
+from planner.studies.presentation.sheet import Column, Sheet
 from planner.studies.presentation.table import CaseTable
 
 
@@ -101,7 +101,12 @@ def _pareto_front(
     return front
 
 
-def against(table: CaseTable, case: int | Mapping[str, Any] | None, value: str | None) -> Sheet:
+def against(
+    table: CaseTable,
+    case: int | Mapping[str, Any] | None,
+    value: str | None,
+    further: Sequence[Column] = (),
+) -> Sheet:
     """Return how far each case is from a reference `case`, by method and with the worst first."""
     series = ranking.comparable(table, value or "objective")
     reference_name, references = reference_cases(table, case)
@@ -125,7 +130,7 @@ def against(table: CaseTable, case: int | Mapping[str, Any] | None, value: str |
 
     title = f"{series.label} against {reference_name}, the worst first"
     sheet = Sheet(title, columns=[absolute, relative], rows=rows, groups=_labels(table, "method"))
-    return with_answers(table, sheet, asked=[series])
+    return with_answers(table, sheet, asked=[series], further=further)
 
 
 def _groups(table: CaseTable, by: str | None) -> Collection[list[Entry]]:

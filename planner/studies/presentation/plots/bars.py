@@ -9,7 +9,7 @@ unit of a plot's axis.
 """
 
 import textwrap
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 from matplotlib.axes import Axes
@@ -20,7 +20,7 @@ from planner.pictures import charts
 from planner.pictures.picture import Picture, guarded
 from planner.pictures.style import BLUE, GREY, RED, SHARE, canvas, short, text
 from planner.studies.definition.labels import capitalised
-from planner.studies.presentation.differences import reference_cases
+from planner.studies.presentation.differences import difference_columns, reference_cases
 from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.plots.metric import PlottedMetric, caveats
 
@@ -37,11 +37,16 @@ def ranking(metric: PlottedMetric) -> Picture:
     ties_by_method = _ties_by_method(metric, metric.values)
     shown_ties = _ties_with_bars(ties_by_method)
     tie_count = sum(map(len, ties_by_method.values()))
+
+    def words(case: int) -> str:
+        return metric.text(metric.values[case])
+
     if len(shown_ties) == tie_count:  # Every tie gets a bar.
         return _bars(
             metric,
             metric.values,
             metric.scale,
+            words,
             kind="ranking",
             title=title,
             caption=metric.caption("bar", metric.table.axes),
@@ -54,7 +59,7 @@ def ranking(metric: PlottedMetric) -> Picture:
     figure, (axes,) = canvas()
     charts.sorted_curves(axes, values_by_method, "cases, sorted", metric.scale)
     metric.mark_limit(axes.axhline)  # The 100 % line, if the metric is a utilisation.
-    rows = _table_rows(metric, shown_ties, metric.values, metric.scale)
+    rows = _table_rows(metric, shown_ties, metric.scale, words)
     return Picture("ranking", title, metric.caption("step", metric.table.axes), figure, rows)
 
 
@@ -73,9 +78,14 @@ def difference(metric: PlottedMetric) -> Picture | None:
         return None
 
     label, unit = metric.scale
-    if (reference_values != 0).all():  # Show relative changes, unless a reference is zero.
+    is_relative = (reference_values != 0).all()
+    if is_relative:
         change = change / abs(reference_values)
         unit = SHARE
+    _, relative = difference_columns(metric.table, metric.series, references)
+
+    def words(case: int) -> str:
+        return relative.text(case) if is_relative else text(change[case], unit=unit)
 
     loss = metric.series.sign * change  # `sign` is -1 where more is better.
     caption = (
@@ -84,7 +94,7 @@ def difference(metric: PlottedMetric) -> Picture | None:
     )
     scale = (f"change of {label}", unit)
     title = "Difference from the baseline"
-    return _bars(metric, change, scale, kind="difference", title=title, caption=caption)
+    return _bars(metric, change, scale, words, kind="difference", title=title, caption=caption)
 
 
 def _ties_by_method(metric: PlottedMetric, values: FloatArray) -> dict[str, list[Tie]]:
@@ -115,19 +125,14 @@ def _ties_with_bars(ties_by_method: Mapping[str, list[Tie]]) -> list[Tie]:
 
 
 def _table_rows(
-    metric: PlottedMetric, ties: Sequence[Tie], values: FloatArray, scale: charts.Scale
+    metric: PlottedMetric, ties: Sequence[Tie], scale: charts.Scale, words: Callable[[int], str]
 ) -> list[dict[str, str]]:
     """Return the name, the value and the size of each tie, for the table below the plot."""
-    heading, unit = scale
+    heading, _ = scale
     rows = []
     for tie in ties:
         first = tie[0]
-        if not first.is_feasible:
-            value = first.status.replace("_", " ")
-        elif scale == metric.scale:
-            value = metric.text(values[first.number])
-        else:  # The values are differences, in a unit of their own.
-            value = text(values[first.number], unit=unit)
+        value = words(first.number) if first.is_feasible else first.status.replace("_", " ")
         name = metric.table.name_of(first.number)
         rows.append({"case": name, heading: value, "equal cases": text(len(tie))})
     return rows
@@ -137,14 +142,15 @@ def _bars(
     metric: PlottedMetric,
     values: FloatArray,
     scale: charts.Scale,
+    words: Callable[[int], str],
     *,
     kind: str,
     title: str,
     caption: str,
 ) -> Picture:
-    """Draw `values` by case number, as a plot of the `kind` `ranking` or `difference`."""
+    """Draw `values` with their `words` by case number, as a plot of the `kind` `ranking` or `difference`."""
     ties = _ties_with_bars(_ties_by_method(metric, values))
-    rows = _table_rows(metric, ties, values, scale)
+    rows = _table_rows(metric, ties, scale, words)
     first_cases = [tie[0].number for tie in ties]
     lengths = values[first_cases]
     colours = [BLUE] * len(ties)
