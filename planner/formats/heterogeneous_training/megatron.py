@@ -88,6 +88,9 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         usage = f"Arguments for {command.program} of {VERSION}. Set {variables}."
         if command.patches:
             usage += f" In its checkout, start {path.name}.py instead of {command.program}."
+        for name in HOSTS_OPTION | GID_OPTION:
+            if name in options:
+                usage += f" The option `{name}` is not used, as only a `.sh` script can hold it."
 
     for note in (usage, *command.notes):
         log.warning("%s", note)

@@ -8,9 +8,11 @@ A parser fails where it cannot go on, which may be many lines below the slip. He
       leaves: 8
 """
 
+import math
 import re
-from collections import Counter
+from collections import Counter, deque
 from contextlib import suppress
+from itertools import takewhile
 from typing import Any, Literal, NamedTuple
 
 import yaml
@@ -24,13 +26,17 @@ COMMENT = re.compile(r"(?:^| )#[^\n]*", re.MULTILINE)
 _MARGIN = re.compile(r"(?P<indentation> *)(- +)*")
 """What stands before the first key or value of a line: spaces, and the dashes of list entries."""
 _DASH_WITHOUT_SPACE = re.compile(r" *-[A-Za-z]")
+_LONGEST_TRIED_TEXT = 200_000
+"""Characters. Each trial of another indentation parses the text again."""
 
 
 class Slip(NamedTuple):
     """What is missing or wrong, and where."""
 
-    kind: Literal["quote", "bracket", "comma", "colon", "dash", "indentation"]
+    kind: Literal["quote", "bracket", "comma", "colon", "dash", "indentation", "alignment"]
     place: Place
+    other_line: int | None = None
+    """The line that may be wrong instead."""
 
 
 class _Progress(NamedTuple):
@@ -73,7 +79,7 @@ def find_slip(error: yaml.MarkedYAMLError, text: str) -> Slip | None:
         return None
     if _is_key_without_colon(last_event, lines, mark.line):
         return Slip("colon", place_of(last_event.start_mark))
-    return _misaligned_line(lines, mark.line)
+    return _dash_without_space(lines, mark.line) or _misaligned_line(text, lines, mark.line)
 
 
 def place_of(mark: Any) -> Place:
@@ -118,28 +124,71 @@ def _is_key_without_colon(event: Any, lines: list[str], failed_line: int) -> boo
     return begins_line and bool(_columns(lines[failed_line])[0] >= start.column)
 
 
-def _misaligned_line(lines: list[str], failed_line: int) -> Slip | None:
+def _dash_without_space(lines: list[str], failed_line: int) -> Slip | None:
+    """Return the slip in a list entry such as `-name: gpus`, whose next line the parser blames."""
+    earlier = _filled_lines_above(lines, failed_line)
+    if not earlier or not _DASH_WITHOUT_SPACE.match(lines[earlier[0]]):
+        return None
+    return Slip("dash", _start_of(lines, earlier[0]))
+
+
+def _misaligned_line(text: str, lines: list[str], failed_line: int) -> Slip | None:
     """Return the slip in an earlier line that should align with the failed one, if there is any.
 
-    The first line of a block sets the indentation, so the parser blames the second. Of two lines
-    that are one space apart, the one with the rarer indentation is taken to be wrong.
+    The first line of a block sets the indentation, so the parser blames the second. The line to
+    blame is the one whose shift lets the parser read furthest.
     """
-    uses = Counter(column for line in lines if line.strip() for column in _columns(line))
+    above = _filled_lines_above(lines, failed_line)
+    if not above or len(text) > _LONGEST_TRIED_TEXT:
+        return None
+
+    def reach(number: int, shift: int) -> float:
+        shifted = text.split("\n")
+        indentation = _columns(lines[number])[0] + shift
+        shifted[number] = " " * indentation + shifted[number].lstrip(" ")
+        return _failed_line("\n".join(shifted))
+
+    # A line that was shifted to the left looks like the parent of the failed line. One that was
+    # shifted to the right is the first below that parent.
     indentation = _columns(lines[failed_line])[0]
+    block = list(takewhile(lambda number: _columns(lines[number])[0] >= indentation, above))
+    parent = above[len(block) :][:1]
+    suspects = {*block[-1:], *parent}
+    if not lines[above[-1]].startswith(" "):
+        suspects.discard(above[-1])  # The text begins at the margin, as it should.
+    trials = [
+        (reach(number, indentation - column), number)
+        for number in suspects
+        for column in _columns(lines[number])
+    ]
+    earlier_reach, suspect = max(trials, default=(0, 0))
 
-    for number in reversed(range(failed_line)):
-        columns = _columns(lines[number])
-        if not lines[number].strip() or columns[0] > indentation + 1:
-            continue  # The line is empty, or lies in a deeper block.
+    columns = {column for number in above for column in _columns(lines[number])}
+    own_reach = max(reach(failed_line, column - indentation) for column in columns)
+    if earlier_reach <= failed_line or earlier_reach < own_reach:
+        return None
+    if earlier_reach > own_reach:
+        return Slip("indentation", _start_of(lines, suspect))
+    return Slip("alignment", _start_of(lines, suspect), other_line=failed_line + 1)
 
-        place = Place(number + 1, columns[0] + 1)
-        if _DASH_WITHOUT_SPACE.match(lines[number]):
-            return Slip("dash", place)
-        for column in columns:
-            if abs(column - indentation) == 1 and uses[column] < uses[indentation]:
-                return Slip("indentation", place)
-        break
-    return None
+
+def _failed_line(text: str) -> float:
+    """Return the line, from 0, at which the parser fails; infinity if it reads the whole text."""
+    try:
+        deque(yaml.parse(text, Parser), maxlen=0)
+    except yaml.YAMLError as error:
+        mark = getattr(error, "problem_mark", None)
+        return mark.line if mark else 0
+    return math.inf
+
+
+def _filled_lines_above(lines: list[str], number: int) -> list[int]:
+    """Return the numbers of the earlier lines that are not blank, the nearest first."""
+    return [earlier for earlier in reversed(range(number)) if lines[earlier].strip()]
+
+
+def _start_of(lines: list[str], number: int) -> Place:
+    return Place(number + 1, _columns(lines[number])[0] + 1)
 
 
 def _columns(line: str) -> list[int]:

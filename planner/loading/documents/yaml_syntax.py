@@ -32,6 +32,10 @@ _SLIPS = {
         "this line is indented differently from the rest of its block",
         "Indent all keys of a mapping, and all entries of a list, equally.",
     ),
+    "alignment": (
+        "either this line or line {other_line} is indented wrongly",
+        "Indent all keys of a mapping, and all entries of a list, equally.",
+    ),
 }
 """The message and the fix for each kind of slip."""
 
@@ -84,6 +88,7 @@ def explain(error: yaml.YAMLError, text: str) -> Finding:
     else:
         place = slip.place
         message, fix = _SLIPS[slip.kind]
+        message = message.format(other_line=slip.other_line)
 
     return Finding(
         code="yaml-syntax",
