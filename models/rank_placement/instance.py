@@ -248,7 +248,7 @@ class RankPlacement(Instance):
         has_tables = cables.forwarding is not None
         if self.routing == "tables" and not has_tables:
             message = "`routing: tables` needs `topology.forwarding`"
-            fix = "Import the fabric with `--option tables=FILE`, or set `routing: adaptive`."
+            fix = "Import the fabric with the option `tables`, or set `routing: adaptive`."
             yield Issue(code="missing-key", loc=("routing",), message=message, fix=fix)
             return
 

@@ -124,7 +124,7 @@ def test_a_failed_link_can_be_written_as_a_pair_of_names(place, others):
 @repeated("version", [1, 2], quick=[1], in_ci=ALL)
 def test_a_list_of_counts_is_not_silently_a_list_of_names(version):
     result = pl.solve(changed({"schema_version": version, f"{FABRIC}.spines": [2, 4, 8]}))
-    assert "--vary topology.spines=2,4,8" in result.warnings[-1].message
+    assert "`topology.spines` over 2, 4, 8" in result.warnings[-1].message
     assert not codes(pl.solve(changed({f"{FABRIC}.spines": [0, 1]})))
 
 

@@ -67,7 +67,8 @@ def test_the_example_tables_give_the_same_routes_as_options(changes, tmp_path, m
     tables = {name: f"a.example-{name}.csv" for name in ("addresses", "neighbours")}
     pl.export(result, "frr-policy", "b.txt", options=tables)
     example, real = (Path(f"{stem}.leaf0.load.conf").read_text() for stem in "ab")
-    assert re.subn(r"! EXAMPLE.*\n", "", example.replace("a.txt", "b.txt")) == (real, 2)
+    assert example.replace("a.txt", "b.txt") == real
+    assert real.count("! EXAMPLE") == 2
     # Eight rings leave the leaf, each on an uplink of its own.
     assert len(set(re.findall(r"prefix-list (\S+) seq 1 permit 198.18", real))) == 8
 

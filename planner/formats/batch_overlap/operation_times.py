@@ -159,9 +159,7 @@ def _read_rows(file: Source, *, may_repeat: bool) -> tuple[dict[str, str], _Meas
             file.add_error("import-syntax", f"`{column}` is {quote(cells[column])}", fix, line=line)
         elif resource != resource_of[name] or (is_repeat and not may_repeat):
             message = f"`{name}` already appears with this size, or with another resource"
-            fix = (
-                "Give each operation its own name; for repeated runs add `--option repeats=median`."
-            )
+            fix = "Give each operation its own name; for repeats, add the option `repeats=median`."
             file.add_error("import-syntax", message, fix, line=line)
         else:
             seconds.setdefault(tokens, {}).setdefault(name, []).append(time)

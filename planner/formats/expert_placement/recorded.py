@@ -85,7 +85,7 @@ def named_model(options: Options) -> Model:
 def only_kind(indicated: list[str], options: Options) -> str:
     """Return the one kind of recording that a file's names indicate, or ask for the option."""
     if len(indicated) != 1:
-        fix = "Give `--option kind=trace`, `loads` or `transitions`."
+        fix = "Give the option `kind=trace`, `loads` or `transitions`."
         raise options.refuse(
             "kind", "the file does not say whether it holds a trace, loads or transitions", fix
         )

@@ -97,7 +97,7 @@ def _header_and_rows(text: str, separator: str, options: Options) -> tuple[list[
     column_numbers = list(map(str, range(len(first.cells))))
     if first.cells in (column_numbers, sorted(column_numbers)):
         message = "the first line counts from 0, and may be a header or numbers"
-        raise options.refuse("header", message, "Give `--option header=true` or `false`.")
+        raise options.refuse("header", message, "Give the option `header=true` or `false`.")
     return [], rows
 
 

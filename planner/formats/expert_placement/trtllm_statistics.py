@@ -64,7 +64,7 @@ FORMAT = Format(
 _EXPECTED = "the folder with the rank*.safetensors of TensorRT-LLM's expert statistics"
 _HEADER_START = 8
 _TYPES = {"I32": "<i4", "I64": "<i8", "F32": "<f4", "F64": "<f8"}
-_GIVE_PLACEMENT = "Give the load balancer's file of the recorded run: `--option placement=FILE`."
+_GIVE_PLACEMENT = "Give the load balancer's file of the recorded run as the option `placement`."
 
 
 def signature(sample: Sample) -> Match:
@@ -195,7 +195,7 @@ def _placed_layers(
     settings = yaml.safe_load(decode(read_bytes(path)))
     if settings.get("layer_updates_per_iter"):
         message = "`layer_updates_per_iter` is above 0, so experts changed slots while recording"
-        fix = "Record with it at 0; if the load balancer was off, give `--option counts=experts`."
+        fix = "Record with it at 0; if the load balancer was off, give the option `counts=experts`."
         raise options.refuse("placement", message, fix)
     return sorted(map(int, settings["initial_global_assignments"]))
 

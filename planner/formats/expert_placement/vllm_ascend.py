@@ -57,7 +57,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
 
     log.warning(
         "vLLM-Ascend reads `expert_map_path` only with Model Runner V1 and expert parallelism "
-        "over %d devices. For 0.35.0rc1, export with `--option snapshot=true`.",
+        "over %d devices. For 0.35.0rc1, export with the option `snapshot=true`.",
         view.gpus,
     )
     degree = instance.topology.tensor_parallel

@@ -62,7 +62,7 @@ def data_at_one_rate(
     `is_switch` holds the roles that the file states, by device name.
     """
     if "rate" not in options:
-        raise options.refuse("rate", "the cables have no rates", "Add `--option rate=400G`, say.")
+        raise options.refuse("rate", "the cables have no rates", "Add the option `rate=400G`, say.")
     bytes_per_second = options.quantity("rate", LINK_RATE, "")  # The empty default is never read.
     bits_per_second = 8 * Fraction(bytes_per_second)
     speed = rate_text(bits_per_second)

@@ -179,7 +179,7 @@ def _report(fabric: Inventory, shape: Shape, findings: Sequence[Finding]) -> lis
     if suspects:
         note(
             "A management, storage or front-end network seems to be included, and would carry GPU "
-            f"traffic. Leave it out with `--option exclude={shlex.quote(','.join(suspects))}`."
+            f"traffic. Leave it out with the option `exclude={shlex.quote(','.join(suspects))}`."
         )
     return header
 

@@ -63,7 +63,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     else:
         commands = (
             f"{srun} PROGRAM\nOr with Open MPI:\nmpirun --hostfile {shown_path(path)} --map-by seq "
-            "PROGRAM\nFor torchrun, export with `--option tasks_per_node=1`."
+            "PROGRAM\nFor torchrun, export with the option `tasks_per_node=1`."
         )
 
     log.warning("%s", sbatch_usage(path))

@@ -81,7 +81,7 @@ def write_trial(
             options = options.extended({"dataset": _random_texts(launch, path.parent / "data")})
         (config,) = trl.write(result, instance, path.with_suffix(".yaml"), options)
         if "\nmodel_name_or_path:" not in config.read_text(encoding="utf-8"):
-            raise options.refuse("model", "no checkpoint is known", "Give `--option model=NAME`.")
+            raise options.refuse("model", "no checkpoint is known", "Give the option `model`.")
         command = _trl_trial(command, config, path)
     else:
         command = _megatron_trial(command)

@@ -69,7 +69,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     dataset = options.text("dataset", "")
     can_train = is_trainable(model, has_adapter=bool(job.recipe.adapter), in_nf4=job.is_quantised)
     if "model" not in options and not can_train:
-        fix = "export with `--option model=NAME` for a 16-bit copy"
+        fix = "name a 16-bit copy in the option `model`"
         if is_trainable(model, has_adapter=True, in_nf4=False):
             fix += ", or plan with `--lora`"
         raise launch.refusal(f"this plan for {model}, which is already quantised", fix)
@@ -87,7 +87,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         if len(node) != len(job.nodes[0]):
             notes.append(f"On node {rank}, add --nproc_per_node {len(node)}")
     if model and "model" not in options:
-        notes.append(f"It trains {model}; for another checkpoint, give --option model=NAME.")
+        notes.append(f"It trains {model}; for another checkpoint, export with the option `model`.")
     if config["attn_implementation"] == "flash_attention_2":
         notes.append(_KERNEL)
     if config["packing"]:

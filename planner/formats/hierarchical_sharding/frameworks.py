@@ -65,7 +65,7 @@ def choose(
     if not judged.expressible and not options.flag("nearest"):
         summary = describe(nearest.plan, instance.view)
         message = f"{judged.refusal}. The nearest plan it can run is {summary}: {losses(nearest)}"
-        raise MissingOptionError(f"{message}. Write that one with `--option nearest=true`{hint}")
+        raise MissingOptionError(f"{message}. Write that one with the option `nearest=true`{hint}")
 
     _log_warnings(framework, instance, nearest)
     return nearest

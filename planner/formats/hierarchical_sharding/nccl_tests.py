@@ -116,7 +116,7 @@ def _new_instance(
 ) -> InstanceData:
     """Return an instance with one level that has the curves, and with a placeholder model."""
     if "rate" not in options:
-        fix = "Give the peak bus bandwidth, such as `--option rate='450 GB/s'`."
+        fix = "Give the peak bus bandwidth, such as `450 GB/s`, in the option `rate`."
         raise options.refuse("rate", "the peak rate is not known", fix)
     rate = options.quantity("rate", RATE, "1 GB/s")
 

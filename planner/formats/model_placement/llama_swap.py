@@ -43,7 +43,7 @@ def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path
     """Write the keys to append to a configuration; raises `CapabilityError` or `InputError`."""
     server, *other_servers = servers(result, instance, options)
     if other_servers:
-        fix = f"Add `--option node={server.name}`."
+        fix = f"Add the option `node={server.name}`."
         raise options.refuse("node", "each file describes one node", fix)
 
     alias = {model.name: f"m{index}" for index, model in enumerate(server.models)}

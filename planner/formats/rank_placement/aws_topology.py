@@ -75,8 +75,8 @@ def _host_names(instance_ids: list[str], options: Options) -> dict[str, str]:
     """Return the host name of each instance that has one, from lines such as `i-01 gpu1`."""
     if "names" not in options:
         note(
-            "warning: the nodes are named by instance ID; for a host file add `--option "
-            "names=FILE`, with an ID and its host name on each line"
+            "warning: the nodes are named by instance ID; for a host file add the option "
+            "`names`, a file with an ID and its host name on each line"
         )
         return {instance: instance for instance in instance_ids}
 

@@ -190,6 +190,6 @@ def _level_keys(label_counts: Counter[str], domain_key: str, options: Options) -
 
     if absent := [key for key in keys if not label_counts[key]]:
         what = f"the label {quote(absent[0])}" if "labels" in options else "known topology labels"
-        fix = f"Give `--option labels=TOP,...,LEAF`, from {choices(label_counts, most=60)}."
+        fix = f"Give the option `labels=TOP,...,LEAF`, from {choices(label_counts, most=60)}."
         raise options.refuse("labels", f"no node has {what}", fix)
     return keys

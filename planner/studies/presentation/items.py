@@ -10,7 +10,7 @@ from dataclasses import replace
 from planner.models.base.measures import Itemised, split_item
 from planner.studies.presentation.conclusion import Conclusion
 from planner.studies.presentation.naming import sentence
-from planner.studies.presentation.points import relative_range, severity
+from planner.studies.presentation.points import Point, relative_range, severity
 from planner.studies.presentation.ranking import TIE_TOLERANCE, is_tie
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import Column
@@ -118,38 +118,45 @@ def item_column(table: CaseTable, series: Series) -> Column:
 
 
 def loss_note(table: CaseTable, series: Series, main: Conclusion | None) -> str:
-    """Return the items with a zero at the first loss of a sweep, or else in the worst case.
+    """Return the items that are lost first along a numeric axis, or else in the worst case.
 
     It is empty unless the series consists of zeros and ones, and each point is a single case.
     """
     metric, _, itemised = _declaration(table, series)
-    if main is None or itemised is None or not itemised.if_zero or table.seed_axes:
+    if itemised is None or not itemised.if_zero or table.seed_axes:
         return ""
+    if main is None or not main.points:
+        return ""
+
+    axis = next(iter(main.sweeps), "")
+    is_sweep = bool(axis) and table.is_numeric(axis) and not table.intact_labels
+    if is_sweep:
+        points = _from_better_end(table, axis, main.sweeps[axis])
+        reference = points[0]
+    else:
+        points = sorted(main.points, key=severity, reverse=True)
+        reference = min(points, key=lambda point: (not point.is_intact, severity(point)))
 
     zeros = _zero_items(table, metric)
-    points = sorted(main.points, key=severity, reverse=True)
-    unaffected = min(points, key=lambda point: len(zeros(point.case)), default=None)
-    axis = next(iter(main.sweeps), None)
-    is_sweep = axis is not None and table.is_numeric(axis) and not table.intact_labels
-    if axis is not None and is_sweep:
-        # Walk along the axis from its better end.
-        positions = table.axis_series(axis).values
-        points = sorted(main.sweeps[axis], key=lambda point: positions[point.case])
-        if points[-1].cost < points[0].cost:
-            points.reverse()
-        unaffected = points[0]
+    never_had = set(zeros(reference.case))
+    for point in points:
+        lost = [f"`{name}`" for name in zeros(point.case) if name not in never_had]
+        if not lost:
+            continue
 
-    always = set(zeros(unaffected.case)) if unaffected else set()
-    case = next((point.case for point in points if set(zeros(point.case)) - always), None)
-    if case is None:
-        return ""
+        subject = f"{itemised.noun} {lost[0]} is"
+        if len(lost) > 1:
+            subject = f"{itemised.noun}s {_names(lost)} are"
+        clause = f"{subject} {itemised.if_zero} with {table.name_of(point.case, main.axes)}"
+        return sentence(f"at the first loss, {clause}" if is_sweep else clause)
+    return ""
 
-    names = [f"`{name}`" for name in zeros(case)]
-    subject = f"{itemised.noun}s {_names(names)} are"
-    if len(names) == 1:
-        subject = f"{itemised.noun} {names[0]} is"
-    clause = f"{subject} {itemised.if_zero} with {table.name_of(case, main.axes)}"
-    return sentence(f"at the first loss, {clause}" if is_sweep else clause)
+
+def _from_better_end(table: CaseTable, axis: str, sweep: Sequence[Point]) -> list[Point]:
+    """Return the points along a numeric axis, starting at the end with the better value."""
+    positions = table.axis_series(axis).values
+    points = sorted(sweep, key=lambda point: positions[point.case])
+    return points[::-1] if points[-1].cost < points[0].cost else points
 
 
 def _zero_items(table: CaseTable, metric: str) -> Callable[[int], list[str]]:

@@ -163,7 +163,7 @@ def test_one_server_may_have_more_ports_than_there_are_rails(read):
 )
 def test_a_management_network_is_named_with_the_option_that_removes_it(read, further):
     text = sheet(CABLES + further)
-    (switches,) = re.findall(r"`--option exclude=(\S+)`", " ".join(read(text).header))
+    (switches,) = re.findall(r"the option `exclude=(\S+)`", " ".join(read(text).header))
     data = read(text, exclude=switches, workload="ring", size="8 GB")
     assert "management" not in " ".join(data.header)
     assert data["topology"] == read(sheet(CABLES))["topology"]

@@ -120,7 +120,7 @@ def test_pools_with_different_nics_need_a_cluster_file(tmp_path):
     result = pl.evaluate(
         instance, PLAN | {"stages": [first | {"hosts": [{"cluster": "b"}]}, second]}
     )
-    with pytest.raises(CapabilityError, match=r"identical NICs.*--option cluster=FILE"):
+    with pytest.raises(CapabilityError, match=r"identical NICs.*the option `cluster`"):
         pl.export(result, "rank-placement", tmp_path / "order.yaml")
 
 
@@ -132,7 +132,7 @@ def test_too_few_hosts_a_missing_cluster_or_overwriting_an_input_is_refused(site
     with pytest.raises(InputError, match="would replace"):
         pl.export(result, "flow-splitting", site, options={"cluster": site})
     site.with_name("tables.npz").unlink()
-    with pytest.raises(CapabilityError, match="cluster=FILE"):
+    with pytest.raises(CapabilityError, match="the option `cluster`"):
         pl.export(result, "flow-splitting", path)
 
 

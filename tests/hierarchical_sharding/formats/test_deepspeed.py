@@ -139,7 +139,7 @@ def test_a_refusal_names_the_nearest_supported_plan_and_its_slowdown(export, mac
     text = str(caught.value)
     assert "parameters 2x2, secondary copy 2x1, gradients 2x2, optimizer 2x2" in text
     assert "0.52 s (+136 %), 5 GB (+0 %)" in text
-    assert "--option nearest=true" in text
+    assert "the option `nearest=true`" in text
 
 
 @pytest.mark.parametrize("given", [True, "true"])

@@ -174,6 +174,26 @@ def test_cuts_that_lose_different_demands_keep_their_rows(cuts):
     assert "Demand `first` is rejected with cut = hub - x." in cuts.notes
 
 
+def test_the_differences_from_the_intact_network_list_the_rejected_demands(cuts):
+    sheet = cuts.answer.against({"cut": "none"})
+    assert cells(sheet, "rejected")[:2] == ["first, picky", "second, picky"]
+
+
+def test_the_note_is_about_the_worst_cut():
+    instance = star(("slow", "x", 0.8), ("fast", "y", 0.8), ("also", "y", 0.8), links="xy")
+    run = pl.study(instance, axes=CUTS).run(1)
+    assert run.answer.item_notes == ["Demands `fast`, `also` are rejected with cut = hub - y."]
+
+
+@pytest.mark.parametrize("fidelities", [[0.7, 0.83, 0.88, 0.95], [0.95, 0.7, 0.88, 0.83]])
+def test_the_note_of_a_sweep_is_about_the_first_loss(fidelities):
+    instance = star(("lax", "x", 0.8), ("strict", "x", 0.9), links="x")
+    run = pl.study(instance, axes={"topology.links[*].fidelity": fidelities}).run(1)
+    assert run.answer.item_notes == [
+        "At the first loss, demand `strict` is rejected with fidelity = 0.88."
+    ]
+
+
 def test_parallel_fibres_are_cut_singly():
     study = pl.study(star(("only", "x", 0.8), links="xx"), axes=CUTS)
     assert study.axes["cut"] == ["none", "hub - x", "hub - x (2)"]

@@ -125,7 +125,7 @@ def _check_network(iteration: Iteration, node_count: int, is_moved: bool) -> Non
     if is_hierarchical or (len(fabrics) > 1 and not is_moved):
         fix = "solve for one pool, with `--set cluster.pool=NAME`"
         if not is_hierarchical:
-            fix += ", or name a cluster with one fabric for all with `--option cluster=FILE`"
+            fix += ", or name a cluster with one fabric for all in the option `cluster`"
         raise _refusal("pools that are joined by another fabric or by a slower link", fix)
 
 

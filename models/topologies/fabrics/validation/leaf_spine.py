@@ -39,7 +39,7 @@ def _check_links(
             fix = names.suggested_fix(name, end)
             # Unless it is a bare number, the name may be left over from a fabric of another size.
             if not str(name).isdigit():
-                fix += f" If you resized the fabric, set its `{loc[-1]}=[]` (`[[]]` in --vary)."
+                fix += f" If you resized the fabric, set its `{loc[-1]}=[]` (`[[]]` in a study)."
             for place, real_name in getattr(fabric, "switch_names", {}).items():
                 if end == "spine" and real_name == name and place.startswith("pod"):
                     fix = f"Write `{place.partition('/')[2]}`, its position in the pod."

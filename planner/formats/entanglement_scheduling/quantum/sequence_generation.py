@@ -122,7 +122,7 @@ def estimate_link(
         )
         fix = (
             f"Give `{last}` a `frequency` at least as high as that of `{first}`, "
-            "or state the rate with `--option link_rate=RATE`."
+            "or state the rate in the option `link_rate`."
         )
         file.stop("import-unsupported", message, fix, path="templates")
 

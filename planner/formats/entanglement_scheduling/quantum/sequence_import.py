@@ -112,7 +112,7 @@ def read(source: Path, options: Options) -> InstanceData:
         )
         fix = (
             "Check `distance` (metres), `attenuation` (dB per metre) and the memories' "
-            "`coherence_time` (seconds), or give a higher rate with `--option link_rate=RATE`."
+            "`coherence_time` (seconds), or give a higher rate in the option `link_rate`."
         )
         file.stop("import-unsupported", message, fix, path="qconnections")
 

@@ -67,7 +67,7 @@ def write_network_instance(
         # A training plan needs no switches (`fabrics`), so its cluster may not describe any.
         is_training = instance.problem == "heterogeneous_training"
         if is_training and not cluster_file and "fabrics" not in values.get("cluster", ()):
-            fix = "Name a cluster with one fabric for all nodes with `--option cluster=FILE`."
+            fix = "Name a cluster with one fabric for all nodes in the option `cluster`."
         raise CapabilityError(
             f"`{new_fields['problem']}` cannot take this job: {finding.message}. {fix}"
         ) from None
@@ -107,7 +107,7 @@ def _read(readers: list[SidecarReader], file: str) -> SidecarContent:
             return reader(file)
     raise CapabilityError(
         f"The cluster's data file {quote(file)} cannot be read; keep it beside the cluster file, "
-        "and name that with `--option cluster=FILE`"
+        "and name that in the option `cluster`"
     )
 
 

@@ -95,7 +95,7 @@ def job_fields(
     if chooses_order and takes_spare_hosts:
         hosts += spare_hosts
     elif chooses_order and spare_hosts and "candidates" not in options:
-        log.warning("To let the order use the spare nodes too, add `--option candidates=all`.")
+        log.warning("To let the order use the spare nodes too, add the option `candidates=all`.")
 
     # A cluster description may select a part of its pools, by the fields in `SELECTORS`: `pool`,
     # `nodes` or `hosts`. If that selection does not fit the job, replace it by the job's hosts.
@@ -162,7 +162,7 @@ def _warn_of_limits(site: Cluster, targets: dict[str, _Target], nodes: list[list
     if not (site.fabrics or getattr(site, "groups", None)):
         log.warning(
             "warning: the cluster describes no switches, so every order and routing is equally "
-            "good; name a cluster file that does with `--option cluster=FILE`"
+            "good; name a cluster file that does in the option `cluster`"
         )
     if any(len(ranks) < targets[ranks[0].cluster].pool.gpus_per_node for ranks in nodes):
         log.warning(

@@ -43,7 +43,7 @@ OPTIONS = {
     )
 }
 HOSTS_OPTION = {"hosts": "the hosts of a plan's pools, as in `a100=gpu[01-04] h100=gpu[11-18]`"}
-PLACEHOLDERS = "warning: replace each <POOL:NODE>, or give --option hosts='POOL=HOSTS ...'"
+PLACEHOLDERS = "warning: replace each <POOL:NODE>, or give the option hosts='POOL=HOSTS ...'"
 GID_OPTION = {
     "gid_index": ("`NCCL_IB_GID_INDEX` for RoCE NICs, needed before NCCL 2.21 (default: not set)")
 }

@@ -148,7 +148,7 @@ def _bars(
     title: str,
     caption: str,
 ) -> Picture:
-    """Draw `values` with their `words` by case number, as a plot of the `kind` `ranking` or `difference`."""
+    """Draw `values` and their `words` by case number; the `kind` is `ranking` or `difference`."""
     ties = _ties_with_bars(_ties_by_method(metric, values))
     rows = _table_rows(metric, ties, scale, words)
     first_cases = [tie[0].number for tie in ties]

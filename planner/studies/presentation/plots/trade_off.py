@@ -220,25 +220,37 @@ def _label_points(
         others = [other for other in decision.known if labels[other] != labels[choice]]
         obstacles = [_box(positions[other], CLEARANCE) for other in set(others) - touching]
         obstacles += written
-        boxes = _label_boxes(positions[choice], labels[choice])
-        box = next((box for box in boxes if not box.count_overlaps(obstacles)), None)
-        if box is not None:
+        if place := _free_place(positions[choice], labels[choice], obstacles):
+            label, box = place
             named.add(choice)
             written.append(box)
             x, y = box.get_points().mean(axis=0)
-            text = panel.text(x, y, labels[choice], ha="center", va="center")
+            text = panel.text(x, y, label, ha="center", va="center")
             text.set(transform=panel.transAxes, bbox={"color": GROUND, "pad": 0})
+
+
+def _free_place(
+    position: FloatArray, label: str, obstacles: Sequence[Bbox]
+) -> tuple[str, Bbox] | None:
+    """Return a label and a free box for it; where one line is too wide, it gets two."""
+    for text in dict.fromkeys([label, label.replace(" ", "\n", 1)]):
+        for box in _label_boxes(position, text):
+            if not box.count_overlaps(obstacles):
+                return text, box
+    return None
 
 
 def _label_boxes(position: FloatArray, label: str) -> list[Bbox]:
     """Return the places for a label above and below its point, shifted to lie within the panel."""
-    size = LETTER_SIZE * (len(label), 1)
+    lines = label.splitlines()
+    size = LETTER_SIZE * (max(map(len, lines)), len(lines))
     width, height = size
     x, y = position
     x = np.clip(x, width / 2 + GAP, 1 - width / 2)
     distance = height / 2 + GAP
     boxes = [_box(np.array([x, y + side * distance]), size) for side in (1, -1)]
-    return [box for box in boxes if box.y0 >= 0]
+    # One line may stick out at the top, but a second would cover the legend.
+    return [box for box in boxes if box.y0 >= 0 and box.y1 <= 1 + LETTER_SIZE[1]]
 
 
 def _box(centre: FloatArray, size: FloatArray) -> Bbox:

@@ -428,7 +428,7 @@ def test_a_host_file_omits_spare_nodes_and_rank_placement_offers_them(tmp_path, 
     with pytest.raises(pl.InputError, match="8 of `a`"):
         pl.export(result, "hostfile", path, options={"hosts": "n[1-7]"})
     [path] = pl.export(result, "rank-placement", tmp_path / "order.yaml")
-    assert "--option candidates=all" in caplog.text
+    assert "the option `candidates=all`" in caplog.text
     assert "Set explicitly" not in " ".join(pl.load(path).origin.notes)
 
 

@@ -214,5 +214,5 @@ def test_pools_that_meet_on_another_fabric_are_refused():
     instance["clusters"].append(pool | {"name": "b", "nics": [ethernet]})
     plan = pipeline([16, 16], 2, data=8)
     plan["stages"][1]["hosts"] = [{"cluster": "b"}]
-    with pytest.raises(CapabilityError, match=r"another fabric.*cluster=FILE"):
+    with pytest.raises(CapabilityError, match=r"another fabric.*the option `cluster`"):
         flows(instance, plan)
