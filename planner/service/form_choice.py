@@ -61,7 +61,7 @@ def _own_axis(label: str, axes: Collection[str], blamed: str) -> str:
     """Return the name of the axis that varies a field on its own."""
     if axis_name(label) not in axes:
         message = f"the choice needs {quote(label)} to vary on its own"
-        fix = f"Give {quote(label)} several values, and vary no fields that depend on each other."
+        fix = f"Give {quote(label)} several values, and vary fewer of the other fields."
         raise refuse("axis-form", message, fix, blamed)
     return axis_name(label)
 

@@ -20,7 +20,7 @@ flow_splitting:
     path: cluster.fabrics.eth.failed_links
     is_adverse: true
     choices:
-      None: null
+      None: []
       One: [[leaf0, spine0]]
       Two on one leaf: [[leaf0, spine0], [leaf0, spine1]]
       Two on different leaves: [[leaf0, spine0], [leaf1, spine1]]

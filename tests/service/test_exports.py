@@ -113,20 +113,67 @@ def test_an_uploaded_cluster_is_written_into_the_export_and_reads_only_uploads(c
     assert "spine0" in answer.text
 
 
+def upload(page, option, name, text):
+    group = page.get_by_role("group", name=option)
+    with page.expect_file_chooser() as chooser:
+        group.get_by_text("Choose a file").click()
+    chooser.value.set_files({"name": name, "mimeType": "text/csv", "buffer": text.encode()})
+    group.locator(".chip").wait_for()
+
+
 @pytest.mark.exhaustive
-def test_the_page_uploads_the_files_of_an_export(page, tab, client, routed, tables, tmp_path):
+def test_each_upload_belongs_to_its_option(page, tab, client, routed, tables, tmp_path):
     page.goto(client.url + routed.replace("/v1", "/#"))
     page.select_option(".export select", "frr-policy")
     click(page, "Export")
-    assert "addresses" in see(page, ".look .trouble")
+    assert "need the option addresses, a file" in see(page, ".look .trouble")
     assert "422" in tab.messages.pop()
 
-    for name, text in tables.items():
-        with page.expect_file_chooser() as chooser:
-            page.get_by_role("group", name=name).get_by_text("Choose a file").click()
-        upload = {"name": f"{name}.csv", "mimeType": "text/csv", "buffer": text.encode()}
-        chooser.value.set_files(upload)
-        see(page, f".upload .chip:has-text('{name}.csv')")
+    for option, text in tables.items():
+        upload(page, option, "export.csv", text)
     files = unzipped(saved(page, ".export button", tmp_path).read_bytes())
     assert "match peer swp" in "".join(files.values())
     assert not any(name.endswith(".csv") for name in files)
+    # The addresses are still those of the example, but the neighbours are not.
+    notes = see(page, ".look form .warning")
+    assert "EXAMPLE, not for a real switch: the addresses" in notes
+    assert "the neighbours are made up" not in notes
+
+    click(page, "Remove the file of neighbours")
+    upload(page, "neighbours", "export.csv", "switch,peer,neighbour\nleaf0,,swp1\n")
+    click(page, "Export")
+    assert "neighbours-export.csv, line 2" in see(page, ".look .trouble")
+    assert "422" in tab.messages.pop()
+    assert page.locator(".look form .warning").count() == 0
+
+
+def test_a_table_with_addresses_of_the_site_is_no_example(client, routed, tables):
+    # Only the first address agrees with the example's.
+    first, *others = tables["addresses"].splitlines(keepends=True)
+    own = tables | {"addresses": first + "".join(others).replace("198.18.0.", "198.18.1.")}
+    body = {"options": {name: name for name in own}, "files": own}
+    files = unzipped(client.post(f"{routed}/exports/frr-policy", json=body).content)
+    assert "EXAMPLE" not in "".join(files.values())
+
+
+@pytest.mark.exhaustive
+def test_control_enter_in_an_option_exports_and_unused_hosts_get_a_note(page, tab, client):
+    question = {"model": "qwen3-1.7b", "gpus": "H100:16", "batch": 16, "sequence": 512}
+    job = client.start(instance=client.post("/v1/training", json=question).json()["instance"])
+    client.ended(job)
+    page.goto(client.url + job.replace("/v1", "/#"))
+    page.select_option(".export select", "megatron")
+    page.click(".look form summary")
+    page.fill("[name=hosts]", "gpu[1-2]")
+    with page.expect_download():
+        page.press("[name=hosts]", "Control+Enter")
+
+    unused = "The option hosts is not used, as only a .sh script can hold it."
+    assert unused in see(page, ".look form .warning")
+    assert not any(url.endswith("/variant") for url in tab.requests)
+
+    page.select_option("[name='.suffix']", ".sh")
+    with page.expect_download() as download:
+        click(page, "Export")
+    assert "gpu1 gpu2" in download.value.path().read_text()
+    assert "not used" not in see(page, ".look form .warning:has-text('A script')")

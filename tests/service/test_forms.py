@@ -3,9 +3,11 @@
 import itertools
 
 import pytest
+import yaml
 
 import planner as pl
 from planner.models.base.errors import InputError
+from planner.models.base.measures import unit_name
 from planner.service.form_requests import FormBody, posed
 from planner.service.forms import example, form_of_case, forms, visible
 from planner.service.intake import load, study_of
@@ -255,3 +257,67 @@ def test_an_error_of_one_case_names_the_value_to_remove():
     with pytest.raises(InputError) as every_case:
         request(SHARDING, {"Nodes": ["2", "32"], "Global batch size": "500"})
     assert "Remove" not in str(every_case.value)
+
+
+def test_a_goal_takes_the_worst_of_the_failed_links():
+    values = SPINES | {"Failed links": ["None", "One"]}
+    assert "choose" not in yaml.safe_load(request(FLOWS, values).study)
+
+    limits = {"Bus bandwidth at least": "200 GB/s", "Cables at most": "64"}
+    body = request(FLOWS, values | limits | {"Goal": "Fewest switches"})
+    assert yaml.safe_load(body.study)["choose"] == {
+        "minimise": "switches",
+        "at_least": {"bus_bandwidth": "200 GB/s"},
+        "at_most": {"cables": 64},
+        "worst_over": ["failed links"],
+    }
+
+
+DECISIONS = [
+    (FLOWS, {"Servers": "2", "Leaves": "2", "Spines": ["1", "2"]}),
+    (
+        TRAINING,
+        ONE_GPU | {"GPU count": ["1", "2"], "Training tokens": "1B", "Price per GPU-hour": "2"},
+    ),
+    (SHARDING, {"Nodes": ["4", "8"]}),
+    (EXPERTS, {"Model": "mixtral-8x7b", "Nodes": ["1", "2"], "Spare slots": ["1", "2"]}),
+    (GOSSIP, RING | {"Link bandwidth": ["1 Gbps", "10 Gbps"]}),
+    (
+        QUANTUM,
+        {
+            "Sharing": "Reservations",
+            "Communication qubits": ["4", "6"],
+            "Link length": ["1 km", "2 km"],
+        },
+    ),
+    (
+        QUANTUM,
+        {"Workload": "Random requests", "Memories": ["30", "40"], "Memories per request": "2"},
+    ),
+]
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("problem", "values"), DECISIONS)
+def test_goals_and_limits_have_the_labels_and_units_of_the_table(tmp_path, problem, values):
+    table = checked_study(problem, values).run(workers=1, store=tmp_path / "study.db").table
+    fields = forms()[problem]
+    shown = visible(
+        problem, {label: value for label, value in values.items() if isinstance(value, str)}
+    )
+
+    for label in shown.keys() - fields_of(problem).keys() - {"Goal"}:
+        _, side, metric = fields[label].path.split(".")
+        series = table.compared_series(metric)
+        assert label.lower() == f"{series.label} {side.replace('_', ' ')}".lower()
+        assert unit_name(series.unit) == fields[label].unit
+        assert None not in series.values
+
+    for text, goal in list(fields["Goal"].choices.items())[1:]:
+        (name,) = goal.values()
+        if name in fields and name not in shown:
+            continue
+        choose = yaml.safe_load(request(problem, values | {"Goal": text}).study)["choose"]
+        series = table.compared_series(*choose.values())
+        assert text.lower().endswith(series.label.lower())
+        assert None not in series.values

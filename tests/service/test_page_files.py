@@ -217,6 +217,13 @@ def test_the_editor_marks_the_line_of_a_slip(page):
     slips = [
         ("spines: 8", "spines 8", "has no :", line_of("spines: 8")),
         ("name: fabric", 'name: "fabric', "is not closed", line_of("name: fabric")),
+        ("      leaves:", "    leaves:", "indented differently", line_of("leaves:")),
+        (
+            "    operation:",
+            "      operation:",
+            f"this line or line {line_of('size:')}",
+            line_of("operation:"),
+        ),
         ("fabric: eth", "fabric: eht", f"in line {line_of('fabric: eth')}.", line_of("eth:")),
     ]
     for right, slip, message, line in slips:

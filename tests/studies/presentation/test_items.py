@@ -116,6 +116,8 @@ def test_the_fewest_cables_within_a_limit_on_one_job():
     assert run.headline.startswith("Use 3 spines (9 cables): the fewest cables")
     assert cells(run.decision.table(), "transfer time of job far (s)") == ["12", "6", "4"]
     assert run.notes[-1].endswith("the limit on the transfer time of job far was only checked.")
+    assert cells(run.answer.cases(), "transfer time of job far (s)")[:3] == ["6", "12", "12"]
+    assert cells(run.answer.cases(), "cables")[:3] == ["6", "6", "6"]
 
 
 def test_the_tightest_limit_on_ports_does_not_name_the_worst_failure():
@@ -190,7 +192,7 @@ def test_the_note_of_a_sweep_is_about_the_first_loss(fidelities):
     instance = star(("lax", "x", 0.8), ("strict", "x", 0.9), links="x")
     run = pl.study(instance, axes={"topology.links[*].fidelity": fidelities}).run(1)
     assert run.answer.item_notes == [
-        "At the first loss, demand `strict` is rejected with fidelity = 0.88."
+        "At the first loss, demand `strict` is rejected with links[*].fidelity = 0.88."
     ]
 
 
@@ -241,6 +243,9 @@ def test_the_example_of_the_fewest_cables(tmp_path):
     assert cells(table, "cables") == ["16", "12", "8", "16", "8"]
     assert cells(table, "transfer time of job experts (s)") == ["1.1", "1.6", "3.2", "1.6", "1.1"]
     assert cells(table, "verdict") == ["meets", "chosen", "misses", "meets", "misses"]
+    (panel,) = pictures(run.answer)[0].figure.axes
+    labels = {" ".join(text.get_text().split()) for text in panel.texts}
+    assert labels == {"four spines", "two spines", "double links", "large leaves"}
 
 
 @pytest.mark.exhaustive
