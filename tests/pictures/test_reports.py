@@ -179,7 +179,7 @@ def test_plots_of_a_study_show_its_values(run):
     assert "$x^$" in found["lines"].svg()
     assert "3 periods (<b>) and 7 periods ($x^$)" in run.headline
     changes = [row["change of makespan"] for row in found["difference"].table]
-    assert changes == ["infeasible", "0 %", "-41.7 %", "-50 %"]
+    assert changes == ["infeasible", "same", "42 % better", "50 % better"]
     assert all("2 infeasible" in each.caption for each in found.values())
     with pytest.raises(pl.InputError, match="file-is-input"):
         pl.report(run, run.store)

@@ -20,7 +20,12 @@ TWO_TYPES = {"Second GPU type": "A100-80G"}
 SPINES = {"Spines": ["4", "8"]}
 TWINS = ("llama-13b", "lumi", "aws_p5", "azure_nd_h100_v5")
 """They have the figures of an example's model or cluster."""
-PREREQUISITES = {"Deadline": {"Training tokens": "1B"}, "Cluster": {"Nodes": "2"}}
+REQUEST_LENGTH = {"Request length": "128"}
+PREREQUISITES = {
+    "Deadline": {"Training tokens": "1B"},
+    "Cluster": {"Nodes": "2"},
+    "Requests": REQUEST_LENGTH,
+}
 OPTIONAL = {"Deadline": "9 d", "Rate per demand": "2 Hz", "Minimum fidelity": "0.6"}
 
 
@@ -149,6 +154,12 @@ def test_two_values_in_each_of_two_adjacent_form_fields_give_four_cases(problem)
         if pair == ("Optimizer", "Precision"):  # No framework has 8-bit AdamW and FP8.
             continue
         values = {x: [fields[x].value, other_values(x, fields[x])[0]] for x in pair}
+        if "Requests" in pair:
+            values |= (
+                REQUEST_LENGTH
+                if "Request length" not in pair
+                else {"Request length": ["64", "128"]}
+            )
         assert len(checked_study(problem, values)) == 4
 
 
