@@ -166,6 +166,7 @@ def test_a_slip_is_reported_in_its_own_line(right: str, slip: str, message: str)
         ("a:\n  b: 1\n    c: 2\n", 2, "either this line or line 3 is indented wrongly"),
         ("a:\n b: 1\n\tc: 2\n", 3, "contains a tab"),
         ('a: "x" y\n', 1, "neither continues"),
+        ('a:\n  b: 1\n  c: "x" y\n', 3, "neither continues"),
     ],
 )
 def test_a_correct_line_near_a_slip_is_not_blamed(text: str, line: int, message: str) -> None:
