@@ -302,7 +302,7 @@ def test_a_case_of_a_form_starts_a_study_of_a_scenario(page):
     page.click(".fields button:has(.badge):has-text('spine')")
     click(page, "Solve all")
     see(page, "text=Download the table")
-    assert "spine3" in see(page, ".answer")
+    assert see(page, ".answer td:has-text('spine3')")  # The table may follow the headline.
 
 
 @pytest.mark.exhaustive
