@@ -3,9 +3,11 @@
 import itertools
 
 import pytest
+import yaml
 
 import planner as pl
 from planner.models.base.errors import InputError
+from planner.models.base.measures import unit_name
 from planner.service.form_requests import FormBody, posed
 from planner.service.forms import example, form_of_case, forms, visible
 from planner.service.intake import load, study_of
@@ -15,15 +17,26 @@ from planner.studies.presentation.pictures import pictures
 FLOWS, TRAINING, SHARDING, EXPERTS, GOSSIP, QUANTUM = forms()
 SIZING = {"Question": "Which GPUs, how many?"}
 TWO_TYPES = {"Second GPU type": "A100-80G"}
+SPINES = {"Spines": ["4", "8"]}
 TWINS = ("llama-13b", "lumi", "aws_p5", "azure_nd_h100_v5")
 """They have the figures of an example's model or cluster."""
-PREREQUISITES = {"Deadline": {"Training tokens": "1B"}, "Cluster": {"Nodes": "2"}}
+REQUEST_LENGTH = {"Request length": "128"}
+PREREQUISITES = {
+    "Deadline": {"Training tokens": "1B"},
+    "Cluster": {"Nodes": "2"},
+    "Requests": REQUEST_LENGTH,
+}
 OPTIONAL = {"Deadline": "9 d", "Rate per demand": "2 Hz", "Minimum fidelity": "0.6"}
 
 
 def request(problem, values):
     lists = {key: [value] if isinstance(value, str) else value for key, value in values.items()}
     return posed(problem, FormBody(values=lists)).request
+
+
+def fields_of(problem):
+    """Return the fields that edit the instance."""
+    return {label: field for label, field in forms()[problem].items() if not field.decides}
 
 
 def content(instance):
@@ -66,7 +79,7 @@ def test_with_a_second_gpu_type_the_training_form_has_the_pools_of_its_example()
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("problem", forms())
 def test_every_value_changes_the_instance_or_gets_one_error_at_its_field(problem):
-    fields = forms()[problem]
+    fields = fields_of(problem)
     switches = {label for field in fields.values() for label in field.unless}
     contexts = [{label: x} for label in switches for x in list(fields[label].choices)[:6]]
     if problem == TRAINING:  # A third type needs a second one.
@@ -89,7 +102,7 @@ def test_every_value_changes_the_instance_or_gets_one_error_at_its_field(problem
 @pytest.mark.parametrize("problem", [FLOWS, GOSSIP, QUANTUM])
 def test_every_combination_of_form_options_loads_and_shows_no_unused_field(problem):
     fields = forms()[problem]
-    choices = {label: field.choices for label, field in fields.items() if field.choices}
+    choices = {label: field.choices for label, field in fields_of(problem).items() if field.choices}
     for values in itertools.product(*choices.values()):
         case = visible(problem, dict(zip(choices, values, strict=True)))
         unused = tuple(path for path, _ in load(request(problem, case))[0]._unused())
@@ -116,7 +129,8 @@ def checked_study(problem, values):
     study = study_of(body, Settings(data="unused"))
     study.check()
     for case in study.cases:
-        own = {label: value for label, (value,) in form_of_case(body.form, case.number).items()}
+        filled = form_of_case(problem, body.form, case.number)
+        own = {label: value for label, (value,) in filled.items()}
         expected = asked(problem, visible(problem, own))
         assert content(study._instance_of(case.variant)) == expected, own
     return study
@@ -134,12 +148,18 @@ def test_form_fields_become_study_axes_and_interdependent_ones_share_an_axis():
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("problem", forms())
 def test_two_values_in_each_of_two_adjacent_form_fields_give_four_cases(problem):
-    labels = [x for x in visible(problem, {}) if x not in {*SIZING, *TWO_TYPES}]
-    fields = forms()[problem]
+    fields = fields_of(problem)
+    labels = [x for x in visible(problem, {}) if x in fields.keys() - {*SIZING, *TWO_TYPES}]
     for pair in itertools.pairwise(labels):
         if pair == ("Optimizer", "Precision"):  # No framework has 8-bit AdamW and FP8.
             continue
         values = {x: [fields[x].value, other_values(x, fields[x])[0]] for x in pair}
+        if "Requests" in pair:
+            values |= (
+                REQUEST_LENGTH
+                if "Request length" not in pair
+                else {"Request length": ["64", "128"]}
+            )
         assert len(checked_study(problem, values)) == 4
 
 
@@ -160,6 +180,12 @@ def test_two_values_in_each_of_two_adjacent_form_fields_give_four_cases(problem)
         (SHARDING, {"Model": "config.json"}, "Model"),
         (TRAINING, {**SIZING, "Sequence length": ["512", "1024"]}, "Sequence length"),
         (TRAINING, {"Global batch size": "0.5"}, "Global batch size"),
+        (FLOWS, {"Goal": "Fewest cables"}, "Goal"),
+        (FLOWS, SPINES | {"Goal": ["Fewest cables", "Fewest switches"]}, "Goal"),
+        (FLOWS, SPINES | {"Total time at most": "12"}, "Total time at most"),
+        (FLOWS, SPINES | {"Bus bandwidth at least": "200 ms"}, "Bus bandwidth at least"),
+        (FLOWS, SPINES | {"Cables at most": "1,024"}, "Cables at most"),
+        (SHARDING, {"Sequence length": ["512", "1024"], "Goal": "Fewest nodes"}, "Goal"),
     ],
 )
 def test_one_error_names_its_field(problem, values, label):
@@ -242,3 +268,67 @@ def test_an_error_of_one_case_names_the_value_to_remove():
     with pytest.raises(InputError) as every_case:
         request(SHARDING, {"Nodes": ["2", "32"], "Global batch size": "500"})
     assert "Remove" not in str(every_case.value)
+
+
+def test_a_goal_takes_the_worst_of_the_failed_links():
+    values = SPINES | {"Failed links": ["None", "One"]}
+    assert "choose" not in yaml.safe_load(request(FLOWS, values).study)
+
+    limits = {"Bus bandwidth at least": "200 GB/s", "Cables at most": "64"}
+    body = request(FLOWS, values | limits | {"Goal": "Fewest switches"})
+    assert yaml.safe_load(body.study)["choose"] == {
+        "minimise": "switches",
+        "at_least": {"bus_bandwidth": "200 GB/s"},
+        "at_most": {"cables": 64},
+        "worst_over": ["failed links"],
+    }
+
+
+DECISIONS = [
+    (FLOWS, {"Servers": "2", "Leaves": "2", "Spines": ["1", "2"]}),
+    (
+        TRAINING,
+        ONE_GPU | {"GPU count": ["1", "2"], "Training tokens": "1B", "Price per GPU-hour": "2"},
+    ),
+    (SHARDING, {"Nodes": ["4", "8"]}),
+    (EXPERTS, {"Model": "mixtral-8x7b", "Nodes": ["1", "2"], "Spare slots": ["1", "2"]}),
+    (GOSSIP, RING | {"Link bandwidth": ["1 Gbps", "10 Gbps"]}),
+    (
+        QUANTUM,
+        {
+            "Sharing": "Reservations",
+            "Communication qubits": ["4", "6"],
+            "Link length": ["1 km", "2 km"],
+        },
+    ),
+    (
+        QUANTUM,
+        {"Workload": "Random requests", "Memories": ["30", "40"], "Memories per request": "2"},
+    ),
+]
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("problem", "values"), DECISIONS)
+def test_goals_and_limits_have_the_labels_and_units_of_the_table(tmp_path, problem, values):
+    table = checked_study(problem, values).run(workers=1, store=tmp_path / "study.db").table
+    fields = forms()[problem]
+    shown = visible(
+        problem, {label: value for label, value in values.items() if isinstance(value, str)}
+    )
+
+    for label in shown.keys() - fields_of(problem).keys() - {"Goal"}:
+        _, side, metric = fields[label].path.split(".")
+        series = table.compared_series(metric)
+        assert label.lower() == f"{series.label} {side.replace('_', ' ')}".lower()
+        assert unit_name(series.unit) == fields[label].unit
+        assert None not in series.values
+
+    for text, goal in list(fields["Goal"].choices.items())[1:]:
+        (name,) = goal.values()
+        if name in fields and name not in shown:
+            continue
+        choose = yaml.safe_load(request(problem, values | {"Goal": text}).study)["choose"]
+        series = table.compared_series(*choose.values())
+        assert text.lower().endswith(series.label.lower())
+        assert None not in series.values

@@ -4,13 +4,13 @@ The figure of concurrent jobs is the end of the last one, so it stays the same w
 takes four times as long. An *item* is a job or a demand, and `job_times.wide` is a series of one.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from planner.models.base.measures import Itemised, split_item
 from planner.studies.presentation.conclusion import Conclusion
 from planner.studies.presentation.naming import sentence
-from planner.studies.presentation.points import relative_range
+from planner.studies.presentation.points import Point, relative_range, severity
 from planner.studies.presentation.ranking import TIE_TOLERANCE, is_tie
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import Column
@@ -113,15 +113,63 @@ def item_column(table: CaseTable, series: Series) -> Column:
     if itemised is None or not itemised.if_zero:
         return series.column()
 
+    zeros = _zero_items(table, metric)
+    return replace(series.column(), label=itemised.if_zero, words=lambda case: _names(zeros(case)))
+
+
+def loss_note(table: CaseTable, series: Series, main: Conclusion | None) -> str:
+    """Return the items that are lost first along a numeric axis, or else in the worst case.
+
+    It is empty unless the series consists of zeros and ones, and each point is a single case.
+    """
+    metric, _, itemised = _declaration(table, series)
+    if itemised is None or not itemised.if_zero or table.seed_axes:
+        return ""
+    if main is None or not main.points:
+        return ""
+
+    axis = next(iter(main.sweeps), "")
+    is_sweep = bool(axis) and table.is_numeric(axis) and not table.intact_labels
+    if is_sweep:
+        points = _from_better_end(table, axis, main.sweeps[axis])
+        reference = points[0]
+    else:
+        points = sorted(main.points, key=severity, reverse=True)
+        reference = min(points, key=lambda point: (not point.is_intact, severity(point)))
+
+    zeros = _zero_items(table, metric)
+    never_had = set(zeros(reference.case))
+    for point in points:
+        lost = [f"`{name}`" for name in zeros(point.case) if name not in never_had]
+        if not lost:
+            continue
+
+        subject = f"{itemised.noun} {lost[0]} is"
+        if len(lost) > 1:
+            subject = f"{itemised.noun}s {_names(lost)} are"
+        clause = f"{subject} {itemised.if_zero} with {table.name_of(point.case, main.axes)}"
+        return sentence(f"at the first loss, {clause}" if is_sweep else clause)
+    return ""
+
+
+def _from_better_end(table: CaseTable, axis: str, sweep: Sequence[Point]) -> list[Point]:
+    """Return the points along a numeric axis, starting at the end with the better value."""
+    positions = table.axis_series(axis).values
+    points = sorted(sweep, key=lambda point: positions[point.case])
+    return points[::-1] if points[-1].cost < points[0].cost else points
+
+
+def _zero_items(table: CaseTable, metric: str) -> Callable[[int], list[str]]:
+    """Return a function that lists the items with a zero in a case."""
     # The items that are zero only in some cases come first.
     all_series = _item_series(table, metric)
     all_series.sort(key=lambda each: not any(_known(table, each)))
 
-    def words(case: int) -> str:
-        zeros = [each.name for each in all_series if each.values[case] == 0]
-        return _names([name.removeprefix(f"{metric}.") for name in zeros])
+    def zeros(case: int) -> list[str]:
+        names = [each.name for each in all_series if each.values[case] == 0]
+        return [name.removeprefix(f"{metric}.") for name in names]
 
-    return replace(series.column(), label=itemised.if_zero, words=words)
+    return zeros
 
 
 def _names(items: Sequence[str]) -> str:
