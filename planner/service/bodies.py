@@ -195,7 +195,7 @@ class Job(Record):
     started: float | None = None
     ended: float | None = None
     attempt: int = 0
-    """Starts, without those that an orderly shutdown cut short."""
+    """Starts, without those that an orderly shutdown cut short. A finished case resets it to 1."""
     pinned: bool = False
     """Whether it stays when old jobs are removed."""
     time_limit: float | None = None

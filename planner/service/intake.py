@@ -70,6 +70,8 @@ class StudyBody(Body):
     """1, beside the other keys; or the whole text of a study file in their place."""
     sizing: SizingBody | None = None
     """Set by `POST /sizing`: its sizes replace the cases, and those between them are bisected."""
+    previous: str | None = None
+    """Id of an earlier study. Its cases are kept, so only new, changed or unfinished ones run."""
     form: Filled | None = None
     """The values of the form that made this request. They are only shown, never applied."""
 

@@ -11,6 +11,7 @@ import math
 import threading
 import time
 from contextlib import suppress
+from dataclasses import replace
 
 from planner.models.base.errors import PlannerError
 from planner.models.base.evaluation import Objective
@@ -36,7 +37,8 @@ _PHASES = {BEGUN: "start", ENDED: "re-check"}
 class Recorder:
     """A context manager that gives the listener for the solve in `batch`.
 
-    `earlier` is the result of an earlier, interrupted run; a worse plan does not replace it.
+    `earlier` is the result of an earlier, interrupted run; a worse plan neither replaces it nor
+    shows in the progress.
     `budget` limits the worker that evaluates a plan to learn the unit of the objective.
     """
 
@@ -49,7 +51,7 @@ class Recorder:
         self._progress: Progress | None = None
         self._answer: Answer | None = None
         """The incumbent, with its objective and any certificate."""
-        self._scale: bodies.Scale | None = None
+        self._scale = None if earlier is None else scale_of(earlier)
         self._is_over = threading.Event()
         self._thread = threading.Thread(target=self._record, daemon=True)
 
@@ -62,6 +64,8 @@ class Recorder:
         self._thread.join()
 
     def _listen(self, progress: Progress, answer: Answer | None) -> None:
+        if self._earlier is not None and is_worse(progress.objective, self._earlier):
+            progress = replace(progress, objective=self._earlier.objective)
         self._progress = progress
         if answer and answer.plan is not None and not is_worse(answer.objective, self._earlier):
             self._answer = answer
@@ -82,7 +86,7 @@ class Recorder:
                 if answer is not None and answer is not stored_answer and is_due:
                     self._jobs.keep_incumbent(self._id, solves.pack_incumbent(answer))
                     is_first_incumbent = stored_answer is None
-                    if is_first_incumbent and not is_over:
+                    if is_first_incumbent and scale is None and not is_over:
                         self._find_scale_in_background(answer)
                     stored_answer = answer
                     next_incumbent_time = time.monotonic() + INCUMBENT_INTERVAL

@@ -37,7 +37,7 @@ from planner.solvers.child import Child
 # For the reference of error codes: the meaning of each code, an example, and the fix.
 INPUT_ERRORS = {
     "server-died": (
-        "The server was killed twice while this job ran; it is not started a third time.",
+        "The server was killed twice while this job ran, with no finished case in between.",
         "an instance that fills the memory",
         "Send it again if the job was not the cause.",
     ),

@@ -43,15 +43,22 @@ def run_solve(
     body = SolveBody.model_validate_json(jobs.request(job.id))
     batch = errand(errand_budget, intake.batch_of, body, settings, job.id)
 
-    # Verify the incumbent of an earlier turn. It can be a warm start only after a restart: after
-    # preemption, that could lead to another plan than on an idle server.
+    # A solve that continues a stopped one has that plan as its first incumbent.
     requested_start, incumbent = jobs.starts(job.id)
     task = replace(batch.tasks[0], requested_start=requested_start)
     best: Row | None = None
+    if requested_start is not None:
+        with suppress(PlannerError):  # It may be the plan of another instance.
+            best = errand(errand_budget, solves.verify_continued, batch, requested_start)
+
+    # Verify the incumbent of an earlier turn. It can be a warm start only after a restart: after
+    # preemption, that could lead to another plan than on an idle server.
     if incumbent is not None:
         with suppress(PlannerError):  # Another version may have stored it.
-            best = errand(errand_budget, solves.verify_incumbent, batch, incumbent)
-            if is_resumed:
+            stored = errand(errand_budget, solves.verify_incumbent, batch, incumbent)
+            if _replaces(stored, best):
+                best = stored
+            if is_resumed and best is not None:
                 task = replace(task, previous=best.document)
     batch = replace(batch, tasks=(task,))
 

@@ -7,7 +7,7 @@ is a study that searches for the number of GPUs for a training job; each size tr
 import os
 import signal
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -19,6 +19,7 @@ from planner.loading.documents.text import decode
 from planner.loading.validation.records import validate_record
 from planner.models.base.errors import InputError, refuse
 from planner.service.bodies import Cases, Drawing, SolveBody, Table
+from planner.service.errands import Value
 from planner.service.fields import text_of
 from planner.service.forms import form_of_case
 from planner.service.intake import StudyBody, study_document, study_of
@@ -79,8 +80,21 @@ class Studied:
         """Return what is stored so far."""
         study = study_of(self.body, self.settings)
         study._baseline_workers = 0  # Compute baselines in this process, without more workers.
+        return self._read(lambda: study.results(self.store))
+
+    def copy_cases(self, path: Path) -> None:
+        """Copy what is stored so far to the file of a new study."""
+
+        def copy() -> None:
+            path.unlink(missing_ok=True)  # A failed attempt leaves a part of it.
+            Store(self.store).copy_to(path)
+
+        self._read(copy)
+
+    def _read(self, read: Callable[[], Value]) -> Value:
+        """Return `read()`, after repairing the store if that is necessary."""
         try:
-            return study.results(self.store)
+            return read()
         except InputError as error:
             if not (self.has_ended and is_storage_error(error)):
                 raise
@@ -88,7 +102,7 @@ class Studied:
         # The store is unusable. A run would repair it by opening it for writing, but the study has
         # ended, so that is done here.
         with Store(self.store).writing(f"repair{os.getpid()}"):
-            return study.results(self.store)
+            return read()
 
 
 @dataclass(frozen=True, slots=True)

@@ -151,8 +151,12 @@ class StudyTurn:
             self.storage_errors.pop(self.job.id, None)
         self.ticket.cluster_lost = None
 
+        # Once the study is further than when this turn began, earlier crashes of the server no
+        # longer count against it.
+        has_advanced = self.job.cases is not None and counts.done > self.job.cases.done
+        attempt = {"attempt": 1} if has_advanced else {}
         with suppress(Refusal):  # The counts are stored with the job's end, too.
-            self.jobs.change(self.job.id, cases=counts)
+            self.jobs.change(self.job.id, cases=counts, **attempt)
 
 
 def _raise_worker_error(child: Child, message: object) -> NoReturn:

@@ -8,8 +8,9 @@ a solve that has none. `located` adds a job's address to the response.
 import json
 import time
 import zlib
+from collections.abc import Sequence
 from itertools import accumulate
-from typing import Annotated
+from typing import Annotated, Any
 
 from fastapi import APIRouter, Query, Response
 from fastapi.concurrency import run_in_threadpool
@@ -69,7 +70,7 @@ async def start(
         problem=checked.problem,
         name=checked.name,
         user=user,
-        changes=_changes(body, checked.problem or ""),
+        changes=listed_changes(checked.problem or "", body.form, body.changes),
         time_limit=intake.time_limit(body, service.settings),
     )
     previous = None if body.previous is None else _previous(service, body.previous, job.problem)
@@ -189,7 +190,7 @@ def adopt(service: Service, user: str | None, found: solves.Adopted, key: str | 
         problem=found.row.problem,
         name=found.name,
         user=user,
-        changes=_changes(found.body, found.row.problem),
+        changes=listed_changes(found.row.problem, found.body.form, found.body.changes),
         ended=time.time(),
         time_limit=found.row.time_limit or None,
         **solved_fields(found.row, found.headline),
@@ -203,11 +204,13 @@ def _solved(service: Service, identity: str) -> solves.Solved:
     return solves.Solved(service.jobs.request(identity), document)
 
 
-def _changes(body: SolveBody, problem: str) -> list[str]:
+def listed_changes(
+    problem: str, form: bodies.Filled | None, changes: dict[str, Any] | Sequence[str] = ()
+) -> list[str]:
     """Return the first changes in short, to tell jobs of one name apart."""
     # A request from a form lists the fields that differ from their defaults. Any other lists its
     # changes to the instance, given as a mapping or as texts `path=value`.
-    given = forms.edits(problem, body.form) if body.form else body.changes
+    given = forms.edits(problem, form) if form else changes
     if isinstance(given, dict):
         given = [f"{path}={label_of(value)}" for path, value in given.items()]
     return [shorten(change, _CHANGE_CHARACTERS) for change in given[:_LISTED_CHANGES]]

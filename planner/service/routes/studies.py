@@ -6,12 +6,13 @@ from typing import Annotated, Any, Literal
 from fastapi import APIRouter, Path, Query, Response
 from fastapi.responses import HTMLResponse
 
+from planner.models.base.errors import refuse
 from planner.service import checks, studies
 from planner.service.bodies import Cases, Drawing, Job, Table
 from planner.service.intake import StudyBody
 from planner.service.jobs import new_job
 from planner.service.routes import Key, Served, Service, User, download, gives, located, report_page
-from planner.service.routes.solves import adopt
+from planner.service.routes.solves import adopt, listed_changes
 from planner.service.troubles import Refusal
 
 router = APIRouter(prefix="/v1/studies", tags=["study"])
@@ -23,7 +24,7 @@ _TYPES = {"json": "application/json", "csv": "text/csv", "parquet": "application
 async def start(
     service: Served, user: User, body: StudyBody, response: Response, key: Key = ""
 ) -> Job:
-    """Check a study and queue it."""
+    """Check a study and queue it; with `previous`, it keeps the cases of that study."""
     request = body.model_dump_json()
     stored_key = f"study {key}" if key else None  # Solves and studies have separate keys.
     if known := service.jobs.find_by_key(stored_key, request):
@@ -31,9 +32,26 @@ async def start(
 
     service.check_capacity()
     checked = await service.slow(checks.check_study, body, service.settings)
-    cases = Cases(total=checked.counts["cases"])
-    job = new_job(kind="study", problem=checked.problem, name=checked.name, user=user, cases=cases)
-    return located(service.jobs.add(job, request, stored_key), response)
+    job = new_job(
+        kind="study",
+        problem=checked.problem,
+        name=checked.name,
+        user=user,
+        changes=listed_changes(checked.problem or "", body.form),
+        cases=Cases(total=checked.counts["cases"]),
+    )
+
+    # The cases are copied at once, since the earlier study may be deleted while this one waits.
+    file = service.jobs.study_file(job.id)
+    added = None
+    try:
+        if body.previous is not None:
+            await service.slow(_previous(service, body.previous).copy_cases, file)
+        added = service.jobs.add(job, request, stored_key)
+    finally:
+        if added is not job:  # It was refused, or a request with the same key came first.
+            file.unlink(missing_ok=True)
+    return located(added, response)
 
 
 @router.get(
@@ -93,6 +111,15 @@ async def open_case(
     checksum = zlib.crc32(found.body.model_dump_json().encode())
     key = f"case {id} {number} {found.row.finished_at} {checksum}"
     return located(adopt(service, user, found, key), response)
+
+
+def _previous(service: Service, identity: str) -> studies.Studied:
+    """Return the study that a request names as `previous`."""
+    try:
+        return _studied(service, identity)
+    except Refusal as refusal:
+        fix = "Give the id of a study, or leave `previous` out."
+        raise refuse(refusal.trouble.code, str(refusal), fix, "previous") from None
 
 
 def _studied(service: Service, identity: str) -> studies.Studied:

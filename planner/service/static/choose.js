@@ -2,7 +2,7 @@
 import { html, useEffect, useState } from "./vendor/htm-preact.js";
 import { api, hasEnded, once, pathOf, useOnce } from "./api.js";
 import { edit, go, newDraft } from "./drafts.js";
-import { counted, FilePicker, spaced, Status, Trouble, useAction, Waiting, words } from "./parts.js";
+import { counted, FilePicker, spaced, Status, STOPS, Trouble, useAction, Waiting, words } from "./parts.js";
 
 export const openExample = ({ text, file_name, files }) => edit(newDraft(text, file_name, files));
 
@@ -71,7 +71,7 @@ function Recent() {
         (job) => html`<li key=${job.id}>
         <a href="#/${pathOf(job)}">
           <span><strong>${job.name}</strong> <small>${job.changes.map(spaced).join(", ")}</small></span>
-          <span>${job.state === "finished" ? words(job.headline ?? "") : html`<${Status} job=${job} />`} ${job.outdated && html`<span class="badge warned">outdated</span>`} ${job.warnings > 0 && html`<span class="badge warned">${counted(job.warnings, "warning")}</span>`}</span>
+          <span>${job.stopped_by && html`<span class="badge stopped">${STOPS[job.stopped_by]}</span> `}${job.state === "finished" ? words(job.headline ?? "") : html`<${Status} job=${job} />`} ${job.outdated && html`<span class="badge warned">outdated</span>`} ${job.warnings > 0 && html`<span class="badge warned">${counted(job.warnings, "warning")}</span>`}</span>
           <small>${job.pinned && "pinned · "}${job.user && html`<bdi>${job.user}</bdi> · `}${when(job)}</small>
         </a>
       </li>`,

@@ -53,23 +53,24 @@ export function edit(draft) {
 }
 
 /** Return the draft of the request that a job was made with, be it by a program. */
-export function draftOf({ files, sizing, form, ...request }) {
+export function draftOf({ files, sizing, form, previous, ...request }) {
   const text = (value) => (typeof value === "string" ? value : JSON.stringify(value, null, 2));
   if ("study" in request)
     return newDraft(text(request.study === 1 ? request : request.study), "study", files);
   const changes = Array.isArray(request.changes)
     ? request.changes
     : Object.entries(request.changes).map(([path, value]) => `${path}=${JSON.stringify(value)}`);
-  return { ...request, instance: text(request.instance), files, changes, previous: null };
+  return { ...request, instance: text(request.instance), files, changes };
 }
 
 /** Make the job of a draft that was checked. */
 export const submit = (draft, kind, from) =>
   start(kind === "instance" ? draft : { [kind]: draft.instance, files: draft.files }, from, draft);
 
-/** Make the job of a request, and go to it; it is compared with the job `from`. */
+/** Make the job of a request, and go to it. A solve is compared with the job `from`; a study keeps its cases. */
 export async function start(body, from, draft) {
   const route = body.study ? "studies" : body.result ? "results" : "solves";
+  if (body.study && from?.kind === "study") body = { ...body, previous: from.id };
   const job = await api(route, { body });
   made.set(pathOf(job), job);
   // The edits have a job of their own now; "back" shows the text that the old one was made of.

@@ -72,6 +72,14 @@ export const Warnings = ({ list = [] }) =>
     return warning(isComplete ? message : `${message} See \`${field}\`.`);
   });
 
+export const STOPS = {
+  interrupt: "stopped",
+  time: "time limit reached",
+  gap: "gap reached",
+  memory: "out of memory",
+  crash: "solver crashed",
+};
+
 export function Status({ job, warnings = [] }) {
   const ended = job.status ?? (job.stopped_by ? "stopped" : "finished");
   const name = job.state === "finished" ? ended : job.state;

@@ -1,7 +1,7 @@
 // Many values: pictures and table fill as the cases arrive; a click opens a case.
 import { html, useEffect, useState } from "./vendor/htm-preact.js";
 import { api, hasEnded, pathOf, pause } from "./api.js";
-import { go } from "./drafts.js";
+import { go, start } from "./drafts.js";
 import {
   capital,
   counted,
@@ -17,11 +17,12 @@ import {
 import { Stop } from "./solve.js";
 import { Facts } from "./summary.js";
 
-export function Study({ job, path }) {
+export function Study({ job, path, request }) {
   const { done, total, failed } = job.cases;
   const [limit, setLimit] = useState(100);
   const { run, error, isBusy } = useAction();
   const isOver = hasEnded(job);
+  const hasCasesLeft = job.state === "failed" ? done > 0 : isOver && job.stopped_by;
   const stage = (done > 0 || job.state === "finished") && (isOver ? "end" : done);
   const table = (view) => `${path}/table?format=words&view=${view}&limit=${limit}`;
   const first = useLatest(table("show"), stage);
@@ -47,6 +48,7 @@ export function Study({ job, path }) {
       <div class="heading">
         <h2 class=${isOver ? "" : "waiting"}>${job.state === "finished" ? headline(job.headline, first.data?.conclusion) : counts}${!isOver && failed > 0 && `, ${failed} failed`}</h2>
         ${!isOver && html`<${Stop} job=${job} path=${path}>Stop and keep the cases so far<//>`}
+        ${hasCasesLeft && request && html`<${Continue} job=${job} request=${request} />`}
         ${
           isOver &&
           done > 0 &&
@@ -77,6 +79,12 @@ export function Study({ job, path }) {
       ${total > limit && html`<button onClick=${() => setLimit(limit * 10)}>Show more rows</button>`}
     </section>`
     }`;
+}
+
+function Continue({ job, request }) {
+  const { run, error, isBusy } = useAction();
+  return html`<button class="primary" aria-busy=${!!isBusy} onClick=${() => run(() => start(request, job))}>Continue</button>
+    <${Trouble} error=${error} />`;
 }
 
 /** A table above its title and what its rows share; a row that is a case opens it. */

@@ -11,6 +11,7 @@ first case. The choices are ranked by the goal, and narrowed down in steps:
 4. It is *safe* if they still do at the unfavourable end of the likely range of a prediction.
 
 The best eligible choice wins, but one that is safe goes before one that is not (`_is_doubtful`).
+A known choice is *undecided* if its plans miss a limit that their bounds allow.
 """
 
 import functools
@@ -25,7 +26,7 @@ from planner.studies.definition.figures import FIGURE, RUNNING
 from planner.studies.presentation import ranking, training
 from planner.studies.presentation.choices import Choices
 from planner.studies.presentation.columns import axis_column, case_column
-from planner.studies.presentation.limits import Limit, read_limits
+from planner.studies.presentation.limits import Limit, best_possible, is_optimised, read_limits
 from planner.studies.presentation.qualifications import error_words, running_words
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import REPORT_ROWS, Column, Sheet
@@ -105,6 +106,51 @@ class Decision:
         """The eligible choice with the best goal, if it has lost because of its range."""
         if eligible_by_goal and eligible_by_goal[0] != self.chosen:
             self.better_but_doubtful = eligible_by_goal[0]
+
+    @functools.cached_property
+    def best_possible(self) -> list[Series]:
+        """For each limit, the best values of the choices that their bounds allow."""
+        # A relative limit only ranks the plans that were found.
+        return [
+            limit.series if limit.is_relative else best_possible(self.choices, limit.series)
+            for limit in self.limits
+        ]
+
+    @functools.cached_property
+    def undecided(self) -> list[int]:
+        """The choices that miss a limit, but would meet all if they reached their bounds."""
+        pairs = list(zip(self.limits, self.best_possible, strict=True))
+        return [
+            choice
+            for choice in self.known
+            if self._excess(choice) > 0
+            and not any(limit.is_missed_by(best.values[choice]) for limit, best in pairs)
+        ]
+
+    @functools.cached_property
+    def contenders(self) -> list[int]:
+        """The undecided choices whose goal may be better than that of the chosen one."""
+        if self.chosen is None:
+            return self.undecided
+        if not self.is_fixed(self.goal) and not is_optimised(self.cases, self.goal):
+            return self.undecided  # Another plan may have any value of the goal.
+
+        costs = ranking.costs(self.cases, best_possible(self.choices, self.goal))
+        chosen_cost = ranking.costs(self.cases, self.goal)[self.chosen]
+        return [choice for choice in self.undecided if costs[choice] < chosen_cost]
+
+    @property
+    def is_ruled_out(self) -> bool:
+        """Whether it is proved of every choice that has run that it cannot meet the limits."""
+        if self.chosen is not None or self.undecided or self.limits_unknown_to_solver:
+            return False
+
+        known = set(self.known)
+        for choice, members in self.choices.members.items():
+            statuses = {entry.status for entry in members}
+            if choice not in known and "infeasible" not in statuses and statuses != {"not run"}:
+                return False
+        return True
 
     def _might_win(self, outdated: int) -> bool:
         """Return whether an outdated choice could beat the chosen one; its axes are certain."""
@@ -261,6 +307,7 @@ class Decision:
         safe = set(self.safe)
         eligible = set(self.eligible)
         known = set(self.known)
+        undecided = set(self.undecided)
 
         def verdict(choice: int) -> str:
             if choice == self.chosen:
@@ -271,6 +318,8 @@ class Decision:
                 return "meets"
             if choice in eligible:
                 return "marginal"
+            if choice in undecided:
+                return "undecided"
             if choice in known:
                 return self.missed_requirements.get(choice, "misses")
             members = self.choices.members.get(choice, ())
@@ -291,6 +340,8 @@ class Decision:
             title += f"; {error}"
         if "marginal" in verdicts:
             title += "; marginal: may miss a limit within that"
+        if "undecided" in verdicts:
+            title += "; undecided: the plan misses a limit that no bound rules out"
         if self.choices.adverse_axes:
             title += "; each row shows its worst case"
         if "seed" in self.cases.axes:

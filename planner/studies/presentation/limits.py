@@ -6,8 +6,10 @@ give -0.1. A predicted value has a likely range. Its *adverse* end is the high e
 limit, and the low end for a lower limit.
 """
 
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from typing import Any
 
 from planner.models.base.performance import LATENCY_TIME
 from planner.models.base.quantities import PERCENT
@@ -17,6 +19,7 @@ from planner.results.durations import spelt_out
 from planner.studies.definition.fields import Choose
 from planner.studies.definition.figures import BASELINE, FIGURE, GAIN, RUNNING
 from planner.studies.presentation.choices import Choices
+from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
@@ -56,12 +59,12 @@ class Limit:
     def is_unknown_to_solver(self, table: CaseTable) -> bool:
         """Return whether the solver ignored the limit, so that another plan may meet it."""
         name = self.series.name
-        metric = table.series(name)  # With its own direction, which may be opposite to the limit's.
+        metric = table.series(name)
         if metric.is_fixed or name in (BASELINE, "seconds"):
             return False  # The choice of plan changes no design, baseline or solving time.
         if self.is_relative:
             return False  # It only ranks the plans that were found.
-        if metric.sense == self.series.sense and _is_optimised(table, name):
+        if is_optimised(table, self.series):
             return False  # The solver has already sought the best value.
 
         # The solver knows of a limit only if the instance has a field for it, on the same side.
@@ -156,8 +159,45 @@ def _absolute_limit(choices: Choices, side: str, name: str, written: object) -> 
     return Limit(series, limit_value, f"{action} {relation} {spelt_out(amount)}")
 
 
-def _is_optimised(table: CaseTable, name: str) -> bool:
+def best_possible(choices: Choices, series: Series) -> Series:
+    """Return the best value of each choice that its bounds allow; infinite without a bound.
+
+    A metric that the search does not improve keeps its values.
+    """
+    table = choices.table
+    if not is_optimised(table, series):
+        return series
+
+    metric = table.series(series.name)
+    values = [_allowed_by_bound(table, metric, entry) for entry in table]
+    return choices.pooled(replace(series, values=values))
+
+
+def _allowed_by_bound(table: CaseTable, metric: Series, entry: Entry) -> Any:
+    """Return the value that a case would have in an optimised metric if it reached its bound."""
+    row = entry.row
+    value = metric.values[entry.number]
+    if row is None or value is None or entry.status != "feasible":
+        return value
+    if table.is_baseline(entry.number):
+        return value  # The case asks what current practice achieves, so there is no search.
+
+    if row.bound is not None and metric.name == row.objective_name:
+        return row.bound
+    if not row.bound or not row.objective:
+        return -metric.sign * math.inf
+
+    # A metric that follows the objective, such as a duration or a throughput, improves at most by
+    # the same factor.
+    smaller, larger = sorted([abs(row.bound), abs(row.objective)])
+    return value * smaller / larger if metric.sense == "min" else value * larger / smaller
+
+
+def is_optimised(table: CaseTable, series: Series) -> bool:
     """Return whether the best plan of every case also has the best value of a series."""
+    name = series.name
+    if series.sense != table.series(name).sense:  # A limit may oppose the metric's own direction.
+        return False
     if name in (FIGURE, GAIN, LATENCY_TIME):
         name = table.performances.figure_name or name
         if name not in table.measures:

@@ -179,6 +179,13 @@ class CaseTable:
                 failovers[failed_case] = running
         return failovers
 
+    def is_baseline(self, case: int) -> bool:
+        """Return whether a case was solved by a method that imitates current practice."""
+        row = self[case].row
+        methods = self.study.problem.solver.methods
+        baselines = {method.name for method in methods if method.proves == "baseline"}
+        return row is not None and row.method in baselines
+
     def is_intact(self, case: int) -> bool:
         """Return whether nothing has failed in a case."""
         return all(self[case].labels[axis] == label for axis, label in self.intact_labels.items())

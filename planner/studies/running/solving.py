@@ -111,7 +111,7 @@ def _find_result(
     options = {key: value for key, value in request.options.items() if key in method.options}
     # A repair stays close to the deployed plan, so an unfinished attempt must not take its place.
     previous = _try_unpack(task.requested_start, base)
-    is_repair = previous is not None and not _is_stopped_search(previous, instance)
+    is_repair = previous is not None and not is_stopped_search(previous, instance.sha256())
     if not is_repair:
         previous = _try_unpack(task.previous, base) or previous
 
@@ -133,13 +133,13 @@ def _find_result(
     return result, "solved"
 
 
-def _is_stopped_search(result: Result, instance: Instance) -> bool:
-    """Return whether a result is of a search on this instance, not a repair, that was cut short."""
+def is_stopped_search(result: Result, instance_sha256: str) -> bool:
+    """Return whether a result is of a search on an instance, not a repair, that was cut short."""
     if result.stopped_by not in ("time", "interrupt"):
         return False
     methods = get(result.problem).solver.methods
     was_repair = any(method.replans and method.name == result.method for method in methods)
-    return not was_repair and result.instance.sha256 == instance.sha256()
+    return not was_repair and result.instance.sha256 == instance_sha256
 
 
 def _run_under_deadline(

@@ -227,6 +227,13 @@ class Store:
         query = "SELECT version FROM results GROUP BY version ORDER BY max(finished_at) DESC"
         return [str(version) for (version,) in self._select(query)]
 
+    def copy_to(self, path: Path) -> None:
+        """Write a new store, without the cases that a crash or lack of memory left unanswered."""
+        with self.reading():
+            self._select("VACUUM INTO ?", (str(path),))
+        with as_input_error(sqlite3.DatabaseError, path), closing(self._create(path)) as db, db:
+            db.execute("DELETE FROM results WHERE outcome IN ('crashed', 'memory')")
+
     def _select(self, query: str, values: Sequence[object] = ()) -> list[Any]:
         """Query through the calling thread's reader within `reading`, or else as the writer."""
         source = self._readers.get(threading.get_ident()) or self.db
