@@ -4,13 +4,14 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from random_instances.batch_overlap import draw
+from reference_optima.batch_overlap import optimum
 from repeats import ALL, repeated
 
 import planner as pl
 from benchmarks.subjects.inference.batch_overlap import cpsat, drawn
 from planner.models.batch_overlap import check_certificate, evaluate
 from planner.models.batch_overlap.plan import RhythmPlan
-from planner.models.batch_overlap.samples import draw, optimum
 from planner.solvers.batch_overlap import cyclic
 
 INSTANCES = Path(__file__).parents[2] / "instances/batch_overlap"

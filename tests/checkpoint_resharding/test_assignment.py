@@ -4,14 +4,14 @@ import itertools
 
 import numpy as np
 import pytest
+from random_instances.checkpoint_resharding import draw
+from reference_optima.checkpoint_resharding import optimum
 from repeats import repeated
 
 import planner as pl
 from planner.models.checkpoint_resharding.certificate import check_certificate
-from planner.models.checkpoint_resharding.enumeration import optimum
 from planner.models.checkpoint_resharding.evaluate import evaluate
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
-from planner.models.checkpoint_resharding.samples import draw
 from planner.solvers.checkpoint_resharding.assignment import opening, solve
 from planner.solvers.contract import Budget, Run
 

@@ -5,13 +5,13 @@ from typing import Any
 
 import numpy as np
 import pytest
+from random_instances.checkpoint_resharding import TENSORS
 
 import planner as pl
 from planner.models.checkpoint_resharding.evaluate import evaluate
 from planner.models.checkpoint_resharding.fields import ParallelLayout, State
 from planner.models.checkpoint_resharding.plan import StridedPlan
 from planner.models.checkpoint_resharding.ranges import Ranges, equal_pieces, uncovered
-from planner.models.checkpoint_resharding.samples import TENSORS
 from planner.models.checkpoint_resharding.shards import count_shards, layout_ranges
 from planner.solvers.checkpoint_resharding.assignment import solve
 from planner.solvers.contract import Run

@@ -1,6 +1,7 @@
 """What the conformance tests share: every registered problem, its instances and their answers."""
 
 import functools
+import importlib.util
 import math
 import tomllib
 from collections.abc import Iterator
@@ -8,8 +9,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
 import planner as pl
 from planner.catalog import Problem
+from planner.catalog.problem import resolve
 
 ROOT = Path(__file__).parents[2]
 PROBLEMS = pl.problems()
@@ -50,6 +54,28 @@ class Run:
 def folder_of(problem: Problem) -> Path | None:
     """Return the folder with the instances of a problem; other people's may have none."""
     return None if problem.instances is None else ROOT / problem.instances
+
+
+def _support_hook(package: str, problem: Problem, function: str) -> str | None:
+    """Return `module:function` in a package of `tests/support`, if it covers the problem."""
+    module = f"{package}.{problem.name}"
+    return f"{module}:{function}" if importlib.util.find_spec(module) else None
+
+
+def samples_of(problem: Problem) -> str | None:
+    """Return the hook that draws random instances; a plug-in declares its own."""
+    function = "draw_any" if problem.name == "rcpsp" else "draw"
+    return problem.samples or _support_hook("random_instances", problem, function)
+
+
+def enumeration_of(problem: Problem) -> str | None:
+    """Return the hook that finds the optimum by brute force; a plug-in declares its own."""
+    return problem.enumerate_optimum or _support_hook("reference_optima", problem, "optimum")
+
+
+def random_instance(problem: Problem, seed: int) -> pl.Instance:
+    """Return a small random instance of a problem."""
+    return pl.load(resolve(samples_of(problem))(np.random.default_rng(seed)))
 
 
 def runs() -> Iterator[Run]:

@@ -3,14 +3,12 @@
 from dataclasses import replace
 from functools import partial
 
-import numpy as np
 import pytest
-from suite import PROBLEMS
+from suite import PROBLEMS, random_instance
 
 import planner as pl
 from planner.api.answer import answer_of
 from planner.catalog import get
-from planner.catalog.problem import resolve
 from planner.results.proof import algorithm_line
 from planner.solvers.by_formulation import solve_model
 from planner.solvers.contract import Run
@@ -45,7 +43,7 @@ def ring(nodes: int, objective: str) -> dict:
 
 
 def sample(problem: str, seed: int) -> pl.Instance:
-    return pl.load(resolve(get(problem).samples)(np.random.default_rng(seed)))
+    return random_instance(get(problem), seed)
 
 
 @kinds

@@ -1,14 +1,12 @@
 """Every formulation, solved by a solver alone, has the planner's optimum and gives a valid plan."""
 
 import highspy
-import numpy as np
 import pytest
 from small_instances import small_file
-from suite import PROBLEMS
+from suite import PROBLEMS, random_instance
 
 import planner as pl
 from planner.catalog import get
-from planner.catalog.problem import resolve
 from planner.solvers.contract import Run
 from planner.solvers.engines.cp_model import load_cp_model
 from planner.solvers.engines.pulp_engine import solve_pulp
@@ -79,7 +77,7 @@ def check(instance: pl.Instance, formulation: pl.Formulation, folder) -> None:
 
 def check_samples(problem: pl.Problem, kind: str, count: int, folder) -> None:
     for seed in range(100 * count):
-        instance = pl.load(resolve(problem.samples)(np.random.default_rng(seed)))
+        instance = random_instance(problem, seed)
         if kind == "reservations":
             instance = pl.replace(instance, "mode", "auto")
         try:

@@ -4,10 +4,9 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from suite import PROBLEMS
+from suite import PROBLEMS, random_instance
 
 import planner as pl
-from planner.catalog.problem import resolve
 from planner.solvers.contract import Run
 from planner.solvers.engines.highs import solve_linear
 from planner.solvers.engines.ortools_linear import solve_ortools
@@ -20,7 +19,7 @@ LINEAR = [problem for problem in PROBLEMS if problem.linear in problem.formulati
 
 def samples(problem):
     for seed in range(2000):
-        yield pl.load(resolve(problem.samples)(np.random.default_rng(seed)))
+        yield random_instance(problem, seed)
     pytest.fail("too few samples are supported")
 
 

@@ -9,7 +9,18 @@ import numpy as np
 import pytest
 from matplotlib.text import Text
 from repeats import ALL, all_but, repeated
-from suite import CORE, KINDS, PROBLEMS, ROOT, SOLVES, result_of, run_with, solved
+from suite import (
+    CORE,
+    KINDS,
+    PROBLEMS,
+    ROOT,
+    SOLVES,
+    random_instance,
+    result_of,
+    run_with,
+    samples_of,
+    solved,
+)
 
 import planner as pl
 from planner.catalog import get
@@ -137,9 +148,9 @@ def test_plots_of_shipped_instances_are_deterministic_and_embedded_in_the_report
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.parametrize("problem", [each.name for each in DRAWN if each.samples])
+@pytest.mark.parametrize("problem", [each.name for each in DRAWN if samples_of(each)])
 def test_random_instances_are_drawn(problem, seed):
-    checked(pl.solve(resolve(get(problem).samples)(np.random.default_rng(seed)), time_limit=10))
+    checked(pl.solve(random_instance(get(problem), seed), time_limit=10))
 
 
 @pytest.mark.exhaustive

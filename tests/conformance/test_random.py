@@ -3,16 +3,15 @@
 import functools
 import importlib
 
-import numpy as np
 import pytest
 from repeats import repeated
-from suite import PROBLEMS
+from suite import PROBLEMS, enumeration_of, random_instance, samples_of
 
 import planner as pl
 from planner.catalog import get
 from planner.catalog.problem import resolve
 
-SAMPLED = [problem for problem in PROBLEMS if problem.samples is not None]
+SAMPLED = [problem for problem in PROBLEMS if samples_of(problem)]
 problems = pytest.mark.parametrize("problem", SAMPLED, ids=lambda problem: problem.name)
 EPS = 1e-9
 MOST_CI_SEEDS = {"heterogeneous_training": 1, "gossip_rates": 2}
@@ -32,11 +31,6 @@ def samples(seeds: int, in_ci: int, further=()) -> pytest.MarkDecorator:
     return repeated(("problem", "seed"), cases, quick=len(SAMPLED), in_ci=positions, ids=ids)
 
 
-def draw(problem: pl.Problem, seed: int) -> pl.Instance:
-    assert problem.samples is not None
-    return pl.load(resolve(problem.samples)(np.random.default_rng(seed)))
-
-
 def accepting(problem: pl.Problem, instance: pl.Instance) -> list[pl.Method]:
     # `formulation` has only the accuracy of its solver; see `test_formulation_method.py`.
     return [m for m in problem.solver.methods if m.refuses(instance) is None]
@@ -44,15 +38,14 @@ def accepting(problem: pl.Problem, instance: pl.Instance) -> list[pl.Method]:
 
 def is_enumerated(problem: pl.Problem, instance: pl.Instance, result: pl.Result) -> bool:
     """Return whether the enumeration tries plans of the class that this one belongs to."""
-    assert problem.enumerate_optimum is not None
-    module = importlib.import_module(problem.enumerate_optimum.partition(":")[0])
+    module = importlib.import_module(enumeration_of(problem).partition(":")[0])
     scopes = getattr(module, "SCOPES", None)
     return scopes is None or problem.model.evaluate(instance, result.plan).scope in scopes
 
 
 def check(problem: pl.Problem, instance: pl.Instance, methods: list[pl.Method | None]) -> None:
     """Judge methods, `None` being `auto`, by one enumeration."""
-    best = functools.cache(lambda: resolve(problem.enumerate_optimum)(instance))
+    best = functools.cache(lambda: resolve(enumeration_of(problem))(instance))
     for method in methods:
         check_one(problem, instance, method, best)
 
@@ -69,7 +62,7 @@ def check_one(problem: pl.Problem, instance: pl.Instance, method: pl.Method | No
     if result.status in {"infeasible", "violates_limits"} or result.objective is None:
         return
     optimum = None
-    if problem.enumerate_optimum is not None and is_enumerated(problem, instance, result):
+    if enumeration_of(problem) is not None and is_enumerated(problem, instance, result):
         optimum = best()
     if optimum is not None:
         sign = 1.0 if result.objective.sense == "min" else -1.0
@@ -82,16 +75,23 @@ def check_one(problem: pl.Problem, instance: pl.Instance, method: pl.Method | No
             assert abs(result.value - optimum) <= 1e-6 * abs(optimum)
 
 
+def test_every_shipped_problem_has_samples_and_all_but_two_an_enumeration() -> None:
+    shipped = [problem for problem in PROBLEMS if problem.models.startswith("planner.")]
+    assert all(map(samples_of, shipped))
+    without = {problem.name for problem in shipped if enumeration_of(problem) is None}
+    assert without == {"gossip_rates", "wan_training"}
+
+
 @samples(15, in_ci=3, further=[("model_placement", 25), ("model_placement", 35)])
 def test_in_process_methods_match_enumeration_and_verify(problem: pl.Problem, seed: int) -> None:
-    instance = draw(problem, seed)
+    instance = random_instance(problem, seed)
     check(problem, instance, [m for m in accepting(problem, instance) if not m.isolated])
 
 
 @samples(12, in_ci=2)
 def test_worker_methods_and_auto_match_enumeration(problem: pl.Problem, seed: int) -> None:
     """Every method that runs in the worker process does too, and so does `auto`."""
-    instance = draw(problem, seed)
+    instance = random_instance(problem, seed)
     check(problem, instance, [None, *(m for m in accepting(problem, instance) if m.isolated)])
 
 
@@ -100,7 +100,7 @@ def test_worker_methods_and_auto_match_enumeration(problem: pl.Problem, seed: in
 def test_canonical_form_loads_again(problem: pl.Problem, seeds: range) -> None:
     """The canonical JSON of an instance validates to an equal instance with the same digest."""
     for seed in seeds:
-        instance = draw(problem, seed)
+        instance = random_instance(problem, seed)
         again = pl.load(instance.data())
         assert again == instance, seed
         assert again.data() == instance.data(), seed

@@ -9,12 +9,12 @@ from gpu_jobs import on_gpu
 from launch_plans import job, pipeline
 from layer_traces import DEVICE, LINKS
 from pytest import approx  # noqa: PT013
+from reference_optima.heterogeneous_training import optimum
 from traced_bytes import PEAKS, megatron, torchtitan
 
 import planner as pl
 from planner.models.costs.pricing import model_costs
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.models.heterogeneous_training.variants.enumeration import optimum
 
 COPY = 2 * 8 * 2048
 """Bytes per token of a copy of Qwen3-30B's routed tokens: 8 experts each, of hidden size 2048."""

@@ -4,6 +4,8 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from random_instances.gradient_compression import draw
+from reference_optima.gradient_compression import optimum
 from repeats import repeated
 from scipy.optimize import linprog
 
@@ -11,7 +13,6 @@ import planner as pl
 from planner.models.gradient_compression import certificate, check_certificate, evaluate
 from planner.models.gradient_compression.certificate import BudgetCertificate, PricesCertificate
 from planner.models.gradient_compression.evaluate import ChoicesPlan
-from planner.models.gradient_compression.samples import draw, optimum
 from planner.solvers.contract import Run
 from planner.solvers.gradient_compression.prices import relax
 

@@ -3,6 +3,7 @@
 import random
 
 import pytest
+from reference_optima.heterogeneous_training import optimum
 from repeats import ALL, all_but, repeated
 
 import planner as pl
@@ -13,7 +14,6 @@ from planner.models.heterogeneous_training.proofs.check import (
     period_refusal,
     work_bound,
 )
-from planner.models.heterogeneous_training.variants.enumeration import optimum
 from planner.solvers.heterogeneous_training.search.layouts.least_memory import least_memory_plan
 
 LORA = {"adapter": {"rank": 16}}

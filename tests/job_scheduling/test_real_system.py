@@ -5,10 +5,10 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from random_instances.job_scheduling import draw
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.models.job_scheduling.samples import draw
 
 FOLDER = Path(__file__).parents[2] / "instances/job_scheduling"
 SEEDS = [*range(10), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(10, 200))]

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from random_instances.job_scheduling import draw
+from reference_optima.job_scheduling import optimum
 from repeats import ALL, repeated
 
 import planner as pl
@@ -15,7 +17,6 @@ from planner.models.job_scheduling.certificate import certify, min_last_end, tot
 from planner.models.job_scheduling.instance import SECOND
 from planner.models.job_scheduling.plan import RULES, DispatchPlan
 from planner.models.job_scheduling.replay import Replay
-from planner.models.job_scheduling.samples import draw, optimum
 from planner.models.job_scheduling.table import table, timeline
 from planner.solvers.contract import Budget, Run
 from planner.solvers.job_scheduling import methods

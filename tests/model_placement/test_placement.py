@@ -5,6 +5,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from random_instances.model_placement import draw
 
 import planner as pl
 from benchmarks.subjects.inference.model_placement import fleet
@@ -13,7 +14,6 @@ from planner.models.model_placement.certificate import PricesCertificate
 from planner.models.model_placement.enumeration import optimum
 from planner.models.model_placement.plan import Placement
 from planner.models.model_placement.relaxation import pooled_knapsack
-from planner.models.model_placement.samples import draw
 from planner.solvers.contract import Run
 from planner.solvers.model_placement import fill, ilp
 

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from random_instances.network_split import draw
 
 import planner as pl
 from planner.models.network_split import check_certificate, evaluate
 from planner.models.network_split.certificate import EnumerationCertificate, FlowCertificate
 from planner.models.network_split.enumeration import optimum
 from planner.models.network_split.evaluate import SplitPlan
-from planner.models.network_split.samples import draw
 from planner.solvers.contract import Run
 from planner.solvers.network_split import ilp
 from planner.solvers.network_split.baselines import answer

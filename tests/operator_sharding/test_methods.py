@@ -2,12 +2,12 @@
 
 import numpy as np
 import pytest
+from random_instances.operator_sharding import draw
+from reference_optima.operator_sharding import every_plan
 from repeats import ALL, repeated
 
 import planner as pl
 from planner.models.operator_sharding import check_certificate, evaluate
-from planner.models.operator_sharding.enumeration import every_plan
-from planner.models.operator_sharding.samples import draw
 from planner.models.operator_sharding.tables.factors import Region
 from planner.models.operator_sharding.tables.messages import message_bound, message_count
 from planner.solvers.contract import Run

@@ -5,9 +5,9 @@ import math
 
 import numpy as np
 import pytest
+from random_instances.operator_sharding import draw
 
 import planner as pl
-from planner.models.operator_sharding.samples import draw
 
 # Embedding and head, four matrices of attention, two of the feed-forward block.
 PARAMETERS = 2 * 256 * 64 + 4 * 64 * 64 + 2 * 64 * 128

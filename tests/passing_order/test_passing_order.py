@@ -6,13 +6,14 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from random_instances.passing_order import draw
+from reference_optima.passing_order import optimum
 from repeats import ALL, repeated
 
 import planner as pl
 from planner.models.passing_order import check_certificate, evaluate
 from planner.models.passing_order.certificate import CasesCertificate, bottleneck_bound, event_heads
 from planner.models.passing_order.plan import OrdersPlan
-from planner.models.passing_order.samples import draw, optimum
 from planner.models.passing_order.table import table, timeline, waited_for
 from planner.solvers.contract import Budget, Run
 from planner.solvers.engines.cpsat import solve_cpsat

@@ -12,6 +12,7 @@ import pytest
 import yaml
 from answer_text import said
 from click.testing import CliRunner
+from random_instances.rank_placement import draw
 from repeats import ALL, repeated
 from scipy.optimize import linprog
 
@@ -23,7 +24,6 @@ from planner.models.rank_placement.certificate import counting_bound
 from planner.models.rank_placement.enumeration import optimum
 from planner.models.rank_placement.explain import explain
 from planner.models.rank_placement.plan import OrderPlan
-from planner.models.rank_placement.samples import draw
 from planner.solvers.contract import Budget, Run
 from planner.solvers.rank_placement.descent import Descent
 from planner.solvers.rank_placement.loads import Loads

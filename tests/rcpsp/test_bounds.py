@@ -2,13 +2,13 @@
 
 import numpy as np
 import pytest
+from random_instances.rcpsp import draw
 from repeats import repeated
 
 import planner as pl
 from planner.models.rcpsp import certificate as proofs
 from planner.models.rcpsp.bounds import best_bound, find_impossible
 from planner.models.rcpsp.check import check_certificate
-from planner.models.rcpsp.samples import draw
 from planner.models.rcpsp.search import optimum
 
 

@@ -3,15 +3,15 @@
 import numpy as np
 import pytest
 from project_brute_force import least
+from random_instances.rcpsp import draw, draw_modes, with_dates
+from reference_optima.rcpsp import optimum
 from repeats import repeated
 
 import planner as pl
 from planner.models.rcpsp import check_certificate, evaluate, explain, table, tardiness
 from planner.models.rcpsp.bounds import find_impossible
 from planner.models.rcpsp.certificate import BoundsCertificate, PathProof, TardinessProof
-from planner.models.rcpsp.enumeration import optimum
 from planner.models.rcpsp.plan import SchedulePlan
-from planner.models.rcpsp.samples import draw, draw_modes, with_dates
 from planner.models.rcpsp.table import timeline
 from planner.solvers.contract import Run
 from planner.solvers.rcpsp import branching, sgs

@@ -5,6 +5,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 from project_brute_force import has_plan
+from random_instances.rcpsp import draw_modes
+from reference_optima.rcpsp import optimum
 from repeats import repeated
 
 import planner as pl
@@ -13,10 +15,8 @@ from planner.formats import export_file, import_file
 from planner.models.rcpsp import check_certificate, evaluate, explain, tree
 from planner.models.rcpsp.bounds import find_impossible
 from planner.models.rcpsp.certificate import BoundsCertificate, ExcludedCertificate, PricesProof
-from planner.models.rcpsp.enumeration import optimum
 from planner.models.rcpsp.plan import ModesPlan, SchedulePlan
 from planner.models.rcpsp.prices import Priced
-from planner.models.rcpsp.samples import draw_modes
 from planner.models.rcpsp.scenarios import delays
 from planner.solvers.contract import Run
 from planner.solvers.rcpsp.modes.generation import improving

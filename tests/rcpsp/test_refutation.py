@@ -5,6 +5,7 @@ import itertools
 
 import numpy as np
 import pytest
+from random_instances.rcpsp import draw
 from repeats import repeated
 
 import planner as pl
@@ -15,7 +16,6 @@ from planner.models.rcpsp.explain import explain
 from planner.models.rcpsp.plan import SchedulePlan
 from planner.models.rcpsp.redundant import cumulative_constraints, cut_both_ends, in_units_of
 from planner.models.rcpsp.refutation import IN_ORDER, follows
-from planner.models.rcpsp.samples import draw
 from planner.models.rcpsp.search import optimum, search
 from planner.models.rcpsp.windows import frame, initial_windows, propagate
 from planner.solvers.rcpsp.shaving import improved_bounds, refute, refuted

@@ -3,6 +3,7 @@
 import itertools
 
 import numpy as np
+from reference_optima.rcpsp import optimum
 from repeats import repeated
 
 import planner as pl
@@ -10,7 +11,6 @@ from benchmarks.support.projects import job_shop
 from planner.models.rcpsp import check_certificate, evaluate
 from planner.models.rcpsp.certificate import BoundsCertificate, CliqueProof
 from planner.models.rcpsp.cliques import clique_value, one_machine
-from planner.models.rcpsp.enumeration import optimum
 from planner.models.rcpsp.plan import SchedulePlan
 from planner.solvers.contract import Budget, Run
 from planner.solvers.rcpsp import by_cpsat

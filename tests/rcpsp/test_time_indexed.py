@@ -5,6 +5,8 @@ from unittest import mock
 
 import numpy as np
 import pytest
+from random_instances.rcpsp import draw_modes, with_dates
+from reference_optima.rcpsp import optimum
 from repeats import repeated
 
 import planner as pl
@@ -12,9 +14,7 @@ from benchmarks.subjects.scheduling.rcpsp_modes import draw
 from benchmarks.support.projects import building_site
 from planner.models.rcpsp import check_certificate, evaluate, tardiness
 from planner.models.rcpsp.certificate import BoundsCertificate, OverrunProof, TardinessProof
-from planner.models.rcpsp.enumeration import optimum
 from planner.models.rcpsp.explain import _overrun_reason
-from planner.models.rcpsp.samples import draw_modes, with_dates
 from planner.solvers.contract import Run
 from planner.solvers.rcpsp.modes import genetic, steps
 from planner.solvers.rcpsp.modes.generation import improving

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from random_instances.wan_training import draw
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.models.wan_training.samples import draw
 
 replay = runpy.run_path(str(Path(__file__).with_name("reference.py")))["utilisation"]
 SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 100))]

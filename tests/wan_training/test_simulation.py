@@ -8,12 +8,12 @@ from typing import Any
 
 import numpy as np
 import pytest
+from random_instances.wan_training import draw
 from repeats import repeated
 
 import planner as pl
 from planner.models.wan_training import scalar_simulation
 from planner.models.wan_training.plan import SchedulePlan, allowed_variants, plan_of
-from planner.models.wan_training.samples import draw
 from planner.models.wan_training.simulation import makespan
 from planner.models.wan_training.timing import timing_of, transfer_seconds
 from planner.models.wan_training.utilisation import curve_of

@@ -4,13 +4,13 @@ from typing import Any
 
 import numpy as np
 import pytest
+from random_instances.wan_training import draw
 from repeats import repeated
 
 import planner as pl
 from planner.models.wan_training import check_certificate
 from planner.models.wan_training.certificate import EnumerationCertificate
 from planner.models.wan_training.costs import candidates, score_plan
-from planner.models.wan_training.samples import draw
 from planner.models.wan_training.verification import objective_of, optimum, variants_within_limits
 from planner.solvers.contract import Run
 from planner.solvers.wan_training import exhaustive

@@ -1,1 +1,1 @@
-"""Other instances, for studies and tests: random `samples`, and what-if `scenarios`."""
+"""Variants of instances: what-if `scenarios`, and the `warm_start` of a changed instance."""

@@ -1,1 +1,1 @@
-"""For studies and tests: random `samples`, `scenarios`, and the optimum by `enumeration`."""
+"""Variants of instances for studies: `scenarios`."""

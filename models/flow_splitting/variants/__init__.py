@@ -1,1 +1,1 @@
-"""Instances for studies and tests: failure scenarios, their symmetries, and random samples."""
+"""Variants of instances for studies: failure scenarios and their symmetries."""

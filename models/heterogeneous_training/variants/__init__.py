@@ -1,1 +1,1 @@
-"""Random `samples`, failure `scenarios` and brute-force `enumeration`, for studies and tests."""
+"""Variants of instances for studies: failure `scenarios`."""

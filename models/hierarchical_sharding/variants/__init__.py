@@ -1,1 +1,1 @@
-"""For studies and tests: random instances, what-if scenarios and reference optima."""
+"""Variants of instances: what-if `scenarios`, and the `warm_start` of a changed instance."""

@@ -11,7 +11,5 @@ PROBLEM = Problem(
     models="planner.models.checkpoint_resharding",
     solvers="planner.solvers.checkpoint_resharding",
     expand="planner.models.checkpoint_resharding.expand:expand",
-    samples="planner.models.checkpoint_resharding.samples:draw",
-    enumerate_optimum="planner.models.checkpoint_resharding.enumeration:optimum",
     instances="instances/checkpoint_resharding",
 )

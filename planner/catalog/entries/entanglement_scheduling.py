@@ -13,7 +13,6 @@ PROBLEM = Problem(
     unversioned_data={"mode": "timetable"},
     models="planner.models.entanglement_scheduling",
     solvers="planner.solvers.entanglement_scheduling",
-    samples="planner.models.entanglement_scheduling.variants.samples:draw",
     enumerate_optimum="planner.models.entanglement_scheduling.proofs.enumeration:optimum",
     report="planner.models.entanglement_scheduling.reporting.report:report",
     scenarios={

@@ -14,7 +14,6 @@ PROBLEM = Problem(
     solvers="planner.solvers.flow_splitting",
     expand="planner.models.flow_splitting.input.expand:expand",
     labelled="planner.formats.flow_splitting.plans.labelled",
-    samples="planner.models.flow_splitting.variants.samples:draw",
     enumerate_optimum="planner.models.flow_splitting.proofs.enumeration:optimum",
     scenarios={
         "single_link_failures": f"{_SCENARIOS}:single_link_failures",

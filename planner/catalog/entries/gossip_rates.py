@@ -12,7 +12,6 @@ PROBLEM = Problem(
     solvers="planner.solvers.gossip_rates",
     expand="planner.models.gossip_rates.input.expand:expand",
     combinatorial=False,
-    samples="planner.models.gossip_rates.variants.samples:draw",
     scenarios={
         "link_losses": "planner.models.gossip_rates.variants.scenarios:link_losses",
         "node_losses": "planner.models.gossip_rates.variants.scenarios:node_losses",

@@ -11,7 +11,6 @@ PROBLEM = Problem(
     models="planner.models.model_placement",
     solvers="planner.solvers.model_placement",
     expand="planner.models.model_placement.expand:expand",
-    samples="planner.models.model_placement.samples:draw",
     enumerate_optimum="planner.models.model_placement.enumeration:optimum",
     from_table="planner.models.model_placement.from_table:from_table",
     formulations={"linear": "planner.solvers.model_placement.formulation:LINEAR"},

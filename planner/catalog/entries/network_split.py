@@ -10,7 +10,6 @@ PROBLEM = Problem(
     schema_version=2,
     models="planner.models.network_split",
     solvers="planner.solvers.network_split",
-    samples="planner.models.network_split.samples:draw",
     enumerate_optimum="planner.models.network_split.enumeration:optimum",
     from_table="planner.models.network_split.from_table:from_table",
     formulations={"linear": "planner.solvers.network_split.formulation:LINEAR"},

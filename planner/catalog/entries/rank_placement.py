@@ -12,7 +12,6 @@ PROBLEM = Problem(
     solvers="planner.solvers.rank_placement",
     combinatorial=False,
     expand="planner.models.rank_placement.expand:expand",
-    samples="planner.models.rank_placement.samples:draw",
     enumerate_optimum="planner.models.rank_placement.enumeration:optimum",
     from_table="planner.models.rank_placement.table:from_table",
     from_text="planner.models.rank_placement.table:from_host_file",

@@ -11,7 +11,6 @@ PROBLEM = Problem(
     models="planner.models.wan_training",
     solvers="planner.solvers.wan_training",
     expand="planner.models.wan_training.expand:expand",
-    samples="planner.models.wan_training.samples:draw",
     enumerate_optimum="planner.models.wan_training.verification:optimum",
     instances="instances/wan_training",
     main_exports={"variants-csv": "variants.csv"},

@@ -4,13 +4,13 @@ import collections
 
 import numpy as np
 import pytest
+from random_instances.entanglement_scheduling import draw
 from repeats import repeated
 
 from planner.models.entanglement_scheduling.evaluate import evaluate
 from planner.models.entanglement_scheduling.plan import SchedulePlan
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
 from planner.models.entanglement_scheduling.reporting.report import repetitions_for
-from planner.models.entanglement_scheduling.variants.samples import draw
 
 WINDOWS = [(2, 6), (8, 16)]
 """Lengths and periods of two tasks that fit one qubit only with inserted idle time."""

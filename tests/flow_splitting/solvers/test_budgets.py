@@ -4,6 +4,7 @@ import dataclasses
 
 import numpy as np
 import pytest
+from random_instances import flow_splitting as samples
 from small_graphs import graph
 
 import planner as pl
@@ -11,7 +12,6 @@ from planner.api.request import Request
 from planner.api.running import run_method
 from planner.models.base.grouping import order_by
 from planner.models.flow_splitting import Instance
-from planner.models.flow_splitting.variants import samples
 from planner.solvers.contract import Answer, Budget, Method, Run
 from planner.solvers.flow_splitting import METHODS
 from planner.solvers.flow_splitting.common import flow_classes

@@ -2,11 +2,11 @@
 
 import numpy as np
 import pytest
+from random_instances import flow_splitting as samples
 from repeats import ALL, repeated
 
 from planner.models.flow_splitting import Instance
 from planner.models.flow_splitting.proofs.enumeration import optimum
-from planner.models.flow_splitting.variants import samples
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.baselines import ecmp, ethereal, greedy_online, lpt
 from planner.solvers.flow_splitting.search.fabric import routing

@@ -5,12 +5,12 @@ import math
 import networkx as nx
 import numpy as np
 import pytest
+from random_instances.gossip_rates import draw
 
 import planner as pl
 from planner.models.gossip_rates.input.families import edges_of, node_count
 from planner.models.gossip_rates.input.fields import Family
 from planner.models.gossip_rates.plan import MatchingPlan, RatesPlan
-from planner.models.gossip_rates.variants.samples import draw
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
 GRAPHS = {

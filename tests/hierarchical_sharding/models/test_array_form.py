@@ -2,10 +2,10 @@
 
 import numpy as np
 import pytest
+from random_instances.hierarchical_sharding import draw
 
 import planner as pl
 from planner.models.hierarchical_sharding.hierarchy.divisors import divisors
-from planner.models.hierarchical_sharding.variants.samples import draw
 
 JOB = {
     "problem": "hierarchical_sharding",

@@ -5,6 +5,7 @@ import math
 
 import numpy as np
 import pytest
+from random_instances.hierarchical_sharding import draw
 from repeats import repeated
 
 import planner as pl
@@ -12,7 +13,6 @@ from planner.models.hierarchical_sharding.costs.uniform import PlanSpace
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.evaluation.groups import by_first_device
 from planner.models.hierarchical_sharding.plan import MixedPlan, Sharding, Share, UniformPlan
-from planner.models.hierarchical_sharding.variants.samples import draw
 from planner.solvers.hierarchical_sharding.common.options import all_options
 
 

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from reference_optima.hierarchical_sharding import optimum
 
 import planner as pl
 from planner.models.base.errors import CapabilityError
 from planner.models.hierarchical_sharding.hierarchy.divisors import DegreeVectors
 from planner.models.hierarchical_sharding.plan import MixedPlan
-from planner.models.hierarchical_sharding.variants.enumeration import optimum
 from planner.solvers.contract import Budget, Run, first_fit
 from planner.solvers.hierarchical_sharding.baselines import amsp
 from planner.solvers.hierarchical_sharding.common.level_dp import why_no_levels

@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from random_instances.entanglement_scheduling import draw
 from repeats import repeated
 
 from planner.models.entanglement_scheduling.evaluation.qubit_assignment import (
@@ -10,7 +11,6 @@ from planner.models.entanglement_scheduling.evaluation.qubit_assignment import (
 )
 from planner.models.entanglement_scheduling.evaluation.timetable import build_timetable
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
-from planner.models.entanglement_scheduling.variants.samples import draw
 
 
 def is_sound(begin, end, names, slots):

@@ -5,6 +5,7 @@ from fractions import Fraction
 
 import numpy as np
 import pytest
+from random_instances.entanglement_scheduling import draw
 from repeats import repeated
 from scipy.optimize import linprog
 
@@ -23,7 +24,6 @@ from planner.models.entanglement_scheduling.proofs.utilisation import (
     shortest_bound,
     value_grid,
 )
-from planner.models.entanglement_scheduling.variants.samples import draw
 
 EPS = 1e-12
 

@@ -4,6 +4,7 @@ import itertools
 from dataclasses import replace
 
 import numpy as np
+from random_instances.entanglement_scheduling import draw
 from repeats import repeated
 
 from planner.models.entanglement_scheduling.compiled.shape import Shape, levels_of
@@ -15,7 +16,6 @@ from planner.models.entanglement_scheduling.proofs.conflicts import (
     free_phases,
 )
 from planner.models.entanglement_scheduling.proofs.enumeration import _StartTimeSearch
-from planner.models.entanglement_scheduling.variants.samples import draw
 
 ZERO = {"jitter": "zero"}
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
+from random_instances.entanglement_scheduling import draw
 from repeats import repeated
 
 from planner.models.entanglement_scheduling.evaluate import evaluate
@@ -32,7 +33,6 @@ from planner.models.entanglement_scheduling.reporting.rejected.record import (
     describe_fixes,
 )
 from planner.models.entanglement_scheduling.reporting.report import quality_table, report
-from planner.models.entanglement_scheduling.variants.samples import draw
 
 
 def test_a_rejection_says_whether_a_lower_rate_or_one_more_qubit_would_admit_it(one_qubit, plan):

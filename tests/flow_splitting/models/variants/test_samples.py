@@ -5,6 +5,7 @@ from importlib import resources
 import numpy as np
 import pytest
 import yaml
+from random_instances.flow_splitting import draw
 from repeats import ALL, repeated
 
 import planner as pl
@@ -13,7 +14,6 @@ from planner.models.flow_splitting.network.traffic import AllPairs
 from planner.models.flow_splitting.proofs.bounds import best_simple_proof
 from planner.models.flow_splitting.proofs.enumeration import optimum
 from planner.models.flow_splitting.proofs.reachability import find_unreachable
-from planner.models.flow_splitting.variants.samples import draw
 
 
 def sample(seed):

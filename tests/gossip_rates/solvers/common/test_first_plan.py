@@ -2,10 +2,10 @@
 
 import numpy as np
 import pytest
+from random_instances.gossip_rates import draw
 
 import planner as pl
 from planner.models.gossip_rates import check_certificate, evaluate
-from planner.models.gossip_rates.variants.samples import draw
 from planner.solvers.contract import Budget, Run
 from planner.solvers.gossip_rates.common.initial_plan import (
     distance_certificate,

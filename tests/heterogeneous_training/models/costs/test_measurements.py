@@ -8,6 +8,7 @@ import shlex
 import numpy as np
 import pytest
 from click.testing import CliRunner
+from reference_optima.heterogeneous_training import _pipeline_plans, optimum
 from repeats import ALL, repeated
 
 import planner as pl
@@ -28,7 +29,6 @@ from planner.models.heterogeneous_training.proofs.certificate import (
     PeriodCertificate,
 )
 from planner.models.heterogeneous_training.proofs.check import check_certificate
-from planner.models.heterogeneous_training.variants.enumeration import _pipeline_plans, optimum
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 

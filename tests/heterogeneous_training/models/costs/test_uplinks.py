@@ -7,7 +7,9 @@ import numpy as np
 import pytest
 import yaml
 from launch_plans import pipeline
+from random_instances.heterogeneous_training import draw
 from random_switches import random_switches
+from reference_optima.heterogeneous_training import optimum
 from repeats import repeated
 
 import planner as pl
@@ -24,8 +26,6 @@ from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePl
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.simulation.traffic.per_gpu import gpu_traffic
 from planner.models.heterogeneous_training.simulation.traffic.workload import training_traffic
-from planner.models.heterogeneous_training.variants.enumeration import optimum
-from planner.models.heterogeneous_training.variants.samples import draw
 from planner.models.topologies.training_traffic import phases
 
 GPUS = 2

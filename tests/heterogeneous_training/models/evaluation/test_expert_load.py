@@ -6,12 +6,12 @@ import re
 
 import pytest
 from lost_worker import rescued
+from reference_optima.heterogeneous_training import optimum
 from repeats import repeated
 
 import planner as pl
 from planner.api.training.stored import question_of
 from planner.api.training.trials import identity
-from planner.models.heterogeneous_training.variants.enumeration import optimum
 from planner.results.instance import known_instance
 from planner.studies.running import backlog
 

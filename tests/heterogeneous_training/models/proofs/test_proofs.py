@@ -4,6 +4,8 @@ from itertools import count, islice, product
 
 import numpy as np
 import pytest
+from random_instances.heterogeneous_training import draw
+from reference_optima.heterogeneous_training import optimum, plans_of
 from repeats import repeated
 
 import planner as pl
@@ -29,8 +31,6 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling impo
 from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import bounded_configurations
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
-from planner.models.heterogeneous_training.variants.enumeration import optimum, plans_of
-from planner.models.heterogeneous_training.variants.samples import draw
 from planner.solvers.heterogeneous_training.search.profiles.state import ProfileSearch
 
 

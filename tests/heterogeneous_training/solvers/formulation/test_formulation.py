@@ -7,12 +7,12 @@ from pathlib import Path
 import highspy
 import numpy as np
 import pytest
+from random_instances.heterogeneous_training import draw
 from repeats import ALL, repeated
 
 import planner as pl
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
-from planner.models.heterogeneous_training.variants.samples import draw
 from planner.solvers.contract import Budget, Run
 from planner.solvers.engines.pulp_engine import solve_pulp
 from planner.solvers.heterogeneous_training.formulation import schedule

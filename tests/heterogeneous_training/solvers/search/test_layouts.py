@@ -5,6 +5,7 @@ from itertools import combinations, islice, pairwise, product
 import numpy as np
 import pytest
 from random_switches import random_switches
+from reference_optima.heterogeneous_training import optimum, plans_of
 from repeats import repeated
 
 import planner as pl
@@ -21,7 +22,6 @@ from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.models.heterogeneous_training.search_space.critical_paths import path_bounds
 from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
-from planner.models.heterogeneous_training.variants.enumeration import optimum, plans_of
 from planner.models.heterogeneous_training.view import Configuration
 
 

@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator
 
 import numpy as np
 import pytest
+from random_instances.hierarchical_sharding import draw
+from reference_optima.hierarchical_sharding import optimum
 from repeats import ALL, repeated
 
 import planner as pl
@@ -29,8 +31,6 @@ from planner.models.hierarchical_sharding.plan import (
 from planner.models.hierarchical_sharding.proofs.certificate import EnumerationCertificate
 from planner.models.hierarchical_sharding.proofs.check import check_certificate
 from planner.models.hierarchical_sharding.proofs.lagrangian import min_allowed_memory, mixed_bound
-from planner.models.hierarchical_sharding.variants.enumeration import optimum
-from planner.models.hierarchical_sharding.variants.samples import draw
 from planner.models.hierarchical_sharding.view import COLLECTIVES, View
 from planner.solvers.contract import Run
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import certify, find_optimum

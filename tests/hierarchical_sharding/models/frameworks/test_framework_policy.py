@@ -4,6 +4,8 @@ import math
 
 import numpy as np
 import pytest
+from random_instances.hierarchical_sharding import draw
+from reference_optima.hierarchical_sharding import optimum
 from repeats import repeated
 
 import planner as pl
@@ -12,8 +14,6 @@ from planner.models.hierarchical_sharding.frameworks.rules import refusal
 from planner.models.hierarchical_sharding.plan import MixedPlan, Sharding, Share
 from planner.models.hierarchical_sharding.proofs.check import check_certificate
 from planner.models.hierarchical_sharding.proofs.lagrangian import min_allowed_memory
-from planner.models.hierarchical_sharding.variants.enumeration import optimum
-from planner.models.hierarchical_sharding.variants.samples import draw
 from planner.solvers.contract import Run
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import (
     find_optimum,

@@ -4,6 +4,8 @@ import math
 
 import numpy as np
 import pytest
+from random_instances.hierarchical_sharding import draw
+from reference_optima.hierarchical_sharding import optimum
 from repeats import repeated
 
 import planner as pl
@@ -16,8 +18,6 @@ from planner.models.hierarchical_sharding.proofs.certificate import (
     PolicyCertificate,
 )
 from planner.models.hierarchical_sharding.proofs.check import check_certificate
-from planner.models.hierarchical_sharding.variants.enumeration import optimum
-from planner.models.hierarchical_sharding.variants.samples import draw
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import certify, find_optimum
 
 LAYERS = {"classes": [{"name": "layer", "count": 10, "parameters": 1e8, "unit_parameters": 0}]}

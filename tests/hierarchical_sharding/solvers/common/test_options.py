@@ -4,11 +4,11 @@ import dataclasses
 
 import numpy as np
 import pytest
+from random_instances.hierarchical_sharding import draw
 from repeats import ALL, repeated
 
 import planner as pl
 from planner.models.hierarchical_sharding.proofs.lagrangian import minima
-from planner.models.hierarchical_sharding.variants.samples import draw
 from planner.solvers.hierarchical_sharding.common.options import (
     class_options,
     option_count,

@@ -5,13 +5,13 @@ from itertools import combinations_with_replacement, pairwise, product
 
 import numpy as np
 import pytest
+from random_instances.hierarchical_sharding import draw
+from reference_optima.hierarchical_sharding import optimum
 from repeats import repeated
 
 import planner as pl
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.plan import UniformPlan
-from planner.models.hierarchical_sharding.variants.enumeration import optimum
-from planner.models.hierarchical_sharding.variants.samples import draw
 from planner.solvers.contract import Budget, Run
 from planner.solvers.engines.pulp_engine import solve_pulp
 from planner.solvers.hierarchical_sharding.common.level_dp import why_no_levels

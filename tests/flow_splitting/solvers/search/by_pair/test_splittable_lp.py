@@ -2,11 +2,11 @@
 
 import numpy as np
 import pytest
+from random_instances import flow_splitting as samples
 from repeats import repeated
 
 from planner.models.flow_splitting import Instance
 from planner.models.flow_splitting.proofs.enumeration import optimum
-from planner.models.flow_splitting.variants import samples
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.methods import solve_from_scratch as solve
 from planner.solvers.flow_splitting.search.by_pair import flow_lp, rounding, splittable_lp

@@ -4,11 +4,11 @@ import itertools
 
 import numpy as np
 import pytest
+from random_instances import flow_splitting as samples
 from repeats import repeated
 
 from planner.models.flow_splitting import Instance
 from planner.models.flow_splitting.proofs.bounds import degree_bound
-from planner.models.flow_splitting.variants import samples
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.common.heuristics.list_scheduling import list_schedule
 from planner.solvers.flow_splitting.common.subflows import max_link_time, no_subflows

@@ -2,13 +2,13 @@
 
 import numpy as np
 import pytest
+from random_instances import flow_splitting as samples
 from small_graphs import graph
 
 from planner.models.flow_splitting import Instance
 from planner.models.flow_splitting.proofs.bounds import arc_metric_bound, counting_bound
 from planner.models.flow_splitting.proofs.enumeration import optimum
 from planner.models.flow_splitting.proofs.metric import widest_time
-from planner.models.flow_splitting.variants import samples
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.common.flow_classes import group_flows
 from planner.solvers.flow_splitting.formulation.graph_ilp import build_graph_ilp

@@ -4,6 +4,7 @@ import itertools
 
 import numpy as np
 import pytest
+from random_instances.flow_splitting import COLLECTIVES
 from repeats import ALL, repeated
 from scipy.optimize import linprog
 
@@ -12,7 +13,6 @@ from planner.models.flow_splitting import check_certificate, evaluate
 from planner.models.flow_splitting.network.traffic import AllPairs
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.models.flow_splitting.reporting.explain import explain
-from planner.models.flow_splitting.variants.samples import COLLECTIVES
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.baselines import ecmp
 from planner.solvers.flow_splitting.search.graph import (

@@ -2,12 +2,12 @@
 
 import numpy as np
 import pytest
+from random_instances import flow_splitting as samples
 from repeats import repeated
 from small_graphs import arc_optimum, graph
 
 from planner.models.flow_splitting import Instance
 from planner.models.flow_splitting.proofs.enumeration import optimum
-from planner.models.flow_splitting.variants import samples
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.common.trees import shortest_trees
 from planner.solvers.flow_splitting.formulation.decomposition import FlowDecomposer

@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from random_instances.gossip_rates import draw
 from repeats import ALL, repeated
 
 import planner as pl
@@ -22,7 +23,6 @@ from planner.models.gossip_rates.laplacian.matrices import (
 )
 from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate
-from planner.models.gossip_rates.variants.samples import draw
 from planner.solvers.contract import Budget, Run
 from planner.solvers.gossip_rates.baselines import d_optimal
 from planner.solvers.gossip_rates.search.large import embedding, unfolding

@@ -1,4 +1,4 @@
-"""Small random instances of batch overlap, and their optimum by brute force, for tests.
+"""The optimum of batch overlap, by brute force.
 
 An arc a -> b of *height* h says that task a ends before task b starts h layers later; its length is
 time[a] - h * period. A period is feasible if the pairs of tasks that share a resource can be given
@@ -6,7 +6,6 @@ heights without a cycle of positive length.
 """
 
 from statistics import fmean
-from typing import Any
 
 import numpy as np
 
@@ -16,29 +15,6 @@ from planner.models.batch_overlap.layer import Layer
 
 MAX_ENUMERATED_TASKS = 10
 BISECTION_STEPS = 45
-
-
-def draw(rng: np.random.Generator) -> dict[str, Any]:
-    """Return three or four operations, some on branches, as a user would write them."""
-    operations = []
-    for index in range(rng.integers(3, 5)):
-        times = {str(size): f"{rng.integers(1, 30) * size + 5} us" for size in (1, 2, 3, 4)}
-        after = None
-        if index > 0 and rng.random() < 0.3:
-            after = [f"op{rng.integers(index)}"]
-        resource = "network" if index % 2 else "compute"
-        operations.append(
-            {"name": f"op{index}", "resource": resource, "times": times, "after": after}
-        )
-
-    return {
-        "problem": "batch_overlap",
-        "schema_version": 1,
-        "name": "sample",
-        "batch": [2, 4],
-        "operations": operations,
-        "slowdown": {"network": rng.uniform(1, 1.3)},
-    }
 
 
 def optimum(instance: Fields) -> float | None:

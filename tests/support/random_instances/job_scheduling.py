@@ -1,18 +1,8 @@
-"""Small random instances for tests, and their optimum over all priority orders of the jobs."""
+"""Small random instances of job scheduling."""
 
-from itertools import permutations
 from typing import Any
 
 import numpy as np
-
-from planner.models.job_scheduling.evaluate import BY_RANK
-from planner.models.job_scheduling.instance import JobScheduling
-from planner.models.job_scheduling.plan import DispatchPlan
-from planner.models.job_scheduling.replay import Replay
-
-SCOPES = (BY_RANK,)
-"""The plans over which `optimum` is the best: those with a fixed priority for every job."""
-_MAX_ENUMERATED_JOBS = 6
 
 
 def draw(rng: np.random.Generator) -> dict[str, Any]:
@@ -46,22 +36,3 @@ def _draw_stage(rng: np.random.Generator, index: int) -> dict[str, Any]:
     if rng.integers(2) == 0:
         return {**stage, "tasks": len(times), "task_time": times[0]}
     return {**stage, "task_times": times}
-
-
-def optimum(instance: JobScheduling) -> float | None:
-    """Return the best objective of all orders; `None` above six jobs or if none meets the limit."""
-    view = instance.view
-    if len(view.names) > _MAX_ENUMERATED_JOBS:
-        return None
-
-    minimises_executors = instance.objective == "executors"
-    fewest = 1 if minimises_executors else instance.executors
-    for executors in range(fewest, instance.executors + 1):
-        plans = (
-            DispatchPlan(executors=executors, rule="order", order=order)
-            for order in permutations(view.names)
-        )
-        best_total = min(Replay(instance, plan).total for plan in plans)
-        if best_total <= view.allowed:
-            return executors if minimises_executors else view.mean(best_total)
-    return None

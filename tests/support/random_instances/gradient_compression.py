@@ -1,10 +1,8 @@
-"""Small random instances of gradient compression, and their optimum by brute force, for tests."""
+"""Small random instances of gradient compression."""
 
 from typing import Any
 
 import numpy as np
-
-from planner.models.gradient_compression.instance import GradientCompression
 
 
 def draw(rng: np.random.Generator) -> dict[str, Any]:
@@ -32,18 +30,3 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "objective": str(rng.choice(["size", "finish_time"])),
         "link": {"bandwidth": "1 MB/s", "latency": f"{rng.integers(3)} ms"},
     }
-
-
-def optimum(instance: GradientCompression) -> float | None:
-    """Return the minimum objective, or `None` if no plan is within the error budget."""
-    view = instance.view
-
-    # The total error and the finish time of every plan for the layers so far. If the objective is
-    # the size, costs are bytes and release times are zero, so the finish time is the total size.
-    error = np.zeros(1)
-    finish = np.zeros(1)
-    for errors, costs, release in zip(view.error, view.cost, view.release, strict=True):
-        error = np.add.outer(error, errors).ravel()
-        finish = np.add.outer(np.maximum(finish, release), costs).ravel()
-
-    return min(finish[error <= instance.error_limit].tolist(), default=None)

@@ -1,0 +1,1 @@
+"""For each problem, `draw(rng)` returns the data of a small random instance."""

@@ -1,0 +1,1 @@
+"""For each problem that ships no enumeration, `optimum(instance)` solves it by brute force."""
