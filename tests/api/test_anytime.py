@@ -7,6 +7,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from dummy_hooks import patch_solver
 
 import planner as pl
 from planner.api import anytime
@@ -45,7 +46,7 @@ def auto(data, monkeypatch):
             Method(name=f"m{at}", proves=proves, summary="", entry="", follows=lambda _: True)
             for at in range(methods or len(script))
         ]
-        monkeypatch.setattr("planner_dummy.solvers.METHODS", tuple(chain))
+        patch_solver(monkeypatch, methods=tuple(chain))
         solve.calls = calls = []
 
         def runner(method, instance, asked, *, previous, elapsed):

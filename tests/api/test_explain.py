@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from dummy_hooks import patch_model
 
 import planner as pl
 from planner.models.base.evaluation import Reason
@@ -65,13 +66,11 @@ def _interrupt(*heard: object) -> None:
 def test_the_explain_hook_of_a_problem_replaces_the_generic_text(
     data: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    import planner_dummy.models as package
-
     def hook(instance: Any, plan: Any, certificate: Any) -> list[Reason]:
         where = f"{instance.name}, {plan.kind}, {certificate.kind}"
         return [Reason(code="own", constraint="numbers", where=where, message="Own words.")]
 
-    monkeypatch.setattr(package, "explain", hook, raising=False)
+    patch_model(monkeypatch, explain=hook)
     found = pl.explain(pl.solve(data))
     assert [reason.where for reason in found.reasons] == ["five numbers, explicit, price"]
     assert "Own words." in str(found)

@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from dummy_hooks import patch_solver
 
 import planner as pl
 from planner.results import recompute as module
@@ -18,11 +19,7 @@ EXPIRED = 1e-9
 @pytest.fixture
 def slow(dummy_problem: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The dummy problem says that each of its re-checks takes long."""
-    import planner_dummy.solvers as package
-
-    monkeypatch.setattr(
-        package, "verification_seconds", lambda instance, answer: 60.0, raising=False
-    )
+    patch_solver(monkeypatch, verification_seconds=lambda instance, answer: 60.0)
 
 
 def test_verification_in_a_worker_gives_the_same_result(slow: None, data: dict[str, Any]) -> None:
@@ -78,13 +75,11 @@ def test_an_unverified_certificate_leaves_the_objective_without_a_bound(
 def test_one_ctrl_c_ends_verification_and_keeps_the_plan(
     dummy_problem: Path, data: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    import planner_dummy.solvers as package
-
     def press(instance: Any, answer: Any) -> float:
         signal.raise_signal(signal.SIGINT)
         return 60.0
 
-    monkeypatch.setattr(package, "verification_seconds", press, raising=False)
+    patch_solver(monkeypatch, verification_seconds=press)
     result = pl.solve(data)
     assert (result.status, result.stopped_by, result.has_plan) == ("unknown", "interrupt", True)
 

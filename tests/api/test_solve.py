@@ -7,6 +7,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from dummy_hooks import patch_model, patch_solver
 
 import planner as pl
 from planner.solvers.contract import Answer, Method, Progress
@@ -25,7 +26,7 @@ def plant(dummy_problem: Path, monkeypatch: pytest.MonkeyPatch) -> Planted:
         entry = "planner_dummy.solvers.methods:planted"
         method = Method(**{"name": "planted", "proves": "exact", "summary": "", "entry": entry}
                         | about)  # fmt: skip
-        monkeypatch.setattr(package, "METHODS", (*package.METHODS, method))
+        patch_solver(monkeypatch, methods=(*package.SOLVER.methods, method))
 
     return add
 
@@ -227,13 +228,12 @@ class TestPrevious:
         self, data: dict[str, Any], monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """What the problem's own `changes` counts is a metric, and appears in the notes."""
-        import planner_dummy.models as package
 
         def hook(old: Any, new: Any) -> int:
             return len(set(new.chosen.tolist()) - set(old.chosen.tolist()))
 
         old = pl.solve(data)
-        monkeypatch.setattr(package, "changes", hook, raising=False)
+        patch_model(monkeypatch, changes=hook)
         better = pl.solve({**data, "numbers": [5, 3, 2, 1, 9]}, previous=old)
         assert better.metrics["changed_parts"] == 1
         assert better.provenance.notes[-1].endswith("replaced by a better one; 1 part changed.")

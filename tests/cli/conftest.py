@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
+from dummy_hooks import patch_solver
 
 from planner.cli.main import main
 
@@ -65,7 +66,7 @@ def add_method(dummy_problem: Path, monkeypatch: pytest.MonkeyPatch) -> Callable
             entry=f"planner_dummy.solvers.methods:{name}",
         )
         monkeypatch.setattr(methods, name, function, raising=False)
-        monkeypatch.setattr(solvers, "METHODS", (*solvers.METHODS, method))
+        patch_solver(monkeypatch, methods=(*solvers.SOLVER.methods, method))
 
     return add
 

@@ -75,11 +75,11 @@ def check_one(problem: pl.Problem, instance: pl.Instance, method: pl.Method | No
             assert abs(result.value - optimum) <= 1e-6 * abs(optimum)
 
 
-def test_every_shipped_problem_has_samples_and_all_but_two_an_enumeration() -> None:
+def test_every_shipped_problem_has_samples_and_all_but_one_an_enumeration() -> None:
     shipped = [problem for problem in PROBLEMS if problem.models.startswith("planner.")]
     assert all(map(samples_of, shipped))
     without = {problem.name for problem in shipped if enumeration_of(problem) is None}
-    assert without == {"gossip_rates", "wan_training"}
+    assert without == {"gossip_rates"}
 
 
 @samples(15, in_ci=3, further=[("model_placement", 25), ("model_placement", 35)])

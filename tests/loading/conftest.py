@@ -13,6 +13,7 @@ from planner.catalog import Problem, registry
 from planner.loading import load_instance
 from planner.models.base.errors import Finding, InputError, Issue
 from planner.models.base.instance import Instance
+from planner.models.base.problem_model import ProblemModel
 from planner.models.base.quantities import Rate, Size
 from planner.models.base.record import Count, Name, Number, Record
 from planner.models.base.sidecar import Sidecar
@@ -89,7 +90,9 @@ def from_two(data: dict[str, Any]) -> dict[str, Any]:
 def depot(monkeypatch: pytest.MonkeyPatch) -> Problem:
     """Put the problem `depot` into the catalog, beside the real ones."""
     package = ModuleType("depot_models")
-    package.Instance = Depot  # type: ignore[attr-defined]
+    package.MODEL = ProblemModel(  # These tests only load instances.
+        instance=Depot, plans=(), certificates=(), evaluate=None, check_certificate=None
+    )
     package.from_one, package.from_two = from_one, from_two  # type: ignore[attr-defined]
     monkeypatch.setitem(sys.modules, "depot_models", package)
     problem = Problem(

@@ -1,7 +1,4 @@
-"""A problem is declared by `MODEL` and `SOLVER`, or by the names that released plug-ins export.
-
-`tests/dummy_problem` has the released form, so the conformance suite also runs that end to end.
-"""
+"""A problem is declared by `MODEL` and `SOLVER`; a plug-in may export their members by name."""
 
 import dataclasses
 import re
@@ -16,6 +13,7 @@ PLANNER = Path(__file__).parents[2] / "planner"
 BUILT_IN = [problem for problem in problems() if problem.models.startswith("planner.")]
 MODEL_HOOKS = "evaluate check_certificate table explain changes listed carry_over"
 SOLVER_HOOKS = "choose variants contender compared running_plan verification_seconds explain"
+SOLVER_HOOKS += " headline figures"
 
 
 def test_shared_code_reads_hooks_only_through_the_records():
@@ -72,18 +70,3 @@ def test_every_released_name_of_a_plug_in_is_read(released_plug_in):
     for file, record in zip(files, (model, problem.solver), strict=True):
         for name in files[file].split():
             assert getattr(record, name)() == (file, name)
-
-
-@pytest.mark.parametrize("first", range(4))
-def test_the_headline_of_a_plug_in_is_found_in_the_released_order(released_plug_in, first):
-    files = [
-        "old_solvers/__init__",
-        "old_solvers/headline",
-        "old_models/__init__",
-        "old_models/headline",
-    ][first:]
-    problem = released_plug_in(dict.fromkeys(files, "headline figures"))
-    # Importing `headline.py` would replace a function of that name in its package.
-    for _ in range(2):
-        assert problem.solver.headline() == (files[0], "headline")
-        assert problem.solver.figures() == (files[0], "figures")

@@ -5,6 +5,7 @@ import json
 import numpy as np
 import pytest
 from click.testing import CliRunner
+from dummy_hooks import patch_model
 
 import planner as pl
 from planner.cli.main import main
@@ -22,8 +23,8 @@ def evaluator_finds(dummy_problem, monkeypatch):
     from planner_dummy import models
 
     def patch(**fields):
-        evaluate = models.evaluate
-        monkeypatch.setattr(models, "evaluate", lambda *x: evaluate(*x).model_copy(update=fields))
+        evaluate = models.MODEL.evaluate
+        patch_model(monkeypatch, evaluate=lambda *x: evaluate(*x).model_copy(update=fields))
 
     return patch
 

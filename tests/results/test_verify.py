@@ -9,6 +9,7 @@ from typing import Any, NoReturn
 
 import numpy as np
 import pytest
+from dummy_hooks import patch_model
 
 import planner as pl
 from planner.results.document import seal
@@ -263,14 +264,12 @@ def test_a_feasible_baseline_that_beats_the_certified_bound_is_refuted(
 def test_an_overflow_in_the_evaluator_is_a_violation(
     solved: Solved, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    import planner_dummy.models as package
-
     result = solved()
 
     def overflow(instance: Any, plan: Any) -> NoReturn:
         raise OverflowError
 
-    monkeypatch.setattr(package, "evaluate", overflow)
+    patch_model(monkeypatch, evaluate=overflow)
     assert [found.code for found in pl.verify(result).violations] == ["not-computable"]
 
 

@@ -43,6 +43,9 @@ def choose(instance):
     )
 
 
+SOLVER = replace(solvers.SOLVER, methods=METHODS, choose=choose)
+
+
 def follow(instance, run):
     mood = instance.values[0]
     if mood == RAISES:

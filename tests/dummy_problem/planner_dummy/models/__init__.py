@@ -1,5 +1,6 @@
 """What an instance, a plan and a proof are."""
 
+from planner.models.base.problem_model import ProblemModel
 from planner_dummy.models.certificate import (
     PriceCertificate,
     TooFewCertificate,
@@ -10,8 +11,10 @@ from planner_dummy.models.evaluate import evaluate
 from planner_dummy.models.instance import Choosing
 from planner_dummy.models.plan import ExplicitPlan, RulePlan
 
-Instance = Choosing
-PLANS = (ExplicitPlan, RulePlan)
-CERTIFICATES = (PriceCertificate, TriedAllCertificate, TooFewCertificate)
-
-__all__ = ["CERTIFICATES", "PLANS", "Instance", "check_certificate", "evaluate"]
+MODEL = ProblemModel(
+    instance=Choosing,
+    plans=(ExplicitPlan, RulePlan),
+    certificates=(PriceCertificate, TriedAllCertificate, TooFewCertificate),
+    evaluate=evaluate,
+    check_certificate=check_certificate,
+)

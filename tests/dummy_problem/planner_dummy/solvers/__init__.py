@@ -3,6 +3,7 @@
 from typing import Any
 
 from planner.solvers.contract import Choice, Method
+from planner.solvers.problem_solver import ProblemSolver
 
 MOST_TRIED = 20
 MOST_SORTED = 100_000
@@ -42,3 +43,6 @@ METHODS = (
 def choose(instance: Any) -> Choice:
     """Pick `sort`, which is exact at any size."""
     return Choice("sort", "sorting is exact at any size")
+
+
+SOLVER = ProblemSolver(methods=METHODS, choose=choose)
