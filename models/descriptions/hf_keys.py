@@ -29,7 +29,7 @@ INPUT_ERRORS = {
 Fields = dict[str, Any]
 """Fields of `Transformer`, the planner's description of a model; `None` leaves a field out."""
 
-_BY_HAND = (
+BY_HAND = (
     "Describe the model by hand: `model: {kind: transformer, layers: ..., hidden: ..., heads: ..., "
     "key_value_heads: ..., feed_forward: ..., vocabulary: ..., gated: ..., tied: ...}`, with "
     "`experts`, `experts_per_token` and `expert_feed_forward` if it has experts."
@@ -53,7 +53,7 @@ def model_types() -> Mapping[str, Mapping[str, Any]]:
 def uncountable(what: str) -> PydanticCustomError:
     """Return the error for a model that the fields of `Transformer` cannot describe."""
     return field_error(
-        "architecture-unknown", f"{what}, so its parameters cannot be counted", _BY_HAND
+        "architecture-unknown", f"{what}, so its parameters cannot be counted", BY_HAND
     )
 
 

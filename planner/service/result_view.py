@@ -15,6 +15,7 @@ from planner.models.base.measures import Measure
 from planner.results import shown
 from planner.results.comparison_values import comparison_of
 from planner.results.instance import instance_of
+from planner.results.notes import NoteKind
 from planner.results.plan_table import cells, plan_table
 from planner.results.result import Result
 from planner.service.bodies import (
@@ -100,7 +101,7 @@ def _written(result: Result, body: SolveBody) -> dict[str, Any]:
 
 def _assumptions(result: Result) -> tuple[str, ...]:
     """Return what `planner train` prints as assumed, unless the notes of the result have it."""
-    is_noted = any(note.startswith("Assumed: ") for note in result.provenance.notes)
+    is_noted = NoteKind.ASSUMPTION in map(NoteKind.of, result.provenance.notes)
     if result.problem != "heterogeneous_training" or is_noted:
         return ()
     from planner.api.training.question import assumptions_if_trainable

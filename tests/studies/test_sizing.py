@@ -87,6 +87,13 @@ def test_a_partly_used_node_has_checkpoint_overhead_and_the_title_lists_prices(p
     assert "2 per H100-80G, 3 per H200-141G; with checkpoints" in run.decision.table().title
 
 
+def test_the_title_takes_the_gpu_type_from_the_instance(preloaded_workers):
+    job = pl.train("llama-3.2-1b", "A100-80G:1", tokens="1B", price=2, **JOB).result
+    axes = {"job.global_batch": [24, 48]}  # No axis names the GPUs.
+    run = pl.study(job, axes=axes, choose={"minimise": "cost"}).run(workers=1)
+    assert "; hourly price 2 per A100-80G;" in run.decision.table().title
+
+
 def test_the_study_needs_no_price_deadline_or_tokens():
     asked = purchase("llama-3-8b", "H100:3..20, H200:1..2x4", **JOB)
     study = pl.study(study_text(asked.study(asked.sizes)))

@@ -21,6 +21,7 @@ from planner.models.base.sidecar import is_document
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import lacks_shape, model_catalog, model_fields_of
 from planner.models.descriptions.cluster import Cluster, cluster_fields_of
+from planner.models.descriptions.hf_keys import BY_HAND
 from planner.models.descriptions.transformer import Transformer
 
 log = logging.getLogger("planner.api.training.question")  # Verbose output shows this name.
@@ -54,8 +55,7 @@ def model_field(model: Transformer | str | Path) -> str | dict[str, Any]:
 
 def _with_fix_for_train(finding: Finding) -> Finding:
     """Adapt an error of a `config.json` to the command `train`, which has no instance file."""
-    suggests_instance_field = "`model: {" in finding.fix
-    if not suggests_instance_field:
+    if finding.fix != BY_HAND:
         return finding
     return replace(finding, fix=f"{finding.fix} `train` takes a YAML file with these fields.")
 

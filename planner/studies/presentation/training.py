@@ -116,19 +116,15 @@ def remarks(table: CaseTable) -> Iterator[str]:
 
 def _hourly_prices(table: CaseTable) -> set[tuple[str, str]]:
     """Return the pairs of GPU type and price per GPU-hour that occur in the cases."""
-    # The GPU type of a case is known only if some axis varies the GPUs, as its title tells.
-    gpu_axes = (axis for axis in table.axes if table.titles[axis].lower().endswith(("gpu", "gpus")))
-    gpu_axis = next(gpu_axes, None)
+    if IDLE not in table.metrics:
+        return set()
+    variants = {entry.variant for entry in table if entry.row and entry.row.metrics.get("cost")}
 
     prices = set()
-    for entry in table:
-        metrics = entry.row.metrics if entry.row else {}
-        if "duration" not in metrics or not metrics.get("cost"):
-            continue
-        gpu_type = "GPU"
-        if gpu_axis:  # The type is the last word of a label such as `64 H100`.
-            _, _, gpu_type = entry.labels[gpu_axis].rpartition(" ")
-        prices.add((gpu_type, f"{metrics['cost'] / metrics['gpu_hours']:g}"))
+    for variant in variants:
+        if job := cast("HeterogeneousTraining | None", table.study._instance_of(variant)):
+            pools = (pool for pool in job.clusters if pool.nodes and pool.price)
+            prices |= {(pool.gpu.name, f"{pool.price:g}") for pool in pools}
     return prices
 
 

@@ -38,6 +38,7 @@ from planner.results.comparison import comparison_table
 from planner.results.headline import further_reasons
 from planner.results.instance import instance_of
 from planner.results.messages import lacks_memory, reasons_of, violations_of
+from planner.results.notes import NoteKind
 from planner.results.outline import Outline, Row, Section, under
 from planner.results.performance import headline_parts
 from planner.results.proof import proof_rows
@@ -203,7 +204,7 @@ def _advice(summary: TrainingSummary) -> Iterator[Row]:
 def notes(summary: TrainingSummary) -> Iterator[str]:
     """Yield what was assumed and advised, for the provenance of the result."""
     result = summary.result
-    yield from (f"Assumed: {each}" for each in summary.assumptions)
+    yield from (f"{NoteKind.ASSUMPTION} {each}" for each in summary.assumptions)
     if summary.launch_refusal:
         yield summary.launch_refusal
     if "duration" in result.metrics:

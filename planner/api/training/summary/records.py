@@ -11,6 +11,7 @@ from planner.models.base.record import Record
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.instance import instance_of
+from planner.results.notes import NoteKind
 from planner.results.result import Result
 from planner.results.writing.notebook import as_html
 
@@ -129,5 +130,5 @@ def launch_refusal(result: Result) -> str | None:
     if sentence := why_unlaunchable(cast("HeterogeneousTraining", instance_of(result))):
         return sentence
     if refusal := export_refusal(result):
-        return f"No launch file: {refusal.reason.rstrip('.')}."
+        return f"{NoteKind.LAUNCH_REFUSAL}: {refusal.reason.rstrip('.')}."
     return None

@@ -28,6 +28,7 @@ from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePl
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results import shown
 from planner.results.instance import instance_of
+from planner.results.notes import NoteKind
 from planner.results.outline import Section
 
 if TYPE_CHECKING:
@@ -51,7 +52,7 @@ def remedy_table(summary: TrainingSummary) -> Section:
         head = ("faster with", "tokens/s", "speed", "GiB/GPU")
     else:
         title = "Changes that make it fit"
-        head = ("fits with", "tokens/s", "GiB/GPU")
+        head = (NoteKind.FITTING_CHANGE.value.lower(), "tokens/s", "GiB/GPU")
 
     written = for_result(instance_of(summary.result))
     has_footnote = any(remedy.changes_training for remedy in remedies)
