@@ -21,8 +21,8 @@ from planner.results.messages import warnings_of
 from planner.results.outdated import (
     as_judged_today,
     holds_today,
-    outdated_warning_of,
     require_feasible_today,
+    why_outdated,
 )
 from planner.results.performance import ADVISED, advised_exports, shown_warnings
 from planner.results.records import InstanceRecord
@@ -198,7 +198,7 @@ def _stored_instance(result: Result, data_dir: str | Path | None) -> Instance:
 def _warn_of_release(recorded: Result, today: Result) -> None:
     """Log that another release made a result, and the warnings that this release adds to it."""
     release = recorded.provenance.planner
-    if release != VERSION and outdated_warning_of(recorded) is None:
+    if release != VERSION and why_outdated(recorded) is None:
         log.warning(
             "warning: planner %s made this result, so its input may lack the corrections of %s; "
             "see docs/guides/upgrading.md.",

@@ -22,7 +22,7 @@ from planner.formats.registry import format_for, formats
 from planner.loading.output import skipping_generated
 from planner.models.base.errors import CapabilityError, InputError
 from planner.results.instance import instance_of
-from planner.results.outdated import holds_today
+from planner.results.outdated import as_judged_today, holds_today
 from planner.results.performance import headline_parts
 from planner.results.plan_table import LONGEST, plan_table
 
@@ -83,6 +83,7 @@ def main_export(result: "Result") -> MainExport | None:
 
     Returns `None` if there is no valid plan that should be carried out, or nothing can hold it.
     """
+    result = as_judged_today(result)
     if result.value is None or result.violations or not holds_today(result):
         return None
 

@@ -1,4 +1,4 @@
-"""Migration of what earlier releases wrote: retired fields, renamed methods, withdrawn metrics.
+"""Migration of what earlier releases wrote: retired fields and methods, and case identities.
 
 Instances, overrides, results, studies and folders of trials pass through these tables when they
 are read. No file is rewritten, because digests cover the data as it was stored.
@@ -9,9 +9,16 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Any
 
+from pydantic import ValidationError
+from pydantic_core import PydanticCustomError
+
+from planner.catalog import get
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, Selector
 from planner.loading.documents.tree import at, put, remove
+from planner.models.base.instance import Instance
+from planner.models.base.sidecar import SidecarReader
+from planner.models.descriptions.tables import reading
 
 _JOB_SWITCHES = (
     "even_shards",
@@ -86,6 +93,14 @@ _WITHDRAWN_METRICS = {"expert_placement": ("compute_time", "time_proxy", "time_p
 
 _LAST_COST_MODEL = 2
 
+_NARROWED_NOTE = "The instance is narrowed to the layout of this plan"
+_NARROWED_FIELDS = (
+    *("search.tensor", "search.pipeline", "search.data", "search.context", "search.expert"),
+    *("search.expert_tensor", "search.micro_batch", "search.interleave", "search.sharding"),
+    *("search.recompute", "search.shard_group", "training.loss_chunks"),
+)
+"""The fields with which `train` restricted an instance to its plan, before release 0.2.0."""
+
 
 def withdrawn_metrics(problem: str) -> tuple[str, ...]:
     """Return the stored metrics whose absence from today's evaluation contradicts nothing."""
@@ -116,6 +131,41 @@ def with_runs_of_another_setup(data: Any, overrides: Iterable[str]) -> Any:
         predictions = {"time": record["predicted_time"], "memory": record["predicted_memory"]}
         data = put(data, path, {"reference": {"setup": "changed", **predictions}} | record)
     return data
+
+
+def without_narrowing(data: Any, notes: Iterable[str], pools: int) -> Any:
+    """Return the input of a training result without the fields that `train` once added to it."""
+    if not any(note.startswith(_NARROWED_NOTE) for note in notes):
+        return data
+
+    names = _NARROWED_FIELDS if pools == 1 else (*_NARROWED_FIELDS, "limits.memory_share")
+    return _without(data, [path for name in names for path in _matches(data, name.split("."))])
+
+
+def identifying_data(instance: Instance, sidecars: SidecarReader) -> dict[str, Any]:
+    """Return the data that identify a study's case, in the form under which stores have it.
+
+    They change with any value of the instance, so they have the values in place of a catalog name,
+    such as `gpu: H100-80G`. The first stores hashed the name, however. It therefore stays if its
+    values are still those of the *frozen* catalogs, a copy of the edition that those stores used.
+    """
+    # Without `migrations`, version 2 of a file format only writes out the defaults of version 1.
+    if instance.schema_version == 2 and not get(instance.problem).migrations:
+        instance = instance.model_copy(update={"schema_version": 1})
+
+    with_values = instance.expanded_data()
+    if not instance._named_figures():
+        return with_values
+
+    with_names = instance._digested_data()
+    context = {"normalised": instance.is_normalised, "sidecars": sidecars}
+    try:
+        with reading("frozen"):
+            frozen_instance = instance.model_validate(with_names, context=context)
+            with_frozen_values = frozen_instance.expanded_data()
+    except (ValidationError, PydanticCustomError, KeyError):
+        return with_values  # The frozen catalogs lack one of the names.
+    return with_names if with_frozen_values == with_values else with_values
 
 
 def migrated_document(document: Document, problem: str) -> Document:

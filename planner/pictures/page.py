@@ -40,12 +40,13 @@ def page(
     warnings: Sequence[PlanWarning | str] = (),
     outline: Outline | None = None,
     opening: int = 0,
+    banner: str | None = None,
 ) -> Report:
     """Return a report with the pictures that `draw` returns.
 
     Its parts are, in order:
 
-    1. The headline, the `comparison` and the warnings.
+    1. The `banner` of an outdated result, the headline, the `comparison` and the warnings.
     2. The first `opening` pictures, and the description.
     3. The answer of the `outline`, if there is one, and the `leading` sections.
     4. The other pictures.
@@ -66,6 +67,7 @@ def page(
     text = templates.get_template("report.html").render(
         title=title,
         kind=kind,
+        banner=banner,
         headline=headline,
         description=description,
         comparison=comparison,

@@ -16,7 +16,7 @@ from planner.results.assessment import assess
 from planner.results.claims import RUN_METRICS
 from planner.results.instance import known_instance
 from planner.results.messages import text_as_written
-from planner.results.outdated_words import OUTDATED, outdated_warning, unverified_warning
+from planner.results.outdated_words import OUTDATED, SOLVE_AGAIN, contradicted, remedy, unverifiable
 from planner.results.reassessment import Reassessment, reassess
 from planner.results.result import Result
 from planner.results.version import is_earlier
@@ -54,9 +54,8 @@ def as_judged_today(result: Result) -> Result:
 
 def _unverified(result: Result) -> Result:
     """Return a result that cannot be recomputed, as if it were outdated, and cache that."""
-    warnings = (unverified_warning(result), *result.warnings)
-    update = {"verified": False, "bound_verified": False, "warnings": warnings}
-    unverified = result.model_copy(update=update)
+    unverified = result.model_copy(update={"verified": False, "bound_verified": False})
+    unverified = _as_outdated(unverified, unverifiable(result), SOLVE_AGAIN)
     unverified._is_judged_again = True
     result._memo.unverified = unverified
     return unverified
@@ -82,30 +81,54 @@ def judge_again(result: Result, found: Reassessment) -> Result:
     today._instance = found.instance
     today._findings = None
     if found.contradictions:
-        warning = outdated_warning(result, today, found.contradictions)
-        today = today.model_copy(update={"warnings": (warning, *today.warnings)})
+        cause = contradicted(result, today, found.contradictions)
+        today = _as_outdated(today, cause, remedy(result))
 
     result._memo.judged_again = today
     return today
 
 
-def outdated_warning_of(result: Result) -> PlanWarning | None:
-    """Return the warning that a result is outdated, or `None` if it is not."""
-    warnings = as_judged_today(result).warnings
-    return next((warning for warning in warnings if warning.code == OUTDATED), None)
+def _as_outdated(today: Result, cause: str, fix: str) -> Result:
+    """Return a copy of a result that says why it is outdated, also in its first warning."""
+    warning = PlanWarning(code=OUTDATED, field="", message=f"{cause} {fix}")
+    outdated = today.model_copy(update={"warnings": (warning, *today.warnings)})
+    outdated._why_outdated = cause
+    return outdated
+
+
+def why_outdated(result: Result) -> str | None:
+    """Return why a result is outdated, without a remedy; `None` if it is not."""
+    return as_judged_today(result)._why_outdated
+
+
+def outdated_notice(result: Result) -> str | None:
+    """Return why a result is outdated, and how to solve it again; `None` if it is not."""
+    today = as_judged_today(result)
+    for warning in today.warnings:
+        if warning.code == OUTDATED:
+            return text_as_written(today, warning.message)
+    return None
+
+
+def below_banner(result: Result) -> Result:
+    """Return the result for a page whose banner says that it is outdated, without that warning."""
+    today = as_judged_today(result)
+    if today._why_outdated is None:
+        return today
+    others = tuple(warning for warning in today.warnings if warning.code != OUTDATED)
+    return today.model_copy(update={"warnings": others})
 
 
 def holds_today(result: Result) -> bool:
     """Return whether a result is not outdated, or its plan is known to be feasible today."""
     today = as_judged_today(result)
-    return outdated_warning_of(today) is None or (today.verified and not today.violations)
+    return today._why_outdated is None or (today.verified and not today.violations)
 
 
 def require_feasible_today(result: Result) -> None:
     """Raise `OutdatedError` unless the result `holds_today`."""
-    warning = outdated_warning_of(result)
-    if warning is not None and not holds_today(result):
-        raise OutdatedError(text_as_written(as_judged_today(result), warning.message))
+    if not holds_today(result):
+        raise OutdatedError(outdated_notice(result))
 
 
 def _remaining_proof(result: Result, found: Reassessment) -> dict[str, Any]:

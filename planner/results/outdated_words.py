@@ -1,9 +1,9 @@
-"""The warning on an outdated result: its release, what it recorded, what holds, and the remedy."""
+"""What is said of an outdated result: its release, what it recorded, what holds, and the remedy."""
 
 import shlex
 from collections.abc import Sequence
 
-from planner.models.base.evaluation import Metric, PlanWarning, Violation
+from planner.models.base.evaluation import Metric, Violation
 from planner.results import shown
 from planner.results.instance import known_instance
 from planner.results.result import Result
@@ -24,31 +24,24 @@ WARNINGS = {
 }
 
 
-def outdated_warning(
-    recorded: Result, today: Result, contradictions: Sequence[Violation]
-) -> PlanWarning:
-    """Return the warning on a result, with the weightiest difference from today's judgement."""
+def contradicted(recorded: Result, today: Result, contradictions: Sequence[Violation]) -> str:
+    """Return a sentence on the weightiest difference between a result and today's judgement."""
     before, now = _difference(recorded, today, contradictions)
-    message = (
-        f"Release {recorded.provenance.planner} recorded {before}; "
-        f"by today's formulas, {now}. {_remedy(recorded)}"
-    )
-    return PlanWarning(code=OUTDATED, field="", message=message)
+    return f"Release {recorded.provenance.planner} recorded {before}; by today's formulas, {now}."
 
 
-def unverified_warning(recorded: Result) -> PlanWarning:
-    """Return the warning on a result that today's formulas cannot be applied to."""
+def unverifiable(recorded: Result) -> str:
+    """Return a sentence on why today's formulas cannot be applied to a result."""
     cause = "its instance no longer loads"
     if recorded.instance.sidecars:
         cause = "its data files are missing or have changed"
-    message = (
+    return (
         f"Release {recorded.provenance.planner} recorded these values, which cannot be verified "
-        f"because {cause}. {SOLVE_AGAIN}"
+        f"because {cause}."
     )
-    return PlanWarning(code=OUTDATED, field="", message=message)
 
 
-def _remedy(result: Result) -> str:
+def remedy(result: Result) -> str:
     """Return how to solve a result again; `planner solve` needs its data files beside it."""
     file = result._file
     if file is None or not all((file.parent / name).exists() for name in result.instance.sidecars):

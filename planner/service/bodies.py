@@ -320,6 +320,8 @@ class View(Record):
     """The main export: its format, a name for its file, and whether to set the option `example`."""
     companion_exports: dict[str, str] = Field(default_factory=dict)
     """The further exports that the plan needs: a file name for each format."""
+    outdated: str | None = None
+    """Why the result is outdated, if it is; `answer` does not repeat it."""
 
 
 class Offered(Record):

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any
 
 from planner.models.base.errors import PlannerError
-from planner.results.outdated import outdated_warning_of
+from planner.results.outdated import why_outdated
 from planner.results.version import VERSION
 from planner.service.bodies import Job
 from planner.service.errands import errand
@@ -55,7 +55,7 @@ def _verify(service: Service, job: Job) -> None:
 def judged_solve(solved: Solved) -> dict[str, Any]:
     """Return today's headline of a solve, and whether it is outdated; runs in a worker."""
     result = solved.result()
-    is_outdated = outdated_warning_of(result) is not None
+    is_outdated = why_outdated(result) is not None
     return {"outdated": is_outdated, "headline": result.headline, "warnings": len(result.warnings)}
 
 

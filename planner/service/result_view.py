@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any, cast
 from planner.api.advice import skip_advice
 from planner.api.answer import answer_of
 from planner.api.explain import explain
-from planner.api.training.narrowed import is_narrowed
 from planner.formats.applicable import main_export
 from planner.loading import override
 from planner.loading.changes.written import unabridged
@@ -16,6 +15,7 @@ from planner.results import shown
 from planner.results.comparison_values import comparison_of
 from planner.results.instance import instance_of
 from planner.results.notes import NoteKind
+from planner.results.outdated import below_banner, why_outdated
 from planner.results.plan_table import cells, plan_table
 from planner.results.result import Result
 from planner.service.bodies import (
@@ -26,7 +26,6 @@ from planner.service.bodies import (
     View,
 )
 from planner.service.fields import settings_of
-from planner.service.intake import load
 from planner.service.sent_files import document_of
 from planner.service.solves import Solved
 
@@ -43,14 +42,6 @@ def view(solved: Solved, with_advice: bool = True) -> View:
     if not with_advice:
         skip_advice(result)
     explanation = explain(result)
-
-    # The instance in a result may be *narrowed*: `planner train` has restricted its search to the
-    # layout that it chose. The user then edits the original, which is in the request.
-    body = solved.body
-    if is_narrowed(result):
-        editable, _ = load(body)
-    else:
-        editable = instance_of(result)
 
     # The bound is formatted like the objective, in its unit and to its precision.
     bound = None
@@ -81,21 +72,22 @@ def view(solved: Solved, with_advice: bool = True) -> View:
         compared=list(_compared(result)),
         conditions=result.performance.conditions if result.performance else (),
         plan=_plan_table(result),
-        fields=settings_of(editable, _written(result, body)),
+        fields=settings_of(instance_of(result), _written(result, solved.body)),
         sidecars=list(result.instance.sidecars),  # The data files that the instance refers to.
-        answer=answer_of(result),
+        answer=answer_of(below_banner(result)),
         export=(main.format, main.file, main.is_example) if main and not main.options else None,
         companion_exports=dict(main.companions) if main else {},
+        outdated=why_outdated(result),
     )
 
 
 def _written(result: Result, body: SolveBody) -> dict[str, Any]:
     """Return the instance as the user wrote it, with the request's changes applied."""
     # A result holds this too, except for bulky fields, which `unabridged` restores from `data`.
-    if result.instance.written is not None and not is_narrowed(result):
+    if result.instance.written is not None:
         return unabridged(result.instance.written, result.instance.data)
 
-    # Results of earlier versions lack it, and a narrowed one differs from it, so use the request.
+    # Results of earlier versions lack it, so use the request.
     return override(document_of(body.instance, body.file_name, body.files).data, body.changes)
 
 

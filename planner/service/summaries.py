@@ -13,6 +13,7 @@ from planner.api.training.summary.records import TrainingSummary
 from planner.catalog import get
 from planner.loading.shared.gpus import check_precision, read_gpus
 from planner.models.base.errors import CapabilityError
+from planner.results.outdated import below_banner
 from planner.results.result import Result
 from planner.results.wording import GIVEN
 from planner.service.bodies import Imported
@@ -23,7 +24,7 @@ from planner.service.training_bodies import Summary, Variant
 
 def summary(solved: Solved) -> Summary | None:
     """Return the training summary of a result, if it has one."""
-    result = solved.result()
+    result = below_banner(solved.result())
     instance = summarised_instance(result)
     training = summary_of(result)
     if instance is None or training is None:

@@ -68,7 +68,15 @@ def test_every_view_shows_the_value_of_today_and_the_warning(too_short):
     assert "5 periods" in too_short.headline
     for text in (str(too_short), too_short._repr_html_(), str(pl.explain(too_short))):
         assert "Release 0.10.3 recorded" in text
-    assert "Release 0.10.3 recorded" in pl.report(too_short).partition("</header>")[0]
+
+
+def test_the_report_says_once_and_above_its_headline_that_a_result_is_outdated(too_short, solved):
+    report = pl.report(too_short)
+    banner, _, rest = report.partition('<p class="headline">')
+    assert "This result is outdated.</strong> Release 0.10.3 recorded" in banner
+    assert "Solve the instance again." in banner
+    assert "Release 0.10.3 recorded" not in rest
+    assert "outdated" not in pl.report(of_release(solved))
 
 
 @pytest.mark.parametrize("release", [pl.__version__, "1.0.0"])

@@ -13,7 +13,6 @@ from serving import served
 
 import planner as pl
 from planner.api.training import train as train_module
-from planner.api.training.narrowed import is_narrowed
 from planner.api.training.stored import summary_of
 from planner.cli.verbs.train import command
 from planner.models.heterogeneous_training.costs.degrees import Degrees
@@ -155,18 +154,15 @@ def test_a_stored_result_is_ranked_within_the_restrictions_of_its_user():
 
 
 @pytest.mark.exhaustive
-def test_an_older_narrowed_result_is_ranked_among_all_layouts():
+def test_an_older_narrowed_result_is_solved_again_among_all_layouts():
     file = short_file(**SMALL, gpus="H100:4")
     slower = pl.solve(file, overrides={"search.tensor": 4}).plan
     result = pl.solve(file | {"search": pinned_fields(slower)})
     notes = ("The instance is narrowed to the layout of this plan, the simplest within 2 %",)
     provenance = result.provenance.model_copy(update={"notes": notes})
     older = result.model_copy(update={"provenance": provenance}).sealed()
-    assert is_narrowed(older)
     assert pl.solve(older).plan == pl.solve(file).plan
-    assert summary_of(older).runners_up[0].step_time == pytest.approx(
-        pl.solve(file).value, rel=0.005
-    )
+    assert pl.solve(result).plan == result.plan != pl.solve(file).plan
 
 
 @pytest.mark.exhaustive

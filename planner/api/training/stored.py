@@ -3,9 +3,6 @@
 A result holds its instance and its plan, but not the arguments of `train`. Advice solves variants
 of the job and prints their commands, so `question_of` first reconstructs those arguments. They form
 a `Question`: an instance's `data`, `overrides` of its fields by path, and the `gpus` asked for.
-
-Some stored results are *narrowed*: their instance allows only the layout of their plan. For these,
-the restrictions are lifted before any alternative is sought.
 """
 
 from collections.abc import Mapping
@@ -16,7 +13,6 @@ from typing import Any, cast
 from planner.api.advice import advice_of
 from planner.api.advice_time import advice_run
 from planner.api.training.advice.runners_up import ranking_fields
-from planner.api.training.narrowed import is_narrowed, pinned_paths, unpinned
 from planner.api.training.question import Question, text_of
 from planner.api.training.summary.assumptions import assumptions
 from planner.api.training.summary.key_metrics import summarised_instance
@@ -48,13 +44,12 @@ def summary_of(result: Result) -> TrainingSummary | None:
         return None
 
     question = question_of(result, instance)
-    open_instance = unnarrowed_instance(result, instance, question)
 
     run = advice_run(result)
     advice = advice_of(result)
     fields = dict(advice.summary)  # The fields of the summary that need a search.
     with suppress(StoppedError):
-        fields |= ranking_fields(open_instance, result, run)
+        fields |= ranking_fields(instance, result, run)
 
         # Tune nothing if a runner-up is clearly faster than the stored plan: each suggested
         # change would be credited with the gain of the better layout. The margin is the share
@@ -62,12 +57,12 @@ def summary_of(result: Result) -> TrainingSummary | None:
         cutoff = (result.value or 0) / (1 + SIMPLICITY_MARGIN)
         is_slow = any(other.step_time < cutoff for other in fields.get("runners_up", ()))
         if question and not result.violations and not is_slow:
-            fields |= with_tuning(advice.summary, question, open_instance, result, run)
+            fields |= with_tuning(advice.summary, question, instance, result, run)
 
     return TrainingSummary(
         result=result,
-        instance_text=text_of(open_instance, is_assumed=False),
-        assumptions=assumptions(open_instance, result.plan),
+        instance_text=text_of(instance, is_assumed=False),
+        assumptions=assumptions(instance, result.plan),
         tokens=instance.view.run_tokens,
         launch_refusal=launch_refusal(result),
         is_cut_short=advice.is_cut_short or run.ended_by == "time",
@@ -75,18 +70,8 @@ def summary_of(result: Result) -> TrainingSummary | None:
     )
 
 
-def unnarrowed_instance(
-    result: Result, instance: HeterogeneousTraining, question: Question | None
-) -> HeterogeneousTraining:
-    """Return the instance of a result without any narrowing."""
-    if not is_narrowed(result):
-        return instance
-    with without_notes():
-        return question.instance() if question else unpinned(instance)
-
-
 def question_of(result: Result, instance: HeterogeneousTraining) -> Question | None:
-    """Return the question that led to a result, without any narrowing.
+    """Return the question that led to a result.
 
     Returns `None` unless the user wrote `cluster`, `model` and `job`, and these still give the
     result's `instance`, apart from refitted constants.
@@ -99,7 +84,7 @@ def question_of(result: Result, instance: HeterogeneousTraining) -> Question | N
     if today is None or not _still_answers(result, instance, today):
         return None
     question = _with_command_options(Question(written, overrides=(), gpus=()), result, today)
-    return _with_sections_as_overrides(question, result, instance)
+    return _with_sections_as_overrides(question)
 
 
 def question_to_change(result: Result, instance: HeterogeneousTraining) -> Question | None:
@@ -113,22 +98,16 @@ def question_to_change(result: Result, instance: HeterogeneousTraining) -> Quest
     written = for_change(instance)
     if _loaded(written, result) is None:
         return None
-    return _with_sections_as_overrides(Question(written, overrides=(), gpus=()), result, instance)
+    return _with_sections_as_overrides(Question(written, overrides=(), gpus=()))
 
 
-def _with_sections_as_overrides(
-    question: Question, result: Result, instance: HeterogeneousTraining
-) -> Question:
-    """Move the sections that `train` gets as overrides, without the pins that narrowing added."""
-    added_paths = pinned_paths(result, instance)
+def _with_sections_as_overrides(question: Question) -> Question:
+    """Move the sections that `train` gets as overrides."""
     data = dict(question.data)
     overrides = {}
     for section in ("search", "limits", "training"):
         section_values = data.pop(section, None) or {}
-        for name, value in section_values.items():
-            path = f"{section}.{name}"
-            if path not in added_paths:
-                overrides[path] = value
+        overrides |= {f"{section}.{name}": value for name, value in section_values.items()}
     return replace(question, data=data, overrides=overrides)
 
 

@@ -2,23 +2,20 @@
 
 It covers the content of the case's instance, its data files, and the solver settings. Cases with
 the same identity are solved once, even if they belong to different studies or runs. A change to
-the digest would make users solve their stored cases again, so older forms of it are preserved.
+the digest would make users solve their stored cases again.
 """
 
 import itertools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from pydantic import ValidationError
-from pydantic_core import PydanticCustomError
-
 from planner.api.interrupts import raised_afterwards
 from planner.catalog import get
 from planner.catalog.problem import resolve
 from planner.loading.documents.document import Document
+from planner.loading.migration import identifying_data
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance, digest
-from planner.models.descriptions.tables import reading
 from planner.studies.definition.cases import DESCRIPTIVE_FIELDS, Base, Case, Variant
 from planner.studies.definition.variant_errors import check_variants
 
@@ -82,7 +79,7 @@ def canonical(instance: Instance) -> tuple[str | None, Any]:
 
 def _content_digest(instance: Instance, base: Base) -> str:
     """Return the digest of an instance and its data files, without fields that change no plan."""
-    data = _identifying_data(instance, base)
+    data = identifying_data(instance, base.read)
 
     # Leave out the name, description and source, and the nested fields that the instance declares
     # irrelevant, such as `topology.protocol`.
@@ -92,34 +89,3 @@ def _content_digest(instance: Instance, base: Base) -> str:
         if isinstance(parent, dict):
             parent.pop(name, None)
     return digest([data, instance.sidecar_digests()])
-
-
-def _identifying_data(instance: Instance, base: Base) -> dict[str, Any]:
-    """Return data that changes with any value of the instance, those from catalogs included.
-
-    An instance may name a catalog entry, such as `gpu: H100-80G`, whose values a later release may
-    correct. The data therefore has the values in place of the name. Older stores, however, hashed
-    the name. To keep their results usable, the name stays if its values are still those of the
-    *frozen* catalogs, a copy of the edition that those stores used.
-    """
-    # If a problem needs no conversion (`migrations`) between the versions of its file format, then
-    # version 2 only writes out the defaults of version 1. Hash it as version 1, so that the results
-    # stored under that version are still found.
-    if instance.schema_version == 2 and not get(instance.problem).migrations:
-        instance = instance.model_copy(update={"schema_version": 1})
-
-    with_values = instance.expanded_data()
-    names_catalog_entries = bool(instance._named_figures())  # The fields with such names.
-    if not names_catalog_entries:
-        return with_values
-
-    # Load the instance again as it was written, with the same data files but the frozen catalogs.
-    with_names = instance._digested_data()
-    context = {"normalised": instance.is_normalised, "sidecars": base.read}
-    try:
-        with reading("frozen"):
-            frozen_instance = instance.model_validate(with_names, context=context)
-            with_frozen_values = frozen_instance.expanded_data()
-    except (ValidationError, PydanticCustomError, KeyError):
-        return with_values  # The frozen catalogs lack one of the names.
-    return with_names if with_frozen_values == with_values else with_values

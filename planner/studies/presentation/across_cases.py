@@ -12,7 +12,7 @@ from planner.models.base.evaluation import PlanWarning
 from planner.models.base.readable import counted
 from planner.results.assessment import relative_gap
 from planner.results.field_names import names_in
-from planner.results.outdated_words import OUTDATED, SOLVE_AGAIN
+from planner.results.outdated_words import OUTDATED
 from planner.results.run_warnings import input_warnings
 from planner.studies.presentation.entries import INPUT_WARNING_CODES, Entry
 from planner.studies.presentation.table import CaseTable
@@ -155,9 +155,8 @@ def _merged_warning(table: CaseTable, code: str, cases: Sequence[int]) -> PlanWa
 
     example = _with_user_field_names(table, worst_case, example)
     message = f"{subject}: {example.message}"
-    if code == OUTDATED:  # A study has its own remedy.
-        finding = message.removesuffix(SOLVE_AGAIN).rstrip()
-        message = f"{finding} The table shows the recorded values. {table.run_again}."
+    if code == OUTDATED:
+        message += f" The table shows the recorded values. {table.run_again}."
     return PlanWarning(code=code, field=example.field, message=message)
 
 

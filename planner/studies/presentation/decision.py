@@ -158,12 +158,8 @@ class Decision:
         return max(excesses, default=0.0)
 
     def _is_doubtful(self, choice: int) -> bool:
-        """Return whether an eligible choice must give way to those that are safe.
-
-        That is so for every choice that is not safe, except that the ranges stored by release 0.2.0
-        or earlier count only if they are one-sided.
-        """
-        return any(limit.is_doubtful(choice) for limit in self.limits)
+        """Return whether a choice misses a limit at the adverse end of its likely range."""
+        return self._excess(choice, with_error=True) > 0
 
     def is_fixed(self, series: Series) -> bool:
         """Return whether the choice alone decides a series, whatever the plan and the failure."""

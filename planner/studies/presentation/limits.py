@@ -11,7 +11,6 @@ from dataclasses import dataclass, replace
 
 from planner.models.base.performance import LATENCY_TIME
 from planner.models.base.quantities import PERCENT
-from planner.models.costs.uncertainty import RANGE_COVERAGE
 from planner.results import shown
 from planner.results.durations import spelt_out
 from planner.studies.definition.fields import Choose
@@ -20,8 +19,6 @@ from planner.studies.presentation.choices import Choices
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
-ONE_SIDED = 10
-"""A range is one-sided if its adverse side is more than this many times as long as the other."""
 VIOLATION_DECIMALS = 9
 """Violations are rounded to this many decimals, so that rounding errors break no limit."""
 
@@ -94,19 +91,6 @@ class Limit:
         else:
             deviation = below if is_adverse else above
         return deviation / (abs(self.value) or 1)
-
-    def is_doubtful(self, case: int) -> bool:
-        """Return whether a case misses the limit at the adverse end of its likely range."""
-        metrics = self.series.metrics[case] if self.series.metrics else {}
-        is_one_sided = self.error_margin(case) > ONE_SIDED * self.error_margin(
-            case, is_adverse=False
-        )
-
-        # Cases stored by release 0.2.0 or earlier lack the metric `RANGE_COVERAGE`, and their
-        # ranges describe only tuned benchmarks. So that a stored study keeps its decision, such a
-        # range counts only if it is one-sided, as it did in those releases.
-        range_counts = RANGE_COVERAGE in metrics or is_one_sided
-        return range_counts and self.excess(case, with_error=True) > 0
 
 
 def read_limits(choose: Choose, choices: Choices) -> Iterator[Limit]:

@@ -12,7 +12,7 @@ from dataclasses import replace
 from planner.models.base.errors import InputError
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.sidecar import SidecarReader
-from planner.results.outdated import as_judged_today, outdated_warning_of
+from planner.results.outdated import as_judged_today, why_outdated
 from planner.results.outdated_words import OUTDATED
 from planner.results.performance import figures_of
 from planner.results.version import is_earlier
@@ -57,14 +57,12 @@ def _verified(row: Row, document: bytes | None, reader: SidecarReader) -> Row:
     if recorded is None:
         release, _, _ = row.version.partition("+")
         message = f"Release {release} recorded these values without a plan that can be verified."
-        warning = PlanWarning(code=OUTDATED, field="", message=message)
-        return replace(row, warnings=(warning, *(row.warnings or ())), verified=False)
+        return _as_outdated(row, message)
 
     today = as_judged_today(recorded)
-    if outdated := outdated_warning_of(recorded):
+    if cause := why_outdated(recorded):
         performance = row.performance or figures_of(recorded)
-        warnings = (outdated, *(row.warnings or ()))
-        return replace(row, warnings=warnings, performance=performance, verified=False)
+        return _as_outdated(replace(row, performance=performance), cause)
 
     # A recorded comparison stays, with a note, until the study runs its baselines again.
     performance = row.performance if row.has_earlier_baseline else figures_of(today)
@@ -75,3 +73,8 @@ def _verified(row: Row, document: bytes | None, reader: SidecarReader) -> Row:
         if metrics.get(name) is None:
             metrics[name] = value
     return replace(row, warnings=today.warnings, performance=performance, metrics=metrics)
+
+
+def _as_outdated(row: Row, cause: str) -> Row:
+    warning = PlanWarning(code=OUTDATED, field="", message=cause)
+    return replace(row, warnings=(warning, *(row.warnings or ())), verified=False)

@@ -103,21 +103,6 @@ def test_without_a_safe_case_the_prediction_decides_with_a_warning(buyer):
     assert run.headline.startswith("Use H100, XDR, 32 nodes")
 
 
-@pytest.mark.parametrize(("likely", "nodes"), [((0.85, 1.19), 16), ((0.98, 1.77), 32)])
-@pytest.mark.exhaustive
-def test_old_cases_keep_the_deadline_rule_of_their_release(buyer, monkeypatch, likely, nodes):
-    def as_released(store, identity, read=Store.row, **options):
-        row = read(store, identity, **options)
-        metrics = dict(row.metrics, time_ratio_low=likely[0], time_ratio_high=likely[1])
-        del metrics["time_range_coverage"]
-        return replace(row, metrics=metrics)
-
-    monkeypatch.setattr(Store, "row", as_released)
-    run = by_deadline(buyer, 1.02 * buyer[buyer.decision.chosen].row.metrics["duration"])
-    assert run.headline.startswith(f"Use H100, XDR, {nodes} nodes")
-    assert ("To be safe, use H100, XDR, 32 nodes" in str(run.notes)) == (nodes == 16)
-
-
 @pytest.mark.exhaustive
 def test_limits_are_judged_at_the_slow_end_of_the_range(buyer):
     case = buyer.decision.chosen

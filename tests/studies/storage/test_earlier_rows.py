@@ -53,6 +53,7 @@ def test_recorded_values_are_marked_and_prove_nothing(stored):
         "2 of 3 plans are optimal and verified for the makespan; 1 of 3 plans is outdated" in text
     )
     assert "Case 1: Release 0.10.3 recorded makespan 2 periods; by today's formulas" in text
+    assert "Solve the instance again" not in text
     assert re.search(r"^ *1 .*outdated", str(run), re.MULTILINE)
     assert rows() == before
     assert run.summary.startswith("3 cases: 2 optimal, 1 outdated")

@@ -9,7 +9,6 @@ ask of it.
 from dataclasses import replace
 from typing import Any
 
-from planner.api.training.narrowed import is_narrowed
 from planner.api.training.summary.records import RunnerUp
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -54,8 +53,7 @@ def ranking_fields(instance: HeterogeneousTraining, result: Result, run: Run) ->
             best = TimedPlan(for_speed.value, for_speed.plan)
             is_optimal = for_speed.is_optimal
 
-    # A narrowed result was solved for its own degrees only, so its proof says nothing of others.
-    search = Alternatives(instance, best, run, is_optimal=is_optimal and not is_narrowed(result))
+    search = Alternatives(instance, best, run, is_optimal=is_optimal)
 
     # Ask for the simplest plan first, as `simplest_within` does, so that both find the same plan.
     simplest = search.simplest()
@@ -64,7 +62,7 @@ def ranking_fields(instance: HeterogeneousTraining, result: Result, run: Run) ->
 
     # If no full search has run, the result's own kind may hold a faster plan. A call that excludes
     # no kind looks for that plan, and leaves it in `search.fastest`.
-    if result.method != _OPTIMISING_METHOD or is_narrowed(result):
+    if result.method != _OPTIMISING_METHOD:
         search.runners_up()
 
     runners_up = search.runners_up(result.plan, best.plan)  # These two kinds are excluded.

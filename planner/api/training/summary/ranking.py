@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
 
-from planner.api.training.narrowed import is_narrowed
 from planner.api.training.summary.words import (
     GIB,
     layout_words,
@@ -25,7 +24,6 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.measured_plans import measured_plans
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results.outline import Section
-from planner.solvers.heterogeneous_training.search.layouts.alternatives import SIMPLICITY_MARGIN
 from planner.solvers.heterogeneous_training.search.layouts.final_choice import KEPT_MEASURED
 from planner.solvers.heterogeneous_training.search.layouts.parameters import SPREAD_MARGIN
 
@@ -48,7 +46,7 @@ def ranking_table(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
 
     # The search may choose a slower plan for three reasons: it is simpler (`margin`), its stages
     # are on consecutive GPUs (at most `SPREAD_MARGIN`), or the user has measured it.
-    margin = _simplicity_margin(result, view)
+    margin = view.search.simplest_within or 0
     seconds = cast("float", result.value)
     simplicity_cutoff = times[fastest_plan] * (1 + margin)
     is_within_both_margins = seconds <= simplicity_cutoff * (1 + SPREAD_MARGIN)
@@ -80,13 +78,6 @@ def ranking_table(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
     elif summary.simplest:
         note = "`--simplest` selects the simplest (`search.simplest_within: 2 %` in a file)."
     return Section("Layouts by speed", head=_HEAD, rows=rows, note=note, chosen=ranked.index(plan))
-
-
-def _simplicity_margin(result: Result, view: View) -> float:
-    """Return the share by which the search allowed a simpler plan to be slower."""
-    if is_narrowed(result):  # Earlier releases used the usual margin, and did not store it.
-        return SIMPLICITY_MARGIN
-    return view.search.simplest_within or 0
 
 
 def _step_times(
