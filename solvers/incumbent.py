@@ -2,12 +2,10 @@
 
 import math
 from collections.abc import Callable
-from typing import Generic, Literal, TypeVar
-
-SolutionT = TypeVar("SolutionT")
+from typing import Literal
 
 
-class Incumbent(Generic[SolutionT]):
+class Incumbent[SolutionT]:
     """The best solution and the best bound that the stages of a search have submitted.
 
     Objectives are non-negative. Until something is submitted, `objective` and `bound` have the

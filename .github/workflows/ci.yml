@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.13"]
+        python: ["3.13", "3.14"]
     env:
       # Point this repository variable at CPU builds of PyTorch, to save several GB of CUDA.
       PIP_FIND_LINKS: ${{ vars.PIP_FIND_LINKS }}
@@ -30,7 +30,10 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          # The last version is the default. The tests against SGLang need 3.13.
+          python-version: |
+            3.13
+            ${{ matrix.python }}
       - run: .ci/run
 
   # This job has not been run yet; macOS was tested only through stand-ins on Linux.
@@ -41,7 +44,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - run: pip install .
       - run: .ci/smoke
 
@@ -53,6 +56,6 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: pip install -e '.[dev]'
       - run: pytest -q -m slow

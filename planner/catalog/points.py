@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from importlib.metadata import EntryPoint
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 
 class _Named(Protocol):
@@ -10,10 +10,7 @@ class _Named(Protocol):
     def name(self) -> str: ...
 
 
-Kind = TypeVar("Kind", bound=_Named)
-
-
-def add_entries(
+def add_entries[Kind: _Named](
     points: Iterable[EntryPoint], kind: type[Kind], by_name: dict[str, Kind]
 ) -> dict[str, str]:
     """Load entry points in alphabetical order, and add their objects to `by_name`.

@@ -123,7 +123,7 @@ def verbosity_options() -> list[click.Option]:
     ]
 
 
-def set_option(function: Function) -> Function:
+def set_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add `--set`, passed as the tuple `overrides`."""
     text = "Override a field of the instance, such as workload.splitting=whole; repeatable."
     option = click.option("--set", "overrides", multiple=True, metavar="PATH=VALUE", help=text)
@@ -139,7 +139,7 @@ def extra_options(owner: str) -> Callable[[Function], Function]:
     return click.option("--option", "options", multiple=True, metavar="NAME=VALUE", help=text)
 
 
-def budget_options(function: Function) -> Function:
+def budget_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the limits of a run: `time_limit`, `gap`, `workers` and `seed`."""
     for option in (
         click.option(
@@ -179,7 +179,7 @@ def budget_options(function: Function) -> Function:
     return function
 
 
-def progress_option(function: Function) -> Function:
+def progress_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add `--progress`; `auto` means `line` if stderr is a terminal, and `none` otherwise."""
     kinds = click.Choice(["auto", "line", "json", "none"])
     text = "Progress on stderr: a live line or JSON lines; auto is a line on a terminal."
@@ -192,19 +192,19 @@ def output_option(text: str) -> Callable[[Function], Function]:
     return click.option("-o", "--output", type=OUTPUT, metavar="FILE", help=text)
 
 
-def force_option(function: Function) -> Function:
+def force_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add `--force`, which allows to replace a file."""
     return click.option("--force", is_flag=True, help="Overwrite an existing file.")(function)
 
 
-def data_option(function: Function) -> Function:
+def data_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add `--data`, the folder of the data files."""
     folder = click.Path(path_type=Path, file_okay=False)
     text = "Folder of the instance's data files; by default the result's folder."
     return click.option("--data", type=folder, metavar="DIR", help=text)(function)
 
 
-def problem_argument(function: Function) -> Function:
+def problem_argument[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the argument PROBLEM."""
     return click.argument("problem", shell_complete=complete.problems)(function)
 

@@ -12,7 +12,7 @@ import math
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, ParamSpec
 
 import numpy as np
 from matplotlib.artist import Artist
@@ -38,7 +38,6 @@ _RESERVED_MARKS = 400
 """A picture may have `MOST_MARKS` vector shapes, since browsers are slow with more. This many of
 them are set aside for ticks, grid lines and the legend."""
 _Given = ParamSpec("_Given")
-_Drawn = TypeVar("_Drawn")
 
 log = logging.getLogger(__name__)
 
@@ -133,11 +132,11 @@ class Undrawn(Picture):
         raise CapabilityError(self.caption)
 
 
-def guarded(draw: Callable[_Given, _Drawn]) -> Callable[_Given, _Drawn | Picture]:
+def guarded[**Given, Drawn](draw: Callable[Given, Drawn]) -> Callable[Given, Drawn | Picture]:
     """Make a function that draws a picture return `Undrawn`, named after it, if it fails."""
 
     @functools.wraps(draw)
-    def attempt(*given: _Given.args, **named: _Given.kwargs) -> _Drawn | Picture:
+    def attempt(*given: Given.args, **named: Given.kwargs) -> Drawn | Picture:
         try:
             return draw(*given, **named)
         except Exception as error:

@@ -7,7 +7,7 @@ reused, so that a call does not wait for imports. Function, arguments and value 
 import importlib
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any, TypeVarTuple
 
 from planner.catalog import problems
 from planner.models.base.errors import refuse
@@ -22,11 +22,12 @@ INPUT_ERRORS = {
     ),
 }
 
-Value = TypeVar("Value")
 Arguments = TypeVarTuple("Arguments")
 
 
-def errand(budget: Budget, function: Callable[[*Arguments], Value], *given: *Arguments) -> Value:
+def errand[*Arguments, Value](
+    budget: Budget, function: Callable[[*Arguments], Value], *given: *Arguments
+) -> Value:
     """Return `function(*given)`, computed in a worker; an error of the worker is raised here.
 
     Raises `InputError` (`too-slow`) after `budget.time_limit`. Idle workers are pooled by their

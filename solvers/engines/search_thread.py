@@ -5,16 +5,15 @@ Python handles signals only in the main thread, and only while that is not block
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
-from typing import TypeVar
 
 from planner.solvers.contract import Run
 
 _POLL_SECONDS = 0.02
 
-Value = TypeVar("Value")
 
-
-def search_in_thread(search: Callable[[], Value], stop: Callable[[], object], run: Run) -> Value:
+def search_in_thread[Value](
+    search: Callable[[], Value], stop: Callable[[], object], run: Run
+) -> Value:
     """Return the result of `search`, and call `stop` if the run must end before that.
 
     Ctrl-C stops the run, so that the caller gets the best solution. If the run was stopped

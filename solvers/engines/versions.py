@@ -13,8 +13,8 @@ from importlib import metadata
 from planner.models.base.errors import BackendError
 
 PINS: dict[str, str] = {
-    "cvxpy": ">=1.8",
-    "highspy": ">=1.12,!=1.13.*,!=1.14.*,!=1.15.*",
+    "cvxpy": ">=1.10",
+    "highspy": ">=1.16",
     "ortools": ">=9.15,<9.16",
     "pulp": ">=3.3.1,<4",
 }
@@ -76,12 +76,10 @@ def is_trusted(distribution: str, version: str) -> bool:
     release = _numbers(version)
     for clause in PINS.get(distribution, "").split(","):
         # Without pins, the only clause is empty and matches none of these operators.
-        pinned = _numbers(clause.lstrip("<>=!"))
+        pinned = _numbers(clause.lstrip("<>="))
         if clause.startswith(">=") and release < pinned:
             return False
         if clause.startswith("<") and release >= pinned:
-            return False
-        if clause.startswith("!=") and release[: len(pinned)] == pinned:  # Such as `!=1.13.*`.
             return False
     return True
 

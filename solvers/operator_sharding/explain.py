@@ -11,7 +11,6 @@ are grouped by `role_of(name)`, which is the name without its layer number.
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from planner.models.base.evaluation import Reason
 from planner.models.base.quantities import DURATION, SIZE, Dimension
@@ -46,7 +45,6 @@ REASONS = {
     ),
 }
 
-T = TypeVar("T")
 MAX_GROUPS = 4
 """The number of groups that each part of the explanation shows."""
 # The words for each cause that `Alternatives.decision` gives for a parameter's placement.
@@ -97,7 +95,7 @@ def _other_stage_counts(instance: OperatorSharding, plan: StagePlan) -> Iterator
 
 
 @dataclass(frozen=True)
-class _Group(Generic[T]):
+class _Group[T]:
     """Similar items of several layers."""
 
     members: list[T]
@@ -114,7 +112,7 @@ class _Group(Generic[T]):
         return f"{example_name} and {len(self.members) - 1} similar"
 
 
-def _heaviest_groups(
+def _heaviest_groups[T](
     items: Iterable[T], *, key: Callable[[T], object], weight: Callable[[T], float]
 ) -> list[_Group[T]]:
     """Group the items by key, and return the groups with the largest total weight."""

@@ -25,14 +25,14 @@ def test_a_release_with_wrong_answers_is_refused(
 ) -> None:
     """HiGHS 1.14 gives wrong optima; the error says what to install."""
     monkeypatch.setattr(metadata, "version", lambda name: release)
-    with pytest.raises(BackendError, match=r"highspy>=1\.12,!=1\.13\.\*,!=1\.14\.\*,!=1\.15\.\*"):
+    with pytest.raises(BackendError, match=r"highspy>=1\.16"):
         versions.require("highs")
     versions._version.cache_clear()
 
 
-@pytest.mark.parametrize("release", ["1.12.0", "1.16.1", "1.130.0", "2.0"])
+@pytest.mark.parametrize("release", ["1.16.0", "1.16.1", "1.130.0", "2.0"])
 def test_newer_releases_are_trusted(release: str) -> None:
-    """Only releases that are known to be wrong are shut out."""
+    """There is no upper limit without a known fault."""
     assert versions.is_trusted("highspy", release)
 
 

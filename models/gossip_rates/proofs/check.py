@@ -11,7 +11,7 @@ A certificate's fields named `*_price` are the dual variables of the budget cons
 import itertools
 import math
 from collections.abc import Callable
-from typing import TypeVar, cast
+from typing import cast
 
 import numpy as np
 
@@ -67,7 +67,6 @@ CLAIMS = {
     ),
 }
 
-C = TypeVar("C", bound=GossipCertificate)
 
 VALUE_TOLERANCE = 1e-9
 """Relative difference allowed between a stored and a recomputed bound."""
@@ -139,7 +138,7 @@ def bound_of(view: NetworkView, certificate: GossipCertificate) -> float | None:
     return value if value is not None and math.isfinite(value) else None
 
 
-def with_bound(view: NetworkView, certificate: C | None) -> C | None:
+def with_bound[C: GossipCertificate](view: NetworkView, certificate: C | None) -> C | None:
     """Return the certificate with `value` set to the bound that it proves, or `None`."""
     if certificate is None:
         return None

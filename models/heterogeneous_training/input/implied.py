@@ -5,7 +5,6 @@ They cannot be the defaults of the classes, which jobs with `profiles` use.
 
 from collections.abc import Iterator
 from itertools import product
-from typing import TypeVar
 
 from planner.models.heterogeneous_training.input.fields import Fields, Training
 from planner.models.heterogeneous_training.input.machines import (
@@ -15,10 +14,8 @@ from planner.models.heterogeneous_training.input.machines import (
     runs_deepep,
 )
 
-Given = TypeVar("Given", bound=Fields)
 
-
-def with_software_defaults(given: Given) -> Given:
+def with_software_defaults[Given: Fields](given: Given) -> Given:
     """Return the instance with the settings of its launch files on, unless these are given."""
     training = given.training
     if given.model is None or training is None:
@@ -42,7 +39,7 @@ def _usual_settings(given: Fields, training: Training) -> Iterator[str]:
         yield "loss_scaling"
 
 
-def with_deepep_groups(given: Given) -> Given:
+def with_deepep_groups[Given: Fields](given: Given) -> Given:
     """Return the instance with `deepep_groups` on, where that is the default."""
     training = given.training
     if given.model is None or training is None or training.deepep_groups is not None:
@@ -69,7 +66,7 @@ def _limits_deepep_groups(given: Fields, training: Training) -> bool:
     return any(runs_deepep([each], framework) for each in given.clusters if each.nodes)
 
 
-def with_nccl_performance(given: Given) -> Given:
+def with_nccl_performance[Given: Fields](given: Given) -> Given:
     """Give each NIC the efficiency and latency that NCCL's rings reach, unless these are given."""
 
     def under_nccl(nic: Nic) -> Nic:

@@ -7,9 +7,6 @@ from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
-from typing import TypeVar
-
-Value = TypeVar("Value", bound=Hashable)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +59,7 @@ class Shape:
         return self.topology["kind"] != "graph" or "hosts" in self.topology
 
 
-def most_common(values: Sequence[Value], preferred: Value | None = None) -> Value:
+def most_common[Value: Hashable](values: Sequence[Value], preferred: Value | None = None) -> Value:
     """Return the value that occurs most often, or `preferred` if there are no values.
 
     A tie goes to `preferred` if it is among the most frequent, and otherwise to the earliest value.

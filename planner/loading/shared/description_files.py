@@ -9,7 +9,6 @@ instance that names it, where further fields override the file's:
 import dataclasses
 import os
 import pathlib
-from typing import TypeVar
 
 from pydantic_core import PydanticCustomError
 
@@ -37,10 +36,8 @@ from planner.models.descriptions.hf_config import is_hf_config, read_hf_config
 from planner.models.descriptions.hf_keys import place_of
 from planner.models.descriptions.transformer import Transformer
 
-Description = TypeVar("Description", bound=Cluster | Transformer)
 
-
-def read_description(
+def read_description[Description: Cluster | Transformer](
     document: Document, record: type[Description], sidecars: SidecarReader | None = None
 ) -> tuple[Document, Description]:
     """Return the description that a whole file holds; raises `InputError`.
@@ -54,7 +51,7 @@ def read_description(
     return document, description
 
 
-def read_cluster_file(
+def read_cluster_file[Description: Cluster | Transformer](
     path: str | pathlib.Path, record: type[Description], loaded: Document | None = None
 ) -> tuple[Document, Description]:
     """Return the cluster of a file, with its data files named from the working directory.
@@ -94,7 +91,9 @@ def read_any_description(path: str | pathlib.Path, overrides: Overrides) -> Clus
     return description
 
 
-def _validate_fields(document: Document, record: type[Description]) -> tuple[Document, Description]:
+def _validate_fields[Description: Cluster | Transformer](
+    document: Document, record: type[Description]
+) -> tuple[Document, Description]:
     """Validate each field of a description file, but not a cluster's fields against each other."""
     kind = record.model_fields["kind"].default
     other_kind = "transformer" if kind == "cluster" else "cluster"

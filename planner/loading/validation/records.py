@@ -6,7 +6,7 @@ missing `kind`, the key that selects the type of a record.
 """
 
 import logging
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
@@ -22,10 +22,8 @@ from planner.models.base.sidecar import SidecarReader
 
 log = logging.getLogger("planner.loading.validate")
 
-Model = TypeVar("Model", bound=BaseModel)
 
-
-def validate_record(
+def validate_record[Model: BaseModel](
     document: Document,
     model: type[Model],
     sidecars: SidecarReader | None = None,
@@ -48,7 +46,7 @@ def validate_record(
     return document, record
 
 
-def build_record(
+def build_record[Model: BaseModel](
     document: Document,
     model: type[Model],
     sidecars: SidecarReader | None,
@@ -98,7 +96,7 @@ def _with_implied_kinds(
     return None if completed is data else completed
 
 
-def _validate_once(
+def _validate_once[Model: BaseModel](
     data: Any, model: type[Model], sidecars: SidecarReader | None, is_normalised: bool
 ) -> tuple[Model | None, list[pydantic_errors.FieldFailure]]:
     """Validate once, and return either the record or the failures."""

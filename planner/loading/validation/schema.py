@@ -118,8 +118,7 @@ def _dimension(marks: Sequence[Any]) -> Dimension | None:
 def _kinds(annotation: Any, labels: frozenset[str], dimension: Dimension | None) -> Iterator[Kind]:
     """Unwrap aliases, `Annotated` and unions, passing down the labels and the dimension."""
     origin = typing.get_origin(annotation)
-    # `TypeAliasType` exists from Python 3.12. Before that, the empty tuple matches nothing.
-    if isinstance(annotation, typing.TypeAliasType if hasattr(typing, "TypeAliasType") else ()):
+    if isinstance(annotation, typing.TypeAliasType):
         yield from _kinds(annotation.__value__, labels, dimension)
     elif origin is Annotated:
         inner, *marks = typing.get_args(annotation)

@@ -17,7 +17,9 @@ _LEFT = ' style="text-align: left"'
 P = ParamSpec("P")
 
 
-def as_html(view: Callable[Concatenate[Writer, P], None], *args: P.args, **named: P.kwargs) -> str:
+def as_html[**P](
+    view: Callable[Concatenate[Writer, P], None], *args: P.args, **named: P.kwargs
+) -> str:
     """Return what a view writes, for `_repr_html_`."""
     out = HtmlWriter()
     view(out, *args, **named)

@@ -3,16 +3,14 @@
 import functools
 import weakref
 from collections.abc import Callable
-from typing import TypeVar
 
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.view import View
 
-ArgumentT = TypeVar("ArgumentT", FlowSplitting, View)
-ResultT = TypeVar("ResultT")
 
-
-def cached_per_view(function: Callable[[ArgumentT], ResultT]) -> Callable[[ArgumentT], ResultT]:
+def cached_per_view[ArgumentT: (FlowSplitting, View), ResultT](
+    function: Callable[[ArgumentT], ResultT],
+) -> Callable[[ArgumentT], ResultT]:
     """Memoise a function of an instance or of its view.
 
     Method selection, request validation and the methods themselves run the same checks. Views are

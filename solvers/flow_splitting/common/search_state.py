@@ -9,7 +9,7 @@ proof is a lower bound (`proof.value`) with the data to verify it without a solv
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self, TypeVar
 
 import numpy as np
 
@@ -28,7 +28,6 @@ from planner.solvers.flow_splitting.common.answer import certificate_for, comple
 from planner.solvers.incumbent import Incumbent
 
 SolutionT = TypeVar("SolutionT")
-StateT = TypeVar("StateT", bound="StepState[Any]")
 
 MAX_REPORTING_SHARE = 0.1
 """Share of a stage's time that reports may take: a plan of millions of flows is slow to send."""
@@ -152,7 +151,7 @@ def bound_by_enumeration(state: StepState[Any]) -> None:
         state.submit_proof(EnumerationProof(value=bound))
 
 
-class StagedSearch(Generic[StateT]):
+class StagedSearch[StateT: "StepState[Any]"]:
     """Runs stages on the states of all steps, and reports the plan that `build_plan` forms."""
 
     def __init__(

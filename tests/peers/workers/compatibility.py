@@ -1,16 +1,10 @@
-"""Lets Megatron-Core 0.21 and TorchTitan 0.4 be imported on Python 3.11 with PyTorch 2.13.
+"""Lets Megatron-Core 0.21 and TorchTitan 0.4 be imported with PyTorch 2.13.
 
 Import this before them. It supplies names that they import, and changes nothing that they compute.
 """
 
-import typing
-
-import typing_extensions
 from torch._library import opaque_object
 from torch.distributed import pipelining
-
-if not hasattr(typing, "override"):
-    typing.override = typing_extensions.override
 
 # Only TorchTitan's fused expert runtime for GPUs uses these.
 for name in ("analyze_pipeline_activation_liveness", "PipelineStageInfo"):

@@ -7,7 +7,7 @@ A plan may leave a flow *hashed*, so that ECMP in the switches chooses its paths
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import numpy as np
 
@@ -29,8 +29,6 @@ from planner.models.flow_splitting.plan import (
 from planner.models.flow_splitting.plans.ecmp_step import Forwarding
 from planner.models.flow_splitting.plans.hashing import forwarding
 from planner.models.flow_splitting.plans.listing import ListedSubflows, list_subflows
-
-StepPlan = TypeVar("StepPlan")
 
 
 class PartRow(NamedTuple):
@@ -127,7 +125,7 @@ def has_parallel_links(instance: FlowSplitting) -> bool:
     return network is not None and any(network.lanes())
 
 
-def _all_steps(
+def _all_steps[StepPlan](
     rows_of_step: Callable[[FlowSplitting, int, StepPlan], Iterator[PartRow]],
     instance: FlowSplitting,
     step_plans: Iterable[StepPlan],

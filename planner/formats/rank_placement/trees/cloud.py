@@ -7,7 +7,7 @@ groups them on each level of their paths, and fills in the hardware of a known i
 
 from collections import Counter
 from collections.abc import Callable, Container, Mapping, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from planner.formats.accounting import note
 from planner.formats.fabrics.hosts import selected_hosts
@@ -27,8 +27,6 @@ from planner.models.descriptions.tables import table
 CLOUD_OPTIONS = TREE_OPTIONS | {
     "instance_type": "the type of the nodes to use (default: the commonest known GPU machine)"
 }
-Named = TypeVar("Named", bound=Any)
-"""Any record with a `name`."""
 
 
 class Node(NamedTuple):
@@ -127,7 +125,7 @@ def _hardware(node: Node, cluster_of_machine: Mapping[str, str]) -> dict[str, An
     return pool
 
 
-def keep_nodes(
+def keep_nodes[Named: Any](
     nodes: Sequence[Named], is_kept: Callable[[Named], object], reason: str
 ) -> list[Named]:
     """Return the nodes that pass `is_kept`, and name the others in a note with this `reason`."""

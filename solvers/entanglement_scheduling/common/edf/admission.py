@@ -12,7 +12,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
@@ -31,7 +31,7 @@ Scheduler = Callable[[Sequence[PeriodicTask], Tick], TaskSchedules[T] | None]
 
 
 @dataclass(frozen=True, eq=False)
-class Component(Generic[T]):
+class Component[T]:
     """Admitted tasks that share qubits, directly or through others."""
 
     tasks: tuple[PeriodicTask, ...]
@@ -45,7 +45,7 @@ class Component(Generic[T]):
 
 
 @dataclass(frozen=True)
-class AdmissionResult(Generic[T]):
+class AdmissionResult[T]:
     """The scheduled components, and whether admission stopped early."""
 
     components: tuple[Component[T], ...]
@@ -57,7 +57,7 @@ def hyperperiod(tasks: Sequence[PeriodicTask]) -> int:
     return math.lcm(*(task.period for task in tasks))
 
 
-def admit(
+def admit[T](
     tasks: Sequence[PeriodicTask],
     schedule: Scheduler[T],
     tick: Tick = raise_if_stopped,

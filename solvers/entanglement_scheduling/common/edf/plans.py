@@ -11,7 +11,6 @@ with different protocols and orders of admission.
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 import numpy as np
 
@@ -35,11 +34,9 @@ from planner.solvers.entanglement_scheduling.common.edf.tuned import Modes, tune
 from planner.solvers.entanglement_scheduling.common.jobs import Starts
 from planner.solvers.entanglement_scheduling.common.sizes import suits_edf
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class ScheduledTask(Generic[T]):
+class ScheduledTask[T]:
     """An admitted task with its schedule."""
 
     task: PeriodicTask
@@ -64,7 +61,7 @@ def schedule_of(view: View, admitted: AdmissionResult[int]) -> SchedulePlan:
     )
 
 
-def scheduled_tasks(admitted: AdmissionResult[T]) -> list[ScheduledTask[T]]:
+def scheduled_tasks[T](admitted: AdmissionResult[T]) -> list[ScheduledTask[T]]:
     """Return the admitted tasks of all components, in the order of their demands (`index`)."""
     scheduled = [
         ScheduledTask(task, component.schedules[task.index], component.hyperperiod)

@@ -15,7 +15,7 @@ other sets of periods compete with them, and the set in which first-fit insertio
 """
 
 from collections.abc import Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import numpy as np
 
@@ -47,9 +47,6 @@ FULL_LOAD = 0.9
 """Utilisation of a pool beyond which a timetable rarely exists."""
 MAX_STRETCH = 2
 """Factor by which the hyperperiod may grow to admit more; it slows the search for a timetable."""
-
-
-Timed = TypeVar("Timed", bound=Fields)
 
 
 def search_periods(
@@ -93,7 +90,7 @@ def search_periods(
         return choose_periods(references, limit), False
 
 
-def search_lanes(instance: Timed) -> tuple[Timed, bool]:
+def search_lanes[Timed: Fields](instance: Timed) -> tuple[Timed, bool]:
     """Return the instance with the `limits.lanes` that admits most, and whether all were tried.
 
     Few lanes make small bursts, which are faster. Each limit gets periods of its own.

@@ -14,7 +14,7 @@ Each objective has its own kind of certificate, and a function below that builds
 placeholder `value=0.0` for the bound. The graph has m edges; a `usable` one may have a rate.
 """
 
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 
@@ -45,8 +45,6 @@ MIN_REFERENCE_SHARE = 1e-9
 """Lower limit on reference rates, relative to the largest."""
 SATURATION_TOLERANCE = 1e-9
 """Relative slack below which an odd set counts as saturated."""
-
-P = TypeVar("P", bound=DualCertificate)
 
 
 def rates(view: NetworkView, model: RateModel, z: FloatArray) -> FloatArray:
@@ -213,7 +211,9 @@ def _radius_certificate(
     )
 
 
-def _with_saturated_sets(view: NetworkView, proof: P, sets: tuple[IntArray, ...]) -> P:
+def _with_saturated_sets[P: DualCertificate](
+    view: NetworkView, proof: P, sets: tuple[IntArray, ...]
+) -> P:
     """Return the certificate with duals for the odd sets that the minimum rates saturate.
 
     In a matching, at most (|S| - 1) / 2 edges lie within an odd set S. If the minimum rates use up
@@ -257,7 +257,7 @@ def _edge_coefficients(view: NetworkView, proof: DualCertificate) -> FloatArray 
     return None
 
 
-def _with_set(proof: P, nodes: IntArray, multiplier: float) -> P:
+def _with_set[P: DualCertificate](proof: P, nodes: IntArray, multiplier: float) -> P:
     """Return the certificate with one more odd set and its dual."""
     # Set k has the nodes set_node[set_start[k] : set_start[k + 1]].
     set_start = proof.set_start if len(proof.set_start) else np.zeros(1, dtype=np.int64)
