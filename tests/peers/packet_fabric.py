@@ -112,8 +112,9 @@ class PacketFabric:
         }
         self._cleanup, self._prefix = cleanup, f"topoplan-{uuid.uuid4().hex[:8]}-"
         self._frr_folders: dict[str, Path] = {}
-        self._zeros = os.memfd_create("zeros")
+        self._zeros, zeros_file = tempfile.mkstemp()  # Some builds of Python lack `memfd_create`.
         cleanup.callback(os.close, self._zeros)
+        os.unlink(zeros_file)
         os.write(self._zeros, bytes(_BUFFER))
 
         for node in self._address:
