@@ -106,8 +106,7 @@ class Links:
     def _name(self, link: int) -> str:
         """Return the name of the link with this index into the flattened arrays."""
         if self.routes is not None:
-            tail, head, *_ = self.labels.link(self.routes, link)
-            return f"{tail} -> {head}"
+            return self.labels.link_with_lane(self.routes, link)
         if (graph := self.view.network) is not None:
             names = self.labels.ends
             return f"{names[int(graph.tail[link])]} -> {names[int(graph.head[link])]}"

@@ -63,6 +63,12 @@ def test_the_real_parts_are_counted():
     assert inventory == (3 + 3 + 2, 3 + 3 * 2 * 5, 15)
 
 
+def test_the_bottleneck_tells_parallel_links_apart():
+    result = pl.solve(question(flows=TRIANGLE[:1]))
+    text = " ".join(str(result).split())
+    assert "pod0/spine0 -> spine0/core0 lane 0, pod0/spine0 -> spine0/core0 lane 1" in text
+
+
 def test_a_scenario_fails_one_more_of_the_parallel_links():
     tree = TREE | {"core_parallel_links": 3} | failed(1, links=1)
     scenarios = dict(single_link_failures(pl.load(question(tree))))

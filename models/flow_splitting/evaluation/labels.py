@@ -12,7 +12,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Violation
 from planner.models.flow_splitting.evaluation.fabric_names import FabricNames, LinkLabel
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.routes import CORE_DOWN, CORE_UP, Routes
 from planner.models.flow_splitting.network.traffic import AllPairs, Traffic
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.naming import Naming
@@ -105,6 +105,16 @@ class Labels:
     def link(self, routes: Routes, link: int) -> LinkLabel:
         """Return the ends and the lane of a link that `routes` has numbered."""
         return self._fabric.link(routes, link)
+
+    def link_with_lane(self, routes: Routes, link: int) -> str:
+        """Return a link as `tail -> head`, and its lane if it is a fat-tree's parallel link."""
+        label = self.link(routes, link)
+        fabric = routes.fabric
+        if fabric.core is None or fabric.port is not None:
+            return label.text
+
+        lanes = fabric.core_lanes if routes.tier_of(link) in (CORE_UP, CORE_DOWN) else fabric.lanes
+        return f"{label.text} lane {label.lane}" if lanes > 1 else label.text
 
     def routes(self, routes: Routes) -> list[str]:
         """Return a name for each route number: its spine, and its core and lanes if these vary."""

@@ -188,6 +188,10 @@ def test_an_imported_all_to_all_of_4096_nics_solves(tmp_path):
         ({"switch_names": {"pod0/spine0": "tor-a0"}}, "`tor-a0` is the name of another switch"),
         ({"switch_names": {"pod0/spine0": "x", "spine0/core0": "x"}}, "`x` is the name of another"),
         ({"failed_links": [["tor-b0", "agg-b3"]]}, "Write `spine1`, its position in the pod"),
+        (
+            {"failed_core_links": [{"pod": 0, "spine": "agg-b3", "core": 0}]},
+            "Write its position, `pod: 1` and `spine: spine1`",
+        ),
     ],
 )
 def test_wrong_names_are_refused(changes, error, tmp_path):

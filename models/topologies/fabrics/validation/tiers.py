@@ -104,11 +104,21 @@ def _check_core(tree: FatTree) -> Iterator[Issue]:
         for field, count in (("pod", tree.pods), ("core", tree.cores_per_spine), ("plane", planes)):
             yield from _among((*loc, field), getattr(link, field), count)
         if tree.spine_names().find(link.spine) is None:
-            yield unknown_node(("topology", *loc, "spine"), link.spine, "spine", tree.spine_names())
+            yield _unknown_spine(tree, (*loc, "spine"), link.spine)
         if (link.links or 0) > tree.core_parallel_links:
             message = f"{link.links} links are down, but there are {tree.core_parallel_links}"
             fix = "Give at most `core_parallel_links`, or remove `links` to fail all."
             yield _issue("out-of-range", (*loc, "links"), message, fix)
+
+
+def _unknown_spine(tree: FatTree, loc: Loc, name: str) -> Issue:
+    """Return the error for a failed core link's spine, with the position behind a real name."""
+    for position, real_name in tree.switch_names.items():
+        if real_name == name and position.startswith("pod"):
+            pod, _, spine = position.removeprefix("pod").partition("/")
+            fix = f"Write its position, `pod: {pod}` and `spine: {spine}`."
+            return _issue("unknown-node", loc, f"there is no spine `{name}`", fix)
+    return unknown_node(("topology", *loc), name, "spine", tree.spine_names())
 
 
 def _check_switch_names(tree: FatTree) -> Iterator[Issue]:

@@ -127,9 +127,8 @@ def _called_map(pins: Pins) -> tuple[str, str]:
 
 def _actions(pins: Pins, neighbour: str) -> tuple[str, str]:
     """Return the action on a prefix from its planned neighbour, and from any other."""
-    if (
-        neighbour in pins.among_parallel_links
-    ):  # FRR calls the MED `metric`, and the lowest one wins.
+    # FRR calls the MED `metric`, and the lowest one wins.
+    if neighbour in pins.among_parallel_links:
         return "", "set metric +1"
     return "set origin igp", "set origin incomplete"
 

@@ -10,6 +10,7 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.network.routes import Routes
+from planner.pictures.link_loads import compared_loads
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
 from planner.solvers.flow_splitting.baselines.tiered_hash import TieredHash
 
@@ -76,6 +77,12 @@ def test_the_baseline_is_weighted_beside_a_failed_core_link():
     assert tuning.plain.time == pytest.approx(24, rel=0.02)
     assert 16 < tuning.time < 18
     assert not tune_queue_pairs(pl.load(question(TREE))).is_weighted
+
+
+def test_the_plot_draws_the_weighted_baseline():
+    """Without weights, the busiest link would take 24."""
+    baseline = compared_loads(pl.solve(question(DAMAGED))).baseline
+    assert 16 <= baseline.links.max_time < 18
 
 
 def test_a_slow_leaf_link_gets_less():
