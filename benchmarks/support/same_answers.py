@@ -33,8 +33,8 @@ CLOCK_SETTINGS = {
     ("flow_splitting", "equal_search.py"): {"SUBFLOW_STAGES": ()},
 }
 """The constants that switch off stages that a clock ends, by problem and file name."""
-VARYING = ("timing", "trace", "build")
-"""Keys of the provenance that differ between two runs."""
+VARYING = ("timing", "trace", "build", "planner")
+"""Keys of the provenance that differ between two runs, or two releases."""
 
 
 def cases(checkout: Path, seeds: int) -> Iterator[tuple[str, Any]]:
