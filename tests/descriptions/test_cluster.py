@@ -202,6 +202,7 @@ GROUPS = [{"count": 2, "link_rate": "400 Gbit/s"}, {"count": 2, "link_rate": "20
         ({"leaves": ["x", "y"], "spines": ["s", "t"], "failed_links": [["y", "t"]]}, {}, 1 / 16),
         ({"leaves": 4, "failed_links": [["leaf3", "spine0"]]}, {"nodes": 3}, 4 / 8),
         (CORE, {}, 2 / 16),
+        (CORE | {"core_parallel_links": 3}, {}, 6 / 16),
         (CORE, {"nodes": 2}, 4 / 8),  # One pod.
     ],
 )

@@ -3,6 +3,7 @@
 import csv
 import functools
 import itertools
+import re
 from collections import Counter
 
 import numpy as np
@@ -159,6 +160,20 @@ def test_the_table_of_a_partly_pinned_plan_reads_back(partly_pinned, tmp_path):
     assert "leaf0 > ECMP > leaf1" in (tmp_path / "plan.csv").read_text()
     again = pl.evaluate(question(TREE | FAILED_CORE, ACROSS), tmp_path / "plan.csv")
     assert again.value == partly_pinned.value
+
+
+@pytest.mark.usefixtures("quick")
+def test_a_leaf_resets_the_origin_in_the_planes_in_which_it_does_not_pin(tmp_path):
+    """Two leaves send to one NIC, so each takes one of its ports, and pins only in that plane."""
+    tree = TREE | {"leaves": 4, "core_rate": 4, "planes": {"count": 2}}
+    flows = [{"from": source, "to": "host8", "size": 2} for source in ("host0", "host4")]
+    result = pl.solve(question(tree, flows, "per_flow", splitting="whole"))
+    assert result.value == pytest.approx(1)
+
+    pl.export(result, "frr-policy", tmp_path / "routes.txt", options={"example": True})
+    files = [path.read_text() for path in tmp_path.glob("routes.*leaf[01].load.conf")]
+    kinds = [re.findall(r"(?m)^ip prefix-list TOPOPLAN-(VIA|ECMP)", text) for text in files]
+    assert sorted(kinds) == [["ECMP"], ["ECMP"], ["VIA"], ["VIA"]]
 
 
 def test_the_worst_failure_may_be_that_of_a_core_link():

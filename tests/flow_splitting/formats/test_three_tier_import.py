@@ -10,7 +10,8 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.formats.fabrics import importer
+from planner.formats.fabrics import fat_tree, importer
+from planner.formats.flow_splitting.plans.probes import _working_paths
 from planner.models.topologies.fabrics.cabling import compile_cabling
 
 SPINES = {"a": "123", "b": "231", "c": "312"}
@@ -130,6 +131,19 @@ def test_routes_are_exported_under_the_real_names(tmp_path, monkeypatch):
     assert list(pl.evaluate(instance, tmp_path / "plan.csv").plan.core) == list(result.plan.core)
 
 
+def test_the_paths_to_probe_have_the_ports_of_the_sheet(tmp_path):
+    """One of two parallel cables is missing, so a path's lanes at that core switch can differ."""
+    instance = imported(DAMAGED, tmp_path)
+    hosts = instance.topology.host_names()
+    pair = hosts.position("gpu-a0-0"), hosts.position("gpu-b0-0")
+    paths = {tuple(path) for path in _working_paths(instance, [pair])[pair].values()}
+    assert len(paths) == 5 * 2 * 2 + 2 * 1
+
+    peer = {(x.a, x.a_port): x.b for x in DAMAGED} | {(x.b, x.b_port): x.a for x in DAMAGED}
+    for path in paths:
+        assert tuple(map(peer.get, zip(path[:-1:2], path[1::2], strict=True))) == path[2::2]
+
+
 def slowed(cables):
     return [x._replace(rate="100G") if (x.a, x.b) == ("agg-a1", "super-0z") else x for x in cables]
 
@@ -162,6 +176,13 @@ IRREGULAR = {
 def test_other_cablings_stay_graphs_and_say_why(reason, tmp_path, caplog):
     assert imported(IRREGULAR[reason], tmp_path).topology.kind == "graph"
     assert reason in caplog.text
+
+
+def test_a_fabric_with_too_few_of_its_links_stays_a_graph(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(fat_tree, "LEAST_LINKED", 1.0)
+    assert imported(site(), tmp_path).topology.kind == "fat_tree"
+    assert imported(without(site(), "agg-b3", "super-1y"), tmp_path).topology.kind == "graph"
+    assert "of its links are cabled" in caplog.text
 
 
 def test_an_all_to_all_that_cannot_be_listed_stays_a_graph(tmp_path, monkeypatch, caplog):

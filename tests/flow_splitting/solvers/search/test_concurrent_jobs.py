@@ -13,6 +13,8 @@ import planner as pl
 from planner.models.flow_splitting.plan import ExplicitPlan
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.methods import METHODS, review, solve_from_scratch
+from planner.solvers.flow_splitting.search.jobs.candidates import spread_phases
+from planner.solvers.flow_splitting.search.jobs.replays import Replays
 
 FABRIC = {"kind": "leaf_spine", "leaves": 4, "spines": 4, "hosts_per_leaf": 4}
 FABRIC |= {"link_rate": "50 GB/s", "nic_rate": "50 GB/s"}
@@ -122,6 +124,20 @@ def test_early_jobs_run_at_the_rate_of_their_nics_without_split_flows():
     result = pl.solve(question(FABRIC, jobs=EARLY))
     assert result.metrics["job_times"] == pytest.approx([4, 1 / 3, 1 / 3])
     assert result.metrics["split_flows"] == 0
+
+
+@pytest.mark.parametrize(("link_rate", "subflows"), [("49.6 GB/s", 1), ("45 GB/s", 4)])
+def test_a_flow_is_split_only_if_its_job_then_ends_noticeably_sooner(link_rate, subflows):
+    """Unsplit, the early job takes 0.8 % or 11 % longer than at the rate of its NIC."""
+    jobs = [
+        {"name": "late", "flows": [{"from": "host0", "to": "host1", "size": "200 GB"}]},
+        {"name": "early", "flows": [{"from": "host4", "to": "host8", "size": "1 GB"}]},
+    ]
+    instance = pl.load(question(FABRIC | {"link_rate": link_rate}, jobs=jobs))._completed()
+    replays = Replays(instance, spread_phases(instance.view, by_flow=True), objective=4.0)
+    replays.submit(ExplicitPlan(step=[0], flow=[1], spine=[0], size=[1e9]))
+    assert len(replays.best.plan.flow) == 4
+    assert len(replays.chosen.plan.flow) == subflows
 
 
 def test_pinned_flows_stay_on_their_spine():
