@@ -162,6 +162,30 @@ def dummy_problem(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module")
+def moody(preloaded_workers, tmp_path_factory):
+    """The dummy problem with the methods of `moody.py`, which fail or wait on demand."""
+    info = tmp_path_factory.getbasetemp() / "moody_site" / "moody-1.dist-info"
+    info.mkdir(parents=True, exist_ok=True)
+    (info / "METADATA").write_text("Metadata-Version: 2.4\nName: moody\nVersion: 1\n")
+    (info / "entry_points.txt").write_text("[planner.problems]\ndummy = moody:PROBLEM\n")
+    support = DUMMY.parent / "studies" / "support"
+    folders = [str(each) for each in (support, DUMMY, info.parent)]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sys, "path", [*folders, *sys.path])
+        patch.setenv("PYTHONPATH", os.pathsep.join(folders), prepend=os.pathsep)
+        problems.cache_clear()
+        yield
+    problems.cache_clear()
+
+
+@pytest.fixture
+def calls(tmp_path):
+    """Return the first number of every case that the method was called for."""
+    (tmp_path / "log").touch()
+    return lambda: [int(word) for word in (tmp_path / "log").read_text().split()[::2]]
+
+
+@pytest.fixture(scope="module")
 def browser():
     """Headless Chromium from the PATH; per module, since Playwright holds the event loop."""
     path = next(

@@ -45,7 +45,8 @@ def test_interrupted_solves_and_studies_finish_after_a_server_restart(tmp_path, 
         for job, last in ((solve, ["stopping", "finished"]), (study, ["finished"])):
             states = [data["state"] for *_, data in client.events(job) if "state" in data]
             assert states == ["queued", "running", "queued", "running", *last]
-            assert client.ended(job)["attempt"] == attempt
+        # The study has finished a case since, so the crash no longer counts against it.
+        assert [client.ended(job)["attempt"] for job in (solve, study)] == [attempt, 1]
         result = client.get(f"{solve}/result")
         assert result.json()["objective"]["value"] <= seen
         assert "previous plan is still feasible" in result.text

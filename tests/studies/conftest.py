@@ -1,29 +1,8 @@
 """Studies of a problem whose cases take a millisecond, and fail on demand."""
 
 import json
-import os
-import sys
-from pathlib import Path
 
 import pytest
-
-from planner.catalog.registry import problems
-
-
-@pytest.fixture(scope="module")
-def moody(preloaded_workers, tmp_path_factory):
-    info = tmp_path_factory.getbasetemp() / "moody_site" / "moody-1.dist-info"
-    info.mkdir(parents=True, exist_ok=True)
-    (info / "METADATA").write_text("Metadata-Version: 2.4\nName: moody\nVersion: 1\n")
-    (info / "entry_points.txt").write_text("[planner.problems]\ndummy = moody:PROBLEM\n")
-    here = Path(__file__).parent
-    folders = [str(each) for each in (here / "support", here.parent / "dummy_problem", info.parent)]
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(sys, "path", [*folders, *sys.path])
-        patch.setenv("PYTHONPATH", os.pathsep.join(folders), prepend=os.pathsep)
-        problems.cache_clear()
-        yield
-    problems.cache_clear()
 
 
 @pytest.fixture
@@ -40,10 +19,3 @@ def write(moody, tmp_path):
         return tmp_path / file
 
     return written
-
-
-@pytest.fixture
-def calls(tmp_path):
-    """Return the first number of every case that the method was called for."""
-    (tmp_path / "log").touch()
-    return lambda: [int(word) for word in (tmp_path / "log").read_text().split()[::2]]

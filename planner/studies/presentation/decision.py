@@ -23,6 +23,7 @@ from planner.models.base.performance import LATENCY
 from planner.solvers.headline import joined
 from planner.studies.definition.fields import Choose
 from planner.studies.definition.figures import FIGURE, RUNNING
+from planner.studies.definition.labels import one_value_of
 from planner.studies.presentation import ranking, training
 from planner.studies.presentation.choices import Choices
 from planner.studies.presentation.columns import axis_column, case_column
@@ -219,8 +220,12 @@ class Decision:
     def requirement(self) -> str:
         """What a choice must do, for example `finish within 30 days for every failure`."""
         text = joined([limit.text for limit in self.limits])
-        if adverse_titles := [self.cases.titles[axis] for axis in self.choices.adverse_axes]:
-            text += f" for every {joined(adverse_titles)}"
+        nouns = [
+            one_value_of(self.cases.titles[axis], is_failure=self.cases.lists_failures(axis))
+            for axis in self.choices.adverse_axes
+        ]
+        if nouns:
+            text += f" for every {joined(list(dict.fromkeys(nouns)))}"
         return text
 
     def deciding_case(self, choice: int) -> int:

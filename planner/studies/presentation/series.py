@@ -191,6 +191,18 @@ class Series:
             return self.text(value)
         return f"{self.number(value)} {self.shown_unit}"
 
+    def quoted_bound(self, bound: float) -> str:
+        """Return a bound like `quoted`, but rounded outwards, so that it still holds."""
+        factor, _ = self._scale or (1, "")
+        last_digit = 1.0
+        if bound and not self._is_count:
+            exponent = math.floor(math.log10(abs(bound / factor)))
+            last_digit = factor * 10 ** (exponent + 1 - shown.DIGITS)
+
+        # A bound has a safety margin far below its last digit, which must not lower that digit.
+        steps = math.floor(round(self.sign * bound / last_digit, 3))
+        return self.quoted(self.sign * steps * last_digit)
+
     def column(self) -> Column:
         """Return the values as a column of a table."""
         return Column(

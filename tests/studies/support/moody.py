@@ -77,6 +77,16 @@ def solve(instance, run):
         os._exit(7)
     if mood == 1004:
         bytearray(2**62)
+    if mood in (1011, 1012):  # Both wait while the file `hold` lies beside the log.
+        # 1012 finds the best plan without a proof, but only a poor one when it is to go on.
+        if mood == 1012 and run.previous is None:
+            run.report("solve", answer=replace(methods.sort(instance, run), certificate=None))
+        else:
+            run.report("solve", answer=methods.first(instance, run))
+        while log.with_name("hold").exists():
+            if run.stopping():
+                return replace(run.incumbent, stopped_by=run.stopping())
+            time.sleep(0.01)
     if mood == 1007 and run.previous is None:
         while not run.stopping():
             time.sleep(0.01)
