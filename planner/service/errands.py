@@ -7,7 +7,7 @@ reused, so that a call does not wait for imports. Function, arguments and value 
 import importlib
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Any, TypeVarTuple
+from typing import Any
 
 from planner.catalog import problems
 from planner.models.base.errors import refuse
@@ -21,8 +21,6 @@ INPUT_ERRORS = {
         "Use the command line, which has no such limit.",
     ),
 }
-
-Arguments = TypeVarTuple("Arguments")
 
 
 def errand[*Arguments, Value](

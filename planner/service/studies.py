@@ -19,7 +19,6 @@ from planner.loading.documents.text import decode
 from planner.loading.validation.records import validate_record
 from planner.models.base.errors import InputError, refuse
 from planner.service.bodies import Cases, Drawing, SolveBody, Table
-from planner.service.errands import Value
 from planner.service.fields import text_of
 from planner.service.forms import form_of_case
 from planner.service.intake import StudyBody, study_document, study_of
@@ -91,7 +90,7 @@ class Studied:
 
         self._read(copy)
 
-    def _read(self, read: Callable[[], Value]) -> Value:
+    def _read[Value](self, read: Callable[[], Value]) -> Value:
         """Return `read()`, after repairing the store if that is necessary."""
         try:
             return read()

@@ -10,7 +10,7 @@ from fastapi import Depends, Header, Request, Response
 from fastapi.responses import HTMLResponse
 
 from planner.service.bodies import Job, Problem
-from planner.service.errands import Arguments, Value, errand
+from planner.service.errands import errand
 from planner.service.guard import REPORT_POLICY
 from planner.service.jobs import Jobs
 from planner.service.runner import Runner
@@ -59,13 +59,17 @@ class Service:
         self._quick = anyio.CapacityLimiter(concurrency)
         self._slow = anyio.CapacityLimiter(concurrency)
 
-    async def quick(self, function: Callable[[*Arguments], Value], *given: *Arguments) -> Value:
+    async def quick[*Arguments, Value](
+        self, function: Callable[[*Arguments], Value], *given: *Arguments
+    ) -> Value:
         """Return the value of an errand that mostly takes milliseconds."""
         return await anyio.to_thread.run_sync(
             lambda: errand(self.budget, function, *given), limiter=self._quick
         )
 
-    async def slow(self, function: Callable[[*Arguments], Value], *given: *Arguments) -> Value:
+    async def slow[*Arguments, Value](
+        self, function: Callable[[*Arguments], Value], *given: *Arguments
+    ) -> Value:
         """Return the value of an errand that may take seconds."""
         return await anyio.to_thread.run_sync(
             lambda: errand(self.budget, function, *given), limiter=self._slow
