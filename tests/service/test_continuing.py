@@ -61,6 +61,10 @@ def next_job(page, job):
     return "/v1" + page.url.partition("#")[2].partition("?")[0]
 
 
+def start_no_jobs(client):
+    client.service.runner._dispatch = lambda: None
+
+
 def table_of(client, job):
     """Return all that a study says of its cases, except how long they took."""
     client.ended(job)
@@ -184,7 +188,7 @@ def test_only_a_newly_finished_case_resets_the_count_of_crashes(
         client.ended(earlier)
 
         # This is the record of a study that had one finished case when its server was killed.
-        client.service.runner.is_closing = True
+        start_no_jobs(client)
         job = client.start("studies", **study_of(0, *firsts), previous=id_of(earlier))
         jobs = client.service.jobs
         cases = jobs.get(id_of(job)).cases.model_copy(update={"done": 1})
@@ -266,7 +270,7 @@ def test_a_worse_incumbent_does_not_replace_the_continued_plan_after_a_crash(
     with served(tmp_path / "jobs") as client:
         stopped = stopped_solve(client)
         request = client.get(f"{stopped}/request").json()
-        client.service.runner.is_closing = True
+        start_no_jobs(client)
         continued = client.start(**request | {"previous": id_of(stopped)})
         client.service.jobs.change(id_of(continued), state="stopping", started=1.0, attempt=1)
         worse = pack_incumbent(Answer(plan=ExplicitPlan(chosen=[0, 1])))
