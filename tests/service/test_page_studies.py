@@ -4,6 +4,7 @@ import pytest
 import yaml
 from browsing import click, fill, revisit, see
 from serving import CHAIN, FIRST, INSTANCES
+from study_answers import UNDECIDED
 
 # A cut of `y` loses 6 of 8 ebit/s, and one of `x` loses the other 2.
 STAR = """problem: entanglement_scheduling
@@ -129,3 +130,14 @@ def test_a_table_sets_the_backticks_of_a_cell_as_code(page):
     }"""
     table = {"head": ["message"], "rows": [["`spines` is zero"]]}
     assert page.evaluate(draw, table) == "<code>spines</code> is zero"
+
+
+@pytest.mark.exhaustive
+def test_a_miss_that_its_bound_allows_is_undecided(page, client):
+    page.set_viewport_size({"width": 360, "height": 800})
+    visit(page, client, client.start("studies", **UNDECIDED))
+    headline = see(page, ".answer h2:has-text('Use 4 spines')")
+    assert headline.endswith("a better plan could change the choice to 3 spines.")
+    assert column(page, "all cases", "verdict") == ["misses", "undecided", "chosen"]
+    see(page, "text=With 3 spines, the transfer time is 5 s, but the bound allows 4 s.")
+    see(page, "figure svg")

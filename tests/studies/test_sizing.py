@@ -125,6 +125,22 @@ def test_the_command_says_when_no_size_fits(preloaded_workers, tmp_path):
     assert "No case has a feasible plan" in report.read_text()
 
 
+@pytest.mark.exhaustive
+def test_only_a_bound_makes_a_deadline_infeasible(preloaded_workers):
+    line = "train llama-3-8b --gpus H100:16..16 --batch 256 --sequence 4096 --tokens 100B"
+    run = size("llama-3-8b", "H100:16..16", batch=256, sequence=4096, tokens="100B", gap=0.5).run
+    row = run[0].row
+    assert row.bound < row.objective
+
+    for step_time, code in ((0.99 * row.bound, 3), ((row.bound + row.objective) / 2, 4)):
+        deadline = row.metrics["duration"] * step_time / row.objective
+        words = [*line.split(), "--gap=0.5", "--workers=1", f"--deadline={deadline:.0f}s"]
+        done = CliRunner().invoke(main, words)
+        assert done.exit_code == code
+        assert ("No size tried can" in done.stdout) == (code == 3)
+        assert "next: try more GPUs" in done.stderr
+
+
 def test_more_gpus_are_not_advised_against_failures(preloaded_workers):
     words = ["train", "llama-3-8b", "--gpus", "H100:8..8", "--batch", "8", "--sequence", "2048"]
     words += ["--set", "cluster.pools[0].mtbf=1 min", "--set", "cluster.storage.bandwidth=10 MB/s"]

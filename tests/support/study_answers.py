@@ -15,6 +15,26 @@ PROJECT = {"problem": "rcpsp", "activities": [{"name": x, "duration": 1} for x i
 LATE = PlanWarning(code="late", field="activities", message="It is late.")
 EMPTY = Row(id="", problem="rcpsp", method="m", seed=0, time_limit=1, outcome="answered")
 
+# Flows of 3, 3, 2, 2 and 2 GB take 6 s on two spines, 5 s on three and 4 s on four. On three, the
+# search stops at its gap, with the bound 12 GB / 3 GB/s = 4 s.
+UNDECIDED = {
+    "study": 1,
+    "instance": {
+        "problem": "flow_splitting",
+        "name": "five",
+        "topology": {"kind": "leaf_spine", "leaves": 2, "spines": 2, "link_rate": "1 GB/s"},
+        "workload": {
+            "splitting": "whole",
+            "flows": [
+                {"from": "leaf0", "to": "leaf1", "size": f"{gb} GB"} for gb in (3, 3, 2, 2, 2)
+            ],
+        },
+    },
+    "axes": {"topology.spines": [2, 3, 4]},
+    "limits": {"gap": 0.3},
+    "choose": {"minimise": "cables", "at_most": {"completion_time": "4.5 s"}},
+}
+
 
 def row_of(value, usual=None, planned=None, **fields):
     """Return a row with a score to maximise, and `usual` under current practice."""
