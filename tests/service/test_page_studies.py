@@ -136,7 +136,7 @@ def test_a_table_sets_the_backticks_of_a_cell_as_code(page):
 def test_a_miss_that_its_bound_allows_is_undecided(page, client):
     page.set_viewport_size({"width": 360, "height": 800})
     visit(page, client, client.start("studies", **UNDECIDED))
-    headline = see(page, ".answer h2:has-text('Use 4 spines')")
+    headline = see(page, ".answer h2:has-text('Use 5 spines')")
     assert headline.endswith("a better plan could change the choice to 3 spines.")
     assert column(page, "all cases", "verdict") == ["misses", "undecided", "chosen"]
     see(page, "text=With 3 spines, the transfer time is 5 s, but the bound allows 4 s.")

@@ -15,7 +15,7 @@ PROJECT = {"problem": "rcpsp", "activities": [{"name": x, "duration": 1} for x i
 LATE = PlanWarning(code="late", field="activities", message="It is late.")
 EMPTY = Row(id="", problem="rcpsp", method="m", seed=0, time_limit=1, outcome="answered")
 
-# Flows of 3, 3, 2, 2 and 2 GB take 6 s on two spines, 5 s on three and 4 s on four. On three, the
+# Flows of 3, 3, 2, 2 and 2 GB take 6 s on two spines, 5 s on three and 3 s on five. On three, the
 # search stops at its gap, with the bound 12 GB / 3 GB/s = 4 s.
 UNDECIDED = {
     "study": 1,
@@ -30,7 +30,7 @@ UNDECIDED = {
             ],
         },
     },
-    "axes": {"topology.spines": [2, 3, 4]},
+    "axes": {"topology.spines": [2, 3, 5]},
     "limits": {"gap": 0.3},
     "choose": {"minimise": "cables", "at_most": {"completion_time": "4.5 s"}},
 }
