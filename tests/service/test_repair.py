@@ -9,8 +9,12 @@ from serving import served
 
 import planner as pl
 from planner.cli.main import main
-from planner.service.solves import pack_incumbent
+from planner.service.bodies import SolveBody
+from planner.service.intake import batch_of
+from planner.service.settings import Settings
+from planner.service.solves import pack_incumbent, verify_continued
 from planner.solvers.contract import Answer
+from planner.studies.storage.rows import pack
 
 FAILURE = "topology.failed_links=[[leaf0,spine0]]"
 
@@ -102,3 +106,21 @@ def test_only_a_stopped_search_of_the_same_instance_continues(
     result = result_of(client, client.start(instance=ring(), changes=changes, previous=previous))
     assert result["objective"]["value"] == pytest.approx(0.08)
     assert (result["method"] == "fewest_changes") == repairs
+
+
+@pytest.mark.parametrize(
+    ("method", "changes", "continues"),
+    [
+        ("routing", [], True),
+        ("routing", ["topology.nic_rate=200 Gbit/s"], False),
+        ("fewest_changes", [], False),
+    ],
+)
+def test_only_a_stopped_search_of_the_same_instance_is_the_first_incumbent(
+    tmp_path, method, changes, continues
+):
+    earlier = pl.evaluate(ring(), pl.solve(ring()).plan)
+    fields = {"method": method, "stopped_by": "time", "status": "feasible"}
+    stopped = pack(earlier.model_copy(update=fields).sealed())
+    batch = batch_of(SolveBody(instance=ring(), changes=changes), Settings(data=tmp_path), "job")
+    assert (verify_continued(batch, stopped) is not None) == continues

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 from study_answers import EMPTY, UNDECIDED, answer_of, cells, row_of
 
 import planner as pl
+from planner.catalog import get
 from planner.cli.main import main
 from planner.studies.presentation.headline import headline, notes
 from planner.studies.presentation.series import Series
@@ -121,3 +122,23 @@ def test_a_requirement_holds_for_every_value_in_the_singular(axis, is_failure, n
     answer = answer_of({"kind": "A", axis: ["none", "east"]}, [row_of(9), row_of(8)], choose=choose)
     answer.table.intact_labels = {axis: "none"} if is_failure else {}
     assert f"at or above 1 for every {noun}" in headline(answer)
+
+
+def test_an_undecided_case_that_can_only_tie_does_not_question_the_choice():
+    choose = {"minimise": "racks", "at_least": {"figure": 10}}
+    answer = answer_of({"racks": [2], "kind": "AB"}, [row_of(12), bounded(8, 20)], choose=choose)
+    assert (answer.decision.undecided, answer.decision.contenders) == ([1], [])
+
+
+def test_a_baseline_misses_a_limit_whatever_its_bound():
+    (baseline, *_) = (each for each in get("rcpsp").solver.methods if each.proves == "baseline")
+    answer = fewest_racks(replace(bounded(8, 20), method=baseline.name), row_of(12))
+    assert cells(answer.sheet(), "verdict") == ["misses", "chosen"]
+
+
+@pytest.mark.parametrize(("bound", "verdict"), [(4, "undecided"), (4.5, "misses")])
+def test_a_figure_improves_at_most_by_the_factor_of_the_objective(bound, verdict):
+    # The score of 8 belongs to a time of 5, so a time of 4 would give 10.
+    times = {"objective": 5, "objective_name": "time", "sense": "min", "metrics": {"time": 5}}
+    answer = fewest_racks(replace(bounded(8, bound), **times))
+    assert cells(answer.sheet(), "verdict") == [verdict]
