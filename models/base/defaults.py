@@ -11,11 +11,9 @@ An instance is a tree of frozen pydantic models (records), and a path names one 
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel
-
-Model = TypeVar("Model", bound=BaseModel)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,7 +47,7 @@ class Default:
             return False
         return self.field not in record.model_fields_set or getattr(record, self.field) is None
 
-    def applied(self, instance: Model) -> Model:
+    def applied[Model: BaseModel](self, instance: Model) -> Model:
         """Return the instance with the value of version 2, unless it was given one."""
         if not self.is_unset(instance):
             return instance

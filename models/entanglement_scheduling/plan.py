@@ -10,7 +10,7 @@
 import functools
 from collections import Counter
 from collections.abc import Callable
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 import numpy as np
 from pydantic import Field
@@ -20,8 +20,7 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.record import Index, Record
 
 Slots = Annotated[int, Field(strict=True, ge=0, le=1_000_000)]
-Value = TypeVar("Value")
-Hook = Callable[..., Value]
+type Hook[Value] = Callable[..., Value]
 """A function of an instance and a plan, such as an evaluation."""
 
 
@@ -195,7 +194,7 @@ def _protocols(plan: SchedulePlan) -> list[object]:
     return [known.get(index, index) for index in plan.protocol.tolist()]
 
 
-def by_kind(**others: Hook[Any]) -> Callable[[Hook[Value]], Hook[Value]]:
+def by_kind[Value](**others: Hook[Any]) -> Callable[[Hook[Value]], Hook[Value]]:
     """Return a decorator that dispatches a function `(instance, plan, ...)` on `plan.kind`.
 
     Each keyword is a kind of plan, and gives the function to call for it. The decorated function

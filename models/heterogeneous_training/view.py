@@ -13,7 +13,7 @@ import functools
 import itertools
 import math
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -44,7 +44,6 @@ from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
 from planner.models.heterogeneous_training.input.fields import RECOMPUTE, Fields, Recompute
 from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 
-IntOrArray = TypeVar("IntOrArray", int, IntArray)
 _ROUNDING = 1e-12
 """Relative tolerance of a memory limit."""
 _SAILOR_RESERVE, _SAILOR_RESERVE_WITH_TP = 2e9, 3e9
@@ -352,7 +351,9 @@ class View(BaseView):
         """Yield every *family*: a configuration whose number of stages is left open."""
         return itertools.starmap(Configuration, itertools.product(*self._family_choices()))
 
-    def batches(self, data: IntOrArray, micro_batch: IntOrArray) -> IntOrArray:
+    def batches[IntOrArray: (int, IntArray)](
+        self, data: IntOrArray, micro_batch: IntOrArray
+    ) -> IntOrArray:
         """Return the micro-batches of one pipeline in an iteration, for one layout or many."""
         return -(-self.training.global_batch // (data * micro_batch))  # Rounds up.
 

@@ -7,13 +7,11 @@ help page shows the option that was added last at the top.
 import math
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import click
 
 from planner.cli import complete
-
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 # click's `context_settings` for every subcommand.
 CONTEXT = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
@@ -130,7 +128,7 @@ def set_option[Function: Callable[..., Any]](function: Function) -> Function:
     return option(function)
 
 
-def extra_options(owner: str) -> Callable[[Function], Function]:
+def extra_options[Function: Callable[..., Any]](owner: str) -> Callable[[Function], Function]:
     """Return a decorator that adds `--option`, passed as the tuple `options`.
 
     `owner` says in the help text what takes these options, such as `method` or `format`.
@@ -187,7 +185,7 @@ def progress_option[Function: Callable[..., Any]](function: Function) -> Functio
     return option(function)
 
 
-def output_option(text: str) -> Callable[[Function], Function]:
+def output_option[Function: Callable[..., Any]](text: str) -> Callable[[Function], Function]:
     """Return a decorator that adds `-o`, passed as `output`."""
     return click.option("-o", "--output", type=OUTPUT, metavar="FILE", help=text)
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from pydantic import BaseModel, ValidationError
 
@@ -81,8 +81,6 @@ _MESSAGES = {
 
 _SHELL_COMMAND = re.compile(r"\A(\s*).{0,200}[$%>#] +(aws|kubectl|cat) .*")
 """A first line such as `me@host:~$ kubectl get nodes`; group 1 is the white space before it."""
-
-Record = TypeVar("Record", bound=BaseModel)
 
 
 def whole(word: str) -> int | None:
@@ -242,7 +240,7 @@ class Source:
         self._stop_at_findings(reading.findings)
         return reading.data
 
-    def record(self, model: type[Record], values: object, fix: str) -> Record:
+    def record[Record: BaseModel](self, model: type[Record], values: object, fix: str) -> Record:
         """Return JSON values as a record; raises `InputError` with the path of every error."""
         try:
             return model.model_validate(values)

@@ -12,7 +12,7 @@ import math
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, ParamSpec
+from typing import Any
 
 import numpy as np
 from matplotlib.artist import Artist
@@ -37,7 +37,6 @@ _CAPTION_LETTERS_PER_INCH = 13.5
 _RESERVED_MARKS = 400
 """A picture may have `MOST_MARKS` vector shapes, since browsers are slow with more. This many of
 them are set aside for ticks, grid lines and the legend."""
-_Given = ParamSpec("_Given")
 
 log = logging.getLogger(__name__)
 

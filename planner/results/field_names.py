@@ -13,7 +13,7 @@ import re
 import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from planner.catalog import get
 from planner.loading.changes.written import unabridged
@@ -29,8 +29,6 @@ from planner.models.base.instance import Instance
 from planner.models.base.quantities import LINK_RATE, RATE, dimension_of, parse
 from planner.models.base.readable import limit
 from planner.results.records import ResultRecord
-
-Message = TypeVar("Message", PlanWarning, Reason, Violation)
 
 # A text in backticks, such as `clusters[0].nodes`.
 _CODE_SPAN = re.compile(r"`([^`]+)`")
@@ -50,7 +48,9 @@ class FieldNames:
     Its `sources` map the path of a derived field to that of its origin, both as texts.
     """
 
-    def messages(self, found: Iterable[Message]) -> tuple[Message, ...]:
+    def messages[Message: (PlanWarning, Reason, Violation)](
+        self, found: Iterable[Message]
+    ) -> tuple[Message, ...]:
         """Return warnings, reasons or violations with the user's fields; their codes stay."""
         return tuple(map(self._message, found))
 
@@ -71,7 +71,7 @@ class FieldNames:
         edited = self._with_synonym(edited)
         return derived if edited == path else format_path(edited)
 
-    def _message(self, message: Message) -> Message:
+    def _message[Message: (PlanWarning, Reason, Violation)](self, message: Message) -> Message:
         """Translate the field that a message is about, and the fields in its texts."""
         return message.model_copy(update=self._translated_attributes(message))
 

@@ -13,7 +13,7 @@ import functools
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -23,13 +23,11 @@ from planner.models.operator_sharding.graph import Node, Tensor
 from planner.models.operator_sharding.layouts import Layout
 from planner.models.operator_sharding.plan import OperatorChoice, ParameterChoice, SignaturePlan
 
-T = TypeVar("T")
-
 
 class Memo(dict[object, Any]):
     """A cache with explicit keys. A key may contain the `id` of an object that outlives it."""
 
-    def once(self, key: object, make: Callable[..., T], *arguments: Any) -> T:
+    def once[T](self, key: object, make: Callable[..., T], *arguments: Any) -> T:
         """Return `make(*arguments)`, or the result that is cached under this key."""
         if key not in self:
             self[key] = make(*arguments)

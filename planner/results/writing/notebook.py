@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from html import escape
 from itertools import zip_longest
-from typing import Concatenate, ParamSpec
+from typing import Concatenate
 
 from planner.results.outline import Section
 from planner.results.writing.table_layout import numeric_columns
@@ -13,8 +13,6 @@ from planner.results.writing.writer import Writer
 
 # Notebooks right-align every cell, which suits only numbers.
 _LEFT = ' style="text-align: left"'
-
-P = ParamSpec("P")
 
 
 def as_html[**P](

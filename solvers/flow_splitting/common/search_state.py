@@ -9,7 +9,7 @@ proof is a lower bound (`proof.value`) with the data to verify it without a solv
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import numpy as np
 
@@ -27,15 +27,13 @@ from planner.solvers.engines.usage import SOLVER_NAMES
 from planner.solvers.flow_splitting.common.answer import certificate_for, completion_time
 from planner.solvers.incumbent import Incumbent
 
-SolutionT = TypeVar("SolutionT")
-
 MAX_REPORTING_SHARE = 0.1
 """Share of a stage's time that reports may take: a plan of millions of flows is slow to send."""
 ACRONYMS = {"lp": "LP", "milp": "MILP", "cpsat": "CP-SAT", "lpt": "LPT"}
 """Progress reports show the function name of the current stage, with these words respelt."""
 
 
-class StepState(Incumbent[SolutionT]):
+class StepState[SolutionT](Incumbent[SolutionT]):
     """The best solution of one step, with its strongest proof.
 
     `objective` is the time of the busiest link. `bound` is the largest of the proven time, the NIC

@@ -12,21 +12,18 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask
 
-T = TypeVar("T")
-
 Tick = Callable[[], None]
 """Checks the time limit, and raises `StoppedError` once it has passed. Schedulers call it for every
 repetition."""
-TaskSchedules = Mapping[int, Sequence[T]]
+type TaskSchedules[T] = Mapping[int, Sequence[T]]
 """`task.index` -> when each repetition runs within the component's hyperperiod. `T` is a start
 slot, or for a preemptive scheduler the pieces into which the repetition is divided."""
-Scheduler = Callable[[Sequence[PeriodicTask], Tick], TaskSchedules[T] | None]
+type Scheduler[T] = Callable[[Sequence[PeriodicTask], Tick], TaskSchedules[T] | None]
 """Returns the schedule of some tasks, or `None` where a deadline is missed."""
 
 
