@@ -70,4 +70,5 @@ def pick(names: Sequence[str], places: IntArray) -> NDArray[Any]:
     # Each distinct index is looked up once, and `inverse` expands the results again.
     distinct, inverse = np.unique(places, return_inverse=True)
     texts = [None if index < 0 else names[index] for index in distinct.tolist()]
-    return np.array(texts, dtype=object)[inverse]
+    picked: NDArray[Any] = np.array(texts, dtype=object)[inverse]
+    return picked

@@ -188,7 +188,8 @@ class RemainderBounds:
         at_higher_price = priced_cost[before_passing] - self._prices[before_passing] * error_left
         at_lower_price = priced_cost[after_passing] - self._prices[after_passing] * error_left
         bound = np.maximum(at_higher_price, at_lower_price)
-        return np.where(error_left >= self._min_error[step], bound, np.inf)
+        min_cost: FloatArray = np.where(error_left >= self._min_error[step], bound, np.inf)
+        return min_cost
 
 
 def _sums_of_later_rows(rows: FloatArray) -> FloatArray:

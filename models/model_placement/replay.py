@@ -77,7 +77,7 @@ def _next_use(accesses: IntArray) -> FloatArray:
     earlier, later = by_copy_then_time[:-1], by_copy_then_time[1:]
     is_same_copy = accesses[earlier] == accesses[later]
 
-    next_use = np.arange(len(accesses), dtype=float) + len(accesses)
+    next_use: FloatArray = np.arange(len(accesses), dtype=float) + len(accesses)
     next_use[earlier[is_same_copy]] = later[is_same_copy]
     return next_use
 

@@ -36,7 +36,7 @@ def shortage(view: View) -> Reason:
     """Return the most specific reason why an infeasible instance has no plan."""
     overfilled = np.argwhere(overfilled_by_pins(view))
     if len(overfilled):
-        node, resource = overfilled[0]
+        node, resource = overfilled[0].tolist()
         return _pins_do_not_fit(view, node, resource)
 
     # `model` has an entry for each copy that a plan needs. The knapsack's cost [copies, options]

@@ -61,7 +61,7 @@ def time_bound(cables: Cables, traffic: TrainingTraffic) -> float:
 
     for cut in cables.cuts:
         class_parts, multiples = _rail_classes(cables, cut)
-        largest_part = min(max(np.bincount(parts).max() for parts in class_parts), job.nodes)
+        largest_part = min(max(int(np.bincount(parts).max()) for parts in class_parts), job.nodes)
         leaving, other_time = _by_phase_set(
             traffic,
             nodes=job.nodes,

@@ -280,7 +280,7 @@ class Cables:
         # Under adaptive routing these are only lower bounds. Balance the orders that can still win.
         if self.forwarding is None:
             best_time = np.inf
-            for index in np.argsort(times, kind="stable"):
+            for index in np.argsort(times, kind="stable").tolist():
                 if times[index] <= best_time * (1 + _TIE):
                     times[index] = self.adaptive_times(orders[index]).sum()
                     best_time = min(best_time, times[index])

@@ -40,7 +40,7 @@ def lower_bound(traffic: TrainingTraffic, nodes: int, capacities: Sequence[int])
 
     # A group's bytes depend only on its share. So some optimum gives the k-th largest group the
     # k-th largest share, which is at most nodes / k, and uses at most `nodes` groups.
-    largest_first = np.argsort(np.negative(capacities), kind="stable")[:nodes]
+    largest_first = np.argsort(np.negative(capacities), kind="stable")[:nodes].tolist()
 
     # Knapsack: `least[n]` is the fewest bytes with n positions in the groups so far, and
     # `last_share[n]` is how many of these positions the latest group takes.

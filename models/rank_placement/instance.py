@@ -272,7 +272,7 @@ def _uncabled_port(cables: Cables, names: Sequence[str]) -> Issue | None:
     if not len(uncabled_ports):
         return None
 
-    node, rail = uncabled_ports[0]
+    node, rail = uncabled_ports[0].tolist()
     message = f"port {rail} of `{names[node]}` has no working cable"
     fix = "Remove it from `hosts`."
     return Issue(code="placement-no-path", loc=_HOSTS, message=message, fix=fix)
@@ -312,7 +312,7 @@ def _disconnected_port(cables: Cables, names: Sequence[str]) -> Issue | None:
     if not len(disconnected_ports):
         return None
 
-    node, rail = disconnected_ports[0]
+    node, rail = disconnected_ports[0].tolist()
     message = f"no path connects `{names[node]}` with `{names[0]}` on port {rail}"
     fix = "Remove one from `hosts`."
     return Issue(code="placement-no-path", loc=_HOSTS, message=message, fix=fix)

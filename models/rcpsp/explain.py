@@ -219,7 +219,7 @@ def _resource_reasons(project: Project, plan: RcpspPlan, chain: list[int]) -> It
             spending = total_if_chosen[:, resource]
             over_budget = np.flatnonzero(is_faster & (spending > project.capacity[resource]))
             if len(over_budget):
-                cheapest = over_budget[np.argmin(spending[over_budget])]
+                cheapest = int(over_budget[np.argmin(spending[over_budget])])
                 yield _budget_reason(
                     project, resource, faster_mode=cheapest, spending=spending[cheapest]
                 )

@@ -145,6 +145,7 @@ class Rules:
 
     def split(self, node: Node, kind: int, activity: int, operand: int) -> list[Node]:
         """Return the two children of a node: the branch's condition fails, and it holds."""
+        meets_condition: NDArray[np.bool_]
         if kind == BY_MODE:
             meets_condition = (self._modes == self.project.first_mode[activity] + operand)[:, None]
         else:

@@ -49,7 +49,7 @@ def hiding_of(instance: WanTraining, plan: SchedulePlan, bandwidth: float) -> Hi
     if plan.schedule == "co2":
         # CO2 sends the whole model in one all-reduce, while the next period is computed.
         fragment_bytes = np.array([model_bytes])
-        all_reduce_counts = np.array([1])
+        all_reduce_counts = np.array([1.0])
         window = np.array([plan.inner_steps * instance.model.step_time])
     else:
         profile = timing_of(instance, plan).profile

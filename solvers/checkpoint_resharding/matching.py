@@ -31,7 +31,8 @@ def _dense_matching(overlaps: Overlaps, shards: int, devices: int) -> IntArray:
     table = np.zeros((shards, devices))
     table[overlaps.shard, overlaps.position] = overlaps.amount
     shard, position = linear_sum_assignment(table, maximize=True)
-    return np.where(table[shard, position] > 0, position, UNMATCHED).astype(np.int64)
+    match: IntArray = np.where(table[shard, position] > 0, position, UNMATCHED).astype(np.int64)
+    return match
 
 
 def _sparse_matching(overlaps: Overlaps, shards: int, devices: int) -> IntArray:
@@ -51,7 +52,8 @@ def _sparse_matching(overlaps: Overlaps, shards: int, devices: int) -> IntArray:
     graph = csr_array((cost, (row, column)), shape=(shards, devices + shards))
     _, matched_column = min_weight_full_bipartite_matching(graph)
     position = matched_column.astype(np.int64)
-    return np.where(position < devices, position, UNMATCHED)
+    match: IntArray = np.where(position < devices, position, UNMATCHED)
+    return match
 
 
 def place_unmatched_shards(match: IntArray, devices: int) -> IntArray:

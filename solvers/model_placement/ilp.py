@@ -145,7 +145,8 @@ def build_program(view: View) -> Linear:
     # The first block of rows is sum_n (h_mn + c_mn) = 1, and the second -sum_n x_mn <= -replicas_m.
     # The three blocks per pair and the four per node are all at most zero.
     matrix = _constraint_matrix(view)
-    row_upper = np.r_[np.ones(models), -view.replicas, np.zeros(3 * pairs + 4 * nodes)]
+    upper_by_block = (np.ones(models), -view.replicas, np.zeros(3 * pairs + 4 * nodes))
+    row_upper = np.concatenate(upper_by_block, dtype=np.float64)
     row_lower = np.full(len(row_upper), -np.inf)
     row_lower[:models] = 1
 

@@ -233,7 +233,7 @@ class Packing:
         while changed_nodes:
             candidates = np.flatnonzero(np.isin(self.node, list(changed_nodes)))
             changed_nodes = set()
-            for copy in rng.permutation(candidates):
+            for copy in rng.permutation(candidates).tolist():
                 if run.stopping():
                     return
                 here = self.node[copy]

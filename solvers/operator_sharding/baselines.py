@@ -213,9 +213,13 @@ def _seconds_given_earlier(
                 seconds += term.table[rows[chosen[source]], columns]
             else:
                 # The source is still undecided, as for a parameter, so assume its cheapest row.
-                column_minima = memo.once(id(term.table), term.table.min, 0)  # Over axis 0.
+                column_minima = memo.once(id(term.table), _column_minima, term.table)
                 seconds += column_minima[columns]
     return seconds
+
+
+def _column_minima(table: FloatArray) -> FloatArray:
+    return table.min(axis=0)
 
 
 def _distances(signatures: tuple[Layout, ...], target: Layout) -> FloatArray:

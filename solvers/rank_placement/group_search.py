@@ -231,14 +231,13 @@ class GroupSearch:
         order = order.copy()
         pool = self.pool[order]
         gains_by_level = self._weighted_gains(order)
-        for position in self.rng.integers(self.allocation.nodes, size=trials):
+        for position in self.rng.integers(self.allocation.nodes, size=trials).tolist():
             if not any(gains.is_on_border[position] for _, gains in gains_by_level):
                 continue
 
             # The partner must be in another group, but in the same pool.
-            savings = np.sum(
-                [weight * gains.savings(position) for weight, gains in gains_by_level], axis=0
-            )
+            by_level = [weight * gains.savings(position) for weight, gains in gains_by_level]
+            savings = np.sum(by_level, axis=0)
             group = self.group[order]
             savings[(group == group[position]) | (pool != pool[position])] = -np.inf
             if savings.max() < 0:

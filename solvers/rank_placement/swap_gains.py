@@ -39,4 +39,5 @@ class SwapGains:
 
         saved = a_to_group[group] - self.internal[a] + to_group_of_a - self.internal
         saved[neighbours] -= 2 * between.data[row]
-        return np.where(is_in_group_of_a, 0.0, saved)
+        savings: FloatArray = np.where(is_in_group_of_a, 0.0, saved)
+        return savings

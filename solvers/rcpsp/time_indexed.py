@@ -87,7 +87,8 @@ def build(
     def started(activity: Any, time: Any) -> IntArray:
         variable = first_variable[activity] + time - earliest[activity]
         literal = np.where(time < earliest[activity], _FALSE, variable)
-        return np.where(time >= latest[activity], _TRUE, literal)
+        has_started: IntArray = np.where(time >= latest[activity], _TRUE, literal)
+        return has_started
 
     def read_starts(values: FloatArray) -> IntArray:
         # In a window from 2 to 5, the values z = 0, 1, 1 give the start 5 - 2 = 3.

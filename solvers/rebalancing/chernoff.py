@@ -154,7 +154,7 @@ class ChernoffBound:
         self.replica = np.empty((*slots.shape, components), np.float32)
         self.rest = np.empty_like(self.replica)
         self.load = np.empty(slots.shape)
-        self.terms = np.zeros(slots.shape[:2], np.float32)
+        self.terms: Float32Array = np.zeros(slots.shape[:2], np.float32)
         self.beta = np.zeros(len(slots))
         self._offset = np.zeros(len(slots))
 

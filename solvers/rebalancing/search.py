@@ -267,4 +267,5 @@ def _gains(state: Neighbourhood, layers: IntArray, changes: np.ndarray, price: f
     gpus = state.slots.shape[1]
     is_significant = relative_gain > MIN_GAIN / gpus
     pays_for_moves = tokens > np.where(changes["moves"] > 0, price, 0.0)
-    return np.where(is_significant & pays_for_moves, tokens, 0.0)
+    gains: FloatArray = np.where(is_significant & pays_for_moves, tokens, 0.0)
+    return gains

@@ -76,7 +76,9 @@ class RateRequest:
         pairs = float(self._pairs_per_window())
         allowed_failures = lanes * self._whole_periods(period).astype(np.float64) - pairs
         for_confidence = betaincinv(pairs, np.maximum(allowed_failures, 0) + 1, self.confidence)
-        return np.where(allowed_failures < 0, np.inf, np.maximum(for_mean_rate, for_confidence))
+        for_both = np.maximum(for_mean_rate, for_confidence)
+        min_success: FloatArray = np.where(allowed_failures < 0, np.inf, for_both)
+        return min_success
 
     def probability(self, success: float, period: int, lanes: int) -> float | None:
         """Return the least probability that a window brings its pairs; `None` without a window."""

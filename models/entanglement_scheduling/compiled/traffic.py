@@ -143,8 +143,8 @@ class Traffic:
         # memories. That number goes up to the most that a router can use, plus one largest request.
         max_memories = network.communication_qubits  # (n,): the most that each router can be given.
         usable_memories = np.minimum(self.ample, max_memories)
-        occupancy_levels = usable_memories.max() + self.need.max()
-        self.work_size = int(max(self.share.size, len(paths) * occupancy_levels))
+        occupancy_levels = int(usable_memories.max() + self.need.max())
+        self.work_size = max(self.share.size, len(paths) * occupancy_levels)
 
     def _mean_and_deviation_of_use(self) -> tuple[FloatArray, FloatArray]:
         """Return the mean and standard deviation (n,) of the busy memories, without refusals.

@@ -78,7 +78,8 @@ def evaluate_allocation(instance: EntanglementScheduling, plan: AllocationPlan) 
 
 def per_hour(grants: Any) -> FloatArray:
     """Convert grants per second to grants per hour; negligible rates become exactly zero."""
-    return np.where(grants > NEGLIGIBLE_RATE, HOUR * grants, 0.0)
+    hourly: FloatArray = np.where(grants > NEGLIGIBLE_RATE, HOUR * grants, 0.0)
+    return hourly
 
 
 def allocation_mismatch(view: View, plan: AllocationPlan) -> str | None:

@@ -141,7 +141,7 @@ def _break_symmetry(view: View, assignments: IntArray) -> IntArray:
     """Relabel states so that the lower of two interchangeable GPUs is used first."""
     # Two GPUs are interchangeable if they have the same pins, and swapping them changes none of
     # these [G, G] tables.
-    tables = [view.distance]
+    tables: list[FloatArray | BoolArray] = [view.distance]
     if view.fields.objective == "fan_out":
         # `fan_out` counts the *parts* that a token reaches: GPUs, and at a second level possibly
         # nodes. Each level is (cost, part[G]). All that matters is whether two GPUs share a part.

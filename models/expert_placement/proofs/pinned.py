@@ -50,7 +50,7 @@ def _obstacles(view: View, allowed: BoolArray) -> Iterator[tuple[str, str]]:
     topology, for the messages.
     """
     # Every expert needs a working GPU.
-    for layer, expert in np.argwhere(~allowed.any(axis=1)):
+    for layer, expert in np.argwhere(~allowed.any(axis=1)).tolist():
         message = f"expert {expert} is pinned only to GPUs in `topology.failed_gpus`; add a GPU"
         yield f"MoE layer {layer}", message
 

@@ -107,7 +107,8 @@ def _between_matrix(matrix: FloatArray) -> Flows:
     sends = matrix > 0
     np.fill_diagonal(sends, val=False)
     # The row and the column of every entry, as views that need no memory of their own.
-    source, target = np.broadcast_arrays(*np.indices(matrix.shape, sparse=True))
+    rows, columns = matrix.shape
+    source, target = np.broadcast_arrays(*np.indices((rows, columns), sparse=True))
     return _between_nodes(source[sends], target[sends], matrix[sends])
 
 

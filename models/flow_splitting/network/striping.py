@@ -114,7 +114,8 @@ class Striping:
 
         def port(nic: IntArray, plane: IntArray) -> IntArray:
             """Return the unfolded host of each stripe, given nic[flow] and plane[stripe]."""
-            return np.where(nic[flow] < 0, -1, plane * self._nics + nic[flow])
+            host: IntArray = np.where(nic[flow] < 0, -1, plane * self._nics + nic[flow])
+            return host
 
         # A relay is a host of the sending server that takes the flow over and sends it on its NIC.
         return Flows(

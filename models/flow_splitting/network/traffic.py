@@ -178,8 +178,8 @@ class AllPairs:
         """Return the number of ranks below each leaf."""
         return np.bincount(self.leaf, minlength=leaves)
 
-    def ranks_of(self, flow: int) -> tuple[int, int]:
-        """Return the sending and the receiving rank of a flow."""
+    def ranks_of[Index: (int, IntArray)](self, flow: Index) -> tuple[Index, Index]:
+        """Return the sending and the receiving rank of a flow, or of each in an array."""
         source, offset = divmod(flow, len(self.host) - 1)
         # Flow numbers skip the pair of a rank with itself.
         return source, offset + (offset >= source)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.network.routes import NO_PATH, Routed, Routes
 from planner.models.flow_splitting.plan import RulePlan, pinned_part, uses_ecmp
@@ -77,25 +77,30 @@ def link_tails(routes: Routes) -> IntArray:
     # Leaves are numbered first, then the spines pod by pod, then core switches, then NICs. Switch i
     # has the number i * lanes, or i * lanes + p for its copy in plane p. The arrays have the shapes
     # of the tiers, and are in their order: placeholders, uplinks, downlinks, core links and ports.
-    leaf, spine, lane = np.indices(fabric.up.shape)
+    leaf, spine, lane = _indices(fabric.up)
     leaf_copy = leaf * fabric.lanes + (lane if has_planes else 0)
     spine_plane = lane if fabric.has_separate_planes else 0
     spine_switch = fabric.leaves + fabric.pod(leaf) * fabric.spines + spine
     tails = [np.full(NO_PATH + 1, -1), leaf_copy, spine_switch * fabric.lanes + spine_plane]
 
     if fabric.core is not None:
-        pod, spine, link, plane = np.indices(fabric.core.shape)
+        pod, spine, link, plane = _indices(fabric.core)
         core = spine * fabric.core_switches + link // fabric.core_lanes
         spine_switch = fabric.leaves + pod * fabric.spines + spine
         core_switch = fabric.leaves + pods * fabric.spines + core
         tails += [spine_switch * fabric.lanes + plane, core_switch * fabric.lanes + plane]
 
     if fabric.port is not None:
-        host, plane = np.indices(fabric.port.shape)
+        host, plane = _indices(fabric.port)
         nic = tails[-1].max() + 1 + host
         leaf_of_port = fabric.host_leaf[host] * fabric.lanes + plane
         tails += [nic, leaf_of_port]
     return np.concatenate([np.ravel(tail) for tail in tails])
+
+
+def _indices(table: FloatArray) -> list[IntArray]:
+    """Return, for each axis, the index of every entry of the table along that axis."""
+    return list(np.indices(list(table.shape)))
 
 
 def is_mod_k(plan: FabricPlan) -> bool:

@@ -47,7 +47,7 @@ def budget_bound(view: View, step: Step) -> float:
         # The arrays are owner[flow] and allowed_extra[owner]. One flow may use the whole allowance.
         max_extra = np.minimum(max_extra, allowed_extra[owner])
         routed_owners = np.unique(owner[routes.flows_to_route])
-        max_total = min(max_total, allowed_extra[routed_owners].sum())
+        max_total = min(max_total, int(allowed_extra[routed_owners].sum()))
 
     # First argument: a flow needs at least its size / the total rate of the links that it can use.
     # `end` is each flow's leaf, pod or host in the tier, or -1 if the flow skips the tier.

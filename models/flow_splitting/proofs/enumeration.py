@@ -159,7 +159,8 @@ def _distinct(states: FloatArray) -> FloatArray:
     if len(states) < 2:
         return states
 
-    weight = np.random.default_rng(1).random(states.shape[1])
+    width: int = states.shape[1]
+    weight = np.random.default_rng(1).random(width)
     ordered: FloatArray = states[np.argsort(states @ weight, kind="stable")]
     differs_from_previous = (ordered[1:] != ordered[:-1]).any(axis=1)
     distinct: FloatArray = ordered[np.append(True, differs_from_previous)]

@@ -175,7 +175,8 @@ def _share_a_spine(fabric: Fabric) -> NDArray[np.bool_]:
     common_spines = has_uplink.astype(np.float32) @ has_downlink.T.astype(np.float32)
     is_connected = common_spines > 0  # [source kind, target kind]
     reaches_leaf = is_connected.take(targets.kind_of_leaf, axis=1)  # [source kind, target leaf]
-    return reaches_leaf[sources.kind_of_leaf]
+    has_path: NDArray[np.bool_] = reaches_leaf[sources.kind_of_leaf]
+    return has_path
 
 
 def _first_flow_between(step: Step, source: int, target: int) -> int:
@@ -198,7 +199,7 @@ def _leaf_reasons(
     leaves = topology.leaf_names()
     spines = topology.spine_names()
     if not spines:
-        first_pair = np.argwhere(pairs)[0]
+        first_pair = np.argwhere(pairs)[0].tolist()
         message = "the fabric has no spines"
         yield _reason(" to ".join(leaves[end] for end in first_pair), message, "spines")
         return

@@ -84,7 +84,7 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
         if column in table:
             subflows[field] = table.integers(column)
 
-    kind = ExplicitPlan
+    kind: type[ExplicitPlan | TieredPlan] = ExplicitPlan
     if "path" in table:
         kind = TieredPlan
         assert view.fabric is not None

@@ -29,7 +29,7 @@ class Constraint(NamedTuple):
     """The input or plan field that a violation refers to."""
     where: str
     """Template for the location of a violation, which may use `{row}` and `{load}`."""
-    load: FloatArray
+    load: FloatArray | IntArray
     limit: FloatArray | float
     unit: str = "1"
     is_absolute: bool = False

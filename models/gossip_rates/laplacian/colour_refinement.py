@@ -117,4 +117,5 @@ def _splitmix(colour: _Hashes) -> _Hashes:
     colour = colour + np.uint64(0x9E3779B97F4A7C15)
     colour = (colour ^ (colour >> np.uint64(30))) * np.uint64(0xBF58476D1CE4E5B9)
     colour = (colour ^ (colour >> np.uint64(27))) * np.uint64(0x94D049BB133111EB)
-    return colour ^ (colour >> np.uint64(31))
+    hashes: _Hashes = colour ^ (colour >> np.uint64(31))
+    return hashes

@@ -149,7 +149,8 @@ def pseudo_inverse(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
 def edge_forms(matrix: FloatArray, ends: IntArray) -> FloatArray:
     """Return b_e^T A b_e of every edge, shape (..., m): its effective resistance if A is L^+."""
     i, j = ends.T
-    return matrix[..., i, i] + matrix[..., j, j] - 2 * matrix[..., i, j]
+    forms: FloatArray = matrix[..., i, i] + matrix[..., j, j] - 2 * matrix[..., i, j]
+    return forms
 
 
 def edge_gram(matrix: FloatArray, ends: IntArray) -> FloatArray:

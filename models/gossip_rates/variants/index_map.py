@@ -58,7 +58,8 @@ def _find_edges(view: NetworkView, pairs: IntArray) -> IntArray:
     low, high = np.sort(pairs, axis=1).T
     pair_key = np.where(low >= 0, low * view.nodes + high, -1)
     edge = np.minimum(np.searchsorted(edge_key, pair_key), view.edges - 1)
-    return np.where(edge_key[edge] == pair_key, edge, -1)
+    joining_edge: IntArray = np.where(edge_key[edge] == pair_key, edge, -1)
+    return joining_edge
 
 
 def new_indices(old_index: IntArray, old_count: int) -> IntArray:

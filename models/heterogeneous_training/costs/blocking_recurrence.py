@@ -94,4 +94,5 @@ def blocking_finish_times(
                 # The stage after it had to wait until this turn to send its last gradient.
                 finish[finished_stage + 1] = exchange_end[finished_stage]
         turn += 1
-    return np.where(is_disconnected, np.inf, finish)
+    finish_times: FloatArray = np.where(is_disconnected, np.inf, finish)
+    return finish_times

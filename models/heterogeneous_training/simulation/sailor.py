@@ -36,7 +36,9 @@ def transfer(fit: Any, size: Any) -> FloatArray:
     rate = 1e9 * ((quadratic * log_size + linear) * log_size + constant)
 
     seconds_without_bandwidth = np.where(size > 0, np.inf, 0.0)
-    return np.where(rate > 0, size / np.maximum(rate, 1e-30), seconds_without_bandwidth)
+    seconds_at_rate = size / np.maximum(rate, 1e-30)
+    seconds: FloatArray = np.where(rate > 0, seconds_at_rate, seconds_without_bandwidth)
+    return seconds
 
 
 def send(view: View, sender: Place, receiver: Place, size: Any) -> FloatArray:

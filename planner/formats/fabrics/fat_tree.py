@@ -92,7 +92,8 @@ def _leaves_and_cores(switches: Switches, with_hosts: set[int]) -> tuple[set[int
         return with_hosts, set()
 
     pod_of = {switch: number for number, pod in enumerate(pods) for switch in pod}
-    leaves, cores = set(with_hosts), set()
+    leaves = set(with_hosts)
+    cores: set[int] = set()
     for switch in switches.neighbours.keys() - pod_of.keys():
         neighbours = switches.neighbours[switch]
         is_in_one_pod = len({pod_of.get(neighbour) for neighbour in neighbours}) == 1

@@ -59,7 +59,7 @@ def _numbers(cells: Sequence[str], lines: Sequence[int], where: str) -> NDArray[
     array = np.array([np.nan if cell[-1].isalpha() else float(cell) for cell in cells])
     bad_rows = np.flatnonzero(~np.isfinite(array))
     if bad_rows.size:
-        row = bad_rows[0]
+        row = int(bad_rows[0])
         message = f"line {lines[row]}: the column {where} contains `{shorten(cells[row])}`"
         raise field_error("sidecar-not-finite", message, "Write a finite number.")
 

@@ -86,7 +86,7 @@ def _groups_by_node(view: View, slots: IntArray) -> IntArray:
     return held_groups.reshape(view.nodes, -1)
 
 
-def assign_groups(view: View, layer: int, preference: FloatArray) -> BoolArray:
+def assign_groups(view: View, layer: int, preference: FloatArray | IntArray) -> BoolArray:
     """Assign groups to nodes; return [G, E], whether a GPU may then hold an expert.
 
     The assignment satisfies the pins if it can, and then maximises `preference` [nodes, groups].

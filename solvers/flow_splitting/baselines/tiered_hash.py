@@ -126,7 +126,8 @@ def _weighted_choice(weight: FloatArray, row: IntArray, rng: np.random.Generator
     ends = (total / total[:, -1:] * RESOLUTION).astype(np.int64)
     ends += RESOLUTION * np.arange(len(weight))[:, None]
     point = row * RESOLUTION + rng.integers(RESOLUTION, size=len(row))
-    return np.searchsorted(ends.ravel(), point, side="right") % weight.shape[1]
+    column: IntArray = np.searchsorted(ends.ravel(), point, side="right") % weight.shape[1]
+    return column
 
 
 def hashed_routes(routes: Routes, rng: np.random.Generator, subflows: PerFlow) -> Routed:

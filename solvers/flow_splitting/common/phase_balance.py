@@ -115,7 +115,7 @@ class PhaseBalance:
             if self.work + len(movers) * self._groups.move_work > max_work:
                 # Not all get a turn, so the largest go first.
                 movers = movers[np.argsort(-self._group_load[movers, -1], kind="stable")]
-            for group in movers:
+            for group in movers.tolist():
                 if self.work >= max_work or run.stopping():
                     return
                 self._move(group, rng, overload_price)

@@ -172,7 +172,8 @@ def scale_to_limits(view: NetworkView, proportions: FloatArray) -> FloatArray:
     violation.
     """
     rate = np.where(view.usable, proportions, 0.0)
-    return rate * max_scale(view, rate)
+    scaled: FloatArray = rate * max_scale(view, rate)
+    return scaled
 
 
 def scale_to_boundary(

@@ -197,18 +197,20 @@ def _radius_certificate(sdp: GossipSdp) -> RadiusCertificate:
     """
     # Only the upper limit is written in `sdp.basis`; the lower limits already have a row per node.
     lower = [_dual(sdp, name) for name in ("radius_lower", "min_eigenvalue") if sdp.named(name)]
-    combined = sdp.basis @ _dual(sdp, "radius_upper") @ sdp.basis.T - sum(lower)
-    values, vectors = np.linalg.eigh((combined + combined.T) / 2)
+    upper: FloatArray = sdp.basis @ _dual(sdp, "radius_upper") @ sdp.basis.T
+    combined: FloatArray = upper - sum(lower)
+    symmetric: FloatArray = (combined + combined.T) / 2
+    values, vectors = np.linalg.eigh(symmetric)
 
     # Only a Markov chain has the constraint `self_weight`: at most 1 in total at each node.
     node_dual = np.zeros(0)
     if sdp.named("self_weight"):
         node_dual = np.maximum(_dual(sdp, "self_weight"), 0.0)
+
+    positive = vectors[:, values > 0] * np.sqrt(values[values > 0])
+    negative = vectors[:, values < 0] * np.sqrt(-values[values < 0])
     return RadiusCertificate(
-        value=_PLACEHOLDER,
-        positive=vectors[:, values > 0] * np.sqrt(values[values > 0]),
-        negative=vectors[:, values < 0] * np.sqrt(-values[values < 0]),
-        node_price=node_dual,
+        value=_PLACEHOLDER, positive=positive, negative=negative, node_price=node_dual
     )
 
 

@@ -45,7 +45,8 @@ def skyline(values: FloatArray, tolerance: float = 0.0) -> IntArray:
 
         skyline_rows.append(rows)
         skyline_values = np.concatenate([skyline_values, scaled[rows]])
-    return np.sort(order[np.concatenate(skyline_rows)])
+    undominated: IntArray = np.sort(order[np.concatenate(skyline_rows)])
+    return undominated
 
 
 def _filter_by_pivots(scaled: FloatArray, tolerance: float) -> IntArray:

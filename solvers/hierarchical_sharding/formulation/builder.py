@@ -186,7 +186,7 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
         # Each option's process groups matter only if their number is limited (`communicators`).
         groups = []
         if view.communicators is not None:
-            groups = [process_groups(options, row) for row in rows]
+            groups = [process_groups(options, row) for row in rows.tolist()]
         shardings.append(list(row_of_sharding))
         distinct_options.append(options.take(rows))
         classes.append(class_columns(view, branch, options, rows, groups))

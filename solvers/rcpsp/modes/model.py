@@ -108,7 +108,8 @@ class MultiModeModel:
         ]
         self.starts = [interval.start for interval in times]
         self.ends = [interval.end for interval in times]
-        self.makespan = self._variable([[min_makespan, max_makespan]], self._hinted_end.max())
+        hinted_makespan = int(self._hinted_end.max())
+        self.makespan = self._variable([[min_makespan, max_makespan]], hinted_makespan)
 
         for activity in np.flatnonzero(deadline < max_makespan).tolist():
             self.model.add(self.ends[activity] <= int(deadline[activity])).with_name("deadline")

@@ -42,7 +42,8 @@ def id_column(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
         if all(name[:1].isalpha() for name in names):
             numbers = labels.numbers_of(names)
             if numbers:
-                return np.array(numbers)[label_of_row]
+                number_of_row: NDArray[Any] = np.array(numbers)[label_of_row]
+                return number_of_row
     return number_column(content, heading, path)
 
 

@@ -94,7 +94,8 @@ def _place_rows_by_keys(
         return scatter_add([*axes, np.arange(rows.shape[1])], rows, path, min_width=0)
 
     first_key = next(iter(keys.values()))
-    return rows[np.argsort(first_key, kind="stable")]
+    sorted_rows: NDArray[Any] = rows[np.argsort(first_key, kind="stable")]
+    return sorted_rows
 
 
 def _sort_rows_by_labels(

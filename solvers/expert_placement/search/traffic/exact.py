@@ -143,7 +143,7 @@ class PartitionStates:
             breaks_pin = (holds > 0) & ~view.pin_mask[layer]
             is_infeasible |= breaks_pin.any(axis=(1, 2))
 
-        costs = np.where(is_infeasible, np.inf, 0.0)
+        costs: FloatArray = np.where(is_infeasible, np.inf, 0.0)
         if view.fields.objective == "fan_out":
             costs += _fan_out_costs(view, layer, holds)
         return costs
@@ -182,7 +182,8 @@ def _affinity_costs(view: View, holds: FloatArray, received: FloatArray) -> Floa
     # [targets, G, E]: the cost of an expert's outgoing tokens if it is on a given GPU. A state's
     # cost sums the entries for which its `holds` is 1.
     expert_costs = view.distance @ received
-    return expert_costs.reshape(len(received), -1) @ holds.reshape(len(holds), -1).T
+    costs: FloatArray = expert_costs.reshape(len(received), -1) @ holds.reshape(len(holds), -1).T
+    return costs
 
 
 def _max_link_costs(view: View, holds: FloatArray, received: FloatArray) -> FloatArray:

@@ -29,7 +29,8 @@ class Uplinks:
 
     def pick(self, pair: IntArray | slice, choice: IntArray) -> IntArray:
         """Return usable uplink number choice[i] of pair[i], for each i."""
-        return self.link[self.kind[pair], choice].astype(np.int64)
+        uplink: IntArray = self.link[self.kind[pair], choice].astype(np.int64)
+        return uplink
 
 
 def find_uplinks(

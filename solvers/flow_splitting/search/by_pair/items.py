@@ -110,4 +110,5 @@ def _is_fractional(
     ratio = amount / items.size[first_item][np.searchsorted(pairs, amount_pair)]
     # The second condition excludes ratios that round to 0.
     is_multiple = (np.abs(ratio - np.round(ratio)) < _INTEGER_TOLERANCE) & (ratio > 0.5)
-    return np.logical_not(is_multiple)
+    is_fractional: NDArray[np.bool_] = np.logical_not(is_multiple)
+    return is_fractional

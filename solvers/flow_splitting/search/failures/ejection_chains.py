@@ -195,7 +195,8 @@ class EjectionChains:
 
         # `barred_routes` takes a batch of groups, so the links become [tier, 1, route].
         (is_barred,) = search.barred_routes(self._links, np.array([group]), links[:, None])
-        return np.where(is_barred, -np.inf, slack)
+        permitted_slack: FloatArray = np.where(is_barred, -np.inf, slack)
+        return permitted_slack
 
     def _move(self, group: int, route: int) -> None:
         """Set a group's route, and move its load from the old links to the new ones."""

@@ -207,7 +207,8 @@ def _times_centred(matrix: FloatArray, centred: FloatArray) -> FloatArray:
         shifted = matrix - np.median(matrix[0])
         if np.count_nonzero(shifted) < SPARSE_SHARE * matrix.size:
             return np.asarray(csr_array(shifted) @ centred)
-    return matrix @ centred
+    product: FloatArray = matrix @ centred
+    return product
 
 
 def _congruence(cholesky: FloatArray, matrix: FloatArray) -> FloatArray:

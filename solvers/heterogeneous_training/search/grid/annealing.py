@@ -119,7 +119,7 @@ class GridAnnealer:
         """Return the regions from a random one, each followed by the nearest unvisited one."""
         tour = rng.permutation(len(self.send))
         for index in range(1, len(tour)):
-            nearest = index + self.send[tour[index - 1], tour[index:]].argmin()
+            nearest = index + int(self.send[tour[index - 1], tour[index:]].argmin())
             tour[[index, nearest]] = tour[[nearest, index]]
         return tour
 

@@ -58,7 +58,7 @@ def _replicate(
     next_index = np.searchsorted(usable_counts, np.arange(width + 1), side="right")
     next_count = np.append(usable_counts, 2 * width)[next_index]
 
-    counts = np.ones(weights.shape, dtype=np.int64)
+    counts: IntArray = np.ones(weights.shape, dtype=np.int64)
     slots_left = width - counts.sum(axis=1)
     while slots_left.any():
         increase = next_count[counts] - counts

@@ -79,7 +79,7 @@ def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
     previous_total = 0
     for count in sorted({2, 3, 4, *divisors}):
         subflow_count = _counts_within_budgets(state, selected, min(count, routes.count))
-        total = subflow_count.sum()
+        total = int(subflow_count.sum())
         # The total stops growing once the budgets or the paths are used up.
         is_finer_within_limit = previous_total < total <= MAX_EQUAL_SUBFLOWS
         if state.is_closed or not is_finer_within_limit or run.stopping():

@@ -172,7 +172,8 @@ class Placement:
 
         change = self.weight[new_links] * entering + self.weight[old_links] * leaving
         change = np.where(new_links != old_links, change, 0.0)
-        return np.where(self._routes.rate[new_links] > 0, change, np.inf)
+        cost_change: FloatArray = np.where(self._routes.rate[new_links] > 0, change, np.inf)
+        return cost_change
 
     def swap(self, subflow: int, partner: int) -> None:
         """Give each of two subflows the route of the other."""

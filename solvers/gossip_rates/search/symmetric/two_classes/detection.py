@@ -71,7 +71,7 @@ def _label_by_degrees_and_cost(nodes: int, ends: IntArray, cost: FloatArray) -> 
     degree_pair = low_degree * nodes + high_degree  # With 10 nodes, degrees 3 and 4 give 34.
 
     # A complex number holds both keys, so that `np.unique` numbers their combinations.
-    _, label = np.unique(degree_pair + 1j * cost, return_inverse=True)
+    label: IntArray = np.unique(degree_pair + 1j * cost, return_inverse=True)[1]
     return label
 
 
