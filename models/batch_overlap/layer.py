@@ -109,7 +109,8 @@ class Layer:
         paths = ticks[:, None] - TICKS * heights
         np.fill_diagonal(paths, 0)
         for via in range(len(ticks)):
-            paths = np.maximum(paths, paths[:, via, None] + paths[via])
+            through_via = paths[:, via, None] + paths[via]
+            paths = np.maximum(paths, through_via)
         return ticks, paths
 
     def earliest_schedule(self, draft_start: FloatArray, draft_period: float) -> Schedule:

@@ -159,7 +159,8 @@ class Uplinks:
         # Shape (2, hops): the sender and the receiver of each hop between two domains.
         hops = np.stack([groups, np.roll(groups, -1, axis=1)]).reshape(2, -1)
         senders, receivers = hops
-        hops = hops[:, self._domain_of[senders] != self._domain_of[receivers]]
+        changes_domain = self._domain_of[senders] != self._domain_of[receivers]
+        hops = hops[:, changes_domain]
 
         # NCCL's channels leave a domain through all its nodes, which may be on several leaves. Each
         # hop thus becomes one transfer per slice of the domain: shape (2, hops, slices).

@@ -202,7 +202,9 @@ class Nearest(ReplicaRule):
 
         # It takes the expert's replica with the highest priority, or any one if all have 0.
         highest = _run_maxima(replicas.is_first, priority)
-        return np.asarray(np.where(highest > 0, priority == highest, 1 / replicas.count))
+        has_highest = priority == highest
+        equal_share = 1 / replicas.count
+        return np.asarray(np.where(highest > 0, has_highest, equal_share))
 
     def share_bounds(self, count: int) -> tuple[float, float]:
         """Return lower bounds on the largest and the smallest share of `count` replicas."""

@@ -140,7 +140,8 @@ class Lagrangian:
         # apart. Such layers come first, and those with a single choice before all others.
         widest_spacings = []
         for layer, layer_choices in enumerate(choices):
-            spacings = np.diff(np.sort(self.view.cost[layer, layer_choices]))
+            choice_costs = self.view.cost[layer, layer_choices]
+            spacings = np.diff(np.sort(choice_costs))
             widest_spacings.append(spacings.max() if len(spacings) else np.inf)
         return np.argsort(np.negative(widest_spacings), kind="stable")
 
@@ -231,8 +232,10 @@ def can_beat(relaxation: Lagrangian, value: float) -> bool | None:
             return None
 
         # Extend every partial plan by every choice of this layer.
-        error = np.add.outer(relaxation.error[layer, choices[layer]], error).ravel()
-        cost = np.add.outer(view.cost[layer, choices[layer]], cost).ravel()
+        choice_errors = relaxation.error[layer, choices[layer]]
+        error = np.add.outer(choice_errors, error).ravel()
+        choice_costs = view.cost[layer, choices[layer]]
+        cost = np.add.outer(choice_costs, cost).ravel()
 
         layers_left = order[step + 1 :]
         earlier_weight = relaxation.weights[layers_left[0]] if len(layers_left) else 0.0  # w_(l-1)

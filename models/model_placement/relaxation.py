@@ -104,7 +104,8 @@ def _node_capacity(view: View, nodes: IntArray) -> FloatArray:
     # A node holds the most models if it takes the smallest ones.
     smallest_totals = np.sort(view.loaded_size).cumsum()
     max_models = np.searchsorted(smallest_totals, capacity[:, MEMORY], side="right")
-    capacity[:, SLOTS] = np.minimum(view.capacity[nodes, SLOTS], max_models)
+    node_slots = view.capacity[nodes, SLOTS]
+    capacity[:, SLOTS] = np.minimum(node_slots, max_models)
     return capacity
 
 

@@ -76,7 +76,8 @@ def time_bound(cables: Cables, traffic: TrainingTraffic) -> float:
 
         for parts, multiple in zip(class_parts, multiples, strict=True):
             used_parts, capacities = np.unique(parts, return_counts=True)
-            link_time = np.multiply.outer(multiple / rate[used_parts], leaving)  # [part, set, m]
+            time_per_byte = multiple / rate[used_parts]
+            link_time = np.multiply.outer(time_per_byte, leaving)  # [part, set, m]
             step_time = (link_time + other_time[:, np.newaxis]).max(axis=1)  # [part, m]
             bound = max(bound, _best_division(step_time, capacities, job.nodes))
     return bound
@@ -134,5 +135,8 @@ def _best_division(times: FloatArray, capacities: IntArray, nodes: int) -> float
     for part_times, capacity in zip(times, np.minimum(capacities, nodes), strict=True):
         previous = best.copy()
         for m in range(1, capacity + 1):
-            np.minimum(best[m:], np.maximum(previous[:-m], part_times[m]), out=best[m:])
+            other_parts, this_part = previous[:-m], part_times[m]
+            slowest = np.maximum(other_parts, this_part)
+            best_so_far = best[m:]
+            np.minimum(best_so_far, slowest, out=best_so_far)
     return float(best[nodes])

@@ -191,7 +191,9 @@ def _required_work(
     # The overlap [begins, users] can exceed neither the activity nor the interval.
     if_earliest = earliest[users] + duration - begin
     if_latest = end - latest[users]
-    overlap = np.minimum(np.minimum(if_earliest, if_latest), np.minimum(duration, end - begin))
+    overlap_at_extremes = np.minimum(if_earliest, if_latest)
+    max_overlap = np.minimum(duration, end - begin)
+    overlap = np.minimum(overlap_at_extremes, max_overlap)
 
     work: IntArray = np.maximum(overlap, 0) @ view.demand[users, resource]
     return work

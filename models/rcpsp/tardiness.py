@@ -85,7 +85,10 @@ def capacities(project: Project, rounded: IntArray | None) -> tuple[IntArray, In
     quotient, resource = np.divmod(rounded, len(capacity))
     j = quotient + 1
     clipped_demand = np.minimum(demand, capacity)[:, resource]
-    floored, remainder = np.divmod((j + 1) * clipped_demand, np.maximum(capacity[resource], 1))
+    scaled_demand = (j + 1) * clipped_demand
+    resource_capacity = capacity[resource]
+    divisor = np.maximum(resource_capacity, 1)
+    floored, remainder = np.divmod(scaled_demand, divisor)
 
     # A capacity of j (j + 1) makes both floored / j and the unchanged floored / (j + 1) integers.
     copy_demand = floored * np.where(remainder > 0, j + 1, j)

@@ -301,7 +301,8 @@ def _end_to_start(project: Project, start_to_start: IntArray) -> IntArray:
     end_to_start = np.full_like(start_to_start, NEVER)
     for source, target, _, is_successor in project.arcs.tolist():
         if is_successor:
-            end_to_start[source] = np.maximum(end_to_start[source], start_to_start[target])
+            known, via_successor = end_to_start[source], start_to_start[target]
+            end_to_start[source] = np.maximum(known, via_successor)
     return end_to_start
 
 

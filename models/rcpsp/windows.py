@@ -240,7 +240,9 @@ def _excess_work(
 
     # The ramps are [row, activity].
     ramp_begin = np.maximum(windows.late, begin[:, None])
-    ramp_height = np.maximum(0, np.minimum(duration, early_end - begin[:, None]))
+    time_to_early_end = early_end - begin[:, None]
+    overlap = np.minimum(duration, time_to_early_end)
+    ramp_height = np.maximum(0, overlap)
     ramp_end = ramp_begin + ramp_height
 
     slope_change = _step_changes(frame.demand[resource], ramp_begin, ramp_end, frame.horizon + 2)

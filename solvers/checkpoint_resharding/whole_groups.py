@@ -88,7 +88,8 @@ def _group_overlaps(overlaps: Overlaps, blocks: IntArray, devices: int) -> Overl
     # Each overlap is a cell (rank, place) in the table of one pair of a group and a block.
     in_block = index_in_blocks[overlaps.position] >= 0
     group, rank = np.divmod(overlaps.shard[in_block], size)
-    block, place = np.divmod(index_in_blocks[overlaps.position[in_block]], size)
+    index_of_overlap = index_in_blocks[overlaps.position[in_block]]
+    block, place = np.divmod(index_of_overlap, size)
     amount = overlaps.amount[in_block]
     pairs, pair_of_cell = np.unique(group * block_count + block, return_inverse=True)
 

@@ -117,4 +117,6 @@ def _box_minimum(weights: FloatArray, low: FloatArray, high: FloatArray) -> floa
     """Return the minimum of weights'z over low <= z <= high, which may be -inf."""
     used = weights != 0  # Zero times an infinite bound would be NaN.
     weights = weights[used]
-    return float((weights * np.where(weights > 0, low[used], high[used])).sum())
+    used_low, used_high = low[used], high[used]
+    minimiser = np.where(weights > 0, used_low, used_high)
+    return float((weights * minimiser).sum())

@@ -198,7 +198,9 @@ def improve(view: View, chosen: IntArray, budget: float, run: Run) -> IntArray:
 
         # Prefer the largest saving within the budget. Failing that, reduce the error for free.
         is_within_budget = extra_error <= budget - error.sum()
-        gain = np.where(is_within_budget, np.minimum(-extra_cost, max_saving[:, None]), 0)
+        layer_max_saving = max_saving[:, None]
+        saving = np.minimum(-extra_cost, layer_max_saving)
+        gain = np.where(is_within_budget, saving, 0)
         if gain.max() <= RELATIVE_TOLERANCE * objective:
             gain = np.where(extra_cost <= slack[:, None], -extra_error, 0)
             if gain.max() <= 0:

@@ -153,7 +153,8 @@ def complete(
 
 def _host_memory_preference(free: FloatArray, time_needed: float) -> FloatArray:
     """Score nodes that have the time by host memory, from 1 up, and others by time, up to 1."""
-    return np.asarray(np.where(free[TIME] >= time_needed, 1 + free[HOST], free[TIME]))
+    free_time, free_memory = free[TIME], free[HOST]
+    return np.asarray(np.where(free_time >= time_needed, 1 + free_memory, free_time))
 
 
 def _as_placement(shares: list[dict[int, float]], resident: list[dict[int, int]]) -> Placement:

@@ -93,7 +93,8 @@ class ExchangeSampler:
         """Return positions [2, count]: an end of a flow drawn by its blame, and a partner."""
         loads, rng = self._loads, self._rng
         flow = np.searchsorted(cumulative_blame, rng.random(count) * cumulative_blame[-1])
-        ends = np.array([loads.source[flow], loads.target[flow]])
+        source, target = loads.source[flow], loads.target[flow]
+        ends = np.array([source, target])
         # `ends` is [source or target, draw]. Pick one end per draw, twice independently.
         moved, anchor = ends[rng.integers(2, size=(2, count)), np.arange(count)]
 

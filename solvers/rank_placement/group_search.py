@@ -178,7 +178,8 @@ class GroupSearch:
 
         spare = np.arange(self.allocation.nodes, len(self.group))
         path = np.concatenate([positions, spare])
-        return path[np.argsort(self.pool[self.start[path]], kind="stable")]
+        pool = self.pool[self.start[path]]
+        return path[np.argsort(pool, kind="stable")]
 
     def _pieces(self, unit: int, shares: IntArray) -> list[IntArray]:
         """Cut each group into up to three pieces, and return these kind by kind, largest first.
@@ -243,7 +244,8 @@ class GroupSearch:
             if savings.max() < 0:
                 continue
 
-            partner = self.rng.choice(np.flatnonzero(savings == savings.max()))
+            best_partners = np.flatnonzero(savings == savings.max())
+            partner = int(self.rng.choice(best_partners))
             order[[position, partner]] = order[[partner, position]]
             gains_by_level = self._weighted_gains(order)
         return order

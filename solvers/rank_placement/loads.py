@@ -316,7 +316,8 @@ class Loads:
         links = self._router.links(routes)
         uses_slot = self._router.uses_slot
         if not uses_slot.all():
-            links = np.where(uses_slot[self._phase[flows]], links, -1)
+            is_used = uses_slot[self._phase[flows]]
+            links = np.where(is_used, links, -1)
 
         used = np.flatnonzero(links >= 0)
         index = used // max(links.shape[1], 1)  # The row of each used slot.

@@ -71,7 +71,8 @@ class BatchGenerator:
             # `before` is (activities of the level, predecessors); `key[before]` adds the axis p.
             before = self._predecessors[level, : self._in_degree[level].max()]
             after_predecessors = np.nextafter(key[before].max(axis=1), np.inf)
-            key[level] = np.maximum(key[level], after_predecessors)
+            level_key = key[level]
+            key[level] = np.maximum(level_key, after_predecessors)
         return np.argsort(key[:-1].T, axis=1, kind="stable")
 
     def serial(self, priority: FloatArray) -> IntArray:

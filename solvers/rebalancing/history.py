@@ -54,7 +54,8 @@ def sampled(window: np.ndarray, age: int) -> FloatArray:
     sample_size = max(STEPS_PER_WINDOW >> halvings, 1)
     tokens = window.sum(axis=(1, 2))
     if np.count_nonzero(tokens) <= sample_size:
-        return np.asarray(window[tokens != 0], dtype=float)
+        nonempty_steps = window[tokens != 0]
+        return np.asarray(nonempty_steps, dtype=float)
 
     # Draw steps in proportion to their tokens, by inverting the cumulative distribution. Each drawn
     # step is divided by its tokens, since its chance of being drawn already accounts for them.
@@ -87,7 +88,9 @@ def weighted_steps(windows: list[FloatArray]) -> Prediction:
 
         # A window with few tokens differs by sampling error alone, which is no evidence of a jump.
         # For N tokens over k = L E experts, the L1 error of a mix is of the order of sqrt(k / N).
-        sampling_error = np.sqrt(mixes.shape[1] / np.minimum(tokens[:-1], tokens[1:]))
+        later_tokens, earlier_tokens = tokens[:-1], tokens[1:]
+        fewer_tokens = np.minimum(later_tokens, earlier_tokens)
+        sampling_error = np.sqrt(mixes.shape[1] / fewer_tokens)
         expected_change = np.maximum(sampling_error, max(usual_change, MIN_DRIFT))
         jumps = np.flatnonzero(changes > JUMP * expected_change)
         if len(jumps):

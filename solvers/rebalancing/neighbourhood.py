@@ -184,7 +184,8 @@ class Neighbourhood:
         if self.rules.max_time is None:
             return np.array(np.inf)
         caps = self.rules.max_time[layers, None] * self.rules.speed
-        return np.asarray(np.maximum(caps - self.bound.load[layers].sum(axis=2), 0.0))
+        gpu_load = self.bound.load[layers].sum(axis=2)
+        return np.asarray(np.maximum(caps - gpu_load, 0.0))
 
     def moves_to_receive(self, layers: IntArray, gpus: IntArray, experts: IntArray) -> Float32Array:
         """Return the moves for GPUs to receive experts: 0, 1, or infinity if they may not."""

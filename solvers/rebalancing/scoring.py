@@ -75,9 +75,8 @@ def best_swaps(
     changes["slots"] = np.transpose(
         [source * slots_per_gpu + source_slot, partner * slots_per_gpu + partner_slot]
     )
-    changes["experts"] = np.transpose(
-        [partner_experts[index, column], source_experts[index, source_slot]]
-    )
+    arriving, leaving = partner_experts[index, column], source_experts[index, source_slot]
+    changes["experts"] = np.transpose([arriving, leaving])
     return changes
 
 
@@ -180,7 +179,8 @@ def _side_effects(state: Neighbourhood, layers: IntArray, counts: IntArray) -> _
     count = counts[expert_of_slot]
 
     # The growth [n, G, c] on each slot's GPU if that slot's share shrinks or is enlarged.
-    new_counts = np.array([count + 1, np.maximum(count - 1, 1)])
+    one_fewer = np.maximum(count - 1, 1)
+    new_counts = np.array([count + 1, one_fewer])
     if_shrunk, if_enlarged = state.bound.growth_if_scaled(layers, count / new_counts)
 
     # `tally` sums these over the slots of each expert.
@@ -272,10 +272,12 @@ def _best_entries(
     best = (np.arange(len(row)), row, column)
     changes = np.zeros(len(row), CHANGE)
     changes["gain"] = -growth[best]
-    changes["moves"] = np.minimum(moves[best], MAX_MOVES_OF_CHANGE)  # Infinity is no integer.
+    best_moves = moves[best]
+    changes["moves"] = np.minimum(best_moves, MAX_MOVES_OF_CHANGE)  # Infinity is no integer.
     return changes, row, column
 
 
 def better(first: np.ndarray, second: np.ndarray) -> np.ndarray:
     """Return, for each layer, the change with the higher gain."""
-    return np.where(first["gain"] >= second["gain"], first, second)
+    is_first_better = first["gain"] >= second["gain"]
+    return np.where(is_first_better, first, second)

@@ -111,7 +111,9 @@ def descend(
         best = _argmax_of_each_run(gains, sources_per_layer)
         pending[searching] = candidates[best]
         pending_gain[searching] = gains[best]
-        failures[searching] = np.where(gains[best] == 0, failures[searching] + sources_per_layer, 0)
+        has_failed = gains[best] == 0
+        failures_if_failed = failures[searching] + sources_per_layer
+        failures[searching] = np.where(has_failed, failures_if_failed, 0)
 
         due = _due_layers(pending, pending_gain, state.moves_left)
         if not len(due):

@@ -90,7 +90,8 @@ def scale_up_rates(workload: Workload, topology: LeafSpine | Graph) -> FloatArra
     for collective in filter(workload.shares_gpus, workload.collectives):
         gpus = gpu_ports(collective, topology, int(1 / workload.gpus_per_nic))
         shared_rate = scale_up_rate(topology) / gpus.shape[1]
-        rates[gpus] = np.minimum(rates[gpus], shared_rate)  # Jobs may have NICs in common.
+        earlier_rates = rates[gpus]
+        rates[gpus] = np.minimum(earlier_rates, shared_rate)  # Jobs may have NICs in common.
     return rates
 
 

@@ -174,7 +174,9 @@ def _widest_paths(
     for begin, end in itertools.pairwise(layer_start.tolist()):
         layer = by_hops[begin:end]
         tail, head = arcs[layer].T
-        np.maximum.at(bottleneck, head, np.minimum(bottleneck[tail], bandwidth[layer]))
+        to_tail, arc_bandwidth = bottleneck[tail], bandwidth[layer]
+        through_arc = np.minimum(to_tail, arc_bandwidth)
+        np.maximum.at(bottleneck, head, through_arc)
     return bottleneck
 
 

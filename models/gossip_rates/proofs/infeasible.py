@@ -51,7 +51,9 @@ def check_disconnected(instance: GossipRates, proof: PiecesCertificate) -> Check
 
     inside = np.zeros(view.nodes, dtype=bool)
     inside[proof.side] = True
-    crossing = available_edges(view) & (inside[view.ends[:, 0]] != inside[view.ends[:, 1]])
+    end_is_inside = inside[view.ends[:, 0]]
+    other_end_is_inside = inside[view.ends[:, 1]]
+    crossing = available_edges(view) & (end_is_inside != other_end_is_inside)
     if crossing.any() or inside.all() or not inside.any():
         return refused("certificate-kind", "the sides are joined, or one of them is empty")
     return CheckedBound(bounds={}, infeasible=True, reasons=(disconnected_reason(instance),))

@@ -104,7 +104,8 @@ def _transfer_time(
         moved = passes * buffer * (1 - 1 / degree)
         if operation == "all_reduce" and machine.in_network[level]:
             # The switch reduces, so a device receives the buffer at most once.
-            moved = np.minimum(moved, np.where(degree > 1, buffer, 0.0))
+            max_received = np.where(degree > 1, buffer, 0.0)
+            moved = np.minimum(moved, max_received)
 
         rate = machine.device_rate[level] * _efficiency(
             machine, level, operation, buffer / calls, degree

@@ -51,7 +51,8 @@ def distances(view: View, shape: Shape, width: float) -> tuple[dict[Layout, int]
 
     np.fill_diagonal(seconds, 0.0)
     for via in range(len(placements)):
-        np.minimum(seconds, seconds[:, via, None] + seconds[via], out=seconds)
+        through_via = seconds[:, via, None] + seconds[via]
+        np.minimum(seconds, through_via, out=seconds)
     return {placement: index for index, placement in enumerate(placements)}, seconds
 
 

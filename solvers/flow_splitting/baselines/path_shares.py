@@ -46,7 +46,8 @@ def weighted_shares(routes: Routes, flow: IntArray, spine_weight: FloatArray) ->
     works = _works(routes, flow).reshape(len(flow), lanes, spines, -1)
     spine_share = spine_weight / spine_weight.sum(axis=1, keepdims=True)
     share_per_route = spine_share / works.sum(axis=(1, 3)).clip(min=1)
-    return np.asarray(works * share_per_route[:, None, :, None]).reshape(len(flow), -1)
+    share = works * share_per_route[:, None, :, None]
+    return np.asarray(share).reshape(len(flow), -1)
 
 
 def _works(routes: Routes, flow: IntArray) -> BoolArray:

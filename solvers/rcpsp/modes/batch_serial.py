@@ -127,7 +127,9 @@ class SerialGenerator:
             mode = modes[schedules, activity]
             source_time = times.take(source_offsets.take(activity, 1) + schedules)
             ready = (source_time + lags.take(activity, 1)).max(axis=0)
-            ready = np.minimum(np.maximum(ready, release[schedules, activity]), horizon)
+            release_time = release[schedules, activity]
+            released = np.maximum(ready, release_time)
+            ready = np.minimum(released, horizon)
 
             lookup = self._first_fit(free_units, schedules, mode, ready, last_end)
             starts, ends = self._next_start[lookup], self._next_end[lookup]
@@ -177,7 +179,8 @@ class SerialGenerator:
         run_end = flat_end + flat_to_period
 
         # 4. Try the first start in each run, and keep each schedule's first run that holds it.
-        run_lookup = mode_offset[run_schedule] + np.maximum(run_begin, ready[run_schedule])
+        run_ready = ready[run_schedule]
+        run_lookup = mode_offset[run_schedule] + np.maximum(run_begin, run_ready)
         is_long_enough = self._next_end[run_lookup] <= run_end
         first_run = run_schedule[is_long_enough].searchsorted(schedules)
         lookup: IntArray = run_lookup[is_long_enough][first_run]

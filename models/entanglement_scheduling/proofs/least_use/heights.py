@@ -120,7 +120,8 @@ def _close_under_distillation(
         # Beyond that, every distillation has been tried.
         has_tried_all_inputs = slots > 2 * last_rise
         if height[slots] >= stop_at or has_tried_all_inputs:
-            height[slots:] = np.maximum(height[slots:], height[slots])
+            later_heights, reached = height[slots:], height[slots]
+            height[slots:] = np.maximum(later_heights, reached)
             break
     return height
 

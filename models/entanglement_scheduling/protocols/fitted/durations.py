@@ -88,7 +88,9 @@ def shortest_durations(
         unused_loss = allowed_loss - loss.sum(axis=2)
         needed_mean_pairs = _loss_of(loss[..., link] + unused_loss)  # From a loss back to r d.
         enough = own_attempts.slots_for(needed_mean_pairs / rate[:, link])
-        slots[..., link] = np.maximum(np.minimum(slots[..., link], enough), min_slots[:, link])
+        link_slots, least_slots = slots[..., link], min_slots[:, link]
+        shortened = np.minimum(link_slots, enough)
+        slots[..., link] = np.maximum(shortened, least_slots)
         loss[..., link] = _loss_of(rate[:, link] * own_attempts.counted_slots(slots[..., link]))
 
     return np.asarray(np.minimum(slots, 2**53), dtype=np.int64)  # The cap prevents an overflow.

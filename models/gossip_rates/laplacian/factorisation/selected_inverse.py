@@ -68,7 +68,8 @@ def selected_inverse(
             offset = fronts.offset[batch[0]]  # The blocks of a batch are adjacent.
             buffer[offset : offset + inverse.size] = inverse.ravel()
 
-            local = np.arange(fronts.width[batch[0]])
+            front_width = fronts.width[batch[0]]
+            local = np.arange(front_width)
             own_columns = fronts.start[batch][:, None] + local  # The columns S, (count, width).
             diagonal[own_columns] = inverse[:, local, local]
 
@@ -123,7 +124,8 @@ def _gather_from_parents(fronts: Fronts, batch: IntArray, parent_level: FloatArr
     """Return Z_RR of a batch, shape (count, |R|, |R|), from the parents' blocks of Z."""
     # The rows of all fronts form one list, in which a front begins at its `first_entry`, and R
     # follows S. For each entry, `row_in_parent` gives the row's position in the parent's front.
-    positions_of_r = np.arange(fronts.width[batch[0]], fronts.size[batch[0]])
+    front_width, front_size = fronts.width[batch[0]], fronts.size[batch[0]]
+    positions_of_r = np.arange(front_width, front_size)
     entries = fronts.rows.first_entry[batch][:, None] + positions_of_r
     in_parent = fronts.row_in_parent[entries]  # (count, |R|)
 

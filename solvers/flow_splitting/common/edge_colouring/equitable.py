@@ -224,7 +224,10 @@ def _release_surplus(graph: Multigraph, taken: IntArray, max_degree: int) -> Int
             surplus = surplus[first_at_vertex]
 
         left, right = graph.left[surplus], graph.right[surplus]
-        released = np.minimum(taken[surplus], np.minimum(spare_left[left], spare_right[right]))
+        taken_count = taken[surplus]
+        at_left, at_right = spare_left[left], spare_right[right]
+        spare = np.minimum(at_left, at_right)
+        released = np.minimum(taken_count, spare)
         taken[surplus] -= released
         spare_left[left] -= released
         spare_right[right] -= released

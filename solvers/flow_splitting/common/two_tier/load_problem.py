@@ -60,9 +60,10 @@ class LoadProblem:
         received = sum_by(self.target, self.amount, leaves)
         pair_rate = path_widths(self.source, self.target, self.up, self.down)
 
+        up_rate, down_rate = self.up.sum(axis=1), self.down.sum(axis=1)
         times = [
-            sent / np.maximum(self.up.sum(axis=1), _TINY),
-            received / np.maximum(self.down.sum(axis=1), _TINY),
+            sent / np.maximum(up_rate, _TINY),
+            received / np.maximum(down_rate, _TINY),
             self.amount / np.maximum(pair_rate, _TINY),
         ]
         return float(max(time.max(initial=0.0) for time in times))

@@ -63,7 +63,8 @@ def find_uniform_spines(
     # One slot gives the speed of each leaf. All other slots must agree with it.
     scales = []
     for rates, is_active in ((up, sends), (down, receives)):
-        scale = np.where(is_active, rates[:, slot[0]] / reference[slot[0]], 1.0)
+        relative_rate = rates[:, slot[0]] / reference[slot[0]]
+        scale = np.where(is_active, relative_rate, 1.0)
         expected = scale[:, None] * reference
         differs = np.abs(rates - expected) > RATE_TOLERANCE * expected
         if (scale <= 0).any() or differs[is_active].any():

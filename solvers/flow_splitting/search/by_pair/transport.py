@@ -65,7 +65,8 @@ def node_limits(
     # The first group must take the load that exceeds the second group's capacity, and can take at
     # most its own capacity. If a node has more load than both can carry, both limits are the share
     # in proportion to capacity, which overloads the two groups by the same factor.
-    at_least = np.minimum(np.maximum(load - second, 0.0), proportional)
+    beyond_second = np.maximum(load - second, 0.0)
+    at_least = np.minimum(beyond_second, proportional)
     at_most = np.maximum(np.minimum(load, first), proportional)
     is_overloaded = load > capacity
     hard_min = np.where(is_overloaded, proportional, at_least)

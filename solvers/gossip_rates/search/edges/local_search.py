@@ -177,7 +177,8 @@ def reattach_leaves(
         visits_without_gain += 1
 
         attached = edges[selected[edges]]
-        alternatives = edges[subproblem.undecided[edges] & ~selected[edges]]
+        is_alternative = subproblem.undecided[edges] & ~selected[edges]
+        alternatives = edges[is_alternative]
         is_movable_leaf = len(attached) == 1 and subproblem.undecided[attached[0]]
         if not is_movable_leaf or not len(alternatives):
             continue

@@ -138,7 +138,8 @@ def _conjugate_gradients(matrix: Any, rhs: FloatArray, steps: int) -> FloatArray
 
     def column_dots(a: FloatArray, b: FloatArray) -> FloatArray:
         """Return the dot products of corresponding columns, kept positive for use as divisors."""
-        return np.asarray(np.maximum(np.einsum("nr,nr->r", a, b), 1e-300))
+        dots = np.einsum("nr,nr->r", a, b)
+        return np.asarray(np.maximum(dots, 1e-300))
 
     # Start from each column divided by its Rayleigh quotient. That would be exact if the columns
     # were eigenvectors, which they nearly are.

@@ -70,7 +70,9 @@ def _replicate(
         # A slot that no such increase can use does the least harm with the lightest expert.
         lightest = np.where(counts < gpus, weights, np.inf).argmin(axis=1)
         expert = np.where(can_increase, busiest, lightest)
-        added = np.where(can_increase, increase[rows, busiest], np.minimum(slots_left, 1))
+        increase_of_busiest = increase[rows, busiest]
+        spare_slot = np.minimum(slots_left, 1)
+        added = np.where(can_increase, increase_of_busiest, spare_slot)
         counts[rows, expert] += added
         slots_left -= added
 
