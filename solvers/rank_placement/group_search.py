@@ -178,7 +178,8 @@ class GroupSearch:
 
         spare = np.arange(self.allocation.nodes, len(self.group))
         path = np.concatenate([positions, spare])
-        return path[np.argsort(self.pool[self.start[path]], kind="stable")]
+        pool = self.pool[self.start[path]]
+        return path[np.argsort(pool, kind="stable")]
 
     def _pieces(self, unit: int, shares: IntArray) -> list[IntArray]:
         """Cut each group into up to three pieces, and return these kind by kind, largest first.
@@ -231,20 +232,20 @@ class GroupSearch:
         order = order.copy()
         pool = self.pool[order]
         gains_by_level = self._weighted_gains(order)
-        for position in self.rng.integers(self.allocation.nodes, size=trials):
+        for position in self.rng.integers(self.allocation.nodes, size=trials).tolist():
             if not any(gains.is_on_border[position] for _, gains in gains_by_level):
                 continue
 
             # The partner must be in another group, but in the same pool.
-            savings = np.sum(
-                [weight * gains.savings(position) for weight, gains in gains_by_level], axis=0
-            )
+            by_level = [weight * gains.savings(position) for weight, gains in gains_by_level]
+            savings = np.sum(by_level, axis=0)
             group = self.group[order]
             savings[(group == group[position]) | (pool != pool[position])] = -np.inf
             if savings.max() < 0:
                 continue
 
-            partner = self.rng.choice(np.flatnonzero(savings == savings.max()))
+            best_partners = np.flatnonzero(savings == savings.max())
+            partner = int(self.rng.choice(best_partners))
             order[[position, partner]] = order[[partner, position]]
             gains_by_level = self._weighted_gains(order)
         return order
