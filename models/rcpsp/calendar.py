@@ -102,7 +102,7 @@ def _all_days(texts: Iterable[str]) -> NDArray[np.datetime64]:
         # For a single date, the first and the last day are the same.
         first = np.datetime64(text[:_DATE_LENGTH])
         last = np.datetime64(text[-_DATE_LENGTH:])
-        days.append(np.arange(first, last + 1))
+        days.append(np.arange(first, last + np.timedelta64(1, "D")))
     return np.concatenate(days)
 
 

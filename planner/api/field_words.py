@@ -95,7 +95,7 @@ def _words(annotation: Any, link: Link) -> str:
         return _either([f"`{_plain(value)}`" for value in arguments])
     if origin in (tuple, list):
         return _list(arguments, marks, link)
-    if origin is not None and issubclass(origin, Mapping):
+    if isinstance(origin, type) and issubclass(origin, Mapping):
         key, value = (_words(argument, link) for argument in arguments)
         return f"mapping from {key} to {value}"
 

@@ -16,6 +16,7 @@ WITHOUT_TENSORS = {
     *("name", "source", "model_type", "layers", "hidden", "heads", "key_value_heads", "head_size"),
     *("feed_forward", "expert_feed_forward", "vocabulary", "tied", "positions", "dense_layers"),
     *("fused_projections", "context_length", "query_scaling_after", "qkv_bias"),
+    "vision_encoder",  # It only adds weights, outside the layers.
     # Positions and norms, as far as they change only values.
     *("rope_base", "rope_share", "rope_interleaved", "rope_scaling", "index_rope_interleaved"),
     *("window_rope_base", "no_rope_every", "norm_epsilon", "norm_zero_centred"),

@@ -80,6 +80,7 @@ NO_SETTING = {
         "clusters links nodes gpus_per_node nodes_per_domain gpu nics switches calibration speed "
         "hosts price sailor_network measurements"
     ),
+    "is part of the checkpoint, which Trainer loads whole": "vision_encoder",
     "stands for a model that the user's own arguments describe": "profiles",
     "has no effect on a training plan, and gets a warning": "step_time prompt output",
     "asks a question that has no launch file": "scattered graph",

@@ -59,7 +59,7 @@ def least_excess(instance, utilisation, arcs_per_excess=1):
     node, rate = np.eye(nodes), network.rate / gigabit
     received = np.zeros((nodes, nodes))
     np.add.at(received, (flows.source, flows.target), flows.size / gigabit)
-    conservation = sparse.kron(node, (node[network.head] - node[network.tail]).T)
+    conservation = sparse.kron(sparse.eye_array(nodes), (node[network.head] - node[network.tail]).T)
     excess = sparse.eye_array(arcs, format="csr")[np.arange(arcs) // arcs_per_excess]
     solution = linprog(
         np.r_[np.zeros(nodes * arcs), np.ones(arcs)],
