@@ -114,7 +114,7 @@ class PacketFabric:
         self._frr_folders: dict[str, Path] = {}
         self._zeros, zeros_file = tempfile.mkstemp()  # Some builds of Python lack `memfd_create`.
         cleanup.callback(os.close, self._zeros)
-        os.unlink(zeros_file)
+        Path(zeros_file).unlink()
         os.write(self._zeros, bytes(_BUFFER))
 
         for node in self._address:
