@@ -135,6 +135,7 @@ def test_a_study_that_its_total_time_has_ended_continues(page, client, study_of,
     client.ended(continued)
 
 
+@pytest.mark.exhaustive
 def test_kept_cases_outlive_their_study_and_crashed_ones_are_tried_again(client, study_of, calls):
     study = study_of(1, CRASHES)
     first = client.start("studies", **study)

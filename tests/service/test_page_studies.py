@@ -66,6 +66,10 @@ def test_the_form_asks_for_the_fewest_cables_within_a_time(page, tab, client):
     choose = {"minimise": "cables", "at_most": {"alpha_beta_time": "12 ms"}}
     assert yaml.safe_load(request["study"])["choose"] == choose
 
+    # The list of jobs tells the studies of one form apart.
+    page.click("text=Start page")
+    assert "Spines = 2, 4, 8" in see(page, f"a[href='#{study.partition('#')[2]}'] small")
+
 
 @pytest.mark.exhaustive
 def test_a_hidden_goal_does_not_hinder_a_single_solve(page, client):
