@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Literal, get_args, get_origin
 
 import numpy as np
+from numpy.typing import NDArray
 from pydantic import BaseModel
 
 from planner.models.base.sidecar import Sidecar
@@ -49,7 +50,7 @@ def _can_hold(annotation: Any, enclosing: frozenset[type[BaseModel]]) -> bool:
     """
     origin = get_origin(annotation)
     arguments = get_args(annotation)
-    if origin is Literal or annotation in _PLAIN or origin is np.ndarray:
+    if origin is Literal or annotation in _PLAIN or origin in (np.ndarray, NDArray):
         return False
     if origin is Annotated:
         return _can_hold(arguments[0], enclosing)

@@ -180,7 +180,7 @@ class Calendar(Record):
         first = np.datetime64(self.start)
         end = np.datetime64(day)
         if inclusive:
-            end += 1
+            end += np.timedelta64(1, "D")
 
         days = np.busday_count(min(first, end), max(first, end), busdaycal=self._working_days())
         return int(days if end >= first else -days) * self.per_day
