@@ -111,7 +111,9 @@ def descend(
         best = _argmax_of_each_run(gains, sources_per_layer)
         pending[searching] = candidates[best]
         pending_gain[searching] = gains[best]
-        failures[searching] = np.where(gains[best] == 0, failures[searching] + sources_per_layer, 0)
+        has_failed = gains[best] == 0
+        failures_if_failed = failures[searching] + sources_per_layer
+        failures[searching] = np.where(has_failed, failures_if_failed, 0)
 
         due = _due_layers(pending, pending_gain, state.moves_left)
         if not len(due):
@@ -267,4 +269,5 @@ def _gains(state: Neighbourhood, layers: IntArray, changes: np.ndarray, price: f
     gpus = state.slots.shape[1]
     is_significant = relative_gain > MIN_GAIN / gpus
     pays_for_moves = tokens > np.where(changes["moves"] > 0, price, 0.0)
-    return np.where(is_significant & pays_for_moves, tokens, 0.0)
+    gains: FloatArray = np.where(is_significant & pays_for_moves, tokens, 0.0)
+    return gains

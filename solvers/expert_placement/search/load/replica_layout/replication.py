@@ -58,7 +58,7 @@ def _replicate(
     next_index = np.searchsorted(usable_counts, np.arange(width + 1), side="right")
     next_count = np.append(usable_counts, 2 * width)[next_index]
 
-    counts = np.ones(weights.shape, dtype=np.int64)
+    counts: IntArray = np.ones(weights.shape, dtype=np.int64)
     slots_left = width - counts.sum(axis=1)
     while slots_left.any():
         increase = next_count[counts] - counts
@@ -70,7 +70,9 @@ def _replicate(
         # A slot that no such increase can use does the least harm with the lightest expert.
         lightest = np.where(counts < gpus, weights, np.inf).argmin(axis=1)
         expert = np.where(can_increase, busiest, lightest)
-        added = np.where(can_increase, increase[rows, busiest], np.minimum(slots_left, 1))
+        increase_of_busiest = increase[rows, busiest]
+        spare_slot = np.minimum(slots_left, 1)
+        added = np.where(can_increase, increase_of_busiest, spare_slot)
         counts[rows, expert] += added
         slots_left -= added
 
