@@ -21,15 +21,18 @@ _CONIC_NOISE = 2e-6
 
 
 def as_constraint(library: str, row: Any) -> Any:
-    """Turn a truth value, such as that of `sum([]) <= 1`, into a constraint of the library."""
+    """Return a constraint that a model accepts, also for a truth value such as `sum([]) <= 1`."""
+    if library == "pulp":
+        import pulp
+
+        if isinstance(row, pulp.LpConstraint):  # It is a row of the model already.
+            return row.copy()
     if not isinstance(row, bool | np.bool_) or library == "cpsat":
         return row
 
     limit = 1 if row else -1  # `0 <= 1` always holds, and `0 <= -1` never does.
     if library == "pulp":
-        import pulp
-
-        return pulp.LpAffineExpression() <= limit
+        return pulp.LpAffineExpression.empty() <= limit
 
     import cvxpy
 
@@ -70,19 +73,19 @@ def unmet_rows(library: str, rows: Sequence[Any], values: Sequence[tuple[Any, An
     for variable, value in values:
         setattr(variable, attribute, value)
 
-    known = {id(variable) for variable, _ in values}
+    known = {variable.id for variable, _ in values}
     holds = _holds_in_pulp if library == "pulp" else _holds_in_cvxpy
     return [row for row in rows if not holds(row, known)]
 
 
 def _holds_in_pulp(row: Any, known: set[int]) -> bool:
-    return known.issuperset(map(id, row.keys())) and not _linear_violation(row)
+    return all(variable.id in known for variable in row) and not _linear_violation(row)
 
 
 def _holds_in_cvxpy(row: Any, known: set[int]) -> bool:
     from cvxpy.constraints import Equality, Inequality
 
-    if not known.issuperset(map(id, row.variables())):
+    if not all(variable.id in known for variable in row.variables()):
         return False
     # CVXPY also evaluates a function outside its domain, such as `inv_pos` of a negative number.
     if not all(limit.value() for side in row.args for limit in side.domain):

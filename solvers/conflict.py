@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from planner.models.base.evaluation import Reason
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.engines.outcome import Outcome, Status
+from planner.solvers.engines.snapshots import row_key
 from planner.solvers.headline import joined
 
 # The meaning of each reason code, and an example.
@@ -75,7 +76,7 @@ def find_conflict(
 
             block = set(candidates[start : start + block_size])
             remaining = [label for label in labels if label not in block]
-            reduced = _without(library, model, _rows_outside(added, remaining))
+            reduced = _without(library, model, _rows_outside(library, added, remaining))
             outcome = solve(reduced, run.part(_TEST_SHARE))
 
             if outcome.status is Status.INFEASIBLE:
@@ -90,10 +91,12 @@ def find_conflict(
     return Conflict(tuple(labels), is_minimal, None if is_minimal else stopped_by)
 
 
-def _rows_outside(added: Mapping[str, Sequence[Any]], labels: Sequence[str]) -> list[Any]:
+def _rows_outside(
+    library: str, added: Mapping[str, Sequence[Any]], labels: Sequence[str]
+) -> list[Any]:
     """Return the added rows that belong to none of `labels`; a row may have several labels."""
-    labelled_ids = {id(row) for label in labels for row in added[label]}
-    return [row for rows in added.values() for row in rows if id(row) not in labelled_ids]
+    labelled = {row_key(library, row) for label in labels for row in added[label]}
+    return [row for rows in added.values() for row in rows if row_key(library, row) not in labelled]
 
 
 def _without(library: str, model: Any, rows: Sequence[Any]) -> Any:
@@ -107,14 +110,16 @@ def _without(library: str, model: Any, rows: Sequence[Any]) -> Any:
             constraint.copy_from(type(constraint)())
         return copy
 
-    dropped = set(map(id, rows))
+    dropped = {row_key(library, row) for row in rows}
     if library == "cvxpy":  # The objective stays, since its domain is a constraint too.
         constraints = [row for row in model.constraints if id(row) not in dropped]
         return type(model)(model.objective, constraints)
 
     # What remains is PuLP.
-    copy = type(model)("conflict")
-    copy.extend(row for row in model.constraints() if id(row) not in dropped)
+    from planner.solvers.engines.pulp_model import Subproblem
+
+    copy = Subproblem(model)
+    copy.copy_rows(row for row in model.constraints() if row.id not in dropped)
     return copy
 
 

@@ -23,7 +23,7 @@ from typing import Any, Literal, NamedTuple, Protocol
 from planner.models.base.arrays import FloatArray
 from planner.models.base.artefacts import Certificate, Plan
 from planner.models.base.evaluation import PlanWarning
-from planner.models.base.keyed import Keyed, keyed
+from planner.models.base.keyed import keyed
 from planner.solvers.engines.outcome import Outcome
 from planner.solvers.engines.solutions import cpsat_values, cvxpy_values, pulp_values
 from planner.solvers.engines.versions import LINEAR_BACKENDS
@@ -198,8 +198,7 @@ class Formulation:
 
 def _family_summary(name: str, family: Any) -> str:
     """Return the name, followed by the size and the first key if the family is a dict."""
-    is_expression = isinstance(family, dict) and not isinstance(family, Keyed)  # As in PuLP.
-    if is_expression or not isinstance(family, Mapping):
+    if not isinstance(family, Mapping):
         return name
     if not family:
         return f"{name}: none"

@@ -21,7 +21,7 @@ from planner.models.base.artefacts import Plan
 from planner.models.base.evaluation import Objective
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import CLOSED, OnSolution, Outcome, Status
-from planner.solvers.engines.pulp_arrays import sense_of, substituted, values_of
+from planner.solvers.engines.pulp_arrays import columns_of, sense_of, values_of
 from planner.solvers.formulation import Agreement, Assignment, Formulation
 
 Solve = Callable[..., Outcome]
@@ -68,9 +68,8 @@ def is_integer(formulation: Formulation) -> bool:
     if formulation._fit is not None:
         return True
 
-    # PuLP's `isMIP` first sorts all variables, which takes long in a large model.
-    expressions = [*formulation.model.constraints(), formulation.model.objective or ()]
-    return any(variable.isInteger() for expression in expressions for variable in expression)
+    # PuLP's `isMIP` also counts variables that occur nowhere.
+    return any(variable.isInteger() for variable in formulation.model.exported_variables())
 
 
 def solve_from(
@@ -196,7 +195,7 @@ def _nearest(plan: Plan, formulation: Formulation, solve: Solve, run: Run) -> tu
 
     repair_run = run.part(_REPAIR_SHARE)
     if formulation._repair is not None:
-        formulation._repair(plan, agreement_model.constraints(), repair_run)
+        formulation._repair(plan, _plan_rows(model, agreement), repair_run)
 
     # With the deciding variables fixed, presolve finds the others.
     deciding = []
@@ -240,9 +239,11 @@ def _solve_with_fixed(
             restricted.add(variable == value)
         outcome = solve(restricted, run)
     else:
+        from planner.solvers.engines.pulp_model import substituted
+
         outcome = solve(substituted(model, fixed), run)
-        if outcome.has_solution:  # The two models share their variables, which hold the values.
-            outcome = replace(outcome, values=values_of(model.variables()))
+        if outcome.has_solution:  # The model's own variables hold the values too.
+            outcome = replace(outcome, values=values_of(columns_of(model)))
 
     if outcome.has_solution:
         return replace(outcome, status=Status.FEASIBLE, bound=None)
@@ -255,21 +256,27 @@ def _agreement_model(model: Any, agreement: Agreement, *, is_cp: bool) -> Any:
     `agreement.weights` pairs each deciding variable with its coefficient. `agreement.cost_rows`
     names the rows that only compute the model's own objective, and so exclude no plan.
     """
-    terms = [weight * variable for variable, weight in agreement.weights if weight]
+    terms = [(variable, weight) for variable, weight in agreement.weights if weight]
     if is_cp:
         copy = model.clone()
         for row in copy.proto.constraints:
             if row.name in agreement.cost_rows:
                 row.clear_linear()
-        copy.maximize(sum(terms))
+        copy.maximize(sum(weight * variable for variable, weight in terms))
         return copy
 
-    import pulp
+    from planner.solvers.engines.pulp_model import Subproblem, pulp, weighted_sum
 
-    copy = pulp.LpProblem("agreement", pulp.LpMaximize)
-    copy.extend(row for row in model.constraints() if row.name not in agreement.cost_rows)
-    copy.setObjective(pulp.lpSum(terms))
+    copy = Subproblem(model)
+    copy.sense = pulp.LpMaximize
+    copy.copy_rows(_plan_rows(model, agreement))
+    copy.setObjective(copy.copy_expression(weighted_sum(terms)))
     return copy
+
+
+def _plan_rows(model: Any, agreement: Agreement) -> list[Any]:
+    """Return the rows of a PuLP model that may exclude a plan."""
+    return [row for row in model.constraints() if row.name not in agreement.cost_rows]
 
 
 def _objective_sign(model: Any, *, is_cp: bool) -> float:

@@ -25,6 +25,8 @@ from typing import Any
 import numpy as np
 
 from planner.solvers.engines.outcome import Outcome, Status, is_closed
+from planner.solvers.engines.pulp_arrays import name_of, terms_by_row
+from planner.solvers.engines.snapshots import row_key
 from planner.solvers.formulation import Formulation, Limit
 from planner.solvers.formulation_start import is_integer
 
@@ -74,21 +76,22 @@ def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> 
     `built` lists the rows that the model had before the user added any. Those among them that have
     no name and key are auxiliary, and get no price.
     """
-    # Rows are identified by `id`, because the modelling libraries overload `==`.
-    built_ids = set(map(id, built))
+    library = formulation.library
+    built_rows = {row_key(library, row) for row in built}
     name_and_key = {}
     for family, rows in formulation.constraints.items():
-        for row_key, row in rows.items():
-            name_and_key[id(row)] = (family, row_key)
+        for key, row in rows.items():
+            name_and_key[row_key(library, row)] = (family, key)
 
     reduced_costs = _reduced_costs(formulation, outcome)
     for row, label, dual in _duals(formulation, outcome):
-        is_built = id(row) in built_ids
-        if is_built and id(row) not in name_and_key:
+        identity = row_key(library, row)
+        is_built = identity in built_rows
+        if is_built and identity not in name_and_key:
             continue
 
         # An added row that is in no family is named by its label, and has the key 0.
-        name, key = name_and_key.get(id(row), (label or UNLABELLED, 0))
+        name, key = name_and_key.get(identity, (label or UNLABELLED, 0))
         limit = formulation.limits.get(name, _ROW_UNIT) if is_built else _ROW_UNIT
         unit = f"{formulation.unit} per {limit.unit}"
 
@@ -96,7 +99,7 @@ def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> 
         if key in limit.markers:
             marker, derivative = limit.markers[key]
             # The derivative is an expression, which is evaluated at the optimum.
-            indirect_effect = reduced_costs[marker.name] * derivative.value()
+            indirect_effect = reduced_costs[marker.id] * derivative.value()
 
         # A CVXPY constraint may be an array, with one dual value per entry.
         for index, value in np.ndenumerate(dual):
@@ -105,22 +108,22 @@ def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> 
             yield name, entry_key, price + 0.0, unit  # Adding zero turns -0.0 into 0.0.
 
 
-def _reduced_costs(formulation: Formulation, outcome: Outcome) -> dict[str, float]:
-    """Return the reduced cost of each variable of a PuLP model, by name; zero for other libraries.
+def _reduced_costs(formulation: Formulation, outcome: Outcome) -> dict[int, float]:
+    """Return the reduced cost of each variable of a PuLP model, by `id`; zero for other libraries.
 
     For the costs c, the constraint matrix A and the dual values y, these are c - A^T y.
     """
-    reduced_costs: dict[str, float] = defaultdict(float)
+    reduced_costs: dict[int, float] = defaultdict(float)
     if formulation.library != "pulp":
         return reduced_costs
 
     for variable, cost in formulation.model.objective.items():
-        reduced_costs[variable.name] += cost
+        reduced_costs[variable.id] += cost
 
     assert outcome.duals is not None
-    for row, dual in zip(rows_of(formulation), outcome.duals, strict=True):
-        for variable, coefficient in row.items():
-            reduced_costs[variable.name] -= dual * coefficient
+    for terms, dual in zip(terms_by_row(formulation.model), outcome.duals, strict=True):
+        for variable_id, coefficient in terms:
+            reduced_costs[variable_id] -= dual * coefficient
     return reduced_costs
 
 
@@ -132,7 +135,7 @@ def _duals(formulation: Formulation, outcome: Outcome) -> Iterator[tuple[Any, st
         # A dual value is per unit of right-hand side, and raising that tightens a >= row.
         assert outcome.duals is not None
         for row, dual in zip(rows_of(formulation), outcome.duals, strict=True):
-            yield row, row.name, -dual if row.sense == LpConstraintGE else dual
+            yield row, name_of(row), -dual if row.sense == LpConstraintGE else dual
         return
 
     import cvxpy as cp

@@ -13,7 +13,7 @@ class Keyed(dict[Any, Any]):
 
 
 def keyed(members: Any) -> Any:
-    """Return nested dicts as `Keyed`, and anything else, such as a PuLP expression, unchanged."""
-    if type(members) is not dict:  # A PuLP expression is a subclass of `dict`.
+    """Return nested dicts as `Keyed`, and anything else unchanged."""
+    if type(members) is not dict:
         return members
     return Keyed({key: keyed(member) for key, member in members.items()})

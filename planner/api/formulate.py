@@ -137,6 +137,7 @@ def formulate(
         base=base,
         snapshot=snapshot(built.library, built.model),
         rows=rows_of(built),
+        model=built.model,
     )
     attributes = {field.name: getattr(built, field.name) for field in fields(built)}
     return Formulation(**attributes, _origin=origin)

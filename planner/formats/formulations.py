@@ -117,7 +117,7 @@ def check(result: "Result | None", instance: "Instance") -> None:
 def named_program(result: "Result | None", instance: "Instance", options: Options) -> NamedProgram:
     """Return the linear model as arrays with names, and log what its reader has to know."""
     from planner.solvers.engines.names import legal
-    from planner.solvers.engines.pulp_arrays import to_linear
+    from planner.solvers.engines.pulp_arrays import columns_of, name_of, to_linear
     from planner.solvers.engines.solutions import ONE
 
     user_scale = options.positive("scale", 1.0)
@@ -159,15 +159,16 @@ def named_program(result: "Result | None", instance: "Instance", options: Option
     # the cost of the variable `ONE`, which is fixed to 1, and thus also shows the variables' scale.
     constant = model.objective.constant
     if constant or variable_scale != 1:
-        model.objective.constant = 0
-        model.objective[model.add_variable(ONE, 1, 1)] = constant
+        objective = model.objective - constant
+        objective.addterm(model.add_variable(ONE, 1, 1), constant)
+        model.setObjective(objective)
 
     arrays = to_linear(model)
     return NamedProgram(
         name=legal(instance.name),
         arrays=_rescaled(arrays, cost_scale, variable_scale),
-        columns=[variable.name for variable in model.variables()],
-        rows=[row.name or f"row{index}" for index, row in enumerate(model.constraints())],
+        columns=[variable.name for variable in columns_of(model)],
+        rows=[name_of(row) or f"row{index}" for index, row in enumerate(model.constraints())],
         comments=[_ascii_line(comment) for comment in comments],
     )
 

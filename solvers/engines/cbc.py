@@ -1,8 +1,8 @@
 """Solves LPs and MILPs with the CBC executable, in a subprocess that is killed if it overruns.
 
-PuLP 3.3's own driver, `PULP_CBC_CMD`, is not used. It returns no dual bound, reports `Optimal` at a
-time limit, and reads values with only eight digits. It also blocks until CBC exits, so a stop
-request could neither interrupt the search and keep the incumbent, nor end a long presolve.
+PuLP's own driver, `COIN_CMD`, is not used. It reads values with only eight digits. It also blocks
+until CBC exits, so a stop request could neither interrupt the search and keep the incumbent, nor
+end a long presolve.
 """
 
 import signal
@@ -45,7 +45,7 @@ _MAGNIFICATION = 512.0
 
 
 def solve_cbc(program: Linear, *, run: Run, hint: FloatArray | None = None) -> Outcome:
-    """Minimise a program with the CBC bundled with PuLP, within the limits of `run`.
+    """Minimise a program with CBC, within the limits of `run`.
 
     Parameters
     ----------

@@ -5,12 +5,12 @@ A `Linear` is the program
     minimise    cost @ x + offset
     subject to  row_lower <= matrix @ x <= row_upper,   col_lower <= x <= col_upper,
 
-in which the variables marked `integral` are integers. An absent bound is infinite there, and `None`
-in PuLP.
+in which the variables marked `integral` are integers. An absent bound is infinite.
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from operator import attrgetter
 from typing import Any
 
 import numpy as np
@@ -18,12 +18,24 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.solvers.engines.linear import Linear, make_linear
 
-_ROUNDING = 1e-9
-"""The violation of a row or a bound that is taken for a rounding error."""
+
+def columns_of(problem: Any) -> list[Any]:
+    """Return the variables that occur in a row or the objective, sorted by name.
+
+    This is the order of every array of values. Like PuLP's own solvers and files, it omits unused
+    variables.
+    """
+    return sorted(problem.exported_variables(), key=attrgetter("name"))
+
+
+def name_of(row: Any) -> str | None:
+    """Return the name of a row; `None` if PuLP has only numbered it, as in `_C1`."""
+    name: str | None = row.name
+    return None if not name or name.startswith("_") else name
 
 
 def to_linear(problem: Any) -> Linear:
-    """Return a `pulp.LpProblem` as a minimisation over `problem.variables()`, in their order.
+    """Return a `pulp.LpProblem` as a minimisation over `columns_of(problem)`, in their order.
 
     A maximisation is negated. Raises `ValueError` for special ordered sets, and PuLP's own error if
     two variables have the same name.
@@ -31,49 +43,58 @@ def to_linear(problem: Any) -> Linear:
     import pulp
     from scipy import sparse
 
-    if problem.sos1 or problem.sos2:
+    if problem.has_sos():
         raise ValueError("special ordered sets are not supported; write them as binaries")
-    variables = problem.variables()
+    variables = columns_of(problem)
     if len({variable.name for variable in variables}) < len(variables):
         problem.checkDuplicateVars()  # Raises PuLP's error.
-
-    # Variables are keyed by `id`, because `==` on PuLP variables builds a constraint.
-    column_of = {id(variable): column for column, variable in enumerate(variables)}
+    column_of = {variable.id: column for column, variable in enumerate(variables)}
 
     cost = np.zeros(len(variables))
     offset = 0.0
     sign = sense_of(problem)
-    if problem.objective is not None:
-        offset = sign * float(problem.objective.constant)
-        for variable, coefficient in problem.objective.items():
-            cost[column_of[id(variable)]] = sign * coefficient
+    objective = problem.objective
+    if objective is not None:
+        offset = sign * objective.constant
+        for variable, coefficient in objective.items():
+            cost[column_of[variable.id]] = sign * coefficient
 
     # The constraints, one after the other, are the matrix in CSR form.
+    coefficients = []
+    columns = []
+    row_starts = [0]
+    for terms in terms_by_row(problem):
+        for variable_id, coefficient in terms:
+            columns.append(column_of[variable_id])
+            coefficients.append(coefficient)
+        row_starts.append(len(columns))
     constraints = problem.constraints()
-    coefficients = [float(coefficient) for row in constraints for coefficient in row.values()]
-    columns = [column_of[id(variable)] for row in constraints for variable in row]
-    row_starts = np.cumsum([0, *(len(row) for row in constraints)])
     matrix = sparse.csr_array(
         (np.array(coefficients), np.array(columns, np.int64), row_starts),
         shape=(len(constraints), len(variables)),
     )
 
-    # PuLP stores a constraint as `terms + constant`, compared with zero.
-    rhs = np.array([-float(row.constant) for row in constraints])
+    # PuLP shows a constraint as `terms + constant`, compared with zero.
+    rhs = np.array([-row.constant for row in constraints])
     sense = np.array([row.sense for row in constraints])
 
-    col_lower = [-np.inf if var.lowBound is None else var.lowBound for var in variables]
-    col_upper = [np.inf if var.upBound is None else var.upBound for var in variables]
     return make_linear(
         cost,
         matrix,
         row_lower=np.where(sense == pulp.LpConstraintLE, -np.inf, rhs),
         row_upper=np.where(sense == pulp.LpConstraintGE, np.inf, rhs),
-        col_lower=np.array(col_lower, np.float64),
-        col_upper=np.array(col_upper, np.float64),
-        integrality=np.array([var.cat == pulp.LpInteger for var in variables], bool),
+        col_lower=np.array([variable.lowBound for variable in variables], np.float64),
+        col_upper=np.array([variable.upBound for variable in variables], np.float64),
+        integrality=np.array([variable.isInteger() for variable in variables], bool),
         offset=offset,
     )
+
+
+def terms_by_row(problem: Any) -> Iterator[list[tuple[int, float]]]:
+    """Yield the terms of each row, as pairs of a variable's `id` and its coefficient."""
+    # The native rows save PuLP's Python object for each term.
+    for row in problem.toRustModel().list_constraints():
+        yield [(variable.id(), coefficient) for variable, coefficient in row.items()]
 
 
 def to_pulp(program: Linear, name: str, rows: Sequence[str] | None = None) -> tuple[Any, list[Any]]:
@@ -81,9 +102,9 @@ def to_pulp(program: Linear, name: str, rows: Sequence[str] | None = None) -> tu
 
     `rows` has a name for each row; the default is `row_0`, `row_1` and so on.
     """
-    import pulp
+    from planner.solvers.engines.pulp_model import Problem, pulp, weighted_sum
 
-    problem = pulp.LpProblem(name, pulp.LpMinimize)
+    problem = Problem(name)
     column_bounds = zip(program.col_lower.tolist(), program.col_upper.tolist(), strict=True)
     variables = [
         problem.add_variable(
@@ -97,14 +118,12 @@ def to_pulp(program: Linear, name: str, rows: Sequence[str] | None = None) -> tu
 
     def expression(columns: Any, coefficients: FloatArray) -> Any:
         terms = zip(columns.tolist(), coefficients.tolist(), strict=True)
-        return pulp.LpAffineExpression(
-            [(variables[column], coefficient) for column, coefficient in terms]
-        )
+        return weighted_sum((variables[column], coefficient) for column, coefficient in terms)
 
     matrix = program.matrix.tocsr()
     matrix.eliminate_zeros()
 
-    # PuLP drops a variable that occurs nowhere, so the objective lists those that are in no row,
+    # A variable that occurs nowhere is no column, so the objective lists those that are in no row,
     # even at a cost of 0.
     is_unused = np.bincount(matrix.indices, minlength=len(variables)) == 0
     in_objective = np.flatnonzero((program.cost != 0) | is_unused)
@@ -145,7 +164,7 @@ def hint_of(problem: Any, hint: dict[str, float]) -> FloatArray:
 
     Raises `ValueError` for a name that no variable has.
     """
-    names = [variable.name for variable in problem.variables()]
+    names = [variable.name for variable in columns_of(problem)]
     unknown = set(hint) - set(names)
     if unknown:
         raise ValueError(f"the hint names {sorted(unknown)[0]}, which is not a variable")
@@ -153,45 +172,14 @@ def hint_of(problem: Any, hint: dict[str, float]) -> FloatArray:
 
 
 def put_values(problem: Any, values: FloatArray | None) -> None:
-    """Set `varValue` of every variable; `None` where there is no solution."""
-    variables = problem.variables()
+    """Set `varValue` of every column; `None` where there is no solution."""
+    from planner.solvers.engines.pulp_model import Subproblem
+
+    variables = columns_of(problem)
     new_values = [None] * len(variables) if values is None else values.tolist()
     for variable, value in zip(variables, new_values, strict=True):
         variable.varValue = value
 
-
-def substituted(problem: Any, fixed: Sequence[tuple[Any, float]]) -> Any:
-    """Return a copy of a PuLP problem with constants in place of the `fixed` variables.
-
-    Those variables get their values, and the others are shared with the copy.
-    """
-    import pulp
-
-    for variable, value in fixed:
-        variable.varValue = value
-    # A value outside its bounds is left to the solver, which then reports the infeasibility.
-    constants = {id(variable) for variable, _ in fixed if variable.valid(_ROUNDING)}
-
-    def reduced(expression: Any) -> Any:
-        terms = []
-        constant = expression.constant
-        for variable, coefficient in expression.items():
-            if id(variable) in constants:
-                constant += coefficient * variable.varValue
-            else:
-                terms.append((variable, coefficient))
-        return pulp.LpAffineExpression(terms, constant)
-
-    copy = pulp.LpProblem("substituted", problem.sense)
-    for row in problem.constraints():
-        rest = pulp.LpConstraint(reduced(row), row.sense)
-        if len(rest) or not rest.valid(_ROUNDING):
-            copy.add(rest)
-    for variable, value in fixed:
-        if id(variable) not in constants:
-            copy.add(variable == value)
-
-    # Solvers need a variable, even if all of the problem's are fixed.
-    objective = 0 if problem.objective is None else reduced(problem.objective)
-    copy.setObjective(objective + copy.add_variable("no_variable", 0, 0))
-    return copy
+    if isinstance(problem, Subproblem):
+        for original, copy in problem.copied.values():
+            original.varValue = copy.varValue

@@ -3,9 +3,8 @@
 The matrix form is always a minimisation, so a maximisation is negated before the solve, and its
 objective, bound and dual values are negated afterwards.
 
-PuLP's own solver classes are not used. They report `Optimal` at a time limit, and even without a
-solution after an interrupt. They also miss options that HiGHS rejects, and cannot end a CBC that
-ignores its limit.
+PuLP's own solver classes are not used. They do not observe a run's stop requests, scale the program
+or check its solution, and cannot end a CBC that ignores its limit.
 """
 
 from collections.abc import Mapping
@@ -35,8 +34,7 @@ def solve_pulp(
 ) -> Outcome:
     """Solve a `pulp.LpProblem` and put the solution into its variables.
 
-    Create variables with `problem.add_variable(...)`. `problem.status` is left alone: read the
-    outcome. Its arrays follow `problem.variables()` and `problem.constraints()`; its objective and
+    The outcome's arrays follow `columns_of(problem)` and `problem.constraints()`. Its objective and
     bound have the sense of the problem.
 
     Parameters

@@ -2,6 +2,8 @@
 
 from typing import Any, NamedTuple
 
+from planner.solvers.engines.pulp_arrays import terms_by_row
+
 
 class Snapshot(NamedTuple):
     """The parts of a model, as values that are equal until the parts change."""
@@ -9,7 +11,7 @@ class Snapshot(NamedTuple):
     objective: object
     rows: list[object]
     domains: dict[int, object]
-    """The values that each variable may take, by its index or `id`."""
+    """The values that each variable may take, by its index."""
     has_ordered_sets: bool = False
 
     def extends(self, earlier: "Snapshot") -> bool:
@@ -37,12 +39,19 @@ def snapshot(library: str, model: Any) -> Snapshot:
             domains=dict(enumerate(map(str, proto.variables))),
         )
 
-    cost = None if model.objective is None else _terms(model.objective)
+    cost = None
+    if (objective := model.objective) is not None:
+        terms = [(variable.id, coefficient) for variable, coefficient in objective.items()]
+        cost = terms, objective.constant
+    rows = zip(model.constraints(), terms_by_row(model), strict=True)
     return Snapshot(
         objective=(model.sense, cost),
-        rows=[(row.sense, _terms(row)) for row in model.constraints()],
-        domains={id(var): (var.lowBound, var.upBound, var.cat) for var in model.variables()},
-        has_ordered_sets=bool(model.sos1 or model.sos2),
+        rows=[(row.sense, terms, row.constant) for row, terms in rows],
+        domains={
+            variable.id: (variable.lowBound, variable.upBound, variable.isInteger())
+            for variable in model.exported_variables()
+        },
+        has_ordered_sets=model.has_sos(),
     )
 
 
@@ -55,6 +64,6 @@ def rows_since(earlier: Snapshot, library: str, model: Any) -> list[Any]:
     return list(model.constraints() if library == "pulp" else model.constraints)[first:]
 
 
-def _terms(expression: Any) -> object:
-    # Comparing two PuLP variables would make a constraint.
-    return list(map(id, expression.keys())), list(expression.values()), expression.constant
+def row_key(library: str, row: Any) -> int:
+    """Return a number that identifies a row within its model; the libraries overload `==`."""
+    return int(row.id) if library == "pulp" else id(row)

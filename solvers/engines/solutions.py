@@ -14,6 +14,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import InputError, refuse
+from planner.solvers.engines.pulp_arrays import columns_of, name_of
 
 INPUT_ERRORS = {
     "solution-invalid": (
@@ -37,12 +38,12 @@ _WRONG_VALUES = "Check the solver's status, and that the values belong to this m
 
 
 def pulp_values(problem: Any, solution: Any) -> FloatArray:
-    """Return the values of `problem.variables()`, after checking that they are feasible.
+    """Return the values of `columns_of(problem)`, after checking that they are feasible.
 
     `solution` is `None` to read the variables as they are, or a mapping from their names to values,
     which are first stored in the variables.
     """
-    variables = problem.variables()
+    variables = columns_of(problem)
     if solution is not None:
         given = _by_name(solution, [variable.name for variable in variables])
         if ONE in solution:
@@ -64,9 +65,8 @@ def _check_pulp_feasibility(problem: Any, variables: list[Any]) -> None:
     for variable in variables:
         value = variable.varValue
         is_fractional = variable.isInteger() and abs(value - round(value)) > TOLERANCE
-        low = -math.inf if variable.lowBound is None else variable.lowBound
-        high = math.inf if variable.upBound is None else variable.upBound
-        is_out_of_bounds = max(low - value, value - high) > TOLERANCE * max(1.0, abs(value))
+        excess = max(variable.lowBound - value, value - variable.upBound)
+        is_out_of_bounds = excess > TOLERANCE * max(1.0, abs(value))
         if is_fractional or is_out_of_bounds:
             raise _invalid(f"`{variable.name}` cannot be {value:g}", _WRONG_VALUES)
 
@@ -74,7 +74,7 @@ def _check_pulp_feasibility(problem: Any, variables: list[Any]) -> None:
         # The tolerance of a row is relative to its largest term.
         terms = [abs(coefficient * variable.varValue) for variable, coefficient in row.items()]
         if not row.valid(TOLERANCE * max([1.0, *terms])):
-            raise _invalid(f"the values violate `{row.name or str(row)[:200]}`", _WRONG_VALUES)
+            raise _invalid(f"the values violate `{name_of(row) or str(row)[:200]}`", _WRONG_VALUES)
 
 
 def cvxpy_values(problem: Any, solution: Any) -> FloatArray:

@@ -16,7 +16,7 @@ PINS: dict[str, str] = {
     "cvxpy": ">=1.10",
     "highspy": ">=1.16",
     "ortools": ">=9.15,<9.16",
-    "pulp": ">=3.3.1,<4",
+    "pulp": ">=4.4,<5",
 }
 """The trusted releases of each distribution, in pip's syntax; others give wrong optima or crash."""
 
@@ -60,14 +60,14 @@ def require_usable(backend: str) -> None:
 
 
 def cbc_executable() -> str:
-    """Return the path of the CBC bundled with PuLP, else of the one on the path."""
-    import pulp
+    """Return the path of the CBC from PuLP's extra `cbc`, else of the one on the path."""
+    from planner.solvers.engines.pulp_model import pulp
 
-    bundled = str(getattr(pulp.PULP_CBC_CMD, "pulp_cbc_path", ""))
-    path = bundled if _starts(bundled) else shutil.which("cbc")
+    preferred = pulp.COIN_CMD().path
+    path = shutil.which(preferred if _starts(preferred) else "cbc")
     if path is None:
-        fix = "Use backend `highs`, or install CBC so that `cbc` is on the path."
-        raise BackendError(f"PuLP includes no CBC that runs on this platform. {fix}")
+        fix = 'Use backend `highs`, run `pip install "pulp[cbc]"`, or put `cbc` on the path.'
+        raise BackendError(f"There is no CBC that runs on this platform. {fix}")
     return path
 
 
@@ -86,7 +86,7 @@ def is_trusted(distribution: str, version: str) -> bool:
 
 @functools.cache
 def _starts(cbc: str) -> bool:
-    """Return whether a CBC runs here. On macOS, PuLP's is an Intel program that needs Rosetta."""
+    """Return whether a CBC runs here."""
     try:
         subprocess.run([cbc, "-quit"], stdin=subprocess.DEVNULL, capture_output=True, check=True)
     except BlockingIOError:

@@ -26,12 +26,13 @@ def _build(instance: NetworkSplit) -> Formulation:
     row_names += [f"no_return_{edge}" for edge in edges]
     row_names += [f"sends_{edge}" for edge in edges]
     problem, columns = to_pulp(build_program(instance, time_unit), "network_split", row_names)
+    if instance.objective_name == "latency":
+        link_latency = instance.uplink.latency / time_unit
+        problem, columns = _for_latency(problem, columns, len(names), link_latency)
+
     on_device = columns[: len(names)]
     sent = columns[len(names) : -1]
     objective = columns[-1]
-
-    if instance.objective_name == "latency":
-        problem = _for_latency(problem, objective, on_device, instance.uplink.latency / time_unit)
 
     objective.name = f"scaled_{instance.objective_name}"
     variables = name_variables(
@@ -59,29 +60,30 @@ def _build(instance: NetworkSplit) -> Formulation:
 
 
 def _for_latency(
-    period_problem: Any, objective: Any, on_device: list[Any], link_latency: float
-) -> Any:
-    """Return the program in which `objective` bounds the sum of the four times."""
-    import pulp
+    period_problem: Any, period_columns: list[Any], nodes: int, link_latency: float
+) -> tuple[Any, list[Any]]:
+    """Return the program in which the objective bounds the sum of four times, and its columns."""
+    from planner.solvers.engines.pulp_model import Subproblem, pulp
 
-    device_row, uplink_row, cloud_row, downlink_row, *edge_rows = period_problem.constraints()
-    problem = pulp.LpProblem(period_problem.name, pulp.LpMinimize)
-    problem += period_problem.objective
+    problem = Subproblem(period_problem)
+    columns = [problem.copy_variable(column) for column in period_columns]
+    on_device, objective = columns[:nodes], columns[-1]
+    problem += problem.copy_expression(period_problem.objective)
     uses_cloud = problem.add_variable("uses_cloud", 0, 1)
 
     # Each of the four rows reads `time - objective <= 0`, so adding `objective` leaves the time.
+    device_row, uplink_row, cloud_row, downlink_row, *edge_rows = period_problem.constraints()
     times = [
-        pulp.LpAffineExpression(row.items(), row.constant) + objective
+        problem.copy_expression(row) + objective
         for row in (device_row, uplink_row, cloud_row, downlink_row)
     ]
     problem += pulp.lpSum(times) + link_latency * uses_cloud <= objective, "latency"
-    for row in edge_rows:
-        problem += row
+    problem.copy_rows(edge_rows)
 
     # The link's latency is paid as soon as one node is in the cloud.
     for node, is_on_device in enumerate(on_device):
         problem += uses_cloud + is_on_device >= 1, f"uses_cloud_{node}"
-    return problem
+    return problem, columns
 
 
 LINEAR = Builder(build=_build, refuses=lambda instance: too_large(2 * len(instance.view.names)))

@@ -64,13 +64,13 @@ class ShardingIlp:
     """
 
     def __init__(self, costs: Costs, limit: float | None, unit: float) -> None:
-        import pulp
+        from planner.solvers.engines.pulp_model import Problem, pulp, weighted_sum
 
         self.costs = costs
         self.limit = limit
         self.unit = unit
-        self.problem = pulp.LpProblem("sharding")
-        self._weighted_sum = pulp.LpAffineExpression
+        self.problem = Problem("sharding")
+        self._weighted_sum = weighted_sum
         self._column_count = 0
         self._row_count = 0
         self._reader_rows: list[int] = []

@@ -171,10 +171,9 @@ def _by_cbc(data: dict[str, Any]) -> Figure:
     problem += pulp.lpDot(seconds, chosen)
     problem += pulp.lpSum(chosen) == count
     problem += pulp.lpDot([h / limit for h in held], chosen) <= 1 + 1e-9
-    problem.solve(pulp.COIN_CMD(msg=False) if not pulp.PULP_CBC_CMD().available()
-                  else pulp.PULP_CBC_CMD(msg=False))  # fmt: skip
+    stats = problem.solve(pulp.COIN_CMD(msg=False))
     value = pulp.value(problem.objective)
-    return Figure(value, word=value if problem.sol_status == pulp.LpSolutionOptimal else None)
+    return Figure(value, word=value if stats.status == pulp.LpSolveStatus.Optimal else None)
 
 
 def _by_cpsat(data: dict[str, Any]) -> Figure:

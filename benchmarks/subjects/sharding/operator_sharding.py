@@ -81,7 +81,7 @@ def _peer(data: dict[str, Any], backend: str) -> Figure:
         for variable in scope:
             for value, chosen in enumerate(x[variable]):
                 problem += pulp.lpSum(marginals[variable, value]) == chosen
-    problem += pulp.LpAffineExpression(milliseconds)
+    problem += pulp.LpAffineExpression.from_list(milliseconds)
     outcome = solve_pulp(problem, run=run, backend=backend)
     value, bound = (each and each / 1e3 for each in (outcome.objective, outcome.bound))
     return Figure(value, note=f"{len(milliseconds):,} columns", word=bound)

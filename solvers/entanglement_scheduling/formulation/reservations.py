@@ -59,9 +59,9 @@ class ReservationModel:
 
 def build_model(view: View, value: FloatArray) -> ReservationModel:
     """Return the ILP for the objective coefficients `value`, (demands,)."""
-    import pulp
+    from planner.solvers.engines.pulp_model import Problem, pulp
 
-    ilp = ReservationModel(pulp.LpProblem("reservations", pulp.LpMaximize))
+    ilp = ReservationModel(Problem("reservations", pulp.LpMaximize))
     _add_variables(ilp, view)
 
     add_admission(ilp)
@@ -104,7 +104,7 @@ def add_budget(ilp: ReservationModel, network: Network) -> None:
 
 def add_bursts(ilp: ReservationModel, view: View) -> None:
     """(4) A burst has no more other memories than each of its candidates tolerates."""
-    import pulp
+    from planner.solvers.engines.pulp_model import weighted_sum
 
     memories = defaultdict(list)
     excluded: defaultdict[Any, dict[str, list[Any]]] = defaultdict(dict)  # By burst and demand.
@@ -118,14 +118,14 @@ def add_bursts(ilp: ReservationModel, view: View) -> None:
 
     for b, burst in enumerate(sorted(excluded)):
         load = ilp.model.add_variable(f"l{b}", lowBound=0)
-        ilp.model.addConstraint(pulp.LpAffineExpression(memories[burst]) == load, f"burst{b}")
+        ilp.model.addConstraint(weighted_sum(memories[burst]) == load, f"burst{b}")
         for number, terms in enumerate(excluded[burst].values()):
-            row = load + pulp.LpAffineExpression(terms) <= largest_burst(view, burst)
+            row = load + weighted_sum(terms) <= largest_burst(view, burst)
             ilp.model.addConstraint(row, f"burst{b}_{number}")
 
 
 def _add_variables(ilp: ReservationModel, view: View) -> None:
-    import pulp
+    from planner.solvers.engines.pulp_model import weighted_sum
 
     model, network = ilp.model, view.network
     for j, demand in enumerate(view.demands):
@@ -143,7 +143,7 @@ def _add_variables(ilp: ReservationModel, view: View) -> None:
                 for x, candidate in zip(chosen, candidates, strict=True)
                 if candidate.held[node]
             ]
-            ilp.memories[demand.name, node_name] = pulp.LpAffineExpression(terms)
+            ilp.memories[demand.name, node_name] = weighted_sum(terms)
 
     for node, node_name in enumerate(network.names):
         minimum = int(network.minimum[node])
@@ -152,6 +152,5 @@ def _add_variables(ilp: ReservationModel, view: View) -> None:
 
 def _add_rows(ilp: ReservationModel, name: str, rows: dict[str, Any]) -> None:
     """Add a family of constraints to the model, each named after the family and its key."""
-    ilp.constraints[name] = rows
-    named_rows = name_variables({name: rows})[name]  # It names constraints as well as variables.
-    ilp.model.extend(named_rows.values())
+    ilp.constraints[name] = {key: ilp.model.addConstraint(row) for key, row in rows.items()}
+    name_variables({name: ilp.constraints[name]})  # It names constraints as well as variables.

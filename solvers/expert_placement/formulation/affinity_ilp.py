@@ -35,26 +35,24 @@ the value 0 (n is equal everywhere), so the solver's bound is weak.
 from typing import Any
 
 import numpy as np
-import pulp
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray
 from planner.models.expert_placement.view import View
+from planner.solvers.engines.pulp_model import Problem, Variable, pulp
 
 Members = NDArray[Any]
 """Whether an expert is in a part, which is a GPU or a node: [layer, expert, part]."""
-Crossings = dict[tuple[int, int, int], pulp.LpVariable]
+Crossings = dict[tuple[int, int, int], Variable]
 """The variables z by layer, expert and expert of the next layer."""
 
 
-def build_affinity_ilp(
-    view: View, gpu_cost: float, node_cost: float
-) -> tuple[pulp.LpProblem, Members]:
+def build_affinity_ilp(view: View, gpu_cost: float, node_cost: float) -> tuple[Problem, Members]:
     """Return the whole program and its variables n.
 
     A token costs `gpu_cost` if it changes GPU, and `node_cost` more if it also changes node.
     """
-    problem = pulp.LpProblem("affinity")
+    problem = Problem("affinity")
     a = view.profile.transitions
     n = _partition(problem, view.layers, [view.slots] * view.gpus)
 
@@ -71,21 +69,19 @@ def build_affinity_ilp(
     return problem, n
 
 
-def build_partition_ilp(
-    a: FloatArray, sizes: list[int]
-) -> tuple[pulp.LpProblem, Members, Crossings]:
+def build_partition_ilp(a: FloatArray, sizes: list[int]) -> tuple[Problem, Members, Crossings]:
     """Return one stage of the baseline `exflow`, with its variables n and z.
 
     It has only constraints 1 to 3, for the affinities `a` and parts with `sizes` slots.
     """
-    problem = pulp.LpProblem("exflow")
+    problem = Problem("exflow")
     n = _partition(problem, len(a) + 1, sizes)
     z = add_crossing(problem, a, n, "r")
     problem += pulp.lpSum(float(a[pair]) * crosses for pair, crosses in z.items())
     return problem, n, z
 
 
-def _partition(problem: pulp.LpProblem, layers: int, sizes: list[int]) -> Members:
+def _partition(problem: Problem, layers: int, sizes: list[int]) -> Members:
     """Return the variables n, which divide each layer into parts of these sizes."""
     n = np.empty((layers, sum(sizes), len(sizes)), dtype=object)
     for layer, expert, part in np.ndindex(n.shape):
@@ -105,19 +101,19 @@ def _by_node(view: View, n: Members) -> Members:
     return on_node
 
 
-def add_assignment(problem: pulp.LpProblem, n: Members, layer: int) -> None:
+def add_assignment(problem: Problem, n: Members, layer: int) -> None:
     """(1) An expert is in one part."""
     for expert, parts in enumerate(n[layer]):
         problem += pulp.lpSum(parts) == 1, f"assignment_{layer}_{expert}"
 
 
-def add_slots(problem: pulp.LpProblem, n: Members, layer: int, sizes: list[int]) -> None:
+def add_slots(problem: Problem, n: Members, layer: int, sizes: list[int]) -> None:
     """(2) Every slot of a part is filled."""
     for part, size in enumerate(sizes):
         problem += pulp.lpSum(n[layer, :, part]) == size, f"slots_{layer}_{part}"
 
 
-def add_crossing(problem: pulp.LpProblem, a: FloatArray, n: Members, name: str) -> Crossings:
+def add_crossing(problem: Problem, a: FloatArray, n: Members, name: str) -> Crossings:
     """(3) Return z for the pairs with tokens; it is 1 if their parts differ."""
     z = {}
     for layer, e, f in np.argwhere(a).tolist():
@@ -136,7 +132,7 @@ def add_pin(view: View, n: Members) -> None:
         n[layer, expert, gpu].upBound = 0
 
 
-def add_load_cap(problem: pulp.LpProblem, view: View, n: Members) -> None:
+def add_load_cap(problem: Problem, view: View, n: Members) -> None:
     """(5) The load of a GPU stays within `limits.peak_to_average`."""
     if view.fields.limits.peak_to_average is None:
         return

@@ -48,7 +48,7 @@ class LazyCopies(Mapping[tuple[int, int, int], Any]):
         if index not in self.created:
             name = f"copies({layer},{expert},{gpu})"
             variable = self.model.add_variable(name, 0, self.most, "Integer")
-            # A model knows only the variables in its rows, and would miss a change of the bounds.
+            # Only a variable in a row is a column, whose bounds a solve then observes.
             self.model.add(variable >= 0, f"uses_{name}")
             self.created[index] = variable
         return self.created[index]

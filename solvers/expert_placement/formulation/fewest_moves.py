@@ -19,7 +19,6 @@ from dataclasses import replace
 from typing import Any
 
 import numpy as np
-import pulp
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
@@ -29,7 +28,8 @@ from planner.models.expert_placement.view import BoolArray, View
 from planner.solvers.added_constraints import unmet_rows
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import Outcome, Status
-from planner.solvers.engines.pulp_arrays import substituted, values_of
+from planner.solvers.engines.pulp_arrays import columns_of, values_of
+from planner.solvers.engines.pulp_model import Problem, pulp, substituted, weighted_sum
 from planner.solvers.expert_placement.formulation.copies import Index, LazyCopies, counts_of_plan
 from planner.solvers.expert_placement.formulation.swap_repair import balance_by_swaps
 
@@ -44,7 +44,7 @@ class FewestMoves:
         self.view = view
         self.plan = plan
         self.weights = weights
-        self.copies = LazyCopies(view, pulp.LpProblem("placement"))
+        self.copies = LazyCopies(view, Problem("placement"))
         self.counts = replicas_by_gpu(plan.by_gpu(view), view.experts)
         self._placed = plan.by_gpu(view)  # The result of the last solve.
 
@@ -75,7 +75,9 @@ class FewestMoves:
 
         counts = self.counts.copy()
         for index, variable in free.items():
-            counts[index] = variable.varValue = round(variable.varValue)
+            counts[index] = round(variable.varValue)
+        for index, variable in self.copies.created.items():
+            variable.varValue = counts[index]
         experts = np.broadcast_to(np.arange(self.view.experts), counts.shape)
         placed = experts.ravel().repeat(counts.ravel()).reshape(self._placed.shape)
 
@@ -87,7 +89,7 @@ class FewestMoves:
             self.view, placed, self.plan, self.copies.created, rows, swap_run, self.most
         )
         stopped_by = outcome.stopped_by or swap_run.ended_by
-        return replace(outcome, values=values_of(model.variables()), stopped_by=stopped_by)
+        return replace(outcome, values=values_of(columns_of(model)), stopped_by=stopped_by)
 
     def _neighbourhoods(self, model: Any) -> Iterator[BoolArray]:
         """Yield ever larger masks of free counts; the last excludes no feasible solution."""
@@ -118,15 +120,15 @@ class FewestMoves:
         for row in unmet_rows("pulp", model.constraints(), values):
             # PuLP's sense is -1 for `<=`, 1 for `>=`, and 0 for an equation.
             direction = row.sense or -(row.value() or 0)
-            too_high |= {id(term) for term, factor in row.items() if direction * factor <= 0}
-            too_low |= {id(term) for term, factor in row.items() if direction * factor >= 0}
+            too_high |= {term.id for term, factor in row.items() if direction * factor <= 0}
+            too_low |= {term.id for term, factor in row.items() if direction * factor >= 0}
 
         is_suspect = np.zeros(self.counts.shape, bool)
         for (layer, gpu, expert), variable in self.copies.created.items():
             is_out_of_bounds = not variable.valid(0)
-            if id(variable) in too_low or is_out_of_bounds:
+            if variable.id in too_low or is_out_of_bounds:
                 is_suspect[layer, :, expert] = True
-            elif id(variable) in too_high:
+            elif variable.id in too_high:
                 is_suspect[layer, gpu, expert] = True
         return np.asarray(is_suspect & (self.counts > 0))
 
@@ -149,22 +151,23 @@ class FewestMoves:
         sums = defaultdict(list)  # The free counts of each expert, and of each GPU.
         for layer, gpu, expert in np.argwhere(is_free).tolist():
             index = layer, gpu, expert
-            variable = created.get(index)
-            if variable is None:
+            if index in created:
+                variable = program.copy_variable(created[index])
+            else:
                 variable = program.add_variable(f"free{len(free)}", 0, self.copies.most, "Integer")
             free[index] = variable
             sums[layer, "expert", expert].append(index)
             sums[layer, "gpu", gpu].append(index)
 
         for indices in sums.values():
-            total = pulp.LpAffineExpression((free[index], 1) for index in indices)
+            total = weighted_sum((free[index], 1) for index in indices)
             program.add(total == int(self.counts[tuple(zip(*indices, strict=True))].sum()))
         self._add_move_limits(program, free, is_free)
 
         if model.objective is None:
             staying = free.keys() & self.weights.keys()
             lost = [(free[index], -self.weights[index]) for index in sorted(staying)]
-            program.setObjective(program.objective + pulp.LpAffineExpression(lost))
+            program.setObjective(program.objective + weighted_sum(lost))
         return program, free
 
     def _add_move_limits(self, program: Any, free: dict[Index, Any], is_free: BoolArray) -> None:

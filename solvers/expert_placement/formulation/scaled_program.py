@@ -62,9 +62,9 @@ class ScaledProgram:
             self.model = load_cp_model().CpModel()
             self.sum = load_cp_model().LinearExpr.sum
         else:
-            import pulp
+            from planner.solvers.engines.pulp_model import Problem, pulp
 
-            self.model = pulp.LpProblem("packing")
+            self.model = Problem("packing")
             self.sum = pulp.lpSum
             self.scale = SCALED_BOUND / (largest_bound or 1.0)
 
@@ -79,10 +79,10 @@ class ScaledProgram:
     def dot(self, weights: list[float], terms: list[Any]) -> Any:
         """Return the weighted sum of expressions, or of distinct variables."""
         if not self.is_integral:
-            import pulp
+            from planner.solvers.engines.pulp_model import Variable, weighted_sum
 
-            if isinstance(terms[0], pulp.LpVariable):  # This saves an expression for each term.
-                return pulp.LpAffineExpression(zip(terms, weights, strict=True))
+            if isinstance(terms[0], Variable):  # This saves an expression for each term.
+                return weighted_sum(zip(terms, weights, strict=True))
         return self.sum([weight * term for weight, term in zip(weights, terms, strict=True)])
 
     def variable(self, upper_bound: float, kind: str = "Integer") -> Any:

@@ -108,7 +108,7 @@ class _SwapSearch:
         self.rows_of: dict[int, list[Any]] = defaultdict(list)
         for row in sorted(rows, key=len):
             for variable in row:
-                self.rows_of[id(variable)].append(row)
+                self.rows_of[variable.id].append(row)
 
     def sweep(self, layer: int, run: Run) -> bool:
         """Make each GPU's best feasible swap, the busiest GPU first; return whether any gained."""
@@ -201,7 +201,7 @@ class _SwapSearch:
                 continue
             if not variable.valid(TOLERANCE):
                 return False
-            if first_violation("pulp", self.rows_of[id(variable)]):
+            if first_violation("pulp", self.rows_of[variable.id]):
                 return False
         if not self.view.counts_moves:
             return True

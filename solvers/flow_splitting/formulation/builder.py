@@ -31,8 +31,8 @@ from planner.solvers.flow_splitting.formulation.names import (
     named_times,
 )
 from planner.solvers.flow_splitting.formulation.path_lp import with_merged_lanes
-from planner.solvers.flow_splitting.formulation.program import build_program
-from planner.solvers.flow_splitting.formulation.steps import plan_values, step_model, time_units
+from planner.solvers.flow_splitting.formulation.program import join_steps
+from planner.solvers.flow_splitting.formulation.steps import plan_values, step_models, time_units
 from planner.solvers.formulation import Accuracy, Builder, Formulation, too_large
 
 
@@ -74,16 +74,14 @@ def _build(instance: FlowSplitting) -> Formulation:
     """Return one program for all steps of the workload; its objective is the sum of their times."""
     view = instance.view.fully_pinned  # The view in which no target is left to ECMP.
 
-    # Each step's time is measured in multiples of its lower bound. A step without traffic has the
-    # bound 0, and takes the unit 1 instead.
+    # Each step's time is measured in multiples of its lower bound.
     lower_bounds = time_units(view)
-    steps = zip(view.steps, lower_bounds, strict=True)
-    models = [step_model(view, step.flows, lower_bound or 1.0) for step, lower_bound in steps]
+    problem, models = step_models(view, lower_bounds)
 
-    # A row keeps the name with which it enters the program, so the links are named first.
+    # The links are named first, since `join_steps` puts the number of its step before each name.
     # `link_times` has load / rate of each link, and `limit` turns duals into shadow prices.
     capacity_rows, link_times, limit = named_link_rows(instance, models, lower_bounds)
-    problem, scale = build_program(view, models, lower_bounds)
+    scale = join_steps(problem, view, models, lower_bounds)
 
     # A share is the fraction of a flow on a spine or arc; `ends` has its source and target.
     shares, ends = named_shares(instance, view.steps, models)

@@ -68,15 +68,18 @@ class _Side(NamedTuple):
     """Rate[leaf, spine, lane]; 0 where a link is absent or down."""
 
 
-def build_fabric_ilp(classes: FlowClasses, fabric: Fabric, reference: float) -> FabricIlp:
-    """Return the program; `reference` is a lower bound on its time."""
-    from pulp import LpMinimize, LpProblem
+def build_fabric_ilp(
+    classes: FlowClasses, fabric: Fabric, reference: float, problem: Any = None
+) -> FabricIlp:
+    """Build the program in `problem`, or a new one; `reference` is a lower bound on its time."""
+    from planner.solvers.engines.pulp_model import Problem
 
-    problem = LpProblem("whole_flows", LpMinimize)
+    if problem is None:
+        problem = Problem("whole_flows")
     choices = spine_choices(classes, fabric)
     time = problem.add_variable("time", lowBound=1.0)
     shares = _share_variables(problem, classes, choices)
-    problem += time
+    problem.setObjective(time)
 
     add_assignment(problem, classes, shares)
 
@@ -113,9 +116,10 @@ def add_capacity(
         link = int(side.leaf[flow_class]), spine, lane
         loads.setdefault(link, []).append(float(sizes[flow_class] / side.rate[link]) * variable)
 
-    rows: Variables = {link: lpSum(load) <= time for link, load in loads.items()}
-    for (leaf, spine, lane), row in rows.items():
-        problem += row, f"capacity_{side.name}_{leaf}_{spine}_{lane}"
+    rows: Variables = {}
+    for (leaf, spine, lane), load in loads.items():
+        name = f"capacity_{side.name}_{leaf}_{spine}_{lane}"
+        rows[leaf, spine, lane] = problem.addConstraint(lpSum(load) <= time, name)
     return rows
 
 

@@ -50,17 +50,25 @@ class GraphIlp:
 
 
 def build_graph_ilp(
-    network: ArcNetwork, classes: FlowClasses, reference: float, pins: Pins | None = None
+    network: ArcNetwork,
+    classes: FlowClasses,
+    reference: float,
+    pins: Pins | None = None,
+    problem: Any = None,
 ) -> GraphIlp:
-    """Return the program. `pins` fixes the paths of some flows, each of which must be a class."""
-    from pulp import LpMinimize, LpProblem
+    """Build the program in `problem`, or a new one.
 
-    problem = LpProblem("whole_paths", LpMinimize)
+    `pins` fixes the paths of some flows, each of which must be a class.
+    """
+    from planner.solvers.engines.pulp_model import Problem
+
+    if problem is None:
+        problem = Problem("whole_paths")
     time = problem.add_variable("utilisation", lowBound=1.0)
     shares = _share_variables(problem, network, classes)
     if pins is not None:
         _keep_pins(classes, shares, pins)
-    problem += time
+    problem.setObjective(time)
 
     add_conservation(problem, network, classes, shares)
     capacity = add_capacity(problem, network, classes, shares, time * reference)
@@ -78,10 +86,10 @@ def add_capacity(
         busy_time = float(classes.size[flow_class] / network.rate[arc])
         loads.setdefault(arc, []).append(busy_time * share)
 
-    rows = {arc: lpSum(load) <= time for arc, load in loads.items()}
-    for arc, row in rows.items():
-        problem += row, f"capacity_{arc}"
-    return rows
+    return {
+        arc: problem.addConstraint(lpSum(load) <= time, f"capacity_{arc}")
+        for arc, load in loads.items()
+    }
 
 
 def add_conservation(

@@ -87,6 +87,8 @@ def named_link_rows(
         One part of it comes from the slack that the link's capacity row gains (`_added_slack`).
         The other comes from the user's own rows that contain the link's time (`_add_marker`).
     """
+    from planner.solvers.engines.pulp_model import weighted_sum
+
     view = instance.view
     labels = Labels(instance)
     arc_names = _choice_names(instance)
@@ -110,31 +112,26 @@ def named_link_rows(
                 key = (number, *key)
             rows[key] = row
 
-            link_time = _link_time(model, row, lower_bounds[number])
+            # The row is `scaled_load - time_coefficient * model.time <= 0`. Indexing an
+            # expression by a variable gives that variable's coefficient.
+            left_side = weighted_sum(row.items())
+            time_coefficient = -left_side[model.time]
+            scaled_load = left_side + time_coefficient * model.time
+
+            # The unit of `model.time` is the step's lower bound.
+            link_time = scaled_load * (lower_bounds[number] / time_coefficient)
             marker = _add_marker(model, len(markers))
             link_times[key] = link_time + marker
 
             # The time is load / rate, so its derivative by the rate is -time / rate.
             time_per_unit = link_time * float(-unit_rate / rate)
             markers[key] = marker, time_per_unit
-            slack_per_unit[key] = _added_slack(model, row, rate, unit_rate)
+            slack_per_unit[key] = _added_slack(model, time_coefficient, rate, unit_rate)
 
     name_variables({"capacity": rows})
 
     # The slack is a PuLP expression, whose value is read once the model is solved.
     return rows, link_times, Limit(unit, lambda key: slack_per_unit[key].value(), markers)
-
-
-def _link_time(model: StepModel, row: Any, lower_bound: float) -> Any:
-    """Return a link's time, load / rate, as an expression that is read from its capacity row.
-
-    The row is `scaled_load - time_coefficient * model.time <= 0`. So the link's time is
-    `scaled_load / time_coefficient` in the unit of `model.time`, which is `lower_bound`. Indexing
-    a PuLP row by a variable gives that variable's coefficient.
-    """
-    time_coefficient = -row[model.time]
-    scaled_load = row.expr + time_coefficient * model.time  # `expr` is the row's left side.
-    return scaled_load * (lower_bound / time_coefficient)
 
 
 def _add_marker(model: StepModel, number: int) -> Any:
@@ -150,14 +147,13 @@ def _add_marker(model: StepModel, number: int) -> Any:
     return marker
 
 
-def _added_slack(model: StepModel, row: Any, rate: float, added_rate: float) -> Any:
+def _added_slack(model: StepModel, time_coefficient: float, rate: float, added_rate: float) -> Any:
     """Return the slack that a capacity row gains from `added_rate`, to first order.
 
     1. The row's scaled load is proportional to 1 / rate, so the share `added_rate / rate` of it
        becomes slack.
     2. Only a binding row has a price, and there the scaled load is `time_coefficient * model.time`.
     """
-    time_coefficient = -row[model.time]
     return float(time_coefficient * added_rate / rate) * model.time
 
 

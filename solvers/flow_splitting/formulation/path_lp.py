@@ -77,10 +77,10 @@ def with_merged_lanes(fabric: Fabric) -> Fabric:
 
 
 def build_path_lp(
-    fabric: Fabric, flows: Flows, reference: float, *, is_unsplittable: bool
+    problem: Any, fabric: Fabric, flows: Flows, reference: float, *, is_unsplittable: bool
 ) -> PathLp:
-    """Return the program; `reference` is a lower bound on its time."""
-    from pulp import LpAffineExpression, LpMinimize, LpProblem, lpSum
+    """Add the variables and rows to `problem`; `reference` is a lower bound on their time."""
+    from planner.solvers.engines.pulp_model import pulp, weighted_sum
 
     if not is_unsplittable:
         fabric = with_merged_lanes(fabric)
@@ -90,9 +90,7 @@ def build_path_lp(
     flow = routes.flows_to_route[position]
     is_allowed = Routes(fabric, flows, keeps_pins=True).width(flow, route) > 0
 
-    problem = LpProblem("flows", LpMinimize)
     time = problem.add_variable("time", lowBound=1.0)
-    problem += time
 
     # A route against a pin keeps its variable, so that a user's constraint can refer to it.
     category = "Integer" if is_unsplittable else "Continuous"
@@ -103,7 +101,7 @@ def build_path_lp(
         paths.append(problem.add_variable(f"path_{number}_{route[index]}", 0, upper, category))
         paths_of_flow[number].append(paths[-1])
     for number, flow_paths in paths_of_flow.items():
-        problem += lpSum(flow_paths) == 1, f"assignment_{number}"
+        problem += pulp.lpSum(flow_paths) == 1, f"assignment_{number}"
 
     terms_of_link = defaultdict(list)
     for links in routes.links(flow, route):  # One tier at a time.
@@ -114,6 +112,6 @@ def build_path_lp(
 
     capacity = {}
     for link in sorted(terms_of_link):
-        capacity[link] = LpAffineExpression(terms_of_link[link]) <= time
-        problem += capacity[link], f"capacity_{link}"
+        load = weighted_sum(terms_of_link[link])
+        capacity[link] = problem.addConstraint(load <= time, f"capacity_{link}")
     return PathLp(problem, routes, flow, route, paths, time, capacity)

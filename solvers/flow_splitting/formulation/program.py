@@ -45,51 +45,40 @@ from planner.solvers.flow_splitting.formulation.names import step_prefix
 from planner.solvers.flow_splitting.formulation.steps import StepModel
 
 
-def build_program(
-    view: View, models: list[StepModel], lower_bounds: list[float]
-) -> tuple[Any, float]:
-    """Join the models of the steps; return the PuLP problem and the unit of its objective.
+def join_steps(
+    problem: Any, view: View, models: list[StepModel], lower_bounds: list[float]
+) -> float:
+    """Complete the PuLP problem that holds the models of the steps; return its objective's unit.
 
     `lower_bounds` has one time per step, which is the unit of the time variable in its model.
     """
-    from pulp import LpProblem
-
-    problem = LpProblem("flows")
     for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
         is_splittable = view.splitting != "whole"
         if is_splittable:  # Only then is the model an LP, whose dual values this step protects.
             bound_by_nic_time(view, step, model, lower_bounds[number])
-        add_step(problem, model, step_prefix(view, number))
+        if prefix := step_prefix(view, number):
+            for member in model.members:
+                member.name = prefix + member.name
 
     if view.per_target:  # A switch has one next hop per target, which is a flow's destination.
         add_next_hop(problem, view, models)
-    scale = set_objective(problem, view, models, lower_bounds)
-    return problem, scale
+    return set_objective(problem, view, models, lower_bounds)
 
 
 def set_objective(
     problem: Any, view: View, models: list[StepModel], lower_bounds: list[float]
 ) -> float:
     """Minimise the time of all steps with their repeats; return the unit of that sum."""
-    from pulp import LpAffineExpression
+    from planner.solvers.engines.pulp_model import weighted_sum
 
     weights = [
         step.repeat * lower_bound
         for step, lower_bound in zip(view.steps, lower_bounds, strict=True)
     ]
     scale = sum(weights) or 1.0
-    problem += LpAffineExpression(
-        [(model.time, weight / scale) for model, weight in zip(models, weights, strict=True)]
-    )
+    terms = [(model.time, weight / scale) for model, weight in zip(models, weights, strict=True)]
+    problem.setObjective(weighted_sum(terms))
     return scale
-
-
-def add_step(problem: Any, model: StepModel, prefix: str) -> None:
-    """Copy the rows (1), (2), (3) and (5) of one step, and prefix the names in its model."""
-    for variable in model.problem.variables():
-        variable.name = prefix + variable.name
-    for row in model.problem.constraints():
-        problem += row, prefix + row.name
 
 
 def add_next_hop(problem: Any, view: View, models: list[StepModel]) -> None:

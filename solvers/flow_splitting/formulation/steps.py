@@ -7,8 +7,8 @@ bound, which keeps its coefficients near one.
 Every crossing flow has its own variables, so that a user's constraint can single it out.
 """
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -43,6 +43,7 @@ class StepModel:
     """The program of one step."""
 
     problem: Any
+    """The PuLP problem, which all steps share."""
     time: Any
     """The duration of the step, in multiples of its lower bound."""
     shares: Mapping[Any, Any]
@@ -58,6 +59,8 @@ class StepModel:
     """Returns the values that such a routing gives to the variables, except the time."""
     routes: Routes | None = None
     """`None` on a graph."""
+    members: Sequence[Any] = ()
+    """The variables and rows of `problem` that belong to this step."""
 
 
 def time_units(view: View) -> list[float]:
@@ -72,16 +75,34 @@ def time_units(view: View) -> list[float]:
     return units
 
 
-def step_model(view: View, flows: Flows, lower_bound: float) -> StepModel:
+def step_models(view: View, lower_bounds: list[float]) -> tuple[Any, list[StepModel]]:
+    """Return a PuLP problem with the variables and rows of all steps, and the model of each."""
+    from planner.solvers.engines.pulp_model import Problem
+
+    problem = Problem("flows")
+    models = []
+    for step, lower_bound in zip(view.steps, lower_bounds, strict=True):
+        size = problem.size()
+        # A step without traffic has the bound 0, and takes the unit 1 instead.
+        model = _step_model(problem, view, step.flows, lower_bound or 1.0)
+        models.append(replace(model, members=problem.added_since(size)))
+    return problem, models
+
+
+def _step_model(problem: Any, view: View, flows: Flows, lower_bound: float) -> StepModel:
     """Return the model that fits the topology and the splitting."""
     is_unsplittable = view.splitting == "whole"
     if view.fabric is None:
         assert view.network is not None
-        return _graph_model(view.network, flows, lower_bound, is_unsplittable=is_unsplittable)
+        return _graph_model(
+            problem, view.network, flows, lower_bound, is_unsplittable=is_unsplittable
+        )
     if is_unsplittable and not view.has_cores_or_planes:
-        return _unsplittable_model(view.fabric, flows, lower_bound)
+        return _unsplittable_model(problem, view.fabric, flows, lower_bound)
 
-    program = build_path_lp(view.fabric, flows, lower_bound, is_unsplittable=is_unsplittable)
+    program = build_path_lp(
+        problem, view.fabric, flows, lower_bound, is_unsplittable=is_unsplittable
+    )
     return StepModel(
         problem=program.problem,
         time=program.time,
@@ -121,9 +142,11 @@ def plan_values(
     return values
 
 
-def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepModel:
+def _unsplittable_model(
+    problem: Any, fabric: Fabric, flows: Flows, lower_bound: float
+) -> StepModel:
     """Return the ILP in which each flow takes one path through two tiers."""
-    program = build_fabric_ilp(_one_per_flow(flows), fabric, lower_bound)
+    program = build_fabric_ilp(_one_per_flow(flows), fabric, lower_bound, problem)
     _keep_pins(flows, program.shares)
 
     # `program.capacity` holds the rows of the uplinks, and then those of the downlinks.
@@ -154,10 +177,10 @@ def _keep_pins(flows: Flows, shares: Mapping[Any, Any]) -> None:
 
 
 def _graph_model(
-    network: ArcNetwork, flows: Flows, lower_bound: float, *, is_unsplittable: bool
+    problem: Any, network: ArcNetwork, flows: Flows, lower_bound: float, *, is_unsplittable: bool
 ) -> StepModel:
     """Return the arc-flow ILP, or its relaxation, the multi-commodity flow LP."""
-    program = build_graph_ilp(network, _one_per_flow(flows), lower_bound, flows.pins)
+    program = build_graph_ilp(network, _one_per_flow(flows), lower_bound, flows.pins, problem)
     if not is_unsplittable:
         for variable in program.shares.values():
             variable.cat = "Continuous"

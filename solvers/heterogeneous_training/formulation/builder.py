@@ -47,8 +47,7 @@ _CUTOFF_FACTOR = 1e6
 
 def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
     """Return the program that divides the layers among the stages of a plan."""
-    from pulp import lpSum
-
+    from planner.solvers.engines.pulp_model import pulp
     from planner.solvers.heterogeneous_training.formulation.decoding import chosen_layers
     from planner.solvers.heterogeneous_training.formulation.layer_moves import repair_by_moves
     from planner.solvers.heterogeneous_training.formulation.layer_partition import partition_ilp
@@ -72,7 +71,7 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
     for stage, binaries in enumerate(program.has_layers):
         for count, binary in binaries.items():
             has_layers[stage, count] = binary
-        layers[stage] = lpSum(count * binary for count, binary in binaries.items())
+        layers[stage] = pulp.lpSum(count * binary for count, binary in binaries.items())
 
     scope = "the layers of each stage, for the degrees, GPUs and warm-up of one plan"
 
@@ -125,8 +124,7 @@ def _partition_agreement(
 
 def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
     """Return the program that chooses the GPUs and layers of each stage."""
-    from pulp import lpSum
-
+    from planner.solvers.engines.pulp_model import pulp
     from planner.solvers.heterogeneous_training.formulation.decoding import chosen_trail
     from planner.solvers.heterogeneous_training.formulation.schedule import FULL
     from planner.solvers.heterogeneous_training.formulation.stage_assignment import (
@@ -173,9 +171,9 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
         library="pulp",
         model=program.problem,
         variables={
-            "layers": {stage: lpSum(terms) for stage, terms in layer_terms.items()},
+            "layers": {stage: pulp.lpSum(terms) for stage, terms in layer_terms.items()},
             "on_cluster": {
-                (stage, cluster.name): lpSum(cluster_terms[stage, cluster.name])
+                (stage, cluster.name): pulp.lpSum(cluster_terms[stage, cluster.name])
                 for stage in layer_terms
                 for cluster in view.clusters
             },

@@ -33,7 +33,7 @@ def repair_by_moves(
     run: Run,
 ) -> None:
     """Improve the partition in the program's binaries, such that the `rows` still hold."""
-    rows = [row for row in rows if not (row.name or "").startswith(_DERIVED_ROWS)]
+    rows = [row for row in rows if not row.name.startswith(_DERIVED_ROWS)]
     layers = chosen_layers(program)
 
     while not run.stopping():

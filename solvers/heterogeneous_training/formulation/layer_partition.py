@@ -34,9 +34,9 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 import numpy as np
-import pulp
 
 from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline
+from planner.solvers.engines.pulp_model import Problem, Variable, pulp
 from planner.solvers.heterogeneous_training.formulation.contents import (
     Contents,
     content_durations,
@@ -52,8 +52,8 @@ from planner.solvers.heterogeneous_training.formulation.schedule import (
 class PartitionIlp(NamedTuple):
     """The PuLP model for one placed pipeline."""
 
-    problem: pulp.LpProblem
-    has_layers: list[dict[int, pulp.LpVariable]]
+    problem: Problem
+    has_layers: list[dict[int, Variable]]
     """For each stage, a binary per number of layers that fits."""
     schedule: Schedule
     """The objective: the variable of the iteration time, with its unit."""
@@ -64,8 +64,8 @@ class PartitionIlp(NamedTuple):
 class _Choice(NamedTuple):
     """The binaries x and y of one stage, by the number of layers."""
 
-    has_layers: dict[int, pulp.LpVariable]
-    contents: dict[int, list[pulp.LpVariable]]
+    has_layers: dict[int, Variable]
+    contents: dict[int, list[Variable]]
 
 
 def partition_ilp(pipeline: PlacedPipeline, detail: Detail) -> PartitionIlp:
@@ -73,7 +73,7 @@ def partition_ilp(pipeline: PlacedPipeline, detail: Detail) -> PartitionIlp:
 
     `detail` has the sizes up to which it is exact, such as the most `contents` to enumerate.
     """
-    problem = pulp.LpProblem("stages", pulp.LpMinimize)
+    problem = Problem("stages")
     contents, inexact_reason = fitting_contents(pipeline, detail.contents)
     choices = [_variables(problem, stage, options) for stage, options in enumerate(contents)]
     has_layers = [choice.has_layers for choice in choices]
@@ -95,7 +95,7 @@ def partition_ilp(pipeline: PlacedPipeline, detail: Detail) -> PartitionIlp:
     return PartitionIlp(problem, has_layers, schedule, inexact_reason)
 
 
-def _variables(problem: pulp.LpProblem, stage: int, contents: Contents) -> _Choice:
+def _variables(problem: Problem, stage: int, contents: Contents) -> _Choice:
     """Return the binaries x and y of a stage; `contents.layers` is n for each content, rising."""
     choice = _Choice(has_layers={}, contents={})
     for layers, ways in sorted(Counter(contents.layers.tolist()).items()):
@@ -109,7 +109,7 @@ def _variables(problem: pulp.LpProblem, stage: int, contents: Contents) -> _Choi
     return choice
 
 
-def _layer_kinds(problem: pulp.LpProblem, stage: int, choice: _Choice) -> None:
+def _layer_kinds(problem: Problem, stage: int, choice: _Choice) -> None:
     """(1) A stage with n layers has one of the contents with n layers."""
     for layers, binaries in choice.contents.items():
         if len(binaries) > 1:
@@ -117,24 +117,22 @@ def _layer_kinds(problem: pulp.LpProblem, stage: int, choice: _Choice) -> None:
             problem += pulp.lpSum(binaries) == has_layers, f"layer_kinds_{stage}_{layers}"
 
 
-def _one_choice(problem: pulp.LpProblem, stage: int, choice: _Choice) -> None:
+def _one_choice(problem: Problem, stage: int, choice: _Choice) -> None:
     """(2) A stage has one number of layers."""
     problem += pulp.lpSum(choice.has_layers.values()) == 1, f"one_choice_{stage}"
 
 
-def _all_layers(
-    problem: pulp.LpProblem, has_layers: list[dict[int, pulp.LpVariable]], layers: int
-) -> None:
+def _all_layers(problem: Problem, has_layers: list[dict[int, Variable]], layers: int) -> None:
     """(3) The stages hold all layers of the model."""
     total = pulp.lpSum(count * pick for options in has_layers for count, pick in options.items())
     problem += total == layers, "all_layers"
 
 
 def _order(
-    problem: pulp.LpProblem,
+    problem: Problem,
     pipeline: PlacedPipeline,
     contents: list[Contents],
-    binaries: list[list[pulp.LpVariable]],
+    binaries: list[list[Variable]],
 ) -> None:
     """(4) The chunks hold consecutive layers: a unit flow over the model's cut points."""
     prefix_sums = pipeline.kind_prefix_sums  # The layers of each kind before each cut point.

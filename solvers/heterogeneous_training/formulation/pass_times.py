@@ -12,9 +12,8 @@ from collections.abc import Callable
 from itertools import combinations
 from typing import Any, NamedTuple
 
-import pulp
-
 from planner.models.heterogeneous_training.costs.recurrence import pass_order, simulate_passes
+from planner.solvers.engines.pulp_model import Variable, pulp
 from planner.solvers.heterogeneous_training.formulation.durations import Durations
 
 
@@ -25,10 +24,10 @@ class DurationVariables(NamedTuple):
     boundary, where boundary c lies between the chunks c and c + 1.
     """
 
-    forward: list[pulp.LpVariable]
-    backward: list[pulp.LpVariable]
-    link_time: list[pulp.LpVariable]
-    delay: list[pulp.LpVariable]
+    forward: list[Variable]
+    backward: list[Variable]
+    link_time: list[Variable]
+    delay: list[Variable]
 
 
 class PassTimes:
@@ -193,9 +192,9 @@ class PassTimes:
         return self._maximum(*limits)
 
 
-def _may_outlast(transfer: Any, work: pulp.LpVariable) -> bool:
+def _may_outlast(transfer: Any, work: Variable) -> bool:
     """Return whether a transfer, a variable or 0, takes longer than a pass in some solution.
 
     Only then can a transfer have to wait for its link, which needs further variables.
     """
-    return isinstance(transfer, pulp.LpVariable) and transfer.upBound > work.lowBound
+    return isinstance(transfer, Variable) and transfer.upBound > work.lowBound

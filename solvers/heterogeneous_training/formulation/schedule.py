@@ -29,8 +29,7 @@ from functools import partial
 from itertools import count
 from typing import Any, NamedTuple
 
-import pulp
-
+from planner.solvers.engines.pulp_model import Problem, Variable, pulp
 from planner.solvers.heterogeneous_training.formulation.durations import (
     Duration,
     Durations,
@@ -61,7 +60,7 @@ QUICK = Detail(passes=200, contents=200)
 class Schedule(NamedTuple):
     """The objective of a program: the iteration time, in units of `unit` seconds."""
 
-    time: pulp.LpVariable
+    time: Variable
     unit: float
     estimate: str | None
     """Why the objective is not exactly the iteration time, if it is not."""
@@ -75,7 +74,7 @@ class Schedule(NamedTuple):
             self.time.upBound = seconds / self.unit
 
 
-def add_schedule(problem: pulp.LpProblem, durations: Durations, detail: Detail) -> Schedule:
+def add_schedule(problem: Problem, durations: Durations, detail: Detail) -> Schedule:
     """Add constraints (1) to (3), and make the iteration time the objective."""
     unit = time_unit(durations)
     variables = DurationVariables(
@@ -99,8 +98,8 @@ def add_schedule(problem: pulp.LpProblem, durations: Durations, detail: Detail) 
 
 
 def _duration(
-    problem: pulp.LpProblem, name: str, durations: list[Duration], unit: float
-) -> list[pulp.LpVariable]:
+    problem: Problem, name: str, durations: list[Duration], unit: float
+) -> list[Variable]:
     """(1) Return a variable for each duration, in units of `unit` seconds.
 
     A `Duration` is the seconds D[u,a] and the binaries y[a] of its alternatives. With a variable
@@ -116,7 +115,7 @@ def _duration(
     return variables
 
 
-def _precedence(problem: pulp.LpProblem, numbers: Iterator[int], *times: Any) -> pulp.LpVariable:
+def _precedence(problem: Problem, numbers: Iterator[int], *times: Any) -> Variable:
     """(2) Return a new start time that is at least each of some times."""
     start = problem.add_variable(f"start({next(numbers)})", 0)
     for index, time in enumerate(times):
@@ -124,9 +123,7 @@ def _precedence(problem: pulp.LpProblem, numbers: Iterator[int], *times: Any) ->
     return start
 
 
-def _finish(
-    problem: pulp.LpProblem, time: pulp.LpVariable, ends: list[Any], closing: list[pulp.LpVariable]
-) -> None:
+def _finish(problem: Problem, time: Variable, ends: list[Any], closing: list[Variable]) -> None:
     """(3) The iteration lasts until every stage has updated its weights."""
     for stage, (end, closing_time) in enumerate(zip(ends, closing, strict=True)):
         problem += time >= end + closing_time, f"finish_{stage}"

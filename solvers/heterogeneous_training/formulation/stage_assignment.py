@@ -27,12 +27,11 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-import pulp
-
 from planner.models.base.arrays import IntArray
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.nodes import label
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import Candidates
+from planner.solvers.engines.pulp_model import Problem, pulp
 from planner.solvers.heterogeneous_training.formulation.candidates import (
     candidate_durations,
     with_warmup,
@@ -47,7 +46,7 @@ from planner.solvers.heterogeneous_training.formulation.schedule import (
 class StageAssignmentIlp(NamedTuple):
     """The PuLP model for one stage graph."""
 
-    problem: pulp.LpProblem
+    problem: Problem
     stages: list[Candidates]
     """For each stage, the table of its candidates."""
     rows: list[IntArray]
@@ -67,7 +66,7 @@ def stage_assignment_ilp(
     `extra_warmup` has each stage's warm-up passes beyond standard 1F1B, and so fixes the order of
     the passes. `detail` limits how many passes are modelled exactly.
     """
-    problem = pulp.LpProblem("stages", pulp.LpMinimize)
+    problem = Problem("stages")
     rows, stages = with_warmup(graph, extra_warmup)  # Only the candidates with that warm-up.
     last = len(stages) - 1
     boundaries = list(graph.boundaries[:last])
@@ -97,7 +96,7 @@ def stage_assignment_ilp(
     return StageAssignmentIlp(problem, stages, rows, picks, joins, schedule)
 
 
-def _binaries(problem: pulp.LpProblem, name: str, count: int) -> list[Any]:
+def _binaries(problem: Problem, name: str, count: int) -> list[Any]:
     return [problem.add_variable(f"{name}_{index}", cat="Binary") for index in range(count)]
 
 
@@ -108,13 +107,13 @@ def _nodes(before: Candidates, after: Candidates) -> tuple[IntArray, IntArray]:
     return label(before.state, before.end), label(after.state, after.start)
 
 
-def _one_choice(problem: pulp.LpProblem, picks: list[Any]) -> None:
+def _one_choice(problem: Problem, picks: list[Any]) -> None:
     """(1) The first stage is one of its candidates; by (2), so is every other."""
     problem += pulp.lpSum(picks) == 1, "one_choice_0"
 
 
 def _boundary(
-    problem: pulp.LpProblem,
+    problem: Problem,
     side: str,
     pick_nodes: IntArray,
     picks: list[Any],

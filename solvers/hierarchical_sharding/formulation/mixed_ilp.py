@@ -111,9 +111,9 @@ def build_knapsack(
     and R become variables, so the branch must reserve no memory for them. The limits `view.memory`
     and `view.communicators` are `None` if the input sets none.
     """
-    from pulp import LpMinimize, LpProblem
+    from planner.solvers.engines.pulp_model import Problem
 
-    problem = LpProblem("mixed_sharding", LpMinimize)
+    problem = Problem("mixed_sharding")
     x = _layer_variables(problem, classes, "Integer" if integer else "Continuous")
     program = KnapsackProgram(view, branch, classes, unit, problem, x)
 
@@ -259,11 +259,11 @@ def _layer_variables(
 
 def _term_sum(program: KnapsackProgram, term: int, factor: float) -> Any:
     """Return `factor` times one cost term, summed over all layers, as an expression."""
-    from pulp import LpAffineExpression
+    from planner.solvers.engines.pulp_model import weighted_sum
 
     coefficients = []
     for columns, variables in zip(program.classes, program.x, strict=True):
         for variable, value in zip(variables, columns.terms[:, term], strict=True):
             if value:
                 coefficients.append((variable, float(value) * factor))
-    return LpAffineExpression(coefficients)
+    return weighted_sum(coefficients)

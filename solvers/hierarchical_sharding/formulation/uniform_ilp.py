@@ -34,16 +34,16 @@ class SelectionProgram:
 
     def of_chosen(self, values: Iterable[float]) -> Any:
         """Return the value of the chosen plan as a linear expression, given those of all plans."""
-        from pulp import LpAffineExpression
+        from planner.solvers.engines.pulp_model import weighted_sum
 
-        return LpAffineExpression(zip(self.z, values, strict=True))
+        return weighted_sum(zip(self.z, values, strict=True))
 
 
 def build_selection(times: Sequence[float]) -> SelectionProgram:
     """Build the ILP over plans with the given times."""
-    from pulp import LpMinimize, LpProblem
+    from planner.solvers.engines.pulp_model import Problem
 
-    problem = LpProblem("uniform_sharding", LpMinimize)
+    problem = Problem("uniform_sharding")
     z = [problem.add_variable(f"x_{index}", cat="Binary") for index in range(len(times))]
     program = SelectionProgram(problem, z)
 

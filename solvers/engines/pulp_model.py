@@ -1,0 +1,177 @@
+"""Imports PuLP, and adapts its problems, variables and constraints to their use here.
+
+Every model is a `Problem`, so this module is the first to import PuLP.
+
+PuLP keeps a model in native code, and makes a new Python object whenever a variable or a constraint
+(a row) is read from it. They are therefore identified by their attribute `id`, which numbers them
+within one problem, and never by `id(...)` or `is`. PuLP does not notice if an expression mixes the
+variables of two problems, so a problem that is derived from another must be a `Subproblem`.
+"""
+
+import sys
+from collections.abc import Iterable, Sequence
+from numbers import Real
+from types import ModuleType
+from typing import Any
+
+from planner.solvers.engines import cp_model
+from planner.solvers.engines.pulp_arrays import name_of
+
+_DRIVER_MODULES = (
+    "clarabel",
+    "orloge",
+    cp_model.MODULE,
+    "ortools.math_opt.model_pb2",
+    "ortools.math_opt.python.mathopt",
+)
+"""Only PuLP's own solver classes use these modules, which take most of the time of its import."""
+_ROUNDING = 1e-9
+"""The violation of a row or a bound that is taken for a rounding error."""
+
+
+def _load_pulp() -> Any:
+    """Import PuLP. A worker process never uses its solver classes, and skips their libraries."""
+    skipped = []
+    if cp_model.owns_process:
+        skipped = [name for name in _DRIVER_MODULES if name not in sys.modules]
+
+    sys.modules.update({name: ModuleType(name) for name in skipped})
+    try:
+        import pulp
+    finally:
+        for name in skipped:
+            del sys.modules[name]
+    return pulp
+
+
+pulp = _load_pulp()
+
+
+class _Equation(pulp.LpAffineExpression):
+    """The constraint `x == y`. It is true if both are the same variable, as `x in row` needs."""
+
+    def __bool__(self) -> bool:
+        return not any(self.values())
+
+
+class Variable(pulp.LpVariable):
+    """A variable for which `x == y` is a constraint.
+
+    PuLP's own class answers `False` if `y` is another variable or a NumPy integer, and that would
+    make a user's model infeasible.
+    """
+
+    def __init__(self, native: Any, problem: "Problem") -> None:
+        self._var = native
+        self._problem = problem  # A variable is unusable once its problem has been collected.
+
+    def __eq__(self, other: object) -> Any:
+        if isinstance(other, pulp.LpVariable):
+            return _Equation((self - other == 0)._expr)
+        return super().__eq__(float(other) if isinstance(other, Real) else other)
+
+    def __hash__(self) -> int:
+        return hash(self.id)
+
+
+class Problem(pulp.LpProblem):
+    """A PuLP problem whose `add_variable` returns a `Variable`."""
+
+    def add_variable(self, *args: Any, **kwargs: Any) -> Variable:
+        """Create a variable, with the arguments of PuLP's method."""
+        return Variable(super().add_variable(*args, **kwargs)._var, self)
+
+    def size(self) -> tuple[int, int]:
+        """Return the numbers of variables and rows, which PuLP finds by listing them."""
+        native = self.toRustModel()
+        return native.num_variables, native.num_constraints
+
+    def added_since(self, size: tuple[int, int]) -> list[Any]:
+        """Return the variables and rows that the problem has gained since it had this `size`."""
+        native = self.toRustModel()
+        columns, rows = map(range, size, self.size())
+        return [
+            *(Variable(native.get_variable(column), self) for column in columns),
+            *(pulp.LpConstraint(native.get_constraint(row)) for row in rows),
+        ]
+
+
+class Subproblem(Problem):
+    """A problem with copies of some rows and variables of another, the *original*.
+
+    `put_values` stores its solution in the variables of both.
+
+    Parameters
+    ----------
+    original
+        The problem whose name and sense the new one takes. It starts without rows or an objective.
+    fixed
+        Variables of the original with their values, which replace them in all copied expressions.
+    """
+
+    def __init__(self, original: Any, fixed: Sequence[tuple[Any, float]] = ()) -> None:
+        super().__init__(original.name, original.sense)
+        self.copied: dict[int, tuple[Any, Variable]] = {}
+        """Each variable of the original and its copy, by the `id` of the former."""
+        self._original = original  # Its variables are unusable once it has been collected.
+        self._constants = {variable.id: float(value) for variable, value in fixed}
+
+    def copy_variable(self, original: Any) -> Variable:
+        """Return the copy of a variable of the original, which is created on first use."""
+        key = original.id
+        if key not in self.copied:
+            copy = self.add_variable(original.name, cat=original.cat)
+            copy.bounds(original.lowBound, original.upBound)
+            self.copied[key] = original, copy
+        return self.copied[key][1]
+
+    def copy_expression(self, original: Any) -> Any:
+        """Return an expression of the original, or a row's left side, in the copied variables."""
+        terms = []
+        constant = original.constant
+        for variable, coefficient in original.items():
+            value = self._constants.get(variable.id)
+            if value is None:
+                terms.append((self.copy_variable(variable), coefficient))
+            else:
+                constant += coefficient * value
+        return weighted_sum(terms, constant)
+
+    def copy_rows(self, rows: Iterable[Any]) -> None:
+        """Add rows of the original, except those that have no variable left and hold."""
+        for row in rows:
+            copy = self.copy_expression(row)
+            copy.sense = row.sense
+            if len(copy) or not copy.valid(_ROUNDING):
+                self.add(copy, name_of(row))
+
+
+def substituted(problem: Any, fixed: Sequence[tuple[Any, float]]) -> Subproblem:
+    """Return a copy of a problem with constants in place of the `fixed` variables.
+
+    Those variables get their values at once, and the others when the copy is solved.
+    """
+    constants = []
+    out_of_bounds = []
+    for variable, value in fixed:
+        variable.varValue = value
+        if variable.valid(_ROUNDING):
+            constants.append((variable, value))
+        else:
+            out_of_bounds.append((variable, value))
+
+    copy = Subproblem(problem, constants)
+    copy.copy_rows(problem.constraints())
+    # A value outside its bounds is left to the solver, which then reports the infeasibility.
+    for variable, value in out_of_bounds:
+        copy.add(copy.copy_variable(variable) == value)
+
+    # Solvers need a variable, even if all of the problem's are fixed.
+    objective = 0 if problem.objective is None else copy.copy_expression(problem.objective)
+    copy.setObjective(objective + copy.add_variable("no_variable", 0, 0))
+    return copy
+
+
+def weighted_sum(terms: Iterable[tuple[Any, float]], constant: float = 0.0) -> Any:
+    """Return the expression with these pairs of a variable and its coefficient."""
+    return pulp.LpAffineExpression.from_list(terms, constant)
