@@ -41,7 +41,9 @@ _GRACE_SHARE = 0.05
 _MAX_EXTRA_GRACE = 5.0
 
 _MAGNIFICATION = 512.0
-"""CBC logs its bound with three decimals, so the objective is scaled up by this."""
+"""CBC 2.10 logs its bound with three decimals, so the objective is scaled up by this."""
+_CLOCK_MARGIN = 0.1
+"""Seconds by which the times in CBC's log may lag behind the clock of its time limit."""
 
 
 def solve_cbc(program: Linear, *, run: Run, hint: FloatArray | None = None) -> Outcome:
@@ -78,7 +80,9 @@ def solve_cbc(program: Linear, *, run: Run, hint: FloatArray | None = None) -> O
         if hint is not None:
             files.write_start(scaling.values_in(hint), folder / "start.txt")
 
+        time_limit = run.remaining()
         exit_code = _run_process(_command(scaled, run, folder), folder, run)
+        reached_limit = time_limit if run.remaining() == 0 else None
 
         log = (folder / "log.txt").read_text(encoding="utf-8", errors="replace")
         for line in log.splitlines():
@@ -100,7 +104,7 @@ def solve_cbc(program: Linear, *, run: Run, hint: FloatArray | None = None) -> O
             raise BackendError(f"CBC failed with exit code {exit_code}:\n{tail.text}")
         solution = files.read_solution(folder, scaled, tail.text)
 
-    return _read_outcome(solution, log, program, scaling, scaled, run=run, blank=blank)
+    return _read_outcome(solution, log, program, scaling, scaled, reached_limit, run=run, blank=blank)
 
 
 def _read_outcome(
@@ -109,13 +113,25 @@ def _read_outcome(
     program: Linear,
     scaling: Scaling,
     scaled: Linear,
+    reached_limit: float | None,
     *,
     run: Run,
     blank: Outcome,
 ) -> Outcome:
-    """Check CBC's solution of `scaled`, and return the outcome for the original `program`."""
+    """Check CBC's solution of `scaled`, and return the outcome for the original `program`.
+
+    `reached_limit` is CBC's time limit in seconds, if it ran until then.
+    """
     # Translate CBC's own status; the log is only for the message if that status is unknown.
     status, stopped_by = verdict("cbc", solution.status, blank.log)
+
+    # CBC takes an LP that its time limit cuts short for infeasible, and then reports a bound above
+    # the optimum (tests/engines holds a case). So none of its proofs from that time on is used.
+    # The optimum of a continuous program is checked with its dual variables.
+    is_checked = status is Status.OPTIMAL and not program.is_mixed_integer
+    if reached_limit is not None and not is_checked:
+        status, stopped_by = Status.UNKNOWN, run.stopping()
+
     if status is Status.UNBOUNDED:
         # This status says only that the relaxation is unbounded, so the program may be infeasible.
         # HiGHS tests that, without costs, since CBC may branch on unbounded variables for ever.
@@ -123,7 +139,10 @@ def _read_outcome(
     if status is Status.INFEASIBLE:
         return replace(blank, status=status)
 
-    bound = files.read_bound(log)
+    if reached_limit is None:
+        bound = files.read_bound(log)
+    else:
+        bound = files.read_bound_before(log, reached_limit - _CLOCK_MARGIN)
     if bound is not None:
         bound += scaled.offset  # The MPS file omits the objective's constant.
     elif status is Status.OPTIMAL:
@@ -162,6 +181,9 @@ def _command(scaled: Linear, run: Run, folder: Path) -> list[str]:
 
     # The preprocessing of CBC 2.10 loses solutions (tests/engines holds a case).
     command += ["-preprocess", "off"]
+    # The CBC of `pulp[cbc]` can crash in clique strengthening and in symmetry detection. CBC 2.10
+    # ignores those of these options that it does not have.
+    command += ["-cgraph", "off", "-clqstr", "off", "-orbital", "off"]
     # CBC takes a 32-bit seed, and reads 0 as "use the time of day".
     command += ["-randomCbcSeed", str(1 + run.seed % (2**31 - 1))]
     if (run.budget.workers or 1) > 1:

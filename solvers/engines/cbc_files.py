@@ -16,7 +16,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import BackendError
 from planner.solvers.engines.linear import Linear
 
-_NO_SOLUTION = " (no integer solution - continuous used)"
+_NO_SOLUTION = re.compile(r" \([^(]*no integer solution[^)]*\)")
 _NUMBER = r"([-+]?[\d.]+(?:e[-+]?\d+)?)"
 _HEADER_BYTES = 2 * 4  # A binary solution file begins with its row and column counts, in int32.
 _MARK = "    MARK      'MARKER'                 '{}'\n"
@@ -34,10 +34,20 @@ class _BoundLine(NamedTuple):
 
 
 _BOUND_LINES = (
-    # The search tree shows eight digits, and the summary three decimals.
+    # The search tree shows eight digits. The summary shows three decimals in CBC 2.10.
     _BoundLine(re.compile(rf"^Cbc0005I .*best possible {_NUMBER}", re.MULTILINE), 1e-7, 0.0),
     _BoundLine(re.compile(rf"^Lower bound:\s+{_NUMBER}", re.MULTILINE), 0.0, 1e-3),
 )
+_SIX_DIGITS = 5e-6
+"""The relative rounding error of six digits, with which later releases show most numbers."""
+_FINAL_GAP = re.compile(
+    rf"^Cbc0011I Exiting as integer gap of {_NUMBER} .*\nCbc0001I .*best objective {_NUMBER},",
+    re.MULTILINE,
+)
+"""The end of a search that has reached the requested gap; both numbers have at least 8 digits."""
+_RELAXATION = re.compile(rf"^Continuous objective value is {_NUMBER} - ", re.MULTILINE)
+_PROGRESS = re.compile(rf"^Cbc0010I .*best possible {_NUMBER} \({_NUMBER} sec", re.MULTILINE)
+"""A bound during the search, and the seconds so far."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,16 +189,24 @@ def read_solution(folder: Path, program: Linear, log: str) -> Solution:
     duals = np.zeros(len(is_constraint))
     duals[is_constraint] = numbers[duals_start:values_start]
     return Solution(
-        status=status.removesuffix(_NO_SOLUTION).strip(),
+        status=_NO_SOLUTION.sub("", status).strip(),
         values=numbers[values_start : values_start + num_columns],
         prices=duals,
-        is_relaxed=_NO_SOLUTION.strip() in status,
+        is_relaxed=_NO_SOLUTION.search(status) is not None,
     )
 
 
 def read_bound(log: str) -> float | None:
     """Return the last lower bound in the log, less its rounding error; `None` if there is none."""
-    for line in _BOUND_LINES:
+    if final_gaps := _FINAL_GAP.findall(log):
+        gap, objective = map(float, final_gaps[-1])
+        return objective - gap - 1e-7 * (abs(objective) + abs(gap))
+
+    tree, summary = _BOUND_LINES
+    if not read_version(log).startswith(("2.10", "unknown")):
+        summary = summary._replace(relative_error=_SIX_DIGITS)
+
+    for line in (tree, summary):
         logged_bounds = line.pattern.findall(log)
         if not logged_bounds:
             continue
@@ -196,6 +214,19 @@ def read_bound(log: str) -> float | None:
         if abs(bound) < _INFINITE_BOUND:
             return bound - line.relative_error * abs(bound) - line.absolute_error
     return None
+
+
+def read_bound_before(log: str, seconds: float) -> float | None:
+    """Return the last lower bound that was logged before a time, less its rounding error."""
+    # The relaxation was solved in time if a search has followed it.
+    bounds = []
+    if "Cbc0005I" in log:
+        bounds += [float(bound) for bound in _RELAXATION.findall(log)]
+    bounds += [float(bound) for bound, time in _PROGRESS.findall(log) if float(time) < seconds]
+
+    if not bounds or abs(bounds[-1]) >= _INFINITE_BOUND:
+        return None
+    return bounds[-1] - _SIX_DIGITS * abs(bounds[-1])
 
 
 def read_version(log: str) -> str:

@@ -47,7 +47,7 @@ TABLE: dict[str, dict[str, Verdict]] = {
         "kObjectiveTarget": _UNKNOWN,
         "kUnknown": _UNKNOWN,
     },
-    # First line of the solution file of CBC 2.10, without the objective
+    # First line of the solution file of CBC, without the objective
     "cbc": {
         "Optimal": _OPTIMAL,
         "Optimal (within gap tolerance)": _OPTIMAL,

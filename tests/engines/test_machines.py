@@ -7,7 +7,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pulp
 import pytest
 import threadpoolctl
 from unprivileged import run_python
@@ -222,7 +221,7 @@ def test_a_bundled_cbc_that_does_not_run_is_passed_over(monkeypatch, tmp_path, p
     bundled, own = tmp_path / "bundled", tmp_path / "cbc"
     bundled.write_bytes(program)
     bundled.chmod(0o755)
-    monkeypatch.setattr(pulp.PULP_CBC_CMD, "pulp_cbc_path", str(bundled))
+    monkeypatch.setattr("cbcbox.cbc_bin_path", lambda: str(bundled))
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(BackendError, match="Use backend `highs`"):
         versions.cbc_executable()

@@ -125,7 +125,7 @@ def test_an_unknown_solver_is_refused(name: str) -> None:
 def test_what_arrays_cannot_hold_is_refused() -> None:
     """Special ordered sets would be lost without a word."""
     problem, whole, part = shop()
-    problem.sos1["pick"] = {whole: 1, part: 2}
+    problem.add_sos_group(pulp._rustcore.SosKind.Sos1, "pick", {whole: 1, part: 2})
     with pytest.raises(ValueError, match="ordered sets"):
         solve_pulp(problem, run=Run())
 
@@ -192,6 +192,43 @@ def test_the_bound_parsed_from_cbcs_log_is_rounded_down(log: str, bound: float |
     else:
         assert read is not None
         assert bound - 2e-3 <= read < bound
+
+
+def test_a_bound_that_is_logged_with_six_digits_is_rounded_down() -> None:
+    log = "Version: Devel (unstable)\nLower bound:   1.11112e+06"
+    assert 1_111_114 < cbc_files.read_bound(log) <= 1_111_115
+
+    # The gap at which the search ended has more digits.
+    log += "\nCbc0011I Exiting as integer gap of 1111106.5 less than 1e-12 or 60%"
+    log += "\nCbc0001I Search completed - best objective 2222222.25, took 0 iterations"
+    assert 1_111_115 < cbc_files.read_bound(log) < 1_111_115.75
+
+
+def test_no_bound_is_read_from_after_the_time_limit() -> None:
+    log = (
+        "Continuous objective value is 27 - 0.01 seconds\n"
+        "Cbc0010I After 9 nodes, 5 on tree, 63 best solution, best possible 30 (0.70 seconds)\n"
+        "Cbc0010I After 20 nodes, 1 on tree, 63 best solution, best possible 62 (1.40 seconds)\n"
+        "Cbc0005I Partial search - best objective 63 (best possible 8.1208423e+11), took 73\n"
+        "Lower bound:   63"
+    )
+    assert 29.999 < cbc_files.read_bound_before(log, 1.0) < 30
+    assert 26.999 < cbc_files.read_bound_before(log, 0.5) < 27
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("seconds", [0.05, 0.4, 0.8, 1.5])
+def test_a_time_limit_among_the_root_cuts_gives_no_bound_above_the_optimum(seconds: float) -> None:
+    """The optimum is 61, and CBC reports the objective of its incumbent, 63, as the bound."""
+    outcome = solve_cbc(cap_cover(4), run=Run(Budget(time_limit=seconds)))
+    assert outcome.stopped_by == "time"
+    assert outcome.bound is None or outcome.bound <= 61
+
+
+def test_a_row_without_terms_does_not_crash_cbc() -> None:
+    """It does with clique strengthening."""
+    case = programme([0], [[0]], [-INF], [0], [(0, 1)])
+    assert solve_cbc(case, run=Run()).status is Status.OPTIMAL
 
 
 def test_small_objectives_keep_their_bound() -> None:
@@ -299,7 +336,7 @@ def test_a_limit_that_ends_cbc_while_it_starts_is_no_failure(tmp_path, monkeypat
 
 
 def test_a_missing_cbc_is_an_error_that_suggests_highs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pulp.PULP_CBC_CMD, "pulp_cbc_path", "/nowhere/cbc")
+    monkeypatch.setattr("cbcbox.cbc_bin_path", lambda: "/nowhere/cbc")
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(BackendError, match="Use backend `highs`"):
         solve_cbc(cap_cover(2), run=Run())

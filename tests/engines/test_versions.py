@@ -69,7 +69,8 @@ def test_the_pins_are_those_of_the_project() -> None:
     """One requirement per library, in the project file and here."""
     project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())
     for name, releases in versions.PINS.items():
-        assert f"{name}{releases}" in project["project"]["dependencies"]
+        extra = "[cbc]" if name == "pulp" else ""
+        assert f"{name}{extra}{releases}" in project["project"]["dependencies"]
 
 
 def test_versions_are_found_without_importing_anything() -> None:

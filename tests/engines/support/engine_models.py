@@ -64,7 +64,7 @@ def to_pulp(linear: Linear, maximise: bool = False) -> Any:
         linear.matrix.toarray(), linear.row_lower, linear.row_upper, strict=True
     ):
         terms = [(variables[column], float(row[column])) for column in np.flatnonzero(row)]
-        expression = pulp.LpAffineExpression(terms)
+        expression = pulp.LpAffineExpression.from_list(terms)
         if low == high:
             problem += expression == low
             continue
