@@ -44,7 +44,7 @@ _FINAL_GAP = re.compile(
     rf"^Cbc0011I Exiting as integer gap of {_NUMBER} .*\nCbc0001I .*best objective {_NUMBER},",
     re.MULTILINE,
 )
-"""The end of a search that has reached the requested gap; both numbers have at least 8 digits."""
+"""The end of a search within the requested gap: the gap in 8 digits, the objective in 16."""
 _RELAXATION = re.compile(rf"^Continuous objective value is {_NUMBER} - ", re.MULTILINE)
 _PROGRESS = re.compile(rf"^Cbc0010I .*best possible {_NUMBER} \({_NUMBER} sec", re.MULTILINE)
 """A bound during the search, and the seconds so far."""
@@ -200,7 +200,7 @@ def read_bound(log: str) -> float | None:
     """Return the last lower bound in the log, less its rounding error; `None` if there is none."""
     if final_gaps := _FINAL_GAP.findall(log):
         gap, objective = map(float, final_gaps[-1])
-        return objective - gap - 1e-7 * (abs(objective) + abs(gap))
+        return objective - gap - 1e-7 * abs(gap) - 1e-14 * abs(objective)
 
     tree, summary = _BOUND_LINES
     if not read_version(log).startswith(("2.10", "unknown")):
