@@ -59,7 +59,7 @@ def find_conflict(
     added
         The constraints that the user added to the model, by label.
     solve
-        Solves a model within the limits of a run.
+        Solves a model within the limits of a run. For PuLP, it gets a `RowSubset`.
     run
         Limits the whole search. If it stops the search, the conflict may not be minimal.
     """
@@ -116,11 +116,9 @@ def _without(library: str, model: Any, rows: Sequence[Any]) -> Any:
         return type(model)(model.objective, constraints)
 
     # What remains is PuLP.
-    from planner.solvers.engines.pulp_model import Subproblem
+    from planner.solvers.engines.pulp_model import RowSubset
 
-    copy = Subproblem(model)
-    copy.copy_rows(row for row in model.constraints() if row.id not in dropped)
-    return copy
+    return RowSubset(model, (row for row in model.constraints() if row.id not in dropped))
 
 
 def conflict_reason(conflict: Conflict) -> Reason:

@@ -146,7 +146,26 @@ class Subproblem(Problem):
                 self.add(copy, name_of(row))
 
 
-def substituted(problem: Any, fixed: Sequence[tuple[Any, float]]) -> Subproblem:
+class RowSubset:
+    """Some rows of a problem, on that problem's own variables and without its objective.
+
+    It can be read like a problem. To solve it, make one of it with `substituted`.
+    """
+
+    objective = None
+
+    def __init__(self, problem: Any, rows: Iterable[Any]) -> None:
+        self.name = problem.name
+        self.sense = problem.sense
+        self.exported_variables = problem.exported_variables
+        self._rows = list(rows)
+
+    def constraints(self) -> list[Any]:
+        """Return the rows."""
+        return self._rows
+
+
+def substituted(problem: Any, fixed: Sequence[tuple[Any, float]] = ()) -> Subproblem:
     """Return a copy of a problem with constants in place of the `fixed` variables.
 
     Those variables get their values at once, and the others when the copy is solved.

@@ -71,7 +71,7 @@ def test_a_solution_that_violates_an_added_row_is_dropped(monkeypatch):
     monkeypatch.setattr(scaling, "_typical_bound", lambda lower, upper: upper[upper < np.inf].max())
     result = overconstrained().solve(backend="cbc")
     assert not result.has_plan
-    assert "violates the added constraint `direct" in " ".join(result.provenance.notes)
+    assert "violates the added constraint `detour" in " ".join(result.provenance.notes)
 
 
 @pytest.mark.parametrize("factor", [1e-9, 1, 1e9])

@@ -119,9 +119,7 @@ def test_the_conflict_is_one_of_the_minimal_ones_after_few_solves(seed):
     draw = random.Random(seed)
     model = pulp.LpProblem()
     x = model.add_variable("x")
-    added = {f"row{number}": [x <= number] for number in range(200)}
-    for label, [row] in added.items():
-        model.add(row, label)
+    added = {f"row{n}": [model.addConstraint(x <= n, f"row{n}")] for n in range(200)}
     rows = draw.sample(list(added), 6)
     conflicts = [set(rows[:2]), set(rows[2:5]), {rows[0], rows[5]}]
     solves = []

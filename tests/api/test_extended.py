@@ -276,7 +276,7 @@ def test_a_start_is_kept_if_the_solver_returns_a_worse_solution(monkeypatch):
     def worse(library, backend, model, run, report=None, hint=None):
         if hint is not None:
             model = model.copy()
-            model.add(copies[0, 3, 0] == 1)
+            model.add(model.variablesDict()[copies[0, 3, 0].name] == 1)
         return replace(engine(library, backend, model, run), bound=None)
 
     monkeypatch.setattr(by_formulation, "_run_engine", worse)

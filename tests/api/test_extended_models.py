@@ -41,7 +41,7 @@ def test_constraints_added_under_the_same_key_all_apply_and_each_has_a_shadow_pr
     for number, row in enumerate(rows):
         model.add({"cap": row}, "headroom")
         assert caplog.text.count("`headroom` already has the key 'cap'") == number
-    assert model.constraints["headroom"]["cap"] is rows[-1]
+    assert model.constraints["headroom"]["cap"].id == model.model.constraints()[-1].id
     assert model.solve().value == pytest.approx(0.8)
     prices = model.shadow_prices().query("constraint == 'headroom'").set_index("key").price
     assert prices.to_dict() == pytest.approx({"cap#1": -1, "cap#2": 0, "cap": 0})

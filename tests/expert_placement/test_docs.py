@@ -33,10 +33,11 @@ def test_the_page_names_every_family_of_constraints(make):
         make(topology, loads, limits=spare, split="uneven", pin={"expert_0": "gpu_0"}),
         make(topology, trace, "affinity", limits={"peak_to_average": 2}, model={"experts": 4}),
     ]
-    rows = [row for each in instances for row in pl.formulate(each, "linear").model.constraints()]
+    models = [pl.formulate(each, "linear").model for each in instances]
     with_cpsat = pl.formulate(instances[0], "cp").model
     rows += with_cpsat.proto.constraints
     given = pl.solve(instances[0], "quick").plan
-    rows += builder.LINEAR.build(instances[0], given).model.constraints()
+    models.append(builder.LINEAR.build(instances[0], given).model)
+    rows = [row for model in models for row in model.constraints()]
     families = {re.split(r"_(\d|changes)", row.name)[0] for row in rows}
     assert families == documented_constraints()

@@ -66,7 +66,8 @@ def test_the_page_names_every_family_of_constraints():
         lanes | {"workload.splitting": "whole"},
     ]
     instances = [THREE_CITIES, *(pl.load(pl.new("flow_splitting"), overrides=x) for x in changes)]
-    rows = [row for each in instances for row in pl.formulate(each).model.constraints()]
+    models = [pl.formulate(each).model for each in instances]
+    rows = [row for model in models for row in model.constraints()]
     page = Path(__file__).parents[2] / "docs/problems/flow_splitting.md"
     table = page.read_text().split("| constraint |")[1].split("\n\n")[0]
     families = {re.split(r"\(|_(\d|up|down)", row.name)[0] for row in rows}

@@ -16,5 +16,6 @@ def test_the_manual_lists_the_constraints(build):
         limits={"memory": "10 GB", "communicators": 3},
         training={"overlap": "prefetch", "forward": "1 s", "backward": "2 s"},
     )
-    names = [row.name for x in (build(), mixed) for row in pl.formulate(x).model.constraints()]
+    models = [pl.formulate(instance).model for instance in (build(), mixed)]
+    names = [row.name for model in models for row in model.constraints()]
     assert {next(filter(name.startswith, families), name) for name in names} == set(families)
