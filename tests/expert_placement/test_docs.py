@@ -35,9 +35,9 @@ def test_the_page_names_every_family_of_constraints(make):
     ]
     models = [pl.formulate(each, "linear").model for each in instances]
     with_cpsat = pl.formulate(instances[0], "cp").model
-    rows += with_cpsat.proto.constraints
     given = pl.solve(instances[0], "quick").plan
     models.append(builder.LINEAR.build(instances[0], given).model)
     rows = [row for model in models for row in model.constraints()]
+    rows += with_cpsat.proto.constraints
     families = {re.split(r"_(\d|changes)", row.name)[0] for row in rows}
     assert families == documented_constraints()
