@@ -24,8 +24,9 @@ from typing import Any
 
 import numpy as np
 
+from planner.solvers.engines.names import name_of
 from planner.solvers.engines.outcome import Outcome, Status, is_closed
-from planner.solvers.engines.pulp_arrays import name_of, terms_by_row
+from planner.solvers.engines.pulp_arrays import terms_by_row
 from planner.solvers.engines.snapshots import row_key
 from planner.solvers.formulation import Formulation, Limit
 from planner.solvers.formulation_start import is_integer

@@ -116,8 +116,8 @@ def check(result: "Result | None", instance: "Instance") -> None:
 
 def named_program(result: "Result | None", instance: "Instance", options: Options) -> NamedProgram:
     """Return the linear model as arrays with names, and log what its reader has to know."""
-    from planner.solvers.engines.names import legal
-    from planner.solvers.engines.pulp_arrays import columns_of, name_of, to_linear
+    from planner.solvers.engines.names import legal, name_of
+    from planner.solvers.engines.pulp_arrays import columns_of, to_linear
     from planner.solvers.engines.solutions import ONE
 
     user_scale = options.positive("scale", 1.0)

@@ -104,7 +104,9 @@ def solve_cbc(program: Linear, *, run: Run, hint: FloatArray | None = None) -> O
             raise BackendError(f"CBC failed with exit code {exit_code}:\n{tail.text}")
         solution = files.read_solution(folder, scaled, tail.text)
 
-    return _read_outcome(solution, log, program, scaling, scaled, reached_limit, run=run, blank=blank)
+    return _read_outcome(
+        solution, log, program, scaling, scaled, reached_limit, run=run, blank=blank
+    )
 
 
 def _read_outcome(

@@ -32,6 +32,12 @@ def name_variables(families: Mapping[str, Any], text: Callable[[Any], str] = str
     return dict(families)
 
 
+def name_of(row: Any) -> str | None:
+    """Return the name of a PuLP row; `None` if PuLP has only numbered it, as in `_C1`."""
+    name: str | None = row.name
+    return None if not name or name.startswith("_") else name
+
+
 @functools.lru_cache(maxsize=4096)
 def legal(text: str) -> str:
     """Return a text in ASCII letters, digits, `.` and `_`; a long one loses its middle."""

@@ -28,12 +28,6 @@ def columns_of(problem: Any) -> list[Any]:
     return sorted(problem.exported_variables(), key=attrgetter("name"))
 
 
-def name_of(row: Any) -> str | None:
-    """Return the name of a row; `None` if PuLP has only numbered it, as in `_C1`."""
-    name: str | None = row.name
-    return None if not name or name.startswith("_") else name
-
-
 def to_linear(problem: Any) -> Linear:
     """Return a `pulp.LpProblem` as a minimisation over `columns_of(problem)`, in their order.
 

@@ -15,7 +15,7 @@ from types import ModuleType
 from typing import Any
 
 from planner.solvers.engines import cp_model
-from planner.solvers.engines.pulp_arrays import name_of
+from planner.solvers.engines.names import name_of
 
 _DRIVER_MODULES = (
     "clarabel",

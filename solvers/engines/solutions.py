@@ -14,7 +14,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.errors import InputError, refuse
-from planner.solvers.engines.pulp_arrays import columns_of, name_of
+from planner.solvers.engines.names import name_of
+from planner.solvers.engines.pulp_arrays import columns_of
 
 INPUT_ERRORS = {
     "solution-invalid": (
