@@ -146,7 +146,7 @@ def test_every_imported_package_is_declared() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     extras = project["optional-dependencies"]
     optional = [each for name in extras.keys() - {"dev", "docs"} for each in extras[name]]
-    names = {re.split("[<>=]", each)[0] for each in (*project["dependencies"], *optional)}
+    names = {re.split(r"[<>=\[]", each)[0] for each in (*project["dependencies"], *optional)}
     declared = {name.replace("-", "_").replace("PyYAML", "yaml") for name in names}
     imported = {name.partition(".")[0] for name in import_graph("planner").modules}
     assert imported - sys.stdlib_module_names - declared == {"planner", "sglang", "vllm"}
