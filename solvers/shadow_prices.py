@@ -123,7 +123,7 @@ def _reduced_costs(formulation: Formulation, outcome: Outcome) -> dict[int, floa
 
     assert outcome.duals is not None
     for terms, dual in zip(terms_by_row(formulation.model), outcome.duals, strict=True):
-        for variable_id, coefficient in terms:
+        for variable_id, coefficient in zip(*terms, strict=True):
             reduced_costs[variable_id] -= dual * coefficient
     return reduced_costs
 

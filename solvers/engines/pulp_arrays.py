@@ -54,13 +54,12 @@ def to_linear(problem: Any) -> Linear:
             cost[column_of[variable.id]] = sign * coefficient
 
     # The constraints, one after the other, are the matrix in CSR form.
-    coefficients = []
-    columns = []
+    coefficients: list[float] = []
+    columns: list[int] = []
     row_starts = [0]
-    for terms in terms_by_row(problem):
-        for variable_id, coefficient in terms:
-            columns.append(column_of[variable_id])
-            coefficients.append(coefficient)
+    for variable_ids, row_coefficients in terms_by_row(problem):
+        columns += map(column_of.__getitem__, variable_ids)
+        coefficients += row_coefficients
         row_starts.append(len(columns))
     constraints = problem.constraints()
     matrix = sparse.csr_array(
@@ -84,11 +83,12 @@ def to_linear(problem: Any) -> Linear:
     )
 
 
-def terms_by_row(problem: Any) -> Iterator[list[tuple[int, float]]]:
-    """Yield the terms of each row, as pairs of a variable's `id` and its coefficient."""
+def terms_by_row(problem: Any) -> Iterator[tuple[list[int], list[float]]]:
+    """Yield the `id` of each variable in a row, and their coefficients, for all rows."""
     # The native rows save PuLP's Python object for each term.
     for row in problem.toRustModel().list_constraints():
-        yield [(variable.id(), coefficient) for variable, coefficient in row.items()]
+        terms = row.items()
+        yield [variable.id() for variable, _ in terms], [coefficient for _, coefficient in terms]
 
 
 def to_pulp(program: Linear, name: str, rows: Sequence[str] | None = None) -> tuple[Any, list[Any]]:

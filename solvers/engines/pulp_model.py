@@ -127,23 +127,26 @@ class Subproblem(Problem):
 
     def copy_expression(self, original: Any) -> Any:
         """Return an expression of the original, or a row's left side, in the copied variables."""
-        terms = []
-        constant = original.constant
-        for variable, coefficient in original.items():
-            value = self._constants.get(variable.id)
-            if value is None:
-                terms.append((self.copy_variable(variable), coefficient))
-            else:
-                constant += coefficient * value
-        return weighted_sum(terms, constant)
+        return self._copy_terms(original._expr.items(), original.constant)
 
     def copy_rows(self, rows: Iterable[Any]) -> None:
         """Add rows of the original, except those that have no variable left and hold."""
         for row in rows:
-            copy = self.copy_expression(row)
+            copy = self._copy_terms(row._constr.items(), row.constant)
             copy.sense = row.sense
             if len(copy) or not copy.valid(_ROUNDING):
                 self.add(copy, name_of(row))
+
+    def _copy_terms(self, native_terms: list[tuple[Any, float]], constant: float) -> Any:
+        """Return the copy of an expression, given as pairs of a native variable and a factor."""
+        terms = []
+        for native, coefficient in native_terms:
+            key = native.id()
+            if key in self._constants:
+                constant += coefficient * self._constants[key]
+            else:
+                terms.append((self.copy_variable(pulp.LpVariable(native)), coefficient))
+        return weighted_sum(terms, constant)
 
 
 class RowSubset:
