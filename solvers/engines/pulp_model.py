@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from numbers import Real
 from types import ModuleType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from planner.solvers.engines import cp_model
 from planner.solvers.engines.names import name_of
@@ -44,7 +44,10 @@ def _load_pulp() -> Any:
     return pulp
 
 
-pulp = _load_pulp()
+if TYPE_CHECKING:
+    import pulp as pulp
+else:
+    pulp = _load_pulp()
 
 
 class _Equation(pulp.LpAffineExpression):

@@ -44,7 +44,7 @@ def check(format, folder):
     assert len(set(names)) == 2 * len(NAMES) + 1
     assert all(re.fullmatch(r"[a-z][\w.(),]{1,99}", name, re.ASCII) for name in names)
 
-    command = [cbc_executable(), path.name, "solve", "solution", "model.sol"]
+    command = [cbc_executable(), path.name, "-solve", "-solution", "model.sol"]
     subprocess.run(command, cwd=folder, check=True, capture_output=True)
     status, *lines = (folder / "model.sol").read_text().splitlines()
     assert status.startswith("Optimal")
