@@ -56,7 +56,8 @@ def reserved_bytes(
     constants = constants_of(fit)
     usual = allocated * (1 + constants.reserved_share) + constants.reserved_size
     free = capacity - OUTSIDE_ALLOCATOR - usual
-    return usual + np.minimum(cache, np.maximum(free, KEPT_CACHE * capacity))
+    max_cache = np.maximum(free, KEPT_CACHE * capacity)
+    return usual + np.minimum(cache, max_cache)
 
 
 def allocatable_bytes(capacity: float, fit: Calibration, cache: Values = 0.0) -> Values:

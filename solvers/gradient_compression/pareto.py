@@ -106,7 +106,8 @@ def _beam_search(
     # weight[l] - weight[l - 1]. So the weights rise to at most 1, and l's cost counts weight[l]
     # times. Both arrays are by step, with one more entry for the end, where no layer is left.
     release = np.append(view.release[order], 0)
-    weight = np.append(relaxation.weights[order], relaxation.weights[order[-1]])
+    layer_weights, last_weight = relaxation.weights[order], relaxation.weights[order[-1]]
+    weight = np.append(layer_weights, last_weight)
 
     # For each partial plan: its error, and the time at which the next layer can start.
     error = np.zeros(1)
@@ -122,8 +123,10 @@ def _beam_search(
             return _BeamResult(None, is_final=True)
 
         # Extend every plan by every choice.
-        error = np.add.outer(relaxation.error[layer, choices[layer]], error).ravel()
-        finish = np.add.outer(view.cost[layer, choices[layer]], next_start).ravel()
+        choice_errors = relaxation.error[layer, choices[layer]]
+        error = np.add.outer(choice_errors, error).ravel()
+        choice_costs = view.cost[layer, choices[layer]]
+        finish = np.add.outer(choice_costs, next_start).ravel()
         next_start = finish.clip(min=release[step + 1])
 
         # `remainder_bounds.after` bounds the later layers' part of that mean, given the error left.

@@ -312,7 +312,8 @@ class Packing:
         is_packed = (self.model != _BLANK) & (self.node != self.outside)
         model = np.r_[self.pinned.model, self.model[is_packed]]
         node = np.r_[self.pinned.node, self.node[is_packed]]
-        share = np.r_[self.pinned.share, self.share_per_copy[self.model[is_packed]]]
+        packed_share = self.share_per_copy[self.model[is_packed]]
+        share = np.r_[self.pinned.share, packed_share]
         residents = Placement(model=model, node=node, resident=np.ones_like(model), share=share)
 
         waiting_per_work = view.on_demand_waiting.max(axis=1) / view.work.clip(ROUNDING)

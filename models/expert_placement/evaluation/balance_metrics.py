@@ -19,7 +19,8 @@ def peak_to_average(view: View, load: FloatArray, peak: FloatArray | None = None
     if peak is None:
         peak = (load / view.speed).max(axis=1)
     mean = load.sum(axis=1) / view.speed.sum()
-    return np.asarray(np.divide(peak, mean, out=np.ones_like(peak), where=mean > 0))
+    ratio_if_idle = np.ones_like(peak)
+    return np.asarray(np.divide(peak, mean, out=ratio_if_idle, where=mean > 0))
 
 
 def step_balance(view: View, placed: IntArray, shares: FloatArray | None) -> float:

@@ -78,7 +78,7 @@ def _obstacles(view: View, allowed: BoolArray) -> Iterator[tuple[str, str]]:
     # `distinct_gpus` forbids two replicas of an expert on one GPU.
     if view.may_replicate:
         min_experts = view.slots if view.fields.limits.distinct_gpus else 1
-        for layer, gpu in np.argwhere(allowed.sum(axis=2) < min_experts):
+        for layer, gpu in np.argwhere(allowed.sum(axis=2) < min_experts).tolist():
             message = (
                 f"GPU {view.working[gpu]} must fill {counted(view.slots, 'slot')} but may hold "
                 f"only {counted(int(allowed[layer, gpu].sum()), 'expert')}; pin fewer elsewhere"

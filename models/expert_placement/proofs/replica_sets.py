@@ -76,7 +76,8 @@ def replica_sets(view: View, expert: int) -> tuple[IntArray, FloatArray]:
         return replicas, replicas / replicas.sum(axis=1, keepdims=True)
 
     # Apply the rule to placements [sets, G, slots] that hold only this expert; -1 is an empty slot.
-    placements = np.where(np.arange(view.slots) < replicas[:, :, None], expert, -1)
+    is_filled = np.arange(view.slots) < replicas[:, :, None]
+    placements = np.where(is_filled, expert, -1)
     return replicas, view.rule.shares(placements).sum(axis=2)
 
 

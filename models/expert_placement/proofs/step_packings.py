@@ -62,8 +62,10 @@ def placements_below(view: View, layer: int, value: float) -> IntArray | None:
         # Child i adds the set `chosen_set[i]` to the placement `parent[i]`. The new replicas take
         # the first slots of a GPU, which are the empty ones because the slots are kept sorted.
         is_new_replica = np.arange(view.slots) < replicas[chosen_set, :, None]  # [children, G, c]
-        placed = np.sort(np.where(is_new_replica, expert, placed[parent]))
-        loads = loads[parent] + shares[chosen_set, :, None] * steps[:, expert]
+        inherited = placed[parent]
+        placed = np.sort(np.where(is_new_replica, expert, inherited))
+        added_loads = shares[chosen_set, :, None] * steps[:, expert]
+        loads = loads[parent] + added_loads
 
         # Keep the placements whose bound is below the cutoff, lowest bound first.
         peaks = (loads / view.speed[:, None]).max(axis=1)  # [n, T]

@@ -93,7 +93,8 @@ def _shortest(up: FloatArray, down: FloatArray) -> FloatArray:
     """
     best = np.full((len(up), len(down)), np.inf)
     for spine in range(up.shape[1]):
-        np.minimum(best, up[:, spine, None] + down[None, :, spine], out=best)
+        over_spine = up[:, spine, None] + down[None, :, spine]
+        np.minimum(best, over_spine, out=best)
     best[np.isinf(best)] = 0.0
     return best
 

@@ -107,4 +107,5 @@ def _ranges_keeping_order(replicas: Replicas, last_gpu: int) -> IntArray:
 def out_of_range(ranges: IntArray, target: IntArray) -> BoolArray:
     """Return [m, c]: whether the GPUs `target` [m] are outside the `ranges` [m, c, 2]."""
     is_below = target[:, None] < ranges[..., LOWEST]
-    return np.asarray(is_below | (target[:, None] > ranges[..., HIGHEST]))
+    is_above = target[:, None] > ranges[..., HIGHEST]
+    return np.asarray(is_below | (is_above))

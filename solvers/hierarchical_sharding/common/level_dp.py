@@ -154,7 +154,8 @@ class LevelDP:
                 if stop():
                     return None
                 rows, reached = self._transition(tables[level], level, chain, volumes)
-                table[rows] = np.minimum(table[rows], reached)
+                known = table[rows]
+                table[rows] = np.minimum(known, reached)
             tables.append(table)
         return tables
 

@@ -165,7 +165,8 @@ class Population:
     def _lag_violation(self, schedules: Schedules) -> IntArray:
         """Return the periods (p, soft arcs) by which each arc is violated; negative for slack."""
         source, target, lag, from_end = self._soft_arcs.T
-        source_time = np.where(from_end, schedules.end[:, source], schedules.start[:, source])
+        source_end, source_start = schedules.end[:, source], schedules.start[:, source]
+        source_time = np.where(from_end, source_end, source_start)
         violation: IntArray = source_time + lag - schedules.start[:, target]
         return violation
 
@@ -277,7 +278,8 @@ class Population:
         # An activity whose tardiness has a cost aims at only a share of the inherited tardiness.
         kept_share = self._rng.uniform(_MIN_KEPT_TARDINESS, 1, (_POPULATION, 1))
         tolerated_end = dates.due + (kept_share * dates.tardiness(inherited_end)).astype(np.int64)
-        return np.where(dates.weight > 0, np.minimum(target, tolerated_end), target)
+        due_target = np.minimum(target, tolerated_end)
+        return np.where(dates.weight > 0, due_target, target)
 
     def _random_modes(self, activities: IntArray) -> IntArray:
         """Draw a usable mode for each of the activities, with the probabilities of the guide."""

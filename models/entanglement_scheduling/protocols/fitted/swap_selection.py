@@ -80,7 +80,9 @@ def select_swap_fits(
     fitted = fit(chain, target, cases.generation_success[:, None])  # By [case, layout].
 
     reaches_fidelity = fitted.werner >= target.werner
-    ends_in_time = fitted.length <= np.minimum(cases.period[:, None], chain.physics.max_length)
+    period_of_case = cases.period[:, None]
+    max_length = np.minimum(period_of_case, chain.physics.max_length)
+    ends_in_time = fitted.length <= max_length
     has_qubits = cases.lanes[:, None] <= lane_limits
 
     # Number the feasible protocols. Protocol i has the case case_of[i] and the layout layout_of[i].

@@ -48,7 +48,8 @@ def counting_bound(view: View, weights: FloatArray, speed: FloatArray) -> FloatA
 
     gpu_load = _load_with_heaviest_replica(view, weights, len(speed), spare_slots)
     mean_load = weights.sum(axis=1) / speed.sum()
-    return np.asarray(np.maximum(mean_load, gpu_load / speed.max()))
+    on_fastest_gpu = gpu_load / speed.max()
+    return np.asarray(np.maximum(mean_load, on_fastest_gpu))
 
 
 def _load_with_heaviest_replica(

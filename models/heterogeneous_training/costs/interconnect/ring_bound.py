@@ -27,7 +27,8 @@ def mixed_ring_rate(topology: Topology, cluster: int, tensor: Any, stages: int =
         trunk_share = hop.trunk / tensor / stages
         own_share = _max_nic_share(topology, cluster, own_nics, tensor, stages)
         other_share = _max_nic_share(topology, other, other_nics, tensor, stages=1)
-        rate = np.minimum(np.minimum(trunk_share, own_share), other_share)
+        own_rate = np.minimum(trunk_share, own_share)
+        rate = np.minimum(own_rate, other_share)
         best_rate = np.maximum(best_rate, rate)
     return best_rate
 

@@ -181,7 +181,9 @@ def _stage_bounds(scattered: Scattered, sync_bound: float) -> FloatArray:
         means[regions, first_device] = np.inf
 
         to_others = np.sort(means, axis=1)[:, : scattered.replicas - 2].sum(axis=1)
-        bounds[region] = np.maximum(bounds[region], sync[region] + to_others)
+        known_bounds = bounds[region]
+        gradient_time = sync[region] + to_others
+        bounds[region] = np.maximum(known_bounds, gradient_time)
 
     # Within one region, the two devices may be the same.
     np.fill_diagonal(bounds, sync_bound)

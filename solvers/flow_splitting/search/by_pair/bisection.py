@@ -94,7 +94,8 @@ def _spines_by_capacity(capacity: LinkCapacity) -> IntArray:
     """Return the usable spines by descending capacity, so that similar ones are adjacent."""
     total = capacity.up.sum(axis=0) + capacity.down.sum(axis=0)  # Both are by [leaf, spine].
     order = np.argsort(-total, kind="stable")
-    return np.asarray(order[total[order] > 0])
+    is_usable = total[order] > 0
+    return np.asarray(order[is_usable])
 
 
 def _to_amounts(pairs: Items, by_spine: SpineTraffic) -> SpineAmounts:

@@ -73,7 +73,8 @@ class _Packing:
         # The experts with the most replicas go first, and among them the heaviest.
         order = np.lexsort((-self.weights, -unplaced))  # [n, E]
         for expert in order.T:  # [n]: the next expert of every layer.
-            wanted = np.where(unplaced[rows, expert] > 2, unplaced[rows, expert], 0)
+            unplaced_count = unplaced[rows, expert]
+            wanted = np.where(unplaced_count > 2, unplaced_count, 0)
             if not wanted.any():
                 break
             finish_time = (load + replica_load[rows, expert, None]) / self.speed
