@@ -161,7 +161,8 @@ def optimal_duals(overlaps: Overlaps, match: IntArray, devices: int) -> tuple[In
         # As v >= 0, no edge requires more of u[s] than its overlap.
         required = overlap[edges] - matched_overlap[t] + shard_duals[t]
         previous_duals = shard_duals[s]
-        np.maximum.at(shard_duals, s, np.minimum(required, overlap[edges]))
+        edge_overlap = overlap[edges]
+        np.maximum.at(shard_duals, s, np.minimum(required, edge_overlap))
 
         raised = distinct(s[shard_duals[s] > previous_duals])
         changed = raised[match[raised] != UNMATCHED]

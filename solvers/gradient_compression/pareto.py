@@ -165,7 +165,8 @@ def _pareto_set(plans: IntArray, error: FloatArray, time: FloatArray) -> IntArra
     """Return, by ascending error, those of the plans that are faster than all before them."""
     by_error = plans[np.argsort(error[plans], kind="stable")]
     fastest_before = np.append(np.inf, np.minimum.accumulate(time[by_error])[:-1])
-    return np.asarray(by_error[time[by_error] < fastest_before])
+    is_fastest_yet = time[by_error] < fastest_before
+    return np.asarray(by_error[is_fastest_yet])
 
 
 def _thin_out(pareto_set: IntArray, bound: FloatArray, width: int) -> IntArray:

@@ -197,7 +197,8 @@ def _period_costs(reference: ReferenceProtocol, periods: IntArray) -> FloatArray
 
     cost = np.full(len(periods), np.inf)
     # max(lanes / attempts, lanes / fewest_lanes), as one quotient.
-    cost[fits] = np.ceil(attempts[fits]) / np.minimum(attempts[fits], fewest_lanes)
+    fitting_attempts = attempts[fits]
+    cost[fits] = np.ceil(fitting_attempts) / np.minimum(fitting_attempts, fewest_lanes)
     return cost
 
 

@@ -44,7 +44,8 @@ def with_allocation(view: View, timetable: Timetable) -> View:
     if not view.network.spare_qubits:
         return view
     peak = peak_occupation(view, timetable, len(view.pools))
-    return view.with_qubits(np.maximum(peak[COMMUNICATION_POOLS], view.network.minimum))
+    communication_peak = peak[COMMUNICATION_POOLS]
+    return view.with_qubits(np.maximum(communication_peak, view.network.minimum))
 
 
 def allocation_metrics(view: View, needed: IntArray) -> dict[str, Metric]:

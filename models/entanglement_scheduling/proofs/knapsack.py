@@ -95,6 +95,7 @@ def _solve_knapsack(
             size = int(weight[item])
             if size <= capacity:
                 with_item = best[: capacity + 1 - size] + value[item]
-                np.maximum(extended[size:], with_item, out=extended[size:])
+                without_item = extended[size:]
+                np.maximum(without_item, with_item, out=without_item)
         best = extended
     return float(best[-1]) if np.isfinite(best[-1]) else None

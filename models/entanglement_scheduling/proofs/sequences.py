@@ -233,8 +233,11 @@ class WindowModel:
         kind_count = len(automaton.forbids)  # It has one set of collisions per kind.
         gain = np.zeros((kind_count, self.view.hyperperiod))
         for alternative in np.flatnonzero(kind >= 0).tolist():
-            by_slot = np.where(allowed[alternative], multipliers[self.window[alternative]], 0.0)
-            gain[kind[alternative]] = np.maximum(gain[kind[alternative]], by_slot)
+            is_allowed = allowed[alternative]
+            window_multipliers = multipliers[self.window[alternative]]
+            by_slot = np.where(is_allowed, window_multipliers, 0.0)
+            gain_so_far = gain[kind[alternative]]
+            gain[kind[alternative]] = np.maximum(gain_so_far, by_slot)
         return automaton.longest_path(gain)
 
 

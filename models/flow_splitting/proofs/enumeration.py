@@ -195,7 +195,8 @@ def _proportional_time(fabric: Fabric, step: Step) -> float:
     demand = leaf_demand(step.traffic, fabric.leaves)
 
     # `path_rate` and `amounts` are [source leaf, target leaf, spine].
-    path_rate = np.minimum(fabric.up_bundle_rate[:, None, :], fabric.down_bundle_rate[None, :, :])
+    up_rate, down_rate = fabric.up_bundle_rate[:, None, :], fabric.down_bundle_rate[None, :, :]
+    path_rate = np.minimum(up_rate, down_rate)
     pair_rate = path_rate.sum(axis=2, keepdims=True)
     if (pair_rate[demand > 0] == 0).any():
         return math.inf

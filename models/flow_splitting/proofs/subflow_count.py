@@ -164,7 +164,9 @@ def _max_components(capacity: FloatArray, links: IntArray, flows: int) -> int:
                 for taken, count in zip(component, links, strict=True)
             )
             after = tuple(slice(taken, None) for taken in component)
-            extended[after] = np.maximum(extended[after], best[before] + carried[component])
+            without_component = extended[after]
+            with_component = best[before] + carried[component]
+            extended[after] = np.maximum(without_component, with_component)
 
         # Stop if all links together, divided into one more component, carry too few flows.
         if extended.flat[-1] < flows:

@@ -45,7 +45,9 @@ def path_bounds(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
             pipeline, passes_end, downstream, forward, backward
         )
     else:
-        passes_end[:-1] = np.maximum(passes_end[:-1], _end_by_loss(pipeline, costs, upstream))
+        known_end = passes_end[:-1]
+        end_by_loss = _end_by_loss(pipeline, costs, upstream)
+        passes_end[:-1] = np.maximum(known_end, end_by_loss)
         end_via_last_stage = np.zeros((1, 1))  # A placeholder: only plain 1F1B has this bound.
 
     if not pipeline.blocks_sends:
@@ -53,7 +55,9 @@ def path_bounds(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
         sending_time = (
             pipeline.batches * pipeline.chunks * pipeline.link_time[: pipeline.stages - 1, None]
         )
-        passes_end[:-1] = np.maximum(passes_end[:-1], upstream[:-1] + sending_time)
+        end_so_far = passes_end[:-1]
+        end_by_link = upstream[:-1] + sending_time
+        passes_end[:-1] = np.maximum(end_so_far, end_by_link)
 
     # Step 4. A stage starts to close once the last micro-batch has left it, and so has a head
     # start on `passes_end`.

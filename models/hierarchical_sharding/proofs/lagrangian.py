@@ -129,7 +129,8 @@ def minima(options: LayerOptions, weights: FloatArray) -> FloatArray:
         terms = options.terms[options.buffers == buffers]
         for start in range(0, len(terms), chunk_rows):
             costs = terms[start : start + chunk_rows] @ weights.T
-            cheapest[buffers] = np.minimum(cheapest[buffers], costs.min(axis=0))
+            cheapest_so_far, cheapest_in_chunk = cheapest[buffers], costs.min(axis=0)
+            cheapest[buffers] = np.minimum(cheapest_so_far, cheapest_in_chunk)
     return cheapest
 
 
@@ -156,7 +157,8 @@ def _solve_subproblems(
         for compute in np.unique(computes, axis=0):
             columns = (computes == compute).all(axis=1)
             in_batch = minima(options.with_compute(compute), weights[columns])
-            costs[:, columns] = np.minimum(costs[:, columns], in_batch)
+            costs_so_far = costs[:, columns]
+            costs[:, columns] = np.minimum(costs_so_far, in_batch)
 
     # In each case, all layers of a class take the cheapest option whose buffers are allowed.
     totals = np.empty((len(cheapest), len(cases)))

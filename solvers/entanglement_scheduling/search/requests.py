@@ -153,7 +153,8 @@ def _apportion_in_units(base: IntArray, budget: int, load: FloatArray, unit: int
     """Add the rest of the budget to `base` by load, `unit` memories at a time."""
     base_units = -(-base // unit)  # Rounded up.
     spare_units = (budget - base.sum()) // unit
-    added_units = apportion(base_units, base_units.sum() + spare_units, load) - base_units
+    total_units = int(base_units.sum() + spare_units)
+    added_units = apportion(base_units, total_units, load) - base_units
 
     # Less than one unit is then left of the budget, and is handed out in single memories.
     return apportion(base + unit * added_units, budget, load)

@@ -150,7 +150,9 @@ class _SwapSearch:
         shift = tokens[gpu][:, None, None] - tokens
         own_time = times[gpu] - shift / view.speed[gpu]
         partner_time = times[:, None] + shift / view.speed[:, None, None]
-        cost = np.maximum(np.maximum(own_time, partner_time), other_peak[:, None]).sum(axis=3)
+        pair_peak = np.maximum(own_time, partner_time)
+        peak_of_others = other_peak[:, None]
+        cost = np.maximum(pair_peak, peak_of_others).sum(axis=3)
         cost[:, gpu] = np.inf
 
         placed = self.placed[layer]

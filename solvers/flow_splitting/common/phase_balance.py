@@ -78,7 +78,8 @@ class PhaseBalance:
         phase_count = len(timeline.weight)
         largest_size = np.zeros(phase_count)
         np.maximum.at(largest_size, phase, groups.size)
-        bytes_met = np.minimum(groups.size[:, None] * timeline.overlap[phase], largest_size)
+        overlapping_bytes = groups.size[:, None] * timeline.overlap[phase]
+        bytes_met = np.minimum(overlapping_bytes, largest_size)
 
         # A load has three parts: by phase the bytes that it meets, by phase the number of its own
         # subflows, and last the bytes of all phases.

@@ -185,7 +185,8 @@ class Population:
         is_advanced, is_delayed = self._rng.random((2, *violation.shape)) < _REPAIR_PROBABILITY
 
         advance_by_arc = np.where(is_advanced, violation, 0)
-        release_by_arc = np.where(is_delayed, start[:, anchor] + violation, 0)
+        delayed_start = start[:, anchor] + violation
+        release_by_arc = np.where(is_delayed, delayed_start, 0)
         advance = self._largest_by_activity(advance_by_arc, late)
         release = self._largest_by_activity(release_by_arc, anchor)
         return advance, release

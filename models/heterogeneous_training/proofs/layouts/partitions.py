@@ -55,8 +55,10 @@ def partitions_below(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     for stage in range(pipeline.stages):
         # The later stages must be able to hold the remaining layers, and each needs some.
         max_end = layer_count - pipeline.min_layers[stage + 1 :].sum()
-        first_ends = np.maximum(starts + pipeline.min_layers[stage], earliest_starts[stage + 1])
-        last_ends = np.minimum(latest_ends[stage, starts], max_end)
+        shortest_ends = starts + pipeline.min_layers[stage]
+        first_ends = np.maximum(shortest_ends, earliest_starts[stage + 1])
+        latest_by_start = latest_ends[stage, starts]
+        last_ends = np.minimum(latest_by_start, max_end)
 
         end_counts = np.maximum(last_ends - first_ends + 1, 0)
         if end_counts.sum() > MAX_PARTITIONS:

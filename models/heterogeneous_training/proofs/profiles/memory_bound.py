@@ -46,7 +46,10 @@ class MemoryBounds:
         # Each stage takes the runner and the recomputation (axis 0) with which it holds most.
         layers_by_option = np.floor(free_memory / layer_bytes + _LAYER_COUNT_TOLERANCE)
         stage_layers = layers_by_option.max(axis=0, initial=0)
-        return np.where(stage_layers > 0, stage_layers.cumsum(), 0)  # Every stage needs a layer.
+
+        # Every stage needs a layer.
+        total_layers: FloatArray = np.where(stage_layers > 0, stage_layers.cumsum(), 0)
+        return total_layers
 
     def _layer_memory(self, runners: Runners, family: Configuration) -> FloatArray:
         """Return the smallest layer's parameters, its activation bytes, and the free memory.

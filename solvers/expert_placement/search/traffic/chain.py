@@ -61,7 +61,8 @@ class LayerChain:
         """Return the tokens [G, G] from each GPU in a layer to each GPU in the next."""
         one_hot = np.eye(len(self.distance))
         sent = one_hot[gpu_of[layer]].T @ self.counts[layer]
-        return np.asarray(sent @ one_hot[gpu_of[layer + 1]])
+        next_one_hot = one_hot[gpu_of[layer + 1]]
+        return np.asarray(sent @ next_one_hot)
 
     def cost(self, gpu_of: IntArray) -> float:
         """Return the objective."""

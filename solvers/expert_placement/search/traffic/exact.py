@@ -102,7 +102,8 @@ def viterbi(view: View, run: Run) -> Answer:
         path[layer] = (cost_to_successor + path_cost[layer, states.orbit]).argmin()
 
     # A placement marks an empty slot with -1.
-    placed = np.where(states.experts[path] < view.experts, states.experts[path], -1)
+    path_experts = states.experts[path]
+    placed = np.where(path_experts < view.experts, path_experts, -1)
 
     optimum = path_cost[-1].min() if is_chain else path_cost.min(axis=1).sum()
     proof = PartitionCertificate(bound=float(optimum)) if is_complete else None

@@ -67,7 +67,8 @@ class LoadCap:
             residents = np.flatnonzero(gpu_of == gpu)
             shifted_load = self.loads[residents, None] - self.loads
             removed = np.minimum(shifted_load, -free[gpu])
-            added = np.maximum(shifted_load - np.maximum(free[gpu_of], 0), 0)
+            spare_load = np.maximum(free[gpu_of], 0)
+            added = np.maximum(shifted_load - spare_load, 0)
             relief = removed - added
 
             is_helpful = relief > ROUNDING_ERROR * self.capacity[gpu]

@@ -234,7 +234,8 @@ def _repair_pins(view: View, chain: LayerChain, gpu_of: IntArray) -> IntArray:
     # is added to each load, so that idle experts count too.
     loads = slot_weights(view) + 1  # [layers, experts]
     misplaced = np.zeros((view.gpus, view.gpus))
-    np.add.at(misplaced, gpu_of, np.where(chain.allowed, 0.0, loads[:, :, None]))
+    forbidden_load = np.where(chain.allowed, 0.0, loads[:, :, None])
+    np.add.at(misplaced, gpu_of, forbidden_load)
 
     # Only GPUs that are alike apart from their pins exchange labels, so the cost stays the same.
     labels = Symmetry.of(replace(view, pin_mask=None)).best_labels(misplaced)

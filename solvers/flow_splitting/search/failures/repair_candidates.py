@@ -169,7 +169,8 @@ def _busiest_first(search: DestinationRoutingSearch, groups: IntArray) -> IntArr
         leaf_bytes = np.bincount(leaf_of_group, weights=group_bytes)
         leaf_rate = link_rates.sum(axis=(1, 2))  # Over spines and lanes.
         leaves = leaf_of_group[groups]
-        return np.asarray(leaf_bytes[leaves] / leaf_rate[leaves])
+        seconds = leaf_bytes[leaves] / leaf_rate[leaves]
+        return np.asarray(seconds)
 
     flows, fabric = search.routes.flows, search.routes.fabric
     send_time = leaf_time(flows.source, link_rates=fabric.up)

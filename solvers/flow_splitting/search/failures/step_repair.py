@@ -137,7 +137,8 @@ class StepRepair:
             priority[is_near] += 1
 
         max_flows = max(1, MAX_MILP_CHOICES // routes.count)
-        free_flows = routes.flows_to_route[np.argsort(-priority, kind="stable")[:max_flows]]
+        by_priority = np.argsort(-priority, kind="stable")
+        free_flows = routes.flows_to_route[by_priority[:max_flows]]
         fixed = self.best.take(np.flatnonzero(~np.isin(self.best.flow, free_flows)))
 
         time = self.time * TIME_SLACK
@@ -164,7 +165,8 @@ class StepRepair:
         # An index may point just past the end, so append an entry that matches no key.
         padded_key = np.append(old_key, -1)
         padded_size = np.append(self.old.size, 0.0)
-        return np.where(padded_key[index] == new_key, padded_size[index], 0.0)
+        old_size: FloatArray = np.where(padded_key[index] == new_key, padded_size[index], 0.0)
+        return old_size
 
     def _submit(self, subflows: Routed | None) -> None:
         """Keep a candidate if it meets the target time, is feasible, and has fewer changes."""

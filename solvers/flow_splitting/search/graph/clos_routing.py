@@ -149,7 +149,8 @@ class ClosRouting:
                 # The busiest arc decides, and the sum breaks the ties of a common bottleneck.
                 best = np.lexsort((utilisation.sum(axis=1), utilisation.max(axis=1)))[0]
                 self._path[item] = self._items.first_path[item] + best
-            self._load[self._clos.table[self._path[item]]] += self._items.size[item]
+            arcs: IntArray = self._clos.table[self._path[item]]
+            self._load[arcs] += self._items.size[item]
 
     def _repair(self) -> None:
         """Remove overloads: first those at the leaves, then those further up."""
@@ -220,10 +221,12 @@ class ClosRouting:
         candidates = self._items.candidates(item)  # Arc[candidate, hop].
         size = self._items.size[item]
         load = self._load
-        load[self._clos.table[self._path[item]]] -= size
+        old_arcs: IntArray = self._clos.table[self._path[item]]
+        load[old_arcs] -= size
 
         # Overloads are rounded up to multiples of the item's size, so that costs are integers.
-        overload = np.maximum(load[candidates] + size - self._items.capacity[candidates], 0.0)
+        beyond_capacity = load[candidates] + size - self._items.capacity[candidates]
+        overload = np.maximum(beyond_capacity, 0.0)
         excess = np.ceil(overload / size)
         cost = (weight[candidates] * excess).sum(axis=1)
 

@@ -159,7 +159,8 @@ class PathGeneration:
         commodity, path = _minimum_hop_paths(clos, self._commodities, chosen)
 
         keys = _path_keys(commodity, clos.paths(path).lengths(self._arc_hash))
-        new = np.flatnonzero(~np.isin(keys, self._known_keys))[:MAX_CLOS_BATCH]
+        is_known = np.isin(keys, self._known_keys)
+        new = np.flatnonzero(~is_known)[:MAX_CLOS_BATCH]
         if not len(new):
             return False
 

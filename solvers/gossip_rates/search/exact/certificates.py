@@ -174,7 +174,8 @@ def _reference(view: NetworkView, model: RateModel, z: FloatArray) -> FloatArray
 
     # It must be positive on every usable edge, even one that a budget forces to zero.
     min_reference = MIN_REFERENCE_SHARE * float(reference.max())
-    reference[view.usable] = np.maximum(reference[view.usable], min_reference)
+    usable_reference = reference[view.usable]
+    reference[view.usable] = np.maximum(usable_reference, min_reference)
     return reference
 
 

@@ -191,7 +191,8 @@ class RateAllocator:
         excess = rate - view.min_rate
         excess_load = self._matrix @ excess / self.free_share
         scaled_excess = excess / self._highest_load_by_edge(excess_load)
-        return np.asarray(np.minimum(view.min_rate + scaled_excess, view.max_rate))
+        uncapped = view.min_rate + scaled_excess
+        return np.asarray(np.minimum(uncapped, view.max_rate))
 
     def _highest_load_by_edge(self, load: FloatArray) -> FloatArray:
         """Return for each edge the highest load among the budgets of its ends and the total."""
@@ -199,7 +200,8 @@ class RateAllocator:
         highest = np.full(view.edges, _MIN_LOAD)
         if view.concurrency is not None:
             node_load = load[self._concurrency_rows]
-            busier_end_load = np.maximum(node_load[self._first_end], node_load[self._second_end])
+            first_load, second_load = node_load[self._first_end], node_load[self._second_end]
+            busier_end_load = np.maximum(first_load, second_load)
             highest = np.maximum(highest, busier_end_load)
         if view.clock is not None:
             highest = np.maximum(highest, load[self._clock_rows][view.ends].max(axis=1))
@@ -280,7 +282,8 @@ class RateAllocator:
             return duals
 
         # Other budgets share the cover, so no clock takes more than its current dual.
-        return np.asarray(np.minimum(duals, self._dual[self._clock_rows] / clock))
+        current_duals = self._dual[self._clock_rows] / clock
+        return np.asarray(np.minimum(duals, current_duals))
 
     def _concurrency_duals(self, required: FloatArray, concurrency: FloatArray) -> FloatArray:
         """Return small node duals y with y_i + y_j >= `required` on every edge (i, j).

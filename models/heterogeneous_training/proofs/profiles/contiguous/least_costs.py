@@ -94,7 +94,7 @@ class LeastLayerCosts:
             window=np.inf,
         )
 
-    def slots(self, gpus: FloatArray) -> FloatArray:
+    def slots(self, gpus: FloatArray | IntArray) -> FloatArray:
         """Return the slots `[runner, case]` for several cases of GPU counts `[case, cluster]`."""
         slots = gpus.T[self._clusters] / self._slot_gpus
         return np.asarray(np.floor(slots) if self._has_integer_slots else slots)

@@ -77,7 +77,8 @@ def stage_tables(
             if view.cannot_run(cluster, kind.tensor, micro_batch):
                 continue
             costs, in_flight = _costs_on(view, cluster, kind, micro_batch, state_bytes)
-            lowest_costs[:, index] = np.minimum(lowest_costs[:, index], costs)
+            lowest_so_far = lowest_costs[:, index]
+            lowest_costs[:, index] = np.minimum(lowest_so_far, costs)
             depth[index] = np.maximum(depth[index], in_flight)
 
     return StageTables._make([*lowest_costs, depth])

@@ -114,7 +114,9 @@ class LongestPaths:
         slot = state = 0
         while slot < slots:
             edges = slice(self._first_edge[state], self._first_edge[state + 1])
-            values = to_go[slot * states :][arrival[edges]] + move_reward[slot][move[edges]]
+            value_on_arrival = to_go[slot * states :][arrival[edges]]
+            reward = move_reward[slot][move[edges]]
+            values = value_on_arrival + reward
             edge = edges.start + values.argmax()
             moves[slot] = move[edge]
             slot += automaton.slots.item(edge)
