@@ -52,7 +52,7 @@ def gantt(
 
     has_legend = len(bars.groups) <= len(colours or COLOURS)
     if has_legend:
-        for group in np.unique(bars.group[visible]):
+        for group in np.unique(bars.group[visible]).tolist():
             # An empty polygon only adds an entry to the legend.
             axes.fill([], [], color=group_rgba[group], label=short(bars.groups[group]))
 
@@ -161,7 +161,9 @@ def _draw_density(
     # Two extra columns take the changes at the end of the window.
     change = np.zeros((row_count, IMAGE_COLUMNS + 2, 4))  # [row, column, RGBA]
     for times, sign in ((bars.start, 1), (bars.end, -1)):
-        fraction, whole = np.modf(np.interp(times[visible], window, (0, IMAGE_COLUMNS)))
+        visible_times = times[visible]
+        position = np.interp(visible_times, window, (0, IMAGE_COLUMNS))
+        fraction, whole = np.modf(position)
         column = whole.astype(int)
         np.add.at(change, (row, column), sign * (1 - fraction)[:, None] * rgba)
         np.add.at(change, (row, column + 1), sign * fraction[:, None] * rgba)

@@ -88,7 +88,7 @@ def write_values(axes: Axes, matrix: FloatArray, unit: Unit, low: float, high: f
     if min(cell_width, cell_height) <= MIN_LABELLED_CELL:
         return
 
-    filled = np.argwhere(np.isfinite(matrix))
+    filled = np.argwhere(np.isfinite(matrix)).tolist()
     labels = {(row, column): text(matrix[row, column], unit) for row, column in filled}
     if any(LETTER_WIDTH * len(label) >= cell_width for label in labels.values()):
         return

@@ -15,7 +15,7 @@ from contextlib import suppress
 from planner.catalog import get
 from planner.models.base.errors import AuditError, InputError
 from planner.models.base.evaluation import PlanWarning, Reason, Violation
-from planner.results.field_names import Message, names_of
+from planner.results.field_names import names_of
 from planner.results.instance import instance_of
 from planner.results.recompute import Findings, recompute, with_diagnosis
 from planner.results.records import ResultRecord
@@ -26,7 +26,9 @@ UNVALIDATED = "outside-validated-range"
 """The code of the warning that a predicted time is less certain than usual."""
 
 
-def as_written(result: ResultRecord, messages: Sequence[Message]) -> tuple[Message, ...]:
+def as_written[Message: (PlanWarning, Reason, Violation)](
+    result: ResultRecord, messages: Sequence[Message]
+) -> tuple[Message, ...]:
     """Return warnings, reasons or violations of a result with the fields of the user's file."""
     return names_of(result).messages(messages) if messages else ()
 

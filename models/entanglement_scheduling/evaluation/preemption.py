@@ -169,7 +169,7 @@ def _piece_violation(
     # compares piece i + 1 with piece i; they are of the same job unless the later one is a first.
     stop = pieces.start + pieces.end - pieces.begin
     starts_too_early = pieces.start[1:] < stop[:-1]
-    overlaps = np.flatnonzero(~is_first[1:] & (starts_too_early))
+    overlaps = np.flatnonzero(~is_first[1:] & starts_too_early)
     if len(overlaps):
         where = f"{_job_name(view, plan, int(pieces.job[overlaps[0]]))}: two pieces run at once"
         return Violation(code="pieces-overlapping", constraint="plan.start", where=where)

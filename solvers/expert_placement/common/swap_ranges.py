@@ -108,4 +108,4 @@ def out_of_range(ranges: IntArray, target: IntArray) -> BoolArray:
     """Return [m, c]: whether the GPUs `target` [m] are outside the `ranges` [m, c, 2]."""
     is_below = target[:, None] < ranges[..., LOWEST]
     is_above = target[:, None] > ranges[..., HIGHEST]
-    return np.asarray(is_below | (is_above))
+    return np.asarray(is_below | is_above)

@@ -134,7 +134,8 @@ class Regression:
         """Return a sample's value of each constant in `_names`."""
         # For each constant, add up the logarithms of the factors that apply to this sample.
         exponents = np.bincount(self._constant_of, logs * self._applies[index], len(self._names))
-        return np.asarray(np.minimum(self._starts[index] * np.exp(exponents), self._upper_limits))
+        unlimited = self._starts[index] * np.exp(exponents)
+        return np.asarray(np.minimum(unlimited, self._upper_limits))
 
     def _linearise(self, logs: FloatArray, chosen: Sequence[int]) -> tuple[FloatArray, FloatArray]:
         """Return the surrogates' errors, and their derivatives in `logs` as `[sample, 2, factor]`.

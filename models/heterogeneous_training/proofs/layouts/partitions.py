@@ -120,7 +120,8 @@ def _latest_ends(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     max_layers = is_in_time.sum(axis=1) - 1  # The layer counts start at 0.
 
     starts = np.arange(pipeline.view.layers + 1)
-    return np.asarray(np.minimum(starts + max_layers[:, None], pipeline.view.layers))
+    ends = starts + max_layers[:, None]
+    return np.asarray(np.minimum(ends, pipeline.view.layers))
 
 
 class IntervalCosts:
@@ -212,7 +213,8 @@ def _metric_prefix_sums(pipeline: PlacedPipeline) -> FloatArray:
     """Return each metric's sum, as `[recomputation, cluster, stage, layers before, metric]`."""
     costs_by_kind = pipeline.part_costs[:, :, :, LAYER_KINDS]  # [..., kind, metric]
     counts_by_kind = pipeline.kind_prefix_sums  # [layers before, kind]
-    return counts_by_kind @ costs_by_kind
+    sums: FloatArray = counts_by_kind @ costs_by_kind
+    return sums
 
 
 def _ends_within_budget(prefix_sums: FloatArray, budget: FloatArray) -> IntArray:

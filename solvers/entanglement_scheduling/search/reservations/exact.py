@@ -117,7 +117,8 @@ class _Relaxation:
         network = knapsack.network
         one_each = np.ones(by_demand.shape[0])
         self.row_lower = np.r_[np.full(nodes + 1, -np.inf), one_each]
-        self.row_upper = np.r_[network.minimum, network.spare_qubits, one_each]
+        row_upper = np.r_[network.minimum, network.spare_qubits, one_each]
+        self.row_upper = row_upper.astype(np.float64)
 
     def solve(self, fixings: Fixings, parent_duals: FloatArray, run: Run) -> _Leaf:
         """Return the leaf of some fixings; if its LP is not solved, it keeps the parent's duals."""
@@ -125,7 +126,7 @@ class _Relaxation:
         columns, nodes = knapsack.held.shape
         lower = np.zeros(len(self.cost))
         # A column is taken by giving all other columns of its demand the upper bound 0.
-        upper = np.r_[knapsack.allowed(fixings), np.full(nodes + 1, np.inf)]
+        upper = np.concatenate((knapsack.allowed(fixings), np.full(nodes + 1, np.inf)), dtype=float)
         lp = solve_lp(self.cost, self.matrix, self.row_lower, self.row_upper, lower, upper, run=run)
         if lp.duals is None or lp.values is None:
             return _Leaf(knapsack.bound(fixings, parent_duals), fixings, parent_duals, None)

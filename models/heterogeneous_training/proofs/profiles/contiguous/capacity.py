@@ -217,7 +217,8 @@ class LayerCapacity:
         The thresholds that are tried are the capacity of each runner, and 0.
         """
         thresholds = np.vstack([capacity, np.zeros_like(capacity[0])])  # [threshold, pipeline]
-        slot_excess = np.maximum(capacity[:, None] - thresholds, 0)  # [runner, threshold, pipeline]
+        beyond_threshold = capacity[:, None] - thresholds
+        slot_excess = np.maximum(beyond_threshold, 0)  # [runner, threshold, pipeline]
         total_excess = self._best_per_cluster(slot_excess * slots[:, None]).sum(axis=0)
 
         bound = (stages * thresholds + total_excess).min(axis=0)

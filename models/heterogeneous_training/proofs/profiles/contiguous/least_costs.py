@@ -5,7 +5,7 @@ Each bound adds up the n smallest values of one cost. The bounds are tabulated f
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.gradient_sync import exposed_sync
 from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.proofs.profiles.families import layer_seconds, runners_of

@@ -169,7 +169,7 @@ class StageCostTables:
     def _sailor_sync(self, state: IntArray, start: IntArray, end: IntArray) -> FloatArray:
         """Return the synchronisation time by Sailor's formula."""
         sync = np.zeros(len(state))
-        for number in np.unique(state):
+        for number in np.unique(state).tolist():
             in_state = state == number
             by_layer_range = self.placements.sailor_sync(number)  # [start, end]
             sync[in_state] = by_layer_range[start[in_state], end[in_state]]

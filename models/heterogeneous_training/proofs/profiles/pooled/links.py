@@ -86,7 +86,8 @@ class PoolLinks:
                     # The replica in `occupied` bounds the sends of its stage in both directions.
                     as_sender = to_partner[occupied].min(axis=0)
                     as_receiver = from_partner[occupied].min(axis=0)
-                    bounds[own, partner] = np.maximum(bounds[own, partner], as_sender)
+                    known_bounds = bounds[own, partner]
+                    bounds[own, partner] = np.maximum(known_bounds, as_sender)
                     bounds[partner, own] = np.maximum(bounds[partner, own], as_receiver)
 
         # The sender's indices are columns and the receiver's are rows, so together they broadcast

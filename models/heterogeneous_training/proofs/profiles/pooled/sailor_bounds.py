@@ -213,7 +213,8 @@ class SailorBounds(PrefixBounds):
         steady_state = (self.batches - 1) * np.clip(suffix.peak, low_peak, high_peak * SLACK)
         sync = np.maximum(suffix.sync, low_sync)
         seconds = prefix_loads + suffix.load_sum + steady_state + sync + suffix.update
-        return np.where(is_inside, seconds, np.inf)
+        bounds: FloatArray = np.where(is_inside, seconds, np.inf)
+        return bounds
 
     def dominates(self, times: FloatArray, others: FloatArray) -> NDArray[np.bool_]:
         """Return where the labels `times` are no worse than `others`, whatever the prefix.

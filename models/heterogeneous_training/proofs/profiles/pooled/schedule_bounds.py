@@ -303,7 +303,8 @@ class ScheduleBounds(PrefixBounds):
         longest_chain = np.maximum(ending_at_first_stage, ending_in_suffix)
 
         # A tail is itself a bound on the iteration time, and each plan of a box reaches `low_tail`.
-        return np.asarray(np.maximum(longest_chain, boxes.low_tail[:, None]))
+        low_tail = boxes.low_tail[:, None]
+        return np.asarray(np.maximum(longest_chain, low_tail))
 
     def dominates(self, times: FloatArray, others: FloatArray) -> NDArray[np.bool_]:
         """Return where none of the lengths in `times` exceeds that in `others`."""

@@ -80,7 +80,8 @@ class PoolTransfers:
 
         outbound = self._sender_rate / senders_per_node
         inbound = self._receiver_rate / receivers_per_node
-        return np.asarray(np.minimum(np.minimum(outbound, inbound), self._trunk / data))
+        nic_rate = np.minimum(outbound, inbound)
+        return np.asarray(np.minimum(nic_rate, self._trunk / data))
 
     def _nvlink_send_rate(self) -> FloatArray:
         """Return a replica's bytes per second if both its stages fit into one domain, or else 0."""
@@ -111,7 +112,9 @@ class PoolTransfers:
 
         # If the whole stage fits into an NVLink domain, its ring may avoid the NICs.
         fits_domain = data * self._tensors <= self._domain_gpus[:, None, None]
-        rate = np.maximum(rate, np.where(fits_domain, self._nvlink_rate[..., None], 0.0))
+        nvlink_rate = self._nvlink_rate[..., None]
+        domain_rate = np.where(fits_domain, nvlink_rate, 0.0)
+        rate = np.maximum(rate, domain_rate)
 
         # A ring sends the share 1 - 1 / `data` of all bytes over each hop.
         per_byte = _transfer_seconds(1 - 1 / data, rate)
@@ -145,7 +148,8 @@ class PoolTransfers:
 
         clusters_differ = self._nvlink_rate == 0  # NVLink never joins two clusters.
         joins_two_clusters = (nic_rate > 0) & clusters_differ[..., None]
-        return np.where(joins_two_clusters, matching_rate, 0.0)
+        rate: FloatArray = np.where(joins_two_clusters, matching_rate, 0.0)
+        return rate
 
 
 def _transfer_seconds(size: FloatArray | float, rate: FloatArray) -> FloatArray:
